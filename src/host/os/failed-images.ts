@@ -20,7 +20,7 @@ import { itemsFrom, liveServers } from '../net/rpc/collect.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 
-const POLL_MS = 1_000
+const POLL_INTERVAL_MS = 1_000
 
 type Cluster = Pick<CoreDriver, 'plan' | 'status'>
 
@@ -39,36 +39,41 @@ export function trackFailedImages(
   onError: (error: unknown) => void,
 ): { known(): FailedImage[]; stop(): void } {
   const file = join(stateDirectory, 'failed-images.json')
-  let failed = readJsonFile(file, z.array(failedImageSchema)) ?? []
-  let saved = failed
+  let failedImages = readJsonFile(file, z.array(failedImageSchema)) ?? []
+  let savedImages = failedImages
 
-  const record = (): void => {
-    const before = failed
-    failed = failedImagesAfter(before, plan()?.os ?? null, () => osRolloutOf(status())?.state === 'done')
-    if (isDeepStrictEqual(saved, failed)) return
+  const recordFailures = (): void => {
+    const previousImages = failedImages
+    failedImages = failedImagesAfter(
+      previousImages,
+      plan()?.os ?? null,
+      () => osRolloutOf(status())?.state === 'done',
+    )
+    if (isDeepStrictEqual(savedImages, failedImages)) return
 
     try {
-      writeDurablySync(file, `${JSON.stringify(failed)}\n`)
-      saved = failed
+      writeDurablySync(file, `${JSON.stringify(failedImages)}\n`)
+      savedImages = failedImages
     } catch (error) {
       // Each poll repeats the write, but only the first failure after a change is reported.
-      if (!isDeepStrictEqual(before, failed)) throw error
+      if (!isDeepStrictEqual(previousImages, failedImages)) throw error
     }
   }
 
-  const known = (): FailedImage[] => {
-    guarded((_part, error) => onError(error), 'failed images', record, undefined)
-    return failed
+  const refresh = (): FailedImage[] => {
+    guarded((_part, error) => onError(error), 'failed images', recordFailures, undefined)
+    return failedImages
   }
 
-  return { known, stop: pollEvery(POLL_MS, known) }
+  return { known: refresh, stop: pollEvery(POLL_INTERVAL_MS, refresh) }
 }
 
 /** Asks the servers too, because this machine may have been off or not yet a member when an image failed. */
-export async function pastUpgrades({ plan, status }: Cluster, ask: AskPeer): Promise<PastUpgrades> {
+export async function pastUpgrades({ plan, status }: Cluster, askPeer: AskPeer): Promise<PastUpgrades> {
   const { self, nodes } = status()
-  const ids = [self.id, ...liveServers(nodes, { except: self.id })]
-  const lists = await Promise.all(ids.map((id) => itemsFrom(ask, id, FAILED_IMAGES_CALL, {})))
+  const peerIds = [self.id, ...liveServers(nodes, { except: self.id })]
+  const lists = await Promise.all(peerIds.map((id) => itemsFrom(askPeer, id, FAILED_IMAGES_CALL, {})))
+
   return {
     underWay: upgradeUnderWay(plan()?.os ?? null, osRolloutOf(status())),
     failed: lists.flatMap((list) => list ?? []),

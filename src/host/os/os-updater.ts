@@ -78,23 +78,23 @@ type SizedImage = Pick<ImageOffer['images'][number], 'digest' | 'size' | 'arch'>
 
 export interface OsUpdater {
   /** Requests the next action of an OS upgrade on this machine. The action waits until the slot status can be read. */
-  apply(order: OsOrder): void
-  offer(wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer>
+  apply(spec: OsOrder): void
+  offer(request: OfferRequest, signal: AbortSignal): Promise<ImageOffer>
   /** Describes the current step of the conversion of this source, or returns null if it is not being converted. */
   progressOf(source: string): string | null
-  warnings(offered: ImageOffer): Promise<string[]>
+  warnings(imageOffer: ImageOffer): Promise<string[]>
   /** Throws if the image is for this machine's architecture, and is larger than its slots. */
   checkSize(image: SizedImage): Promise<void>
   conversions(): readonly Conversion[]
   /** Starts or resumes a file upload. Like `addToUpload`, returns the number of bytes received so far. */
-  beginUpload(wanted: UploadRequest, isOnPeer: () => Promise<boolean>): Promise<number>
-  addToUpload(piece: UploadPiece, packed: Uint8Array): Promise<number>
+  beginUpload(request: UploadRequest, isOnPeer: () => Promise<boolean>): Promise<number>
+  addToUpload(chunk: UploadPiece, compressed: Uint8Array): Promise<number>
   compareBlocks: Uploads['compare']
   stop(): Promise<void>
 }
 
 /** The OSTree-based update mechanisms, for which a branch name can be pinned to a commit. */
-const BY_COMMIT: ReadonlySet<SlotKind> = new Set(['ostree', 'rpm-ostree', 'atomic'])
+const COMMIT_BASED_KINDS: ReadonlySet<SlotKind> = new Set(['ostree', 'rpm-ostree', 'atomic'])
 
 export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdater> {
   noteStarted(options.root)
@@ -166,7 +166,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     } else {
       kind = found.kind
       engine = found.engine
-      slots = slotsOf(found, shell, conversions, options)
+      slots = createSlotController(found, shell, conversions, options)
       if (ordered !== null) slots.apply(ordered)
     }
     detected.resolve()
@@ -203,14 +203,14 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
   const progress = new Map<string, string>()
   const offers = new SerialQueue()
 
-  const offer = async (wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer> => {
+  const offer = async (request: OfferRequest, signal: AbortSignal): Promise<ImageOffer> => {
     await detected.promise
     if (slotError !== null) throw slotError
     const { registries } = os
     const read: ImageConfig[] = []
-    const offered = await offerImage(wanted, {
+    const imageOffer = await offerImage(request, {
       onConfig: (config) => read.push(config),
-      onProgress: (step) => progress.set(wanted.source, step),
+      onProgress: (step) => progress.set(request.source, step),
       kind,
       directory,
       env,
@@ -221,47 +221,47 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       signal,
       ...(options.bundled === undefined ? {} : { bundled: options.bundled }),
       uploaded: async (sha256) => (await uploads()).whole(sha256, signal),
-      keys: keysOf(os),
-      ...(BY_COMMIT.has(kind) ? { pin: (ref) => pinBranch(shell, ref) } : {}),
+      keys: signingKeysOf(os),
+      ...(COMMIT_BASED_KINDS.has(kind) ? { pin: (ref) => pinBranch(shell, ref) } : {}),
     })
-    for (const [index, image] of offered.images.entries()) {
+    for (const [index, image] of imageOffer.images.entries()) {
       await checkSize(image)
       configs.set(image.digest, read[index])
     }
-    await kept.offer(offered.images.map(({ digest }) => digest))
-    log('info', 'slots.offered', { source: wanted.source, images: offered.images.length })
-    for (const message of await warnings(offered)) log('warn', 'slots.image-warning', { message })
-    return offered
+    await kept.offer(imageOffer.images.map(({ digest }) => digest))
+    log('info', 'slots.offered', { source: request.source, images: imageOffer.images.length })
+    for (const message of await warnings(imageOffer)) log('warn', 'slots.image-warning', { message })
+    return imageOffer
   }
 
   return {
     warnings,
     checkSize,
-    apply: (order) => {
-      ordered = order
-      slots?.apply(order)
+    apply: (spec) => {
+      ordered = spec
+      slots?.apply(spec)
       kept
-        .order(order.target?.images.map(({ digest }) => digest) ?? [])
+        .order(spec.target?.images.map(({ digest }) => digest) ?? [])
         .catch((error: unknown) => log('warn', 'slots.not-kept', { message: String(error) }))
     },
     // Prepare OS images for rollouts one at a time, because they all use the same download directory.
-    offer: (wanted, signal) => {
+    offer: (request, signal) => {
       const until = AbortSignal.any([signal, stopping.signal])
-      return offers.run(() => offer(wanted, until).finally(() => progress.clear()))
+      return offers.run(() => offer(request, until).finally(() => progress.clear()))
     },
     progressOf: (source) => progress.get(source) ?? null,
     conversions: () => conversions.known,
-    beginUpload: async (wanted, isOnPeer) => {
-      if (wanted.form !== 'app') {
+    beginUpload: async (request, isOnPeer) => {
+      if (request.form !== 'app') {
         await detected.promise
         if (slotError !== null) throw slotError
-        validateUpload(wanted, { kind, keys: keysOf(os) })
+        validateUpload(request, { kind, keys: signingKeysOf(os) })
       }
-      log('info', 'slots.upload', { sha256: wanted.sha256, size: wanted.size })
-      return await (await uploads()).begin(wanted, isOnPeer)
+      log('info', 'slots.upload', { sha256: request.sha256, size: request.size })
+      return await (await uploads()).begin(request, isOnPeer)
     },
-    addToUpload: async (piece, packed) => (await uploads()).add(piece, packed),
-    compareBlocks: async (piece, packed) => (await uploads()).compare(piece, packed),
+    addToUpload: async (chunk, compressed) => (await uploads()).add(chunk, compressed),
+    compareBlocks: async (chunk, compressed) => (await uploads()).compare(chunk, compressed),
     stop: async () => {
       stopping.abort(new Error('the daemon stops'))
       await Promise.all([
@@ -274,7 +274,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
   }
 }
 
-function slotsOf(
+function createSlotController(
   { engine, kind }: FoundEngine,
   shell: Shell,
   conversions: Conversions,
@@ -283,10 +283,11 @@ function slotsOf(
   const { directory, root, env, os, drainer, content, onFacts, log } = options
   log('info', 'slots.found', { engine: kind })
 
-  const ensure = (artefact: Artefact, how: EnsureOptions) =>
-    content.ensure(artefact, { ...how, similar: slotFiles(root) })
+  const ensure = (artefact: Artefact, ensureOptions: EnsureOptions) =>
+    content.ensure(artefact, { ...ensureOptions, similar: slotFiles(root) })
 
-  const fetch = { directory: join(directory, 'images'), env, keys: keysOf(os), ensure }
+  const fetchDefaults = { directory: join(directory, 'images'), env, keys: signingKeysOf(os), ensure }
+
   return new SlotController({
     engine,
     name: kind,
@@ -297,9 +298,9 @@ function slotsOf(
     drainer,
     prepare: async (target, signal, onProgress) => {
       using delayed = delayMissingImage(onProgress)
-      const fetching = { ...fetch, signal, progress: delayed.onProgress }
-      if (kind !== 'kairos') return await fetchForSystem(target, kind, fetching)
-      const image = await fetchImage(target, fetching)
+      const fetchOptions = { ...fetchDefaults, signal, progress: delayed.onProgress }
+      if (kind !== 'kairos') return await fetchForSystem(target, kind, fetchOptions)
+      const image = await fetchImage(target, fetchOptions)
       await conversions.copyRecordsOf(target.images.map(({ digest }) => digest))
       return image
     },
@@ -326,5 +327,5 @@ function slotFiles(root: string): string[] {
   return [active, passive].map((path) => join(root, path)).filter((path) => existsSync(path))
 }
 
-const keysOf = ({ keys }: OsUpdaterOptions['os']): MinisignKey[] =>
+const signingKeysOf = ({ keys }: OsUpdaterOptions['os']): MinisignKey[] =>
   keys.flatMap((text) => parseSigningKey(text) ?? [])

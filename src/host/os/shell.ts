@@ -14,9 +14,13 @@ export interface ProgramResult {
 
 export interface Shell {
   run(program: string, args: readonly string[], options?: RunOptions): Promise<ProgramResult>
+  /** Reads a text file. Returns null on any error. */
   read(path: string): Promise<string | null>
+  /** Writes a marker file, which disappears at the next reboot. */
   note(name: string, text: string): Promise<void>
+  /** Reads a marker file. Returns null if it has not been written in this boot. */
   noted(name: string): Promise<string | null>
+  /** Whether a binary is installed, given by its name or absolute path. */
   has(program: string): Promise<boolean>
 }
 
@@ -30,9 +34,9 @@ export const QUESTION_MS = 60_000
 /** The timeout for staging an image, long enough to download 5 GB at 2 Mbit/s. */
 export const STAGE_MS = 6 * 3_600_000
 /** The maximum number of bytes kept from the end of a program's stdout. Only log output is ever longer. */
-const OUTPUT_MAX = 4 * 1024 * 1024
-const STDERR_MAX = 4 * 1024
-const QUOTE_MAX = 500
+const STDOUT_BYTES_MAX = 4 * 1024 * 1024
+const STDERR_BYTES_MAX = 4 * 1024
+const QUOTED_LENGTH_MAX = 500
 
 export interface ShellOptions {
   readonly env: Readonly<Record<string, string | undefined>>
@@ -44,38 +48,41 @@ export interface ShellOptions {
   readonly root?: string
 }
 
-export function systemShell({ env, notes, root = '/' }: ShellOptions): Shell {
+export function systemShell({ env, notes: markerDirectory, root = '/' }: ShellOptions): Shell {
   return {
     run: async (program, args, { input = '', timeoutMs = QUESTION_MS } = {}) => {
-      await using asked = await anonymousFile(input)
-      await using answer = await anonymousFile()
-      await using log = await anonymousFile()
+      await using stdinFile = await anonymousFile(input)
+      await using stdoutFile = await anonymousFile()
+      await using stderrFile = await anonymousFile()
+
       const result = await runProgram(program, args, {
         timeoutMs,
         killDescendants: true,
-        stdio: [asked, answer, log],
+        stdio: [stdinFile, stdoutFile, stderrFile],
         env: { ...env, LC_ALL: 'C' },
       })
+
       if (result.exitCode !== null && !result.isTimedOut) {
-        const stdout = await readTail(answer, OUTPUT_MAX)
-        return { exitCode: result.exitCode, stdout, stderr: await readTail(log, STDERR_MAX) }
+        const stdout = await readTail(stdoutFile, STDOUT_BYTES_MAX)
+        return { exitCode: result.exitCode, stdout, stderr: await readTail(stderrFile, STDERR_BYTES_MAX) }
       }
+
       throw new SlotError(
         'MUSTER_E_SLOT_ADAPTER',
-        `${[program, ...args].join(' ')}: ${result.why}`.slice(0, QUOTE_MAX),
+        `${[program, ...args].join(' ')}: ${result.why}`.slice(0, QUOTED_LENGTH_MAX),
         `check that ${program} is installed, and that it works when you run it manually`,
       )
     },
     read: (path) => readFile(join(root, path), 'utf8').catch(() => null),
     note: async (name, text) => {
-      await mkdir(notes, { recursive: true, mode: 0o700 })
-      await writeFile(join(notes, name), text)
+      await mkdir(markerDirectory, { recursive: true, mode: 0o700 })
+      await writeFile(join(markerDirectory, name), text)
     },
-    noted: (name) => readFile(join(notes, name), 'utf8').catch(() => null),
+    noted: (name) => readFile(join(markerDirectory, name), 'utf8').catch(() => null),
     has: async (program) => {
       const paths = program.includes('/')
         ? [program]
-        : (env.PATH ?? '').split(delimiter).map((at) => join(at, program))
+        : (env.PATH ?? '').split(delimiter).map((directory) => join(directory, program))
       for (const path of paths) if (await isExecutable(path)) return true
       return false
     },
@@ -91,9 +98,9 @@ export async function runOrThrow(
   args: readonly string[],
   options?: RunOptions,
 ): Promise<string> {
-  const ended = await shell.run(program, args, options)
-  if (ended.exitCode === 0) return ended.stdout
-  throw toolError(program, args, ended)
+  const result = await shell.run(program, args, options)
+  if (result.exitCode === 0) return result.stdout
+  throw toolError(program, args, result)
 }
 
 export function toolError(
@@ -102,7 +109,7 @@ export function toolError(
   { exitCode, stdout, stderr }: ProgramResult,
 ): SlotError {
   // Some programs report errors on stdout (kairos-agent).
-  const output = (stderr.trim() || stdout.trim()).slice(-QUOTE_MAX)
+  const output = (stderr.trim() || stdout.trim()).slice(-QUOTED_LENGTH_MAX)
   if (RATE_LIMITED.test(output)) {
     return new SlotError(
       'MUSTER_E_SLOT_SOURCE',
@@ -110,6 +117,7 @@ export function toolError(
       `wait, then run \`muster rollout resume\`. To avoid the limit, configure ${program} with registry credentials or a local mirror`,
     )
   }
+
   return new SlotError(
     'MUSTER_E_SLOT_ADAPTER',
     `${[program, ...args].join(' ')} exited with code ${exitCode}: ${output}`,
@@ -117,9 +125,9 @@ export function toolError(
   )
 }
 
-export const unexpectedOutput = (program: string, why: string): SlotError =>
+export const unexpectedOutput = (program: string, reason: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_ADAPTER',
-    `cannot parse the output of ${program}: ${why.slice(0, QUOTE_MAX)}`,
+    `cannot parse the output of ${program}: ${reason.slice(0, QUOTED_LENGTH_MAX)}`,
     `muster may not support this version of ${program}`,
   )

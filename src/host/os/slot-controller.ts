@@ -34,39 +34,39 @@ export interface SlotControllerOptions extends RolloutStepActionsOptions {
   ): Promise<StageTarget>
   readonly health: HealthChecks
   levelsOf?(status: SlotStatus): Promise<SlotLevels>
-  onFacts(facts: OsFacts): void
+  onFacts(observed: OsFacts): void
   readonly pollMs?: number
   readonly upMs?: () => number
   readonly reserveBytes?: number
 }
 
-const POLL_MS = 5_000
+const POLL_INTERVAL_MS = 5_000
 /** The maximum delay before a failed upgrade action is retried, in poll intervals. A retry may read a whole image. */
 const BACKOFF_POLLS_MAX = 12
 /** Download progress is rounded to this many steps, to limit the status updates gossiped to other machines. */
-const STEPS = 20
+const PROGRESS_STEPS = 20
 
 export class SlotController {
   readonly #options: SlotControllerOptions
   readonly #loop: ControllerLoop
-  #order: OsOrder | null = null
+  #spec: OsOrder | null = null
   #problem: string | null = null
-  #isBegun = false
-  #reported: OsFacts | null = null
-  readonly #reserve: DiskReserve
-  readonly #booted: BootedImage
+  #hasBegun = false
+  #lastObserved: OsFacts | null = null
+  readonly #diskReserve: DiskReserve
+  readonly #bootedImage: BootedImage
 
   constructor(options: SlotControllerOptions) {
     this.#options = options
     const { directory, reserveBytes = RESERVE_BYTES } = options
-    this.#reserve = new DiskReserve(join(directory, 'reserve'), reserveBytes)
-    this.#booted = new BootedImage(options.engine, directory)
-    this.#loop = new ControllerLoop(this.#open())
+    this.#diskReserve = new DiskReserve(join(directory, 'reserve'), reserveBytes)
+    this.#bootedImage = new BootedImage(options.engine, directory)
+    this.#loop = new ControllerLoop(this.#createController())
   }
 
-  apply(order: OsOrder): void {
-    if (isDeepStrictEqual(order, this.#order)) return
-    this.#order = order
+  apply(spec: OsOrder): void {
+    if (isDeepStrictEqual(spec, this.#spec)) return
+    this.#spec = spec
     this.#loop.wake()
   }
 
@@ -74,42 +74,44 @@ export class SlotController {
     await Promise.all([this.#loop.stop(), this.#options.health.stop()])
   }
 
-  async #open(): Promise<Controller> {
-    const { directory, log, pollMs = POLL_MS } = this.#options
+  async #createController(): Promise<Controller> {
+    const { directory, log, pollMs = POLL_INTERVAL_MS } = this.#options
     const record = new RolloutStepRecord(directory, log)
-    const steps = new RolloutStepActions(this.#options, record, this.#booted)
+    const actions = new RolloutStepActions(this.#options, record, this.#bootedImage)
+
     return {
       reconcile: async (signal) => {
-        const order = this.#order
+        const spec = this.#spec
         await this.#begin()
-        if (order !== null) {
-          await steps.carryOut(order, { signal, fetch: (target) => this.#fetch(target, signal) })
+        if (spec !== null) {
+          await actions.carryOut(spec, { signal, fetch: (target) => this.#fetch(target, signal) })
         }
+
         this.#problem = null
-        await this.#report(record, order)
+        await this.#report(record, spec)
         return pollMs
       },
       onError: async (error, failures) => {
         this.#problem = errorText(error)
-        log('warn', 'slots.failed', { step: this.#order?.step.kind ?? 'none', message: this.#problem })
-        await this.#report(record, this.#order)
+        log('warn', 'slots.failed', { step: this.#spec?.step.kind ?? 'none', message: this.#problem })
+        await this.#report(record, this.#spec)
         return pollMs * Math.min(failures, BACKOFF_POLLS_MAX)
       },
     }
   }
 
-  async #report(record: RolloutStepRecord, order: OsOrder | null): Promise<void> {
+  async #report(record: RolloutStepRecord, spec: OsOrder | null): Promise<void> {
     try {
-      await this.#collectFacts(record, order)
+      await this.#observeAndPublish(record, spec)
     } catch (error) {
       this.#options.log('warn', 'slots.status-failed', { message: String(error) })
       // Publish the last known OS status together with the error, so that other machines can show why the rollout
       // waits.
-      const unknown = unreadable(this.#options.name, errorIn(error))
+      const unreadableState = unreadable(this.#options.name, errorIn(error))
       this.#publish({
-        ...(this.#reported ?? unknown),
-        ...(await windowFacts(order)),
-        problem: unknown.problem,
+        ...(this.#lastObserved ?? unreadableState),
+        ...(await windowFacts(spec)),
+        problem: unreadableState.problem,
       })
     }
   }
@@ -119,10 +121,10 @@ export class SlotController {
    * on every poll until muster confirms the image, because other programs may mark the boot as successful too early.
    */
   async #begin(): Promise<void> {
-    if (this.#isBegun && (this.#reported?.trial ?? null) === null) return
+    if (this.#hasBegun && (this.#lastObserved?.trial ?? null) === null) return
     try {
       await this.#options.engine.begin()
-      this.#isBegun = true
+      this.#hasBegun = true
     } catch (error) {
       this.#options.log('warn', 'slots.failed', { step: 'begin', message: String(error) })
     }
@@ -130,43 +132,49 @@ export class SlotController {
 
   async #fetch(target: OsRelease, signal: AbortSignal): Promise<StageTarget> {
     const image = await this.#options.prepare(target, signal, ({ bytes, size, problem }) => {
-      if (this.#reported === null) return
-      const step = (size ?? 0) / STEPS
+      if (this.#lastObserved === null) return
+      const stepBytes = (size ?? 0) / PROGRESS_STEPS
       const fetched =
-        size === null || size === 0 ? null : { bytes: Math.floor(Math.floor(bytes / step) * step), size }
-      this.#publish({ ...this.#reported, fetched, problem })
+        size === null || size === 0
+          ? null
+          : { bytes: Math.floor(Math.floor(bytes / stepBytes) * stepBytes), size }
+      this.#publish({ ...this.#lastObserved, fetched, problem })
     })
-    if (this.#reported?.fetched) this.#publish({ ...this.#reported, fetched: null, problem: null })
+
+    if (this.#lastObserved?.fetched) this.#publish({ ...this.#lastObserved, fetched: null, problem: null })
     return image
   }
 
-  async #collectFacts(record: RolloutStepRecord, order: OsOrder | null): Promise<void> {
-    const { engine, health, levelsOf, name, upMs = () => uptime() * 1_000 } = this.#options
+  async #observeAndPublish(record: RolloutStepRecord, spec: OsOrder | null): Promise<void> {
+    const { engine, health, levelsOf, name, upMs: uptimeMs = () => uptime() * 1_000 } = this.#options
     const { declares } = engine
-    const status = await this.#booted.status()
+    const status = await this.#bootedImage.status()
     await record.observe(status)
+
     const { state } = record
     const { booted } = status
     const isLeaving = state.kind === 'leaving'
-    await this.#reserve.follow(status, isLeaving)
-    const isHere = order !== null && order.target !== null && isImageOf(order.target, booted.digest)
-    const image = recordedImageOf(order?.target ?? null, record.image)
+    await this.#diskReserve.follow(status, isLeaving)
+
+    const isTargetBooted = spec !== null && spec.target !== null && isImageOf(spec.target, booted.digest)
+    const image = recordedImageOf(spec?.target ?? null, record.image)
     const isTrial = state.kind === 'trial' || isLeaving
+
     this.#publish({
       engine: name,
       booted,
-      staged: isHere ? order.number : stagedIn(status, image, declares.stageArms),
+      staged: isTargetBooted ? spec.number : stagedIn(status, image, declares.stageArms),
       isReversible: status.reversible !== null,
       ...(levelsOf && { levels: await levelsOf(status) }),
       fetched: null,
-      ...(await windowFacts(order)),
+      ...(await windowFacts(spec)),
       drained: drainedFor(state, status, declares),
       armed: armedIn(state, status, declares),
       armedVersion: armedVersionIn(status),
       trial: isTrial ? state.attempt : null,
       isOrdered: isTrial && state.isOrdered,
       isLeaving,
-      trialForMs: isTrial ? Math.round(upMs()) : 0,
+      trialForMs: isTrial ? Math.round(uptimeMs()) : 0,
       failedCheck: health.failure() ?? ((isTrial && this.#options.carried?.check()) || null),
       fallback:
         state.kind === 'refused' || state.kind === 'fallen'
@@ -176,11 +184,13 @@ export class SlotController {
     })
   }
 
-  #publish(facts: OsFacts): void {
-    const { trialForMs: _, ...lasting } = facts
-    const { trialForMs: __, ...before } = this.#reported ?? facts
-    if (this.#reported !== null && isDeepStrictEqual(lasting, before)) return
-    this.#reported = facts
-    this.#options.onFacts(facts)
+  /** Reports the observed state if it has changed. The running duration of a trial boot does not count as a change. */
+  #publish(observed: OsFacts): void {
+    const { trialForMs: _, ...comparableState } = observed
+    const { trialForMs: __, ...previousState } = this.#lastObserved ?? observed
+    if (this.#lastObserved !== null && isDeepStrictEqual(comparableState, previousState)) return
+
+    this.#lastObserved = observed
+    this.#options.onFacts(observed)
   }
 }

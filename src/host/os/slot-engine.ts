@@ -87,7 +87,9 @@ export interface EngineTraits {
   readonly stageArms: boolean
   /** Whether the OS confirms a boot by itself. If so, muster must explicitly roll back an unhealthy image. */
   readonly confirmsItself: boolean
+  /** Whether scheduling the trial boot also reboots the machine. */
   readonly armReboots: boolean
+  /** Whether a rollback also reboots the machine. */
   readonly rollbackReboots: boolean
 }
 
@@ -139,7 +141,9 @@ export interface SlotEngine {
   stagedRoot?(): Promise<StagedRoot | null>
   /** Schedules a trial boot of the staged image. The image becomes permanent only when it is confirmed. */
   arm(trial: TrialBoot): Promise<void>
+  /** Makes the image that is on trial permanent. */
   confirm(attempt: number): Promise<void>
+  /** Replaces the recovery image with the confirmed running image. Returns whether it did. */
   renewRecovery?(): Promise<boolean>
   /** After a confirmed upgrade, schedules a trial of the new boot loader configuration. Returns whether it did. */
   renewBootConfig?(): Promise<boolean>

@@ -17,8 +17,8 @@ import type { SlotStatus } from './slot-engine.ts'
  * The format level that muster supports in each known OS image, as [image digest, level] pairs, oldest first. The image
  * that the machine was installed with has a null digest.
  */
-const notesSchema = z.array(z.tuple([z.string().nullable(), levelSchema])).catch([])
-const NOTES_MAX = 32
+const imageLevelsSchema = z.array(z.tuple([z.string().nullable(), levelSchema])).catch([])
+const IMAGE_LEVELS_MAX = 32
 
 /**
  * Returns a function that records the running image's format level and reports the levels of the other slots.
@@ -26,31 +26,35 @@ const NOTES_MAX = 32
  */
 export function trackSlotLevels(directory: string, isNew: boolean) {
   const path = join(directory, 'levels.json')
-  let notes: Map<string | null, number> | null = null
+  let levelsByDigest: Map<string | null, number> | null = null
+
   return async ({
     booted,
     slots,
     reversible,
   }: Pick<SlotStatus, 'booted' | 'slots' | 'reversible'>): Promise<SlotLevels> => {
-    notes ??= new Map(notesSchema.parse(jsonOrNull(await readFile(path, 'utf8').catch(() => ''))))
-    if (notes.get(booted.digest) !== LEVEL && (booted.digest !== null || isNew)) {
-      notes.set(booted.digest, LEVEL)
+    levelsByDigest ??= new Map(
+      imageLevelsSchema.parse(jsonOrNull(await readFile(path, 'utf8').catch(() => ''))),
+    )
+    if (levelsByDigest.get(booted.digest) !== LEVEL && (booted.digest !== null || isNew)) {
+      levelsByDigest.set(booted.digest, LEVEL)
       // Save the images' format levels, but ignore write errors, so that the OS status is still reported on a full
       // disk. An image without a saved level is assumed to support only the lowest level, which merely causes a
       // warning.
-      const text = JSON.stringify([...notes].slice(-NOTES_MAX))
+      const text = JSON.stringify([...levelsByDigest].slice(-IMAGE_LEVELS_MAX))
       await makeDirectoryDurably(directory)
         .then(() => writeDurably(path, text))
         .catch(() => undefined)
     }
-    const others = slots
+
+    const otherSlots = slots
       .filter(({ slot, state }) => slot !== booted.slot && state !== 'empty' && state !== 'bad')
-      .map(({ slot, digest }) => ({ slot, level: notes?.get(digest) ?? FIRST_LEVEL }))
-    const systems = others.filter(({ slot }) => slot !== 'recovery').map(({ level }) => level)
-    const isUnlisted = systems.length === 0 && (reversible !== null || slots.length === 0)
+      .map(({ slot, digest }) => ({ slot, level: levelsByDigest?.get(digest) ?? FIRST_LEVEL }))
+    const fallbackLevels = otherSlots.filter(({ slot }) => slot !== 'recovery').map(({ level }) => level)
+    const isUnlisted = fallbackLevels.length === 0 && (reversible !== null || slots.length === 0)
     return {
-      fallback: isUnlisted ? FIRST_LEVEL : Math.min(LEVEL, ...systems),
-      recovery: others.find(({ slot }) => slot === 'recovery')?.level ?? null,
+      fallback: isUnlisted ? FIRST_LEVEL : Math.min(LEVEL, ...fallbackLevels),
+      recovery: otherSlots.find(({ slot }) => slot === 'recovery')?.level ?? null,
     }
   }
 }

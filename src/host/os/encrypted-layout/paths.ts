@@ -37,7 +37,7 @@ export type DiskPlaces = ReturnType<typeof diskPlaces>
 export const isEncrypted = (root: string): boolean => existsSync(diskPlaces(root).device)
 
 /** Returns the files (path on COS_OEM, content) that enable encryption in a disk image. */
-export const encryptionFiles = (publicHalf: string): [string, string][] => [
+export const encryptionFiles = (publicKey: string): [string, string][] => [
   [`${ENCRYPTED_FOLDER}/new`, ''],
-  [`${ENCRYPTED_FOLDER}/recovery.jwk`, publicHalf],
+  [`${ENCRYPTED_FOLDER}/recovery.jwk`, publicKey],
 ]

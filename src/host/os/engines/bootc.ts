@@ -19,7 +19,7 @@ import { parseToolOutput } from './tool-output.ts'
 export const OSTREE_BOOTED = '/run/ostree-booted'
 const COMPOSEFS_STAGED = '/run/composefs/staged-deployment'
 
-const entrySchema = z
+const deploymentSchema = z
   .object({
     image: z.object({ imageDigest: z.string(), version: z.string().nullish() }).nullable(),
     /** The OSTree commit of the deployment. Absent with bootc's composefs backend. */
@@ -30,9 +30,9 @@ const entrySchema = z
   .nullable()
 const statusSchema = z.object({
   status: z.object({
-    staged: entrySchema,
-    booted: entrySchema,
-    rollback: entrySchema,
+    staged: deploymentSchema,
+    booted: deploymentSchema,
+    rollback: deploymentSchema,
     rollbackQueued: z.boolean().nullish(),
   }),
 })
@@ -53,22 +53,26 @@ export class BootcTool implements SlotTool {
 
   async facts(): Promise<ToolFacts> {
     const { staged, booted, rollback, rollbackQueued } = await this.#status()
+
     // A staged image comes first in the boot order, even if a rollback was queued earlier.
-    const order = rollbackQueued === true ? [staged, rollback, booted] : [staged, booted, rollback]
-    const first = order.filter((entry) => entry?.downloadOnly !== true).map(digestOf)
+    const bootOrder = rollbackQueued === true ? [staged, rollback, booted] : [staged, booted, rollback]
+    const bootableDigests = bootOrder.filter((deployment) => deployment?.downloadOnly !== true).map(digestOf)
+
     return {
       booted: digestOf(booted),
-      next: { slot: first.find((digest) => digest !== null) ?? null, once: false },
-      slots: order.flatMap((entry) => {
-        const digest = digestOf(entry)
+      next: { slot: bootableDigests.find((digest) => digest !== null) ?? null, once: false },
+      slots: bootOrder.flatMap((deployment) => {
+        const digest = digestOf(deployment)
         if (digest === null) return []
-        return [{ slot: digest, digest, version: entry?.image?.version ?? null, state: 'unknown' as const }]
+        return [
+          { slot: digest, digest, version: deployment?.image?.version ?? null, state: 'unknown' as const },
+        ]
       }),
     }
   }
 
   prefetch(): Promise<void> {
-    return this.#requireUndisturbed()
+    return this.#requireNoOtherUpdater()
   }
 
   async stage(target: StageTarget): Promise<string | null> {
@@ -80,12 +84,14 @@ export class BootcTool implements SlotTool {
         'for example: REGISTRY/NAME@DIGEST',
       )
     }
-    await this.#requireUndisturbed()
+
+    await this.#requireNoOtherUpdater()
     await selectingNextBoot(this.#shell, this, () =>
       ref === null
         ? withLayout(this.#shell, target, (layout) => this.#switch('--transport', 'oci', layout))
         : this.#switch(ref),
     )
+
     const { booted, next } = await this.facts()
     return next.slot === booted ? null : next.slot
   }
@@ -98,7 +104,8 @@ export class BootcTool implements SlotTool {
 
   async rootOf(slot: string): Promise<string | null> {
     const { staged, booted, rollback } = await this.#status()
-    const commit = [staged, booted, rollback].find((entry) => digestOf(entry) === slot)?.ostree?.checksum
+    const commit = [staged, booted, rollback].find((deployment) => digestOf(deployment) === slot)?.ostree
+      ?.checksum
     return commit === undefined ? null : await deploymentOf(this.#shell, commit)
   }
 
@@ -113,6 +120,7 @@ export class BootcTool implements SlotTool {
   async rollback({ from }: ArmedSlot): Promise<void> {
     const { booted, next } = await this.facts()
     if (from !== null && next.slot === from) return
+
     const { staged, rollbackQueued } = await this.#status()
     // `bootc rollback` swaps the boot order of the two installed deployments. If the rollback target already comes
     // first, a swap would select the wrong deployment, so only the staged image is discarded.
@@ -126,8 +134,9 @@ export class BootcTool implements SlotTool {
   }
 
   /** Throws if another program would reboot the machine, or has staged an image that `bootc switch` would discard. */
-  async #requireUndisturbed(): Promise<void> {
+  async #requireNoOtherUpdater(): Promise<void> {
     await rejectAutoRebooters(this.#shell)
+
     const { staged, booted } = await this.#status()
     const slot = digestOf(staged)
     if (slot === null || slot === digestOf(booted) || staged?.downloadOnly === true) return
@@ -150,5 +159,5 @@ export class BootcTool implements SlotTool {
   }
 }
 
-const digestOf = (entry: z.infer<typeof entrySchema>): string | null =>
-  entry?.image?.imageDigest.replace(/^sha256:/, '') ?? null
+const digestOf = (deployment: z.infer<typeof deploymentSchema>): string | null =>
+  deployment?.image?.imageDigest.replace(/^sha256:/, '') ?? null

@@ -31,26 +31,34 @@ export interface EngineContext {
   readonly root: string
 }
 
-const RECORD = 'slots.json'
+const SLOT_RECORD_FILE = 'slots.json'
 
 export async function detectSlots(machine: EngineContext, settings: SlotsSettings): Promise<SlotKind> {
   const { shell } = machine
   if (settings.slots !== 'auto') return settings.slots
   if (settings.exec !== null) return 'exec'
+
   const commandLine = (await shell.read('/proc/cmdline')) ?? ''
   if ((await shell.read('/etc/kairos-release')) !== null) {
     return isUki(commandLine) ? 'kairos-agent' : 'kairos'
   }
   // A non-Kairos system that boots with muster's GRUB configuration uses the Kairos slot layout too.
   if (bootedSlot(commandLine) !== null) return 'kairos'
+
   if ((await shell.has('rauc')) && (await shell.read('/etc/rauc/system.conf')) !== null) return 'rauc'
-  if ((await shell.has('bootc')) && (await isImageBased(shell)) && !(await isByRpmOstree(machine))) {
+  if (
+    (await shell.has('bootc')) &&
+    (await isImageBased(shell)) &&
+    !(await wasUpgradedWithRpmOstree(machine))
+  ) {
     return 'bootc'
   }
+
   const hasOstree = (await shell.read(OSTREE_BOOTED)) !== null
   if (hasOstree && (await shell.has('rpm-ostree'))) return 'rpm-ostree'
   if (hasOstree && (await shell.has('atomic'))) return 'atomic'
   if (hasOstree && (await shell.has('ostree'))) return 'ostree'
+
   if (await shell.has('flatcar-update')) return 'flatcar'
   if (await shell.has('transactional-update')) return 'transactional-update'
   if ((await shell.has('k3os')) && /k3os/i.test((await shell.read('/etc/os-release')) ?? '')) return 'k3os'
@@ -61,25 +69,25 @@ export async function detectSlots(machine: EngineContext, settings: SlotsSetting
 }
 
 /** Matches the status of an image-based host. On a commit-based host, `booted.image` is null (bootc: status.rs). */
-const bootcSchema = z.object({
+const imageBasedStatusSchema = z.object({
   status: z.object({ booted: z.object({ image: z.object({}), incompatible: z.literal(false).optional() }) }),
 })
 
 /** Returns whether bootc can manage this host, which must run a container image without layered packages. */
 async function isImageBased(shell: Shell): Promise<boolean> {
   const { exitCode, stdout } = await shell.run('bootc', ['status', '--json'])
-  return exitCode === 0 && bootcSchema.safeParse(jsonOrNull(stdout)).success
+  return exitCode === 0 && imageBasedStatusSchema.safeParse(jsonOrNull(stdout)).success
 }
 
 /**
  * Whether muster did the last OS upgrade with rpm-ostree. If so, muster must not switch to bootc, because the upgrade
  * is recorded by its OSTree commit and bootc identifies deployments by image.
  */
-async function isByRpmOstree({ shell, stateDirectory }: EngineContext): Promise<boolean> {
-  const last = await lastArmed(join(stateDirectory, RECORD))
-  if (last === null || !(await shell.has('rpm-ostree'))) return false
+async function wasUpgradedWithRpmOstree({ shell, stateDirectory }: EngineContext): Promise<boolean> {
+  const lastArmedSlot = await lastArmed(join(stateDirectory, SLOT_RECORD_FILE))
+  if (lastArmedSlot === null || !(await shell.has('rpm-ostree'))) return false
   const { slots } = await (await RpmOstreeTool.start(shell)).facts()
-  return slots.some(({ slot }) => slot === last)
+  return slots.some(({ slot }) => slot === lastArmedSlot)
 }
 
 export async function engineOf(
@@ -92,20 +100,21 @@ export async function engineOf(
     const stages = await kairosStages(shell, join(root, 'run/cos/new-root'))
     return new KairosEngine({ ...(await installedSlots(root)), stages, grubConfig: GRUB_CONFIG })
   }
-  const tool = await toolFor(kind, machine, settings)
 
-  const bootId = async (): Promise<string> =>
+  const tool = await startTool(kind, machine, settings)
+
+  const readBootId = async (): Promise<string> =>
     ((await shell.read('/proc/sys/kernel/random/boot_id')) ?? '').trim()
 
-  return new ToolEngine({ tool, path: join(stateDirectory, RECORD), bootId })
+  return new ToolEngine({ tool, path: join(stateDirectory, SLOT_RECORD_FILE), bootId: readBootId })
 }
 
-async function toolFor(
+async function startTool(
   kind: Exclude<SlotKind, 'kairos' | 'none'>,
   { shell, stateDirectory }: EngineContext,
   settings: SlotsSettings,
 ): Promise<SlotTool> {
-  const missing = (key: string): SlotError =>
+  const missingSettingError = (key: string): SlotError =>
     new SlotError(
       'MUSTER_E_SLOT_UNSUPPORTED',
       `os.slots is ${kind}, but os.${key} is not set`,
@@ -114,10 +123,10 @@ async function toolFor(
 
   switch (kind) {
     case 'exec':
-      if (settings.exec === null) throw missing('exec')
+      if (settings.exec === null) throw missingSettingError('exec')
       return await ExecTool.start(settings.exec, shell)
     case 'talos':
-      if (settings.talosNode === null) throw missing('talos_node')
+      if (settings.talosNode === null) throw missingSettingError('talos_node')
       return await TalosTool.start(shell, settings.talosNode)
     case 'kairos-agent':
       return await KairosAgentTool.start(shell)

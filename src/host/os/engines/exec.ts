@@ -12,17 +12,17 @@ import {
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 
-const text = z.string().min(1).max(256)
+const shortText = z.string().min(1).max(256)
 
 const statusSchema = z.object({
-  booted: z.object({ slot: text.nullable() }),
-  next: z.object({ slot: text.nullable(), once: z.boolean() }),
+  booted: z.object({ slot: shortText.nullable() }),
+  next: z.object({ slot: shortText.nullable(), once: z.boolean() }),
   slots: z
     .array(
       z.object({
-        slot: text,
-        digest: text.nullable(),
-        version: text.nullable(),
+        slot: shortText,
+        digest: shortText.nullable(),
+        version: shortText.nullable(),
         state: z.enum(['good', 'trial', 'bad', 'empty', 'unknown']),
         /** The path of the image in this slot. muster may read it to avoid downloading the same data again. */
         content: z.string().startsWith('/').max(4_096).optional(),
@@ -47,11 +47,11 @@ const statusSchema = z.object({
     .optional(),
 })
 
-const stagedSchema = z.object({ slot: text })
-const nothingSchema = z.object({})
+const stagedSchema = z.object({ slot: shortText })
+const emptySchema = z.object({})
 
-const NOT_SUPPORTED = 2
-const LATER = 75
+const EXIT_NOT_SUPPORTED = 2
+const EXIT_RETRY_LATER = 75
 
 export class ExecTool implements SlotTool {
   readonly name: string
@@ -82,52 +82,54 @@ export class ExecTool implements SlotTool {
   }
 
   async stage({ ref, path, digest, version, size }: StageTarget): Promise<string> {
-    const asked = { ref, path, digest, version, size }
-    return (await this.#call('stage', asked, stagedSchema, STAGE_MS)).slot
+    const request = { ref, path, digest, version, size }
+    return (await this.#call('stage', request, stagedSchema, STAGE_MS)).slot
   }
 
   async arm({ slot, digest, attempt }: ArmedSlot): Promise<void> {
-    await this.#call('arm', { slot, digest, attempt }, nothingSchema, QUESTION_MS)
+    await this.#call('arm', { slot, digest, attempt }, emptySchema, QUESTION_MS)
   }
 
   async confirm({ slot, digest, attempt }: ArmedSlot): Promise<void> {
-    await this.#call('confirm', { slot, digest, attempt }, nothingSchema, QUESTION_MS)
+    await this.#call('confirm', { slot, digest, attempt }, emptySchema, QUESTION_MS)
   }
 
   async rollback({ slot, digest, attempt, from }: ArmedSlot, reason: string): Promise<void> {
-    await this.#call('rollback', { slot, digest, attempt, from, reason }, nothingSchema, QUESTION_MS)
+    await this.#call('rollback', { slot, digest, attempt, from, reason }, emptySchema, QUESTION_MS)
   }
 
   async #call<T>(command: string, document: object, schema: z.ZodType<T>, timeoutMs: number): Promise<T> {
     const input = `${JSON.stringify(document)}\n`
-    const ended = await this.#shell.run(this.#program, [command], { input, timeoutMs })
-    if (ended.exitCode !== 0) throw refusal(this.#program, command, ended)
-    let answer: unknown
+    const result = await this.#shell.run(this.#program, [command], { input, timeoutMs })
+    if (result.exitCode !== 0) throw errorForExitCode(this.#program, command, result)
+
+    let response: unknown
     try {
-      answer = JSON.parse(ended.stdout)
+      response = JSON.parse(result.stdout)
     } catch {
       throw unexpectedOutput(this.#program, `${command} printed no JSON document`)
     }
-    const parsed = schema.safeParse(answer)
+
+    const parsed = schema.safeParse(response)
     if (parsed.success) return parsed.data
     throw unexpectedOutput(this.#program, `${command}: ${z.prettifyError(parsed.error)}`)
   }
 }
 
-function refusal(program: string, command: string, ended: ProgramResult): SlotError {
-  if (ended.exitCode === NOT_SUPPORTED) {
+function errorForExitCode(program: string, command: string, result: ProgramResult): SlotError {
+  if (result.exitCode === EXIT_NOT_SUPPORTED) {
     return new SlotError(
       'MUSTER_E_SLOT_UNSUPPORTED',
       `${program} does not support ${command}`,
       'the program must implement all five subcommands described in docs/operating-systems.md',
     )
   }
-  if (ended.exitCode === LATER) {
+  if (result.exitCode === EXIT_RETRY_LATER) {
     return new SlotError(
       'MUSTER_E_SLOT_LATER',
-      `${program} cannot run \`${command}\` now: ${ended.stderr.trim().slice(-200) || 'no reason given'}`,
+      `${program} cannot run \`${command}\` now: ${result.stderr.trim().slice(-200) || 'no reason given'}`,
       'muster retries automatically',
     )
   }
-  return toolError(program, [command], ended)
+  return toolError(program, [command], result)
 }

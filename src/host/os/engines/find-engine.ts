@@ -20,12 +20,12 @@ export interface SearchOptions {
   readonly againMs?: number
 }
 
-const RETRY_MS = 10_000
+const RETRY_DELAY_MS = 10_000
 
 export async function searchEngine(
   machine: EngineContext,
   settings: SlotsSettings,
-  { signal, onError, againMs = RETRY_MS }: SearchOptions,
+  { signal, onError, againMs: retryDelayMs = RETRY_DELAY_MS }: SearchOptions,
 ): Promise<FoundEngine | null> {
   let lastMessage: string | null = null
   while (!signal.aborted) {
@@ -37,7 +37,7 @@ export async function searchEngine(
       if (failure.message !== lastMessage) onError(failure)
       lastMessage = failure.message
     }
-    await sleep(againMs, undefined, { signal }).catch(() => undefined)
+    await sleep(retryDelayMs, undefined, { signal }).catch(() => undefined)
   }
   return null
 }
@@ -48,6 +48,7 @@ export function errorIn(error: unknown): SlotError {
   return new SlotError('MUSTER_E_SLOT_IO', message, 'see the log', { cause: error })
 }
 
+/** Builds the observed OS state that a machine reports while its slots cannot be read. */
 export const unreadable = (engine: string, { message, hint }: SlotError): OsFacts => ({
   engine,
   booted: { slot: null, digest: null, version: null },

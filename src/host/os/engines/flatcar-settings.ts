@@ -8,8 +8,8 @@ import { runOrThrow, type Shell } from '../shell.ts'
 
 export const UPDATE_ENGINE = 'update-engine.service'
 export const REBOOT_REQUIRED = '/run/reboot-required'
-const CONFIG = '/etc/flatcar/update.conf'
-const DOWNLOADS = '/var/tmp/flatcar-update'
+const UPDATE_CONF = '/etc/flatcar/update.conf'
+const DOWNLOAD_DIRECTORY = '/var/tmp/flatcar-update'
 /** Matches the lines that flatcar-update writes. Any other server was set by the owner. */
 const TEMPORARY_SERVER = /^SERVER=(?:disabled|http:\/\/localhost:\d+\/update)$/
 
@@ -24,7 +24,7 @@ export type FlatcarSettings = z.infer<typeof flatcarSettingsSchema>
 export async function readFlatcarSettings(shell: Shell): Promise<FlatcarSettings> {
   const { stdout } = await shell.run('systemctl', ['is-enabled', UPDATE_ENGINE])
   return {
-    serverLines: (await configLines(shell)).filter((line) => line.includes('SERVER=')),
+    serverLines: (await readConfigLines(shell)).filter((line) => line.includes('SERVER=')),
     unitState: stdout.trim(),
     isRebootRequired: (await shell.read(REBOOT_REQUIRED)) !== null,
   }
@@ -37,27 +37,34 @@ export async function restoreFlatcarSettings(shell: Shell, saved: FlatcarSetting
     await runOrThrow(shell, 'systemctl', ['mask', '--now', ...scope, UPDATE_ENGINE])
   }
 
-  const lines = await configLines(shell)
-  const kept = lines.filter((line) => !TEMPORARY_SERVER.test(line))
-  const isEditedSince = kept.some((line) => line.startsWith('SERVER='))
-  const missing = saved.serverLines.filter((line) => !kept.includes(line))
-  const restored = [...kept, ...missing.filter((line) => !isEditedSince || !line.startsWith('SERVER='))]
-  if (restored.join('\n') !== lines.join('\n')) await writeConfig(shell, restored)
+  const lines = await readConfigLines(shell)
+  const keptLines = lines.filter((line) => !TEMPORARY_SERVER.test(line))
+  const hasOwnerSetServer = keptLines.some((line) => line.startsWith('SERVER='))
+  const missingServerLines = saved.serverLines.filter((line) => !keptLines.includes(line))
+  const restoredLines = [
+    ...keptLines,
+    ...missingServerLines.filter((line) => !hasOwnerSetServer || !line.startsWith('SERVER=')),
+  ]
+  if (restoredLines.join('\n') !== lines.join('\n')) await writeConfig(shell, restoredLines)
 
-  await runOrThrow(shell, 'rm', ['-rf', DOWNLOADS, ...(saved.isRebootRequired ? [] : [REBOOT_REQUIRED])])
+  await runOrThrow(shell, 'rm', [
+    '-rf',
+    DOWNLOAD_DIRECTORY,
+    ...(saved.isRebootRequired ? [] : [REBOOT_REQUIRED]),
+  ])
 }
 
-async function configLines(shell: Shell): Promise<string[]> {
-  const text = (await shell.read(CONFIG)) ?? ''
+async function readConfigLines(shell: Shell): Promise<string[]> {
+  const text = (await shell.read(UPDATE_CONF)) ?? ''
   return text === '' ? [] : text.replace(/\n$/, '').split('\n')
 }
 
 /** Replaces update.conf atomically. The copy keeps the file's mode, because the file may contain a password. */
 async function writeConfig(shell: Shell, lines: readonly string[]): Promise<void> {
-  const temporary = `${CONFIG}.new`
+  const temporary = `${UPDATE_CONF}.new`
   const input = lines.map((line) => `${line}\n`).join('')
-  if ((await shell.read(CONFIG)) !== null) await runOrThrow(shell, 'cp', ['-p', CONFIG, temporary])
+  if ((await shell.read(UPDATE_CONF)) !== null) await runOrThrow(shell, 'cp', ['-p', UPDATE_CONF, temporary])
   await runOrThrow(shell, 'dd', [`of=${temporary}`, 'conv=fsync'], { input })
-  await runOrThrow(shell, 'mv', [temporary, CONFIG])
+  await runOrThrow(shell, 'mv', [temporary, UPDATE_CONF])
   await runOrThrow(shell, 'sync', ['/etc/flatcar'])
 }

@@ -23,25 +23,25 @@ import {
 import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts, ToolSlot } from './tool.ts'
 
-const LABELS = ['USR-A', 'USR-B'] as const
-const RELEASE = /^\d+\.\d+\.\d+$/
-const IDLE = 'UPDATE_STATUS_IDLE'
-const NEEDS_REBOOT = 'UPDATE_STATUS_UPDATED_NEED_REBOOT'
+const PARTITION_LABELS = ['USR-A', 'USR-B'] as const
+const RELEASE_NUMBER = /^\d+\.\d+\.\d+$/
+const STATUS_IDLE = 'UPDATE_STATUS_IDLE'
+const STATUS_NEEDS_REBOOT = 'UPDATE_STATUS_UPDATED_NEED_REBOOT'
 /** Matches the update_engine states in which the inactive partition is being, or has been, overwritten. */
-const WRITING = /^UPDATE_STATUS_(DOWNLOADING|VERIFYING|FINALIZING|UPDATED_NEED_REBOOT)$/
+const STATUS_WRITING = /^UPDATE_STATUS_(DOWNLOADING|VERIFYING|FINALIZING|UPDATED_NEED_REBOOT)$/
 /** The candidates for the two local ports on which flatcar-update serves the payload to update_engine. */
-const PORTS = Array.from({ length: 100 }, (_, i) => 9_090 + i)
+const CANDIDATE_PORTS = Array.from({ length: 100 }, (_, i) => 9_090 + i)
 
 /** The state before an upgrade, which is kept until the upgrade is confirmed or undone. */
-const savedSchema = z.object({
+const savedStateSchema = z.object({
   settings: flatcarSettingsSchema,
   /** The inactive partition and a hash of its start. Null once an update has been written completely. */
-  spare: z.object({ label: z.enum(LABELS), hash: z.string() }).nullable(),
+  spare: z.object({ label: z.enum(PARTITION_LABELS), hash: z.string() }).nullable(),
 })
-type Saved = z.infer<typeof savedSchema>
+type SavedState = z.infer<typeof savedStateSchema>
 
 interface Partition {
-  readonly label: (typeof LABELS)[number]
+  readonly label: (typeof PARTITION_LABELS)[number]
   readonly device: string
   readonly priority: number
   readonly tries: number
@@ -52,27 +52,28 @@ export class FlatcarTool implements SlotTool {
   readonly name = 'flatcar-update'
   readonly declares = { ...NO_TRAITS, stageArms: true, confirmsItself: true }
   readonly #shell: Shell
-  readonly #savedPath: string
+  readonly #savedStatePath: string
 
   constructor(shell: Shell, stateDirectory: string) {
     this.#shell = shell
-    this.#savedPath = join(stateDirectory, 'flatcar-before.json')
+    this.#savedStatePath = join(stateDirectory, 'flatcar-before.json')
   }
 
   async facts(): Promise<ToolFacts> {
-    const { booted, partitions } = await this.#partitions()
+    const { booted, partitions } = await this.#readPartitions()
     const version =
       /^VERSION=["']?([^"'\n]+)/m.exec((await this.#shell.read('/etc/os-release')) ?? '')?.[1] ?? null
-    const [first] = partitions.filter(isBootable).sort((a, b) => b.priority - a.priority)
+    const [nextPartition] = partitions.filter(isBootable).sort((a, b) => b.priority - a.priority)
+
     return {
       booted: booted?.label ?? null,
-      next: { slot: first?.label ?? null, once: first?.successful === false },
+      next: { slot: nextPartition?.label ?? null, once: nextPartition?.successful === false },
       slots: partitions.map(
         (partition): ToolSlot => ({
           slot: partition.label,
           digest: null,
           version: partition === booted ? version : null,
-          state: stateOf(partition),
+          state: slotStateOf(partition),
         }),
       ),
     }
@@ -80,7 +81,7 @@ export class FlatcarTool implements SlotTool {
 
   /** A partition has no digest, but a release number that muster installed must be the version that it boots. */
   isOverwritten({ version }: ToolSlot, digest: string): boolean {
-    return version !== null && RELEASE.test(digest) && version !== digest
+    return version !== null && RELEASE_NUMBER.test(digest) && version !== digest
   }
 
   async prefetch(): Promise<void> {
@@ -90,109 +91,126 @@ export class FlatcarTool implements SlotTool {
 
   /** Writes a Flatcar release to the inactive partition. `ref` is its version, and `path` an optional payload file. */
   async stage({ ref, version, path }: StageTarget): Promise<string> {
-    const to = ref ?? version
-    if (to === null) {
+    const targetVersion = ref ?? version
+    if (targetVersion === null) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
         'flatcar-update requires a target version',
         'specify the version number of a Flatcar release',
       )
     }
+
     await this.#rejectOtherRebooters()
     await this.#refuseOtherUpdate()
-    await this.#discardPending()
+    await this.#discardPendingUpdate()
     await this.undoStage()
 
     const settings = await readFlatcarSettings(this.#shell)
-    await this.#save({ settings, spare: await this.#spare() })
-    await selectingNextBoot(this.#shell, this, () => this.#update(to, path))
-    await this.#save({ settings, spare: null })
+    await this.#saveState({ settings, spare: await this.#fingerprintSpare() })
+    await selectingNextBoot(this.#shell, this, () => this.#runUpdate(targetVersion, path))
+    await this.#saveState({ settings, spare: null })
     return (await this.facts()).next.slot ?? 'no partition'
   }
 
   async undoStage(): Promise<void> {
-    const saved = readJsonFile(this.#savedPath, savedSchema)
-    if (saved === null) return
-    await restoreFlatcarSettings(this.#shell, saved.settings)
+    const savedState = readJsonFile(this.#savedStatePath, savedStateSchema)
+    if (savedState === null) return
+    await restoreFlatcarSettings(this.#shell, savedState.settings)
 
     // update_engine verifies a payload only after writing it, and leaves the partition's flags unchanged if that fails.
-    const spare = saved.spare === null ? null : await this.#spare()
-    const isChanged = spare !== null && spare.label === saved.spare?.label && spare.hash !== saved.spare.hash
+    const spare = savedState.spare === null ? null : await this.#fingerprintSpare()
+    const isChanged =
+      spare !== null && spare.label === savedState.spare?.label && spare.hash !== savedState.spare.hash
     if (isChanged && (await this.facts()).next.slot !== spare.label) {
-      await runOrThrow(this.#shell, 'cgpt', ['add', '-P0', '-S0', '-T0', pathOf(spare.label)])
+      await runOrThrow(this.#shell, 'cgpt', ['add', '-P0', '-S0', '-T0', partitionPath(spare.label)])
     }
-    await removeDurably(this.#savedPath)
+
+    await removeDurably(this.#savedStatePath)
   }
 
   async confirm(): Promise<void> {
     await runOrThrow(this.#shell, 'flatcar-setgoodroot', [])
-    await removeDurably(this.#savedPath)
+    await removeDurably(this.#savedStatePath)
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
-    const { partitions } = await this.#partitions()
-    const tried = partitions.find(({ label }) => label === slot)
-    if (tried === undefined || tried.tries > 0 || tried.successful) return null
+    const { partitions } = await this.#readPartitions()
+    const trialPartition = partitions.find(({ label }) => label === slot)
+    if (trialPartition === undefined || trialPartition.tries > 0 || trialPartition.successful) return null
     return { reason: 'died', evidence: `${slot} used up its boot attempts without a successful boot` }
   }
 
   async rollback({ from }: ArmedSlot): Promise<void> {
-    const { booted, partitions } = await this.#partitions()
-    const previous = partitions.find(({ label }) => label === from)
-    if (previous === undefined) {
+    const { booted, partitions } = await this.#readPartitions()
+    const previousPartition = partitions.find(({ label }) => label === from)
+    if (previousPartition === undefined) {
       throw new SlotError(
         'MUSTER_E_SLOT_LAYOUT',
         'cannot roll back: the previous OS version was not found',
         'install the earlier release with `muster upgrade ref:VERSION`',
       )
     }
-    const operation = await this.#operation()
-    if (previous !== booted && WRITING.test(operation)) {
+
+    const operation = await this.#updateEngineOperation()
+    if (previousPartition !== booted && STATUS_WRITING.test(operation)) {
       throw new SlotError(
         'MUSTER_E_SLOT_LAYOUT',
         'cannot roll back: Flatcar’s update_engine has overwritten the previous system with another release',
         'install the required release explicitly: `muster upgrade ref:VERSION`',
       )
     }
+
     // Stop update_engine until the reboot, because it gives the booted partition top priority 45 s after it starts.
-    if (previous !== booted) await runOrThrow(this.#shell, 'systemctl', ['stop', UPDATE_ENGINE])
+    if (previousPartition !== booted) await runOrThrow(this.#shell, 'systemctl', ['stop', UPDATE_ENGINE])
     await selectingNextBoot(this.#shell, this, () =>
-      runOrThrow(this.#shell, 'cgpt', ['prioritize', previous.device]),
+      runOrThrow(this.#shell, 'cgpt', ['prioritize', previousPartition.device]),
     )
-    if (!previous.successful) await runOrThrow(this.#shell, 'cgpt', ['add', '-T', '1', previous.device])
-    if (operation === NEEDS_REBOOT) await this.#forgetUpdate()
+    if (!previousPartition.successful)
+      await runOrThrow(this.#shell, 'cgpt', ['add', '-T', '1', previousPartition.device])
+    if (operation === STATUS_NEEDS_REBOOT) await this.#withdrawRebootRequest()
   }
 
-  async #update(version: string, path: string | null): Promise<void> {
+  async #runUpdate(version: string, path: string | null): Promise<void> {
     const payload = path === null ? [] : ['--to-payload', path]
     // Disable automatic updates, because the next one would overwrite the fallback partition.
-    const args = ['--to-version', version, ...payload, ...(await this.#ports()), '--disable-afterwards']
-    const ended = await this.#shell.run('flatcar-update', args, { timeoutMs: STAGE_MS })
-    if (ended.exitCode === 0) return
+    const args = [
+      '--to-version',
+      version,
+      ...payload,
+      ...(await this.#listenPortFlags()),
+      '--disable-afterwards',
+    ]
+    const result = await this.#shell.run('flatcar-update', args, { timeoutMs: STAGE_MS })
+    if (result.exitCode === 0) return
 
     // flatcar-update prints only this generic error for a corrupt or wrongly signed payload.
-    if (/^Error: update failed$/m.test(ended.stderr)) {
+    if (/^Error: update failed$/m.test(result.stderr)) {
       throw new SlotError(
         'MUSTER_E_SLOT_IMAGE',
         `update_engine failed to install Flatcar ${version}`,
         '`journalctl -u update-engine` on that machine shows the cause',
       )
     }
-    if (/^curl: .* error: 404/m.test(ended.stderr)) {
+    if (/^curl: .* error: 404/m.test(result.stderr)) {
       throw new SlotError(
         'MUSTER_E_SLOT_IMAGE',
         `Flatcar’s release server does not have ${version}, or one of this machine’s extensions for it`,
         'check the release number',
       )
     }
-    throw toolError('flatcar-update', args, ended)
+    throw toolError('flatcar-update', args, result)
   }
 
   /** Throws if an update that muster has not installed waits for a reboot, because an upgrade would overwrite it. */
   async #refuseOtherUpdate(): Promise<void> {
-    const { booted, partitions } = await this.#partitions()
+    const { booted, partitions } = await this.#readPartitions()
     const spare = partitions.find((partition) => partition !== booted)
-    if (booted === null || spare === undefined || (await this.#operation()) !== NEEDS_REBOOT) return
+    if (
+      booted === null ||
+      spare === undefined ||
+      (await this.#updateEngineOperation()) !== STATUS_NEEDS_REBOOT
+    )
+      return
     await refusePendingChange(this.#shell, {
       slot: spare.label,
       noun: 'updated partition',
@@ -201,40 +219,43 @@ export class FlatcarTool implements SlotTool {
   }
 
   /** Discards muster's own update that waits for a reboot, because update_engine accepts no other update until then. */
-  async #discardPending(): Promise<void> {
-    const operation = await this.#operation()
-    if (operation === IDLE) return
+  async #discardPendingUpdate(): Promise<void> {
+    const operation = await this.#updateEngineOperation()
+    if (operation === STATUS_IDLE) return
+
     // flatcar-update would wait for the running update, and report that one as its own success.
-    if (operation !== NEEDS_REBOOT) {
+    if (operation !== STATUS_NEEDS_REBOOT) {
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',
         `update_engine is busy with another update (${operation})`,
         'muster retries automatically',
       )
     }
-    const { booted } = await this.#partitions()
+
+    const { booted } = await this.#readPartitions()
     if (booted !== null) await runOrThrow(this.#shell, 'cgpt', ['prioritize', booted.device])
-    await this.#forgetUpdate()
+    await this.#withdrawRebootRequest()
   }
 
   /** Withdraws the request for a reboot that a completed update has made. */
-  async #forgetUpdate(): Promise<void> {
+  async #withdrawRebootRequest(): Promise<void> {
     await runOrThrow(this.#shell, 'update_engine_client', ['-reset_status'])
-    if (readJsonFile(this.#savedPath, savedSchema)?.settings.isRebootRequired !== true) {
+    if (readJsonFile(this.#savedStatePath, savedStateSchema)?.settings.isRebootRequired !== true) {
       await runOrThrow(this.#shell, 'rm', ['-f', REBOOT_REQUIRED])
     }
   }
 
-  async #spare(): Promise<Saved['spare']> {
-    const { booted, partitions } = await this.#partitions()
+  async #fingerprintSpare(): Promise<SavedState['spare']> {
+    const { booted, partitions } = await this.#readPartitions()
     const spare = booted === null ? undefined : partitions.find((partition) => partition !== booted)
     if (spare === undefined) return null
+
     const hash = await runOrThrow(this.#shell, 'sh', ['-c', 'head -c 1M "$0" | sha256sum', spare.device])
     return { label: spare.label, hash }
   }
 
-  async #save(saved: Saved): Promise<void> {
-    await writeDurably(this.#savedPath, JSON.stringify(saved))
+  async #saveState(savedState: SavedState): Promise<void> {
+    await writeDurably(this.#savedStatePath, JSON.stringify(savedState))
   }
 
   /** Throws if locksmithd or the Flatcar update operator would reboot the machine as soon as an update is staged. */
@@ -242,6 +263,7 @@ export class FlatcarTool implements SlotTool {
     await rejectAutoRebooters(this.#shell)
     const { exitCode } = await this.#shell.run('pgrep', ['-x', 'update-agent'])
     if (exitCode !== 0) return
+
     throw new SlotError(
       'MUSTER_E_SLOT_LATER',
       'Flatcar’s update operator would reboot this machine as soon as an update is installed, before muster allows the reboot',
@@ -253,46 +275,49 @@ export class FlatcarTool implements SlotTool {
    * Returns the flags that make flatcar-update listen on two free ports, because it exits if a port is in use. Returns
    * no flags if the default ports are free, because old Flatcar releases do not support these flags.
    */
-  async #ports(): Promise<string[]> {
-    const taken = await runOrThrow(this.#shell, 'ss', ['-tan'])
-    const [first, second] = PORTS.filter((port) => !new RegExp(`LISTEN.*:${port}`).test(taken))
-    if (first === PORTS[0] && second === PORTS[1]) return []
-    return ['--listen-port-1', String(first), '--listen-port-2', String(second)]
+  async #listenPortFlags(): Promise<string[]> {
+    const socketList = await runOrThrow(this.#shell, 'ss', ['-tan'])
+    const [firstPort, secondPort] = CANDIDATE_PORTS.filter(
+      (port) => !new RegExp(`LISTEN.*:${port}`).test(socketList),
+    )
+    if (firstPort === CANDIDATE_PORTS[0] && secondPort === CANDIDATE_PORTS[1]) return []
+    return ['--listen-port-1', String(firstPort), '--listen-port-2', String(secondPort)]
   }
 
   /** Returns update_engine's state. The client is not asked while the service is stopped, as it would wait for 30 s. */
-  async #operation(): Promise<string> {
+  async #updateEngineOperation(): Promise<string> {
     const unit = await this.#shell.run('systemctl', ['is-active', UPDATE_ENGINE])
-    if (unit.stdout.trim() !== 'active') return IDLE
+    if (unit.stdout.trim() !== 'active') return STATUS_IDLE
     const { stdout } = await this.#shell.run('update_engine_client', ['-status'])
-    return /^CURRENT_OP=(.+)$/m.exec(stdout)?.[1] ?? IDLE
+    return /^CURRENT_OP=(.+)$/m.exec(stdout)?.[1] ?? STATUS_IDLE
   }
 
-  async #partitions(): Promise<{ booted: Partition | null; partitions: Partition[] }> {
-    const running = (await runOrThrow(this.#shell, 'rootdev', ['-s', '/usr'])).trim()
+  async #readPartitions(): Promise<{ booted: Partition | null; partitions: Partition[] }> {
+    const bootedDevice = (await runOrThrow(this.#shell, 'rootdev', ['-s', '/usr'])).trim()
     const partitions: Partition[] = []
-    for (const label of LABELS) {
-      const path = pathOf(label)
+    for (const label of PARTITION_LABELS) {
+      const path = partitionPath(label)
       const device = (await runOrThrow(this.#shell, 'readlink', ['-f', path])).trim()
-      partitions.push(partitionOf(await runOrThrow(this.#shell, 'cgpt', ['show', path]), label, device))
+      partitions.push(parsePartition(await runOrThrow(this.#shell, 'cgpt', ['show', path]), label, device))
     }
-    return { booted: partitions.find(({ device }) => device === running) ?? null, partitions }
+
+    return { booted: partitions.find(({ device }) => device === bootedDevice) ?? null, partitions }
   }
 }
 
-const pathOf = (label: Partition['label']): string => `/dev/disk/by-partlabel/${label}`
+const partitionPath = (label: Partition['label']): string => `/dev/disk/by-partlabel/${label}`
 
 const isBootable = ({ priority, tries, successful }: Partition): boolean =>
   priority > 0 && (tries > 0 || successful)
 
 /** Maps GPT flags to a slot state. Priority 0 means that the partition holds no complete image. */
-function stateOf(partition: Partition): ToolSlot['state'] {
+function slotStateOf(partition: Partition): ToolSlot['state'] {
   if (partition.priority === 0) return 'empty'
   if (partition.successful) return 'good'
   return isBootable(partition) ? 'unknown' : 'bad'
 }
 
-function partitionOf(text: string, label: Partition['label'], device: string): Partition {
+function parsePartition(text: string, label: Partition['label'], device: string): Partition {
   const [, priority, tries, successful] = /priority=(\d+) tries=(\d+) successful=(\d)/.exec(text) ?? []
   if (priority === undefined) throw unexpectedOutput('cgpt', text)
   return { label, device, priority: Number(priority), tries: Number(tries), successful: successful === '1' }

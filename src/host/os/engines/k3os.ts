@@ -11,9 +11,9 @@ import { runOrThrow, type Shell, STAGE_MS, toolError } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 
-const SYSTEM = '/k3os/system'
-const RELEASES = 'docker.io/rancher/k3os'
-const CONTAINER = 'muster-k3os-upgrade'
+const SYSTEM_DIRECTORY = '/k3os/system'
+const RELEASE_REPOSITORY = 'docker.io/rancher/k3os'
+const CONTAINER_NAME = 'muster-k3os-upgrade'
 
 /**
  * The version of each component before an upgrade. The `previous` symlinks cannot replace this record, because an
@@ -30,21 +30,22 @@ export class K3osTool implements SlotTool {
   readonly name = 'k3os'
   readonly declares = { ...NO_TRAITS, stageArms: true, confirmsItself: true }
   readonly #shell: Shell
-  readonly #savedPath: string
+  readonly #savedComponentsPath: string
 
   constructor(shell: Shell, stateDirectory: string) {
     this.#shell = shell
-    this.#savedPath = join(stateDirectory, 'k3os-before.json')
+    this.#savedComponentsPath = join(stateDirectory, 'k3os-before.json')
   }
 
   async facts(): Promise<ToolFacts> {
-    const running = await this.#running()
-    const next = await this.#link('k3os/current')
-    const links = [running, next, await this.#link('k3os/previous')]
+    const runningRelease = await this.#runningRelease()
+    const nextRelease = await this.#readLink('k3os/current')
+    const links = [runningRelease, nextRelease, await this.#readLink('k3os/previous')]
     const versions = [...new Set(links.flatMap((version) => version ?? []))]
+
     return {
-      booted: running,
-      next: { slot: next, once: false },
+      booted: runningRelease,
+      next: { slot: nextRelease, once: false },
       slots: versions.map((version) => ({ slot: version, digest: version, version, state: 'unknown' })),
     }
   }
@@ -57,6 +58,7 @@ export class K3osTool implements SlotTool {
         'for example: v0.21.5-k3s2r1',
       )
     }
+
     await this.undoStage()
     const { booted, next } = await this.facts()
     if (next.slot !== booted && next.slot !== ref) {
@@ -69,17 +71,21 @@ export class K3osTool implements SlotTool {
     if (booted === ref) return null
 
     if (booted !== null && next.slot === booted) {
-      const kernel = await this.#link('kernel/current')
-      const k3s = await this.#link('k3s/current')
-      await writeDurably(this.#savedPath, JSON.stringify({ kernel, k3s, k3os: booted } satisfies Components))
+      const kernel = await this.#readLink('kernel/current')
+      const k3s = await this.#readLink('k3s/current')
+      await writeDurably(
+        this.#savedComponentsPath,
+        JSON.stringify({ kernel, k3s, k3os: booted } satisfies Components),
+      )
     }
     await this.#install(ref)
     return ref
   }
 
   async undoStage(): Promise<void> {
-    const saved = readJsonFile(this.#savedPath, componentsSchema)
-    if (saved !== null && saved.k3os === (await this.#running())) await this.#select(saved)
+    const savedComponents = readJsonFile(this.#savedComponentsPath, componentsSchema)
+    if (savedComponents !== null && savedComponents.k3os === (await this.#runningRelease()))
+      await this.#selectComponents(savedComponents)
   }
 
   async confirm(): Promise<void> {
@@ -91,78 +97,86 @@ export class K3osTool implements SlotTool {
   }
 
   async rollback({ from }: ArmedSlot): Promise<void> {
-    const saved = readJsonFile(this.#savedPath, componentsSchema)
-    if (saved?.k3os === from) await this.#select(saved)
+    const savedComponents = readJsonFile(this.#savedComponentsPath, componentsSchema)
+    if (savedComponents?.k3os === from) await this.#selectComponents(savedComponents)
     // If another program staged the upgrade, only the previous release's container knows its components.
-    else if (from !== null && (await this.#link('k3os/current')) !== from) await this.#install(from)
+    else if (from !== null && (await this.#readLink('k3os/current')) !== from) await this.#install(from)
   }
 
   /** Installs a release. The root file system comes last, so that its version proves that the rest is in place. */
   async #install(release: string): Promise<void> {
-    const image = `${RELEASES}:${release}`
+    const image = `${RELEASE_REPOSITORY}:${release}`
     await runOrThrow(this.#shell, 'k3s', ['ctr', 'images', 'pull', image], { timeoutMs: STAGE_MS })
-    // An overlay installation boots the kernel of another system.
-    const hasKernel = (await this.#link('kernel/current')) !== null
-    await this.#copy(image, hasKernel ? ['--kernel', '--k3s'] : ['--k3s'])
-    await this.#copy(image, ['--rootfs'])
 
-    const next = await this.#link('k3os/current')
-    if (next !== release) {
-      throw notCopied(`the next boot is set to ${next ?? 'nothing'} instead of ${release}`)
+    // An overlay installation boots the kernel of another system.
+    const hasKernel = (await this.#readLink('kernel/current')) !== null
+    await this.#copyComponents(image, hasKernel ? ['--kernel', '--k3s'] : ['--k3s'])
+    await this.#copyComponents(image, ['--rootfs'])
+
+    const nextRelease = await this.#readLink('k3os/current')
+    if (nextRelease !== release) {
+      throw incompleteCopyError(`the next boot is set to ${nextRelease ?? 'nothing'} instead of ${release}`)
     }
   }
 
-  async #copy(image: string, components: readonly string[]): Promise<void> {
+  async #copyComponents(image: string, components: readonly string[]): Promise<void> {
     // Remove the container that an interrupted upgrade may have left behind.
-    await this.#shell.run('k3s', ['ctr', 'containers', 'rm', CONTAINER])
-    const host = ['--privileged', '--mount', 'type=bind,src=/,dst=/host,options=rbind:rw']
-    const copy = [
+    await this.#shell.run('k3s', ['ctr', 'containers', 'rm', CONTAINER_NAME])
+
+    const hostMountArgs = ['--privileged', '--mount', 'type=bind,src=/,dst=/host,options=rbind:rw']
+    const upgradeCommand = [
       ...['k3os', 'upgrade', ...components, '--remount', '--sync'],
       ...['--lock-file', '/host/run/k3os/upgrade.lock'],
-      ...['--source', SYSTEM, '--destination', `/host${SYSTEM}`],
+      ...['--source', SYSTEM_DIRECTORY, '--destination', `/host${SYSTEM_DIRECTORY}`],
     ]
-    const args = ['ctr', 'run', '--rm', ...host, image, CONTAINER, ...copy]
-    const ended = await this.#shell.run('k3s', args, { timeoutMs: STAGE_MS })
-    if (ended.exitCode !== 0) throw toolError('k3s', args, ended)
+    const args = ['ctr', 'run', '--rm', ...hostMountArgs, image, CONTAINER_NAME, ...upgradeCommand]
 
-    const logged = /level=error msg="(.*)"/.exec(ended.stderr)?.[1]
-    if (logged !== undefined) throw notCopied(`it logged an error: ${logged}`)
+    const result = await this.#shell.run('k3s', args, { timeoutMs: STAGE_MS })
+    if (result.exitCode !== 0) throw toolError('k3s', args, result)
+
+    const loggedError = /level=error msg="(.*)"/.exec(result.stderr)?.[1]
+    if (loggedError !== undefined) throw incompleteCopyError(`it logged an error: ${loggedError}`)
   }
 
   /**
    * Selects saved components for the next boot. The temporary symlink has the name that k3os uses, because a leftover
    * from an interrupted copy would make every later upgrade fail.
    */
-  async #select({ kernel, k3s, k3os }: Components): Promise<void> {
-    await runOrThrow(this.#shell, 'mount', ['-o', 'remount,rw', SYSTEM])
+  async #selectComponents({ kernel, k3s, k3os }: Components): Promise<void> {
+    await runOrThrow(this.#shell, 'mount', ['-o', 'remount,rw', SYSTEM_DIRECTORY])
     for (const [component, version] of Object.entries({ kernel, k3s, k3os })) {
       if (version === null) continue
+
       // k3os keeps VERSION.old when it installs a version for the second time, and then fails the third time.
-      const abandoned = await this.#link(`${component}/current`)
-      if (abandoned !== null && abandoned !== version) {
-        await runOrThrow(this.#shell, 'rm', ['-rf', `${SYSTEM}/${component}/${abandoned}.old`])
+      const abandonedVersion = await this.#readLink(`${component}/current`)
+      if (abandonedVersion !== null && abandonedVersion !== version) {
+        await runOrThrow(this.#shell, 'rm', [
+          '-rf',
+          `${SYSTEM_DIRECTORY}/${component}/${abandonedVersion}.old`,
+        ])
       }
 
-      const current = `${SYSTEM}/${component}/current`
-      await runOrThrow(this.#shell, 'ln', ['-sfn', version, `${current}.tmp`])
-      await runOrThrow(this.#shell, 'mv', ['-T', `${current}.tmp`, current])
+      const currentLink = `${SYSTEM_DIRECTORY}/${component}/current`
+      await runOrThrow(this.#shell, 'ln', ['-sfn', version, `${currentLink}.tmp`])
+      await runOrThrow(this.#shell, 'mv', ['-T', `${currentLink}.tmp`, currentLink])
     }
+
     await runOrThrow(this.#shell, 'sync', [])
-    await removeDurably(this.#savedPath)
+    await removeDurably(this.#savedComponentsPath)
   }
 
   /** Returns the booted release. `k3os --version` cannot tell, because /sbin/k3os links through `current`. */
-  async #running(): Promise<string | null> {
+  async #runningRelease(): Promise<string | null> {
     return /^VERSION_ID="?([^"\n]+)/m.exec((await this.#shell.read('/etc/os-release')) ?? '')?.[1] ?? null
   }
 
-  async #link(name: string): Promise<string | null> {
-    const { exitCode, stdout } = await this.#shell.run('readlink', [`${SYSTEM}/${name}`])
+  async #readLink(name: string): Promise<string | null> {
+    const { exitCode, stdout } = await this.#shell.run('readlink', [`${SYSTEM_DIRECTORY}/${name}`])
     return exitCode === 0 ? stdout.trim() : null
   }
 }
 
-const notCopied = (evidence: string): SlotError =>
+const incompleteCopyError = (evidence: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_ADAPTER',
     `k3os upgrade reported success, but ${evidence}`,

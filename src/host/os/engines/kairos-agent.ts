@@ -11,18 +11,18 @@ import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { KAIROS_PATHS, layoutOf } from './kairos/layout.ts'
 import type { FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 
-const MODES: Readonly<Record<string, string>> = {
+const SLOTS_BY_BOOT_MODE: Readonly<Record<string, string>> = {
   active_boot: 'active',
   passive_boot: 'passive',
   recovery_boot: 'recovery',
 }
 /** The name of a marker file that exists if an upgrade has replaced the active image since the last boot. */
-const STAGED = 'kairos-staged'
-const EFI = '/efi'
-const IMAGES = `${EFI}/EFI/kairos`
-const ENTRIES = `${EFI}/loader/entries`
+const STAGED_MARKER = 'kairos-staged'
+const EFI_MOUNT_POINT = '/efi'
+const IMAGES_DIRECTORY = `${EFI_MOUNT_POINT}/EFI/kairos`
+const ENTRIES_DIRECTORY = `${EFI_MOUNT_POINT}/loader/entries`
 /** Matches the boot entry passive.conf, with or without a boot counter (passive+3.conf in systemd-boot 256). */
-const PASSIVE = 'passive[.+]*'
+const PASSIVE_ENTRY_GLOB = 'passive[.+]*'
 
 export class KairosAgentTool implements SlotTool {
   readonly name = 'kairos-agent'
@@ -40,19 +40,20 @@ export class KairosAgentTool implements SlotTool {
   }
 
   async facts(): Promise<ToolFacts> {
-    const mode = MODES[(await this.#agent('state', 'get', 'boot')).trim()] ?? null
-    const version = (await this.#agent('state', 'get', 'kairos.version')).trim() || null
-    const staged = await this.#shell.noted(STAGED)
+    const reportedSlot = SLOTS_BY_BOOT_MODE[(await this.#runAgent('state', 'get', 'boot')).trim()] ?? null
+    const version = (await this.#runAgent('state', 'get', 'kairos.version')).trim() || null
+    const stagedSource = await this.#shell.noted(STAGED_MARKER)
+
     // Staging an upgrade moves the running image from the active slot to the passive slot. kairos-agent keeps reporting
     // `active` as the booted slot, so correct its answer.
-    const booted = staged !== null && mode === 'active' ? 'passive' : mode
+    const booted = stagedSource !== null && reportedSlot === 'active' ? 'passive' : reportedSlot
     const slots = ['active', 'passive', 'recovery'].map((slot) => ({
       slot,
       digest: null,
       version: slot === booted ? version : null,
       state: 'unknown' as const,
     }))
-    return { booted, next: { slot: 'active', once: staged !== null }, slots }
+    return { booted, next: { slot: 'active', once: stagedSource !== null }, slots }
   }
 
   prefetch(): Promise<void> {
@@ -60,7 +61,7 @@ export class KairosAgentTool implements SlotTool {
   }
 
   async stage({ path, ref }: StageTarget): Promise<string> {
-    const source = ref ?? (path === null ? null : `${await this.#kindOf(path)}:${path}`)
+    const source = ref ?? (path === null ? null : `${await this.#sourceTypeOf(path)}:${path}`)
     if (source === null) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
@@ -68,32 +69,34 @@ export class KairosAgentTool implements SlotTool {
         'for example: oci:REFERENCE',
       )
     }
-    const before = await this.#shell.noted(STAGED)
-    if (before === source) return 'active'
-    if (before !== null) {
+
+    const stagedSource = await this.#shell.noted(STAGED_MARKER)
+    if (stagedSource === source) return 'active'
+    if (stagedSource !== null) {
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',
         'cannot stage a second OS image before a reboot, because kairos-agent would overwrite the fallback copy of the running OS',
         'check that the other servers are healthy, then reboot this machine, which keeps its current OS version and allows staging again',
       )
     }
+
     await this.#rejectAutoReboot()
-    if (this.#isUki && (await this.facts()).booted === 'passive') await this.#keepPassive()
-    await this.#agent('upgrade', '--source', source)
-    await this.#shell.note(STAGED, source)
+    if (this.#isUki && (await this.facts()).booted === 'passive') await this.#preservePassiveImage()
+    await this.#runAgent('upgrade', '--source', source)
+    await this.#shell.note(STAGED_MARKER, source)
     return 'active'
   }
 
   /** Returns the path of the active image, a single file that contains the root file system. */
   async rootOf(): Promise<string> {
-    return this.#isUki ? `${IMAGES}/active.efi` : layoutOf(KAIROS_PATHS).active
+    return this.#isUki ? `${IMAGES_DIRECTORY}/active.efi` : layoutOf(KAIROS_PATHS).active
   }
 
   async arm(): Promise<void> {
     // Make the active slot the boot loader's default again, in case an earlier rollback selected the passive slot.
     if (this.#isUki) await this.#run('bootctl', 'set-default', '')
-    else await this.#agent('grubedit', 'set', 'saved_entry=cos')
-    await this.#agent('bootentry', '--select', 'cos')
+    else await this.#runAgent('grubedit', 'set', 'saved_entry=cos')
+    await this.#runAgent('bootentry', '--select', 'cos')
   }
 
   async confirm(): Promise<void> {
@@ -102,25 +105,31 @@ export class KairosAgentTool implements SlotTool {
 
   async why(): Promise<FallbackCause | null> {
     if (this.#isUki) {
-      const spent = (await this.#list(ENTRIES)).find((entry) => /^active\+0/.test(entry))
-      return spent === undefined
+      const exhaustedEntry = (await this.#listDirectory(ENTRIES_DIRECTORY)).find((entry) =>
+        /^active\+0/.test(entry),
+      )
+      return exhaustedEntry === undefined
         ? null
-        : { reason: 'died', evidence: `systemd-boot used up the boot attempts of the image: ${spent}` }
+        : {
+            reason: 'died',
+            evidence: `systemd-boot used up the boot attempts of the image: ${exhaustedEntry}`,
+          }
     }
-    const failed = await this.#shell.read('/run/cos/upgrade_failure')
-    return failed === null
+
+    const failureMarker = await this.#shell.read('/run/cos/upgrade_failure')
+    return failureMarker === null
       ? null
       : { reason: 'died', evidence: 'GRUB booted the passive slot: the trial did not reach userspace' }
   }
 
   /** Selects the passive slot. The default entry is changed too, because `bootentry` applies to only one boot. */
   async rollback(): Promise<void> {
-    if (this.#isUki) await this.#run('bootctl', 'set-default', PASSIVE)
-    else await this.#agent('grubedit', 'set', 'saved_entry=fallback')
-    await this.#agent('bootentry', '--select', 'fallback')
+    if (this.#isUki) await this.#run('bootctl', 'set-default', PASSIVE_ENTRY_GLOB)
+    else await this.#runAgent('grubedit', 'set', 'saved_entry=fallback')
+    await this.#runAgent('bootentry', '--select', 'fallback')
   }
 
-  async #kindOf(path: string): Promise<'ocifile' | 'file'> {
+  async #sourceTypeOf(path: string): Promise<'ocifile' | 'file'> {
     // A tar archive has the magic string `ustar` at offset 257 (tar.h: TMAGIC).
     const { stdout } = await this.#shell.run('sh', ['-c', 'head -c 262 "$0" | tail -c 5', path])
     return stdout === 'ustar' ? 'ocifile' : 'file'
@@ -129,7 +138,7 @@ export class KairosAgentTool implements SlotTool {
   /** Throws if the cloud-config reboots after upgrades, which no flag overrides (kairos-agent: hooks/lifecycle.go). */
   async #rejectAutoReboot(): Promise<void> {
     for (const key of ['reboot', 'poweroff']) {
-      if ((await this.#agent('config', 'get', `upgrade.${key}`)).trim() !== 'true') continue
+      if ((await this.#runAgent('config', 'get', `upgrade.${key}`)).trim() !== 'true') continue
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',
         `the cloud-config has \`upgrade: {${key}: true}\`: kairos-agent would reboot or power off this machine as soon as the image is staged`,
@@ -144,29 +153,36 @@ export class KairosAgentTool implements SlotTool {
    * passive slot is the boot default. The boot counters of the active entries are removed, because the upgrade would
    * carry them over to the passive entries.
    */
-  async #keepPassive(): Promise<void> {
-    await this.#run('bootctl', 'set-default', PASSIVE)
-    await this.#run('mount', '-o', 'remount,rw', EFI)
+  async #preservePassiveImage(): Promise<void> {
+    await this.#run('bootctl', 'set-default', PASSIVE_ENTRY_GLOB)
+    await this.#run('mount', '-o', 'remount,rw', EFI_MOUNT_POINT)
+
     try {
-      for (const image of await this.#list(IMAGES)) {
+      for (const image of await this.#listDirectory(IMAGES_DIRECTORY)) {
         if (!/^passive.*\.efi$/.test(image)) continue
-        await this.#run('cp', `${IMAGES}/${image}`, `${IMAGES}/${image.replace('passive', 'active')}`)
+        await this.#run(
+          'cp',
+          `${IMAGES_DIRECTORY}/${image}`,
+          `${IMAGES_DIRECTORY}/${image.replace('passive', 'active')}`,
+        )
       }
       await this.#run('sync')
-      for (const entry of await this.#list(ENTRIES)) {
+
+      for (const entry of await this.#listDirectory(ENTRIES_DIRECTORY)) {
         const name = /^(active.*)\+[\d-]+\.conf$/.exec(entry)?.[1]
-        if (name !== undefined) await this.#run('mv', `${ENTRIES}/${entry}`, `${ENTRIES}/${name}.conf`)
+        if (name !== undefined)
+          await this.#run('mv', `${ENTRIES_DIRECTORY}/${entry}`, `${ENTRIES_DIRECTORY}/${name}.conf`)
       }
     } finally {
-      await this.#run('mount', '-o', 'remount,ro', EFI)
+      await this.#run('mount', '-o', 'remount,ro', EFI_MOUNT_POINT)
     }
   }
 
-  async #list(directory: string): Promise<string[]> {
+  async #listDirectory(directory: string): Promise<string[]> {
     return (await this.#run('ls', directory)).split('\n')
   }
 
-  #agent(...args: readonly string[]): Promise<string> {
+  #runAgent(...args: readonly string[]): Promise<string> {
     return this.#run('kairos-agent', ...args)
   }
 

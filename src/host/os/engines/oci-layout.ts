@@ -8,7 +8,7 @@ import type { StageTarget } from '../slot-engine.ts'
 
 const CACHE_DIRECTORY = '/var/cache/muster'
 /** A shell script that extracts a container archive into a mode 700 directory, as its layers contain /etc/shadow. */
-const UNPACK = `
+const UNPACK_SCRIPT = `
 set -e
 mkdir -p "\${1%/*}"
 rm -rf "\${1%/*}"/os-*
@@ -18,18 +18,18 @@ chmod 700 "$1"
 chown -R nobody "$1"
 `
 
-export const layoutPath = ({ digest }: StageTarget, place = CACHE_DIRECTORY): string =>
-  `${place}/os-${digest.slice(0, 16)}`
+export const layoutPath = ({ digest }: StageTarget, parentDirectory = CACHE_DIRECTORY): string =>
+  `${parentDirectory}/os-${digest.slice(0, 16)}`
 
 export async function withLayout<T>(
   shell: Shell,
   target: StageTarget,
   action: (layout: string) => Promise<T>,
-  place = CACHE_DIRECTORY,
+  parentDirectory = CACHE_DIRECTORY,
 ): Promise<T> {
-  const layout = layoutPath(target, place)
+  const layout = layoutPath(target, parentDirectory)
   try {
-    await runOrThrow(shell, 'sh', ['-c', UNPACK, target.path ?? '', layout], { timeoutMs: STAGE_MS })
+    await runOrThrow(shell, 'sh', ['-c', UNPACK_SCRIPT, target.path ?? '', layout], { timeoutMs: STAGE_MS })
     return await action(layout)
   } finally {
     await runOrThrow(shell, 'rm', ['-rf', layout])

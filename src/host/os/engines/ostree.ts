@@ -9,15 +9,14 @@ import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts, ToolSlot } from './tool.ts'
 
 /** Matches a deployment in `ostree admin status`, such as `* os 0123….0 (pending)`. The default is listed first. */
-const LINE = /^([ *]) (\S+) ([0-9a-f]{64})\.(\d+)(?: \((.+)\))?$/
-const VERSION = /^ +Version: (.+)$/
+const DEPLOYMENT_LINE = /^([ *]) (\S+) ([0-9a-f]{64})\.(\d+)(?: \((.+)\))?$/
+const VERSION_LINE = /^ +Version: (.+)$/
 
 export class OstreeTool implements SlotTool {
   readonly name = 'ostree'
   readonly declares = NO_TRAITS
   readonly #shell: Shell
   readonly #options: readonly string[]
-
   readonly #deployOptions: readonly string[]
 
   /** @param options passed to every `ostree admin` subcommand. Tests use them to select another sysroot. */
@@ -28,18 +27,21 @@ export class OstreeTool implements SlotTool {
   }
 
   async facts(): Promise<ToolFacts> {
-    const lines = (await this.#admin('status')).split('\n')
+    const lines = (await this.#runAdmin('status')).split('\n')
     const slots: ToolSlot[] = []
     let booted: string | null = null
+
     for (const [i, line] of lines.entries()) {
-      const [, mark, , checksum] = LINE.exec(line) ?? []
+      const [, bootedMark, , checksum] = DEPLOYMENT_LINE.exec(line) ?? []
       if (checksum === undefined) continue
-      if (mark === '*') booted = checksum
-      const version = VERSION.exec(lines[i + 1] ?? '')?.[1] ?? null
+      if (bootedMark === '*') booted = checksum
+
+      const version = VERSION_LINE.exec(lines[i + 1] ?? '')?.[1] ?? null
       // List each commit once, even if it has several deployments.
       if (slots.some(({ slot }) => slot === checksum)) continue
       slots.push({ slot: checksum, digest: checksum, version, state: 'unknown' })
     }
+
     return { booted, next: { slot: slots[0]?.slot ?? null, once: false }, slots }
   }
 
@@ -51,17 +53,20 @@ export class OstreeTool implements SlotTool {
         'pass the commit or branch as `muster upgrade ref:COMMIT`',
       )
     }
+
     const [remote, branch] = ref.split(':')
     if (remote !== undefined && branch !== undefined) {
-      await runOrThrow(this.#shell, 'ostree', ['pull', ...this.#repository(), remote, branch], {
+      await runOrThrow(this.#shell, 'ostree', ['pull', ...this.#repositoryArgs(), remote, branch], {
         timeoutMs: STAGE_MS,
       })
     }
-    const wanted = ref.split('@')[1] ?? ref
+
+    const revision = ref.split('@')[1] ?? ref
     const commit = (
-      await runOrThrow(this.#shell, 'ostree', ['rev-parse', ...this.#repository(), wanted])
+      await runOrThrow(this.#shell, 'ostree', ['rev-parse', ...this.#repositoryArgs(), revision])
     ).trim()
     if (!/^[0-9a-f]{64}$/.test(commit)) throw unexpectedOutput('ostree', `rev-parse ${ref}: ${commit}`)
+
     await this.#deploy('--not-as-default', commit)
     return commit
   }
@@ -97,16 +102,16 @@ export class OstreeTool implements SlotTool {
   }
 
   async #deploy(...args: readonly string[]): Promise<void> {
-    await this.#admin('deploy', ...this.#deployOptions, ...args)
+    await this.#runAdmin('deploy', ...this.#deployOptions, ...args)
   }
 
-  #admin(subcommand: string, ...args: readonly string[]): Promise<string> {
+  #runAdmin(subcommand: string, ...args: readonly string[]): Promise<string> {
     return runOrThrow(this.#shell, 'ostree', ['admin', subcommand, ...this.#options, ...args], {
       timeoutMs: STAGE_MS,
     })
   }
 
-  #repository(): string[] {
+  #repositoryArgs(): string[] {
     const sysroot = this.#sysroot()
     return sysroot === undefined ? [] : [`--repo=${sysroot}/ostree/repo`]
   }
@@ -116,13 +121,14 @@ export class OstreeTool implements SlotTool {
   }
 }
 
+/** Returns the root directory of a commit's deployment, or null if the commit is not deployed. */
 export async function deploymentOf(
   shell: Shell,
   commit: string,
   sysroot = '/sysroot',
 ): Promise<string | null> {
-  const list = 'ls -d "$0"/ostree/deploy/*/deploy/"$1".*/'
-  const { stdout } = await shell.run('sh', ['-c', list, sysroot, commit])
+  const listScript = 'ls -d "$0"/ostree/deploy/*/deploy/"$1".*/'
+  const { stdout } = await shell.run('sh', ['-c', listScript, sysroot, commit])
   return stdout.split('\n')[0]?.replace(/\/$/, '') || null
 }
 
@@ -133,9 +139,11 @@ export async function deploymentOf(
 export async function pinBranch(shell: Shell, refspec: string): Promise<string> {
   const [remote = '', branch] = refspec.split(':')
   if (branch === undefined || refspec.includes('@')) return refspec
+
   await runOrThrow(shell, 'ostree', ['pull', '--commit-metadata-only', remote, branch], {
     timeoutMs: STAGE_MS,
   })
+
   const commit = (await runOrThrow(shell, 'ostree', ['rev-parse', refspec])).trim()
   if (!/^[0-9a-f]{64}$/.test(commit)) throw unexpectedOutput('ostree', `rev-parse ${refspec}: ${commit}`)
   return `${refspec}@${commit}`

@@ -7,7 +7,7 @@ import { SlotError } from '../slot-engine.ts'
 import type { SlotTool } from './tool.ts'
 
 /** The marker file that names the slot which muster itself has selected in this boot. */
-const OWN_SELECTION = 'own-next-boot'
+const SELECTION_MARKER = 'own-next-boot'
 /** The marker's content while the update tool runs. It stays if the daemon is killed meanwhile. */
 const IN_PROGRESS = 'in progress'
 
@@ -23,8 +23,9 @@ export async function refusePendingChange(
   shell: Shell,
   { slot, noun, discardCommand }: PendingChange,
 ): Promise<void> {
-  const own = await shell.noted(OWN_SELECTION)
-  if (own === slot || own === IN_PROGRESS) return
+  const recordedSelection = await shell.noted(SELECTION_MARKER)
+  if (recordedSelection === slot || recordedSelection === IN_PROGRESS) return
+
   throw new SlotError(
     'MUSTER_E_SLOT_LATER',
     `the ${noun} ${slot} is waiting for a reboot, and an upgrade could lose its changes`,
@@ -38,13 +39,17 @@ export async function selectingNextBoot<T>(
   tool: Pick<SlotTool, 'facts'>,
   action: () => Promise<T>,
 ): Promise<T> {
-  const before = (await tool.facts()).next.slot
-  const own = (await shell.noted(OWN_SELECTION)) ?? ''
-  await shell.note(OWN_SELECTION, IN_PROGRESS)
+  const slotBefore = (await tool.facts()).next.slot
+  const recordedSelection = (await shell.noted(SELECTION_MARKER)) ?? ''
+
+  await shell.note(SELECTION_MARKER, IN_PROGRESS)
   try {
     return await action()
   } finally {
-    const after = (await tool.facts()).next.slot
-    await shell.note(OWN_SELECTION, after === before && own !== IN_PROGRESS ? own : (after ?? ''))
+    const slotAfter = (await tool.facts()).next.slot
+    await shell.note(
+      SELECTION_MARKER,
+      slotAfter === slotBefore && recordedSelection !== IN_PROGRESS ? recordedSelection : (slotAfter ?? ''),
+    )
   }
 }

@@ -26,7 +26,7 @@ const statusSchema = z.object({
   slots: z.array(z.record(z.string(), slotSchema)),
 })
 
-interface Slot {
+interface RaucSlot {
   readonly name: string
   readonly is: z.infer<typeof slotSchema>
 }
@@ -46,9 +46,9 @@ export class RaucTool implements SlotTool {
   static async start(
     shell: Shell,
     options: readonly string[] = [],
-    conf = '/etc/rauc/system.conf',
+    configPath = '/etc/rauc/system.conf',
   ): Promise<RaucTool> {
-    const stageArms = !/^\s*activate-installed\s*=\s*false\s*$/m.test((await shell.read(conf)) ?? '')
+    const stageArms = !/^\s*activate-installed\s*=\s*false\s*$/m.test((await shell.read(configPath)) ?? '')
     return new RaucTool(shell, { ...NO_TRAITS, stageArms }, options)
   }
 
@@ -76,13 +76,14 @@ export class RaucTool implements SlotTool {
         'specify the path or URL of the bundle',
       )
     }
+
     await runOrThrow(this.#shell, 'rauc', ['install', ...this.#options, bundle], { timeoutMs: STAGE_MS })
     const { slots } = await this.#status()
-    const written = slots
+    const writtenSlot = slots
       .filter(({ is }) => is.state !== 'booted')
-      .sort((a, b) => timeOf(b).localeCompare(timeOf(a)))
+      .sort((a, b) => installTimeOf(b).localeCompare(installTimeOf(a)))
       .at(0)
-    return written?.name ?? 'no slot'
+    return writtenSlot?.name ?? 'no slot'
   }
 
   async rootOf(slot: string): Promise<string | null> {
@@ -102,6 +103,7 @@ export class RaucTool implements SlotTool {
     if (slots.find(({ name }) => name === slot)?.is.boot_status === 'bad') {
       return { reason: 'died', evidence: `rauc marked ${slot} as bad: it did not finish booting` }
     }
+
     return primary === slot
       ? { reason: 'died', evidence: `the boot loader did not boot ${slot}, which is rauc’s primary slot` }
       : null
@@ -112,16 +114,19 @@ export class RaucTool implements SlotTool {
   }
 
   /** Returns RAUC's primary slot and all bootable slots. Child slots, which are not bootable, are omitted. */
-  async #status(): Promise<{ primary: string | null; slots: Slot[] }> {
+  async #status(): Promise<{ primary: string | null; slots: RaucSlot[] }> {
     const options = [...this.#options, '--detailed', '--output-format=json']
     const { boot_primary, slots } = parseToolOutput(
       'rauc',
       await runOrThrow(this.#shell, 'rauc', ['status', ...options]),
       statusSchema,
     )
-    const all = slots.flatMap((each) => Object.entries(each).map(([name, is]) => ({ name, is })))
-    return { primary: boot_primary ?? null, slots: all.filter(({ is }) => (is.bootname ?? '') !== '') }
+
+    const allSlots = slots.flatMap((slotsByName) =>
+      Object.entries(slotsByName).map(([name, is]) => ({ name, is })),
+    )
+    return { primary: boot_primary ?? null, slots: allSlots.filter(({ is }) => (is.bootname ?? '') !== '') }
   }
 }
 
-const timeOf = ({ is }: Slot): string => is.slot_status?.installed?.timestamp ?? ''
+const installTimeOf = ({ is }: RaucSlot): string => is.slot_status?.installed?.timestamp ?? ''

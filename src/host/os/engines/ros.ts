@@ -9,13 +9,13 @@ import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { taggedImage } from './tagged-image.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 
-const STAGED = 'ros-staged'
+const STAGED_MARKER = 'ros-staged'
 /** The installer's first line of output. It is missing if the container did not start. */
-const STARTED = 'Installing from'
+const INSTALLER_STARTED = 'Installing from'
 /** Matches the installer's fatal errors, and a failed copy of a boot file, after which the installer continues. */
-const FAILED = /^.*(?:level=fatal|Failed to run install|level=error msg="copy ).*$/m
+const INSTALLER_FAILED = /^.*(?:level=fatal|Failed to run install|level=error msg="copy ).*$/m
 /** The repository of RancherOS releases. A rollback uses the previous image, which is still cached locally. */
-const RELEASES = 'rancher/os'
+const RELEASE_REPOSITORY = 'rancher/os'
 
 export class RosTool implements SlotTool {
   readonly name = 'ros'
@@ -27,19 +27,26 @@ export class RosTool implements SlotTool {
   }
 
   async facts(): Promise<ToolFacts> {
-    const running = await this.#running()
-    const staged = await this.#shell.noted(STAGED)
-    const slot = (version: string) => ({ slot: version, digest: null, version, state: 'unknown' as const })
-    const others = staged === null || staged === running ? [] : [slot(staged)]
+    const runningVersion = await this.#runningVersion()
+    const stagedVersion = await this.#shell.noted(STAGED_MARKER)
+
+    const toSlot = (version: string) => ({ slot: version, digest: null, version, state: 'unknown' as const })
+    const stagedSlots =
+      stagedVersion === null || stagedVersion === runningVersion ? [] : [toSlot(stagedVersion)]
     return {
-      booted: running,
-      next: { slot: staged ?? running, once: false },
-      slots: [slot(running), ...others],
+      booted: runningVersion,
+      next: { slot: stagedVersion ?? runningVersion, once: false },
+      slots: [toSlot(runningVersion), ...stagedSlots],
     }
   }
 
   async stage({ ref }: StageTarget): Promise<string> {
-    const { image, tag } = taggedImage(ref, await this.#running(), this.name, `${RELEASES}:v1.5.8`)
+    const { image, tag } = taggedImage(
+      ref,
+      await this.#runningVersion(),
+      this.name,
+      `${RELEASE_REPOSITORY}:v1.5.8`,
+    )
     await this.#upgrade(image, tag)
     return tag
   }
@@ -57,20 +64,20 @@ export class RosTool implements SlotTool {
   }
 
   async rollback({ from }: ArmedSlot): Promise<void> {
-    if (from !== null) await this.#upgrade(`${RELEASES}:${from}`, from)
+    if (from !== null) await this.#upgrade(`${RELEASE_REPOSITORY}:${from}`, from)
   }
 
-  async #running(): Promise<string> {
+  async #runningVersion(): Promise<string> {
     return (await runOrThrow(this.#shell, 'ros', ['os', 'version'])).trim()
   }
 
   async #upgrade(image: string, version: string): Promise<void> {
     const args = ['os', 'upgrade', '--image', image, '--force', '--no-reboot']
-    const ended = await this.#shell.run('ros', args, { timeoutMs: STAGE_MS })
-    if (ended.exitCode !== 0) throw toolError('ros', args, ended)
+    const result = await this.#shell.run('ros', args, { timeoutMs: STAGE_MS })
+    if (result.exitCode !== 0) throw toolError('ros', args, result)
 
-    const log = `${ended.stdout}\n${ended.stderr}`
-    const failure = log.includes(STARTED) ? FAILED.exec(log)?.[0] : 'it did not start'
+    const log = `${result.stdout}\n${result.stderr}`
+    const failure = log.includes(INSTALLER_STARTED) ? INSTALLER_FAILED.exec(log)?.[0] : 'it did not start'
     if (failure !== undefined) {
       throw new SlotError(
         'MUSTER_E_SLOT_ADAPTER',
@@ -78,6 +85,7 @@ export class RosTool implements SlotTool {
         'check the free space on the boot partition before this machine reboots',
       )
     }
-    await this.#shell.note(STAGED, version)
+
+    await this.#shell.note(STAGED_MARKER, version)
   }
 }

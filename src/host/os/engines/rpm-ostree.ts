@@ -27,10 +27,10 @@ type Deployment = z.infer<typeof deploymentSchema>
 type DeployCommand = readonly ['deploy' | 'rebase', ...string[]]
 
 const statusSchema = z.object({ deployments: z.array(deploymentSchema) })
-const COMMIT = /^[0-9a-f]{64}$/
+const COMMIT_HASH = /^[0-9a-f]{64}$/
 export const GREENBOOT = '/usr/libexec/greenboot/greenboot'
-const BYPASS = '--bypass-driver'
-const FINALIZE_FAILURE = '/boot/ostree/finalize-failure.stamp'
+const BYPASS_DRIVER_FLAG = '--bypass-driver'
+const FINALIZE_FAILURE_STAMP = '/boot/ostree/finalize-failure.stamp'
 
 export class RpmOstreeTool implements SlotTool {
   readonly name: string
@@ -88,9 +88,12 @@ export class RpmOstreeTool implements SlotTool {
 
   async runs(target: StageTarget): Promise<boolean> {
     const deployments = await this.#deployments()
-    const running = deployments.find(({ booted }) => booted)
+    const bootedDeployment = deployments.find(({ booted }) => booted)
     // Rebasing to another name for the running commit adds a second deployment of that commit.
-    return deployments.some((each) => each.checksum === running?.checksum && isDeploymentOf(target, each))
+    return deployments.some(
+      (deployment) =>
+        deployment.checksum === bootedDeployment?.checksum && isDeploymentOf(target, deployment),
+    )
   }
 
   rootOf(slot: string): Promise<string | null> {
@@ -108,6 +111,7 @@ export class RpmOstreeTool implements SlotTool {
   async rollback({ slot, from }: ArmedSlot): Promise<void> {
     const { booted, next } = await this.facts()
     if (next.slot === from || (from === null && next.slot !== slot)) return
+
     // If the old deployment is still running, just discard the pending new deployment. `rpm-ostree rollback` would
     // select the deployment before the running one.
     if (booted === from) await runOrThrow(this.#shell, 'rpm-ostree', ['cleanup', '--pending'])
@@ -118,19 +122,23 @@ export class RpmOstreeTool implements SlotTool {
   async #commandFor(target: StageTarget): Promise<DeployCommand | null> {
     const ref = referenceOf(target)
     // rpm-ostree derives the new deployment from the first one, even if that has not been booted.
-    const [first] = await this.#deployments()
-    if (first?.booted === false) {
+    const [defaultDeployment] = await this.#deployments()
+    if (defaultDeployment?.booted === false) {
       const discardCommand = 'rpm-ostree cleanup --pending'
-      await refusePendingChange(this.#shell, { slot: first.checksum, noun: 'deployment', discardCommand })
+      await refusePendingChange(this.#shell, {
+        slot: defaultDeployment.checksum,
+        noun: 'deployment',
+        discardCommand,
+      })
     }
 
     // `rebase` refuses the image or branch that the machine follows already.
-    const image = first?.['container-image-reference'] ?? null
+    const image = defaultDeployment?.['container-image-reference'] ?? null
     if (ref.startsWith('ostree-')) return ref === image ? null : ['rebase', ref]
     if (ref.includes(':')) {
       // All machines in a rollout must install the same commit of the branch.
-      if (!COMMIT.test(target.digest)) return ['rebase', ref]
-      return ref === first?.origin ? ['deploy', target.digest] : ['rebase', ref, target.digest]
+      if (!COMMIT_HASH.test(target.digest)) return ['rebase', ref]
+      return ref === defaultDeployment?.origin ? ['deploy', target.digest] : ['rebase', ref, target.digest]
     }
 
     if (image === null) return ['deploy', ref]
@@ -150,14 +158,14 @@ export class RpmOstreeTool implements SlotTool {
    * Stages an rpm-ostree deployment. Passes --bypass-driver if it is supported (since 2021.3), because rpm-ostree
    * otherwise refuses while an automatic updater such as Zincati manages the host.
    */
-  async #deploy([subcommand, ...words]: DeployCommand, ...options: readonly string[]): Promise<void> {
-    const knowsDrivers = (await this.#run(subcommand, '--help')).includes(BYPASS)
-    await this.#run(subcommand, ...(knowsDrivers ? [BYPASS] : []), ...options, ...words)
+  async #deploy([subcommand, ...operands]: DeployCommand, ...options: readonly string[]): Promise<void> {
+    const supportsBypass = (await this.#run(subcommand, '--help')).includes(BYPASS_DRIVER_FLAG)
+    await this.#run(subcommand, ...(supportsBypass ? [BYPASS_DRIVER_FLAG] : []), ...options, ...operands)
   }
 
   #run(...args: readonly string[]): Promise<string> {
-    const [program, ...before] = this.#command
-    return runOrThrow(this.#shell, program, [...before, ...args], { timeoutMs: STAGE_MS })
+    const [program, ...leadingArgs] = this.#command
+    return runOrThrow(this.#shell, program, [...leadingArgs, ...args], { timeoutMs: STAGE_MS })
   }
 }
 
@@ -187,16 +195,18 @@ export async function deploymentFailure(
   slot: string,
   { slots }: ToolFacts,
 ): Promise<FallbackCause | null> {
-  const stamp = await shell.read(FINALIZE_FAILURE)
+  const stamp = await shell.read(FINALIZE_FAILURE_STAMP)
   if (stamp !== null) {
     return { reason: 'never-armed', evidence: `it could not be written at shutdown: ${stamp.slice(0, 200)}` }
   }
-  if (slots.every((each) => each.slot !== slot)) {
+
+  if (slots.every((toolSlot) => toolSlot.slot !== slot)) {
     return {
       reason: 'never-armed',
       evidence: 'the staged deployment was lost: the power was cut before the shutdown',
     }
   }
+
   return (await shell.has(GREENBOOT))
     ? {
         reason: 'died',

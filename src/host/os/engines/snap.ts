@@ -11,9 +11,9 @@ import { runOrThrow, type Shell, STAGE_MS, toolError, unexpectedOutput } from '.
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 
-const REFERENCE = /^([a-z0-9-]+)=(\d+)$/
-const LINKS = '/boot/grub'
-const STAGED = 'snap-staged'
+const SNAP_REFERENCE = /^([a-z0-9-]+)=(\d+)$/
+const KERNEL_LINK_DIRECTORY = '/boot/grub'
+const STAGED_MARKER = 'snap-staged'
 /** Matches the errors that `snap` prints while snapd is shutting down for the reboot. */
 const SNAPD_STOPPED = /cannot communicate with server|connection refused/
 
@@ -32,37 +32,43 @@ export class SnapTool implements SlotTool {
   }
 
   async facts(): Promise<ToolFacts> {
-    const rows = table(await runOrThrow(this.#shell, 'snap', ['list', '--all']))
+    const rows = parseSnapList(await runOrThrow(this.#shell, 'snap', ['list', '--all']))
     const kernels = rows.filter(({ notes }) => notes.includes('kernel'))
 
-    const slotFor = (slot: string, version: string | null) =>
+    const toSlot = (slot: string, version: string | null) =>
       ({ slot, digest: slot, version, state: 'unknown' }) as const
 
-    const present = kernels.map(({ name, version, revision }) => slotFor(`${name}=${revision}`, version))
-    const staged = await this.#shell.noted(STAGED)
-    const isAbsent = staged !== null && !present.some(({ slot }) => slot === staged)
-    const slots = isAbsent ? [...present, slotFor(staged, null)] : present
-    const variables = await runOrThrow(this.#shell, 'snap', ['debug', 'boot-vars'])
-    const variable = (name: string) => new RegExp(`^${name}=(.+)$`, 'm').exec(variables)?.[1]
+    const installedSlots = kernels.map(({ name, version, revision }) =>
+      toSlot(`${name}=${revision}`, version),
+    )
+    const stagedSlot = await this.#shell.noted(STAGED_MARKER)
+    const isStagedUnlisted = stagedSlot !== null && !installedSlots.some(({ slot }) => slot === stagedSlot)
+    const slots = isStagedUnlisted ? [...installedSlots, toSlot(stagedSlot, null)] : installedSlots
 
-    const slotOf = (file: string | null) =>
+    const bootVariables = await runOrThrow(this.#shell, 'snap', ['debug', 'boot-vars'])
+    const bootVariable = (name: string) => new RegExp(`^${name}=(.+)$`, 'm').exec(bootVariables)?.[1]
+
+    const slotOfFile = (file: string | null) =>
       slots.find(({ slot }) => file?.startsWith(`${slot.replace('=', '_')}.snap`) === true)?.slot ?? null
 
-    const kernel = slotOf(variable('snap_kernel') ?? (await this.#link('kernel.efi')))
-    const tried = slotOf(variable('snap_try_kernel') ?? (await this.#link('try-kernel.efi')))
-    if (kernel === null) throw unexpectedOutput('snap', `which kernel boots: ${variables}`)
+    const kernel = slotOfFile(bootVariable('snap_kernel') ?? (await this.#readLink('kernel.efi')))
+    const trialKernel = slotOfFile(
+      bootVariable('snap_try_kernel') ?? (await this.#readLink('try-kernel.efi')),
+    )
+    if (kernel === null) throw unexpectedOutput('snap', `which kernel boots: ${bootVariables}`)
+
     // A new kernel's status is `try` until the reboot, and then `trying` until snapd confirms the boot.
-    const status = variable('kernel_status') ?? variable('snap_mode')
-    const isNext = status === 'try' && tried !== null
+    const status = bootVariable('kernel_status') ?? bootVariable('snap_mode')
+    const isTrialNext = status === 'try' && trialKernel !== null
     return {
-      booted: status === 'trying' ? (tried ?? kernel) : kernel,
-      next: { slot: isNext ? tried : kernel, once: isNext },
+      booted: status === 'trying' ? (trialKernel ?? kernel) : kernel,
+      next: { slot: isTrialNext ? trialKernel : kernel, once: isTrialNext },
       slots,
     }
   }
 
   async stage({ ref }: StageTarget): Promise<string | null> {
-    const [, name, revision] = REFERENCE.exec(ref ?? '') ?? []
+    const [, name, revision] = SNAP_REFERENCE.exec(ref ?? '') ?? []
     if (name === undefined || revision === undefined) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
@@ -70,11 +76,13 @@ export class SnapTool implements SlotTool {
         'for example: pc-kernel=1234',
       )
     }
+
     const slot = `${name}=${revision}`
     const { booted } = await this.facts()
     if (booted === slot) return null
+
     // Only the kernel's revision shows what has booted, so the upgrade of another snap would look like a fallback.
-    const kernel = nameIn(booted ?? '')
+    const kernel = snapNameOf(booted ?? '')
     if (name !== kernel) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
@@ -82,12 +90,13 @@ export class SnapTool implements SlotTool {
         `use ref:${kernel}=REVISION, and upgrade other snaps with \`snap refresh\``,
       )
     }
-    await this.#shell.note(STAGED, slot)
+
+    await this.#shell.note(STAGED_MARKER, slot)
     return slot
   }
 
   async arm({ slot }: ArmedSlot): Promise<void> {
-    const [, name = '', revision = ''] = REFERENCE.exec(slot) ?? []
+    const [, name = '', revision = ''] = SNAP_REFERENCE.exec(slot) ?? []
     await this.#runAndReboot('refresh', `--revision=${revision}`, name)
   }
 
@@ -97,34 +106,35 @@ export class SnapTool implements SlotTool {
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
     const changes = await runOrThrow(this.#shell, 'snap', ['changes'])
-    const failed = changes
+    const failedChange = changes
       .split('\n')
-      .findLast((line) => /\sError\s/.test(line) && line.includes(nameIn(slot)))
-    const id = failed?.trim().split(/\s+/)[0]
-    if (id === undefined) return null
-    const log = await runOrThrow(this.#shell, 'snap', ['change', id])
+      .findLast((line) => /\sError\s/.test(line) && line.includes(snapNameOf(slot)))
+    const changeId = failedChange?.trim().split(/\s+/)[0]
+    if (changeId === undefined) return null
+
+    const log = await runOrThrow(this.#shell, 'snap', ['change', changeId])
     const logLine = log.split('\n').find((line) => line.includes('rollback across reboot'))
     return logLine === undefined ? null : { reason: 'died', evidence: logLine.trim().slice(0, 1_024) }
   }
 
   async rollback({ slot }: ArmedSlot): Promise<void> {
-    await this.#runAndReboot('revert', nameIn(slot))
+    await this.#runAndReboot('revert', snapNameOf(slot))
   }
 
   async #runAndReboot(...args: readonly string[]): Promise<void> {
-    const ended = await this.#shell.run('snap', args, { timeoutMs: STAGE_MS })
-    if (ended.exitCode !== 0 && !SNAPD_STOPPED.test(ended.stderr)) throw toolError('snap', args, ended)
+    const result = await this.#shell.run('snap', args, { timeoutMs: STAGE_MS })
+    if (result.exitCode !== 0 && !SNAPD_STOPPED.test(result.stderr)) throw toolError('snap', args, result)
   }
 
-  async #link(name: string): Promise<string | null> {
-    const { exitCode, stdout } = await this.#shell.run('readlink', [`${LINKS}/${name}`])
+  async #readLink(name: string): Promise<string | null> {
+    const { exitCode, stdout } = await this.#shell.run('readlink', [`${KERNEL_LINK_DIRECTORY}/${name}`])
     return exitCode === 0 ? stdout : null
   }
 }
 
-const nameIn = (slot: string): string => slot.replace(/=.*$/, '')
+const snapNameOf = (slot: string): string => slot.replace(/=.*$/, '')
 
-interface Row {
+interface SnapListRow {
   readonly name: string
   readonly version: string
   readonly revision: string
@@ -132,7 +142,7 @@ interface Row {
 }
 
 /** Parses the output of `snap list`, whose columns are Name, Version, Rev, Tracking, Publisher and Notes. */
-function table(text: string): Row[] {
+function parseSnapList(text: string): SnapListRow[] {
   return text
     .split('\n')
     .slice(1)

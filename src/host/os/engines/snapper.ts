@@ -24,29 +24,29 @@ const listSchema = z.record(
     }),
   ),
 )
-const REPOSITORY = /<repo\b[^>]*? alias="([^"/]+)"[^>]*>\s*(?:<url>([^<]*))?/g
+const REPOSITORY_ELEMENT = /<repo\b[^>]*? alias="([^"/]+)"[^>]*>\s*(?:<url>([^<]*))?/g
 const ZYPPER_ERROR = /<message type="error">([^<]*)/g
-const QUOTE_MAX = 400
+const QUOTED_LENGTH_MAX = 400
 /** Matches the URLs of local zypper repositories, whose metadata differs between machines even for equal packages. */
-const LOCAL = /^(?:dir|file|iso|cd|dvd|hd):/
+const LOCAL_REPOSITORY_URL = /^(?:dir|file|iso|cd|dvd|hd):/
 /** zypper's cache of repository indexes, which all snapshots share. */
 const INDEX_CACHE = '/var/cache/zypp/raw'
 /** The transactional-update commands that install the newest packages from the repositories. */
-const COMMANDS: ReadonlySet<string> = new Set(['dup', 'up', 'patch'])
+const PACKAGE_COMMANDS: ReadonlySet<string> = new Set(['dup', 'up', 'patch'])
 /** transactional-update prints no progress when a service runs it, but always writes this log. */
-const LOG = '/var/log/transactional-update.log'
-const NO_UPDATES = 'zypper: nothing to update'
+const LOG_FILE = '/var/log/transactional-update.log'
+const NO_UPDATES_MESSAGE = 'zypper: nothing to update'
 /** The first major version of transactional-update that has `apply-oci`. */
-const IMAGES_SINCE = 5
+const IMAGE_SUPPORT_VERSION = 5
 const SLOTS_MAX = 16
-const sumOf = (parts: readonly string[]): string => sha256Hex(JSON.stringify(parts)).slice(0, 12)
+const shortHash = (parts: readonly string[]): string => sha256Hex(JSON.stringify(parts)).slice(0, 12)
 const HEALTH_CHECKER = '/usr/sbin/health-checker'
-const STATE = '/var/lib/misc/health-check.state'
+const HEALTH_CHECKER_STATE = '/var/lib/misc/health-check.state'
 /**
  * A shell script that records the default btrfs snapshot as the last working snapshot in the state file of openSUSE's
  * health-checker. Otherwise health-checker could later roll back to a snapshot that muster has rejected.
  */
-const MARK_WORKING = `
+const MARK_WORKING_SCRIPT = `
 [ -e "$0" ] || exit 0
 set -- $(btrfs subvolume get-default /)
 printf 'LAST_WORKING_BTRFS_ID=%s\\nLAST_WORKING_SNAPSHOT=%s\\n' "$2" "$9" >"$0.new" && mv "$0.new" "$0"
@@ -58,7 +58,7 @@ export class SnapperTool implements SlotTool {
   readonly #shell: Shell
   readonly #arch: string
   /** The digest of the target for which transactional-update last found no package to update. */
-  #upToDate: string | null = null
+  #upToDateDigest: string | null = null
 
   private constructor(shell: Shell, confirmsItself: boolean, arch: string) {
     this.#shell = shell
@@ -74,14 +74,16 @@ export class SnapperTool implements SlotTool {
     // To report the used space, snapper would rescan the btrfs quotas at every call.
     const text = await runOrThrow(this.#shell, 'snapper', ['--jsonout', 'list', '--disable-used-space'])
     const { root = [] } = parseToolOutput('snapper', text, listSchema)
+
     // Skip snapshot 0, which is snapper's placeholder for the running system.
     const snapshots = root.filter(({ number }) => number > 0)
     const isInUse = (snapshot: (typeof snapshots)[number]): boolean => snapshot.active || snapshot.default
-    const listed = [...snapshots.filter((each) => !isInUse(each)), ...snapshots.filter(isInUse)]
+    const inUseLast = [...snapshots.filter((snapshot) => !isInUse(snapshot)), ...snapshots.filter(isInUse)]
+
     return {
       booted: snapshots.find(({ active }) => active)?.number.toString() ?? null,
-      next: { slot: snapshots.find((each) => each.default)?.number.toString() ?? null, once: false },
-      slots: listed.slice(-SLOTS_MAX).map(({ number }) => ({
+      next: { slot: snapshots.find((snapshot) => snapshot.default)?.number.toString() ?? null, once: false },
+      slots: inUseLast.slice(-SLOTS_MAX).map(({ number }) => ({
         slot: String(number),
         digest: null,
         version: null,
@@ -98,33 +100,35 @@ export class SnapperTool implements SlotTool {
       await refusePendingChange(this.#shell, { slot: next.slot, noun: 'snapshot', discardCommand })
     }
 
-    await (COMMANDS.has(ref) ? this.#refreshRepositories(ref) : this.#requireImageSupport())
+    await (PACKAGE_COMMANDS.has(ref) ? this.#refreshRepositories(ref) : this.#requireImageSupport())
   }
 
   async stage(target: StageTarget): Promise<string | null> {
     await this.prefetch(target)
     const ref = referenceOf(target)
-    const args = ['--non-interactive', ...(COMMANDS.has(ref) ? [ref] : ['apply-oci', '--image', ref])]
+    const args = ['--non-interactive', ...(PACKAGE_COMMANDS.has(ref) ? [ref] : ['apply-oci', '--image', ref])]
+
     return await selectingNextBoot(this.#shell, this, async () => {
       const before = await this.facts()
-      const oldLog = (await this.#shell.read(LOG)) ?? ''
+      const oldLog = (await this.#shell.read(LOG_FILE)) ?? ''
       const result = await this.#shell.run('transactional-update', args, { timeoutMs: STAGE_MS })
       if (result.exitCode !== 0) throw toolError('transactional-update', args, result)
+
       const { booted, next } = await this.facts()
       if (next.slot !== before.next.slot) return next.slot
 
       // transactional-update also exits with 0 if it has discarded the snapshot because it could not close it.
-      const log = ((await this.#shell.read(LOG)) ?? '').slice(oldLog.length)
-      if (!log.includes(NO_UPDATES)) throw snapshotDiscarded(result.stderr)
+      const log = ((await this.#shell.read(LOG_FILE)) ?? '').slice(oldLog.length)
+      if (!log.includes(NO_UPDATES_MESSAGE)) throw snapshotDiscarded(result.stderr)
       // An earlier attempt may have left another snapshot as the default.
       if (next.slot !== booted) await this.#makeDefault(booted)
-      this.#upToDate = target.digest
+      this.#upToDateDigest = target.digest
       return null
     })
   }
 
   async runs({ digest }: StageTarget): Promise<boolean> {
-    return this.#upToDate === digest
+    return this.#upToDateDigest === digest
   }
 
   /**
@@ -144,7 +148,7 @@ export class SnapperTool implements SlotTool {
     )
     throw new SlotError(
       'MUSTER_E_SLOT_SOURCE',
-      `zypper cannot refresh the package repositories: ${oneLine(errors.join(' ')).slice(0, QUOTE_MAX)}`,
+      `zypper cannot refresh the package repositories: ${oneLine(errors.join(' ')).slice(0, QUOTED_LENGTH_MAX)}`,
       hasNewKey
         ? 'accept the new signing key with `transactional-update run zypper refresh`, and reboot this machine'
         : 'run `zypper refresh` on this machine, and repair or disable the repository that fails',
@@ -153,13 +157,14 @@ export class SnapperTool implements SlotTool {
 
   async #requireImageSupport(): Promise<void> {
     const version = oneLine(await runOrThrow(this.#shell, 'transactional-update', ['--version']))
-    if (Number(/\d+/.exec(version)?.[0]) < IMAGES_SINCE) {
+    if (Number(/\d+/.exec(version)?.[0]) < IMAGE_SUPPORT_VERSION) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        `${version} cannot install a container image, which requires version ${IMAGES_SINCE}.0`,
+        `${version} cannot install a container image, which requires version ${IMAGE_SUPPORT_VERSION}.0`,
         'upgrade from the package repositories instead, with `muster upgrade ref:dup` or `ref:up`',
       )
     }
+
     if (!(await this.#shell.has('podman'))) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
@@ -174,22 +179,28 @@ export class SnapperTool implements SlotTool {
   }
 
   async origin({ ref }: StageTarget): Promise<ImageOrigin | null> {
-    if (ref === null || !COMMANDS.has(ref)) return null
+    if (ref === null || !PACKAGE_COMMANDS.has(ref)) return null
     const { exitCode, stdout } = await this.#shell.run('zypper', ['--xmlout', 'repos', '--show-enabled-only'])
     if (exitCode !== 0) return null
-    const asked = Array.from(stdout.matchAll(REPOSITORY), ([, alias = '', url = '']) => ({ alias, url }))
-      .filter(({ url }) => !LOCAL.test(url))
+
+    const repositories = Array.from(stdout.matchAll(REPOSITORY_ELEMENT), ([, alias = '', url = '']) => ({
+      alias,
+      url,
+    }))
+      .filter(({ url }) => !LOCAL_REPOSITORY_URL.test(url))
       .sort((a, b) => compareText(a.alias, b.alias))
+
     const indexes: string[] = []
-    for (const { alias } of asked) {
+    for (const { alias } of repositories) {
       const index = await this.#shell.read(`${INDEX_CACHE}/${alias}/repodata/repomd.xml`)
       // Without the cached index (repomd.xml) of every zypper repository, the repositories cannot be fingerprinted.
       if (index === null) return null
       indexes.push(index)
     }
-    if (asked.length === 0) return null
-    const names = asked.flatMap(({ alias, url }) => [alias, url])
-    return { repositories: sumOf([this.#arch, ...names]), offer: sumOf(indexes) }
+
+    if (repositories.length === 0) return null
+    const names = repositories.flatMap(({ alias, url }) => [alias, url])
+    return { repositories: shortHash([this.#arch, ...names]), offer: shortHash(indexes) }
   }
 
   async confirm(): Promise<void> {
@@ -200,6 +211,7 @@ export class SnapperTool implements SlotTool {
     // If openSUSE's health-checker is installed (`confirmsItself`), assume that it rolled back the upgrade. muster
     // cannot verify this, because health-checker 1.13 with systemd-boot clears its state after the next healthy boot.
     if (!this.declares.confirmsItself) return null
+
     const { booted } = await this.facts()
     return {
       reason: 'died',
@@ -213,7 +225,8 @@ export class SnapperTool implements SlotTool {
     if (from === null || (await this.facts()).next.slot !== from) {
       await selectingNextBoot(this.#shell, this, () => this.#makeDefault(from))
     }
-    if (this.declares.confirmsItself) await runOrThrow(this.#shell, 'sh', ['-c', MARK_WORKING, STATE])
+    if (this.declares.confirmsItself)
+      await runOrThrow(this.#shell, 'sh', ['-c', MARK_WORKING_SCRIPT, HEALTH_CHECKER_STATE])
   }
 
   async #makeDefault(slot: string | null): Promise<void> {
@@ -237,6 +250,6 @@ const oneLine = (text: string): string => text.trim().replace(/\s+/g, ' ')
 const snapshotDiscarded = (stderr: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_ADAPTER',
-    `transactional-update reported success, but kept no new snapshot: ${oneLine(stderr).slice(-QUOTE_MAX)}`,
-    `see ${LOG} on this machine; the running system is unchanged`,
+    `transactional-update reported success, but kept no new snapshot: ${oneLine(stderr).slice(-QUOTED_LENGTH_MAX)}`,
+    `see ${LOG_FILE} on this machine; the running system is unchanged`,
   )

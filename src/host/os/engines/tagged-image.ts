@@ -1,7 +1,7 @@
 /** Validates the installer image of a system that reports only its version number, such as Talos or RancherOS. */
 import { SlotError } from '../slot-engine.ts'
 
-const TAG = /:(v?\d[\w.+-]*)(@sha256:[0-9a-f]{64})?$/
+const VERSION_TAG = /:(v?\d[\w.+-]*)(@sha256:[0-9a-f]{64})?$/
 
 export interface TaggedImage {
   readonly image: string
@@ -12,8 +12,13 @@ export interface TaggedImage {
  * Returns the image and the version that its tag names.
  * @throws SlotError if that version is running, because a fallback would then look the same as a successful upgrade
  */
-export function taggedImage(ref: string | null, running: string, tool: string, example: string): TaggedImage {
-  const tag = TAG.exec(ref ?? '')?.[1]
+export function taggedImage(
+  ref: string | null,
+  runningVersion: string,
+  tool: string,
+  example: string,
+): TaggedImage {
+  const tag = VERSION_TAG.exec(ref ?? '')?.[1]
   if (ref === null || tag === undefined) {
     throw new SlotError(
       'MUSTER_E_SLOT_UNSUPPORTED',
@@ -21,12 +26,14 @@ export function taggedImage(ref: string | null, running: string, tool: string, e
       `for example: ${example}`,
     )
   }
-  if (tag === running) {
+
+  if (tag === runningVersion) {
     throw new SlotError(
       'MUSTER_E_SLOT_UNSUPPORTED',
       `this machine already runs ${tag}, and muster cannot tell two images of one version apart, so it installed nothing`,
       `upgrade to another version, or change the image with ${tool} itself`,
     )
   }
+
   return { image: ref, tag }
 }

@@ -11,8 +11,8 @@ import type { FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
 const versionSchema = z.object({ version: z.object({ tag: z.string().min(1) }) })
-const STAGED = 'talos-staged'
-const INSTALLER = 'talos-installer'
+const STAGED_MARKER = 'talos-staged'
+const INSTALLER_MARKER = 'talos-installer'
 
 export class TalosTool implements SlotTool {
   readonly name = 'talosctl'
@@ -32,19 +32,20 @@ export class TalosTool implements SlotTool {
   }
 
   static async start(shell: Shell, node: string): Promise<TalosTool> {
-    const [, major, minor] = /^v?(\d+)\.(\d+)/.exec(await versionOf(shell, node)) ?? []
+    const [, major, minor] = /^v?(\d+)\.(\d+)/.exec(await readTalosVersion(shell, node)) ?? []
     return new TalosTool(shell, node, major !== undefined && Number(major) * 1_000 + Number(minor) < 1_013)
   }
 
   async facts(): Promise<ToolFacts> {
-    const tag = await versionOf(this.#shell, this.#node)
-    const staged = await this.#shell.noted(STAGED)
-    const slot = (version: string) => ({ slot: version, digest: null, version, state: 'unknown' as const })
-    const others = staged === null || staged === tag ? [] : [slot(staged)]
+    const tag = await readTalosVersion(this.#shell, this.#node)
+    const stagedVersion = await this.#shell.noted(STAGED_MARKER)
+
+    const toSlot = (version: string) => ({ slot: version, digest: null, version, state: 'unknown' as const })
+    const stagedSlots = stagedVersion === null || stagedVersion === tag ? [] : [toSlot(stagedVersion)]
     return {
       booted: tag,
-      next: { slot: (this.declares.stageArms ? staged : null) ?? tag, once: false },
-      slots: [slot(tag), ...others],
+      next: { slot: (this.declares.stageArms ? stagedVersion : null) ?? tag, once: false },
+      slots: [toSlot(tag), ...stagedSlots],
     }
   }
 
@@ -55,8 +56,8 @@ export class TalosTool implements SlotTool {
   async stage(target: StageTarget): Promise<string> {
     const { image, tag } = await this.#checkUpgrade(target)
     if (this.declares.stageArms) await this.#run('upgrade', '--image', image, '--no-reboot', '--drain=false')
-    await this.#shell.note(INSTALLER, image)
-    await this.#shell.note(STAGED, tag)
+    await this.#shell.note(INSTALLER_MARKER, image)
+    await this.#shell.note(STAGED_MARKER, tag)
     return tag
   }
 
@@ -68,15 +69,16 @@ export class TalosTool implements SlotTool {
         'install talosctl 1.13.7 or later',
       )
     }
-    const running = await versionOf(this.#shell, this.#node)
-    return taggedImage(ref, running, this.name, 'REGISTRY/installer:v1.13.0')
+
+    const runningVersion = await readTalosVersion(this.#shell, this.#node)
+    return taggedImage(ref, runningVersion, this.name, 'REGISTRY/installer:v1.13.0')
   }
 
   async arm(): Promise<void> {
     // On Talos 1.13 and later, staging has already selected the image for the next boot.
     if (!this.declares.armReboots) return
     // Before Talos 1.8, an upgrade without `--preserve` deletes the machine's data.
-    await this.#run('upgrade', '--image', (await this.#shell.noted(INSTALLER)) ?? '', '--preserve')
+    await this.#run('upgrade', '--image', (await this.#shell.noted(INSTALLER_MARKER)) ?? '', '--preserve')
   }
 
   async confirm(): Promise<void> {
@@ -104,5 +106,5 @@ export class TalosTool implements SlotTool {
 const talosctl = (shell: Shell, node: string, ...args: readonly string[]): Promise<string> =>
   runOrThrow(shell, 'talosctl', ['-n', node, ...args], { timeoutMs: STAGE_MS })
 
-const versionOf = async (shell: Shell, node: string): Promise<string> =>
+const readTalosVersion = async (shell: Shell, node: string): Promise<string> =>
   parseToolOutput('talosctl', await talosctl(shell, node, 'version', '--json'), versionSchema).version.tag

@@ -9,6 +9,7 @@ export function parseToolOutput<T>(program: string, text: string, schema: z.ZodT
   } catch {
     throw unexpectedOutput(program, 'no JSON')
   }
+
   const parsed = schema.safeParse(value)
   if (parsed.success) return parsed.data
   throw unexpectedOutput(program, z.prettifyError(parsed.error))

@@ -24,6 +24,7 @@ export interface ArmedSlot {
 export interface SlotTool {
   readonly name: string
   readonly declares: EngineTraits
+  /** Reads the slots and the boot order from the update tool. */
   facts(): Promise<ToolFacts>
   /** Downloads the image or checks preconditions before this machine's rollout step, without changing a slot. */
   prefetch?(target: StageTarget): Promise<void>
@@ -62,7 +63,9 @@ export interface SlotTool {
    * `stage` already selects the next boot.
    */
   arm?(armed: ArmedSlot): Promise<void>
+  /** Marks the running trial boot as successful. */
   confirm(armed: ArmedSlot): Promise<void>
+  /** Explains why the armed slot did not boot, or returns null if the update tool cannot tell. */
   why(armed: ArmedSlot): Promise<FallbackCause | null>
   /** Makes the previous slot, `armed.from`, the default boot entry again. */
   rollback(armed: ArmedSlot, reason: string): Promise<void>

@@ -17,6 +17,7 @@ export function refuseOnTrial(trial: Trial): void {
   )
 }
 
+/** Returns the record of the upgrade that is on trial, or null if it is already confirmed. Throws otherwise. */
 export function toConfirm<A, E>(
   { armed, ended }: TrialAttempts<A, E>,
   trial: Trial,
@@ -24,6 +25,7 @@ export function toConfirm<A, E>(
 ): A | null {
   if (armed === null && ended?.attempt === attempt && ended.how === 'confirmed') return null
   if (armed !== null && trial?.attempt === attempt && trial.isBooted) return armed
+
   throw new SlotError(
     'MUSTER_E_SLOT_NOT_BOOTED',
     `cannot confirm OS upgrade attempt ${attempt}: this machine is not running the image of that upgrade`,
@@ -37,8 +39,10 @@ export function toConfirm<A, E>(
  */
 export function toRollBack<A, E>({ armed, ended }: TrialAttempts<A, E>, attempt: number): A | E | null {
   if (ended?.attempt === attempt && ended.how === 'rolled-back') return null
-  const last = armed ?? ended
-  if (last?.attempt === attempt) return last
+
+  const lastUpgrade = armed ?? ended
+  if (lastUpgrade?.attempt === attempt) return lastUpgrade
+
   throw new SlotError(
     'MUSTER_E_SLOT_NOT_BOOTED',
     `cannot roll back OS upgrade attempt ${attempt}: it is not the most recent upgrade of this machine`,

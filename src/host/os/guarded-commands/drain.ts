@@ -7,12 +7,12 @@ import { DrainError, type NodeDrainer, type OnDrainProgress } from '../../distri
 
 export interface GuardedCommandDrain {
   /** Drains the machine for `muster run --all`, or for its departure. @throws DrainError */
-  drain(over: AbortSignal, onProgress?: OnDrainProgress): Promise<void>
+  drain(signal: AbortSignal, onProgress?: OnDrainProgress): Promise<void>
   /**
    * Starts draining this node for `muster run`, and returns at once. The CLI polls this method for as long as it
    * answers `later`, which means that the drain is still running.
    */
-  ask(attempt: number): CommandAnswer
+  ask(lockId: number): CommandAnswer
   stop(): Promise<void>
 }
 
@@ -25,74 +25,83 @@ export interface GuardedCommandDrainOptions {
   readonly pollMs?: number
 }
 
-const POLL_MS = 500
+const POLL_INTERVAL_MS = 500
 /** The retry delay after a failed uncordon, for example if the API server is down or the Node update conflicted. */
-const RETRY_MS = 2_000
-const IDLE_MS = 3_600_000
+const RETRY_DELAY_MS = 2_000
+const IDLE_INTERVAL_MS = 3_600_000
 
-const DRAINING = no(
+const DRAINING_ANSWER = no(
   'this machine is being drained',
   'wait for its pods to be evicted, then repeat the request',
   true,
 )
 
 export function startGuardedCommandDrain({
-  mark,
+  mark: markerPath,
   drainer,
   heldLock,
-  pollMs = POLL_MS,
+  pollMs = POLL_INTERVAL_MS,
 }: GuardedCommandDrainOptions): GuardedCommandDrain {
-  let local: { readonly attempt: number; readonly over: AbortController; answer: CommandAnswer } | null = null
+  let currentRequest: {
+    readonly attempt: number
+    readonly over: AbortController
+    answer: CommandAnswer
+  } | null = null
   /** The most recent node drain. Await it before uncordoning, or it could cordon the node again afterwards. */
-  let running: Promise<unknown> = Promise.resolve()
+  let lastDrain: Promise<unknown> = Promise.resolve()
 
   const loop = new ControllerLoop({
     async reconcile() {
-      if (!existsSync(mark)) return IDLE_MS
-      const held = heldLock()
-      if (held !== local?.attempt) local?.over.abort()
-      if (held !== null) return pollMs
-      await running
+      if (!existsSync(markerPath)) return IDLE_INTERVAL_MS
+
+      const heldLockId = heldLock()
+      if (heldLockId !== currentRequest?.attempt) currentRequest?.over.abort()
+      if (heldLockId !== null) return pollMs
+
+      await lastDrain
       await drainer.uncordon()
-      if (heldLock() === null) rmSync(mark, { force: true })
+      if (heldLock() === null) rmSync(markerPath, { force: true })
       return pollMs
     },
-    onError: () => RETRY_MS,
+    onError: () => RETRY_DELAY_MS,
   })
 
-  const drain = async (over: AbortSignal, onProgress?: OnDrainProgress): Promise<void> => {
-    writeFileSync(mark, '')
+  const drain = async (signal: AbortSignal, onProgress?: OnDrainProgress): Promise<void> => {
+    writeFileSync(markerPath, '')
     loop.wake()
-    const drained = drainer.drain(AbortSignal.any([over, loop.stopped]), onProgress)
-    running = drained.catch(() => undefined)
+
+    const drained = drainer.drain(AbortSignal.any([signal, loop.stopped]), onProgress)
+    lastDrain = drained.catch(() => undefined)
     await drained
   }
 
   return {
     drain,
-    ask(attempt) {
-      if (heldLock() !== attempt) {
+    ask(lockId) {
+      if (heldLock() !== lockId) {
         return no(
-          `cannot drain this node, because it does not hold the permission to go offline (disruption lock ${attempt})`,
+          `cannot drain this node, because it does not hold the permission to go offline (disruption lock ${lockId})`,
           'repeat the `muster run` command to request a new lock',
         )
       }
-      if (local?.attempt === attempt) return local.answer
-      local?.over.abort()
-      const own = { attempt, over: new AbortController(), answer: DRAINING }
-      local = own
-      drain(own.over.signal).then(
+      if (currentRequest?.attempt === lockId) return currentRequest.answer
+
+      currentRequest?.over.abort()
+      const request = { attempt: lockId, over: new AbortController(), answer: DRAINING_ANSWER }
+      currentRequest = request
+
+      drain(request.over.signal).then(
         () => {
-          own.answer = yes('this machine is drained')
+          request.answer = yes('this machine is drained')
         },
         (error: unknown) => {
-          own.answer = no(
+          request.answer = no(
             errorText(error),
             error instanceof DrainError ? error.hint : 'run the command again, or omit --drain',
           )
         },
       )
-      return own.answer
+      return request.answer
     },
     stop: () => loop.stop(),
   }

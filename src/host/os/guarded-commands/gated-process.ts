@@ -5,10 +5,10 @@ import { processIdentity } from '../../base/processes.ts'
 import { type StartProgramOptions, startProgram } from '../../base/start-program.ts'
 
 /** A shell script that runs the command after reading `go` from file descriptor 3, and otherwise exits with 125. */
-const WAIT = 'IFS= read -r word <&3; [ "$word" = go ] || exit 125; exec 3<&-; exec "$@"'
+const GATE_SCRIPT = 'IFS= read -r word <&3; [ "$word" = go ] || exit 125; exec 3<&-; exec "$@"'
 /** A process killed by a signal gets the exit code 128 plus the signal number, as in shells. */
-const SIGNALLED = 128
-const SIGNALS: Readonly<Record<string, number>> = {
+const SIGNAL_EXIT_BASE = 128
+const SIGNAL_NUMBERS: Readonly<Record<string, number>> = {
   SIGHUP: 1,
   SIGINT: 2,
   SIGQUIT: 3,
@@ -17,8 +17,11 @@ const SIGNALS: Readonly<Record<string, number>> = {
 }
 
 export interface GatedProcess {
+  /** The PID and start time of the process, from `processIdentity`. */
   readonly process: string
+  /** Lets the command run. */
   open(): void
+  /** Makes the process exit without running the command. */
   shut(): void
   signal(name: NodeJS.Signals): void
   readonly ended: Promise<number>
@@ -28,23 +31,27 @@ type Stream = 'ignore' | 'inherit' | number
 
 /** Spawns a shell that runs the command when `open` is called. Returns null if the shell exited immediately. */
 export async function startGatedProcess(
-  words: readonly string[],
+  argv: readonly string[],
   streams: readonly [Stream, Stream, Stream],
   options: Pick<StartProgramOptions, 'cwd' | 'detached' | 'env'> = {},
 ): Promise<GatedProcess | null> {
-  const child = startProgram('/bin/sh', ['-c', WAIT, 'muster', ...words], {
+  const child = startProgram('/bin/sh', ['-c', GATE_SCRIPT, 'muster', ...argv], {
     ...options,
     stdio: [...streams, 'pipe'],
   })
   if (child.pid === null) throw (await child.ended).startError
+
   dropOomProtection(child.pid)
-  const known = processIdentity(child.pid)
-  if (known === null) return null
+  const identity = processIdentity(child.pid)
+  if (identity === null) return null
+
   return {
-    process: known,
+    process: identity,
     open: () => void child.input?.end('go\n'),
     shut: () => void child.input?.end(),
     signal: child.kill,
-    ended: child.ended.then(({ exitCode, signal }) => exitCode ?? SIGNALLED + (SIGNALS[signal ?? ''] ?? 0)),
+    ended: child.ended.then(
+      ({ exitCode, signal }) => exitCode ?? SIGNAL_EXIT_BASE + (SIGNAL_NUMBERS[signal ?? ''] ?? 0),
+    ),
   }
 }

@@ -5,7 +5,7 @@ import * as z from 'zod'
 import { OutputLog } from '../../base/log/output-log.ts'
 
 /** The maximum line length, chosen so that a fully escaped line fits into one peer RPC frame. */
-const LINE_MAX = 4_096
+const LINE_LENGTH_MAX = 4_096
 const LINES_MAX = 1_000
 
 /**
@@ -16,7 +16,7 @@ export const guardedCommandOutputSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('run'),
     /** The command that `muster run --all` executed, or null if an older muster release did not record it. */
-    command: z.string().max(LINE_MAX).nullable(),
+    command: z.string().max(LINE_LENGTH_MAX).nullable(),
     /** The command's exit code, or null if the command is still running or was interrupted. */
     exitCode: z.number().int().nullable(),
     /** The time since the command last printed output, or since it started if it printed nothing. */
@@ -24,7 +24,7 @@ export const guardedCommandOutputSchema = z.discriminatedUnion('kind', [
     /** Whether the output was truncated to its last lines. */
     isCut: z.boolean(),
   }),
-  z.object({ kind: z.literal('line'), text: z.string().max(LINE_MAX) }),
+  z.object({ kind: z.literal('line'), text: z.string().max(LINE_LENGTH_MAX) }),
 ])
 export type GuardedCommandOutput = z.infer<typeof guardedCommandOutputSchema>
 
@@ -38,33 +38,35 @@ export async function readGuardedCommandOutput(
   directory: string,
   withoutSecrets: (line: string) => string,
 ): Promise<GuardedCommandOutput[]> {
-  const name = (await readdir(directory).catch(() => [])).find((each) => /^\d+\.log$/.test(each))
-  const file = name === undefined ? null : await stat(join(directory, name)).catch(() => null)
-  if (name === undefined || file === null) return []
+  const logName = (await readdir(directory).catch(() => [])).find((fileName) => /^\d+\.log$/.test(fileName))
+  const logStats = logName === undefined ? null : await stat(join(directory, logName)).catch(() => null)
+  if (logName === undefined || logStats === null) return []
 
-  const noted = (kind: string): Promise<string | null> =>
-    readFile(join(directory, name.replace(/log$/, kind)), 'utf8').catch(() => null)
+  const readSiblingFile = (extension: string): Promise<string | null> =>
+    readFile(join(directory, logName.replace(/log$/, extension)), 'utf8').catch(() => null)
 
-  const log = new OutputLog(join(directory, name))
+  const log = new OutputLog(join(directory, logName))
   const text = log.lastWords()
-  const isTail = log.size() + new OutputLog(`${log.path}.1`).size() > Buffer.byteLength(text)
+  const isTruncated = log.size() + new OutputLog(`${log.path}.1`).size() > Buffer.byteLength(text)
+
   // Drop the first line of truncated output, because it may start in the middle of a secret and escape redaction.
-  const all =
+  const allLines =
     text === ''
       ? []
       : text
           .replace(/\n$/, '')
           .split('\n')
-          .slice(isTail ? 1 : 0)
-  const lines = all.map((line) => withoutSecrets(line).slice(0, LINE_MAX)).slice(-LINES_MAX)
-  const exitCode = Number.parseInt((await noted('code')) ?? '', 10)
+          .slice(isTruncated ? 1 : 0)
+  const lines = allLines.map((line) => withoutSecrets(line).slice(0, LINE_LENGTH_MAX)).slice(-LINES_MAX)
+
+  const exitCode = Number.parseInt((await readSiblingFile('code')) ?? '', 10)
   return [
     {
       kind: 'run',
-      command: (await noted('command'))?.slice(0, LINE_MAX) ?? null,
+      command: (await readSiblingFile('command'))?.slice(0, LINE_LENGTH_MAX) ?? null,
       exitCode: Number.isNaN(exitCode) ? null : exitCode,
-      ageMs: Math.max(0, Date.now() - file.mtimeMs),
-      isCut: isTail || all.length > lines.length,
+      ageMs: Math.max(0, Date.now() - logStats.mtimeMs),
+      isCut: isTruncated || allLines.length > lines.length,
     },
     ...lines.map((line) => ({ kind: 'line', text: line }) as const),
   ]

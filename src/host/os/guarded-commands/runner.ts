@@ -18,7 +18,7 @@ import { type GatedProcess, startGatedProcess } from './gated-process.ts'
 import { isShuttingDown } from './watch.ts'
 
 export interface GuardedCommandRunner {
-  apply(order: GuardedCommandOrder | null): void
+  apply(spec: GuardedCommandOrder | null): void
   /** Stops handling `muster run --all`. A command that is waiting to start is cancelled, but a running one is not. */
   stop(): void
 }
@@ -42,25 +42,30 @@ export interface GuardedCommandRunnerOptions {
   readonly patienceMs?: number
 }
 
-const POLL_MS = 500
-const RETRY_MS = 1_000
+const POLL_INTERVAL_MS = 500
+const RETRY_DELAY_MS = 1_000
 /** How long a machine may take to pass its health checks after a `muster run --all` command has finished on it. */
-const HEALTH_WAIT_MS = 10 * 60_000
-const TAIL_MAX = 300
-const SIGNALLED = 128
+const HEALTH_TIMEOUT_MS = 10 * 60_000
+const OUTPUT_TAIL_LENGTH_MAX = 300
+const SIGNAL_EXIT_BASE = 128
 
 /**
  * A shell script that runs the user's command and writes its exit code to the file `$0`. It traps SIGTERM, so that the
  * exit code is saved even during a system shutdown.
  */
-const SAVE_EXIT_CODE = `trap : TERM HUP
+const SAVE_EXIT_CODE_SCRIPT = `trap : TERM HUP
 "$@"
 code=$?
 echo "$code" >"$0.new" && mv "$0.new" "$0"
 exit "$code"`
 
 export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions): GuardedCommandRunner {
-  const { directory, pollMs = POLL_MS, patienceMs = HEALTH_WAIT_MS, isGoingDown = isShuttingDown } = options
+  const {
+    directory,
+    pollMs = POLL_INTERVAL_MS,
+    patienceMs = HEALTH_TIMEOUT_MS,
+    isGoingDown = isShuttingDown,
+  } = options
   const stopped = new AbortController()
   let current: { readonly attempt: number; readonly over: AbortController } | null = null
 
@@ -70,13 +75,13 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
   const pause = (ms: number, signal: AbortSignal): Promise<void> =>
     sleep(ms, undefined, { signal }).catch(() => undefined)
 
-  const run = async (order: GuardedCommandOrder, over: AbortSignal): Promise<void> => {
-    const process = order.process ?? (await begin(order, over))
-    if (process !== null) await follow(order, process)
+  const run = async (spec: GuardedCommandOrder, over: AbortSignal): Promise<void> => {
+    const process = spec.process ?? (await begin(spec, over))
+    if (process !== null) await follow(spec, process)
   }
 
   const begin = async (
-    { attempt, words, reboots, drains }: GuardedCommandOrder,
+    { attempt, words: argv, reboots, drains }: GuardedCommandOrder,
     over: AbortSignal,
   ): Promise<string | null> => {
     if (options.takesSignedOnly) {
@@ -86,30 +91,34 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
       )
       return null
     }
+
     rmSync(directory, { recursive: true, force: true })
     mkdirSync(directory, { recursive: true, mode: 0o700 })
     if (drains) await options.drain(over)
     else if (reboots) await options.beforeReboot?.(over)
-    const gated = await startGated(attempt, words)
+
+    const gated = await startGated(attempt, argv)
     if (gated === null) throw new Error('the shell that should run the command exited at once')
+
     while (!over.aborted) {
       const { ok } = await options.begin({ attempt, process: gated.process, reboots })
       if (ok) {
         gated.open()
         return gated.process
       }
-      await pause(RETRY_MS, over)
+      await pause(RETRY_DELAY_MS, over)
     }
+
     gated.shut()
     return null
   }
 
-  const startGated = async (attempt: number, words: readonly string[]): Promise<GatedProcess | null> => {
-    writeFileSync(pathOf(attempt, 'command'), shownCommand(words))
+  const startGated = async (attempt: number, argv: readonly string[]): Promise<GatedProcess | null> => {
+    writeFileSync(pathOf(attempt, 'command'), shownCommand(argv))
     const output = new OutputLog(pathOf(attempt, 'log')).open()
     try {
       return await startGatedProcess(
-        ['/bin/sh', '-c', SAVE_EXIT_CODE, pathOf(attempt, 'code'), ...words],
+        ['/bin/sh', '-c', SAVE_EXIT_CODE_SCRIPT, pathOf(attempt, 'code'), ...argv],
         ['ignore', output, output],
         // DEBIAN_FRONTEND disables dpkg's interactive prompts, because the command has no terminal.
         {
@@ -123,15 +132,15 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
     }
   }
 
-  const follow = async (order: GuardedCommandOrder, process: string): Promise<void> => {
-    const { attempt } = order
+  const follow = async (spec: GuardedCommandOrder, process: string): Promise<void> => {
+    const { attempt } = spec
     const log = new OutputLog(pathOf(attempt, 'log'))
     while (!stopped.signal.aborted) {
       // Check the process before reading the exit code file, or a command that exits in between would look killed.
       const isGone = !isProcessAlive(process)
       const code = codeOf(attempt)
       if (code !== null || (isGone && !(await isGoingDown()))) {
-        const failure = errorOf(order, code, log) ?? (await failedCheckAfter())
+        const failure = errorOf(spec, code, log) ?? (await failedCheckAfter())
         if (!stopped.signal.aborted) options.onVerdict(attempt, failure)
         return
       }
@@ -142,9 +151,9 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
 
   const failedCheckAfter = async (): Promise<string | null> => {
     const health = options.watchHealth()
-    const end = performance.now() + patienceMs
+    const deadline = performance.now() + patienceMs
     let failedCheck = health.failure()
-    while (failedCheck !== null && performance.now() < end && !stopped.signal.aborted) {
+    while (failedCheck !== null && performance.now() < deadline && !stopped.signal.aborted) {
       await pause(pollMs, stopped.signal)
       failedCheck = health.failure()
     }
@@ -166,29 +175,31 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
   ): string | null => {
     if (code === 0) return null
     // Count the user's command as successful if a reboot killed it, because it may have run `reboot` itself.
-    if (hasBooted && (code === null ? reboots : code > SIGNALLED)) return null
-    const how =
+    if (hasBooted && (code === null ? reboots : code > SIGNAL_EXIT_BASE)) return null
+    const summary =
       code === null
         ? 'the command did not finish: the machine lost power or crashed, or something killed the command'
         : `the command exited with code ${code}`
     const tail = options.withoutSecrets(stripVTControlCharacters(log.lastWords())).replace(/\s+/g, ' ').trim()
-    return tail === '' ? how : `${how}: ${tail.length > TAIL_MAX ? '…' : ''}${tail.slice(-TAIL_MAX)}`
+    return tail === ''
+      ? summary
+      : `${summary}: ${tail.length > OUTPUT_TAIL_LENGTH_MAX ? '…' : ''}${tail.slice(-OUTPUT_TAIL_LENGTH_MAX)}`
   }
 
   return {
-    apply: (order) => {
-      if (order !== null && order.attempt === current?.attempt) return
+    apply: (spec) => {
+      if (spec !== null && spec.attempt === current?.attempt) return
       current?.over.abort()
-      if (order === null) {
+      if (spec === null) {
         current = null
         return
       }
       const over = new AbortController()
-      current = { attempt: order.attempt, over }
-      void run(order, AbortSignal.any([over.signal, stopped.signal])).catch((error: unknown) =>
+      current = { attempt: spec.attempt, over }
+      void run(spec, AbortSignal.any([over.signal, stopped.signal])).catch((error: unknown) =>
         stopped.signal.aborted
           ? undefined
-          : options.onVerdict(order.attempt, `the command cannot be started: ${errorText(error)}`),
+          : options.onVerdict(spec.attempt, `the command cannot be started: ${errorText(error)}`),
       )
     },
     stop: () => stopped.abort(),

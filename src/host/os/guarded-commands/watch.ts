@@ -21,21 +21,21 @@ export interface GuardedCommandWatchOptions {
   readonly isGoingDown?: () => Promise<boolean>
 }
 
-const POLL_MS = 500
+const POLL_INTERVAL_MS = 500
 const QUERY_TIMEOUT_MS = 5_000
 
 export function startGuardedCommandWatch(options: GuardedCommandWatchOptions): GuardedCommandWatch {
-  const { onOver, root = '/', pollMs = POLL_MS, isGoingDown = () => isShuttingDown(root) } = options
+  const { onOver, root = '/', pollMs = POLL_INTERVAL_MS, isGoingDown = () => isShuttingDown(root) } = options
   const stopped = new AbortController()
-  const codes = new Map<string, number>()
-  let watched: string | null = null
+  const exitCodes = new Map<string, number>()
+  let watchedProcess: string | null = null
 
   const poll = async (process: string): Promise<void> => {
-    while (watched === process && !stopped.signal.aborted) {
+    while (watchedProcess === process && !stopped.signal.aborted) {
       if (!isProcessAlive(process, root) && !(await isGoingDown())) {
-        if (stopped.signal.aborted || watched !== process) return
-        watched = null
-        onOver(process, codes.get(process) ?? null)
+        if (stopped.signal.aborted || watchedProcess !== process) return
+        watchedProcess = null
+        onOver(process, exitCodes.get(process) ?? null)
         return
       }
       await sleep(pollMs, undefined, { signal: stopped.signal }).catch(() => undefined)
@@ -44,20 +44,20 @@ export function startGuardedCommandWatch(options: GuardedCommandWatchOptions): G
 
   return {
     watch: (process) => {
-      if (watched === process) return
-      watched = process
+      if (watchedProcess === process) return
+      watchedProcess = process
       void poll(process)
     },
     ended: (process, code) => {
-      codes.set(process, code)
+      exitCodes.set(process, code)
       // If muster already reported this process's exit before the exit code was known, poll the process once more, so
       // that the exit is reported again with the code.
-      if (watched === process || isProcessAlive(process, root)) return
-      watched = process
+      if (watchedProcess === process || isProcessAlive(process, root)) return
+      watchedProcess = process
       void poll(process)
     },
     stop: () => {
-      watched = null
+      watchedProcess = null
       stopped.abort()
     },
   }
@@ -70,13 +70,19 @@ export async function isShuttingDown(root = '/'): Promise<boolean> {
   if (existsSync(join(root, 'run/systemd/shutdown/scheduled'))) return true
   if (existsSync(join(root, 'run/openrc/rc.stopping'))) return true
   if (!existsSync(join(root, 'run/systemd/system'))) return false
-  const asking = { timeoutMs: QUERY_TIMEOUT_MS } as const
+
+  const queryOptions = { timeoutMs: QUERY_TIMEOUT_MS } as const
   // Ask logind whether a shutdown is pending, because systemd may not know yet. logind holds back a reboot request
   // until programs release their inhibitor locks, which can take half a minute or more.
-  const ordered = await runProgram('busctl', ['get-property', ...LOGIND, 'PreparingForShutdown'], asking)
-  if (ordered.stdout.trim() === 'b true') return true
+  const logindResult = await runProgram(
+    'busctl',
+    ['get-property', ...LOGIND, 'PreparingForShutdown'],
+    queryOptions,
+  )
+  if (logindResult.stdout.trim() === 'b true') return true
+
   // Use the state that systemctl prints, because its exit code does not distinguish `stopping` from `degraded`. If
   // systemctl times out, assume that the machine is shutting down.
-  const state = await runProgram('systemctl', ['is-system-running'], asking)
-  return state.isTimedOut || state.stdout.trim() === 'stopping'
+  const systemState = await runProgram('systemctl', ['is-system-running'], queryOptions)
+  return systemState.isTimedOut || systemState.stdout.trim() === 'stopping'
 }

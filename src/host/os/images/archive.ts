@@ -22,68 +22,79 @@ interface StoredBlob {
 
 export async function archiveBlobs(
   path: string,
-  work: string,
+  workDirectory: string,
   tag: string | null = null,
 ): Promise<ImageBlobs> {
   const name = `the archive ${path}`
-  await mkdir(work, { recursive: true })
-  const kept = await unpack(path, work, name)
-  const at = (digest: string): string => join(work, digest.slice('sha256:'.length))
-  const sizes = new Map([...kept.values()].map(({ digest, size }) => [digest, size]))
+  await mkdir(workDirectory, { recursive: true })
+  const storedBlobs = await unpack(path, workDirectory, name)
 
-  const file = async ({ digest, size }: OciDescriptor): Promise<string> => {
-    if (sizes.get(digest) === size) return at(digest)
-    throw badArchive(name, `it has no file with the digest ${digest} and ${size} bytes`)
+  const blobPath = (digest: string): string => join(workDirectory, digest.slice('sha256:'.length))
+  const sizes = new Map([...storedBlobs.values()].map(({ digest, size }) => [digest, size]))
+
+  const blobFile = async ({ digest, size }: OciDescriptor): Promise<string> => {
+    if (sizes.get(digest) === size) return blobPath(digest)
+    throw badArchiveError(name, `it has no file with the digest ${digest} and ${size} bytes`)
   }
 
   return {
     name,
     root: async () => {
-      const index = kept.get('index.json')
+      const index = storedBlobs.get('index.json')
       if (index !== undefined) {
-        const bytes = await readFile(at(index.digest))
+        const bytes = await readFile(blobPath(index.digest))
         return tag === null ? bytes : taggedRoot(bytes, tag, name)
       }
-      const docker = kept.get('manifest.json')
-      if (docker === undefined) throw badArchive(name, 'it has neither index.json nor manifest.json')
-      return manifestOf(await readFile(at(docker.digest)), kept, name)
+
+      const dockerManifest = storedBlobs.get('manifest.json')
+      if (dockerManifest === undefined)
+        throw badArchiveError(name, 'it has neither index.json nor manifest.json')
+      return convertDockerManifest(await readFile(blobPath(dockerManifest.digest)), storedBlobs, name)
     },
-    document: async (descriptor) => readFile(await file(requireSmall(descriptor, name))),
-    file,
+    document: async (descriptor) => readFile(await blobFile(requireSmall(descriptor, name))),
+    file: blobFile,
   }
 }
 
-function manifestOf(bytes: Uint8Array, kept: ReadonlyMap<string, StoredBlob>, name: string): Uint8Array {
+function convertDockerManifest(
+  bytes: Uint8Array,
+  storedBlobs: ReadonlyMap<string, StoredBlob>,
+  name: string,
+): Uint8Array {
   const parsed = dockerManifestSchema.safeParse(jsonOrNull(Buffer.from(bytes).toString('utf8')))
-  if (!parsed.success) throw badArchive(name, `manifest.json: ${z.prettifyError(parsed.error)}`)
+  if (!parsed.success) throw badArchiveError(name, `manifest.json: ${z.prettifyError(parsed.error)}`)
+
   if (parsed.data.length > 1) throw severalImages(name, parsed.data.length)
   const [image] = parsed.data
-  if (!image?.Layers?.length) throw badArchive(name, 'manifest.json lists no layers')
+  if (!image?.Layers?.length) throw badArchiveError(name, 'manifest.json lists no layers')
 
-  const of = (file: string): StoredBlob => {
-    const found = kept.get(file)
-    if (found === undefined) throw badArchive(name, `it has no file ${file}`)
-    return found
+  const requireBlob = (filePath: string): StoredBlob => {
+    const blob = storedBlobs.get(filePath)
+    if (blob === undefined) throw badArchiveError(name, `it has no file ${filePath}`)
+    return blob
   }
 
-  return Buffer.from(JSON.stringify({ config: of(image.Config), layers: image.Layers.map(of) }))
+  return Buffer.from(
+    JSON.stringify({ config: requireBlob(image.Config), layers: image.Layers.map(requireBlob) }),
+  )
 }
 
-async function unpack(path: string, work: string, name: string): Promise<Map<string, StoredBlob>> {
+async function unpack(path: string, workDirectory: string, name: string): Promise<Map<string, StoredBlob>> {
   try {
-    return await readImageArchive(createReadStream(path), ({ body }) => keep(body, work))
+    return await readImageArchive(createReadStream(path), ({ body }) => storeBlob(body, workDirectory))
   } catch (error) {
     if (errorCode(error) !== null) throw error
-    if ((await imageFormAt(path)) === 'container') throw badArchive(name, errorText(error))
-    throw badArchive(name, 'it is not a tar archive. If it is compressed, unpack it first')
+    if ((await imageFormAt(path)) === 'container') throw badArchiveError(name, errorText(error))
+    throw badArchiveError(name, 'it is not a tar archive. If it is compressed, unpack it first')
   }
 }
 
-async function keep(body: AsyncIterable<Uint8Array>, work: string): Promise<StoredBlob> {
+async function storeBlob(body: AsyncIterable<Uint8Array>, workDirectory: string): Promise<StoredBlob> {
   const hash = createHash('sha256')
-  const temporary = join(work, 'unnamed')
+  const temporary = join(workDirectory, 'unnamed')
   let size = 0
   const file = await open(temporary, 'w', 0o600)
+
   try {
     for await (const chunk of body) {
       hash.update(chunk)
@@ -93,14 +104,15 @@ async function keep(body: AsyncIterable<Uint8Array>, work: string): Promise<Stor
   } finally {
     await file.close()
   }
+
   const hex = hash.digest('hex')
-  await rename(temporary, join(work, hex))
+  await rename(temporary, join(workDirectory, hex))
   return { digest: `sha256:${hex}`, size }
 }
 
-const badArchive = (name: string, why: string): SlotError =>
+const badArchiveError = (name: string, reason: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `${name} contains no container image: ${why}`,
+    `${name} contains no container image: ${reason}`,
     'create the archive with `docker save` or `skopeo copy … oci-archive:FILE`',
   )

@@ -18,13 +18,13 @@ export const ENCRYPTION_PROGRAMS: readonly string[] = [
   ...['clevis', 'cryptsetup', 'curl', 'dmsetup', 'jose'],
 ]
 
-export async function missingPrograms(files: ImageFiles, wanted: readonly string[]): Promise<string[]> {
-  const has = async (name: string): Promise<boolean> =>
+export async function missingPrograms(files: ImageFiles, required: readonly string[]): Promise<string[]> {
+  const isPresent = async (name: string): Promise<boolean> =>
     name.startsWith('/') ? await hasFile(files, name) : (await findProgram(files, name)) !== null
 
   const missing: string[] = []
-  for (const entry of wanted) {
-    if (!(await Promise.all(entry.split(' or ').map(has))).includes(true)) missing.push(entry)
+  for (const entry of required) {
+    if (!(await Promise.all(entry.split(' or ').map(isPresent))).includes(true)) missing.push(entry)
   }
   return missing
 }

@@ -35,8 +35,8 @@ const NEVER_PERSISTENT = [
   '/var/lib/cloud',
 ]
 
-export const isPersistent = (path: string, added: readonly string[]): boolean =>
-  [...ALWAYS_PERSISTENT, ...added].some((directory) => isWithin(path, directory))
+export const isPersistent = (path: string, addedDirectories: readonly string[]): boolean =>
+  [...ALWAYS_PERSISTENT, ...addedDirectories].some((directory) => isWithin(path, directory))
 
 function mayPersist(path: string): boolean {
   if (isPersistent(path, [])) return true
@@ -66,13 +66,13 @@ export const kernelArgumentsSchema = z
     'must be ASCII without quotes, backslashes or dollar signs',
   )
   .transform((text): string[] => text.match(/\S+/g) ?? [])
-  .superRefine((words, context) => {
-    for (const word of words.filter((each) => RESERVED_ARGUMENT.test(each))) {
-      context.addIssue(`cannot contain ${word}, which would break the fallback to the other slot`)
+  .superRefine((args, context) => {
+    for (const arg of args.filter((candidate) => RESERVED_ARGUMENT.test(candidate))) {
+      context.addIssue(`cannot contain ${arg}, which would break the fallback to the other slot`)
     }
   })
 
-export const kernelArgumentLine = (word: string): string => `set kernelcmd="$kernelcmd ${word}"\n`
+export const kernelArgumentLine = (arg: string): string => `set kernelcmd="$kernelcmd ${arg}"\n`
 
 export async function readBootSettings(files: ImageFiles): Promise<BootSettings> {
   return {
@@ -82,8 +82,8 @@ export async function readBootSettings(files: ImageFiles): Promise<BootSettings>
   }
 }
 
-/** Returns the wanted settings that an image does not have. */
-export const missingSettings = (wanted: BootSettings, present: BootSettings): BootSettings => ({
-  persistent: wanted.persistent.filter((path) => !isPersistent(path, present.persistent)),
-  kernelArguments: wanted.kernelArguments.filter((word) => !present.kernelArguments.includes(word)),
+/** Returns the desired settings that an image does not have. */
+export const missingSettings = (desired: BootSettings, present: BootSettings): BootSettings => ({
+  persistent: desired.persistent.filter((path) => !isPersistent(path, present.persistent)),
+  kernelArguments: desired.kernelArguments.filter((arg) => !present.kernelArguments.includes(arg)),
 })

@@ -11,12 +11,12 @@ export const FINISH_HINT = 'end the image’s Dockerfile with `RUN muster image 
 
 /** Finds an initrd that was made for another kernel, and therefore cannot load any driver. */
 export async function staleInitrd(files: ImageFiles): Promise<Explanation | null> {
-  const releaseOf = async (link: string): Promise<string | undefined> =>
+  const kernelReleaseOf = async (link: string): Promise<string | undefined> =>
     /\/(?:vmlinuz|initrd\.img)-(\d[^/]*)$/.exec((await files.resolve(link)) ?? '')?.[1]
 
   if (!(await hasFile(files, SLOTS_SCRIPT))) return null
-  const kernel = await releaseOf('/boot/vmlinuz')
-  const initrd = await releaseOf('/boot/initrd')
+  const kernel = await kernelReleaseOf('/boot/vmlinuz')
+  const initrd = await kernelReleaseOf('/boot/initrd')
   if (kernel === undefined || initrd === undefined || kernel === initrd) return null
   return { message: `the image’s kernel is ${kernel}, but its initrd is for ${initrd}`, hint: FINISH_HINT }
 }
@@ -33,34 +33,34 @@ const isKairos = (files: ImageFiles): Promise<boolean> => hasFile(files, '/etc/k
 
 export async function sharedKeys(files: ImageFiles): Promise<Explanation | null> {
   if (await isKairos(files)) return null
-  for (const [path, what] of Object.entries(PER_MACHINE_KEYS)) {
+  for (const [path, description] of Object.entries(PER_MACHINE_KEYS)) {
     if (!(await hasFile(files, path))) continue
     return {
-      message: `the image has ${what} in ${path}, which all machines would share`,
+      message: `the image has ${description} in ${path}, which all machines would share`,
       hint: 'remove those files when you build the image',
     }
   }
   return null
 }
 
-const INITIATOR = '/etc/iscsi/initiatorname.iscsi'
+const ISCSI_INITIATOR_FILE = '/etc/iscsi/initiatorname.iscsi'
 
-async function sharedInitiator(files: ImageFiles): Promise<Explanation | null> {
+async function checkSharedInitiator(files: ImageFiles): Promise<Explanation | null> {
   // On Debian, the file may contain only `GenerateName=yes`.
-  if (!/^InitiatorName=/m.test(await files.text(INITIATOR)) || (await isKairos(files))) return null
+  if (!/^InitiatorName=/m.test(await files.text(ISCSI_INITIATOR_FILE)) || (await isKairos(files))) return null
   return {
-    message: `all machines would share the iSCSI initiator name in ${INITIATOR}`,
+    message: `all machines would share the iSCSI initiator name in ${ISCSI_INITIATOR_FILE}`,
     hint: 'remove that file when you build the image',
   }
 }
 
-const NAMES_SHOWN = 5
+const DISPLAYED_NAMES_MAX = 5
 const LOCAL_PROGRAM_DIRECTORIES = ['bin', 'sbin', 'libexec']
 
 const containsFile = async (files: ImageFiles, path: string): Promise<boolean> =>
   (await filesUnder(files, path).next()).done !== true
 
-async function hiddenPrograms(files: ImageFiles): Promise<Explanation | null> {
+async function checkHiddenPrograms(files: ImageFiles): Promise<Explanation | null> {
   const paths: string[] = []
   for (const name of (await files.names('/usr/local')).toSorted()) {
     const path = `/usr/local/${name}`
@@ -71,18 +71,20 @@ async function hiddenPrograms(files: ImageFiles): Promise<Explanation | null> {
     }
   }
   if (paths.length === 0) return null
-  const more = paths.length > NAMES_SHOWN ? ` and ${paths.length - NAMES_SHOWN} more` : ''
+
+  const moreSuffix =
+    paths.length > DISPLAYED_NAMES_MAX ? ` and ${paths.length - DISPLAYED_NAMES_MAX} more` : ''
   return {
-    message: `machines would not see ${paths.slice(0, NAMES_SHOWN).join(', ')}${more}, because their data partition is mounted on /usr/local`,
+    message: `machines would not see ${paths.slice(0, DISPLAYED_NAMES_MAX).join(', ')}${moreSuffix}, because their data partition is mounted on /usr/local`,
     hint: 'install programs under /usr or /opt instead',
   }
 }
 
 /** finish.sh writes this file. Images of earlier releases lack it, and need fewer programs. */
-const FINISHED_MARK = '/etc/cos/set-up.sha256'
+const FINISHED_MARKER = '/etc/cos/set-up.sha256'
 
-async function removedPrograms(files: ImageFiles): Promise<Explanation | null> {
-  const missing = (await hasFile(files, FINISHED_MARK)) ? await missingPrograms(files, SYSTEM_PROGRAMS) : []
+async function checkRemovedPrograms(files: ImageFiles): Promise<Explanation | null> {
+  const missing = (await hasFile(files, FINISHED_MARKER)) ? await missingPrograms(files, SYSTEM_PROGRAMS) : []
   if (missing.length === 0) return null
   return {
     message: `the image lacks ${missing.join(', ')}, which muster’s services need`,
@@ -91,30 +93,36 @@ async function removedPrograms(files: ImageFiles): Promise<Explanation | null> {
 }
 
 export async function contentFindings(files: ImageFiles): Promise<Explanation[]> {
-  const checks = [staleInitrd, sharedKeys, sharedInitiator, hiddenPrograms, removedPrograms]
+  const checks = [staleInitrd, sharedKeys, checkSharedInitiator, checkHiddenPrograms, checkRemovedPrograms]
   return (await Promise.all(checks.map((check) => check(files)))).filter((finding) => finding !== null)
 }
 
 /** Lists what is wrong with a new image, and what the machines would lose by upgrading to it. */
-export async function upgradeWarnings(running: ImageFiles, next: ImageFiles): Promise<string[]> {
-  const warnings = (await contentFindings(next)).map(findingText)
-  warnings.push(...(await fileWarnings(next)))
-  if (!(await hasFile(running, SLOTS_SCRIPT))) return warnings
-  warnings.push(...(await accountWarnings(running, next)))
-  if (!(await hasFile(next, SLOTS_SCRIPT)) && !(await isKairos(next))) {
+export async function upgradeWarnings(runningImage: ImageFiles, newImage: ImageFiles): Promise<string[]> {
+  const warnings = (await contentFindings(newImage)).map(findingText)
+  warnings.push(...(await fileWarnings(newImage)))
+  if (!(await hasFile(runningImage, SLOTS_SCRIPT))) return warnings
+
+  warnings.push(...(await accountWarnings(runningImage, newImage)))
+  if (!(await hasFile(newImage, SLOTS_SCRIPT)) && !(await isKairos(newImage))) {
     warnings.push(`the new image lacks muster’s script for mounting A/B slots: ${FINISH_HINT}`)
   }
-  const dropped = missingSettings(await readBootSettings(running), await readBootSettings(next))
-  for (const path of dropped.persistent) {
+
+  const droppedSettings = missingSettings(
+    await readBootSettings(runningImage),
+    await readBootSettings(newImage),
+  )
+  for (const path of droppedSettings.persistent) {
     warnings.push(
       `${path} is not persistent in the new image: its data stays in /usr/local/.state${path}, and returns with an image that lists the directory`,
     )
   }
-  if (dropped.kernelArguments.length > 0) {
-    warnings.push(`the new image drops these kernel arguments: ${dropped.kernelArguments.join(' ')}`)
+  if (droppedSettings.kernelArguments.length > 0) {
+    warnings.push(`the new image drops these kernel arguments: ${droppedSettings.kernelArguments.join(' ')}`)
   }
-  for (const name of await distributionsIn(running)) {
-    if ((await findProgram(next, name)) !== null) continue
+
+  for (const name of await distributionsIn(runningImage)) {
+    if ((await findProgram(newImage, name)) !== null) continue
     warnings.push(
       `the running image contains ${name}, but the new image does not: to add ${name}, name the new image in \`image.from\`, and run \`muster image build\``,
     )
@@ -123,14 +131,16 @@ export async function upgradeWarnings(running: ImageFiles, next: ImageFiles): Pr
 }
 
 /** Lists what the machines could lose by upgrading to an image that has not been downloaded yet. */
-export async function unreadImageWarnings(running: ImageFiles): Promise<string[]> {
-  if (!(await hasFile(running, SLOTS_SCRIPT))) return []
-  const { persistent, kernelArguments } = await readBootSettings(running)
+export async function unreadImageWarnings(runningImage: ImageFiles): Promise<string[]> {
+  if (!(await hasFile(runningImage, SLOTS_SCRIPT))) return []
+
+  const { persistent, kernelArguments } = await readBootSettings(runningImage)
   const atRisk = [
-    ...(await distributionsIn(running)),
+    ...(await distributionsIn(runningImage)),
     ...persistent.map((path) => `the persistent directory ${path}`),
-    ...kernelArguments.map((word) => `the kernel argument ${word}`),
+    ...kernelArguments.map((arg) => `the kernel argument ${arg}`),
   ]
+
   if (atRisk.length === 0) return []
   return [
     `muster has not read the new image, and cannot tell whether it keeps ${atRisk.join(', ')}: to check, run \`muster upgrade --dry-run\` with the image’s file or registry reference`,
@@ -138,7 +148,7 @@ export async function unreadImageWarnings(running: ImageFiles): Promise<string[]
 }
 
 async function distributionsIn(files: ImageFiles): Promise<string[]> {
-  const found: string[] = []
-  for (const name of ['k3s', 'k0s']) if (await hasFile(files, `/usr/bin/${name}`)) found.push(name)
-  return found
+  const distributions: string[] = []
+  for (const name of ['k3s', 'k0s']) if (await hasFile(files, `/usr/bin/${name}`)) distributions.push(name)
+  return distributions
 }

@@ -3,7 +3,7 @@ import { posix } from 'node:path'
 import { runProgram, streamProgram } from '../../base/run-program.ts'
 import { SlotError } from '../slot-engine.ts'
 
-const LINKS_MAX = 16
+const SYMLINKS_MAX = 16
 const HEAD_BYTES = 4_096
 
 export interface Inode {
@@ -13,18 +13,20 @@ export interface Inode {
 }
 
 export async function findInode(image: string, path: string): Promise<Inode | null> {
-  let at = path
-  for (let links = 0; links < LINKS_MAX; links++) {
-    const text = await debugfs(image, `stat "${at}"`)
+  let currentPath = path
+  for (let links = 0; links < SYMLINKS_MAX; links++) {
+    const text = await debugfs(image, `stat "${currentPath}"`)
     const type = /\bType: (\w+)/.exec(text)?.[1]
     if (type === undefined) return null
+
     if (type !== 'symlink') {
       const size = Number(/\bSize: (\d+)/.exec(text)?.[1] ?? 0)
-      return { path: at, type: type === 'regular' || type === 'directory' ? type : 'other', size }
+      return { path: currentPath, type: type === 'regular' || type === 'directory' ? type : 'other', size }
     }
-    const link = /^Fast link dest: "(.+)"$/m.exec(text)?.[1] ?? (await debugfs(image, `cat "${at}"`))
+
+    const link = /^Fast link dest: "(.+)"$/m.exec(text)?.[1] ?? (await debugfs(image, `cat "${currentPath}"`))
     if (link === '' || link.includes('"')) return null
-    at = posix.resolve(posix.dirname(at), link)
+    currentPath = posix.resolve(posix.dirname(currentPath), link)
   }
   return null
 }
@@ -34,9 +36,9 @@ export const hasName = async (image: string, path: string): Promise<boolean> =>
   /\bType: /.test(await debugfs(image, `stat "${path}"`))
 
 export async function namesIn(image: string, directory: string): Promise<readonly string[]> {
-  const found = await findInode(image, directory)
+  const inode = await findInode(image, directory)
   // `ls -p` prints each entry as /INODE/MODE/OWNER/GROUP/NAME/SIZE/.
-  const lines = found === null ? [] : (await debugfs(image, `ls -p "${found.path}"`)).split('\n')
+  const lines = inode === null ? [] : (await debugfs(image, `ls -p "${inode.path}"`)).split('\n')
   return lines.flatMap((line) => line.split('/')[5] ?? [])
 }
 
@@ -48,41 +50,43 @@ export async function headOf(image: string, file: string, bytes = HEAD_BYTES): P
   const { output, ended, stop } = streamProgram('debugfs', ['-R', `cat "${file}"`, image])
   const chunks: Buffer[] = []
   let length = 0
+
   for await (const chunk of output) {
     chunks.push(chunk)
     length += chunk.length
     if (length > bytes) break
   }
+
   if (length > bytes) stop()
-  const { ok, why } = await ended
-  if (!ok && length <= bytes) throw cannotOpen(image, why)
+  const { ok, why: reason } = await ended
+  if (!ok && length <= bytes) throw cannotOpenError(image, reason)
   return new Uint8Array(Buffer.concat(chunks, Math.min(length, bytes)))
 }
 
 /** Runs one debugfs command on an ext image and returns its output. debugfs exits with 0 even if the command fails. */
 export const debugfs = (image: string, request: string): Promise<string> =>
-  run(image, ['-R', request, image], '')
+  runDebugfs(image, ['-R', request, image], '')
 
 /** Runs several debugfs commands in one process, and returns the output of each. */
 export async function readImage(image: string, requests: readonly string[]): Promise<string[]> {
-  const output = await run(image, ['-f', '-', image], `${requests.join('\n')}\n`)
+  const output = await runDebugfs(image, ['-f', '-', image], `${requests.join('\n')}\n`)
   return output.split(/^debugfs: .*$/m).slice(1)
 }
 
 /** Runs debugfs write requests in order. A request that fails is skipped without an error. */
 export async function changeImage(image: string, requests: readonly string[]): Promise<void> {
-  await run(image, ['-w', '-f', '-', image], `${requests.join('\n')}\n`)
+  await runDebugfs(image, ['-w', '-f', '-', image], `${requests.join('\n')}\n`)
 }
 
-async function run(image: string, args: readonly string[], input: string): Promise<string> {
+async function runDebugfs(image: string, args: readonly string[], input: string): Promise<string> {
   const result = await runProgram('debugfs', args, { input, env: { LC_ALL: 'C' } })
   if (result.ok) return result.stdout
-  throw cannotOpen(image, result.why)
+  throw cannotOpenError(image, result.why)
 }
 
-const cannotOpen = (image: string, why: string): SlotError =>
+const cannotOpenError = (image: string, reason: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `debugfs cannot open ${image}: ${why.slice(0, 200)}`,
+    `debugfs cannot open ${image}: ${reason.slice(0, 200)}`,
     'e2fsprogs must be installed',
   )

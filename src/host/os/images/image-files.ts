@@ -6,7 +6,7 @@ import { readRange } from '../../base/files/file-part.ts'
 import { findInode, headOf, namesIn } from './debugfs.ts'
 
 const TEXT_BYTES_MAX = 64 * 1024
-const LINKS_MAX = 40
+const SYMLINKS_MAX = 40
 
 export interface ImageFiles {
   /** Follows symlinks. Returns null if the file does not exist. */
@@ -24,8 +24,10 @@ export function filesInImage(image: string): ImageFiles {
     isDirectory: async (path) => (await findInode(image, path))?.type === 'directory',
     names: async (directory) => (await namesIn(image, directory)).filter((name) => !/^\.{0,2}$/.test(name)),
     async text(path) {
-      const found = await resolve(path)
-      return found === null ? '' : Buffer.from(await headOf(image, found, TEXT_BYTES_MAX)).toString()
+      const resolvedPath = await resolve(path)
+      return resolvedPath === null
+        ? ''
+        : Buffer.from(await headOf(image, resolvedPath, TEXT_BYTES_MAX)).toString()
     },
   }
 }
@@ -33,39 +35,43 @@ export function filesInImage(image: string): ImageFiles {
 export const filesInRoot = (root: string): ImageFiles => ({
   resolve: (path) => resolveIn(root, path),
   async isDirectory(path) {
-    const found = await resolveIn(root, path)
-    return found !== null && (await stat(join(root, found))).isDirectory()
+    const resolvedPath = await resolveIn(root, path)
+    return resolvedPath !== null && (await stat(join(root, resolvedPath))).isDirectory()
   },
   async names(directory) {
-    const found = await resolveIn(root, directory)
-    return found === null ? [] : await readdir(join(root, found))
+    const resolvedPath = await resolveIn(root, directory)
+    return resolvedPath === null ? [] : await readdir(join(root, resolvedPath))
   },
   async text(path) {
-    const found = await resolveIn(root, path)
-    return found === null ? '' : (await readRange(join(root, found), 0, TEXT_BYTES_MAX)).toString()
+    const resolvedPath = await resolveIn(root, path)
+    return resolvedPath === null
+      ? ''
+      : (await readRange(join(root, resolvedPath), 0, TEXT_BYTES_MAX)).toString()
   },
 })
 
 /** Follows symlinks as if `root` were the root directory, so that they never lead to this computer's files. */
 async function resolveIn(root: string, path: string): Promise<string | null> {
-  const ahead = path.split('/')
-  let at = '/'
-  for (let links = 0; links <= LINKS_MAX; ) {
-    const name = ahead.shift()
+  const remainingNames = path.split('/')
+  let currentPath = '/'
+
+  for (let links = 0; links <= SYMLINKS_MAX; ) {
+    const name = remainingNames.shift()
     if (name === undefined) {
       // A device node in the image would open this computer's device.
-      const found = await stat(join(root, at))
-      return found.isFile() || found.isDirectory() ? at : null
+      const stats = await stat(join(root, currentPath))
+      return stats.isFile() || stats.isDirectory() ? currentPath : null
     }
+
     try {
-      const target = await readlink(join(root, join(at, name)))
-      if (target.startsWith('/')) at = '/'
-      ahead.unshift(...target.split('/'))
+      const target = await readlink(join(root, join(currentPath, name)))
+      if (target.startsWith('/')) currentPath = '/'
+      remainingNames.unshift(...target.split('/'))
       links += 1
     } catch (error) {
       // EINVAL means that the file exists, and is not a symlink.
       if (errorCode(error) !== 'EINVAL') return null
-      at = join(at, name)
+      currentPath = join(currentPath, name)
     }
   }
   return null
@@ -85,8 +91,8 @@ export const PROGRAM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/opt/bin']
 
 export async function findProgram(files: ImageFiles, name: string): Promise<string | null> {
   for (const directory of PROGRAM_DIRECTORIES) {
-    const found = await files.resolve(`${directory}/${name}`)
-    if (found !== null) return found
+    const resolvedPath = await files.resolve(`${directory}/${name}`)
+    if (resolvedPath !== null) return resolvedPath
   }
   return null
 }

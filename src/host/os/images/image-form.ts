@@ -7,14 +7,17 @@ export type ImageForm = 'file-system' | 'container' | 'disk' | 'gzip' | 'zstd' |
 export const FORM_BYTES = 2_048
 
 export function imageFormOf(head: Buffer): ImageForm {
-  const has = (at: number, magic: string): boolean => head.toString('latin1', at, at + magic.length) === magic
-  if (has(0, '\x1f\x8b\x08')) return 'gzip'
-  if (has(0, '\x28\xb5\x2f\xfd')) return 'zstd'
-  if (has(257, 'ustar')) return 'container'
-  if (has(512, 'EFI PART')) return 'disk'
-  if (has(1_080, '\x53\xef')) return 'file-system'
-  if (has(510, '\x55\xaa')) return 'disk'
-  const isUtf16 = has(0, '\xff\xfe') || has(0, '\xfe\xff')
+  const hasMagic = (offset: number, magic: string): boolean =>
+    head.toString('latin1', offset, offset + magic.length) === magic
+
+  if (hasMagic(0, '\x1f\x8b\x08')) return 'gzip'
+  if (hasMagic(0, '\x28\xb5\x2f\xfd')) return 'zstd'
+  if (hasMagic(257, 'ustar')) return 'container'
+  if (hasMagic(512, 'EFI PART')) return 'disk'
+  if (hasMagic(1_080, '\x53\xef')) return 'file-system'
+  if (hasMagic(510, '\x55\xaa')) return 'disk'
+
+  const isUtf16 = hasMagic(0, '\xff\xfe') || hasMagic(0, '\xfe\xff')
   return isUtf16 || !head.includes(0) ? 'text' : 'other'
 }
 

@@ -8,10 +8,10 @@ import { filesInImage } from './image-files.ts'
 import { imageFormAt } from './image-form.ts'
 import { missingMountPoint } from './mount-points.ts'
 
-const KERNEL = '/boot/vmlinuz'
-const INITRD = '/boot/initrd'
-const RELEASES = ['/etc/kairos-release', '/etc/os-release', '/usr/lib/os-release']
-const VERSION = /^(?:KAIROS_VERSION|IMAGE_VERSION|VERSION_ID)="?([^"\n]+)"?$/m
+const KERNEL_PATH = '/boot/vmlinuz'
+const INITRD_PATH = '/boot/initrd'
+const RELEASE_FILES = ['/etc/kairos-release', '/etc/os-release', '/usr/lib/os-release']
+const VERSION_LINE = /^(?:KAIROS_VERSION|IMAGE_VERSION|VERSION_ID)="?([^"\n]+)"?$/m
 
 export interface InspectedImage {
   readonly version: string | null
@@ -28,37 +28,43 @@ export async function inspectImage(path: string, arch: string = process.arch): P
         : 'use an uncompressed root file system image without a partition table. For a disk image, or a gzip or zstd file, specify its plain path',
     )
   }
-  const kernel = await resolve(path, KERNEL)
-  const initrd = await resolve(path, INITRD)
+
+  const kernel = await resolveNonEmptyFile(path, KERNEL_PATH)
+  const initrd = await resolveNonEmptyFile(path, INITRD_PATH)
   if (kernel === null || initrd === null) {
     throw new SlotError(
       'MUSTER_E_SLOT_KERNEL',
-      `the image has no ${kernel === null ? KERNEL : INITRD}`,
+      `the image has no ${kernel === null ? KERNEL_PATH : INITRD_PATH}`,
       `rebuild the image with a kernel and an initrd; unless it is based on Kairos, ${FINISH_HINT}`,
     )
   }
-  const found = kernelArchitecture(await headOf(path, kernel))
-  if (found !== arch) {
+
+  const kernelArch = kernelArchitecture(await headOf(path, kernel))
+  if (kernelArch !== arch) {
     const hint = 'build the image for this machine’s architecture'
-    throw found === null
-      ? new SlotError('MUSTER_E_SLOT_KERNEL', `${KERNEL} in the image is not a Linux kernel`, hint)
+    throw kernelArch === null
+      ? new SlotError('MUSTER_E_SLOT_KERNEL', `${KERNEL_PATH} in the image is not a Linux kernel`, hint)
       : new SlotError(
           'MUSTER_E_SLOT_ARCHITECTURE',
-          `the image’s kernel is for ${found}, but this machine is ${arch}`,
+          `the image’s kernel is for ${kernelArch}, but this machine is ${arch}`,
           hint,
         )
   }
-  const stale = await staleInitrd(filesInImage(path))
-  if (stale !== null) throw new SlotError('MUSTER_E_SLOT_KERNEL', stale.message, stale.hint)
-  const point = await missingMountPoint(path)
-  if (point !== null) {
+
+  const initrdFinding = await staleInitrd(filesInImage(path))
+  if (initrdFinding !== null)
+    throw new SlotError('MUSTER_E_SLOT_KERNEL', initrdFinding.message, initrdFinding.hint)
+
+  const missingPoint = await missingMountPoint(path)
+  if (missingPoint !== null) {
     throw new SlotError(
       'MUSTER_E_SLOT_IMAGE',
-      `the image has no directory ${point}, which is needed as a mount point at boot`,
+      `the image has no directory ${missingPoint}, which is needed as a mount point at boot`,
       'the root file system is read-only, so create the directory with `mkdir` when you build the image',
     )
   }
-  return { version: await versionOf(path) }
+
+  return { version: await readImageVersion(path) }
 }
 
 /** Maps PE machine types to Node's architecture names (Microsoft: PE format; Linux: arch/*, EFI stubs). */
@@ -73,7 +79,8 @@ const PE_MACHINES: Readonly<Record<number, string>> = {
 
 /** Returns a kernel's architecture as a `process.arch` value, or null if the header is not recognised. */
 export function kernelArchitecture(head: Uint8Array): string | null {
-  const bytes = unpacked(Buffer.from(head))
+  const bytes = decompressHead(Buffer.from(head))
+
   // An x86 kernel has the magic numbers 0xAA55 and `HdrS` in its header. Since boot protocol 2.12, bit 0 of
   // `xloadflags` marks it as 64-bit (Linux: Documentation/arch/x86/boot.rst).
   if (
@@ -84,13 +91,15 @@ export function kernelArchitecture(head: Uint8Array): string | null {
     const is64 = bytes.readUInt16LE(0x206) >= 0x20c && (bytes.readUInt16LE(0x236) & 1) === 1
     return is64 ? 'x64' : 'ia32'
   }
+
   if (bytes.toString('latin1', 0x38, 0x3c) === 'ARM\x64') return 'arm64'
   if (bytes.length > 0x28 && bytes.readUInt32LE(0x24) === 0x016f2818) return 'arm'
+
   // Self-extracting EFI kernels (zboot) state their architecture in the PE header.
   if (bytes.length > 0x40 && bytes.toString('latin1', 0, 2) === 'MZ') {
-    const at = bytes.readUInt32LE(0x3c)
-    if (at + 6 <= bytes.length && bytes.toString('latin1', at, at + 4) === 'PE\0\0') {
-      return PE_MACHINES[bytes.readUInt16LE(at + 4)] ?? null
+    const peOffset = bytes.readUInt32LE(0x3c)
+    if (peOffset + 6 <= bytes.length && bytes.toString('latin1', peOffset, peOffset + 4) === 'PE\0\0') {
+      return PE_MACHINES[bytes.readUInt16LE(peOffset + 4)] ?? null
     }
   }
   return null
@@ -106,7 +115,7 @@ export function programArchitecture(head: Uint8Array): string | null {
 }
 
 /** Decompresses the start of a gzipped kernel, as GRUB does. Ubuntu's arm64 kernels are shipped as `Image.gz`. */
-function unpacked(head: Buffer): Buffer {
+function decompressHead(head: Buffer): Buffer {
   if (head.length < 3 || head.readUIntBE(0, 3) !== 0x1f8b08) return head
   try {
     return gunzipSync(head, { finishFlush: constants.Z_SYNC_FLUSH })
@@ -115,17 +124,17 @@ function unpacked(head: Buffer): Buffer {
   }
 }
 
-async function versionOf(path: string): Promise<string | null> {
-  for (const release of RELEASES) {
-    const at = await resolve(path, release)
-    const text = at === null ? '' : await debugfs(path, `cat "${at}"`)
-    const version = VERSION.exec(text)?.[1]
+async function readImageVersion(path: string): Promise<string | null> {
+  for (const releaseFile of RELEASE_FILES) {
+    const resolvedPath = await resolveNonEmptyFile(path, releaseFile)
+    const text = resolvedPath === null ? '' : await debugfs(path, `cat "${resolvedPath}"`)
+    const version = VERSION_LINE.exec(text)?.[1]
     if (version !== undefined) return version.slice(0, 256)
   }
   return null
 }
 
-async function resolve(image: string, path: string): Promise<string | null> {
-  const found = await findInode(image, path)
-  return found?.type === 'regular' && found.size > 0 ? found.path : null
+async function resolveNonEmptyFile(image: string, path: string): Promise<string | null> {
+  const inode = await findInode(image, path)
+  return inode?.type === 'regular' && inode.size > 0 ? inode.path : null
 }

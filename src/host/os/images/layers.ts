@@ -35,13 +35,15 @@ export async function extractLayer(
   name: string,
   signal?: AbortSignal,
 ): Promise<void> {
-  const work = await mkdtemp(`${tree}-layer-`)
+  const workDirectory = await mkdtemp(`${tree}-layer-`)
   try {
-    const { directories, links, skipped } = await listLayer(headersOf(path, diffId))
-    const upper = join(work, 'root')
-    const skipList = join(work, 'skipped')
+    const { directories, links, skipped } = await listLayer(readVerifiedHeaders(path, diffId))
+    const upper = join(workDirectory, 'root')
+    const skipList = join(workDirectory, 'skipped')
+
     await mkdir(upper)
     await writeFile(skipList, skipped.join('\n'))
+
     await untar(path, upper, skipList, signal)
     await mergeLayer({ upper, lower: tree, directories, links })
   } catch (error) {
@@ -60,7 +62,7 @@ export async function extractLayer(
       { cause: error },
     )
   } finally {
-    await rm(work, { recursive: true, force: true })
+    await rm(workDirectory, { recursive: true, force: true })
   }
 }
 
@@ -70,10 +72,12 @@ async function listLayer(headers: AsyncIterable<TarHeader>): Promise<LayerListin
   const pathsByName = new Map<string, string[]>()
   const links = new Map<string, HardLink>()
   const skipped: string[] = []
+
   for await (const { name, type, linkname = '' } of headers) {
     if (normalize(name).split('/').includes('..')) {
       throw new Error(`an entry leads outside the image’s root directory: ${name}`)
     }
+
     const path = resolve('/', name)
     const target = resolve('/', linkname)
     if (type === 'directory') {
@@ -81,6 +85,7 @@ async function listLayer(headers: AsyncIterable<TarHeader>): Promise<LayerListin
       files.delete(path)
       continue
     }
+
     if (type === 'link' && !files.has(target)) {
       links.set(path, { path, target, namesakes: [...(pathsByName.get(basename(target)) ?? [])] })
       skipped.push(name)
@@ -89,6 +94,7 @@ async function listLayer(headers: AsyncIterable<TarHeader>): Promise<LayerListin
     } else {
       files.add(path)
     }
+
     const paths = pathsByName.get(basename(path)) ?? []
     paths.push(path)
     pathsByName.set(basename(path), paths)
@@ -96,20 +102,21 @@ async function listLayer(headers: AsyncIterable<TarHeader>): Promise<LayerListin
   return { directories, links: [...links.values()], skipped }
 }
 
-async function* headersOf(path: string, diffId: string): AsyncGenerator<TarHeader> {
+async function* readVerifiedHeaders(path: string, diffId: string): AsyncGenerator<TarHeader> {
   const hash = createHash('sha256')
   const entries = pipe(
-    await uncompressed(path),
-    (bytes) => hashed(bytes, hash),
+    await openUncompressed(path),
+    (bytes) => hashChunks(bytes, hash),
     (bytes) => Readable.from(bytes, { objectMode: false }),
     tarEntries,
   )
+
   for await (const { header } of entries) yield header
-  const found = `sha256:${hash.digest('hex')}`
-  if (found !== diffId) throw new Error(`its content is ${found}, not ${diffId}`)
+  const actualDiffId = `sha256:${hash.digest('hex')}`
+  if (actualDiffId !== diffId) throw new Error(`its content is ${actualDiffId}, not ${diffId}`)
 }
 
-async function* hashed(bytes: Readable, hash: Hash): AsyncGenerator<Uint8Array> {
+async function* hashChunks(bytes: Readable, hash: Hash): AsyncGenerator<Uint8Array> {
   for await (const chunk of bytes) {
     hash.update(chunk as Uint8Array)
     yield chunk as Uint8Array
@@ -120,18 +127,22 @@ async function* hashed(bytes: Readable, hash: Hash): AsyncGenerator<Uint8Array> 
 }
 
 /** Decompresses a layer. The format is detected by magic number, because media types can be wrong. */
-async function uncompressed(path: string): Promise<Readable> {
+async function openUncompressed(path: string): Promise<Readable> {
   const head: number[] = []
   for await (const chunk of createReadStream(path, { end: 3 })) head.push(...(chunk as Uint8Array))
+
   const source = createReadStream(path)
   const isGzip = head[0] === 0x1f && head[1] === 0x8b
   const isZstd = head[0] === 0x28 && head[1] === 0xb5 && head[2] === 0x2f && head[3] === 0xfd
   if (isZstd) return Readable.from(decompressZstdFrames(source), { objectMode: false })
   if (!isGzip) return source
-  const plain = createGunzip()
+
+  const gunzip = createGunzip()
   // Forward read errors to the consumer of the decompressed stream.
-  pipeline(source, plain).catch((error: unknown) => plain.destroy(error instanceof Error ? error : undefined))
-  return plain
+  pipeline(source, gunzip).catch((error: unknown) =>
+    gunzip.destroy(error instanceof Error ? error : undefined),
+  )
+  return gunzip
 }
 
 async function untar(
@@ -141,12 +152,13 @@ async function untar(
   signal: AbortSignal | undefined,
 ): Promise<void> {
   const options = ['--numeric-owner', '--same-owner', '-p', '--xattrs', '--xattrs-include=*', '--acls']
-  const names = ['--anchored', '--no-wildcards', `--exclude-from=${skipList}`]
-  const result = await runProgram('tar', ['-x', '-f', '-', '-C', tree, ...options, ...names], {
-    input: await uncompressed(path),
+  const excludeOptions = ['--anchored', '--no-wildcards', `--exclude-from=${skipList}`]
+  const result = await runProgram('tar', ['-x', '-f', '-', '-C', tree, ...options, ...excludeOptions], {
+    input: await openUncompressed(path),
     env: { LC_ALL: 'C' },
     signal,
   })
+
   // Fail if AppArmor stopped tar from setting file capabilities. tar only warns, but the OS image would be broken.
   if (result.ok && likelyDenial('tar', result.stderr)?.module === 'AppArmor') {
     throw new Error(explainDenial('tar', result.stderr))

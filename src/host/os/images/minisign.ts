@@ -25,53 +25,62 @@ export interface MinisignSignature {
   readonly globalSignature: Uint8Array
 }
 
-const ID_BYTES = 8
+const KEY_ID_BYTES = 8
 const KEY_BYTES = 32
 const SIGNATURE_BYTES = 64
 /** The ID of minisign's legacy algorithm, which signs the unhashed content and so needs all of it in memory. */
-const LEGACY = 'Ed'
-const PREHASHED = 'ED'
-const TRUSTED = 'trusted comment: '
+const LEGACY_ALGORITHM = 'Ed'
+const PREHASHED_ALGORITHM = 'ED'
+const TRUSTED_COMMENT_PREFIX = 'trusted comment: '
 /** The maximum size of a signature file. A typical file has about 300 bytes. */
-const TEXT_MAX = 4_096
+const SIGNATURE_LENGTH_MAX = 4_096
 
 export function parseSigningKey(text: string): MinisignKey | null {
-  const line = lines(text).find((each) => !each.startsWith('untrusted comment:'))
-  const bytes = line === undefined ? null : base64(line, 2 + ID_BYTES + KEY_BYTES)
-  if (bytes === null || bytes.toString('latin1', 0, 2) !== LEGACY) return null
-  const x = bytes.subarray(2 + ID_BYTES).toString('base64url')
+  const line = nonEmptyLines(text).find((candidate) => !candidate.startsWith('untrusted comment:'))
+  const bytes = line === undefined ? null : decodeBase64(line, 2 + KEY_ID_BYTES + KEY_BYTES)
+  if (bytes === null || bytes.toString('latin1', 0, 2) !== LEGACY_ALGORITHM) return null
+
+  const x = bytes.subarray(2 + KEY_ID_BYTES).toString('base64url')
   try {
     const key = createPublicKey({ key: { kty: 'OKP', crv: 'Ed25519', x }, format: 'jwk' })
-    return { id: keyId(bytes), key }
+    return { id: formatKeyId(bytes), key }
   } catch {
     return null
   }
 }
 
 export function parseSignature(text: string): MinisignSignature {
-  if (text.length <= TEXT_MAX) {
-    const [, signed, trusted, global, ...more] = lines(text)
-    const bytes = base64(signed ?? '', 2 + ID_BYTES + SIGNATURE_BYTES)
-    const globalSignature = base64(global ?? '', SIGNATURE_BYTES)
+  if (text.length <= SIGNATURE_LENGTH_MAX) {
+    const [, signatureLine, commentLine, globalSignatureLine, ...extraLines] = nonEmptyLines(text)
+    const bytes = decodeBase64(signatureLine ?? '', 2 + KEY_ID_BYTES + SIGNATURE_BYTES)
+    const globalSignature = decodeBase64(globalSignatureLine ?? '', SIGNATURE_BYTES)
     const algorithm = bytes?.toString('latin1', 0, 2)
-    if (algorithm === LEGACY) {
-      throw refused(
+
+    if (algorithm === LEGACY_ALGORITHM) {
+      throw signatureError(
         'has minisign’s legacy format',
         'sign the image with minisign 0.10 or newer (option -H on older versions)',
       )
     }
+
     if (
       bytes !== null &&
-      algorithm === PREHASHED &&
+      algorithm === PREHASHED_ALGORITHM &&
       globalSignature !== null &&
-      trusted?.startsWith(TRUSTED) === true &&
-      more.length === 0
+      commentLine?.startsWith(TRUSTED_COMMENT_PREFIX) === true &&
+      extraLines.length === 0
     ) {
-      const trustedComment = trusted.slice(TRUSTED.length)
-      return { keyId: keyId(bytes), signature: bytes.subarray(2 + ID_BYTES), trustedComment, globalSignature }
+      const trustedComment = commentLine.slice(TRUSTED_COMMENT_PREFIX.length)
+      return {
+        keyId: formatKeyId(bytes),
+        signature: bytes.subarray(2 + KEY_ID_BYTES),
+        trustedComment,
+        globalSignature,
+      }
     }
   }
-  throw refused(
+
+  throw signatureError(
     'is not in minisign’s format',
     'create the signature with `minisign -S -m IMAGE`, which writes IMAGE.minisig',
   )
@@ -101,40 +110,43 @@ function verifyDigest(
 ): string {
   const candidates = keys.filter(({ id }) => id === signature.keyId)
   if (candidates.length === 0) {
-    throw refused(
+    throw signatureError(
       `was made with the key ${signature.keyId}, which this machine does not trust`,
       `sign the image with one of the trusted keys ${keys.map(({ id }) => id).join(', ')}, or add the key to os.keys`,
     )
   }
-  const global = Buffer.concat([signature.signature, Buffer.from(signature.trustedComment)])
-  const isGood = candidates.some(
+
+  const signedComment = Buffer.concat([signature.signature, Buffer.from(signature.trustedComment)])
+  const isValid = candidates.some(
     ({ key }) =>
-      verify(null, digest, key, signature.signature) && verify(null, global, key, signature.globalSignature),
+      verify(null, digest, key, signature.signature) &&
+      verify(null, signedComment, key, signature.globalSignature),
   )
-  if (isGood) return signature.trustedComment
-  throw refused(
+  if (isValid) return signature.trustedComment
+
+  throw signatureError(
     'does not match the image',
     'the image or its signature was changed or damaged: download or sign the image again',
   )
 }
 
-const refused = (what: string, hint: string): SlotError =>
-  new SlotError('MUSTER_E_SLOT_SIGNATURE', `the image’s signature ${what}`, hint)
+const signatureError = (problem: string, hint: string): SlotError =>
+  new SlotError('MUSTER_E_SLOT_SIGNATURE', `the image’s signature ${problem}`, hint)
 
-const lines = (text: string): string[] =>
+const nonEmptyLines = (text: string): string[] =>
   text
     .split('\n')
     .map((line) => line.replace(/\r$/, ''))
     .filter((line) => line !== '')
 
-function base64(text: string, length: number): Buffer | null {
+function decodeBase64(text: string, length: number): Buffer | null {
   const bytes = Buffer.from(text, 'base64')
   return bytes.length === length && bytes.toString('base64') === text ? bytes : null
 }
 
 /** Formats a minisign key ID as hex. Key and signature files store the ID in little-endian byte order. */
-const keyId = (bytes: Buffer): string =>
-  Buffer.from(bytes.subarray(2, 2 + ID_BYTES))
+const formatKeyId = (bytes: Buffer): string =>
+  Buffer.from(bytes.subarray(2, 2 + KEY_ID_BYTES))
     .reverse()
     .toString('hex')
     .toUpperCase()

@@ -14,11 +14,11 @@ export const MOUNT_POINTS: Readonly<Record<string, number>> = {
   '/sys': 0o555,
   '/tmp': 0o1777,
 }
-const DIRECTORY = 0o40000
+const DIRECTORY_MODE_BIT = 0o40000
 
-const KERNEL_POINTS = ['/proc', '/sys', '/dev', '/run']
+const KERNEL_MOUNT_POINTS = ['/proc', '/sys', '/dev', '/run']
 /** The directories on which Kairos' initramfs (immucore) mounts COS_OEM and COS_PERSISTENT. */
-const KAIROS_POINTS = ['/oem', '/usr/local']
+const KAIROS_MOUNT_POINTS = ['/oem', '/usr/local']
 
 /** Creates the missing mount points in the image. Existing paths, including symlinks, are left unchanged. */
 export async function addMountPoints(image: string): Promise<void> {
@@ -26,14 +26,16 @@ export async function addMountPoints(image: string): Promise<void> {
   for (const [path, mode] of Object.entries(MOUNT_POINTS)) {
     if (await hasName(image, path)) continue
     requests.push(`mkdir "${path}"`)
-    if (mode !== 0o755) requests.push(`set_inode_field "${path}" mode 0${(DIRECTORY | mode).toString(8)}`)
+    if (mode !== 0o755)
+      requests.push(`set_inode_field "${path}" mode 0${(DIRECTORY_MODE_BIT | mode).toString(8)}`)
   }
+
   if (requests.length > 0) await changeImage(image, requests)
 }
 
 export async function missingMountPoint(image: string): Promise<string | null> {
   const isKairos = (await findInode(image, '/etc/kairos-release')) !== null
-  for (const path of [...KERNEL_POINTS, ...(isKairos ? KAIROS_POINTS : [])]) {
+  for (const path of [...KERNEL_MOUNT_POINTS, ...(isKairos ? KAIROS_MOUNT_POINTS : [])]) {
     if ((await findInode(image, path))?.type !== 'directory') return path
   }
   return null

@@ -35,7 +35,7 @@ const { indexSchema, manifestSchema } = ociSchemas(z.array(descriptorSchema).min
 export type OciManifest = z.infer<typeof manifestSchema>
 
 /** These fields only cause warnings, so a malformed field is no reason to refuse an image. */
-const wordsSchema = z.array(z.string()).nullish().catch(null)
+const stringListSchema = z.array(z.string()).nullish().catch(null)
 
 const configSchema = z.object({
   architecture: z.string().max(64),
@@ -43,9 +43,9 @@ const configSchema = z.object({
   config: z
     .object({
       Labels: z.record(z.string(), z.string()).nullish(),
-      Env: wordsSchema,
-      Cmd: wordsSchema,
-      Entrypoint: wordsSchema,
+      Env: stringListSchema,
+      Cmd: stringListSchema,
+      Entrypoint: stringListSchema,
       Volumes: z.record(z.string(), z.unknown()).nullish().catch(null),
     })
     .nullish(),
@@ -60,19 +60,20 @@ export type OciDocument =
 /** The size limit for an image's index, manifest or configuration, which usually has a few kilobytes. */
 export const DOCUMENT_BYTES_MAX = 4 * 1024 * 1024
 
-export function parseDocument(bytes: Uint8Array, what: string): OciDocument {
-  const json = parseJson(bytes, what)
+export function parseDocument(bytes: Uint8Array, imageName: string): OciDocument {
+  const json = parseJson(bytes, imageName)
   const index = indexSchema.safeParse(json)
   if (index.success) return { kind: 'index', manifests: index.data.manifests }
+
   const manifest = manifestSchema.safeParse(json)
   if (manifest.success) return { kind: 'manifest', manifest: manifest.data }
-  throw unreadable(what, z.prettifyError(manifest.error))
+  throw notAnImageError(imageName, z.prettifyError(manifest.error))
 }
 
-export function parseConfig(bytes: Uint8Array, what: string): ImageConfig {
-  const config = configSchema.safeParse(parseJson(bytes, what))
+export function parseConfig(bytes: Uint8Array, imageName: string): ImageConfig {
+  const config = configSchema.safeParse(parseJson(bytes, imageName))
   if (config.success) return config.data
-  throw unreadable(what, z.prettifyError(config.error))
+  throw notAnImageError(imageName, z.prettifyError(config.error))
 }
 
 /** Converts a Node architecture name (`x64`) to the OCI name (`amd64`). */
@@ -82,7 +83,7 @@ export function platformArchitecture(arch: string = process.arch): string {
 }
 
 /** These annotations mark an index entry that belongs to another entry: its attestation, or its zstd-compressed copy. */
-const COMPANIONS = ['io.containerd.manifest.subject', 'io.github.containers.compression.zstd']
+const COMPANION_ANNOTATIONS = ['io.containerd.manifest.subject', 'io.github.containers.compression.zstd']
 /** Some tools give a container image the media type of its configuration as the artifact type. */
 const IMAGE_TYPES = [
   'application/vnd.oci.image.config.v1+json',
@@ -92,7 +93,7 @@ const IMAGE_TYPES = [
 /** Returns false for the entries that accompany an image, such as an SBOM or a copy for a special snapshotter. */
 function isPlainImage({ artifactType, platform, annotations = {} }: OciDescriptor): boolean {
   if (artifactType !== undefined && !IMAGE_TYPES.includes(artifactType)) return false
-  return !platform?.['os.features']?.length && !COMPANIONS.some((name) => name in annotations)
+  return !platform?.['os.features']?.length && !COMPANION_ANNOTATIONS.some((name) => name in annotations)
 }
 
 /**
@@ -101,38 +102,40 @@ function isPlainImage({ artifactType, platform, annotations = {} }: OciDescripto
  */
 export function chooseManifest(
   manifests: readonly OciDescriptor[],
-  what: string,
+  imageName: string,
   architecture = platformArchitecture(),
 ): OciDescriptor {
-  const fitting = manifests.filter(
+  const matchingManifests = manifests.filter(
     ({ platform }) =>
       platform === undefined || (platform.os === 'linux' && platform.architecture === architecture),
   )
-  const images = fitting.filter(isPlainImage)
-  const chosen = images[0] ?? fitting.find(({ platform }) => platform !== undefined)
+  const images = matchingManifests.filter(isPlainImage)
+  const chosen = images[0] ?? matchingManifests.find(({ platform }) => platform !== undefined)
+
   if (chosen !== undefined) {
     // One image may have a manifest for each CPU variant, such as amd64 and amd64/v3.
-    const rivals = images.filter(
+    const candidates = images.filter(
       ({ platform }) => !platform || !chosen.platform || platform.variant === chosen.platform.variant,
     )
-    const { size } = new Set(rivals.map(({ digest }) => digest))
-    if (size > 1) throw severalImages(what, size)
+    const { size } = new Set(candidates.map(({ digest }) => digest))
+    if (size > 1) throw severalImages(imageName, size)
     return chosen
   }
-  const offered = manifests.flatMap(({ platform }) =>
+
+  const offeredPlatforms = manifests.flatMap(({ platform }) =>
     platform === undefined ? [] : [`${platform.os}/${platform.architecture}`],
   )
   throw new SlotError(
     'MUSTER_E_SLOT_ARCHITECTURE',
-    `${what} has no image for linux/${architecture}, only for ${offered.join(', ')}`,
+    `${imageName} has no image for linux/${architecture}, only for ${offeredPlatforms.join(', ')}`,
     'build the image for this architecture too, or use a different image',
   )
 }
 
-export const severalImages = (what: string, count: number): SlotError =>
+export const severalImages = (imageName: string, count: number): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `${what} contains ${count} different images`,
+    `${imageName} contains ${count} different images`,
     'save only one image, with `docker save NAME:TAG`. In an OCI layout, select one with ocidir:PATH:TAG',
   )
 
@@ -145,13 +148,17 @@ export function versionIn(config: ImageConfig): string | null {
   return label === undefined ? null : (labels[label]?.slice(0, 256) ?? null)
 }
 
-function parseJson(bytes: Uint8Array, what: string): unknown {
+function parseJson(bytes: Uint8Array, imageName: string): unknown {
   try {
     return JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes))
   } catch (error) {
-    throw unreadable(what, errorText(error))
+    throw notAnImageError(imageName, errorText(error))
   }
 }
 
-const unreadable = (what: string, why: string): SlotError =>
-  new SlotError('MUSTER_E_SLOT_IMAGE', `${what} is not a container image: ${why}`, 'check the image source')
+const notAnImageError = (imageName: string, reason: string): SlotError =>
+  new SlotError(
+    'MUSTER_E_SLOT_IMAGE',
+    `${imageName} is not a container image: ${reason}`,
+    'check the image source',
+  )

@@ -66,27 +66,32 @@ export interface Container extends ContainerIdentity {
 }
 
 /** The subdirectory that caches layers pulled from a registry until the image is built. */
-const LAYERS = 'layers'
+const LAYERS_DIRECTORY = 'layers'
 /** The maximum nesting depth of OCI indexes. Common build tools do not nest deeper. */
-const INDEXES_MAX = 2
-const WORK = 'container-'
+const INDEX_DEPTH_MAX = 2
+const WORK_DIRECTORY_PREFIX = 'container-'
 
-export async function prepareImage(wanted: PrepareRequest, options: PrepareOptions): Promise<PreparedImage> {
-  const source = parseSource(wanted.source)
+export async function prepareImage(request: PrepareRequest, options: PrepareOptions): Promise<PreparedImage> {
+  const source = parseSource(request.source)
   await mkdir(options.directory, { recursive: true, mode: 0o700 })
-  refuseUnsigned(wanted, source, options)
+  refuseUnsigned(request, source, options)
   await requireLocalSource(source)
+
   switch (source.kind) {
     case 'file':
-      return await checkImage(source.path, wanted, options)
+      return await checkImage(source.path, request, options)
     case 'address':
-      return await checkImage(await download(source.url, wanted, options), wanted, options)
+      return await checkImage(await download(source.url, request, options), request, options)
     case 'directory':
-      return await build(options, (path) => makeFileSystem(source.path, path, options.signal), wanted.version)
+      return await buildImage(
+        options,
+        (path) => makeFileSystem(source.path, path, options.signal),
+        request.version,
+      )
     case 'registry':
     case 'archive':
     case 'layout':
-      return await withContainer(source, wanted, options, ({ convert }) => convert())
+      return await withContainer(source, request, options, ({ convert }) => convert())
   }
 }
 
@@ -94,36 +99,39 @@ export async function prepareImage(wanted: PrepareRequest, options: PrepareOptio
 function refuseUnsigned({ signature }: PrepareRequest, source: ImageSource, { keys }: PrepareOptions): void {
   if (keys.length === 0) return
 
-  const refuse = (what: string, hint: string): SlotError =>
-    new SlotError('MUSTER_E_SLOT_SIGNATURE', what, hint)
+  const signatureError = (message: string, hint: string): SlotError =>
+    new SlotError('MUSTER_E_SLOT_SIGNATURE', message, hint)
 
   if (source.kind === 'directory') {
-    throw refuse(
+    throw signatureError(
       'os.keys requires a signature, and a directory cannot be signed',
       'make an image from the directory, and sign the image',
     )
   }
+
   if (signature === null) {
-    throw refuse(
+    throw signatureError(
       'the image is not signed, and os.keys requires a signature',
       'sign the image with `minisign -S -m IMAGE`',
     )
   }
+
   parseSignature(signature)
 }
 
 async function requireLocalSource(source: ImageSource): Promise<void> {
   if (!('path' in source)) return
-  const found = await stat(source.path).catch(() => null)
-  if (found === null) {
+  const stats = await stat(source.path).catch(() => null)
+  if (stats === null) {
     throw new SlotError(
       'MUSTER_E_SLOT_SOURCE',
       `${source.path} does not exist`,
       'check the path; it must be on the machine that runs the daemon',
     )
   }
+
   const needsDirectory = source.kind === 'directory' || source.kind === 'layout'
-  if (found.isDirectory() !== needsDirectory || (source.kind === 'file' && !found.isFile())) {
+  if (stats.isDirectory() !== needsDirectory || (source.kind === 'file' && !stats.isFile())) {
     throw new SlotError(
       'MUSTER_E_SLOT_SOURCE',
       `${source.path} is not a ${needsDirectory ? 'directory' : 'file'}`,
@@ -144,6 +152,7 @@ async function download(
       'specify the SHA-256 digest that `sha256sum IMAGE` prints',
     )
   }
+
   const name = new URL(url).pathname.split('/').at(-1) ?? ''
   try {
     return await ensure({ sha256: digest, size: null, url, name: name.slice(-128) || 'image' })
@@ -157,42 +166,46 @@ async function download(
 
 async function checkImage(
   path: string,
-  wanted: PrepareRequest,
+  request: PrepareRequest,
   options: PrepareOptions,
 ): Promise<PreparedImage> {
   const digest = await sha256Of(path)
-  if (wanted.digest !== null && digest !== wanted.digest) {
+  if (request.digest !== null && digest !== request.digest) {
     throw new SlotError(
       'MUSTER_E_SLOT_DIGEST',
-      `${path} has digest ${digest}, not ${wanted.digest}`,
+      `${path} has digest ${digest}, not ${request.digest}`,
       'the image is corrupt or is not the expected image: download it again',
     )
   }
-  await checkSignature(path, wanted, options)
-  const found = await inspectImage(path, options.arch)
+
+  await checkSignature(path, request, options)
+  const inspected = await inspectImage(path, options.arch)
   const { size } = await stat(path)
-  return { path, digest, size, version: wanted.version ?? found.version, ref: null }
+  return { path, digest, size, version: request.version ?? inspected.version, ref: null }
 }
 
 export async function withContainer<Result>(
   source: ContainerSource,
-  wanted: PrepareRequest,
+  request: PrepareRequest,
   options: PrepareOptions,
   use: (container: Container) => Promise<Result>,
 ): Promise<Result> {
   await requireLocalSource(source)
   await mkdir(options.directory, { recursive: true, mode: 0o700 })
+
   // Delete temporary directories left by a killed daemon, which can take up gigabytes.
   for (const name of await readdir(options.directory)) {
-    if (name.startsWith(WORK)) await rm(join(options.directory, name), { recursive: true })
+    if (name.startsWith(WORK_DIRECTORY_PREFIX)) await rm(join(options.directory, name), { recursive: true })
   }
-  const work = await mkdtemp(join(options.directory, WORK))
+
+  const workDirectory = await mkdtemp(join(options.directory, WORK_DIRECTORY_PREFIX))
   try {
-    const blobs = await blobsOf(source, work, options)
-    const { rootDigest, manifest } = await rootOf(blobs, wanted, work, options)
+    const blobs = await openBlobs(source, workDirectory, options)
+    const { rootDigest, manifest } = await readVerifiedManifest(blobs, request, workDirectory, options)
     const config = parseConfig(await blobs.document(manifest.config), `the configuration of ${blobs.name}`)
     chooseManifest([{ ...manifest.config, platform: config }], blobs.name, architectureOf(options))
     options.onConfig?.(config)
+
     const { diff_ids: diffIds } = config.rootfs
     if (diffIds.length !== manifest.layers.length) {
       throw new SlotError(
@@ -201,103 +214,113 @@ export async function withContainer<Result>(
         'build the image again',
       )
     }
+
     const architecture = architectureOf(options)
     const id = sha256Hex(JSON.stringify([architecture, versionIn(config), diffIds]))
 
     const convert = async (): Promise<PreparedImage> => {
-      const downloads = join(options.directory, LAYERS)
+      const downloadDirectory = join(options.directory, LAYERS_DIRECTORY)
       const cache = source.kind === 'registry' ? options.layerCache : undefined
-      await makeRoom(manifest, options)
-      await cache?.restore(manifest.layers, downloads, options.signal)
-      const tree = join(work, 'root')
+      await ensureFreeSpace(manifest, options)
+      await cache?.restore(manifest.layers, downloadDirectory, options.signal)
+
+      const tree = join(workDirectory, 'root')
       await mkdir(tree)
       for (const [i, layer] of manifest.layers.entries()) {
         options.signal.throwIfAborted()
-        const what = `layer ${i + 1} of ${diffIds.length} (${inMebibytes(layer.size)})`
+        const layerLabel = `layer ${i + 1} of ${diffIds.length} (${inMebibytes(layer.size)})`
         const file = await blobs.file(layer, (bytes) =>
-          options.onProgress?.(`downloading ${what}: ${10 * Math.floor((10 * bytes) / layer.size)} %`),
+          options.onProgress?.(`downloading ${layerLabel}: ${10 * Math.floor((10 * bytes) / layer.size)} %`),
         )
-        options.onProgress?.(`unpacking ${what}`)
+        options.onProgress?.(`unpacking ${layerLabel}`)
         await extractLayer(file, diffIds[i] ?? '', tree, blobs.name, options.signal)
       }
+
       await options.onUnpacked?.(tree)
-      const make = (path: string): Promise<void> => makeFileSystem(tree, path, options.signal)
-      const image = await build(options, make, wanted.version ?? versionIn(config))
+      const writeImage = (path: string): Promise<void> => makeFileSystem(tree, path, options.signal)
+      const image = await buildImage(options, writeImage, request.version ?? versionIn(config))
+
       await rm(tree, { recursive: true })
-      await cache?.save(manifest.layers, downloads, architecture)
-      await rm(downloads, { recursive: true, force: true })
+      await cache?.save(manifest.layers, downloadDirectory, architecture)
+      await rm(downloadDirectory, { recursive: true, force: true })
       return { ...image, container: id }
     }
 
     return await use({ id, rootDigest, architecture, convert })
   } finally {
-    await rm(work, { recursive: true, force: true })
+    await rm(workDirectory, { recursive: true, force: true })
   }
 }
 
-async function makeRoom(manifest: OciManifest, { directory, layerCache }: PrepareOptions): Promise<void> {
-  await clearLayers(directory, manifest)
+async function ensureFreeSpace(
+  manifest: OciManifest,
+  { directory, layerCache }: PrepareOptions,
+): Promise<void> {
+  await deleteOtherLayers(directory, manifest)
   // The compressed layers, the extracted tree and the file system image all need disk space at the same time.
-  const needed = 3 * bytesOf(manifest.layers)
-  if ((await freeBytes(directory)) < needed) await layerCache?.clear()
-  await checkRoom(directory, needed)
+  const neededBytes = 3 * bytesOf(manifest.layers)
+  if ((await freeBytes(directory)) < neededBytes) await layerCache?.clear()
+  await checkRoom(directory, neededBytes)
 }
 
 /** Frees disk space by deleting the cached layers that do not belong to this image. */
-async function clearLayers(directory: string, { layers }: OciManifest): Promise<void> {
-  const own = new Set(layers.map(hexDigestOf))
-  for (const name of await readdir(join(directory, LAYERS)).catch(() => [])) {
-    if (!own.has(name.replace(/\.part$/, ''))) await rm(join(directory, LAYERS, name))
+async function deleteOtherLayers(directory: string, { layers }: OciManifest): Promise<void> {
+  const layerDigests = new Set(layers.map(hexDigestOf))
+  for (const name of await readdir(join(directory, LAYERS_DIRECTORY)).catch(() => [])) {
+    if (!layerDigests.has(name.replace(/\.part$/, ''))) await rm(join(directory, LAYERS_DIRECTORY, name))
   }
 }
 
 const architectureOf = ({ arch }: PrepareOptions): string => platformArchitecture(arch ?? process.arch)
 
-async function blobsOf(
+async function openBlobs(
   source: ContainerSource,
-  work: string,
+  workDirectory: string,
   { directory, registries, env, signal, backoffMs }: PrepareOptions,
 ): Promise<ImageBlobs> {
   switch (source.kind) {
     case 'archive':
-      return await archiveBlobs(source.path, join(work, 'archive'))
+      return await archiveBlobs(source.path, join(workDirectory, 'archive'))
     case 'layout':
       return layoutBlobs(source.path, source.tag)
     case 'registry': {
       const { reference } = source
-      const work = join(directory, LAYERS)
+      const layersDirectory = join(directory, LAYERS_DIRECTORY)
       const backoff = backoffMs === undefined ? {} : { backoffMs }
-      return registryBlobs({ reference, registries, work, env, signal, ...backoff })
+      return registryBlobs({ reference, registries, work: layersDirectory, env, signal, ...backoff })
     }
   }
 }
 
 /** Verifies the top-level manifest's digest and signature, and returns the manifest for the target architecture. */
-async function rootOf(
+async function readVerifiedManifest(
   blobs: ImageBlobs,
-  wanted: PrepareRequest,
-  work: string,
+  request: PrepareRequest,
+  workDirectory: string,
   options: PrepareOptions,
 ): Promise<{ readonly rootDigest: string; readonly manifest: OciManifest }> {
   const root = await blobs.root()
   const digest = sha256Hex(root)
-  if (wanted.digest !== null && wanted.digest !== digest) {
+  if (request.digest !== null && request.digest !== digest) {
     throw new SlotError(
       'MUSTER_E_SLOT_DIGEST',
-      `the manifest of ${blobs.name} has digest ${digest}, not ${wanted.digest}`,
+      `the manifest of ${blobs.name} has digest ${digest}, not ${request.digest}`,
       'check that the digest is the image’s manifest digest, and that the tag has not moved to another image',
     )
   }
-  const signed = join(work, 'manifest')
-  await writeFile(signed, root)
-  await checkSignature(signed, wanted, options)
+
+  const signedPath = join(workDirectory, 'manifest')
+  await writeFile(signedPath, root)
+  await checkSignature(signedPath, request, options)
+
   let document = parseDocument(root, blobs.name)
   // `docker save` and buildx nest the image's index inside the archive's index.
-  for (let depth = 0; document.kind === 'index' && depth < INDEXES_MAX; depth++) {
-    const chosen = chooseManifest(document.manifests, blobs.name, architectureOf(options))
-    document = parseDocument(await blobs.document(chosen), blobs.name)
+  for (let depth = 0; document.kind === 'index' && depth < INDEX_DEPTH_MAX; depth++) {
+    const chosenManifest = chooseManifest(document.manifests, blobs.name, architectureOf(options))
+    document = parseDocument(await blobs.document(chosenManifest), blobs.name)
   }
   if (document.kind === 'manifest') return { rootDigest: digest, manifest: document.manifest }
+
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `${blobs.name} is a nested image index, which muster does not support`,
@@ -314,27 +337,30 @@ async function checkSignature(
   await verifySignature(path, parseSignature(signature), keys)
 }
 
-async function build(
+async function buildImage(
   options: PrepareOptions,
-  make: (path: string) => Promise<void>,
+  writeImage: (path: string) => Promise<void>,
   version: string | null,
 ): Promise<PreparedImage> {
   const temporary = join(options.directory, 'unfinished.img')
   for (const name of await readdir(options.directory)) {
     if (name.endsWith('.img')) await rm(join(options.directory, name))
   }
+
   try {
     options.onProgress?.('creating the file system')
-    await make(temporary)
+    await writeImage(temporary)
     await addMountPoints(temporary)
+
     options.onProgress?.('checking the image')
-    const found = await inspectImage(temporary, options.arch)
+    const inspected = await inspectImage(temporary, options.arch)
     const digest = await sha256Of(temporary)
+
     const path = join(options.directory, `${digest}.img`)
     await rename(temporary, path)
     await syncDirectory(options.directory)
     const { size } = await stat(path)
-    return { path, digest, size, version: version ?? found.version, ref: null }
+    return { path, digest, size, version: version ?? inspected.version, ref: null }
   } finally {
     await rm(temporary, { force: true })
   }

@@ -8,99 +8,114 @@ import { SlotError } from '../slot-engine.ts'
 import { decompressZstdFrames } from './zstd.ts'
 
 /** The size of a section header in a PE (EFI) executable. */
-const SECTION_BYTES = 40
+const SECTION_HEADER_BYTES = 40
 /** The size of an entry header in a cpio archive (cpio(5), "New ASCII Format"). */
-const ENTRY_BYTES = 110
-const HEADERS_BYTES = 4_096
-const END = 'TRAILER!!!'
+const CPIO_HEADER_BYTES = 110
+const PE_HEADERS_BYTES = 4_096
+const CPIO_TRAILER_NAME = 'TRAILER!!!'
 
-export async function namesInUki(path: string, wanted: readonly string[]): Promise<ReadonlySet<string>> {
-  const { start, bytes } = await sectionOf(path, '.initrd')
+export async function namesInUki(
+  path: string,
+  searchedNames: readonly string[],
+): Promise<ReadonlySet<string>> {
+  const { start, bytes } = await findSection(path, '.initrd')
   const archive = new ByteReader(
     decompressZstdFrames(createReadStream(path, { start, end: start + bytes - 1 })),
   )
-  const found = new Set<string>()
+
+  const foundNames = new Set<string>()
   try {
-    while (found.size < wanted.length) {
-      const entry = (await archive.take(ENTRY_BYTES)).toString('latin1')
-      if (!/^07070[12]/.test(entry)) throw noUki(path)
-      const number = (at: number): number => Number.parseInt(entry.slice(at, at + 8), 16)
-      const nameBytes = number(94)
+    while (foundNames.size < searchedNames.length) {
+      const header = (await archive.take(CPIO_HEADER_BYTES)).toString('latin1')
+      if (!/^07070[12]/.test(header)) throw notUkiError(path)
+
+      const hexFieldAt = (offset: number): number => Number.parseInt(header.slice(offset, offset + 8), 16)
+      const nameBytes = hexFieldAt(94)
       // cpio aligns both entry headers and file data to four bytes.
-      const name = (await archive.take(padded(ENTRY_BYTES + nameBytes) - ENTRY_BYTES))
+      const name = (await archive.take(alignToFour(CPIO_HEADER_BYTES + nameBytes) - CPIO_HEADER_BYTES))
         .toString('utf8', 0, nameBytes - 1)
         .replace(/^\.?\//, '')
-      if (name === END) break
-      if (wanted.includes(name)) found.add(name)
-      await archive.skip(padded(number(54)))
+
+      if (name === CPIO_TRAILER_NAME) break
+      if (searchedNames.includes(name)) foundNames.add(name)
+      await archive.skip(alignToFour(hexFieldAt(54)))
     }
-    return found
+    return foundNames
   } finally {
     await archive.close()
   }
 }
 
-const padded = (bytes: number): number => Math.ceil(bytes / 4) * 4
+const alignToFour = (bytes: number): number => Math.ceil(bytes / 4) * 4
 
-const noUki = (path: string): SlotError =>
+const notUkiError = (path: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `${path} is not a unified kernel image (UKI) that contains a root file system`,
     'build the image with AuroraBoot',
   )
 
-async function sectionOf(
+async function findSection(
   path: string,
-  wanted: string,
+  sectionName: string,
 ): Promise<{ readonly start: number; readonly bytes: number }> {
   await using file = await open(path)
-  const head = Buffer.alloc(HEADERS_BYTES)
-  await file.read(head, 0, HEADERS_BYTES, 0)
-  const at = head.readUInt32LE(60)
-  if (at > HEADERS_BYTES - 24 || head.toString('latin1', at, at + 4) !== 'PE\0\0') throw noUki(path)
-  const first = at + 24 + head.readUInt16LE(at + 20)
-  for (let i = 0; i < head.readUInt16LE(at + 6); i++) {
-    const section = head.subarray(first + i * SECTION_BYTES, first + (i + 1) * SECTION_BYTES)
-    if (section.length < SECTION_BYTES) break
-    if (section.toString('latin1', 0, 8).replace(/\0+$/, '') !== wanted) continue
+  const head = Buffer.alloc(PE_HEADERS_BYTES)
+  await file.read(head, 0, PE_HEADERS_BYTES, 0)
+
+  const peOffset = head.readUInt32LE(60)
+  if (peOffset > PE_HEADERS_BYTES - 24 || head.toString('latin1', peOffset, peOffset + 4) !== 'PE\0\0')
+    throw notUkiError(path)
+
+  const sectionTableOffset = peOffset + 24 + head.readUInt16LE(peOffset + 20)
+  for (let i = 0; i < head.readUInt16LE(peOffset + 6); i++) {
+    const section = head.subarray(
+      sectionTableOffset + i * SECTION_HEADER_BYTES,
+      sectionTableOffset + (i + 1) * SECTION_HEADER_BYTES,
+    )
+    if (section.length < SECTION_HEADER_BYTES) break
+    if (section.toString('latin1', 0, 8).replace(/\0+$/, '') !== sectionName) continue
+
     // A PE section header has two sizes, VirtualSize and SizeOfRawData. Use the smaller one, to exclude padding.
     return {
       start: section.readUInt32LE(20),
       bytes: Math.min(section.readUInt32LE(8), section.readUInt32LE(16)),
     }
   }
-  throw noUki(path)
+
+  throw notUkiError(path)
 }
 
 class ByteReader {
   readonly #source: AsyncGenerator<Uint8Array, void, undefined>
-  #rest: Buffer = Buffer.alloc(0)
+  #buffered: Buffer = Buffer.alloc(0)
 
   constructor(source: AsyncGenerator<Uint8Array, void, undefined>) {
     this.#source = source
   }
 
   async take(bytes: number): Promise<Buffer> {
-    while (this.#rest.length < bytes) this.#rest = Buffer.concat([this.#rest, await this.#next()])
-    const taken = this.#rest.subarray(0, bytes)
-    this.#rest = this.#rest.subarray(bytes)
+    while (this.#buffered.length < bytes)
+      this.#buffered = Buffer.concat([this.#buffered, await this.#nextChunk()])
+    const taken = this.#buffered.subarray(0, bytes)
+    this.#buffered = this.#buffered.subarray(bytes)
     return taken
   }
 
   async skip(bytes: number): Promise<void> {
-    let left = bytes
-    while (left > this.#rest.length) {
-      left -= this.#rest.length
-      this.#rest = Buffer.from(await this.#next())
+    let remainingBytes = bytes
+    while (remainingBytes > this.#buffered.length) {
+      remainingBytes -= this.#buffered.length
+      this.#buffered = Buffer.from(await this.#nextChunk())
     }
-    this.#rest = this.#rest.subarray(left)
+    this.#buffered = this.#buffered.subarray(remainingBytes)
   }
 
   async close(): Promise<void> {
     await this.#source.return()
   }
 
-  async #next(): Promise<Uint8Array> {
+  async #nextChunk(): Promise<Uint8Array> {
     const { value } = await this.#source.next()
     if (value === undefined) throw new Error('the archive ends too early')
     return value

@@ -3,31 +3,34 @@ import type { Readable } from 'node:stream'
 import { createZstdDecompress, type ZstdDecompress } from 'node:zlib'
 import { asError } from '../../base/as-error.ts'
 
-export async function* decompressZstdFrames(packed: Readable): AsyncGenerator<Uint8Array, void, undefined> {
-  const chunks = packed[Symbol.asyncIterator]() as AsyncIterator<Uint8Array>
+export async function* decompressZstdFrames(
+  compressed: Readable,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const chunks = compressed[Symbol.asyncIterator]() as AsyncIterator<Uint8Array>
   try {
-    for (let rest = await next(chunks); rest !== null; ) {
+    for (let pendingBytes = await nextChunk(chunks); pendingBytes !== null; ) {
       const frame = createZstdDecompress()
-      const feeding = feed(frame, rest, chunks)
+      const feeding = feedFrame(frame, pendingBytes, chunks)
       yield* frame
-      rest = await feeding
+      pendingBytes = await feeding
     }
   } finally {
-    packed.destroy()
+    compressed.destroy()
   }
 }
 
-async function feed(
+/** Writes chunks to the decompressor until its frame ends. Returns the bytes after the frame, or null at the end. */
+async function feedFrame(
   frame: ZstdDecompress,
-  first: Uint8Array,
+  firstChunk: Uint8Array,
   chunks: AsyncIterator<Uint8Array>,
 ): Promise<Uint8Array | null> {
   try {
-    for (let chunk: Uint8Array | null = first; chunk !== null; chunk = await next(chunks)) {
-      const before = frame.bytesWritten
+    for (let chunk: Uint8Array | null = firstChunk; chunk !== null; chunk = await nextChunk(chunks)) {
+      const writtenBefore = frame.bytesWritten
       await new Promise((resolve) => frame.write(chunk, resolve))
-      const taken = frame.bytesWritten - before
-      if (taken < chunk.length) return chunk.subarray(taken)
+      const consumedBytes = frame.bytesWritten - writtenBefore
+      if (consumedBytes < chunk.length) return chunk.subarray(consumedBytes)
     }
     frame.end()
   } catch (error) {
@@ -36,7 +39,7 @@ async function feed(
   return null
 }
 
-async function next(chunks: AsyncIterator<Uint8Array>): Promise<Uint8Array | null> {
+async function nextChunk(chunks: AsyncIterator<Uint8Array>): Promise<Uint8Array | null> {
   const { value, done } = await chunks.next()
   return done === true ? null : value
 }

@@ -16,8 +16,8 @@ import { mountOf, parseMountInfo } from '../../base/files/mounts.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { runProgram } from '../../base/run-program.ts'
 
-const PERSISTENT = '/usr/local'
-const LABEL = 'COS_PERSISTENT'
+const PERSISTENT_MOUNT_POINT = '/usr/local'
+const PERSISTENT_LABEL = 'COS_PERSISTENT'
 const MIB = 2 ** 20
 /** sysfs reports sizes in 512-byte sectors, regardless of the disk's real sector size. */
 const SYSFS_SECTOR_BYTES = 512
@@ -30,9 +30,9 @@ const GAIN_MIN_BYTES = 128 * MIB
  * muster enlarges the data partition's GPT entry only below this size, where Kubernetes would not fit. The user may
  * have chosen a larger size deliberately.
  */
-const CHOSEN_MIN_BYTES = 1_024 * MIB
+const DELIBERATE_SIZE_MIN_BYTES = 1_024 * MIB
 /** The timeout for the resize tools, long enough for terabytes on a slow disk. */
-const TOOL_MS = 15 * 60_000
+const TOOL_TIMEOUT_MS = 15 * 60_000
 
 /** A contiguous region of a disk, in bytes. */
 interface Extent {
@@ -51,17 +51,22 @@ interface Partition extends Extent {
 }
 
 /** Grows the partition and its file system. Errors are returned as problems, so that the daemon still starts. */
-export async function growPersistent(log: WriteLog, point = PERSISTENT): Promise<readonly HostProblem[]> {
+export async function growPersistent(
+  log: WriteLog,
+  point = PERSISTENT_MOUNT_POINT,
+): Promise<readonly HostProblem[]> {
   try {
     const partition = partitionAt(point)
     if (partition === null) return []
     const { label, bytes } = await fileSystemOn(partition)
-    if (label !== LABEL) return []
-    const wanted = await growPartition(partition, point)
-    if (wanted - bytes < GAIN_MIN_BYTES) return []
-    await run('resize2fs', [partition.device])
+    if (label !== PERSISTENT_LABEL) return []
+
+    const partitionBytes = await growPartition(partition, point)
+    if (partitionBytes - bytes < GAIN_MIN_BYTES) return []
+
+    await runTool('resize2fs', [partition.device])
     const fromMiB = Math.floor(bytes / MIB)
-    const toMiB = Math.floor(wanted / MIB)
+    const toMiB = Math.floor(partitionBytes / MIB)
     log('info', 'disk.grown', { point, fromMiB, toMiB })
     return []
   } catch (error) {
@@ -76,15 +81,24 @@ export async function growPersistent(log: WriteLog, point = PERSISTENT): Promise
 /** Extends the partition if possible, and returns its resulting size in bytes. */
 async function growPartition(partition: Partition, point: string): Promise<number> {
   if (partition.bytesBehind < GAIN_MIN_BYTES) return partition.bytes
+
   const { disk, number } = partition
-  let entry = await lastEntry(partition)
-  if (entry !== null && entry.bytes < CHOSEN_MIN_BYTES) {
-    const inUse = ['--no-reread', '--no-tell-kernel', '--wipe', 'never', '--wipe-partitions', 'never']
-    await run('sfdisk', ['--quiet', ...inUse, '-N', number, disk], ', +\n')
-    entry = await lastEntry(partition)
+  let entry = await readGrowableEntry(partition)
+  if (entry !== null && entry.bytes < DELIBERATE_SIZE_MIN_BYTES) {
+    const mountedDiskFlags = [
+      '--no-reread',
+      '--no-tell-kernel',
+      '--wipe',
+      'never',
+      '--wipe-partitions',
+      'never',
+    ]
+    await runTool('sfdisk', ['--quiet', ...mountedDiskFlags, '-N', number, disk], ', +\n')
+    entry = await readGrowableEntry(partition)
   }
+
   if (entry === null || entry.bytes <= partition.bytes) return partition.bytes
-  await run('partx', ['--update', '--nr', number, disk])
+  await runTool('partx', ['--update', '--nr', number, disk])
   // Verify the size, because partx exits with 0 even if it skips an entry that it considers invalid.
   if (partitionAt(point)?.bytes !== entry.bytes) {
     throw new Error(`the kernel did not apply the new size of ${partition.device}`)
@@ -103,41 +117,49 @@ const tableSchema = z.object({
  * Reads a partition's offset and size from the GPT on disk. Returns null if growing it would be unsafe: it is not the
  * last partition, or the GPT and the kernel disagree about where it starts.
  */
-async function lastEntry({ disk, device, start, sectorBytes }: Partition): Promise<Extent | null> {
+async function readGrowableEntry({ disk, device, start, sectorBytes }: Partition): Promise<Extent | null> {
   // Some sfdisk versions print a warning before the JSON if the disk is larger than its partition table says.
-  const text = (await run('sfdisk', ['--json', disk])).replace(/^[^{]*/, '')
+  const text = (await runTool('sfdisk', ['--json', disk])).replace(/^[^{]*/, '')
   const { label, partitions } = tableSchema.parse(JSON.parse(text)).partitiontable
-  const last = partitions.toSorted((a, b) => a.start - b.start).at(-1)
-  if (label !== 'gpt' || last?.node !== device || last.start * sectorBytes !== start) return null
-  return { start, bytes: last.size * sectorBytes }
+
+  const lastPartition = partitions.toSorted((a, b) => a.start - b.start).at(-1)
+  if (label !== 'gpt' || lastPartition?.node !== device || lastPartition.start * sectorBytes !== start)
+    return null
+  return { start, bytes: lastPartition.size * sectorBytes }
 }
 
 /** Returns the partition mounted at `point`, or null unless it is a plain ext4 partition mounted read-write. */
 function partitionAt(point: string): Partition | null {
   const mount = mountOf(parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')), point)
   if (mount?.point !== point || mount.root !== '/' || mount.type !== 'ext4' || mount.isReadOnly) return null
-  // Identify the device by its major and minor number, because two disks may have the same file system label.
-  const own = realpathSync(`/sys/dev/block/${deviceNumber(statSync(point).dev)}`)
-  const isPartition = (directory: string): boolean => existsSync(join(directory, 'partition'))
-  if (!isPartition(own)) return null
-  const disk = dirname(own)
 
-  const read = (directory: string, name: string): number =>
+  // Identify the device by its major and minor number, because two disks may have the same file system label.
+  const sysfsPath = realpathSync(`/sys/dev/block/${deviceNumber(statSync(point).dev)}`)
+  const isPartition = (directory: string): boolean => existsSync(join(directory, 'partition'))
+  if (!isPartition(sysfsPath)) return null
+  const disk = dirname(sysfsPath)
+
+  const readNumber = (directory: string, name: string): number =>
     Number(readFileSync(join(directory, name), 'utf8'))
 
-  const inBytes = (directory: string, name: string): number => read(directory, name) * SYSFS_SECTOR_BYTES
-  const start = inBytes(own, 'start')
-  const bytes = inBytes(own, 'size')
-  const all = readdirSync(disk).map((name) => join(disk, name))
-  const isLast = all.filter(isPartition).every((other) => inBytes(other, 'start') <= start)
+  const readSectorsAsBytes = (directory: string, name: string): number =>
+    readNumber(directory, name) * SYSFS_SECTOR_BYTES
+  const start = readSectorsAsBytes(sysfsPath, 'start')
+  const bytes = readSectorsAsBytes(sysfsPath, 'size')
+
+  const diskEntries = readdirSync(disk).map((name) => join(disk, name))
+  const isLast = diskEntries
+    .filter(isPartition)
+    .every((sibling) => readSectorsAsBytes(sibling, 'start') <= start)
+
   return {
-    device: `/dev/${basename(own)}`,
+    device: `/dev/${basename(sysfsPath)}`,
     disk: `/dev/${basename(disk)}`,
-    number: String(read(own, 'partition')),
-    sectorBytes: read(disk, 'queue/logical_block_size'),
+    number: String(readNumber(sysfsPath, 'partition')),
+    sectorBytes: readNumber(disk, 'queue/logical_block_size'),
     start,
     bytes,
-    bytesBehind: isLast ? inBytes(disk, 'size') - start - bytes : 0,
+    bytesBehind: isLast ? readSectorsAsBytes(disk, 'size') - start - bytes : 0,
   }
 }
 
@@ -146,7 +168,7 @@ const deviceNumber = (dev: number): string =>
   `${(dev >>> 8) & 0xfff}:${(dev & 0xff) | ((dev >>> 12) & 0xfff00)}`
 
 async function fileSystemOn({ device }: Partition): Promise<{ label: string; bytes: number }> {
-  const text = await run('tune2fs', ['-l', device])
+  const text = await runTool('tune2fs', ['-l', device])
   const field = (name: string): string => new RegExp(`^${name}: +(.*)$`, 'm').exec(text)?.[1] ?? ''
   return {
     label: field('Filesystem volume name'),
@@ -154,12 +176,19 @@ async function fileSystemOn({ device }: Partition): Promise<{ label: string; byt
   }
 }
 
-async function run(program: string, args: readonly string[], input?: string): Promise<string> {
-  const { ok, stdout, why, errno } = await runProgram(program, args, {
+async function runTool(program: string, args: readonly string[], input?: string): Promise<string> {
+  const {
+    ok,
+    stdout,
+    why: reason,
+    errno,
+  } = await runProgram(program, args, {
     env: { LC_ALL: 'C' },
     input,
-    timeoutMs: TOOL_MS,
+    timeoutMs: TOOL_TIMEOUT_MS,
   })
   if (ok) return stdout
-  throw new Error(errno === 'ENOENT' ? `${program} is not installed` : why.replaceAll('\n', ' ').slice(-300))
+  throw new Error(
+    errno === 'ENOENT' ? `${program} is not installed` : reason.replaceAll('\n', ' ').slice(-300),
+  )
 }

@@ -12,7 +12,7 @@ export const DIRECTORIES: readonly string[] = [
   ...['system/providers', 'usr/local/system/providers'],
   ...['usr/local/sbin', 'usr/local/bin', 'usr/sbin', 'usr/bin', 'sbin', 'bin'],
 ]
-const KAIROS = 'agent-provider-kairos'
+const KAIROS_PROVIDER = 'agent-provider-kairos'
 const DISTRIBUTIONS = ['k3s', 'k3s-agent', 'k0s', 'k0s-worker'] as const
 const enabledSchema = z.object({ enabled: z.literal(true) })
 
@@ -30,15 +30,15 @@ export const distributionIn = (blocks: CloudConfig): string | null =>
 
 /** Returns the path of an installed Kairos provider, other than muster, that would also act on this cloud-config. */
 export function otherProvider(root: string, blocks: CloudConfig): string | null {
-  const isForAny = isForKairos(blocks) || blocks.cluster !== undefined
-  return isForAny ? providerFor(blocks, providersIn(root)) : null
+  const isForAnyProvider = isForKairos(blocks) || blocks.cluster !== undefined
+  return isForAnyProvider ? providerFor(blocks, providersIn(root)) : null
 }
 
 export const providerFor = (blocks: CloudConfig, paths: readonly string[]): string | null =>
   paths.find((path) => {
     const name = path.slice(path.lastIndexOf('/') + 1)
     if (!name.startsWith('agent-provider-') || name === 'agent-provider-muster') return false
-    return name === KAIROS ? isForKairos(blocks) : blocks.cluster !== undefined
+    return name === KAIROS_PROVIDER ? isForKairos(blocks) : blocks.cluster !== undefined
   }) ?? null
 
 const isForKairos = (blocks: CloudConfig): boolean =>

@@ -6,7 +6,7 @@ import type { WriteLog } from '../../base/log/log.ts'
 import { type LocalControlPlane, leadsControlPlane, withOwnApi } from '../../distribution/control-plane.ts'
 import type { KubernetesApi } from '../../distribution/kubernetes/api.ts'
 
-const BY_GROUP: Readonly<Record<string, RebootingProgram>> = {
+const OPERATORS_BY_API_GROUP: Readonly<Record<string, RebootingProgram>> = {
   'operator.kairos.io': {
     unit: 'the Kairos operator',
     does: 'upgrades and reboots machines for each NodeOpUpgrade, all at once by default',
@@ -19,12 +19,12 @@ const BY_GROUP: Readonly<Record<string, RebootingProgram>> = {
   },
 }
 
-const BY_IMAGE: Readonly<Record<string, string>> = {
+const BEHAVIOUR_BY_IMAGE: Readonly<Record<string, string>> = {
   kured: 'reboots machines that are marked as needing a reboot',
   'flatcar-linux-update-operator': 'reboots machines as soon as a Flatcar update is installed',
 }
 /** Matches `muster run` and its alias. kured is safe with this reboot command, which takes the disruption lock. */
-const BY_MUSTER = /\bmuster (?:act )?run\b/
+const MUSTER_RUN_COMMAND = /\bmuster (?:act )?run\b/
 
 const groupsSchema = z.object({ groups: z.array(z.object({ name: z.string() })) })
 const daemonSetsSchema = z.object({
@@ -53,18 +53,24 @@ export async function findClusterRebooters(
 ): Promise<readonly RebootingProgram[]> {
   const { groups } = groupsSchema.parse(JSON.parse(await api.request('GET', '/apis')))
   const { items } = daemonSetsSchema.parse(JSON.parse(await api.request('GET', '/apis/apps/v1/daemonsets')))
-  const onMachines = items.flatMap(({ metadata: { name, namespace }, spec }): RebootingProgram[] => {
-    const found = spec.template.spec.containers.flatMap(({ image, command, args }) =>
-      BY_MUSTER.test([...command, ...args].join(' ')) ? [] : (BY_IMAGE[nameOf(image)] ?? []),
+
+  const daemonSetRebooters = items.flatMap(({ metadata: { name, namespace }, spec }): RebootingProgram[] => {
+    const behaviours = spec.template.spec.containers.flatMap(({ image, command, args }) =>
+      MUSTER_RUN_COMMAND.test([...command, ...args].join(' '))
+        ? []
+        : (BEHAVIOUR_BY_IMAGE[shortImageName(image)] ?? []),
     )
-    const off = `kubectl delete -n ${namespace} daemonset ${name}`
-    return found.slice(0, 1).map((does) => ({ unit: `${namespace}/${name}`, does, off }))
+    const disableCommand = `kubectl delete -n ${namespace} daemonset ${name}`
+    return behaviours
+      .slice(0, 1)
+      .map((behaviour) => ({ unit: `${namespace}/${name}`, does: behaviour, off: disableCommand }))
   })
-  return [...groups.flatMap(({ name }) => BY_GROUP[name] ?? []), ...onMachines]
+
+  return [...groups.flatMap(({ name }) => OPERATORS_BY_API_GROUP[name] ?? []), ...daemonSetRebooters]
 }
 
 /** Extracts the short name of an image: `ghcr.io/kubereboot/kured:1.23.0` becomes `kured`. */
-const nameOf = (image: string): string => /([^/:@]+)(?::[^/:@]*)?(?:@[^/]*)?$/.exec(image)?.[1] ?? ''
+const shortImageName = (image: string): string => /([^/:@]+)(?::[^/:@]*)?(?:@[^/]*)?$/.exec(image)?.[1] ?? ''
 
 export interface ClusterRebooters {
   /** Returns the Kubernetes operators that reboot machines. Empty unless this server is the leader. */
@@ -76,37 +82,42 @@ export interface ClusterRebooters {
  * How often this server checks whether it is the leader. Only the leader scans for Kubernetes operators that reboot
  * machines, such as kured.
  */
-const POLL_MS = 10_000
+const POLL_INTERVAL_MS = 10_000
 /** How often to scan the cluster for Kubernetes operators that reboot machines, such as kured. */
-const RESCAN_MS = 10 * 60_000
+const RESCAN_INTERVAL_MS = 10 * 60_000
 
 export function watchClusterRebooters(
   options: LocalControlPlane & { readonly log: WriteLog },
 ): ClusterRebooters {
-  let found: readonly RebootingProgram[] = []
-  let next = 0
+  let rebooters: readonly RebootingProgram[] = []
+  let nextScanAt = 0
+
   const loop = new ControllerLoop({
     isCoalesced: true,
     async reconcile() {
       if (!leadsControlPlane(options)) {
-        found = []
-        next = 0
-      } else if (performance.now() >= next) {
-        next = performance.now() + RESCAN_MS
-        found = await withOwnApi(options, findClusterRebooters)
+        rebooters = []
+        nextScanAt = 0
+      } else if (performance.now() >= nextScanAt) {
+        nextScanAt = performance.now() + RESCAN_INTERVAL_MS
+        rebooters = await withOwnApi(options, findClusterRebooters)
       }
-      return POLL_MS
+      return POLL_INTERVAL_MS
     },
     onError(error) {
       options.log('warn', 'rebooter.unknown', { message: errorText(error) })
-      return POLL_MS
+      return POLL_INTERVAL_MS
     },
   })
-  return { found: () => found, stop: () => loop.stop() }
+
+  return { found: () => rebooters, stop: () => loop.stop() }
 }
 
 export interface RebootingProgram {
+  /** The name of the service or operator. */
   readonly unit: string
+  /** What it does, as a phrase that follows its name. */
   readonly does: string
+  /** The command that turns it off. */
   readonly off: string
 }

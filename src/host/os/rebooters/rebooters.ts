@@ -15,7 +15,7 @@ interface Rebooter extends RebootingProgram {
   readonly isHarmless?: (shell: Shell) => Promise<boolean>
 }
 
-const mask = (unit: string): string => `systemctl mask --now ${unit}`
+const maskCommand = (unit: string): string => `systemctl mask --now ${unit}`
 const APT_FILE = '/etc/apt/apt.conf.d/99-muster-reboots'
 const DNF_FILE = '/etc/dnf/automatic.conf'
 const HAWKBIT = 'rauc-hawkbit-updater'
@@ -32,13 +32,13 @@ const REBOOT_WHEN_STAGED: readonly Rebooter[] = [
     // (locksmith: locksmithctl/daemon.go).
     unit: 'locksmithd.service',
     does: 'reboots as soon as a Flatcar update is installed',
-    off: mask('locksmithd.service'),
+    off: maskCommand('locksmithd.service'),
   },
   {
     // This timer runs `bootc upgrade --apply`, which also reboots into an image that muster staged (bootc: cli.rs).
     unit: 'bootc-fetch-apply-updates.timer',
     does: 'gets the newest image, then reboots',
-    off: mask('bootc-fetch-apply-updates.timer'),
+    off: maskCommand('bootc-fetch-apply-updates.timer'),
   },
 ]
 
@@ -47,13 +47,13 @@ const REBOOTERS: readonly Rebooter[] = [
   {
     unit: 'transactional-update.timer',
     does: 'updates this system every day, then requests a reboot',
-    off: mask('transactional-update.timer'),
+    off: maskCommand('transactional-update.timer'),
   },
   {
     unit: 'rebootmgr.service',
     does: 'reboots in its own maintenance window when any program requests a reboot',
     // Disable rebootmgr by masking its unit, because `rebootmgrctl set-strategy off` lasts only until a reboot.
-    off: mask('rebootmgr.service'),
+    off: maskCommand('rebootmgr.service'),
     isHarmless: async (shell) => {
       const texts = await Promise.all(REBOOTMGR_FILES.map((path) => shell.read(path)))
       return texts.some((text) => /^\s*strategy\s*=\s*off\b/m.test(text ?? ''))
@@ -62,12 +62,12 @@ const REBOOTERS: readonly Rebooter[] = [
   {
     unit: 'systemd-sysupdate-reboot.timer',
     does: 'reboots every night after an update was written',
-    off: mask('systemd-sysupdate-reboot.timer'),
+    off: maskCommand('systemd-sysupdate-reboot.timer'),
   },
   {
     unit: 'os-update.timer',
     does: 'updates this system every day, then reboots',
-    off: mask('os-update.timer'),
+    off: maskCommand('os-update.timer'),
   },
   {
     unit: `${HAWKBIT}.service`,
@@ -87,15 +87,23 @@ const REBOOTERS: readonly Rebooter[] = [
   {
     unit: 'zincati.service',
     does: 'updates this system, then reboots',
-    off: mask('zincati.service'),
+    off: maskCommand('zincati.service'),
     // With updates disabled, Zincati stays active and reports that in its status (zincati: update_agent/actor.rs).
     isHarmless: (shell) =>
-      prints(shell, /disabled by configuration/, 'systemctl', 'show', '-p', 'StatusText', 'zincati.service'),
+      outputMatches(
+        shell,
+        /disabled by configuration/,
+        'systemctl',
+        'show',
+        '-p',
+        'StatusText',
+        'zincati.service',
+      ),
   },
   {
     unit: 'rpm-ostreed-automatic.timer',
     does: 'updates this system, then reboots',
-    off: mask('rpm-ostreed-automatic.timer'),
+    off: maskCommand('rpm-ostreed-automatic.timer'),
     isHarmless: async (shell) =>
       !/^\s*AutomaticUpdatePolicy\s*=\s*apply\b/m.test((await shell.read('/etc/rpm-ostreed.conf')) ?? ''),
   },
@@ -104,7 +112,7 @@ const REBOOTERS: readonly Rebooter[] = [
     does: 'reboots after updates that require a reboot (unattended-upgrades)',
     off: `echo 'Unattended-Upgrade::Automatic-Reboot "false";' >${APT_FILE}`,
     isHarmless: async (shell) =>
-      !(await prints(shell, /::Automatic-Reboot "(true|1|yes|on)"/i, 'apt-config', 'dump')),
+      !(await outputMatches(shell, /::Automatic-Reboot "(true|1|yes|on)"/i, 'apt-config', 'dump')),
   },
   ...['dnf-automatic.timer', 'dnf-automatic-install.timer', 'dnf5-automatic.timer'].map((unit) => ({
     unit,
@@ -117,14 +125,14 @@ const REBOOTERS: readonly Rebooter[] = [
     unit: PHONE_HOME,
     does: 'upgrades and reboots whenever its server requests it, possibly on all machines at once',
     // `systemctl mask` fails if the unit file is in /etc, where kairos-agent writes it at each boot. Delete it first.
-    off: `rm -f /etc/systemd/system/${PHONE_HOME}; ${mask(PHONE_HOME)}`,
+    off: `rm -f /etc/systemd/system/${PHONE_HOME}; ${maskCommand(PHONE_HOME)}`,
     isHarmless: async (shell) => {
-      const asked = ['config', 'get', 'phonehome.allowed_commands']
-      const { exitCode, stdout } = await shell.run('kairos-agent', asked).catch(() => NO_OUTPUT)
-      const allowed = stdout.trim()
+      const args = ['config', 'get', 'phonehome.allowed_commands']
+      const { exitCode, stdout } = await shell.run('kairos-agent', args).catch(() => NO_OUTPUT)
+      const allowedCommands = stdout.trim()
       // If `phonehome.allowed_commands` is unset or unreadable, assume Kairos' default, which allows remote reboots.
-      if (exitCode !== 0 || allowed === '' || allowed === 'null') return false
-      return !/^\W*(upgrade|upgrade-recovery|reboot|reset|exec)\W*$/m.test(allowed)
+      if (exitCode !== 0 || allowedCommands === '' || allowedCommands === 'null') return false
+      return !/^\W*(upgrade|upgrade-recovery|reboot|reset|exec)\W*$/m.test(allowedCommands)
     },
   },
   {
@@ -134,39 +142,46 @@ const REBOOTERS: readonly Rebooter[] = [
     isHarmless: async (shell) =>
       // snapd reboots the machine only on Ubuntu Core, which is recognised by these kernel parameters.
       !/\bsnapd_recovery_mode=|\bsnap_core=/.test((await shell.read('/proc/cmdline')) ?? '') ||
-      (await prints(shell, /\bforever\b/, 'snap', 'get', 'system', 'refresh.hold')),
+      (await outputMatches(shell, /\bforever\b/, 'snap', 'get', 'system', 'refresh.hold')),
   },
 ]
 
 const NO_OUTPUT = { exitCode: 1, stdout: '' }
 
-async function prints(shell: Shell, what: RegExp, program: string, ...args: string[]): Promise<boolean> {
+async function outputMatches(
+  shell: Shell,
+  pattern: RegExp,
+  program: string,
+  ...args: string[]
+): Promise<boolean> {
   // Treat a program that cannot be run as printing nothing. Its systemd unit can exist even if it is not installed.
   const { stdout } = await shell.run(program, args).catch(() => NO_OUTPUT)
-  return what.test(stdout)
+  return pattern.test(stdout)
 }
 
-export async function findRebooters(shell: Shell, among = REBOOTERS): Promise<readonly Rebooter[]> {
+export async function findRebooters(shell: Shell, candidates = REBOOTERS): Promise<readonly Rebooter[]> {
   if ((await shell.read('/proc/1/comm'))?.trim() !== 'systemd') return []
+
   // `systemctl is-active` prints one line per unit in argument order, even for units that do not exist.
-  const { stdout } = await shell.run('systemctl', ['is-active', ...among.map(({ unit }) => unit)])
+  const { stdout } = await shell.run('systemctl', ['is-active', ...candidates.map(({ unit }) => unit)])
   const states = stdout.split('\n')
-  const found: Rebooter[] = []
-  for (const [i, rebooter] of among.entries()) {
+
+  const rebooters: Rebooter[] = []
+  for (const [i, rebooter] of candidates.entries()) {
     if (/^activ(e|ating)$/.test(states[i] ?? '') && (await rebooter.isHarmless?.(shell)) !== true) {
-      found.push(rebooter)
+      rebooters.push(rebooter)
     }
   }
-  return found
+  return rebooters
 }
 
 export async function rejectAutoRebooters(shell: Shell): Promise<void> {
-  const [found] = await findRebooters(shell, REBOOT_WHEN_STAGED)
-  if (found === undefined) return
+  const [rebooter] = await findRebooters(shell, REBOOT_WHEN_STAGED)
+  if (rebooter === undefined) return
   throw new SlotError(
     'MUSTER_E_SLOT_LATER',
-    `cannot install the OS image, because another service could reboot this machine before it is drained: ${found.unit} ${found.does}`,
-    `run \`${found.off}\` here to disable that service, or set os.only_muster_reboots: true`,
+    `cannot install the OS image, because another service could reboot this machine before it is drained: ${rebooter.unit} ${rebooter.does}`,
+    `run \`${rebooter.off}\` here to disable that service, or set os.only_muster_reboots: true`,
   )
 }
 
@@ -176,7 +191,7 @@ export interface RebooterWatch {
    * Starts scanning Kubernetes for reboot operators, such as kured, whenever this server is the leader. muster reports
    * such operators, but never disables them.
    */
-  join(own: LocalControlPlane): void
+  join(controlPlane: LocalControlPlane): void
   stop(): Promise<void>
 }
 
@@ -190,63 +205,72 @@ export interface RebooterWatchOptions {
  * How often to scan for programs that reboot this machine. An automatic updater can be installed at any time, or be
  * re-enabled by a package update.
  */
-const RESCAN_MS = 10 * 60_000
+const RESCAN_INTERVAL_MS = 10 * 60_000
 
-export function watchRebooters({ shell, isAllowed, log }: RebooterWatchOptions): RebooterWatch {
-  let inCluster: ClusterRebooters | null = null
-  let found: readonly Rebooter[] = []
+export function watchRebooters({ shell, isAllowed: mayDisable, log }: RebooterWatchOptions): RebooterWatch {
+  let clusterWatch: ClusterRebooters | null = null
+  let rebooters: readonly Rebooter[] = []
 
   const scan = async (): Promise<void> => {
-    found = await findRebooters(shell)
-    if (!isAllowed || found.length === 0) return
-    for (const { unit, off } of found) {
-      const { exitCode, stderr } = await shell.run('sh', ['-c', off])
-      if (exitCode === 0) log('info', 'rebooter.off', { unit, by: off })
+    rebooters = await findRebooters(shell)
+    if (!mayDisable || rebooters.length === 0) return
+
+    for (const { unit, off: disableCommand } of rebooters) {
+      const { exitCode, stderr } = await shell.run('sh', ['-c', disableCommand])
+      if (exitCode === 0) log('info', 'rebooter.off', { unit, by: disableCommand })
       else log('warn', 'rebooter.stays', { unit, message: stderr.trim().slice(0, 500) })
     }
-    found = await findRebooters(shell)
+
+    rebooters = await findRebooters(shell)
   }
 
   const loop = new ControllerLoop({
-    reconcile: () => scan().then(() => RESCAN_MS),
+    reconcile: () => scan().then(() => RESCAN_INTERVAL_MS),
     onError(error) {
       log('warn', 'rebooter.unknown', { message: String(error) })
-      return RESCAN_MS
+      return RESCAN_INTERVAL_MS
     },
   })
+
   return {
     problems: () => {
-      const others = inCluster?.found() ?? []
-      return found.length + others.length === 0 ? [] : [problemOf(found, others, isAllowed)]
+      const clusterRebooters = clusterWatch?.found() ?? []
+      return rebooters.length + clusterRebooters.length === 0
+        ? []
+        : [buildProblem(rebooters, clusterRebooters, mayDisable)]
     },
-    join: (own) => {
-      inCluster = watchClusterRebooters({ ...own, log })
+    join: (controlPlane) => {
+      clusterWatch = watchClusterRebooters({ ...controlPlane, log })
     },
     stop: async () => {
-      await Promise.all([loop.stop(), inCluster?.stop()])
+      await Promise.all([loop.stop(), clusterWatch?.stop()])
     },
   }
 }
 
-function problemOf(
-  own: readonly RebootingProgram[],
-  others: readonly RebootingProgram[],
-  isAllowed: boolean,
+function buildProblem(
+  localRebooters: readonly RebootingProgram[],
+  clusterRebooters: readonly RebootingProgram[],
+  mayDisable: boolean,
 ): HostProblem {
-  const run = (found: readonly RebootingProgram[]): string =>
-    `run ${found.map(({ off }) => `\`${off}\``).join(' and ')}`
+  const formatCommands = (programs: readonly RebootingProgram[]): string =>
+    `run ${programs.map(({ off: disableCommand }) => `\`${disableCommand}\``).join(' and ')}`
 
-  const tried = isAllowed
+  const automationNote = mayDisable
     ? ': muster tried this automatically and failed; see its log'
     : '; or set os.only_muster_reboots: true to have muster do this automatically'
-  const hints = [own.length === 0 ? [] : `${run(own)}${tried}`, others.length === 0 ? [] : run(others)].flat()
-  const whose = own.length === 0 ? 'the cluster’s machines' : 'this machine'
+  const hints = [
+    localRebooters.length === 0 ? [] : `${formatCommands(localRebooters)}${automationNote}`,
+    clusterRebooters.length === 0 ? [] : formatCommands(clusterRebooters),
+  ].flat()
+  const affectedMachines = localRebooters.length === 0 ? 'the cluster’s machines' : 'this machine'
+
   return {
     code: 'os.others-reboot',
     severity: 'warning',
-    message: `muster is not the only program that reboots ${whose}, and the other programs do not check that enough servers stay online: ${[
-      ...own,
-      ...others,
+    message: `muster is not the only program that reboots ${affectedMachines}, and the other programs do not check that enough servers stay online: ${[
+      ...localRebooters,
+      ...clusterRebooters,
     ]
       .map(({ unit, does }) => `${unit} ${does}`)
       .join('; ')}`,

@@ -14,11 +14,13 @@ import type { RolloutStepState } from './record-file.ts'
 import { Renewal } from './renewal.ts'
 import { isOnTrial, type OffTrial, type RolloutStepRecord, withdrawn } from './rollout-step.ts'
 
+/** Manages the cloud-config that is embedded in an OS image. */
 export interface CarriedConfig {
   /** Validates the cloud-config embedded in an image file. @throws SlotError if the image must not be staged */
   admit(system: string): void
   /** Returns the cloud-config error that must fail the running image's trial boot, or null. */
   check(): string | null
+  /** Saves the running image's cloud-config, once that image is confirmed. */
   keep(): void
   undo(): void
 }
@@ -45,42 +47,48 @@ export interface StepContext {
 export class RolloutStepActions {
   readonly #options: RolloutStepActionsOptions
   readonly #record: RolloutStepRecord
-  readonly #booted: BootedImage
+  readonly #bootedImage: BootedImage
   readonly #renewal: Renewal
-  readonly #rebooter: RebootRequest
+  readonly #rebootRequest: RebootRequest
 
   constructor(options: RolloutStepActionsOptions, record: RolloutStepRecord, booted: BootedImage) {
     this.#options = options
     this.#record = record
-    this.#booted = booted
+    this.#bootedImage = booted
     this.#renewal = new Renewal(options)
-    this.#rebooter = new RebootRequest(options)
+    this.#rebootRequest = new RebootRequest(options)
   }
 
-  async carryOut({ number, target, step }: OsOrder, ordered: StepContext): Promise<void> {
+  /** Performs the action that the spec requests. Actions are idempotent, because the request is repeated. */
+  async carryOut({ number: rolloutNumber, target, step }: OsOrder, context: StepContext): Promise<void> {
     if (step.kind === 'wait') return
+
     const { engine, log } = this.#options
-    const status = await this.#booted.status()
+    const status = await this.#bootedImage.status()
     await this.#record.observe(status)
-    if (step.kind !== 'rest') await this.#booted.pin(status)
+    if (step.kind !== 'rest') await this.#bootedImage.pin(status)
+
     const { state } = this.#record
     switch (step.kind) {
       case 'rest':
-        return await this.#rest(status)
+        return await this.#finishStep(status)
       case 'stage':
         await this.#withdraw()
-        this.#keepCarried(status)
-        if (target !== null) await this.#stage(number, target, ordered)
+        this.#saveEmbeddedConfig(status)
+        if (target !== null) await this.#stage(rolloutNumber, target, context)
         return
       case 'drain':
         if (isOnTrial(state) || hasFailed(state, step.attempt)) return
         if (drainedFor(state, status, engine.declares) === step.attempt) return
         if (state.kind === 'up' && state.attempt === step.attempt && state.bootId !== status.bootId) {
-          await this.#refuse(step.attempt, target === null ? SAME_AGAIN : NOT_BOOTED)
+          await this.#refuse(
+            step.attempt,
+            target === null ? ROLLBACK_NOT_BOOTED_REASON : UPGRADE_NOT_BOOTED_REASON,
+          )
         } else if (target === null) {
-          await this.#prepareRollback(step.attempt, status, ordered)
+          await this.#prepareRollback(step.attempt, status, context)
         } else {
-          await this.#prepare(number, step.attempt, target, status, ordered)
+          await this.#prepareUpgrade(rolloutNumber, step.attempt, target, status, context)
         }
         return
       case 'refuse':
@@ -103,19 +111,21 @@ export class RolloutStepActions {
         return
       case 'rollback':
         if (await this.#failTrial(step.attempt, step.reason, status)) {
-          await this.#rebooter.order(step.attempt, engine.declares.rollbackReboots)
+          await this.#rebootRequest.order(step.attempt, engine.declares.rollbackReboots)
         }
         return
     }
   }
 
   /** Ends any unfinished rollout step. This runs at every poll, and each read of the slots may start a program. */
-  async #rest(before: SlotStatus): Promise<void> {
+  async #finishStep(initialStatus: SlotStatus): Promise<void> {
     const { engine } = this.#options
     const { state, isEmpty } = this.#record
-    const isUnfinished = isEmpty || before.trial !== null || ['staging', 'ready', 'down'].includes(state.kind)
+    const isUnfinished =
+      isEmpty || initialStatus.trial !== null || ['staging', 'ready', 'down'].includes(state.kind)
     if (isUnfinished) await this.#withdraw()
-    const status = isUnfinished ? await this.#booted.status() : before
+    const status = isUnfinished ? await this.#bootedImage.status() : initialStatus
+
     if (isLeftArmed(status, engine.declares)) {
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',
@@ -123,12 +133,13 @@ export class RolloutStepActions {
         'to keep the current OS version, reinstall it with `muster upgrade`. Until then, any reboot starts the new image',
       )
     }
-    this.#keepCarried(before)
+
+    this.#saveEmbeddedConfig(initialStatus)
     await this.#renewal.renew(status)
   }
 
   /** Saves the running image's embedded cloud-config after the image is confirmed as the boot default. */
-  #keepCarried({ trial, reversible, booted, next }: SlotStatus): void {
+  #saveEmbeddedConfig({ trial, reversible, booted, next }: SlotStatus): void {
     if (trial === null && reversible !== null && next.slot === booted.slot) this.#options.carried?.keep()
   }
 
@@ -136,50 +147,60 @@ export class RolloutStepActions {
    * Writes the new image to a slot before it is this machine's turn to reboot. On systems where writing the image also
    * selects it for the next boot, only downloads the image.
    */
-  async #stage(number: number, target: OsRelease, { fetch }: StepContext): Promise<void> {
+  async #stage(rolloutNumber: number, target: OsRelease, { fetch }: StepContext): Promise<void> {
     const { engine, log, stagedImageError } = this.#options
     const { stageArms } = engine.declares
-    const status = await this.#booted.status()
-    const recorded = recordedImageOf(target, this.#record.image)
-    if (stagedIn(status, recorded, stageArms) === number || isImageOf(target, status.booted.digest)) return
+    const status = await this.#bootedImage.status()
+    const recordedImage = recordedImageOf(target, this.#record.image)
+    if (
+      stagedIn(status, recordedImage, stageArms) === rolloutNumber ||
+      isImageOf(target, status.booted.digest)
+    )
+      return
+
     const image = (stageArms ? null : inSlot(status, target)) ?? (await fetch(target))
     if (image.path !== null) this.#options.carried?.admit(image.path)
     if (stageArms) {
       await engine.prefetch?.(image)
     } else {
-      if ((await this.#booted.stage(image)) === 'running') return
+      if ((await this.#bootedImage.stage(image)) === 'running') return
       const imageError = await stagedImageError()
       if (imageError !== null) throw imageError
     }
-    await this.#record.note({ image: { number, digest: image.digest } })
-    log('info', 'slots.staged', { number, digest: image.digest })
+
+    await this.#record.note({ image: { number: rolloutNumber, digest: image.digest } })
+    log('info', 'slots.staged', { number: rolloutNumber, digest: image.digest })
   }
 
-  async #prepare(
-    number: number,
+  /** Drains the node and selects the new image for the next boot, so that only the reboot remains. */
+  async #prepareUpgrade(
+    rolloutNumber: number,
     attempt: number,
     target: OsRelease,
     status: SlotStatus,
-    ordered: StepContext,
+    context: StepContext,
   ): Promise<void> {
     const { engine } = this.#options
     const { stageArms, armReboots, rollbackReboots } = engine.declares
     const image = recordedImageOf(target, this.#record.image)
-    if (image?.number !== number) {
+    if (image?.number !== rolloutNumber) {
       throw new SlotError(
         'MUSTER_E_SLOT_NOT_STAGED',
         'cannot boot the new OS yet, because the image is not staged on this machine',
         'wait for the machine to download the image: `muster rollout status` shows the progress',
       )
     }
+
     // On some systems, installing an image also selects it for the next boot (`stageArms`). Install it before the
     // drain, so that the node does not sit drained during a long download. But if undoing the installation needs a
     // reboot (`rollbackReboots`), drain first, because the drain may fail.
-    const isEarly = stageArms && !rollbackReboots
-    if (isEarly && !(await this.#stageInStep(attempt, target, ordered))) return
+    const stagesBeforeDrain = stageArms && !rollbackReboots
+    if (stagesBeforeDrain && !(await this.#stageInStep(attempt, target, context))) return
+
     // Drain the node before selecting the new image for the next boot, so that a failed drain prevents the selection.
-    if (!(await this.#drain(attempt, ordered))) return
-    if (stageArms && !isEarly && !(await this.#stageInStep(attempt, target, ordered))) return
+    if (!(await this.#drain(attempt, context))) return
+    if (stageArms && !stagesBeforeDrain && !(await this.#stageInStep(attempt, target, context))) return
+
     if (!stageArms && !armReboots) await engine.arm({ attempt, digest: image.digest })
     await this.#becomeReady(attempt, status, null)
   }
@@ -190,33 +211,41 @@ export class RolloutStepActions {
    */
   async #stageInStep(attempt: number, target: OsRelease, { fetch }: StepContext): Promise<boolean> {
     const { engine, stagedImageError } = this.#options
-    const { trial } = await this.#booted.status()
+    const { trial } = await this.#bootedImage.status()
     if (trial?.attempt === attempt) return true
+
     const image = await fetch(target)
     if (!(await this.#install(attempt, image))) return false
+
     const imageError = await stagedImageError()
     if (imageError !== null) {
       await engine.unstage?.()
       await this.#refuse(attempt, imageError.message)
       return false
     }
+
     if (!engine.declares.armReboots) await engine.arm({ attempt, digest: image.digest })
     return true
   }
 
   /** Runs an update tool that also selects the next boot. Returns whether the image now waits for a reboot. */
   async #install(attempt: number, image: StageTarget): Promise<boolean> {
-    const before = await this.#booted.status()
+    const statusBefore = await this.#bootedImage.status()
     const isResumed = this.#record.state.kind === 'staging'
-    await this.#record.move(this.#offTrial(), { kind: 'staging', attempt, bootId: before.bootId })
+    await this.#record.move(this.#requireOffTrial(), {
+      kind: 'staging',
+      attempt,
+      bootId: statusBefore.bootId,
+    })
+
     try {
-      if ((await this.#booted.stage(image)) === 'staged') return true
-      await this.#record.move(this.#offTrial(), { kind: 'withdrawn', attempt })
+      if ((await this.#bootedImage.stage(image)) === 'staged') return true
+      await this.#record.move(this.#requireOffTrial(), { kind: 'withdrawn', attempt })
     } catch (error) {
       // If the tool has not changed the next boot, leave nothing to cancel. A pending update then belongs to the owner.
-      const { next } = await this.#booted.status()
-      if (!isResumed && next.slot === before.next.slot) {
-        await this.#record.move(this.#offTrial(), { kind: 'withdrawn', attempt })
+      const { next } = await this.#bootedImage.status()
+      if (!isResumed && next.slot === statusBefore.next.slot) {
+        await this.#record.move(this.#requireOffTrial(), { kind: 'withdrawn', attempt })
       }
 
       // An image that the tool has rejected would be downloaded and rejected again.
@@ -227,23 +256,26 @@ export class RolloutStepActions {
     return false
   }
 
-  async #prepareRollback(attempt: number, status: SlotStatus, ordered: StepContext): Promise<void> {
+  async #prepareRollback(attempt: number, status: SlotStatus, context: StepContext): Promise<void> {
     const { reversible } = status
     if (reversible === null) return await this.#refuse(attempt, 'has no previous OS image to roll back to')
+
     // If the running image breaks pods, roll back even if the drain times out. The other machines may be broken too, in
     // which case no replacement pod becomes ready and disruption budgets would block the drain forever.
-    if (!(await this.#drain(attempt, ordered, this.#options.isBroken?.()))) return
+    if (!(await this.#drain(attempt, context, this.#options.isBroken?.()))) return
+
     if (!this.#options.engine.declares.rollbackReboots) {
-      await this.#record.move(this.#offTrial(), { kind: 'withdrawn', attempt: reversible })
+      await this.#record.move(this.#requireOffTrial(), { kind: 'withdrawn', attempt: reversible })
       if (!(await this.#rollBack(attempt, reversible))) return
     }
+
     await this.#becomeReady(attempt, status, reversible)
   }
 
-  async #rollBack(attempt: number, undone: number): Promise<boolean> {
+  async #rollBack(attempt: number, undoneAttempt: number): Promise<boolean> {
     try {
       this.#options.carried?.undo()
-      await this.#options.engine.rollback(undone, 'all machines went back')
+      await this.#options.engine.rollback(undoneAttempt, 'all machines went back')
       return true
     } catch (error) {
       if (!(error instanceof SlotError) || error.code === 'MUSTER_E_SLOT_LATER') throw error
@@ -253,7 +285,7 @@ export class RolloutStepActions {
   }
 
   async #becomeReady(attempt: number, { bootId }: SlotStatus, undoes: number | null): Promise<void> {
-    await this.#record.move(this.#offTrial(), { kind: 'ready', attempt, bootId, undoes })
+    await this.#record.move(this.#requireOffTrial(), { kind: 'ready', attempt, bootId, undoes })
     this.#options.log('info', 'slots.emptied', { attempt })
   }
 
@@ -261,6 +293,7 @@ export class RolloutStepActions {
   async #drain(attempt: number, { signal }: StepContext, mayLeavePods = false): Promise<boolean> {
     const { engine, drainer, log } = this.#options
     await this.#record.note({ isEmpty: true })
+
     try {
       if (!(await drainer.drain(signal))) await this.#record.note({ isEmpty: false })
       return true
@@ -268,7 +301,8 @@ export class RolloutStepActions {
       if (!(error instanceof DrainError)) throw error
       log('warn', 'slots.not-emptied', { attempt, message: error.message, hint: error.hint })
       if (mayLeavePods && error instanceof PodsRemainError) return true
-      const { trial } = await this.#booted.status()
+
+      const { trial } = await this.#bootedImage.status()
       if (trial?.attempt === attempt) await engine.rollback(attempt, error.message)
       await this.#refuse(attempt, `did not reboot: ${error.message}`)
       return false
@@ -298,7 +332,8 @@ export class RolloutStepActions {
     const { engine, log } = this.#options
     const { state } = this.#record
     if (isOnTrial(state)) return
-    const status = await this.#booted.status()
+
+    const status = await this.#bootedImage.status()
     const attempt = armedIn(state, status, engine.declares)
     if (attempt !== null) {
       if (status.trial === null) await engine.unstage?.()
@@ -314,8 +349,9 @@ export class RolloutStepActions {
     }
   }
 
+  /** Records that this machine will not reboot in this attempt, and uncordons the node. */
   async #refuse(attempt: number, reason: string): Promise<void> {
-    await this.#record.move(this.#offTrial(), { kind: 'refused', attempt, reason })
+    await this.#record.move(this.#requireOffTrial(), { kind: 'refused', attempt, reason })
     await this.#uncordon()
   }
 
@@ -324,13 +360,14 @@ export class RolloutStepActions {
     const { state, image } = this.#record
     if (state.kind !== 'ready' && state.kind !== 'down') return
     if (drainedFor(state, status, engine.declares) !== attempt) return
+
     if (state.kind === 'ready') await this.#record.move(state, { ...state, kind: 'down' })
     const { armReboots, rollbackReboots } = engine.declares
     if (state.undoes === null) {
       if (armReboots) await engine.arm({ attempt, digest: image?.digest ?? '' })
-      await this.#rebooter.order(attempt, armReboots)
+      await this.#rebootRequest.order(attempt, armReboots)
     } else if (!rollbackReboots || (await this.#rollBack(attempt, status.reversible ?? state.undoes))) {
-      await this.#rebooter.order(attempt, rollbackReboots)
+      await this.#rebootRequest.order(attempt, rollbackReboots)
     }
   }
 
@@ -343,13 +380,14 @@ export class RolloutStepActions {
     const { state } = this.#record
     if (state.kind === 'leaving') return state.attempt === attempt
     if (state.kind !== 'trial' || state.attempt !== attempt) return false
+
     log('warn', 'slots.giving-up', { attempt, reason })
     await this.#record.move(state, { kind: 'leaving', attempt, bootId, isOrdered: state.isOrdered })
     await engine.rollback(attempt, reason)
     return true
   }
 
-  #offTrial(): OffTrial {
+  #requireOffTrial(): OffTrial {
     const { state } = this.#record
     if (isOnTrial(state)) {
       throw new RangeError(
@@ -360,8 +398,8 @@ export class RolloutStepActions {
   }
 }
 
-const SAME_AGAIN = 'rebooted to roll back, but booted the same system again'
-const NOT_BOOTED = 'was told to reboot into the image, but booted its previous system'
+const ROLLBACK_NOT_BOOTED_REASON = 'rebooted to roll back, but booted the same system again'
+const UPGRADE_NOT_BOOTED_REASON = 'was told to reboot into the image, but booted its previous system'
 
 const hasFailed = (state: RolloutStepState, attempt: number): boolean =>
   (state.kind === 'refused' || state.kind === 'fallen') && state.attempt === attempt

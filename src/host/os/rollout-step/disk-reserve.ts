@@ -16,7 +16,7 @@ const CHUNK_BYTES = 1024 * 1024
 export class DiskReserve {
   readonly #path: string
   readonly #bytes: number
-  #isKept: boolean | null = null
+  #isReserved: boolean | null = null
 
   constructor(path: string, bytes: number) {
     this.#path = path
@@ -25,20 +25,21 @@ export class DiskReserve {
 
   /** Reserves disk space before a new OS image boots, and frees it after confirmation or rollback. Never throws. */
   async follow({ trial }: Pick<SlotStatus, 'trial'>, isLeaving: boolean): Promise<void> {
-    const isWanted = trial !== null || isLeaving
-    if (isWanted === this.#isKept) return
-    this.#isKept = isWanted
-    if (!isWanted) await this.#free()
+    const isDesired = trial !== null || isLeaving
+    if (isDesired === this.#isReserved) return
+
+    this.#isReserved = isDesired
+    if (!isDesired) await this.#free()
     // Reserve disk space only before the reboot into the new OS image. Afterwards, a faulty image may already be
     // filling the disk, and the reservation could take the last free space.
-    else if (trial?.isBooted === false) await this.#take().catch(() => this.#free())
+    else if (trial?.isBooted === false) await this.#allocate().catch(() => this.#free())
   }
 
-  async #take(): Promise<void> {
+  async #allocate(): Promise<void> {
     await using file = await open(this.#path, 'w', 0o600)
     // Fill the reserve file with random data, because zeros would take no space on a compressing file system.
     const chunk = randomBytes(Math.min(this.#bytes, CHUNK_BYTES))
-    for (let at = 0; at < this.#bytes; at += chunk.length) await file.write(chunk)
+    for (let offset = 0; offset < this.#bytes; offset += chunk.length) await file.write(chunk)
     await file.sync()
   }
 

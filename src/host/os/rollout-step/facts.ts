@@ -3,12 +3,13 @@ import { isImageOf, type OsRelease } from '../../../core/plan/os.ts'
 import type { EngineTraits, SlotStatus, StageTarget } from '../slot-engine.ts'
 import type { RolloutStepMemory, RolloutStepState } from './record-file.ts'
 
+/** Returns the target's image if a good inactive slot already holds it, so that it needs no download. */
 export function inSlot({ booted, slots }: SlotStatus, target: OsRelease): StageTarget | null {
-  const here = slots.find(
+  const slotWithImage = slots.find(
     ({ slot, digest, state }) => slot !== booted.slot && state === 'good' && isImageOf(target, digest),
   )
-  if (here === undefined || here.digest === null) return null
-  return { digest: here.digest, version: here.version, path: null, size: null, ref: null }
+  if (slotWithImage === undefined || slotWithImage.digest === null) return null
+  return { digest: slotWithImage.digest, version: slotWithImage.version, path: null, size: null, ref: null }
 }
 
 /**

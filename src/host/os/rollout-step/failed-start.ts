@@ -16,8 +16,8 @@ import { rebootMachine } from './reboot.ts'
 import { OnTrialError } from './trial-errors.ts'
 
 const STARTED_MARKER = 'run/muster.begun'
-const RETRY_MS = 10_000
-const AUTO = { slots: 'auto', exec: null, talosNode: null } as const
+const RETRY_DELAY_MS = 10_000
+const AUTO_DETECT_SETTINGS = { slots: 'auto', exec: null, talosNode: null } as const
 
 /**
  * Records that the daemon has started in this boot, so that a later failed start does not roll back the OS. Write
@@ -32,14 +32,15 @@ export function noteStarted(root: string): void {
 
 type Environment = Readonly<Record<string, string | undefined>>
 
+/** Handles a failed start of the daemon, and returns the error to report: an OnTrialError, or else the original. */
 export async function afterFailedStart(
   error: unknown,
   env: Environment,
   stateDirectory: string,
   root = '/',
 ): Promise<unknown> {
-  const here = rollbackContext(env, stateDirectory, root)
-  return (here === null ? null : await judgeFailedStart(error, here)) ?? error
+  const context = rollbackContext(env, stateDirectory, root)
+  return (context === null ? null : await judgeFailedStart(error, context)) ?? error
 }
 
 export interface FailedStart {
@@ -56,37 +57,42 @@ export interface FailedStart {
 function rollbackContext(env: Environment, stateDirectory: string, root: string): FailedStart | null {
   const isService = env.INVOCATION_ID !== undefined || env.RC_SVCNAME !== undefined
   if (!isService || existsSync(join(root, STARTED_MARKER))) return null
+
   const shell = systemShell({ env, notes: join(root, 'run/muster.notes'), root })
   const machine = { shell, stateDirectory: join(stateDirectory, 'os'), root }
   return {
     engine: async () => {
-      const kind = await detectSlots(machine, AUTO)
-      return kind === 'none' ? null : await engineOf(kind, machine, AUTO)
+      const kind = await detectSlots(machine, AUTO_DETECT_SETTINGS)
+      return kind === 'none' ? null : await engineOf(kind, machine, AUTO_DETECT_SETTINGS)
     },
     reboot: (engine) => rebootMachine(engine, shell, root),
     upMs: uptime() * 1_000,
   }
 }
 
+/** Waits or rolls back if a new OS image is on trial. Returns null if the failed start is unrelated to a trial boot. */
 export async function judgeFailedStart(
   error: unknown,
-  { engine: find, reboot, upMs, againMs = RETRY_MS }: FailedStart,
+  { engine: findEngine, reboot, upMs: uptimeMs, againMs: retryDelayMs = RETRY_DELAY_MS }: FailedStart,
 ): Promise<OnTrialError | null> {
   try {
-    const engine = await find()
+    const engine = await findEngine()
     if (engine === null) return null
+
     // If a new OS image is on trial, mark it as unconfirmed in the boot loader again. Some systems mark every boot as
     // successful, which would disable the fallback to the old image.
     await engine.begin()
     const { trial, fallback, booted } = await engine.status()
     const isLeaving = trial === null && fallback !== null && fallback.from === booted.digest
     if (!isLeaving && trial?.isBooted !== true) return null
-    if (!isLeaving && upMs < DEFAULT_POLICY.healthDeadlineMs) {
-      await sleep(againMs)
+
+    if (!isLeaving && uptimeMs < DEFAULT_POLICY.healthDeadlineMs) {
+      await sleep(retryDelayMs)
       const minutes = DEFAULT_POLICY.healthDeadlineMs / 60_000
       const message = `the new OS image is on trial, and has ${minutes} minutes from its boot to become healthy`
       return new OnTrialError(message, { cause: error })
     }
+
     if (trial !== null) await engine.rollback(trial.attempt, `its muster does not start: ${errorText(error)}`)
     if (trial === null || !engine.declares.rollbackReboots) await reboot(engine)
     return new OnTrialError(
@@ -96,7 +102,7 @@ export async function judgeFailedStart(
       },
     )
   } catch (failure) {
-    await sleep(againMs)
+    await sleep(retryDelayMs)
     const message = `cannot tell yet whether this system is on trial: ${errorText(failure)}`
     return new OnTrialError(message, { cause: error })
   }

@@ -19,50 +19,51 @@ export interface HealthChecksOptions extends HealthSettings {
   readonly pauseMs?: number
 }
 
-const PAUSE_MS = 10_000
+const CHECK_INTERVAL_MS = 10_000
 /** The maximum number of characters of a command, or of its output, that an error message quotes. */
-const QUOTE_MAX = 160
-const OUTPUT_MAX = 16 * 1024
+const QUOTED_LENGTH_MAX = 160
+const OUTPUT_BYTES_MAX = 16 * 1024
 
 export function startHealthChecks({
   commands,
   timeoutMs,
   env,
-  pauseMs = PAUSE_MS,
+  pauseMs = CHECK_INTERVAL_MS,
 }: HealthChecksOptions): HealthChecks {
-  let last: string | null = commands.length === 0 ? null : 'its checks have not run yet'
-  let round: Promise<void> | null = null
+  let lastFailure: string | null = commands.length === 0 ? null : 'its checks have not run yet'
+  let runningChecks: Promise<void> | null = null
   let dueAt = Number.NEGATIVE_INFINITY
   const stopped = new AbortController()
 
   const runChecks = async (): Promise<void> => {
-    let found: string | null = null
+    let failure: string | null = null
     for (const command of commands) {
       // A check that cannot be started, for example for lack of memory, counts as failed.
-      found = await errorOf(command, timeoutMs, env, stopped.signal).catch(
-        (error: unknown) => `${shortened(command)} does not run: ${String(error)}`,
+      failure = await runCheck(command, timeoutMs, env, stopped.signal).catch(
+        (error: unknown) => `${shortenCommand(command)} does not run: ${String(error)}`,
       )
-      if (found !== null || stopped.signal.aborted) break
+      if (failure !== null || stopped.signal.aborted) break
     }
-    if (!stopped.signal.aborted) last = found
+
+    if (!stopped.signal.aborted) lastFailure = failure
     dueAt = performance.now() + pauseMs
-    round = null
+    runningChecks = null
   }
 
   return {
     failure: () => {
-      const isDue = commands.length > 0 && round === null && performance.now() >= dueAt
-      if (isDue && !stopped.signal.aborted) round = runChecks()
-      return last
+      const isDue = commands.length > 0 && runningChecks === null && performance.now() >= dueAt
+      if (isDue && !stopped.signal.aborted) runningChecks = runChecks()
+      return lastFailure
     },
     stop: async () => {
       stopped.abort()
-      await round
+      await runningChecks
     },
   }
 }
 
-async function errorOf(
+async function runCheck(
   command: string,
   timeoutMs: number,
   env: HealthChecksOptions['env'],
@@ -75,30 +76,40 @@ async function errorOf(
     stdio: ['ignore', output.fd, output.fd],
     env: { ...env, PATH: process.env.PATH },
   })
-  const ended = await endOf(child, timeoutMs, signal)
-  if (ended === 'good') return null
-  const text = (await readTail(output, OUTPUT_MAX)).trim().replace(/\s+/g, ' ').slice(-QUOTE_MAX)
-  return `${shortened(command)} ${ended}${text === '' ? '' : `: ${text}`}`
+
+  const outcome = await waitForOutcome(child, timeoutMs, signal)
+  if (outcome === 'good') return null
+
+  const text = (await readTail(output, OUTPUT_BYTES_MAX))
+    .trim()
+    .replace(/\s+/g, ' ')
+    .slice(-QUOTED_LENGTH_MAX)
+  return `${shortenCommand(command)} ${outcome}${text === '' ? '' : `: ${text}`}`
 }
 
-const shortened = (command: string): string =>
-  command.length <= QUOTE_MAX ? command : `${command.slice(0, QUOTE_MAX - 1)}…`
+const shortenCommand = (command: string): string =>
+  command.length <= QUOTED_LENGTH_MAX ? command : `${command.slice(0, QUOTED_LENGTH_MAX - 1)}…`
 
-async function endOf(child: StartedProgram, timeoutMs: number, signal: AbortSignal): Promise<string> {
-  let why: string | null = null
+async function waitForOutcome(
+  child: StartedProgram,
+  timeoutMs: number,
+  signal: AbortSignal,
+): Promise<string> {
+  let killReason: string | null = null
 
-  const end = (text: string): void => {
-    why ??= text
+  const killWith = (text: string): void => {
+    killReason ??= text
     killGroup(child)
   }
 
-  const timer = setTimeout(() => end(`does not finish within ${timeoutMs / 1_000} s`), timeoutMs)
-  using _listener = addAbortListener(signal, () => end('was stopped'))
+  const timer = setTimeout(() => killWith(`does not finish within ${timeoutMs / 1_000} s`), timeoutMs)
+  using _listener = addAbortListener(signal, () => killWith('was stopped'))
   const { exitCode, signal: killedBy, startError } = await child.ended
   clearTimeout(timer)
+
   // Kill any background processes that the check left running.
   killGroup(child)
-  if (why !== null) return why
+  if (killReason !== null) return killReason
   if (startError !== null) return `does not run: ${startError.message}`
   return exitCode === 0
     ? 'good'

@@ -3,28 +3,29 @@ import { statSync } from 'node:fs'
 import type { OsFacts, OsOrder } from '../../../core/plan/os.ts'
 import { runProgram } from '../../base/run-program.ts'
 
-const WINDOW = /^((?:[01]\d|2[0-3]):[0-5]\d)-((?:[01]\d|2[0-3]):[0-5]\d)$/
+const WINDOW_PATTERN = /^((?:[01]\d|2[0-3]):[0-5]\d)-((?:[01]\d|2[0-3]):[0-5]\d)$/
 const DATE_OUTPUT = /^(\d\d:\d\d) (\S{1,16}) ([+-]\d\d)(\d\d)$/
 const DATE_TIMEOUT_MS = 10_000
 
 /** Returns whether a time such as `04:30` is inside the maintenance window. A malformed window is never open. */
 export function isWindowOpen(window: string, time: string): boolean {
-  const [, from, to] = WINDOW.exec(window) ?? []
+  const [, from, to] = WINDOW_PATTERN.exec(window) ?? []
   if (from === undefined || to === undefined) return false
   return from <= to ? time >= from && time < to : time >= from || time < to
 }
 
 /** Returns whether the machine may reboot now. While the window keeps a rollout waiting, it adds the local time. */
-export async function windowFacts(order: OsOrder | null): Promise<Pick<OsFacts, 'isOpen' | 'localTime'>> {
-  if (order === null) return { isOpen: false }
-  if (order.window === null) return { isOpen: true }
-  const local = await localTime()
-  const isOpen = local !== null && isWindowOpen(order.window, local.time)
+export async function windowFacts(spec: OsOrder | null): Promise<Pick<OsFacts, 'isOpen' | 'localTime'>> {
+  if (spec === null) return { isOpen: false }
+  if (spec.window === null) return { isOpen: true }
+
+  const now = await readLocalTime()
+  const isOpen = now !== null && isWindowOpen(spec.window, now.time)
   // The time changes every minute, and the leader sends every change to all members.
-  if (isOpen || order.step.kind === 'rest') return { isOpen }
+  if (isOpen || spec.step.kind === 'rest') return { isOpen }
   return {
     isOpen,
-    localTime: local === null ? 'unknown, because `date` fails' : `${local.time} ${local.zone}`,
+    localTime: now === null ? 'unknown, because `date` fails' : `${now.time} ${now.zone}`,
   }
 }
 
@@ -34,17 +35,19 @@ interface LocalTime {
 }
 
 /** `date` runs again only if the minute or the zone has changed. */
-let last: { readonly key: string; readonly local: LocalTime } | null = null
+let cachedTime: { readonly key: string; readonly local: LocalTime } | null = null
 
 /** Asks `date`, because Node keeps the zone that it started with, and uses its own copy of the zones' rules. */
-async function localTime(): Promise<LocalTime | null> {
+async function readLocalTime(): Promise<LocalTime | null> {
   const zoneFile = statSync('/etc/localtime', { throwIfNoEntry: false })
   const key = [Math.floor(Date.now() / 60_000), zoneFile?.ino, zoneFile?.ctimeMs, process.env.TZ].join()
-  if (last?.key === key) return last.local
+  if (cachedTime?.key === key) return cachedTime.local
+
   const options = { env: { LC_ALL: 'C' }, timeoutMs: DATE_TIMEOUT_MS }
   const { stdout } = await runProgram('date', ['+%H:%M %Z %z'], options)
   const [, time, abbreviation, hours, minutes] = DATE_OUTPUT.exec(stdout) ?? []
   if (time === undefined) return null
-  last = { key, local: { time, zone: `${abbreviation} (UTC${hours}:${minutes})` } }
-  return last.local
+
+  cachedTime = { key, local: { time, zone: `${abbreviation} (UTC${hours}:${minutes})` } }
+  return cachedTime.local
 }

@@ -28,7 +28,7 @@ const SHUTDOWN_TIMEOUT_MS = 5 * 60_000
 /** Requests a reboot, and repeats the request if the machine is still running after a timeout. */
 export class RebootRequest {
   readonly #options: RebootOptions
-  #last: { readonly attempt: number; readonly at: number; readonly isLate: boolean } | null = null
+  #lastRequest: { readonly attempt: number; readonly at: number; readonly isLate: boolean } | null = null
 
   constructor(options: RebootOptions) {
     this.#options = options
@@ -36,17 +36,18 @@ export class RebootRequest {
 
   /**
    * Requests a reboot. Later calls repeat the request and throw if the machine has not shut down within the timeout.
-   * @param isOrdered whether the system's update tool has already requested the reboot
+   * @param isAlreadyRequested whether the system's update tool has already requested the reboot
    */
-  async order(attempt: number, isOrdered: boolean): Promise<void> {
-    const { reboot, log, downMs = SHUTDOWN_TIMEOUT_MS } = this.#options
-    const before = this.#last?.attempt === attempt ? this.#last : null
-    if (before === null || performance.now() - before.at >= downMs) {
+  async order(attempt: number, isAlreadyRequested: boolean): Promise<void> {
+    const { reboot, log, downMs: shutdownTimeoutMs = SHUTDOWN_TIMEOUT_MS } = this.#options
+    const previousRequest = this.#lastRequest?.attempt === attempt ? this.#lastRequest : null
+    if (previousRequest === null || performance.now() - previousRequest.at >= shutdownTimeoutMs) {
       log('info', 'slots.rebooting', { attempt })
-      if (!isOrdered || before !== null) await reboot()
-      this.#last = { attempt, at: performance.now(), isLate: before !== null }
+      if (!isAlreadyRequested || previousRequest !== null) await reboot()
+      this.#lastRequest = { attempt, at: performance.now(), isLate: previousRequest !== null }
     }
-    if (this.#last?.isLate !== true) return
+
+    if (this.#lastRequest?.isLate !== true) return
     throw new SlotError(
       'MUSTER_E_SLOT_LATER',
       'this machine was told to reboot, but is still running',

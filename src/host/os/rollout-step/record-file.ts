@@ -15,11 +15,14 @@ const attemptSchema = z.number().int()
 const inBootSchema = z.strictObject({ attempt: attemptSchema, bootId: z.string().nullable() })
 
 const rolloutSchema = z.strictObject({
+  /** The image that was last written to a slot, and the number of its rollout. */
   staged: z.strictObject({ number: z.number().int(), digest: z.string() }).nullable(),
   /** The upgrade attempt for which the node was drained. `isBack` is true if the attempt is a rollback. */
   emptied: inBootSchema.extend({ isBack: z.boolean().default(false) }).nullable(),
+  /** Whether muster has drained the node and has not uncordoned it yet. */
   isEmpty: z.boolean(),
   rebooted: inBootSchema.nullable().catch(null),
+  /** The upgrade attempt whose image failed its trial boot and was rolled back. */
   givenUp: inBootSchema.nullable().default(null),
   /** The number and error of the last OS upgrade attempt that failed before the reboot into the new image. */
   refused: z.strictObject({ attempt: attemptSchema, reason: z.string() }).nullable().default(null),
@@ -34,23 +37,27 @@ const secondTrySchema = z.object({
   digest: z.string(),
   /** The last upgrade attempt in which the new image booted far enough for muster to start. */
   ran: attemptSchema.nullable(),
+  /** The upgrade attempt whose trial boot was retried. */
   again: attemptSchema.nullable(),
 })
 type SecondTry = z.infer<typeof secondTrySchema>
 
-const ROLLOUT = 'rollout.json'
-const SECOND_TRY = 'second-try'
+const ROLLOUT_FILE = 'rollout.json'
+const SECOND_TRY_FILE = 'second-try'
 
 /**
  * Loads the saved state of the rollout step. An unreadable file counts as empty, which is safe because every action
  * also checks the actual state of the OS slots.
  */
 export function readRolloutStep(directory: string): RolloutStepMemory {
-  const rollout = readJsonFile(join(directory, ROLLOUT), rolloutSchema)
-  const tried = readJsonFile(join(directory, SECOND_TRY), secondTrySchema)
+  const rollout = readJsonFile(join(directory, ROLLOUT_FILE), rolloutSchema)
+  const secondTry = readJsonFile(join(directory, SECOND_TRY_FILE), secondTrySchema)
   const retried =
-    tried === null || tried.again === null ? null : { digest: tried.digest, attempt: tried.again }
-  const state = decodeState(rollout ?? NONE, tried)
+    secondTry === null || secondTry.again === null
+      ? null
+      : { digest: secondTry.digest, attempt: secondTry.again }
+
+  const state = decodeState(rollout ?? NO_ACTIONS, secondTry)
   return { state, image: rollout?.staged ?? null, isEmpty: rollout?.isEmpty ?? false, retried }
 }
 
@@ -59,44 +66,54 @@ export function readRolloutStep(directory: string): RolloutStepMemory {
  * boot is being retried. rollout.json must be written first. Otherwise a power cut between the writes could leave the
  * first try's reboot in rollout.json, and muster would mistake it for the retry's reboot.
  */
-export async function writeRolloutStep(directory: string, known: RolloutStepMemory): Promise<void> {
-  await writeDurably(join(directory, ROLLOUT), JSON.stringify(rolloutOf(known)))
-  const tried = secondTryOf(known)
-  if (tried !== null) await writeDurably(join(directory, SECOND_TRY), JSON.stringify(tried))
+export async function writeRolloutStep(directory: string, memory: RolloutStepMemory): Promise<void> {
+  await writeDurably(join(directory, ROLLOUT_FILE), JSON.stringify(rolloutOf(memory)))
+  const secondTry = secondTryOf(memory)
+  if (secondTry !== null) await writeDurably(join(directory, SECOND_TRY_FILE), JSON.stringify(secondTry))
 }
 
-type Done = Omit<Rollout, 'staged' | 'isEmpty'>
-const NONE: Done = { emptied: null, rebooted: null, givenUp: null, refused: null, takenBack: null }
+type CompletedActions = Omit<Rollout, 'staged' | 'isEmpty'>
+const NO_ACTIONS: CompletedActions = {
+  emptied: null,
+  rebooted: null,
+  givenUp: null,
+  refused: null,
+  takenBack: null,
+}
 
 const rolloutOf = ({ state, image, isEmpty }: RolloutStepMemory): Rollout => ({
   staged: image,
   isEmpty,
-  ...NONE,
+  ...NO_ACTIONS,
   ...encodeState(state),
 })
 
 /** Converts a rollout step's state to the fields of rollout.json, where a null boot ID means "in an earlier boot". */
-function encodeState(state: RolloutStepState): Partial<Done> {
+function encodeState(state: RolloutStepState): Partial<CompletedActions> {
   if (state.kind === 'idle') return {}
+
   const { attempt } = state
-  const before = { attempt, bootId: null }
+  const inEarlierBoot = { attempt, bootId: null }
   switch (state.kind) {
     case 'staging':
       return { staging: { attempt, bootId: state.bootId } }
     case 'ready':
     case 'down': {
-      const here = { attempt, bootId: state.bootId }
-      const emptied = { ...here, isBack: state.undoes !== null }
-      return { emptied, rebooted: state.kind === 'down' ? here : null, takenBack: state.undoes }
+      const inThisBoot = { attempt, bootId: state.bootId }
+      const emptied = { ...inThisBoot, isBack: state.undoes !== null }
+      return { emptied, rebooted: state.kind === 'down' ? inThisBoot : null, takenBack: state.undoes }
     }
     case 'up':
       return { rebooted: { attempt, bootId: state.bootId }, takenBack: state.undoes }
     case 'trial':
-      return { emptied: { ...before, isBack: false }, rebooted: state.isOrdered ? before : null }
+      return {
+        emptied: { ...inEarlierBoot, isBack: false },
+        rebooted: state.isOrdered ? inEarlierBoot : null,
+      }
     case 'leaving':
-      return { givenUp: { attempt, bootId: state.bootId }, rebooted: state.isOrdered ? before : null }
+      return { givenUp: { attempt, bootId: state.bootId }, rebooted: state.isOrdered ? inEarlierBoot : null }
     case 'fallen':
-      return { givenUp: before }
+      return { givenUp: inEarlierBoot }
     case 'withdrawn':
       return { takenBack: attempt }
     case 'refused':
@@ -118,18 +135,21 @@ function secondTryOf({ state, retried }: RolloutStepMemory): SecondTry | null {
  * Reconstructs the state of the rollout step from its files. Each stored field names the upgrade attempt that it
  * belongs to, and the highest attempt number identifies the current attempt.
  */
-function decodeState(done: Done, tried: SecondTry | null): RolloutStepState {
-  const { emptied, rebooted, givenUp, refused, takenBack, staging } = done
-  const named = [emptied, rebooted, givenUp, refused, staging].map((each) => each?.attempt)
-  const attempts = [...named, takenBack, tried?.ran, tried?.again].filter((each) => each != null)
+function decodeState(completed: CompletedActions, secondTry: SecondTry | null): RolloutStepState {
+  const { emptied, rebooted, givenUp, refused, takenBack, staging } = completed
+  const actionAttempts = [emptied, rebooted, givenUp, refused, staging].map((action) => action?.attempt)
+  const attempts = [...actionAttempts, takenBack, secondTry?.ran, secondTry?.again].filter(
+    (candidate) => candidate != null,
+  )
   if (attempts.length === 0) return { kind: 'idle' }
+
   const attempt = Math.max(...attempts)
   const isOrdered = rebooted?.attempt === attempt
   if (refused?.attempt === attempt) return { kind: 'refused', attempt, reason: refused.reason }
   if (givenUp?.attempt === attempt) return { kind: 'leaving', attempt, bootId: givenUp.bootId, isOrdered }
   if (takenBack === attempt) return { kind: 'withdrawn', attempt }
-  if (tried?.ran === attempt && tried.again !== attempt) {
-    return { kind: 'trial', attempt, digest: tried.digest, isOrdered, isCounted: false }
+  if (secondTry?.ran === attempt && secondTry.again !== attempt) {
+    return { kind: 'trial', attempt, digest: secondTry.digest, isOrdered, isCounted: false }
   }
   if (emptied?.attempt === attempt) {
     const { bootId, isBack } = emptied
@@ -139,18 +159,18 @@ function decodeState(done: Done, tried: SecondTry | null): RolloutStepState {
   }
   if (isOrdered) return { kind: 'up', attempt, bootId: rebooted.bootId, undoes: takenBack }
   if (staging?.attempt === attempt) return { kind: 'staging', attempt, bootId: staging.bootId }
-  return { kind: 'again', attempt, digest: tried?.digest ?? '' }
+  return { kind: 'again', attempt, digest: secondTry?.digest ?? '' }
 }
 
-interface Attempted {
+interface WithAttempt {
   /** Identifies one OS upgrade or rollback attempt on this machine. The number keeps increasing across rollouts. */
   readonly attempt: number
 }
 /** A rollout step state that is valid only until the next reboot, which is detected by a changed boot ID. */
-interface InBoot extends Attempted {
+interface WithBootId extends WithAttempt {
   readonly bootId: string | null
 }
-interface Directed extends Attempted {
+interface WithUndoneAttempt extends WithAttempt {
   /** For a rollback, the upgrade attempt that is being undone. Null for an upgrade. */
   readonly undoes: number | null
 }
@@ -158,12 +178,13 @@ interface Directed extends Attempted {
 export type RolloutStepState =
   | { readonly kind: 'idle' }
   /** The system's update tool is installing the image, which also sets the image to boot next. */
-  | (InBoot & { readonly kind: 'staging' })
+  | (WithBootId & { readonly kind: 'staging' })
   /** The machine is drained and ready to reboot into the target image. */
-  | (InBoot & Directed & { readonly kind: 'ready' })
-  | (InBoot & Directed & { readonly kind: 'down' })
+  | (WithBootId & WithUndoneAttempt & { readonly kind: 'ready' })
+  /** The reboot has been requested. */
+  | (WithBootId & WithUndoneAttempt & { readonly kind: 'down' })
   /** The new image has booted and muster is running, but the image is not confirmed yet. */
-  | (Attempted & {
+  | (WithAttempt & {
       readonly kind: 'trial'
       readonly digest: string
       /**
@@ -174,14 +195,17 @@ export type RolloutStepState =
       readonly isCounted: boolean
     })
   /** The image failed its trial boot, but keeps running until the machine reboots. */
-  | (InBoot & { readonly kind: 'leaving'; readonly isOrdered: boolean })
-  | (InBoot & Directed & { readonly kind: 'up' })
+  | (WithBootId & { readonly kind: 'leaving'; readonly isOrdered: boolean })
+  /** The machine has rebooted, and no image is on trial. */
+  | (WithBootId & WithUndoneAttempt & { readonly kind: 'up' })
   /** The trial boot will be retried, because a power cut may have caused its failure. */
-  | (Attempted & { readonly kind: 'again'; readonly digest: string })
+  | (WithAttempt & { readonly kind: 'again'; readonly digest: string })
   /** This machine's upgrade was cancelled. Booting the old OS image is then normal, and does not count as a failure. */
-  | (Attempted & { readonly kind: 'withdrawn' })
-  | (Attempted & { readonly kind: 'refused'; readonly reason: string })
-  | (Attempted & { readonly kind: 'fallen'; readonly reason: string })
+  | (WithAttempt & { readonly kind: 'withdrawn' })
+  /** The step failed before the reboot. */
+  | (WithAttempt & { readonly kind: 'refused'; readonly reason: string })
+  /** The new image failed, and the machine runs the previous image again. */
+  | (WithAttempt & { readonly kind: 'fallen'; readonly reason: string })
 
 export interface RolloutStepMemory {
   readonly state: RolloutStepState

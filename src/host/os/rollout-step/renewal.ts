@@ -6,7 +6,7 @@ import type { SlotEngine, SlotStatus } from '../slot-engine.ts'
 export class Renewal {
   readonly #engine: SlotEngine
   readonly #log: WriteLog
-  #renewedFor: string | null = null
+  #renewedDigest: string | null = null
 
   constructor({ engine, log }: { engine: SlotEngine; log: WriteLog }) {
     this.#engine = engine
@@ -15,14 +15,16 @@ export class Renewal {
 
   /** Updates what the engine supports. A failure is only logged, because the older version remains usable. */
   async renew({ booted }: SlotStatus): Promise<void> {
-    if (this.#renewedFor === booted.digest) return
-    this.#renewedFor = booted.digest
+    if (this.#renewedDigest === booted.digest) return
+    this.#renewedDigest = booted.digest
+
     const digest = booted.digest ?? ''
     try {
       if (await this.#engine.renewBootConfig?.()) this.#log('info', 'slots.boot-config-scheduled', { digest })
     } catch (error) {
       this.#log('warn', 'slots.boot-config-not-scheduled', { message: String(error) })
     }
+
     try {
       if (await this.#engine.renewRecovery?.()) this.#log('info', 'slots.recovery-renewed', { digest })
     } catch (error) {

@@ -12,8 +12,8 @@
  * staging changes the next boot. A rollback has no trial: ready ─▶ down ═▶ up. The next step may start from any state
  * outside a trial.
  *
- * The slot status is the source of truth for what booted, and {@link RolloutStepRecord.look} applies it. All other
- * transitions use {@link RolloutStepRecord.move}, which only compiles for those listed in {@link Before}.
+ * The slot status is the source of truth for what booted, and {@link RolloutStepRecord.observe} applies it. All other
+ * transitions use {@link RolloutStepRecord.move}, which only compiles for those listed in {@link AllowedSources}.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../../core/base/error-text.ts'
@@ -35,7 +35,8 @@ export type OffTrial = Exclude<RolloutStepState, { readonly kind: 'trial' | 'lea
 export const isOnTrial = (state: RolloutStepState): state is Exclude<RolloutStepState, OffTrial> =>
   state.kind === 'trial' || state.kind === 'leaving'
 
-interface Before {
+/** Maps each state to the states from which a move to it is allowed. */
+interface AllowedSources {
   readonly staging: OffTrial['kind']
   readonly ready: OffTrial['kind']
   readonly down: 'ready'
@@ -44,7 +45,7 @@ interface Before {
   readonly withdrawn: OffTrial['kind']
   readonly refused: OffTrial['kind']
 }
-type Reached = Extract<RolloutStepState, { readonly kind: keyof Before }>
+type MoveTarget = Extract<RolloutStepState, { readonly kind: keyof AllowedSources }>
 
 /**
  * A transition to one of these states fails unless the state is saved to disk, because the next boot relies on it.
@@ -61,33 +62,33 @@ const DURABLE_STATES: ReadonlySet<RolloutStepState['kind']> = new Set([
 export class RolloutStepRecord {
   readonly #directory: string
   readonly #log: WriteLog
-  #known: RolloutStepMemory
+  #memory: RolloutStepMemory
 
   constructor(directory: string, log: WriteLog) {
     this.#directory = directory
-    this.#known = readRolloutStep(directory)
+    this.#memory = readRolloutStep(directory)
     this.#log = log
   }
 
   get state(): RolloutStepState {
-    return this.#known.state
+    return this.#memory.state
   }
 
   get image(): RolloutStepMemory['image'] {
-    return this.#known.image
+    return this.#memory.image
   }
 
   get isEmpty(): boolean {
-    return this.#known.isEmpty
+    return this.#memory.isEmpty
   }
 
   async note(changes: Partial<Pick<RolloutStepMemory, 'image' | 'isEmpty'>>): Promise<void> {
-    await this.#save({ ...this.#known, ...changes })
+    await this.#save({ ...this.#memory, ...changes })
   }
 
   /** Moves the rollout step from its current state `from` to the state `to`. Invalid transitions are type errors. */
-  async move<To extends Reached>(
-    from: Extract<RolloutStepState, { readonly kind: Before[To['kind']] }>,
+  async move<To extends MoveTarget>(
+    from: Extract<RolloutStepState, { readonly kind: AllowedSources[To['kind']] }>,
     to: To,
   ): Promise<void> {
     if (from !== this.state) {
@@ -96,47 +97,56 @@ export class RolloutStepRecord {
     await this.#setState(to)
   }
 
+  /** Applies the transitions that follow from the slot status: a trial boot, a fallback, or an ordinary reboot. */
   async observe(status: SlotStatus): Promise<void> {
-    const { state, retried } = this.#known
+    const { state, retried } = this.#memory
     const { trial, fallback } = status
     if (trial?.isBooted === true) {
-      await this.#setState(onTrial(state, trial))
+      await this.#setState(trialStateOf(state, trial))
     } else if (fallback !== null && isNewFallback(state, fallback, status.bootId)) {
       const { attempt, from: digest, reason } = fallback
       if (retried?.digest === digest || !mayRepeat(state, fallback)) {
-        await this.#setState({ kind: 'fallen', attempt, reason: reasonOf(fallback) })
+        await this.#setState({ kind: 'fallen', attempt, reason: formatFallbackReason(fallback) })
       } else {
         await this.#setState({ kind: 'again', attempt, digest })
         this.#log('warn', 'slots.second-try', { attempt, reason })
       }
     } else {
-      await this.#setState(afterBoot(state, status.bootId))
+      await this.#setState(stateAfterBoot(state, status.bootId))
     }
   }
 
   async #setState(state: RolloutStepState): Promise<void> {
     if (isDeepStrictEqual(state, this.state)) return
-    const again = state.kind === 'again' ? { digest: state.digest, attempt: state.attempt } : null
-    const known = { ...this.#known, state, retried: again ?? this.#known.retried }
-    if (DURABLE_STATES.has(state.kind)) return await this.#save(known)
-    this.#known = known
-    await this.#save(known).catch((error: unknown) => {
+
+    const retry = state.kind === 'again' ? { digest: state.digest, attempt: state.attempt } : null
+    const memory = { ...this.#memory, state, retried: retry ?? this.#memory.retried }
+    if (DURABLE_STATES.has(state.kind)) return await this.#save(memory)
+
+    this.#memory = memory
+    await this.#save(memory).catch((error: unknown) => {
       this.#log('warn', 'slots.not-noted', { message: errorText(error) })
     })
   }
 
-  async #save(known: RolloutStepMemory): Promise<void> {
-    await writeRolloutStep(this.#directory, known)
-    this.#known = known
+  async #save(memory: RolloutStepMemory): Promise<void> {
+    await writeRolloutStep(this.#directory, memory)
+    this.#memory = memory
   }
 }
 
 type Trial = NonNullable<SlotStatus['trial']>
 
-function onTrial(state: RolloutStepState, { attempt, digest, triesLeft }: Trial): RolloutStepState {
-  const isSame = state.kind !== 'idle' && state.attempt === attempt
+function trialStateOf(state: RolloutStepState, { attempt, digest, triesLeft }: Trial): RolloutStepState {
+  const isSameAttempt = state.kind !== 'idle' && state.attempt === attempt
   const wasOrdered = 'isOrdered' in state ? state.isOrdered : state.kind === 'down' || state.kind === 'up'
-  return { kind: 'trial', attempt, digest, isOrdered: isSame && wasOrdered, isCounted: triesLeft !== null }
+  return {
+    kind: 'trial',
+    attempt,
+    digest,
+    isOrdered: isSameAttempt && wasOrdered,
+    isCounted: triesLeft !== null,
+  }
 }
 
 /** Returns whether a fallback to the old OS image is a new failure, and not left over from an earlier rollout step. */
@@ -144,8 +154,8 @@ function isNewFallback(state: RolloutStepState, { attempt }: Fallback, bootId: s
   // The current upgrade has not rebooted the machine yet, so the failed boot must belong to an earlier upgrade.
   if ('bootId' in state && state.bootId === bootId) return false
   if (state.kind === 'idle' || attempt > state.attempt) return true
-  const isOver = state.kind === 'again' || state.kind === 'withdrawn' || state.kind === 'refused'
-  return attempt === state.attempt && !isOver
+  const isStepOver = state.kind === 'again' || state.kind === 'withdrawn' || state.kind === 'refused'
+  return attempt === state.attempt && !isStepOver
 }
 
 /**
@@ -161,7 +171,7 @@ function mayRepeat(state: RolloutStepState, { attempt, reason }: Fallback): bool
 }
 
 /** Formats a fallback reason for display, such as `never armed: the power was cut …`. */
-const reasonOf = ({ reason, evidence }: Fallback): string =>
+const formatFallbackReason = ({ reason, evidence }: Fallback): string =>
   `${reason.replace('-', ' ')}${evidence === '' ? '' : `: ${evidence}`}`
 
 /**
@@ -179,7 +189,7 @@ export const withdrawn = (
  * Advances the rollout step's state after a possible reboot, which is detected by a changed boot ID. The caller handles
  * the cases in which a new OS image is still unconfirmed or has just failed.
  */
-function afterBoot(state: RolloutStepState, bootId: string | null): RolloutStepState {
+function stateAfterBoot(state: RolloutStepState, bootId: string | null): RolloutStepState {
   switch (state.kind) {
     case 'staging':
     case 'ready':

@@ -92,9 +92,10 @@ for at in dev proc sys run; do mount -o bind "/$at" "$at"; done
 exec chroot . /bin/sh -c "$2" look "$3"
 `
 
+/** A reason to reject an image. Most of these keywords are printed by CHECK_SCRIPT; FINDING_MESSAGES explains each. */
 type Finding = 'toolless' | 'missing' | 'idle' | 'astray' | 'ends' | 'refuses' | 'beside' | 'older' | 'shut'
 
-const MESSAGES: Readonly<Record<Finding, (detail: string) => string>> = {
+const FINDING_MESSAGES: Readonly<Record<Finding, (detail: string) => string>> = {
   toolless: (tool) =>
     `it has no ${tool}, which muster needs to identify the running OS: install ${tool} when you build the image`,
   missing: () => 'it does not contain muster: install muster under /usr when you build the image',
@@ -111,9 +112,9 @@ const MESSAGES: Readonly<Record<Finding, (detail: string) => string>> = {
 }
 
 /** The timeout for test-running muster inside a new OS image, which can be slow on an SD card. */
-const CHECK_MS = 5 * 60_000
+const CHECK_TIMEOUT_MS = 5 * 60_000
 /** The maximum number of characters of program output that an error message quotes. */
-const DETAIL_MAX = 200
+const DETAIL_LENGTH_MAX = 200
 
 export interface StagedImageCheckOptions {
   readonly shell: Shell
@@ -127,23 +128,28 @@ export interface StagedImageCheckOptions {
 /** Returns why muster could not start in the staged image. Null if it can, or if the image cannot be inspected. */
 export async function stagedImageError(
   engine: Pick<SlotEngine, 'stagedRoot'>,
-  { shell, point, level = FIRST_LEVEL, log }: StagedImageCheckOptions,
+  { shell, point: mountPoint, level = FIRST_LEVEL, log }: StagedImageCheckOptions,
 ): Promise<SlotError | null> {
   try {
     const root = (await engine.stagedRoot?.()) ?? null
     if (root === null) return null
     if (root.path.endsWith('.efi')) return await checkUki(root.path, shell)
-    await mkdir(point, { recursive: true })
+
+    await mkdir(mountPoint, { recursive: true })
     const tool = root.tool ?? ''
-    const args = ['-m', 'sh', '-c', CHROOT_SCRIPT, root.path, point, CHECK_SCRIPT, tool]
-    const inImage = findingsIn(await runOrThrow(shell, 'unshare', args, { timeoutMs: CHECK_MS }), level)
-    if (inImage.size === 0) return null
-    const inRunning = findingsIn(
-      await runOrThrow(shell, 'sh', ['-c', CHECK_SCRIPT, 'look', tool], { timeoutMs: CHECK_MS }),
+    const args = ['-m', 'sh', '-c', CHROOT_SCRIPT, root.path, mountPoint, CHECK_SCRIPT, tool]
+    const imageFindings = parseFindings(
+      await runOrThrow(shell, 'unshare', args, { timeoutMs: CHECK_TIMEOUT_MS }),
       level,
     )
-    const found = [...inImage].find(([finding]) => !inRunning.has(finding))
-    return found === undefined ? null : imageError(...found, tool)
+    if (imageFindings.size === 0) return null
+
+    const runningSystemFindings = parseFindings(
+      await runOrThrow(shell, 'sh', ['-c', CHECK_SCRIPT, 'look', tool], { timeoutMs: CHECK_TIMEOUT_MS }),
+      level,
+    )
+    const newFinding = [...imageFindings].find(([finding]) => !runningSystemFindings.has(finding))
+    return newFinding === undefined ? null : imageError(...newFinding, tool)
   } catch (error) {
     log('warn', 'slots.not-looked-into', { message: errorText(error) })
     return null
@@ -152,10 +158,10 @@ export async function stagedImageError(
 
 /** Checks that a unified kernel image contains muster's files, because muster cannot be run inside such an image. */
 async function checkUki(path: string, shell: Shell): Promise<SlotError | null> {
-  const needed = { missing: 'usr/bin/muster', idle: 'usr/bin/agent-provider-muster' } as const
-  const names = await namesInUki(path, Object.values(needed))
+  const requiredFiles = { missing: 'usr/bin/muster', idle: 'usr/bin/agent-provider-muster' } as const
+  const names = await namesInUki(path, Object.values(requiredFiles))
   for (const finding of ['missing', 'idle'] as const) {
-    const name = needed[finding]
+    const name = requiredFiles[finding]
     if (!names.has(name) && (await shell.has(`/${name}`))) return imageError(finding, '', '')
   }
   return null
@@ -164,27 +170,27 @@ async function checkUki(path: string, shell: Shell): Promise<SlotError | null> {
 const imageError = (finding: Finding, detail: string, tool: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `the new OS image was rejected, because muster would be unable to check its health after the reboot: ${MESSAGES[finding](finding === 'toolless' ? tool : detail)}`,
+    `the new OS image was rejected, because muster would be unable to check its health after the reboot: ${FINDING_MESSAGES[finding](finding === 'toolless' ? tool : detail)}`,
     'correct the image, and run `muster upgrade` again; this machine keeps running its current system',
   )
 
-const findingsIn = (text: string, level: number): ReadonlyMap<Finding, string> =>
+const parseFindings = (text: string, level: number): ReadonlyMap<Finding, string> =>
   new Map(
     text.split('\n').flatMap((line): readonly (readonly [Finding, string])[] => {
-      const [word = '', ...detail] = line.trim().split(/\s+/)
-      if (word === 'version') return levelIn(detail.join(' ')) < level ? [['older', String(level)]] : []
-      if (word === 'config') return errorsOf(detail.join(' '))
-      return isError(word) ? [[word, detail.join(' ').slice(0, DETAIL_MAX)]] : []
+      const [keyword = '', ...detail] = line.trim().split(/\s+/)
+      if (keyword === 'version') return parseLevel(detail.join(' ')) < level ? [['older', String(level)]] : []
+      if (keyword === 'config') return parseConfigFindings(detail.join(' '))
+      return isFinding(keyword) ? [[keyword, detail.join(' ').slice(0, DETAIL_LENGTH_MAX)]] : []
     }),
   )
 
 /** Reads the format level from the output of `muster version --json`. */
-const levelIn = (text: string): number =>
+const parseLevel = (text: string): number =>
   levelOf(z.object({ level: z.number() }).safeParse(jsonOrNull(text)).data)
 
-const isError = (word: string): word is Finding => Object.hasOwn(MESSAGES, word)
+const isFinding = (keyword: string): keyword is Finding => Object.hasOwn(FINDING_MESSAGES, keyword)
 
-const checkSchema = z.object({
+const configCheckSchema = z.object({
   faults: z
     .array(
       z.object({
@@ -198,18 +204,20 @@ const checkSchema = z.object({
 })
 
 /** Finds the errors in the output of `muster config check --json` that disqualify a new OS image. */
-function errorsOf(text: string): readonly (readonly [Finding, string])[] {
+function parseConfigFindings(text: string): readonly (readonly [Finding, string])[] {
   // If `muster config check` printed no JSON, assume that the configuration is valid. An invalid configuration is still
   // detected later, when muster starts in the new OS image.
-  const { faults } = text.startsWith('{') ? checkSchema.parse(JSON.parse(text)) : { faults: [] }
+  const { faults: errors } = text.startsWith('{') ? configCheckSchema.parse(JSON.parse(text)) : { faults: [] }
 
-  const ofKind = (wanted: string) =>
-    faults.find(({ kind, message }) => (kind ?? kindOfOldConfigError(message)) === wanted)
+  const errorOfKind = (errorKind: string) =>
+    errors.find(({ kind, message }) => (kind ?? kindOfOldConfigError(message)) === errorKind)
 
-  const unknown = ofKind('unknown-key')
-  const beside = ofKind('other-provider')
+  const unknownKey = errorOfKind('unknown-key')
+  const otherProvider = errorOfKind('other-provider')
   return [
-    ...(unknown === undefined ? [] : [['refuses', `\`${unknown.key}\``] as const]),
-    ...(beside === undefined ? [] : [['beside', `${beside.message}: ${beside.hint}`] as const]),
+    ...(unknownKey === undefined ? [] : [['refuses', `\`${unknownKey.key}\``] as const]),
+    ...(otherProvider === undefined
+      ? []
+      : [['beside', `${otherProvider.message}: ${otherProvider.hint}`] as const]),
   ]
 }

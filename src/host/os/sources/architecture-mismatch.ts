@@ -10,14 +10,16 @@ import { platformArchitecture } from '../images/oci.ts'
 export function architectureMismatch(
   command: Command,
   self: () => Pick<StatusNode, 'os'> | undefined,
-  here = platformArchitecture(),
+  localArchitecture = platformArchitecture(),
 ): CommandAnswer | null {
   if (command.verb !== 'upgrade') return null
+
   const { images } = command.target
-  if (images.some(({ arch }) => arch === null || arch === here)) return null
+  if (images.some(({ arch }) => arch === null || arch === localArchitecture)) return null
   if ((self()?.os.slot ?? null) === null) return null
+
   return no(
-    `this machine needs an image for ${here}, but the upgrade has images only for ${images.map(({ arch }) => arch).join(', ')}`,
+    `this machine needs an image for ${localArchitecture}, but the upgrade has images only for ${images.map(({ arch }) => arch).join(', ')}`,
     'specify an image for every architecture in the cluster, all in one command',
   )
 }

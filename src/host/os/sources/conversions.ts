@@ -28,24 +28,25 @@ export class FailedImageError extends SlotError {
 export class Conversions {
   readonly #path: string
   readonly #peers: ImagePeers
-  #known: readonly Conversion[]
+  #conversions: readonly Conversion[]
 
   /** @param installed the conversion from which this machine's disk was made */
   constructor(path: string, peers: ImagePeers, installed: Conversion | null = null) {
     this.#path = path
     this.#peers = peers
-    this.#known = readJsonFile(path, z.array(conversionSchema)) ?? (installed === null ? [] : [installed])
+    this.#conversions =
+      readJsonFile(path, z.array(conversionSchema)) ?? (installed === null ? [] : [installed])
   }
 
   get known(): readonly Conversion[] {
-    return this.#known
+    return this.#conversions
   }
 
   remember(conversions: readonly Conversion[]): void {
-    const known = withConversions(this.#known, conversions)
-    if (isDeepStrictEqual(known, this.#known)) return
-    writeDurablySync(this.#path, `${JSON.stringify(known)}\n`)
-    this.#known = known
+    const merged = withConversions(this.#conversions, conversions)
+    if (isDeepStrictEqual(merged, this.#conversions)) return
+    writeDurablySync(this.#path, `${JSON.stringify(merged)}\n`)
+    this.#conversions = merged
   }
 
   /** Copies the servers' records of these images, so that the records outlast the server that made them. */
@@ -63,14 +64,16 @@ export class Conversions {
     isRetry: boolean,
     signal: AbortSignal,
   ): Promise<ConvertedImage | null> {
-    const [ofServers, cluster] = await Promise.all([this.#peers.conversions(), this.#peers.images()])
+    const [serverConversions, cluster] = await Promise.all([this.#peers.conversions(), this.#peers.images()])
     const { booted, failed } = cluster
-    const conversions = conversionsOf(container, [...this.#known, ...ofServers], cluster)
+    const conversions = conversionsOf(container, [...this.#conversions, ...serverConversions], cluster)
     this.remember(conversions)
+
     for (const { digest, size, version } of conversions) {
       const path = await this.#peers.fetch(digest, size, signal)
-      const runsEverywhere = booted.length > 0 && booted.every((each) => each === digest)
+      const runsEverywhere = booted.length > 0 && booted.every((bootedDigest) => bootedDigest === digest)
       if (path !== null || runsEverywhere) return { digest, size, version, path }
+
       const failure = failed.find((image) => image.digest === digest)
       if (failure !== undefined && !isRetry) throw new FailedImageError(failure)
     }

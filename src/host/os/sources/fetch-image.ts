@@ -24,7 +24,7 @@ interface FetchOptions {
 export async function fetchImage(target: OsRelease, options: FetchOptions): Promise<PreparedImage> {
   const { directory, env, keys, ensure, signal, arch } = options
   const { digest, signature } = imageFor(target, arch)
-  const path = await fileOf(target, options)
+  const path = await downloadImageFile(target, options)
   return await prepareImage(
     { source: `file:${path}`, digest, signature, version: target.version },
     {
@@ -51,18 +51,20 @@ export async function fetchForSystem(
   const { keys, arch } = options
   const { digest, size, source, signature } = imageFor(target, arch)
   const { version } = target
+
   if (source !== null && !isUrl(source)) {
     if (keys.length > 0) {
       // Require a pinned digest, because a tag may no longer point to the image that was signed.
       if (!source.endsWith(`@sha256:${digest}`)) throw unsignable(source)
-      if (signature === null) throw unsigned(`${source} is not signed, and os.keys requires a signature`)
+      if (signature === null) throw unsignedError(`${source} is not signed, and os.keys requires a signature`)
       verifyReference(digest, parseSignature(signature), keys)
     }
     return { digest, version, path: null, size, ref: referenceFor(kind, source) }
   }
-  const path = await fileOf(target, options)
+
+  const path = await downloadImageFile(target, options)
   if (keys.length > 0) {
-    if (signature === null) throw unsigned('the file is not signed, and os.keys requires a signature')
+    if (signature === null) throw unsignedError('the file is not signed, and os.keys requires a signature')
     await verifySignature(path, parseSignature(signature), keys)
   }
   return { digest, version, path, size, ref: null }
@@ -70,14 +72,17 @@ export async function fetchForSystem(
 
 const isUrl = (source: string | null): boolean => /^(https?|file):/.test(source ?? '')
 
-const unsigned = (what: string): SlotError =>
+const unsignedError = (message: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_SIGNATURE',
-    what,
+    message,
     'sign the image with `minisign -S -m FILE`, as described in `muster upgrade --help`',
   )
 
-async function fileOf(target: OsRelease, { ensure, signal, arch, progress }: FetchOptions): Promise<string> {
+async function downloadImageFile(
+  target: OsRelease,
+  { ensure, signal, arch, progress }: FetchOptions,
+): Promise<string> {
   const { digest, size, source } = imageFor(target, arch)
   if (size !== null && size > ARTEFACT_BYTES_MAX) throw tooLarge(target.version ?? 'the image', size)
   return await ensure(
@@ -88,12 +93,14 @@ async function fileOf(target: OsRelease, { ensure, signal, arch, progress }: Fet
 }
 
 function imageFor(target: OsRelease, arch: string | undefined): OsRelease['images'][number] {
-  const here = platformArchitecture(arch)
-  const image = target.images.find((candidate) => candidate.arch === null || candidate.arch === here)
+  const localArchitecture = platformArchitecture(arch)
+  const image = target.images.find(
+    (candidate) => candidate.arch === null || candidate.arch === localArchitecture,
+  )
   if (image !== undefined) return image
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `the upgrade has no image for ${here}, only for ${target.images.map((candidate) => candidate.arch).join(', ')}`,
+    `the upgrade has no image for ${localArchitecture}, only for ${target.images.map((candidate) => candidate.arch).join(', ')}`,
     'specify an image for every architecture in the cluster',
   )
 }

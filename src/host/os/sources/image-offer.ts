@@ -53,7 +53,8 @@ export interface OfferOptions extends Omit<PrepareOptions, 'ensure'> {
   pin?(ref: string): Promise<string>
 }
 
-const BY_REFERENCE: ReadonlySet<SlotKind> = new Set([
+/** The update mechanisms that pull a container image from a registry by themselves. */
+const REFERENCE_KINDS: ReadonlySet<SlotKind> = new Set([
   'bootc',
   'rpm-ostree',
   'atomic',
@@ -64,25 +65,29 @@ const BY_REFERENCE: ReadonlySet<SlotKind> = new Set([
   'exec',
 ])
 /** The update mechanisms that can also install a container image from an archive file. */
-const BY_ARCHIVE: ReadonlySet<SlotKind> = new Set(['bootc', 'rpm-ostree', 'kairos-agent'])
+const ARCHIVE_KINDS: ReadonlySet<SlotKind> = new Set(['bootc', 'rpm-ostree', 'kairos-agent'])
 const IMAGES_MAX = 8
 
-export async function offerImage(wanted: OfferRequest, options: OfferOptions): Promise<ImageOffer> {
-  const ref = nativeReference(wanted.source)
-  if (ref !== null) return await offerNative(ref, wanted, options)
-  const name = /^bundle:(.+)$/.exec(wanted.source)?.[1]
-  if (name !== undefined) return await offerBundled(name, wanted, options)
-  const sha256 = uploadIn(wanted.source)
+/** Turns the source of an upgrade into the version and images that a rollout distributes. */
+export async function offerImage(request: OfferRequest, options: OfferOptions): Promise<ImageOffer> {
+  const ref = nativeReference(request.source)
+  if (ref !== null) return await offerNative(ref, request, options)
+
+  const bundleName = /^bundle:(.+)$/.exec(request.source)?.[1]
+  if (bundleName !== undefined) return await offerBundled(bundleName, request, options)
+
+  const sha256 = uploadIn(request.source)
   if (sha256 !== undefined && options.uploaded !== undefined) {
     const { path, size } = await options.uploaded(sha256)
     const isContainer = (await imageFormAt(path)) === 'container'
     return await offerShared(
-      { path, sha256, size, isContainer, arch: wanted.architectures[0] ?? null },
-      wanted,
+      { path, sha256, size, isContainer, arch: request.architectures[0] ?? null },
+      request,
       options,
     )
   }
-  const source = parseSource(wanted.source)
+
+  const source = parseSource(request.source)
   if (source.kind === 'address') {
     throw new SlotError(
       'MUSTER_E_SLOT_DIGEST',
@@ -90,14 +95,15 @@ export async function offerImage(wanted: OfferRequest, options: OfferOptions): P
       'use URL@sha256:DIGEST, with the digest that `sha256sum IMAGE` prints',
     )
   }
-  if (BY_REFERENCE.has(options.kind) && source.kind === 'registry') {
-    return await offerReference(source.reference, wanted, options)
+
+  if (REFERENCE_KINDS.has(options.kind) && source.kind === 'registry') {
+    return await offerReference(source.reference, request, options)
   }
   if (options.kind !== 'kairos' && options.kind !== 'none') {
-    throw unsupportedSource(options.kind, wanted.source)
+    throw unsupportedSource(options.kind, request.source)
   }
-  if (options.keys.length > 0 && source.kind !== 'file') throw await unsigned(wanted, options)
-  return await offerPrepared(wanted, source.kind === 'registry' ? source.reference : null, options)
+  if (options.keys.length > 0 && source.kind !== 'file') throw await buildImageToSign(request, options)
+  return await offerPrepared(request, source.kind === 'registry' ? source.reference : null, options)
 }
 
 const unsupportedSource = (kind: SlotKind, source: string): SlotError =>
@@ -107,19 +113,20 @@ const unsupportedSource = (kind: SlotKind, source: string): SlotError =>
     'docs/upgrades.md lists the image sources that each operating system supports',
   )
 
-async function offerBundled(name: string, wanted: OfferRequest, options: OfferOptions): Promise<ImageOffer> {
-  const found = (await options.bundled?.(name)) ?? null
-  if (found === null) {
+async function offerBundled(name: string, request: OfferRequest, options: OfferOptions): Promise<ImageOffer> {
+  const bundled = (await options.bundled?.(name)) ?? null
+  if (bundled === null) {
     throw new SlotError(
       'MUSTER_E_SLOT_SOURCE',
       `the OS image ${name} is not in any bundle loaded on this machine`,
       'run the command where you ran `muster bundle load`, or load the bundle here',
     )
   }
-  const { path, file } = found
-  const architectures = file.arch === null ? wanted.architectures : [file.arch]
-  const shared = { ...file, path, isContainer: file.what === 'container' }
-  return await offerShared(shared, { ...wanted, architectures }, options)
+
+  const { path, file } = bundled
+  const architectures = file.arch === null ? request.architectures : [file.arch]
+  const sharedFile = { ...file, path, isContainer: file.what === 'container' }
+  return await offerShared(sharedFile, { ...request, architectures }, options)
 }
 
 interface OfferedFile {
@@ -136,18 +143,19 @@ interface SharedFile extends OfferedFile {
 
 async function offerShared(
   file: SharedFile,
-  wanted: OfferRequest,
+  request: OfferRequest,
   options: OfferOptions,
 ): Promise<ImageOffer> {
   const { path, isContainer, sha256: digest, arch, size } = file
   if (options.kind === 'kairos' || options.kind === 'none') {
-    return await offerImage({ ...wanted, source: `${isContainer ? 'ocifile' : 'file'}:${path}` }, options)
+    return await offerImage({ ...request, source: `${isContainer ? 'ocifile' : 'file'}:${path}` }, options)
   }
-  if (isContainer && !BY_ARCHIVE.has(options.kind)) throw needsRegistry(options.kind)
-  return { version: null, images: [{ digest, arch, size, source: null, signature: wanted.signature }] }
+
+  if (isContainer && !ARCHIVE_KINDS.has(options.kind)) throw needsRegistryError(options.kind)
+  return { version: null, images: [{ digest, arch, size, source: null, signature: request.signature }] }
 }
 
-const needsRegistry = (kind: SlotKind): SlotError =>
+const needsRegistryError = (kind: SlotKind): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_UNSUPPORTED',
     `this machine’s OS update tool (${kind}) can pull container images only from a registry, not from a file`,
@@ -155,27 +163,29 @@ const needsRegistry = (kind: SlotKind): SlotError =>
   )
 
 /** The update mechanisms that install a file in their own format, such as a RAUC bundle. */
-const BY_FILE: ReadonlySet<SlotKind> = new Set(['rauc', 'flatcar', 'exec'])
+const FILE_KINDS: ReadonlySet<SlotKind> = new Set(['rauc', 'flatcar', 'exec'])
 
 /** Rejects an unsupported or unsigned file before the user uploads gigabytes of data. */
 export function validateUpload(
   { form, isSigned }: UploadRequest,
   { kind, keys }: Pick<OfferOptions, 'kind' | 'keys'>,
 ): void {
-  const isBuiltHere = kind === 'kairos' || kind === 'none'
-  if (form === 'container' && !isBuiltHere && !BY_ARCHIVE.has(kind)) throw needsRegistry(kind)
-  if (form === 'other' && (isBuiltHere || BY_ARCHIVE.has(kind))) {
+  const usesFileSystemImages = kind === 'kairos' || kind === 'none'
+  if (form === 'container' && !usesFileSystemImages && !ARCHIVE_KINDS.has(kind))
+    throw needsRegistryError(kind)
+  if (form === 'other' && (usesFileSystemImages || ARCHIVE_KINDS.has(kind))) {
     throw new SlotError(
       'MUSTER_E_SLOT_UNSUPPORTED',
       'the file is neither a container archive, a disk image nor an ext file system image',
       'if the file is compressed with xz, bzip2 or zip, unpack it first: muster unpacks only gzip and zstd',
     )
   }
-  if (form !== 'container' && !(isBuiltHere ? form === 'file-system' : BY_FILE.has(kind))) {
+  if (form !== 'container' && !(usesFileSystemImages ? form === 'file-system' : FILE_KINDS.has(kind))) {
     throw unsupportedSource(kind, 'a file of this type')
   }
+
   if (keys.length === 0) return
-  if (form === 'container' && isBuiltHere) {
+  if (form === 'container' && usesFileSystemImages) {
     throw new SlotError(
       'MUSTER_E_SLOT_SIGNATURE',
       'os.keys requires a signed file system image, but the source is a container image',
@@ -205,12 +215,16 @@ async function offerNative(
       'omit --arch and any ARCH= prefix',
     )
   }
+
   const pinned = (await pin?.(ref)) ?? ref
   const { digest, version } = nameOfNativeReference(kind, pinned, new Date())
   // Every machine must install the same OSTree commit. Plain ostree gets the commit as part of the reference
   // (`BRANCH@COMMIT`), whereas rpm-ostree gets it separately, in `digest`.
-  const spec = kind === 'ostree' ? pinned : ref
-  return { version, images: [{ digest, arch: null, size: null, source: `ref:${spec}`, signature: null }] }
+  const reference = kind === 'ostree' ? pinned : ref
+  return {
+    version,
+    images: [{ digest, arch: null, size: null, source: `ref:${reference}`, signature: null }],
+  }
 }
 
 export const unsignable = (source: string): SlotError =>
@@ -225,49 +239,53 @@ async function offerReference(
   { architectures, signature }: OfferRequest,
   options: OfferOptions,
 ): Promise<ImageOffer> {
-  const found = await resolveContainer(reference, options)
-  const chosen = found.images.filter(
+  const resolved = await resolveContainer(reference, options)
+  const chosenImages = resolved.images.filter(
     ({ architecture }) => architectures.length === 0 || architectures.includes(architecture),
   )
-  const missing = architectures.find((each) => !chosen.some(({ architecture }) => architecture === each))
-  if (missing !== undefined || chosen.length === 0) {
-    const offered = found.images.map(({ architecture }) => architecture).join(', ')
+  const missingArchitecture = architectures.find(
+    (requested) => !chosenImages.some(({ architecture }) => architecture === requested),
+  )
+  if (missingArchitecture !== undefined || chosenImages.length === 0) {
+    const availableArchitectures = resolved.images.map(({ architecture }) => architecture).join(', ')
     throw new SlotError(
       'MUSTER_E_SLOT_ARCHITECTURE',
-      `${nameOf(reference)} has no image for ${missing ?? 'any machine'}, only for ${offered || 'none'}`,
+      `${formatReference(reference)} has no image for ${missingArchitecture ?? 'any machine'}, only for ${availableArchitectures || 'none'}`,
       'build the image for this architecture too',
     )
   }
-  if (options.keys.length > 0) checkSigned(nameOf(reference), chosen, signature, options.keys)
-  const images = chosen.slice(0, IMAGES_MAX).map(({ architecture, digest }) => ({
+
+  if (options.keys.length > 0) checkSigned(formatReference(reference), chosenImages, signature, options.keys)
+  const images = chosenImages.slice(0, IMAGES_MAX).map(({ architecture, digest }) => ({
     digest,
     arch: architecture,
     size: null,
-    source: sourceOf(reference, digest),
+    source: formatPinnedSource(reference, digest),
     signature,
   }))
-  return { version: found.version, images }
+  return { version: resolved.version, images }
 }
 
 /** Verifies an OS image's signature up front, so that no rollout starts with an image that every machine rejects. */
 function checkSigned(
   name: string,
-  chosen: readonly { readonly architecture: string; readonly digest: string }[],
+  chosenImages: readonly { readonly architecture: string; readonly digest: string }[],
   signature: string | null,
   keys: readonly MinisignKey[],
 ): void {
-  const [image, ...more] = chosen
+  const [image, ...otherImages] = chosenImages
   if (image === undefined) return
-  if (signature !== null && more.length === 0) {
+  if (signature !== null && otherImages.length === 0) {
     verifyReference(image.digest, parseSignature(signature), keys)
     return
   }
+
   const { architecture, digest } = image
   throw new SlotError(
     'MUSTER_E_SLOT_SIGNATURE',
     signature === null
       ? `${name} is not signed, and os.keys requires a signature`
-      : `a signature covers only one image, and ${name} has ${chosen.length} images`,
+      : `a signature covers only one image, and ${name} has ${chosenImages.length} images`,
     `to sign the ${architecture} image, run \`echo sha256:${digest} >os.digest && minisign -S -m os.digest\`, then pass --arch ${architecture} --signature os.digest.minisig`,
   )
 }
@@ -276,7 +294,7 @@ function checkSigned(
  * Handles an upgrade that lacks a required signature: builds the OS image, and returns an error that asks the user to
  * sign that file. The file is kept, because a second build would differ and would not match the signature.
  */
-async function unsigned(
+async function buildImageToSign(
   { source, architectures, retry }: OfferRequest,
   options: OfferOptions,
 ): Promise<SlotError> {
@@ -290,6 +308,7 @@ async function unsigned(
       arch: nodeArchitecture(architecture),
     },
   )
+
   if (path === null) {
     return new SlotError(
       'MUSTER_E_SLOT_SIGNATURE',
@@ -311,22 +330,26 @@ async function offerPrepared(
 ): Promise<ImageOffer> {
   const { content, arch } = options
   const directory = join(options.directory, 'offered')
+
   // Resolve the container tag to a digest once, so that the images for all CPU architectures have the same release.
-  const root = reference === null ? null : (await resolveContainer(reference, options)).digest
-  const pinned = reference === null || root === null ? null : sourceOf(reference, root)
+  const rootDigest = reference === null ? null : (await resolveContainer(reference, options)).digest
+  const pinned = reference === null || rootDigest === null ? null : formatPinnedSource(reference, rootDigest)
+
   const images: ImageOffer['images'] = []
   let version: string | null = null
-  const kinds = architectures.length > 0 ? architectures : [platformArchitecture(arch)]
-  for (const architecture of kinds.slice(0, IMAGES_MAX)) {
-    const made = await convertOnce(
-      { source: pinned ?? source, digest: root, signature, version: null, retry },
+  const targetArchitectures = architectures.length > 0 ? architectures : [platformArchitecture(arch)]
+  for (const architecture of targetArchitectures.slice(0, IMAGES_MAX)) {
+    const converted = await convertOnce(
+      { source: pinned ?? source, digest: rootDigest, signature, version: null, retry },
       { ...options, directory, arch: nodeArchitecture(architecture) },
     )
-    const { path, digest, size } = made
+    const { path, digest, size } = converted
     if (size > ARTEFACT_BYTES_MAX) throw tooLarge(source, size)
+
     if (path !== null) await content.adoptLocal(path, UPLOAD_KEPT_MS)
     if (path?.startsWith(`${directory}/`)) await rm(path, { force: true })
-    version ??= made.version
+
+    version ??= converted.version
     // Label the image with its CPU architecture only if the user listed architectures. Null matches every machine.
     const arch = architectures.length === 0 ? null : architecture
     images.push({ digest, arch, size, source: pinned, signature })
@@ -336,21 +359,23 @@ async function offerPrepared(
 
 /** Prepares a file system image. For a container image, reuses the result of an earlier conversion in the cluster. */
 async function convertOnce(
-  wanted: PrepareRequest & Pick<OfferRequest, 'retry'>,
+  request: PrepareRequest & Pick<OfferRequest, 'retry'>,
   { conversions, ...options }: OfferOptions,
 ): Promise<ConvertedImage> {
-  const prepare: PrepareOptions = {
+  const prepareOptions: PrepareOptions = {
     ...options,
     ensure: () =>
       Promise.reject(new RangeError('an image cannot be fetched from peers while it is being prepared')),
   }
-  const source = parseSource(wanted.source)
+
+  const source = parseSource(request.source)
   if (source.kind !== 'registry' && source.kind !== 'archive' && source.kind !== 'layout') {
-    return await prepareImage(wanted, prepare)
+    return await prepareImage(request, prepareOptions)
   }
-  return await withContainer(source, wanted, prepare, async (container) => {
-    const earlier = await conversions.find(container, wanted.retry === true, options.signal)
-    if (earlier !== null) return earlier
+  return await withContainer(source, request, prepareOptions, async (container) => {
+    const earlierResult = await conversions.find(container, request.retry === true, options.signal)
+    if (earlierResult !== null) return earlierResult
+
     const { path, digest, size, version } = await container.convert()
     conversions.remember([{ container: container.id, digest, size, version }])
     return { path, digest, size, version }
@@ -358,13 +383,16 @@ async function convertOnce(
 }
 
 /** Formats a reference that is pinned to a digest. The tag is kept for readability. */
-function sourceOf({ registry, repository, target, digest }: ImageReference, pinned: string): string {
+function formatPinnedSource(
+  { registry, repository, target, digest }: ImageReference,
+  pinned: string,
+): string {
   const host = registry === DOCKER_HUB ? 'docker.io' : registry
   const tag = digest === null ? `:${target}` : ''
   return `docker://${host}/${repository}${tag}@sha256:${pinned}`
 }
 
-const nameOf = ({ registry, repository, target }: ImageReference): string =>
+const formatReference = ({ registry, repository, target }: ImageReference): string =>
   `${registry}/${repository}:${target}`
 
 function nodeArchitecture(architecture: string): string {
@@ -376,12 +404,14 @@ function nodeArchitecture(architecture: string): string {
 export function referenceFor(kind: SlotKind, source: string): string {
   const ref = nativeReference(source)
   if (ref !== null) return checkNativeReference(kind, ref)
-  const bare = source.replace(/^docker:\/\//, '')
-  if (bare === source || !BY_REFERENCE.has(kind) || parseReference(bare) === null) {
+
+  const withoutScheme = source.replace(/^docker:\/\//, '')
+  if (withoutScheme === source || !REFERENCE_KINDS.has(kind) || parseReference(withoutScheme) === null) {
     throw unsupportedSource(kind, source)
   }
+
   // Reduce NAME:TAG@DIGEST to NAME@DIGEST, because most update tools do not accept both a tag and a digest.
-  const pinned = bare.replace(/:[\w.-]+@/, '@')
+  const pinned = withoutScheme.replace(/:[\w.-]+@/, '@')
   switch (kind) {
     case 'rpm-ostree':
     case 'atomic':
@@ -390,7 +420,7 @@ export function referenceFor(kind: SlotKind, source: string): string {
       return `oci:${pinned}`
     case 'talos':
     case 'ros':
-      return bare
+      return withoutScheme
     default:
       return pinned
   }

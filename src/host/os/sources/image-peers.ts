@@ -33,36 +33,38 @@ export interface ImagePeers {
 
 export function imagePeers(
   cluster: Pick<CoreDriver, 'plan' | 'status'>,
-  ask: AskPeer,
+  askPeer: AskPeer,
   content: Pick<Content, 'find' | 'ensure'>,
 ): ImagePeers {
   return {
     async conversions() {
       const { self, nodes } = cluster.status()
       const servers = liveServers(nodes, { except: self.id })
-      const lists = await Promise.all(servers.map((id) => itemsFrom(ask, id, CONVERSIONS_CALL, {})))
+      const lists = await Promise.all(servers.map((id) => itemsFrom(askPeer, id, CONVERSIONS_CALL, {})))
       return lists.flatMap((list) => list ?? [])
     },
     images: async () => ({
       target: cluster.plan()?.os?.target ?? null,
       ownArchitecture: platformArchitecture(),
       booted: cluster.status().nodes.flatMap(({ os }) => os.digest ?? []),
-      failed: (await pastUpgrades(cluster, ask)).failed,
+      failed: (await pastUpgrades(cluster, askPeer)).failed,
     }),
     async fetch(sha256, size, signal) {
-      const local = await content.find(sha256)
-      if (local !== null || !(await isOnAnotherMember(sha256, cluster.status(), ask))) return local
-      const failed = new AbortController()
+      const localPath = await content.find(sha256)
+      if (localPath !== null || !(await isOnAnotherMember(sha256, cluster.status(), askPeer)))
+        return localPath
+
+      const abortOnProblem = new AbortController()
       try {
         return await content.ensure(
           { sha256, size, url: null, name: 'a part of the OS image' },
           {
-            signal: AbortSignal.any([signal, failed.signal]),
-            progress: ({ problem }) => problem && failed.abort(),
+            signal: AbortSignal.any([signal, abortOnProblem.signal]),
+            progress: ({ problem }) => problem && abortOnProblem.abort(),
           },
         )
       } catch (error) {
-        if (failed.signal.aborted) return null
+        if (abortOnProblem.signal.aborted) return null
         throw error
       }
     },

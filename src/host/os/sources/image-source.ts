@@ -17,29 +17,31 @@ export type ImageSource =
 
 export function parseSource(text: string): ImageSource {
   if (/^https?:\/\//.test(text) && URL.canParse(text)) return { kind: 'address', url: text }
-  const [, kind, rest = ''] = /^([a-z]+):(.+)$/.exec(text) ?? []
+
+  const [, kind, location = ''] = /^([a-z]+):(.+)$/.exec(text) ?? []
   switch (kind) {
     case 'oci':
     case 'docker': {
-      const reference = parseReference(rest.replace(/^\/\//, ''))
+      const reference = parseReference(location.replace(/^\/\//, ''))
       if (reference !== null) return { kind: 'registry', reference }
       break
     }
     case 'ocifile':
-      if (isAbsolute(rest)) return { kind: 'archive', path: rest }
+      if (isAbsolute(location)) return { kind: 'archive', path: location }
       break
     case 'ocidir': {
-      const [, path = '', tag] = /^(.+?)(?::([\w.-]{1,128}))?$/.exec(rest) ?? []
+      const [, path = '', tag] = /^(.+?)(?::([\w.-]{1,128}))?$/.exec(location) ?? []
       if (isAbsolute(path)) return { kind: 'layout', path, tag: tag ?? null }
       break
     }
     case 'dir':
-      if (isAbsolute(rest)) return { kind: 'directory', path: rest }
+      if (isAbsolute(location)) return { kind: 'directory', path: location }
       break
     case 'file':
-      if (isAbsolute(rest)) return { kind: 'file', path: rest }
+      if (isAbsolute(location)) return { kind: 'file', path: location }
       break
   }
+
   throw new SlotError(
     'MUSTER_E_SLOT_SOURCE',
     `${text} is not an image source that muster recognises`,

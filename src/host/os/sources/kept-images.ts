@@ -9,48 +9,49 @@ import { readJsonFile } from '../../base/files/json.ts'
 
 const OFFERED_MAX = 16
 /** How many recently prepared upgrades keep their images on disk: the latest upgrade, and one more for a retry. */
-const OFFERS_KEPT = 2
+const KEPT_OFFERS_MAX = 2
 
 const keptSchema = z.strictObject({
   offered: z.array(z.string().max(256)).max(OFFERED_MAX),
+  /** The images of the current rollout. */
   ordered: z.array(z.string().max(256)).max(64),
 })
 
 export class KeptImages {
   readonly #path: string
   readonly #keep: (sha256s: readonly string[]) => void
-  #kept: z.infer<typeof keptSchema>
+  #keptImages: z.infer<typeof keptSchema>
 
   constructor(path: string, keep: (sha256s: readonly string[]) => void) {
     this.#path = path
     this.#keep = keep
     // If the file that lists the OS images to keep is unreadable, start with an empty list. A rollout in progress adds
     // its images to the list again.
-    this.#kept = readJsonFile(path, keptSchema) ?? { offered: [], ordered: [] }
+    this.#keptImages = readJsonFile(path, keptSchema) ?? { offered: [], ordered: [] }
     this.#notify()
   }
 
   async offer(digests: readonly string[]): Promise<void> {
-    const offered = [...this.#kept.offered.filter((each) => !digests.includes(each)), ...digests]
-    await this.#change({
-      ...this.#kept,
-      offered: offered.slice(-Math.min(OFFERED_MAX, OFFERS_KEPT * digests.length)),
+    const offered = [...this.#keptImages.offered.filter((digest) => !digests.includes(digest)), ...digests]
+    await this.#update({
+      ...this.#keptImages,
+      offered: offered.slice(-Math.min(OFFERED_MAX, KEPT_OFFERS_MAX * digests.length)),
     })
   }
 
   async order(digests: readonly string[]): Promise<void> {
-    await this.#change({ ...this.#kept, ordered: [...digests] })
+    await this.#update({ ...this.#keptImages, ordered: [...digests] })
   }
 
-  async #change(kept: z.infer<typeof keptSchema>): Promise<void> {
-    if (isDeepStrictEqual(kept, this.#kept)) return
-    this.#kept = kept
+  async #update(keptImages: z.infer<typeof keptSchema>): Promise<void> {
+    if (isDeepStrictEqual(keptImages, this.#keptImages)) return
+    this.#keptImages = keptImages
     // Notify first, because a full disk fails the write, and releasing the older images is what frees space.
     this.#notify()
-    await writeDurably(this.#path, `${JSON.stringify(kept)}\n`)
+    await writeDurably(this.#path, `${JSON.stringify(keptImages)}\n`)
   }
 
   #notify(): void {
-    this.#keep([...this.#kept.offered, ...this.#kept.ordered])
+    this.#keep([...this.#keptImages.offered, ...this.#keptImages.ordered])
   }
 }

@@ -46,8 +46,8 @@ export class LayerCache {
     for (const layer of layers) {
       const path = join(directory, hexDigestOf(layer))
       if (existsSync(path)) continue
-      const stored = await this.#options.fetch(hexDigestOf(layer), layer.size, signal)
-      if (stored !== null) await link(stored, path).catch(this.#warn)
+      const storedPath = await this.#options.fetch(hexDigestOf(layer), layer.size, signal)
+      if (storedPath !== null) await link(storedPath, path).catch(this.#warn)
     }
   }
 
@@ -56,7 +56,7 @@ export class LayerCache {
     try {
       const fits = bytesOf(layers) <= FREE_SPACE_SHARE * (await freeBytes(directory))
       const digests = fits ? layers.map(hexDigestOf) : []
-      await this.#change({ ...this.#layers, [architecture]: digests })
+      await this.#setLayers({ ...this.#layers, [architecture]: digests })
       for (const digest of digests) await this.#options.content.adoptLocal(join(directory, digest), 0)
     } catch (error) {
       this.#warn(error)
@@ -64,10 +64,10 @@ export class LayerCache {
   }
 
   clear(): Promise<void> {
-    return this.#change({}).catch(this.#warn)
+    return this.#setLayers({}).catch(this.#warn)
   }
 
-  async #change(layers: LayersByArchitecture): Promise<void> {
+  async #setLayers(layers: LayersByArchitecture): Promise<void> {
     this.#layers = layers
     await this.#options.keep(Object.values(layers).flat())
     await writeDurably(this.#options.path, `${JSON.stringify(layers)}\n`)

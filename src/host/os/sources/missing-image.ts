@@ -13,8 +13,8 @@ export interface DelayedProgress extends Disposable {
 }
 
 export function delayMissingImage(
-  report: (fetching: FetchProgress) => void,
-  patienceMs = GRACE_PERIOD_MS,
+  report: (fetchProgress: FetchProgress) => void,
+  graceMs = GRACE_PERIOD_MS,
 ): DelayedProgress {
   let timer: NodeJS.Timeout | null = null
 
@@ -25,14 +25,15 @@ export function delayMissingImage(
 
   return {
     onProgress: ({ bytes, size, problem }) => {
-      const fetching = { bytes, size, problem: problem?.message ?? null }
+      const fetchProgress = { bytes, size, problem: problem?.message ?? null }
       if (problem?.code !== 'MUSTER_E_CONTENT_NOBODY') {
         cancelTimer()
-        report(fetching)
+        report(fetchProgress)
         return
       }
-      report({ ...fetching, problem: null })
-      timer ??= setTimeout(() => report(fetching), patienceMs)
+
+      report({ ...fetchProgress, problem: null })
+      timer ??= setTimeout(() => report(fetchProgress), graceMs)
     },
     [Symbol.dispose]: cancelTimer,
   }

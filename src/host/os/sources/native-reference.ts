@@ -3,9 +3,9 @@ import { SlotError, type StageTarget } from '../slot-engine.ts'
 import type { SlotKind } from '../slot-settings.ts'
 
 /** The maximum length of a `ref:…` upgrade source. It must fit in a rollout's `digest` field with a timestamp added. */
-const LENGTH_MAX = 200
+const REFERENCE_LENGTH_MAX = 200
 /** OS version strings are truncated to this length, so that they fit in a rollout's `version` with a date added. */
-const VERSION_MAX = 110
+const VERSION_LENGTH_MAX = 110
 
 interface NativeForm {
   /**
@@ -43,16 +43,16 @@ export const nativeReference = (source: string): string | null =>
   source.startsWith('ref:') ? source.slice(4) : null
 
 export function checkNativeReference(kind: SlotKind, ref: string): string {
-  const known = NATIVE_FORMS[kind]
-  if (known !== undefined && ref.length <= LENGTH_MAX && known.form.test(ref)) return ref
+  const nativeForm = NATIVE_FORMS[kind]
+  if (nativeForm !== undefined && ref.length <= REFERENCE_LENGTH_MAX && nativeForm.form.test(ref)) return ref
   throw new SlotError(
     'MUSTER_E_SLOT_SOURCE',
-    known === undefined
+    nativeForm === undefined
       ? `this machine’s OS update mechanism (${kind}) does not support ref: sources`
-      : `${kind} does not support ref:${ref.slice(0, LENGTH_MAX)}`,
-    known === undefined
+      : `${kind} does not support ref:${ref.slice(0, REFERENCE_LENGTH_MAX)}`,
+    nativeForm === undefined
       ? 'specify an image instead, as described in `muster upgrade --help`'
-      : `use a reference such as ref:${known.example}`,
+      : `use a reference such as ref:${nativeForm.example}`,
   )
 }
 
@@ -68,7 +68,7 @@ export function nameOfNativeReference(
   const date = now.toISOString()
   const commit = /@([0-9a-f]{64})$/.exec(ref)?.[1]
   if (commit === undefined && NATIVE_FORMS[kind]?.moving?.test(ref) === true) {
-    return { digest: `${ref} ${date}`, version: `${ref.slice(0, VERSION_MAX)} ${date.slice(0, 10)}` }
+    return { digest: `${ref} ${date}`, version: `${ref.slice(0, VERSION_LENGTH_MAX)} ${date.slice(0, 10)}` }
   }
-  return { digest: commit ?? ref, version: ref.slice(0, VERSION_MAX) }
+  return { digest: commit ?? ref, version: ref.slice(0, VERSION_LENGTH_MAX) }
 }

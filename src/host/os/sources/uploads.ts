@@ -22,14 +22,14 @@ import { type Compared, UPLOAD_PIECE_BYTES, type UploadPiece, type UploadRequest
 
 /** How long an upload is kept, so that the user can still resume it the next morning. */
 const RETENTION_MS = 24 * 3_600_000
-const SWEEP_MS = 10 * 60_000
+const SWEEP_INTERVAL_MS = 10 * 60_000
 /** How many uploaded files to keep: enough for two upgrades, each with images for two CPU architectures. */
 const UPLOADS_MAX = 4
 /**
  * The disk space needed to convert a container archive, as a multiple of the archive's size. The archive, its layers,
  * the extracted files and the resulting image are all on disk at the same time.
  */
-const CONTAINER_FACTOR = 4
+const CONTAINER_SPACE_FACTOR = 4
 
 const uploadSchema = z.object({
   sha256: z.string().regex(/^[0-9a-f]{64}$/),
@@ -52,24 +52,24 @@ export interface UploadsOptions {
 
 export class Uploads {
   readonly #options: UploadsOptions
-  readonly #record: string
-  readonly #parts: ContentStore
+  readonly #recordPath: string
+  readonly #partialStore: ContentStore
   /** The partial uploads. They stay open, because reopening a file requires hashing all of it again. */
-  readonly #open = new Map<string, PartialFile>()
+  readonly #openFiles = new Map<string, PartialFile>()
   /** For each upload, the latest chunk that was compared with local images to find the blocks the client must send. */
-  readonly #compared = new Map<string, { offset: number; piece: PieceWithGaps; index: BlockIndex }>()
+  readonly #comparedChunks = new Map<string, { offset: number; piece: PieceWithGaps; index: BlockIndex }>()
   readonly #stopping = new AbortController()
-  readonly #timer = setInterval(() => this.sweep().catch(() => undefined), SWEEP_MS).unref()
+  readonly #timer = setInterval(() => this.sweep().catch(() => undefined), SWEEP_INTERVAL_MS).unref()
   /** The known uploads, oldest first. */
   #uploads: readonly Upload[]
   readonly #queue = new SerialQueue()
 
   private constructor(options: UploadsOptions, parts: ContentStore) {
     this.#options = options
-    this.#parts = parts
-    this.#record = join(options.directory, 'uploads.json')
+    this.#partialStore = parts
+    this.#recordPath = join(options.directory, 'uploads.json')
     // If uploads.json is unreadable, start with an empty list, which causes all partial uploads to be deleted.
-    this.#uploads = readJsonFile(this.#record, z.array(uploadSchema).max(UPLOADS_MAX)) ?? []
+    this.#uploads = readJsonFile(this.#recordPath, z.array(uploadSchema).max(UPLOADS_MAX)) ?? []
   }
 
   static async open(options: UploadsOptions): Promise<Uploads> {
@@ -90,16 +90,19 @@ export class Uploads {
    */
   begin({ sha256, size, form }: UploadRequest, isOnPeer: () => Promise<boolean>): Promise<number> {
     return this.#enqueue(async () => {
-      const others = this.#uploads.filter((each) => each.sha256 !== sha256)
+      const otherUploads = this.#uploads.filter((candidate) => candidate.sha256 !== sha256)
       const upload = { sha256, size, at: this.#now() }
-      await this.#remember([...others, upload].slice(-UPLOADS_MAX))
-      const isHere = (await this.#options.content.find(sha256)) !== null
-      const isWhole = isHere || (await isOnPeer())
-      const part = isWhole ? null : await this.#partOf(sha256)
-      const needed =
-        (form === 'container' ? CONTAINER_FACTOR : 1) * size - (isHere ? size : (part?.bytes ?? 0))
-      await this.#makeRoom(upload, needed)
-      return part === null ? size : await this.#settle(upload, part)
+      await this.#saveUploads([...otherUploads, upload].slice(-UPLOADS_MAX))
+
+      const isStoredLocally = (await this.#options.content.find(sha256)) !== null
+      const isComplete = isStoredLocally || (await isOnPeer())
+      const part = isComplete ? null : await this.#openPartialFile(sha256)
+      const neededBytes =
+        (form === 'container' ? CONTAINER_SPACE_FACTOR : 1) * size -
+        (isStoredLocally ? size : (part?.bytes ?? 0))
+      await this.#ensureFreeSpace(upload, neededBytes)
+
+      return part === null ? size : await this.#finishIfComplete(upload, part)
     })
   }
 
@@ -107,50 +110,57 @@ export class Uploads {
    * Appends a chunk and returns the number of bytes stored. A chunk whose offset is not the end of the partial file is
    * ignored: either it is a duplicate, or a power cut truncated the file.
    */
-  add({ sha256, offset, only }: UploadPiece, packed: Uint8Array): Promise<number> {
+  add({ sha256, offset, only }: UploadPiece, compressed: Uint8Array): Promise<number> {
     return this.#enqueue(async () => {
-      const upload = this.#expected(sha256)
+      const upload = this.#requireUpload(sha256)
       if ((await this.#options.content.find(sha256)) !== null) return upload.size
-      const part = await this.#partOf(sha256)
+
+      const part = await this.#openPartialFile(sha256)
       if (offset !== part.bytes) return part.bytes
-      const piece = await unpacked(packed)
+
+      const chunk = await decompress(compressed)
       if (only === 'lacking') {
-        const compared = this.#compared.get(sha256)
+        const comparedChunk = this.#comparedChunks.get(sha256)
         // The client sent only the blocks that the daemon had asked for, but the daemon has lost that list, as after a
         // restart. Return the unchanged upload size, which makes the client start this chunk again.
-        if (compared?.offset !== offset) return part.bytes
-        if (!compared.piece.fill(piece) || !compared.piece.isWhole) {
-          throw refused('the uploaded blocks are not the blocks that the machine requested')
+        if (comparedChunk?.offset !== offset) return part.bytes
+        if (!comparedChunk.piece.fill(chunk) || !comparedChunk.piece.isWhole) {
+          throw uploadError('the uploaded blocks are not the blocks that the machine requested')
         }
-        return await this.#append(upload, part, compared.piece)
+        return await this.#append(upload, part, comparedChunk.piece)
       }
-      if (offset + piece.length > upload.size) {
-        throw refused('the uploaded file is longer than its declared size')
+
+      if (offset + chunk.length > upload.size) {
+        throw uploadError('the uploaded file is longer than its declared size')
       }
-      return await this.#append(upload, part, new PieceWithGaps(piece, []))
+      return await this.#append(upload, part, new PieceWithGaps(chunk, []))
     })
   }
 
-  /** Reports which blocks of a chunk are missing locally. @param packed the chunk's compressed block IDs */
-  compare({ sha256, offset }: UploadPiece, packed: Uint8Array): Promise<Compared> {
+  /** Reports which blocks of a chunk are missing locally. @param compressed the chunk's compressed block IDs */
+  compare({ sha256, offset }: UploadPiece, compressed: Uint8Array): Promise<Compared> {
     return this.#enqueue(async () => {
-      const upload = this.#expected(sha256)
+      const upload = this.#requireUpload(sha256)
       if ((await this.#options.content.find(sha256)) !== null) return { bytes: upload.size, lacks: '' }
-      const part = await this.#partOf(sha256)
-      const similar = this.#options.similar?.() ?? []
-      if (similar.length === 0) return { bytes: part.bytes, lacks: null }
+
+      const part = await this.#openPartialFile(sha256)
+      const similarFiles = this.#options.similar?.() ?? []
+      if (similarFiles.length === 0) return { bytes: part.bytes, lacks: null }
       if (offset !== part.bytes) return { bytes: part.bytes, lacks: '' }
-      const index = this.#compared.get(sha256)?.index ?? (await BlockIndex.of(similar, this.#stopping.signal))
-      const piece = await index.pieceOf(
-        await unpacked(packed),
+
+      const index =
+        this.#comparedChunks.get(sha256)?.index ?? (await BlockIndex.of(similarFiles, this.#stopping.signal))
+      const chunk = await index.pieceOf(
+        await decompress(compressed),
         Math.min(UPLOAD_PIECE_BYTES, upload.size - offset),
       )
-      if (piece === null) {
-        throw refused('the file size differs from the size declared at the start of the upload')
+      if (chunk === null) {
+        throw uploadError('the file size differs from the size declared at the start of the upload')
       }
-      this.#compared.set(sha256, { offset, piece, index })
-      const bytes = piece.isWhole ? await this.#append(upload, part, piece) : offset
-      return { bytes, lacks: piece.lacks.toString('base64') }
+
+      this.#comparedChunks.set(sha256, { offset, piece: chunk, index })
+      const bytes = chunk.isWhole ? await this.#append(upload, part, chunk) : offset
+      return { bytes, lacks: chunk.lacks.toString('base64') }
     })
   }
 
@@ -159,13 +169,13 @@ export class Uploads {
     sha256: string,
     signal: AbortSignal,
   ): Promise<{ readonly path: string; readonly size: number }> {
-    const { size } = this.#expected(sha256)
-    const missing = new AbortController()
+    const { size } = this.#requireUpload(sha256)
+    const abortOnProblem = new AbortController()
     const path = await this.#options.content.ensure(
       { sha256, size, url: null, name: 'the file that was sent' },
       {
-        signal: AbortSignal.any([signal, missing.signal]),
-        progress: ({ problem }) => problem && missing.abort(refused(problem.message)),
+        signal: AbortSignal.any([signal, abortOnProblem.signal]),
+        progress: ({ problem }) => problem && abortOnProblem.abort(uploadError(problem.message)),
       },
     )
     return { path, size }
@@ -174,7 +184,7 @@ export class Uploads {
   /** Deletes expired uploads. Timestamps far in the future also expire, in case the clock was set back. */
   sweep(): Promise<void> {
     return this.#enqueue(() =>
-      this.#remember(this.#uploads.filter(({ at }) => Math.abs(this.#now() - at) < RETENTION_MS)),
+      this.#saveUploads(this.#uploads.filter(({ at }) => Math.abs(this.#now() - at) < RETENTION_MS)),
     )
   }
 
@@ -182,13 +192,13 @@ export class Uploads {
     clearInterval(this.#timer)
     this.#stopping.abort()
     await this.#queue.idle()
-    for (const part of this.#open.values()) await part.close()
-    this.#open.clear()
+    for (const part of this.#openFiles.values()) await part.close()
+    this.#openFiles.clear()
   }
 
-  #expected(sha256: string): Upload {
-    const upload = this.#uploads.find((each) => each.sha256 === sha256)
-    if (upload === undefined) throw refused('this machine has no upload in progress for that file')
+  #requireUpload(sha256: string): Upload {
+    const upload = this.#uploads.find((candidate) => candidate.sha256 === sha256)
+    if (upload === undefined) throw uploadError('this machine has no upload in progress for that file')
     return upload
   }
 
@@ -202,29 +212,32 @@ export class Uploads {
     })
   }
 
-  async #partOf(sha256: string): Promise<PartialFile> {
-    const known = this.#open.get(sha256)
-    if (known?.hasSyncFailed === false) return known
+  async #openPartialFile(sha256: string): Promise<PartialFile> {
+    const openFile = this.#openFiles.get(sha256)
+    if (openFile?.hasSyncFailed === false) return openFile
 
-    await known?.close()
-    const part = await this.#parts.partial(sha256)
-    this.#open.set(sha256, part)
+    await openFile?.close()
+    const part = await this.#partialStore.partial(sha256)
+    this.#openFiles.set(sha256, part)
     return part
   }
 
-  async #append(upload: Upload, part: PartialFile, piece: PieceWithGaps): Promise<number> {
-    for (const step of piece.take()) await part.append(step)
-    return await this.#settle(upload, part)
+  async #append(upload: Upload, part: PartialFile, chunk: PieceWithGaps): Promise<number> {
+    for (const bytes of chunk.take()) await part.append(bytes)
+    return await this.#finishIfComplete(upload, part)
   }
 
-  async #settle({ sha256, size }: Upload, part: PartialFile): Promise<number> {
+  /** Moves a complete file to the content store after verifying it. Returns the number of bytes received so far. */
+  async #finishIfComplete({ sha256, size }: Upload, part: PartialFile): Promise<number> {
     if (part.bytes < size) return part.bytes
-    this.#open.delete(sha256)
-    this.#compared.delete(sha256)
+
+    this.#openFiles.delete(sha256)
+    this.#comparedChunks.delete(sha256)
     if (part.bytes === size && part.sum() === sha256) {
       await this.#options.content.adoptPart(part)
       return size
     }
+
     await part.discard()
     throw new ContentError(
       'MUSTER_E_CONTENT_CHECKSUM',
@@ -234,55 +247,59 @@ export class Uploads {
   }
 
   /** Ensures that the upload fits on the disk, deleting older uploads if necessary. */
-  async #makeRoom(upload: Upload, needed: number): Promise<void> {
-    const free = (): Promise<number> => (this.#options.freeBytes ?? freeBytes)(this.#parts.directory)
-    if (needed <= 0 || (await free()) >= needed + SPACE_RESERVE) return
-    await this.#remember([upload])
-    if ((await free()) >= needed + SPACE_RESERVE) return
+  async #ensureFreeSpace(upload: Upload, neededBytes: number): Promise<void> {
+    const measureFreeBytes = (): Promise<number> =>
+      (this.#options.freeBytes ?? freeBytes)(this.#partialStore.directory)
+    if (neededBytes <= 0 || (await measureFreeBytes()) >= neededBytes + SPACE_RESERVE) return
+
+    await this.#saveUploads([upload])
+    if ((await measureFreeBytes()) >= neededBytes + SPACE_RESERVE) return
     throw new ContentError(
       'MUSTER_E_CONTENT_SPACE',
-      `the file needs ${inMebibytes(needed + SPACE_RESERVE)} in ${this.#options.directory}, but only ${inMebibytes(await free())} are free`,
-      MAKE_ROOM,
+      `the file needs ${inMebibytes(neededBytes + SPACE_RESERVE)} in ${this.#options.directory}, but only ${inMebibytes(await measureFreeBytes())} are free`,
+      FREE_SPACE_HINT,
     )
   }
 
   /** Saves the list of uploads, and deletes the partial files of all uploads that are not on the list. */
-  async #remember(uploads: readonly Upload[]): Promise<void> {
-    const wanted = new Set(uploads.map(({ sha256 }) => sha256))
-    for (const [sha256, part] of this.#open) {
-      if (wanted.has(sha256)) continue
-      this.#open.delete(sha256)
-      this.#compared.delete(sha256)
+  async #saveUploads(uploads: readonly Upload[]): Promise<void> {
+    const keptChecksums = new Set(uploads.map(({ sha256 }) => sha256))
+    for (const [sha256, part] of this.#openFiles) {
+      if (keptChecksums.has(sha256)) continue
+      this.#openFiles.delete(sha256)
+      this.#comparedChunks.delete(sha256)
       await part.close()
     }
-    await this.#parts.collect(wanted)
-    await this.#options.keep([...wanted])
+
+    await this.#partialStore.collect(keptChecksums)
+    await this.#options.keep([...keptChecksums])
+
     const text = JSON.stringify(uploads)
-    const isSame = text === JSON.stringify(this.#uploads)
+    const isUnchanged = text === JSON.stringify(this.#uploads)
     this.#uploads = uploads
-    if (!isSame) await writeDurably(this.#record, `${text}\n`)
+    if (!isUnchanged) await writeDurably(this.#recordPath, `${text}\n`)
   }
 }
 
-const MAKE_ROOM =
+const FREE_SPACE_HINT =
   'make room on that machine’s disk, and run the command again: the upload resumes where it stopped'
 
 function storageError(error: Error): ContentError {
   const { code, message } = diskError(error, 'cannot store the uploaded file')
   const hint =
     code === 'MUSTER_E_CONTENT_SPACE'
-      ? MAKE_ROOM
+      ? FREE_SPACE_HINT
       : 'check the disk of the receiving machine, and its `dmesg` output'
   return new ContentError(code, message, hint, { cause: error })
 }
 
-const refused = (why: string): ContentError =>
-  new ContentError('MUSTER_E_CONTENT_FILE', why, 'run the command again')
+const uploadError = (reason: string): ContentError =>
+  new ContentError('MUSTER_E_CONTENT_FILE', reason, 'run the command again')
 
-async function unpacked(packed: Uint8Array): Promise<Buffer> {
+async function decompress(compressed: Uint8Array): Promise<Buffer> {
   try {
-    return await promisify(zstdDecompress)(packed, { maxOutputLength: UPLOAD_PIECE_BYTES })
+    return await promisify(zstdDecompress)(compressed, { maxOutputLength: UPLOAD_PIECE_BYTES })
   } catch (error) {
-    throw refused(`a chunk of the file cannot be decompressed: ${errorText(error)}`)
+    throw uploadError(`a chunk of the file cannot be decompressed: ${errorText(error)}`)
   }
 }

@@ -27,6 +27,7 @@ export const armed = (): Record<string, string | null> => ({
   [WHY]: null,
 })
 
+/** Returns the changes that remove the GRUB variables of a trial boot. */
 export const settled = (): Record<string, string | null> => ({
   [ENABLE]: null,
   [TENTATIVE]: null,
@@ -43,16 +44,16 @@ export const held = (): Record<string, string | null> => ({ [ENABLE]: 'yes', [TE
 /** Returns the remaining boot attempts of a new image, or null if GRUB does not count them. */
 export function triesLeft(env: GrubEnv, isBooted = false): number | null {
   const text = env.get(TRIES) ?? ''
-  const left = /^\d{1,3}$/.test(text) ? Number(text) : null
+  const tries = /^\d{1,3}$/.test(text) ? Number(text) : null
   // If the machine has booted and the counter of remaining attempts was not decremented, GRUB is not counting. That
   // happens with Kairos' own GRUB configuration, as only muster's configuration decrements the counter.
-  return isBooted && left === TRIES_MAX ? null : left
+  return isBooted && tries === TRIES_MAX ? null : tries
 }
 
-const ACTIVE = 'muster_active'
-const PASSIVE = 'muster_passive'
+const ACTIVE_FAILED_BOOTS = 'muster_active'
+const PASSIVE_FAILED_BOOTS = 'muster_passive'
 /** The GRUB environment variable in which muster records which slot last booted as a fallback. GRUB ignores it. */
-const STOOD_IN = 'muster_stood_in'
+const LAST_FALLBACK_SLOT = 'muster_stood_in'
 /** The failed-boot count that leaves a slot exactly one more attempt. GRUB skips a slot after three failed boots. */
 const ONE_BOOT_LEFT = '2'
 
@@ -70,32 +71,47 @@ export interface AfterBoot {
  * keeps running, and the active slot gets one attempt at the next boot. A fallback to the passive slot that follows a
  * fallback to recovery causes no reboot, because the machine could otherwise alternate between the two forever.
  */
-export function afterBoot({ slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>, env: GrubEnv): AfterBoot {
-  const stoodIn = env.get(STOOD_IN)
+export function afterBoot(
+  { slot, fell: trigger }: Pick<BootedSlot, 'slot' | 'fell'>,
+  env: GrubEnv,
+): AfterBoot {
+  const lastFallbackSlot = env.get(LAST_FALLBACK_SLOT)
+
   if (slot === 'active') return { changes: uncounted(), isAgain: false }
-  if (slot === 'passive' && fell === 'boots') {
-    const changes = { [ACTIVE]: ONE_BOOT_LEFT, [PASSIVE]: null, [STOOD_IN]: slot }
-    return { changes, isAgain: stoodIn === undefined }
+  if (slot === 'passive' && trigger === 'boots') {
+    const changes = {
+      [ACTIVE_FAILED_BOOTS]: ONE_BOOT_LEFT,
+      [PASSIVE_FAILED_BOOTS]: null,
+      [LAST_FALLBACK_SLOT]: slot,
+    }
+    return { changes, isAgain: lastFallbackSlot === undefined }
   }
-  if (slot === 'passive') return { changes: { [PASSIVE]: null, [STOOD_IN]: null }, isAgain: false }
+  if (slot === 'passive')
+    return { changes: { [PASSIVE_FAILED_BOOTS]: null, [LAST_FALLBACK_SLOT]: null }, isAgain: false }
+
   // GRUB fell back to the recovery system. Leave its failed-boot counters unchanged, because GRUB has already set them
   // to give each of the two normal slots one more attempt.
-  if (slot === 'recovery' && fell !== undefined) {
-    return { changes: { [STOOD_IN]: slot }, isAgain: stoodIn !== slot }
+  if (slot === 'recovery' && trigger !== undefined) {
+    return { changes: { [LAST_FALLBACK_SLOT]: slot }, isAgain: lastFallbackSlot !== slot }
   }
   return { changes: {}, isAgain: false }
 }
 
-export const uncounted = (): Record<string, null> => ({ [ACTIVE]: null, [PASSIVE]: null, [STOOD_IN]: null })
+/** Returns the changes that reset GRUB's counters of failed boots. */
+export const uncounted = (): Record<string, null> => ({
+  [ACTIVE_FAILED_BOOTS]: null,
+  [PASSIVE_FAILED_BOOTS]: null,
+  [LAST_FALLBACK_SLOT]: null,
+})
 
 /**
- * Returns why GRUB booted a fallback slot. The reason normally comes from the kernel command line (`fell`), but the
- * grub.cfg of muster 0.1.0 reports an unloadable image in a GRUB variable instead.
+ * Returns why GRUB booted a fallback slot. The reason normally comes from the kernel command line, but the grub.cfg of
+ * muster 0.1.0 reports an unloadable image in a GRUB variable instead.
  */
 export function fallbackTriggerOf(
-  { slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>,
+  { slot, fell: trigger }: Pick<BootedSlot, 'slot' | 'fell'>,
   env: GrubEnv,
 ): FallbackTrigger | undefined {
-  const isNoted = slot === 'passive' && env.get(WHY) === 'unreadable' && env.get(ENABLE) !== 'yes'
-  return fell ?? (isNoted ? 'unreadable' : undefined)
+  const isInGrubVariable = slot === 'passive' && env.get(WHY) === 'unreadable' && env.get(ENABLE) !== 'yes'
+  return trigger ?? (isInGrubVariable ? 'unreadable' : undefined)
 }

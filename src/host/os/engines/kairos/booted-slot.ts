@@ -20,11 +20,11 @@ export const CONFIG_TRIAL_ARGUMENT = 'muster.config=trial'
 export type FallbackTrigger = 'boots' | 'unreadable'
 
 export function fallCause(commandLine: string): FallbackTrigger | undefined {
-  const words = commandLine.trim().split(/\s+/)
-  return (['boots', 'unreadable'] as const).find((cause) => words.includes(`muster.fell=${cause}`))
+  const args = commandLine.trim().split(/\s+/)
+  return (['boots', 'unreadable'] as const).find((trigger) => args.includes(`muster.fell=${trigger}`))
 }
 
-const FILES: readonly (readonly [string, KairosSlot])[] = [
+const SLOTS_BY_IMAGE_FILE: readonly (readonly [string, KairosSlot])[] = [
   ['active.img', 'active'],
   ['passive.img', 'passive'],
   ['recovery.img', 'recovery'],
@@ -32,22 +32,23 @@ const FILES: readonly (readonly [string, KairosSlot])[] = [
 ]
 
 export function bootedSlot(commandLine: string): KairosSlot | null {
-  const words = commandLine.trim().split(/\s+/)
-  const image = words.findLast((word) => /^(cos-img\/filename|rd\.live\.squashimg)=/.test(word))
+  const args = commandLine.trim().split(/\s+/)
+  const imageArg = args.findLast((arg) => /^(cos-img\/filename|rd\.live\.squashimg)=/.test(arg))
   // Identify the slot by the image's file name without its directory, because `rd.live.squashimg` has no directory.
-  const file = image?.split(/[=/]/).at(-1)
-  return FILES.find(([name]) => name === file)?.[1] ?? null
+  const file = imageArg?.split(/[=/]/).at(-1)
+  return SLOTS_BY_IMAGE_FILE.find(([name]) => name === file)?.[1] ?? null
 }
 
 export async function readBooted(root: string): Promise<BootedSlot> {
   const commandLine = await readFile(join(root, 'proc/cmdline'), 'utf8')
   const bootId = await readFile(join(root, 'proc/sys/kernel/random/boot_id'), 'utf8')
-  const words = commandLine.trim().split(/\s+/)
+  const args = commandLine.trim().split(/\s+/)
+
   return {
     slot: bootedSlot(commandLine),
     fell: fallCause(commandLine),
-    isAfterFailure: words.includes('upgrade_failure'),
-    isConfigTrial: words.includes(CONFIG_TRIAL_ARGUMENT),
+    isAfterFailure: args.includes('upgrade_failure'),
+    isConfigTrial: args.includes(CONFIG_TRIAL_ARGUMENT),
     bootId: bootId.trim(),
   }
 }

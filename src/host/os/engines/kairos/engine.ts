@@ -49,11 +49,11 @@ export interface KairosEngineOptions {
   readonly grubConfig?: string
 }
 
-const SPARE_BYTES = 4 * 1024 * 1024
+const FREE_SPACE_MARGIN_BYTES = 4 * 1024 * 1024
 /** During an upgrade, the state partition holds the running image, its copy, and the new image. */
 const IMAGES_IN_UPGRADE = 3
 
-interface Facts extends BootFacts {
+interface SlotState extends BootFacts {
   readonly uuids: Readonly<Record<'active' | 'passive', string | null>>
 }
 
@@ -61,8 +61,8 @@ export class KairosEngine implements SlotEngine {
   readonly declares = NO_TRAITS
   readonly #layout: KairosLayout
   readonly #disk: SlotDisk
-  readonly #booted: () => Promise<BootedSlot>
-  readonly #fits: (image: string) => Promise<void>
+  readonly #readBootedSlot: () => Promise<BootedSlot>
+  readonly #checkBootable: (image: string) => Promise<void>
   readonly #ignoresLabel: boolean
   readonly #stages: KairosStages
   readonly #grubConfig: string | undefined
@@ -71,8 +71,8 @@ export class KairosEngine implements SlotEngine {
   constructor({ layout, disk, booted, fits, ignoresLabel = false, stages, grubConfig }: KairosEngineOptions) {
     this.#layout = layout
     this.#disk = disk
-    this.#booted = booted
-    this.#fits = fits ?? (async () => undefined)
+    this.#readBootedSlot = booted
+    this.#checkBootable = fits ?? (async () => undefined)
     this.#ignoresLabel = ignoresLabel
     this.#stages = stages ?? NO_STAGES
     this.#grubConfig = grubConfig
@@ -80,65 +80,81 @@ export class KairosEngine implements SlotEngine {
   }
 
   async status(): Promise<SlotStatus> {
-    const facts = await this.#facts()
-    const { record, booted, uuids } = facts
-    const trial = trialOf(facts)
-    const fallback = fallbackOf(facts)
+    const state = await this.#readState()
+    const { record, booted, uuids } = state
+    const trial = trialOf(state)
+    const fallback = fallbackOf(state)
+
     const imageOf = (uuid: string | null) => record.images.find((image) => image.uuid === uuid)
-    const running = imageOf(facts.bootedUuid)
+    const runningImage = imageOf(state.bootedUuid)
     // Check that the staged file exists. After a power cut, slots.json may list a staged image that was already moved
     // to active.img.
     const isStaged = (await this.#disk.size(this.#layout.transition)) !== null
 
-    const slot = async (name: 'active' | 'passive'): Promise<SlotStatus['slots'][number]> => {
+    const describeSlot = async (name: 'active' | 'passive'): Promise<SlotStatus['slots'][number]> => {
       const uuid = uuids[name]
       if (uuid === null) {
         // The slot's image file is missing or contains no valid file system.
-        const isThere = (await this.#disk.size(this.#layout[name])) !== null
-        return { slot: name, digest: null, version: null, state: isThere ? 'bad' : 'empty' }
+        const fileExists = (await this.#disk.size(this.#layout[name])) !== null
+        return { slot: name, digest: null, version: null, state: fileExists ? 'bad' : 'empty' }
       }
+
       const image = imageOf(uuid)
       const isTrial = name === 'active' && trial !== null && uuid === record.armed?.uuid
       const hasFailed = fallback !== null && image?.digest === fallback.from
+
       // If GRUB fell back to the passive slot, the active slot failed to boot. Report the active slot as bad, so that a
       // later upgrade writes the image again instead of reusing it.
       const wasSkipped =
-        booted.slot === 'passive' && assessment.fallbackTriggerOf(booted, facts.assessment) !== undefined
+        booted.slot === 'passive' && assessment.fallbackTriggerOf(booted, state.assessment) !== undefined
       const isBad = name === 'active' && (hasFailed || wasSkipped)
       const settledState = isBad ? 'bad' : 'good'
-      const state = isTrial ? 'trial' : settledState
-      return { slot: name, digest: image?.digest ?? null, version: image?.version ?? null, state }
+      const slotState = isTrial ? 'trial' : settledState
+      return { slot: name, digest: image?.digest ?? null, version: image?.version ?? null, state: slotState }
     }
 
     return {
-      booted: { slot: booted.slot, digest: running?.digest ?? null, version: running?.version ?? null },
-      next: nextOf(facts),
-      slots: [await slot('active'), await slot('passive'), await this.#recovery(record)],
+      booted: {
+        slot: booted.slot,
+        digest: runningImage?.digest ?? null,
+        version: runningImage?.version ?? null,
+      },
+      next: nextBootOf(state),
+      slots: [
+        await describeSlot('active'),
+        await describeSlot('passive'),
+        await this.#recoverySlotStatus(record),
+      ],
       bootId: booted.bootId,
       staged: record.staged !== null && isStaged ? { digest: record.staged.digest } : null,
       trial,
       fallback,
-      reversible: reversibleIn(facts),
+      reversible: reversibleAttemptOf(state),
     }
   }
 
   async stage(target: StageTarget): Promise<void> {
-    const facts = await this.#facts()
-    const { record, uuids, booted } = facts
-    refuseOnTrial(trialOf(facts))
-    const isActiveRunning = booted.slot === 'active' && displacedIn(record, booted.bootId) === null
+    const state = await this.#readState()
+    const { record, uuids, booted } = state
+    refuseOnTrial(trialOf(state))
+
+    const isActiveRunning = booted.slot === 'active' && displacedImageOf(record, booted.bootId) === null
     const isActiveGood = isActiveRunning && uuids.active !== null && !isRolledBack(record, uuids.active)
     const needsCopy = isActiveGood && uuids.passive !== uuids.active
-    if (target.path === null && target.ref === null) return this.#stageFormer(target, facts, needsCopy)
-    const image = fileOf(target)
+
+    if (target.path === null && target.ref === null) return this.#stageFromSlot(target, state, needsCopy)
+    const image = requireImageFile(target)
     if (await this.#isStaged(record, image.digest)) return
+
     await this.checkSize(image.digest, image.size)
-    await this.#fits(image.path)
+    await this.#checkBootable(image.path)
+
     const hasSpareSlot = needsCopy || (booted.slot === 'passive' && uuids.active !== uuids.passive)
     const needsLink = await this.#disk.writable(async () => {
-      await this.#clear(record)
+      await this.#discardStaged(record)
       return await this.#planSpace(image.size, needsCopy, hasSpareSlot && this.#ignoresLabel)
     })
+
     // Run the user's pre-upgrade hooks only now, so that retries of a failing disk space check do not repeat them.
     await this.#stages.before()
     await this.#disk.writable(async () => {
@@ -149,9 +165,11 @@ export class KairosEngine implements SlotEngine {
   }
 
   async checkSize(digest: string, size: number): Promise<void> {
-    const slotBytes = ((await this.#disk.capacity(this.#layout.state)) - SPARE_BYTES) / IMAGES_IN_UPGRADE
+    const slotBytes =
+      ((await this.#disk.capacity(this.#layout.state)) - FREE_SPACE_MARGIN_BYTES) / IMAGES_IN_UPGRADE
     // Repeating the upgrade to the running image changes nothing.
     if (size <= slotBytes || (await this.status()).booted.digest === digest) return
+
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
       `the image has ${mebibytes(size)} MiB, but a slot holds only ${Math.floor(slotBytes / 2 ** 20)} MiB, so no room would be left for the next upgrade`,
@@ -165,12 +183,15 @@ export class KairosEngine implements SlotEngine {
    * @returns whether that link is needed
    */
   async #planSpace(size: number, needsCopy: boolean, mayLink: boolean): Promise<boolean> {
-    const [active, passive] = await this.#sizes()
+    const [active, passive] = await this.#slotSizes()
+
     // The copy is complete before it replaces the passive image, and only then is the new image written.
-    const peak = needsCopy ? Math.max(active, active - passive + size) : size
-    const needsLink = mayLink && (await this.#disk.free(this.#layout.state)) < peak + SPARE_BYTES
+    const peakBytes = needsCopy ? Math.max(active, active - passive + size) : size
+
+    const needsLink =
+      mayLink && (await this.#disk.free(this.#layout.state)) < peakBytes + FREE_SPACE_MARGIN_BYTES
     const freedByLink = needsCopy ? passive : active
-    await this.#checkSpace(needsLink ? size - freedByLink : peak)
+    await this.#checkSpace(needsLink ? size - freedByLink : peakBytes)
     return needsLink
   }
 
@@ -184,9 +205,9 @@ export class KairosEngine implements SlotEngine {
    * Stages an image by copying it from a slot instead of downloading it. The image is normally in the passive slot. It
    * is in the active slot if a power cut interrupted an earlier upgrade before GRUB was set to boot the image.
    */
-  async #stageFormer(
+  async #stageFromSlot(
     { digest, version }: StageTarget,
-    { record, uuids, booted }: Facts,
+    { record, uuids, booted }: SlotState,
     needsCopy: boolean,
   ): Promise<void> {
     const { active, passive, transition } = this.#layout
@@ -194,27 +215,29 @@ export class KairosEngine implements SlotEngine {
     const isStaged = await this.#isStaged(record, digest)
     const isInActive = booted.slot === 'passive' && uuids.active === uuid
     if (!isStaged && !isInActive && uuids.passive !== uuid) throw notInAnySlot(digest)
+
     await this.#disk.writable(async () => {
       if (!isStaged) {
-        await this.#clear(record)
-        const [activeSize, passiveSize] = await this.#sizes()
+        await this.#discardStaged(record)
+        const [activeSize, passiveSize] = await this.#slotSizes()
         await this.#checkSpace(isInActive ? activeSize : passiveSize + (needsCopy ? activeSize : 0))
         await this.#disk.copy(isInActive ? active : passive, transition)
-        await this.#finish({ uuid, digest, version })
+        await this.#sealAndRecord({ uuid, digest, version })
       }
+
       // Keep the running OS image as the fallback by copying it to the passive slot. An interrupted copy leaves the old
       // passive image intact, and the next call repeats the copy.
       if (needsCopy) await this.#copyRunning(uuids.active ?? '')
     })
   }
 
-  async #clear(record: SlotRecord): Promise<void> {
-    if (record.staged !== null) await this.#write({ ...record, staged: null })
+  async #discardStaged(record: SlotRecord): Promise<void> {
+    if (record.staged !== null) await this.#writeRecord({ ...record, staged: null })
     await this.#disk.remove(this.#layout.transition)
     await this.#disk.remove(this.#layout.copy)
   }
 
-  async #sizes(): Promise<readonly [number, number]> {
+  async #slotSizes(): Promise<readonly [number, number]> {
     const { active, passive } = this.#layout
     return [(await this.#disk.size(active)) ?? 0, (await this.#disk.size(passive)) ?? 0]
   }
@@ -224,50 +247,59 @@ export class KairosEngine implements SlotEngine {
   }
 
   async arm({ attempt, digest }: TrialBoot): Promise<void> {
-    const facts = await this.#facts()
-    const { record, booted, uuids, bootedUuid, grubenv } = facts
+    const state = await this.#readState()
+    const { record, booted, uuids, bootedUuid, grubenv } = state
     const uuid = uuidOfDigest(digest)
-    const isSame = record.armed?.attempt === attempt
-    const isWaiting = record.armed?.uuid === uuid && record.armed.bootId === booted.bootId
+
+    const isSameAttempt = record.armed?.attempt === attempt
+    const isAwaitingReboot = record.armed?.uuid === uuid && record.armed.bootId === booted.bootId
     // This method may be retried after the new image is already in the active slot. The image then needs to be
     // installed again only if it failed to boot and a fresh copy has been staged.
-    const isAgain = fallbackOf(facts) !== null && (await this.#isStaged(record, digest))
-    const swapped = (isSame || isWaiting) && uuids.active === uuid && !isAgain ? record.armed : null
+    const shouldRetry = fallbackOf(state) !== null && (await this.#isStaged(record, digest))
+    const installedTrial =
+      (isSameAttempt || isAwaitingReboot) && uuids.active === uuid && !shouldRetry ? record.armed : null
+
     const isArmed = grubenv.get(assessment.SAVED_ENTRY) === assessment.ENTRY_ACTIVE
-    if (swapped !== null && isSame && (isArmed || !isWaiting)) return
-    if (swapped === null && !(await this.#isStaged(record, digest))) {
+    if (installedTrial !== null && isSameAttempt && (isArmed || !isAwaitingReboot)) return
+
+    if (installedTrial === null && !(await this.#isStaged(record, digest))) {
       throw new SlotError(
         'MUSTER_E_SLOT_NOT_STAGED',
         `no verified image with digest ${digest} is staged on this machine`,
         'stage the image again by repeating the upgrade, and check `dmesg` for disk errors',
       )
     }
+
     const layout = this.#layout
     await this.#disk.writable(async () => {
       const from = { slot: booted.slot ?? 'unknown', uuid: bootedUuid }
-      const armed = { ...(swapped ?? { digest, uuid, bootId: booted.bootId, from }), attempt }
+      const armed = { ...(installedTrial ?? { digest, uuid, bootId: booted.bootId, from }), attempt }
+
       // Point GRUB away from the active slot until the new image is in place. The slot may still hold a failed image,
       // which GRUB would boot again once the boot counters are reset.
-      const same = booted.slot === 'recovery' ? assessment.ENTRY_RECOVERY : assessment.ENTRY_PASSIVE
-      if (swapped === null) await this.#bootNext(same)
-      await this.#write({ ...record, armed })
-      await this.#setEnv(layout.assessment, assessment.armed())
-      if (swapped === null) await this.#disk.move(layout.transition, layout.active)
-      await this.#bootNext(assessment.ENTRY_ACTIVE)
-      await this.#write({ ...record, armed, ended: null, staged: null })
+      const fallbackEntry = booted.slot === 'recovery' ? assessment.ENTRY_RECOVERY : assessment.ENTRY_PASSIVE
+      if (installedTrial === null) await this.#setDefaultEntry(fallbackEntry)
+
+      await this.#writeRecord({ ...record, armed })
+      await this.#updateEnv(layout.assessment, assessment.armed())
+      if (installedTrial === null) await this.#disk.move(layout.transition, layout.active)
+      await this.#setDefaultEntry(assessment.ENTRY_ACTIVE)
+      await this.#writeRecord({ ...record, armed, ended: null, staged: null })
     })
-    if (swapped === null) await this.#stages.after()
+
+    if (installedTrial === null) await this.#stages.after()
   }
 
   async confirm(attempt: number): Promise<void> {
-    const facts = await this.#facts()
-    const { record } = facts
-    const armed = toConfirm(record, trialOf(facts), attempt)
+    const state = await this.#readState()
+    const { record } = state
+    const armed = toConfirm(record, trialOf(state), attempt)
     if (armed === null) return
+
     const { digest } = armed
     await this.#disk.writable(async () => {
-      await this.#setEnv(this.#layout.assessment, assessment.settled())
-      await this.#write({
+      await this.#updateEnv(this.#layout.assessment, assessment.settled())
+      await this.#writeRecord({
         ...record,
         armed: null,
         ended: { attempt, digest, how: 'confirmed', reason: null, displaced: null },
@@ -276,10 +308,11 @@ export class KairosEngine implements SlotEngine {
   }
 
   async rollback(attempt: number, reason: string): Promise<void> {
-    const { record, uuids, booted } = await this.#facts()
-    const last = toRollBack(record, attempt)
-    if (last === null) return
-    const { digest } = last
+    const { record, uuids, booted } = await this.#readState()
+    const lastUpgrade = toRollBack(record, attempt)
+    if (lastUpgrade === null) return
+    const { digest } = lastUpgrade
+
     if (uuids.passive === null) {
       throw new SlotError(
         'MUSTER_E_SLOT_LAYOUT',
@@ -287,14 +320,15 @@ export class KairosEngine implements SlotEngine {
         'install a working image with `muster upgrade`',
       )
     }
+
     const { bootId } = booted
-    const running = displacedIn(record, bootId)
-    const displaced = running === null ? null : { bootId, uuid: running.uuid }
+    const displacedImage = displacedImageOf(record, bootId)
+    const displaced = displacedImage === null ? null : { bootId, uuid: displacedImage.uuid }
     await this.#disk.writable(async () => {
       // Make the previous image GRUB's default first, so that the rollback takes effect even if the later writes fail.
-      await this.#bootNext(assessment.ENTRY_PASSIVE)
-      await this.#setEnv(this.#layout.assessment, assessment.settled())
-      await this.#write({
+      await this.#setDefaultEntry(assessment.ENTRY_PASSIVE)
+      await this.#updateEnv(this.#layout.assessment, assessment.settled())
+      await this.#writeRecord({
         ...record,
         armed: null,
         ended: { attempt, digest, how: 'rolled-back', reason: reason.slice(0, 1_024), displaced },
@@ -307,11 +341,11 @@ export class KairosEngine implements SlotEngine {
    * starts. If the upgrade was interrupted before the new image was in place, clears GRUB's boot counters instead.
    */
   async begin(): Promise<void> {
-    const facts = await this.#facts()
-    if (trialOf(facts)?.isBooted === true) {
-      await this.#assess(facts.assessment, assessment.held())
-    } else if (fallbackOf(facts)?.reason === 'never-armed') {
-      await this.#assess(facts.assessment, assessment.settled())
+    const state = await this.#readState()
+    if (trialOf(state)?.isBooted === true) {
+      await this.#updateAssessment(state.assessment, assessment.held())
+    } else if (fallbackOf(state)?.reason === 'never-armed') {
+      await this.#updateAssessment(state.assessment, assessment.settled())
     }
   }
 
@@ -322,17 +356,19 @@ export class KairosEngine implements SlotEngine {
    */
   async cameUp(): Promise<boolean> {
     const { assessment: path, bootError } = this.#layout
-    const booted = await this.#booted()
-    const env = await this.#env(path)
-    const { changes, isAgain } = assessment.afterBoot(booted, env)
-    await this.#assess(env, changes)
+    const booted = await this.#readBootedSlot()
+    const env = await this.#readEnv(path)
+    const { changes, isAgain: shouldRetry } = assessment.afterBoot(booted, env)
+    await this.#updateAssessment(env, changes)
+
     const isNormalBoot = booted.slot !== 'recovery' && booted.fell === undefined
     if (isNormalBoot && (await this.#disk.size(bootError)) !== null) {
       await this.#disk.writable(() => this.#disk.remove(bootError))
     }
+
     // A new grub.cfg has not proved itself if it has booted only a fallback.
     if (booted.isConfigTrial === true && booted.slot === 'active') await this.#configUpdate.accept()
-    return isAgain
+    return shouldRetry
   }
 
   /**
@@ -340,17 +376,19 @@ export class KairosEngine implements SlotEngine {
    * and labelled before it is renamed into place.
    */
   async restore(): Promise<'active' | 'passive'> {
-    const facts = await this.#facts()
+    const state = await this.#readState()
     const { recovery, transition, assessment: path } = this.#layout
-    const own = facts.booted.slot === 'recovery' ? await this.#disk.superblock(recovery.image) : null
-    if (own === null) {
+    const recoverySuperblock =
+      state.booted.slot === 'recovery' ? await this.#disk.superblock(recovery.image) : null
+    if (recoverySuperblock === null) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
         'this command works only in the recovery system, on a machine installed from a `muster image make` image',
         'to reinstall the system of a running machine, use `muster upgrade`; on Kairos use `kairos-agent upgrade`',
       )
     }
-    const { slot: next, once } = nextOf(facts)
+
+    const { slot: nextSlot, once } = nextBootOf(state)
     if (once) {
       throw new SlotError(
         'MUSTER_E_SLOT_TRIAL',
@@ -358,21 +396,22 @@ export class KairosEngine implements SlotEngine {
         'run `reboot` to complete the scheduled boot first; if that boot fails, the machine falls back automatically',
       )
     }
-    const slot = next === 'passive' ? next : 'active'
+
+    const slot = nextSlot === 'passive' ? nextSlot : 'active'
     await this.#disk.writable(async () => {
-      await this.#clear(facts.record)
+      await this.#discardStaged(state.record)
       await this.#checkSpace((await this.#disk.size(recovery.image)) ?? 0)
       await this.#disk.copy(recovery.image, transition)
-      await this.#disk.seal(transition, { label: LABELS[slot], uuid: own.uuid })
+      await this.#disk.seal(transition, { label: LABELS[slot], uuid: recoverySuperblock.uuid })
       await this.#disk.move(transition, this.#layout[slot])
-      await this.#setEnv(path, assessment.uncounted())
+      await this.#updateEnv(path, assessment.uncounted())
     })
     return slot
   }
 
-  async #assess(env: GrubEnv, changes: Readonly<Record<string, string | null>>): Promise<void> {
+  async #updateAssessment(env: GrubEnv, changes: Readonly<Record<string, string | null>>): Promise<void> {
     if (Object.entries(changes).every(([name, value]) => (env.get(name) ?? null) === value)) return
-    await this.#disk.writable(() => this.#setEnv(this.#layout.assessment, changes))
+    await this.#disk.writable(() => this.#updateEnv(this.#layout.assessment, changes))
   }
 
   /**
@@ -381,12 +420,13 @@ export class KairosEngine implements SlotEngine {
    * into place, and the installer's squashfs is deleted last.
    */
   async renewRecovery(): Promise<boolean> {
-    const facts = await this.#facts()
-    const { record } = facts
-    const image = confirmedImageIn(facts)
+    const state = await this.#readState()
+    const { record } = state
+    const image = confirmedImageOf(state)
     if (image === null || record.recovery === image.digest) return false
+
     const { active, recovery } = this.#layout
-    const isThere = await this.#disk.withRecovery(async () => {
+    const isRenewed = await this.#disk.withRecovery(async () => {
       await this.#disk.remove(recovery.copy)
       const size = (await this.#disk.size(active)) ?? 0
       await this.#checkSpace(size, dirname(recovery.copy))
@@ -396,32 +436,34 @@ export class KairosEngine implements SlotEngine {
       await this.#disk.remove(recovery.squashed)
       return true
     })
-    if (isThere === null) return false
-    await this.#disk.writable(() => this.#write({ ...record, recovery: image.digest }))
+
+    if (isRenewed === null) return false
+    await this.#disk.writable(() => this.#writeRecord({ ...record, recovery: image.digest }))
     return true
   }
 
   async renewBootConfig(): Promise<boolean> {
-    const image = confirmedImageIn(await this.#facts())
+    const image = confirmedImageOf(await this.#readState())
     if (image === null || this.#grubConfig === undefined) return false
     return await this.#configUpdate.schedule(this.#grubConfig, image.digest)
   }
 
-  async #facts(): Promise<Facts> {
+  async #readState(): Promise<SlotState> {
     const layout = this.#layout
     const record = parseRecord(layout.record, await this.#disk.read(layout.record))
-    const booted = await this.#booted()
+    const booted = await this.#readBootedSlot()
     const active = await this.#disk.superblock(layout.active)
     const passive = await this.#disk.superblock(layout.passive)
     const uuids = { active: active?.uuid ?? null, passive: passive?.uuid ?? null }
+
     return {
       record,
       booted,
       uuids,
       activeUuid: uuids.active,
       bootedUuid: bootedUuid(record, booted, uuids),
-      assessment: await this.#env(layout.assessment),
-      grubenv: await this.#env(layout.grubenv),
+      assessment: await this.#readEnv(layout.assessment),
+      grubenv: await this.#readEnv(layout.grubenv),
     }
   }
 
@@ -432,13 +474,14 @@ export class KairosEngine implements SlotEngine {
   }
 
   /** Throws unless the partition has `bytes` of free space, plus a margin. */
-  async #checkSpace(bytes: number, on = this.#layout.state): Promise<void> {
-    const needed = bytes + SPARE_BYTES
-    const free = await this.#disk.free(on)
-    if (free >= needed) return
+  async #checkSpace(bytes: number, mountPoint = this.#layout.state): Promise<void> {
+    const neededBytes = bytes + FREE_SPACE_MARGIN_BYTES
+    const availableBytes = await this.#disk.free(mountPoint)
+
+    if (availableBytes >= neededBytes) return
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
-      `${on} has ${Math.floor(free / 2 ** 20)} MiB free, but ${mebibytes(needed)} MiB are needed`,
+      `${mountPoint} has ${Math.floor(availableBytes / 2 ** 20)} MiB free, but ${mebibytes(neededBytes)} MiB are needed`,
       'free some space on that partition, or use a smaller image. If the running image fills it, first run `muster rollout rollback`; the installed OS is unchanged',
     )
   }
@@ -453,71 +496,74 @@ export class KairosEngine implements SlotEngine {
 
   async #writeImage(image: PreparedImage): Promise<void> {
     const { transition } = this.#layout
-    const read = await this.#disk.copy(image.path, transition)
-    if (read !== image.digest) {
+    const copiedDigest = await this.#disk.copy(image.path, transition)
+    if (copiedDigest !== image.digest) {
       await this.#disk.remove(transition)
       throw new SlotError(
         'MUSTER_E_SLOT_DIGEST',
-        `${image.path} has digest ${read}, not ${image.digest}`,
+        `${image.path} has digest ${copiedDigest}, not ${image.digest}`,
         'the image is corrupt or is not the expected image: download it again; the installed OS is unchanged',
       )
     }
+
     await this.#stages.inside(transition)
     const { digest, version } = image
-    await this.#finish({ uuid: uuidOfDigest(digest), digest, version })
+    await this.#sealAndRecord({ uuid: uuidOfDigest(digest), digest, version })
   }
 
-  async #finish(image: SlotRecord['images'][number]): Promise<void> {
+  async #sealAndRecord(image: SlotRecord['images'][number]): Promise<void> {
     const { transition, record: path } = this.#layout
     const { uuid, digest } = image
     await this.#disk.seal(transition, { label: LABELS.active, uuid })
     const sealed = await this.#disk.digest(transition)
+
     const record = parseRecord(path, await this.#disk.read(path))
-    await this.#write({ ...record, ...withImage(record, image), staged: { digest, uuid, sealed } })
+    await this.#writeRecord({ ...record, ...withImage(record, image), staged: { digest, uuid, sealed } })
   }
 
-  async #recovery({ recovery, images }: SlotRecord): Promise<SlotStatus['slots'][number]> {
+  async #recoverySlotStatus({ recovery, images }: SlotRecord): Promise<SlotStatus['slots'][number]> {
     const image = images.find(({ digest }) => digest === recovery)
     // Use the recovery image's recorded digest and version, because the recovery partition is usually not mounted.
     if (image !== undefined) {
       return { slot: 'recovery', digest: image.digest, version: image.version, state: 'good' }
     }
-    const { image: own, squashed } = this.#layout.recovery
-    const sizes = [await this.#disk.size(own), await this.#disk.size(squashed)]
-    const isThere = sizes.some((size) => size !== null)
-    return { slot: 'recovery', digest: null, version: null, state: isThere ? 'unknown' : 'empty' }
+
+    const { image: recoveryImage, squashed } = this.#layout.recovery
+    const sizes = [await this.#disk.size(recoveryImage), await this.#disk.size(squashed)]
+    const fileExists = sizes.some((size) => size !== null)
+    return { slot: 'recovery', digest: null, version: null, state: fileExists ? 'unknown' : 'empty' }
   }
 
-  async #env(path: string): Promise<GrubEnv> {
+  async #readEnv(path: string): Promise<GrubEnv> {
     return parseEnvBlock((await this.#disk.read(path)) ?? new Uint8Array())
   }
 
   /** Updates a GRUB environment file. Replacing the file is safe, because GRUB opens it by name at every boot. */
-  async #setEnv(path: string, changes: Readonly<Record<string, string | null>>): Promise<void> {
-    const before = (await this.#disk.read(path)) ?? formatEnvBlock(new Map())
-    await this.#disk.write(path, changeEnvBlock(before, changes))
+  async #updateEnv(path: string, changes: Readonly<Record<string, string | null>>): Promise<void> {
+    const currentBlock = (await this.#disk.read(path)) ?? formatEnvBlock(new Map())
+    await this.#disk.write(path, changeEnvBlock(currentBlock, changes))
   }
 
-  #bootNext(entry: string): Promise<void> {
-    return this.#setEnv(this.#layout.grubenv, {
+  #setDefaultEntry(entry: string): Promise<void> {
+    return this.#updateEnv(this.#layout.grubenv, {
       [assessment.SAVED_ENTRY]: entry,
       [assessment.NEXT_ENTRY]: null,
     })
   }
 
-  #write(record: SlotRecord): Promise<void> {
+  #writeRecord(record: SlotRecord): Promise<void> {
     return this.#disk.write(this.#layout.record, formatRecord(record))
   }
 }
 
 /** Returns the running image if the last upgrade installed it and was confirmed, or else null. */
-function confirmedImageIn({ record, booted, uuids }: Facts): SlotRecord['images'][number] | null {
+function confirmedImageOf({ record, booted, uuids }: SlotState): SlotRecord['images'][number] | null {
   const { ended, armed, images } = record
   if (booted.slot !== 'active' || armed !== null || ended?.how !== 'confirmed') return null
   return images.find(({ uuid, digest }) => uuid === uuids.active && digest === ended.digest) ?? null
 }
 
-function fileOf(target: StageTarget): PreparedImage {
+function requireImageFile(target: StageTarget): PreparedImage {
   const { path, size } = target
   if (path !== null && size !== null) return { ...target, path, size }
   throw new SlotError(
@@ -530,7 +576,10 @@ function fileOf(target: StageTarget): PreparedImage {
 const mebibytes = (bytes: number): number => Math.ceil(bytes / (1024 * 1024))
 
 /** Returns the UUID of the running OS image if an upgrade has replaced its file on disk since boot, or else null. */
-function displacedIn({ armed, ended }: SlotRecord, bootId: string): { readonly uuid: string | null } | null {
+function displacedImageOf(
+  { armed, ended }: SlotRecord,
+  bootId: string,
+): { readonly uuid: string | null } | null {
   if (armed?.bootId === bootId) return armed.from
   return ended?.displaced?.bootId === bootId ? ended.displaced : null
 }
@@ -544,7 +593,7 @@ function bootedUuid(
   { slot, bootId }: BootedSlot,
   uuids: Readonly<Record<'active' | 'passive', string | null>>,
 ): string | null {
-  const displaced = displacedIn(record, bootId)
+  const displaced = displacedImageOf(record, bootId)
   if (displaced !== null) return displaced.uuid
   return slot === 'active' || slot === 'passive' ? uuids[slot] : null
 }
@@ -552,55 +601,58 @@ function bootedUuid(
 function trialOf({
   record,
   booted,
-  bootedUuid: running,
+  bootedUuid: runningUuid,
   assessment: env,
   uuids,
-}: Facts): SlotStatus['trial'] {
+}: SlotState): SlotStatus['trial'] {
   const { armed } = record
   if (armed === null) return null
 
-  const of = (isBooted: boolean): SlotStatus['trial'] => ({
+  const buildTrial = (isBooted: boolean): SlotStatus['trial'] => ({
     attempt: armed.attempt,
     digest: armed.digest,
     triesLeft: assessment.triesLeft(env, isBooted),
     isBooted,
   })
 
-  if (armed.bootId === booted.bootId) return uuids.active === armed.uuid ? of(false) : null
-  return running === armed.uuid && booted.slot === 'active' ? of(true) : null
+  if (armed.bootId === booted.bootId) return uuids.active === armed.uuid ? buildTrial(false) : null
+  return runningUuid === armed.uuid && booted.slot === 'active' ? buildTrial(true) : null
 }
 
 /**
  * Returns the attempt number of the upgrade that installed the running image, if that upgrade can be rolled back.
  * Returns null otherwise, for example if the passive slot no longer holds the previous image.
  */
-function reversibleIn({ record, booted, bootedUuid: running, uuids }: Facts): number | null {
+function reversibleAttemptOf({ record, booted, bootedUuid: runningUuid, uuids }: SlotState): number | null {
   const { ended, armed } = record
   if (
     ended === null ||
     armed !== null ||
     booted.slot !== 'active' ||
-    running !== uuidOfDigest(ended.digest)
+    runningUuid !== uuidOfDigest(ended.digest)
   ) {
     return null
   }
-  return uuids.passive === null || uuids.passive === running ? null : ended.attempt
+  return uuids.passive === null || uuids.passive === runningUuid ? null : ended.attempt
 }
 
 /** Predicts which slot GRUB boots next. A one-time entry takes precedence, and GRUB clears it when booting it. */
-function nextOf({ grubenv, assessment: env, record, uuids }: Facts): SlotStatus['next'] {
-  const once = grubenv.get(assessment.NEXT_ENTRY)
-  const entry = once === undefined || once === '' ? grubenv.get(assessment.SAVED_ENTRY) : once
-  const slots: Readonly<Record<string, KairosSlot>> = {
+function nextBootOf({ grubenv, assessment: env, record, uuids }: SlotState): SlotStatus['next'] {
+  const oneTimeEntry = grubenv.get(assessment.NEXT_ENTRY)
+  const entry =
+    oneTimeEntry === undefined || oneTimeEntry === '' ? grubenv.get(assessment.SAVED_ENTRY) : oneTimeEntry
+
+  const slotsByEntry: Readonly<Record<string, KairosSlot>> = {
     [assessment.ENTRY_ACTIVE]: 'active',
     [assessment.ENTRY_PASSIVE]: 'passive',
     [assessment.ENTRY_RECOVERY]: 'recovery',
   }
-  const slot = entry === undefined || entry === '' ? 'active' : (slots[entry] ?? null)
+  const slot = entry === undefined || entry === '' ? 'active' : (slotsByEntry[entry] ?? null)
+
   const isTrial = slot === 'active' && record.armed !== null && uuids.active === record.armed.uuid
-  const isSpent = isTrial && assessment.triesLeft(env) === 0
+  const isOutOfTries = isTrial && assessment.triesLeft(env) === 0
   return {
-    slot: isSpent ? 'passive' : slot,
-    once: (once !== undefined && once !== '') || (isTrial && !isSpent),
+    slot: isOutOfTries ? 'passive' : slot,
+    once: (oneTimeEntry !== undefined && oneTimeEntry !== '') || (isTrial && !isOutOfTries),
   }
 }

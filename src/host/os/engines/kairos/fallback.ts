@@ -34,9 +34,10 @@ export function fallbackOf({
       evidence: reason ?? 'the image was marked as failed',
     }
   }
+
   if (armed.bootId === booted.bootId || (bootedUuid === armed.uuid && booted.slot === 'active')) return null
 
-  const of = (reason: Fallback['reason'], evidence: string): Fallback => ({
+  const buildFallback = (reason: Fallback['reason'], evidence: string): Fallback => ({
     from: armed.digest,
     attempt: armed.attempt,
     reason,
@@ -44,21 +45,23 @@ export function fallbackOf({
   })
 
   if (activeUuid !== armed.uuid) {
-    return of('never-armed', 'the power was cut before the new image took the active slot’s place')
+    return buildFallback('never-armed', 'the power was cut before the new image took the active slot’s place')
   }
   if ((grubenv.get(SAVED_ENTRY) ?? ENTRY_ACTIVE) !== ENTRY_ACTIVE) {
-    return of(
+    return buildFallback(
       'unknown',
       'GRUB was told to boot another slot: the power was cut during an upgrade or rollback, or an operator chose that slot',
     )
   }
-  const why = assessment.get(WHY)
+
+  const grubReason = assessment.get(WHY)
   const tries = triesLeft(assessment)
-  if (why === 'unreadable') return of('unreadable', 'GRUB could not load kernel or initrd of the active slot')
-  if (booted.isAfterFailure || why === 'tries' || tries === 0) {
-    return of('died', 'it booted, but never became healthy; GRUB booted the passive slot')
+  if (grubReason === 'unreadable')
+    return buildFallback('unreadable', 'GRUB could not load kernel or initrd of the active slot')
+  if (booted.isAfterFailure || grubReason === 'tries' || tries === 0) {
+    return buildFallback('died', 'it booted, but never became healthy; GRUB booted the passive slot')
   }
-  return of(
+  return buildFallback(
     'unknown',
     'it is in the active slot, which was not booted: GRUB could not load it, or an operator chose another entry',
   )

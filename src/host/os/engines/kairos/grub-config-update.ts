@@ -15,7 +15,7 @@ import { formatEnvBlock, type GrubEnv, parseEnvBlock } from './grub-env.ts'
 import type { SlotDisk } from './slot-disk.ts'
 
 /** The SHA-256 of each released config/grub.cfg. Any other file is edited, foreign or newer, and is never replaced. */
-const OWN_CONFIGS: ReadonlySet<string> = new Set([
+const RELEASED_CONFIG_HASHES: ReadonlySet<string> = new Set([
   '47ff1b260f3f4f1ad3b127f56edadbfdddc2619cbe5ed308444ee7d0f14611f6', // 0.1.0
   '2d2965f1214f40ca0e96da68b21bc451e975ce4e299cfaf59cec4c33a6c405f0', // 0.2.0 and 0.3.0
   'ceadd9fa4733f549421ccc9c760519834294d5112bba0f1beee5ac35f7c3dcf6', // 0.4.0 to 0.6.0
@@ -25,21 +25,21 @@ const OWN_CONFIGS: ReadonlySet<string> = new Set([
 ])
 
 /** The paths on the partition COS_STATE. */
-const INSTALLED = '/grub.cfg'
-const CANDIDATE = '/muster/grub/new.cfg'
-const RUNNER = '/muster/grub/trial.cfg'
-const TEMPORARY = '/muster/grub/temporary.cfg'
-const TRIAL_ENV = '/muster/grub/env'
+const INSTALLED_PATH = '/grub.cfg'
+const CANDIDATE_PATH = '/muster/grub/new.cfg'
+const RUNNER_PATH = '/muster/grub/trial.cfg'
+const TEMPORARY_PATH = '/muster/grub/temporary.cfg'
+const TRIAL_ENV_PATH = '/muster/grub/env'
 
 /** The script before the old configuration. Installed disks contain this exact text, so it must not change. */
 const PREAMBLE = `# muster tries a new version of this file once. If that boot fails, the configuration below stays in use.
 search --no-floppy --set=state --label COS_STATE
-load_env --file ($state)${TRIAL_ENV} trial
+load_env --file ($state)${TRIAL_ENV_PATH} trial
 if [ "$trial" = scheduled ]; then
   set trial=started
-  if save_env --file ($state)${TRIAL_ENV} trial; then
+  if save_env --file ($state)${TRIAL_ENV_PATH} trial; then
     export state
-    configfile ($state)${RUNNER}
+    configfile ($state)${RUNNER_PATH}
   fi
 fi
 
@@ -50,17 +50,17 @@ const RUNNER_SCRIPT = `menuentry "reboot with the previous boot configuration" {
 set fallback=0
 set timeout=0
 set muster_config_argument=${CONFIG_TRIAL_ARGUMENT}
-source ($state)${CANDIDATE}
+source ($state)${CANDIDATE_PATH}
 `
 
 export class GrubConfigUpdate {
   readonly #disk: SlotDisk
-  readonly #state: string
+  readonly #stateMountPoint: string
 
   /** @param state the mount point of COS_STATE */
   constructor(disk: SlotDisk, state: string) {
     this.#disk = disk
-    this.#state = state
+    this.#stateMountPoint = state
   }
 
   /**
@@ -68,17 +68,19 @@ export class GrubConfigUpdate {
    * @param image the digest of the confirmed OS image, for which the trial is scheduled only once
    */
   async schedule(config: string, image: string): Promise<boolean> {
-    const installed = await this.#readOwnConfig()
-    if (installed === null || installed === config) return false
+    const installedConfig = await this.#readManagedConfig()
+    if (installedConfig === null || installedConfig === config) return false
     if ((await this.#readTrial()).get('image') === image) return false
+
     await this.#disk.writable(async () => {
       // Cancel an earlier trial first, so that its result cannot count for the new file.
       await this.#writeTrial({})
-      await this.#write(CANDIDATE, config)
-      await this.#write(RUNNER, RUNNER_SCRIPT)
+      await this.#write(CANDIDATE_PATH, config)
+      await this.#write(RUNNER_PATH, RUNNER_SCRIPT)
+
       // GRUB does not replay the journal, so the file must be completely on the disk before it gets its final name.
-      await this.#write(TEMPORARY, PREAMBLE + installed)
-      await this.#disk.move(this.#at(TEMPORARY), this.#at(INSTALLED))
+      await this.#write(TEMPORARY_PATH, PREAMBLE + installedConfig)
+      await this.#disk.move(this.#resolve(TEMPORARY_PATH), this.#resolve(INSTALLED_PATH))
       await this.#writeTrial({ trial: 'scheduled', image })
     })
     return true
@@ -87,35 +89,38 @@ export class GrubConfigUpdate {
   /** Makes the new file permanent. Call this only in a successful boot that used the new file. */
   async accept(): Promise<void> {
     if ((await this.#readTrial()).get('trial') !== 'started') return
-    if ((await this.#disk.size(this.#at(CANDIDATE))) === null) return
-    if ((await this.#readOwnConfig()) === null) return
-    await this.#disk.writable(() => this.#disk.move(this.#at(CANDIDATE), this.#at(INSTALLED)))
+    if ((await this.#disk.size(this.#resolve(CANDIDATE_PATH))) === null) return
+    if ((await this.#readManagedConfig()) === null) return
+
+    await this.#disk.writable(() =>
+      this.#disk.move(this.#resolve(CANDIDATE_PATH), this.#resolve(INSTALLED_PATH)),
+    )
   }
 
   /** Returns the installed configuration without the preamble, or null unless it is muster's own, unedited file. */
-  async #readOwnConfig(): Promise<string | null> {
-    const text = (await this.#read(INSTALLED)).toString()
+  async #readManagedConfig(): Promise<string | null> {
+    const text = (await this.#read(INSTALLED_PATH)).toString()
     const config = text.startsWith(PREAMBLE) ? text.slice(PREAMBLE.length) : text
-    return OWN_CONFIGS.has(createHash('sha256').update(config).digest('hex')) ? config : null
+    return RELEASED_CONFIG_HASHES.has(createHash('sha256').update(config).digest('hex')) ? config : null
   }
 
   async #readTrial(): Promise<GrubEnv> {
-    return parseEnvBlock(await this.#read(TRIAL_ENV))
+    return parseEnvBlock(await this.#read(TRIAL_ENV_PATH))
   }
 
   #writeTrial(variables: Readonly<Record<string, string>>): Promise<void> {
-    return this.#disk.write(this.#at(TRIAL_ENV), formatEnvBlock(new Map(Object.entries(variables))))
+    return this.#disk.write(this.#resolve(TRIAL_ENV_PATH), formatEnvBlock(new Map(Object.entries(variables))))
   }
 
   async #read(path: string): Promise<Buffer> {
-    return Buffer.from((await this.#disk.read(this.#at(path))) ?? [])
+    return Buffer.from((await this.#disk.read(this.#resolve(path))) ?? [])
   }
 
   #write(path: string, text: string): Promise<void> {
-    return this.#disk.write(this.#at(path), Buffer.from(text))
+    return this.#disk.write(this.#resolve(path), Buffer.from(text))
   }
 
-  #at(path: string): string {
-    return join(this.#state, path)
+  #resolve(path: string): string {
+    return join(this.#stateMountPoint, path)
   }
 }

@@ -7,8 +7,8 @@ import { SlotError } from '../../slot-engine.ts'
 export const ENV_BLOCK_BYTES = 1_024
 /** The size limit of a GRUB environment file, in blocks of 1 KiB. Real files are far smaller. */
 const BLOCKS_MAX = 32
-const HEADING = '# GRUB Environment Block\n'
-const NAME = /^[A-Za-z_][A-Za-z0-9_]{0,63}$/
+const BLOCK_HEADER = '# GRUB Environment Block\n'
+const VARIABLE_NAME = /^[A-Za-z_][A-Za-z0-9_]{0,63}$/
 
 export type GrubEnv = ReadonlyMap<string, string>
 
@@ -16,25 +16,28 @@ export type GrubEnv = ReadonlyMap<string, string>
 export function parseEnvBlock(bytes: Uint8Array): GrubEnv {
   const text = Buffer.from(bytes).toString('latin1')
   const env = new Map<string, string>()
-  if (!text.startsWith(HEADING)) return env
+  if (!text.startsWith(BLOCK_HEADER)) return env
+
   // Match one line of GRUB's environment block, in which a backslash can escape a newline. The sticky flag (`y`) avoids
   // quadratic run time on the `#` padding at the end of the block.
-  const lines = /((?:[^\\\n]|\\[\s\S])*)\n/y
-  lines.lastIndex = HEADING.length
-  for (let match = lines.exec(text); match !== null; match = lines.exec(text)) {
+  const linePattern = /((?:[^\\\n]|\\[\s\S])*)\n/y
+  linePattern.lastIndex = BLOCK_HEADER.length
+  for (let match = linePattern.exec(text); match !== null; match = linePattern.exec(text)) {
     const line = match[1] ?? ''
     if (line.startsWith('#')) continue
-    const equals = line.indexOf('=')
-    const name = line.slice(0, Math.max(0, equals))
-    if (NAME.test(name)) env.set(name, line.slice(equals + 1).replaceAll(/\\([\s\S])/g, '$1'))
+    const equalsIndex = line.indexOf('=')
+    const name = line.slice(0, Math.max(0, equalsIndex))
+    if (VARIABLE_NAME.test(name)) env.set(name, line.slice(equalsIndex + 1).replaceAll(/\\([\s\S])/g, '$1'))
   }
+
   return env
 }
 
 export function formatEnvBlock(env: GrubEnv, size = ENV_BLOCK_BYTES): Uint8Array {
   const lines = [...env].map(([name, value]) => `${name}=${value.replaceAll(/[\\\n]/g, '\\$&')}\n`)
-  const text = HEADING + lines.join('')
+  const text = BLOCK_HEADER + lines.join('')
   const length = Buffer.byteLength(text, 'latin1')
+
   const blocks = Math.ceil(Math.max(length, size) / ENV_BLOCK_BYTES)
   if (blocks > BLOCKS_MAX) {
     throw new SlotError(
@@ -43,6 +46,7 @@ export function formatEnvBlock(env: GrubEnv, size = ENV_BLOCK_BYTES): Uint8Array
       'list the variables with `grub-editenv FILE list`, and remove unused ones with `grub-editenv FILE unset NAME`',
     )
   }
+
   return Buffer.from(text.padEnd(blocks * ENV_BLOCK_BYTES, '#'), 'latin1')
 }
 

@@ -20,18 +20,21 @@ const STATE_IN_RECOVERY = '/run/cos/state'
 
 export async function installedSlots(root: string): Promise<KairosEngineOptions> {
   const state = join(root, KAIROS_PATHS.state)
-  const usual = isEncryptedMount(root, KAIROS_PATHS.oem) ? state : join(root, KAIROS_PATHS.oem)
-  const oem = isEncrypted(root) ? diskPlaces(root).clear : usual
+  const grubEnvMountPoint = isEncryptedMount(root, KAIROS_PATHS.oem) ? state : join(root, KAIROS_PATHS.oem)
+  const oem = isEncrypted(root) ? diskPlaces(root).clear : grubEnvMountPoint
   const recovery = join(root, KAIROS_PATHS.recovery)
+
   const booted: KairosEngineOptions['booted'] = () => readBooted(root)
   const layout = layoutOf({ state, oem, recovery })
-  const isSlots = existsSync(layout.active) || existsSync(layout.passive)
-  if (isSlots || (await booted()).slot !== 'recovery') {
+  const hasSlots = existsSync(layout.active) || existsSync(layout.passive)
+
+  if (hasSlots || (await booted()).slot !== 'recovery') {
     const disk = slotDisk({ mountPoint: state, oemPoint: oem, recoveryPoint: recovery })
     // Only images with muster's own initrd have this file.
     const ignoresLabel = existsSync(join(root, 'boot/counted'))
     return { layout, disk, booted, ignoresLabel, fits: (image) => checkBootArgs(state, image) }
   }
+
   const mountPoint = join(root, STATE_IN_RECOVERY)
   const disk = slotDisk({ mountPoint, oemPoint: oem, recoveryPoint: state })
   const withMount: WithMount = (action) => whileMounted(STATE_DEVICE, mountPoint, 'ro', action)
@@ -56,8 +59,11 @@ function isEncryptedMount(root: string, point: string): boolean {
 /** Throws if this machine's GRUB reads the kernel command line from a file that the image lacks. */
 async function checkBootArgs(state: string, image: string): Promise<void> {
   const configs = globSync(['grub.cfg', '{grub,grub2,boot/grub,boot/grub2}/grub.cfg'], { cwd: state })
-  const isAsked = configs.some((config) => readFileSync(join(state, config), 'utf8').includes(BOOT_ARGS))
-  if (!isAsked) return
+  const needsBootArgs = configs.some((config) =>
+    readFileSync(join(state, config), 'utf8').includes(BOOT_ARGS),
+  )
+  if (!needsBootArgs) return
+
   const script = await filesInImage(image).text(BOOT_ARGS)
   if (script !== '' && !script.startsWith(BOOT_ARGS_HEADER)) return
   throw new SlotError(
@@ -73,19 +79,21 @@ type WithMount = <T>(action: () => Promise<T>) => Promise<T>
 export function mountedOnDemand(disk: SlotDisk, withMount: WithMount): SlotDisk {
   const queue = new SerialQueue()
   let isWriting = false
-  const forget: (() => void)[] = []
-  /** Runs an action with the disk mounted. Actions are queued, or one could unmount the disk while another uses it. */
-  const during: WithMount = (action) => (isWriting ? action() : queue.run(() => withMount(action)))
+  const cacheClearers: (() => void)[] = []
 
-  const cached = <T>(ask: (path: string) => Promise<T>): ((path: string) => Promise<T>) => {
-    const known = new Map<string, T>()
-    forget.push(() => known.clear())
+  /** Runs an action with the disk mounted. Actions are queued, or one could unmount the disk while another uses it. */
+  const runMounted: WithMount = (action) => (isWriting ? action() : queue.run(() => withMount(action)))
+
+  const cached = <T>(query: (path: string) => Promise<T>): ((path: string) => Promise<T>) => {
+    const cache = new Map<string, T>()
+    cacheClearers.push(() => cache.clear())
     return async (path) => {
-      const found = known.get(path)
-      if (found !== undefined && !isWriting) return found
-      const answer = await during(() => ask(path))
-      known.set(path, answer)
-      return answer
+      const cachedResult = cache.get(path)
+      if (cachedResult !== undefined && !isWriting) return cachedResult
+
+      const result = await runMounted(() => query(path))
+      cache.set(path, result)
+      return result
     }
   }
 
@@ -94,17 +102,17 @@ export function mountedOnDemand(disk: SlotDisk, withMount: WithMount): SlotDisk 
     read: cached(disk.read),
     size: cached(disk.size),
     superblock: cached(disk.superblock),
-    free: (path) => during(() => disk.free(path)),
-    capacity: (path) => during(() => disk.capacity(path)),
-    digest: (path) => during(() => disk.digest(path)),
+    free: (path) => runMounted(() => disk.free(path)),
+    capacity: (path) => runMounted(() => disk.capacity(path)),
+    digest: (path) => runMounted(() => disk.digest(path)),
     writable: (action) =>
-      during(async () => {
+      runMounted(async () => {
         isWriting = true
         try {
           return await disk.writable(action)
         } finally {
           isWriting = false
-          for (const each of forget) each()
+          for (const clearCache of cacheClearers) clearCache()
         }
       }),
   }

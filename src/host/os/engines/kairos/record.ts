@@ -23,6 +23,7 @@ export const recordSchema = z.strictObject({
   staged: z
     .strictObject({ digest: imageDigestSchema, uuid: uuidSchema, sealed: imageDigestSchema })
     .nullable(),
+  /** The trial boot that is scheduled or running. `attempt` is the ID of the upgrade's disruption lock. */
   armed: z
     .strictObject({
       attempt: attemptSchema,
@@ -34,6 +35,7 @@ export const recordSchema = z.strictObject({
       from: z.strictObject({ slot: z.string().max(64), uuid: uuidSchema.nullable() }),
     })
     .nullable(),
+  /** The outcome of the last upgrade that has ended. */
   ended: z
     .strictObject({
       attempt: attemptSchema,
@@ -54,6 +56,7 @@ export const recordSchema = z.strictObject({
   recovery: imageDigestSchema.nullable().default(null),
 })
 export type SlotRecord = z.infer<typeof recordSchema>
+
 /** How many OS images are listed in slots.json, enough for those in all slots and several earlier ones. */
 const IMAGES_MAX = 16
 
@@ -76,6 +79,6 @@ export function withImage(
   record: SlotRecord,
   image: SlotRecord['images'][number],
 ): Pick<SlotRecord, 'images'> {
-  const others = record.images.filter(({ uuid }) => uuid !== image.uuid)
-  return { images: [...others, image].slice(-IMAGES_MAX) }
+  const otherImages = record.images.filter(({ uuid }) => uuid !== image.uuid)
+  return { images: [...otherImages, image].slice(-IMAGES_MAX) }
 }

@@ -31,7 +31,9 @@ export interface SlotDisk {
   seal(path: string, as: Superblock): Promise<void>
   move(from: string, to: string): Promise<void>
   remove(path: string): Promise<void>
+  /** Runs an action while the state partition is writable. */
   writable<T>(action: () => Promise<T>): Promise<T>
+  /** Runs an action while the recovery partition is mounted and writable. Returns null if the disk has none. */
   withRecovery<T>(action: () => Promise<T>): Promise<T | null>
 }
 
@@ -49,9 +51,9 @@ export interface DiskOptions {
 }
 
 export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): SlotDisk {
-  const checkpointOf = async (path: string): Promise<void> => {
-    const point = [mountPoint, oemPoint, recoveryPoint].find((at) => path.startsWith(`${at}/`))
-    if (point !== undefined && (await mountMode(point)) !== null) await checkpoint(point)
+  const flushJournalOf = async (path: string): Promise<void> => {
+    const point = [mountPoint, oemPoint, recoveryPoint].find((candidate) => path.startsWith(`${candidate}/`))
+    if (point !== undefined && (await mountMode(point)) !== null) await flushJournal(point)
   }
 
   return {
@@ -67,9 +69,9 @@ export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): 
     write: async (path, content) => {
       await makeDirectoryDurably(dirname(path))
       await writeDurably(path, content, 0o644)
-      await checkpointOf(path)
+      await flushJournalOf(path)
     },
-    copy,
+    copy: copyVerified,
     link,
     seal,
     move: async (from, to) => {
@@ -79,7 +81,7 @@ export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): 
       await rename(from, to)
       await syncDirectory(dirname(to))
       if (dirname(from) !== dirname(to)) await syncDirectory(dirname(from))
-      await checkpointOf(to)
+      await flushJournalOf(to)
     },
     remove: async (path) => {
       await rm(path, { force: true })
@@ -95,25 +97,26 @@ export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): 
 
 async function digestOf(path: string): Promise<string> {
   const hash = createHash('sha256')
-  for await (const chunk of chunksOf(path)) hash.update(chunk)
+  for await (const chunk of readChunks(path)) hash.update(chunk)
   return hash.digest('hex')
 }
 
 /** Copies a file and returns its SHA-256. To save time, the copy is compared with the source while fsync runs. */
-async function copy(from: string, to: string): Promise<string> {
+async function copyVerified(from: string, to: string): Promise<string> {
   await rm(to, { force: true })
   await copyFile(from, to)
+
   await using target = await open(to, 'r+')
   await target.chmod(0o600)
-  const [digest] = await Promise.all([digestOfSame(from, to), target.sync()])
+  const [digest] = await Promise.all([compareAndHash(from, to), target.sync()])
   await syncDirectory(dirname(to))
   return digest
 }
 
-async function digestOfSame(from: string, to: string): Promise<string> {
+async function compareAndHash(from: string, to: string): Promise<string> {
   const hash = createHash('sha256')
-  await using source = chunksOf(from)
-  for await (const chunk of chunksOf(to)) {
+  await using source = readChunks(from)
+  for await (const chunk of readChunks(to)) {
     const { value } = await source.next()
     if (value === undefined || !chunk.equals(value)) throw verificationError(to)
     hash.update(chunk)
@@ -130,21 +133,22 @@ const verificationError = (path: string): SlotError =>
   )
 
 /** Reads a file in chunks. Buffers are reused, so a chunk is valid only until the next chunk is requested. */
-async function* chunksOf(path: string): AsyncGenerator<Buffer, undefined> {
+async function* readChunks(path: string): AsyncGenerator<Buffer, undefined> {
   const source = await open(path, 'r')
   const buffers = [Buffer.allocUnsafe(CHUNK_BYTES), Buffer.allocUnsafe(CHUNK_BYTES)] as const
-  let at = 0
-  let next = source.read(buffers[0], 0, CHUNK_BYTES, at)
+  let offset = 0
+  let pendingRead = source.read(buffers[0], 0, CHUNK_BYTES, offset)
+
   try {
     for (let index = 1; ; index++) {
-      const { bytesRead, buffer } = await next
+      const { bytesRead, buffer } = await pendingRead
       if (bytesRead === 0) return undefined
-      at += bytesRead
-      next = source.read(index % 2 === 0 ? buffers[0] : buffers[1], 0, CHUNK_BYTES, at)
+      offset += bytesRead
+      pendingRead = source.read(index % 2 === 0 ? buffers[0] : buffers[1], 0, CHUNK_BYTES, offset)
       yield buffer.subarray(0, bytesRead)
     }
   } finally {
-    await next.catch(() => undefined)
+    await pendingRead.catch(() => undefined)
     await source.close()
   }
 }
@@ -152,13 +156,15 @@ async function* chunksOf(path: string): AsyncGenerator<Buffer, undefined> {
 /** Sets an image's label and UUID with tune2fs, which also updates the backup superblocks and checksums. */
 export async function seal(path: string, { label, uuid }: Superblock): Promise<void> {
   const options = { timeoutMs: TUNE_TIMEOUT_MS, env: { LC_ALL: 'C' } }
-  const tune = () => runProgram('tune2fs', ['-f', '-L', label, '-U', uuid, path], options)
-  let result = await tune()
+  const runTune2fs = () => runProgram('tune2fs', ['-f', '-L', label, '-U', uuid, path], options)
+
+  let result = await runTune2fs()
   if (!result.ok) {
     // tune2fs requires an fsck before it changes the UUID of an ext4 file system that has been mounted.
     await runProgram('e2fsck', ['-f', '-p', path], options)
-    result = await tune()
+    result = await runTune2fs()
   }
+
   if (!result.ok) {
     throw new SlotError(
       'MUSTER_E_SLOT_IMAGE',
@@ -166,6 +172,7 @@ export async function seal(path: string, { label, uuid }: Superblock): Promise<v
       'the image must be an ext2, ext3 or ext4 file system, and e2fsprogs must be installed',
     )
   }
+
   await using file = await open(path, 'r+')
   await file.sync()
 }
@@ -174,8 +181,9 @@ async function whileWritable<T>(mountPoint: string, action: () => Promise<T>): P
   const mode = await mountMode(mountPoint)
   // Nothing is mounted at this path, so there is no partition to remount read-write.
   if (mode === null) return await action()
-  if (mode === 'ro') await remount(mountPoint)
+  if (mode === 'ro') await remountWritable(mountPoint)
   else await thaw(mountPoint)
+
   try {
     return await action()
   } finally {
@@ -203,14 +211,16 @@ export async function whileMounted<T>(
   await mkdir(mountPoint, { recursive: true })
   // Remove a stale mount that a killed daemon may have left behind.
   await runProgram('umount', [mountPoint])
-  const { ok, why } = await runProgram('mount', ['-o', mode, device, mountPoint])
+
+  const { ok, why: reason } = await runProgram('mount', ['-o', mode, device, mountPoint])
   if (!ok) {
     throw new SlotError(
       'MUSTER_E_SLOT_IO',
-      `cannot mount ${device}: ${why}`,
+      `cannot mount ${device}: ${reason}`,
       'check `dmesg` for disk errors; the disk was not modified',
     )
   }
+
   try {
     return await action()
   } finally {
@@ -226,10 +236,10 @@ export async function whileMounted<T>(
  * One shell runs both commands, so that the file system is unfrozen even if the daemon is killed. BusyBox's fsfreeze
  * accepts only long options.
  */
-async function checkpoint(mountPoint: string): Promise<void> {
-  const both = 'fsfreeze --freeze "$0"; fsfreeze --unfreeze "$0"'
+async function flushJournal(mountPoint: string): Promise<void> {
+  const freezeAndThaw = 'fsfreeze --freeze "$0"; fsfreeze --unfreeze "$0"'
   const options = { survivesExit: true, timeoutMs: FREEZE_TIMEOUT_MS }
-  const { isTimedOut } = await runProgram('sh', ['-c', both, mountPoint], options)
+  const { isTimedOut } = await runProgram('sh', ['-c', freezeAndThaw, mountPoint], options)
   if (isTimedOut) await thaw(mountPoint)
 }
 
@@ -248,7 +258,7 @@ async function mountMode(mountPoint: string): Promise<'ro' | 'rw' | null> {
   return fields[3]?.split(',').includes('ro') === true ? 'ro' : 'rw'
 }
 
-async function remount(mountPoint: string): Promise<void> {
+async function remountWritable(mountPoint: string): Promise<void> {
   const result = await runProgram('mount', ['-o', `remount,rw`, mountPoint])
   if (result.ok) return
   throw new SlotError(

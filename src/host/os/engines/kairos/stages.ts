@@ -45,22 +45,25 @@ umount "$1"
 exit $code
 `
 
-export async function kairosStages(shell: Shell, point: string): Promise<KairosStages> {
+export async function kairosStages(shell: Shell, mountPoint: string): Promise<KairosStages> {
   if (!(await shell.has(AGENT))) return NO_STAGES
+
   // kairos-agent exits with 0 even if a user's upgrade hook fails, unless the cloud-config sets `strict: true`.
-  const run = (stage: string) => runOrThrow(shell, AGENT, ['run-stage', stage], { timeoutMs: STAGE_MS })
+  const runStage = (stage: string) => runOrThrow(shell, AGENT, ['run-stage', stage], { timeoutMs: STAGE_MS })
+
   return {
-    before: async () => void (await run('before-upgrade')),
+    before: async () => void (await runStage('before-upgrade')),
     inside: async (image) => {
       await addDirectories(image, await extraDirectories(shell))
       // An image without kairos-agent cannot run cloud-config stages.
       if (!(await hasAgent(image))) return
-      await mkdir(point, { recursive: true })
-      await runOrThrow(shell, 'unshare', ['-m', 'sh', '-c', CHROOT_SCRIPT, image, point], {
+
+      await mkdir(mountPoint, { recursive: true })
+      await runOrThrow(shell, 'unshare', ['-m', 'sh', '-c', CHROOT_SCRIPT, image, mountPoint], {
         timeoutMs: STAGE_MS,
       })
     },
-    after: async () => void (await run('after-upgrade')),
+    after: async () => void (await runStage('after-upgrade')),
   }
 }
 
@@ -78,13 +81,14 @@ async function extraDirectories(shell: Shell): Promise<readonly string[]> {
 }
 
 async function addDirectories(image: string, directories: readonly string[]): Promise<void> {
-  const wanted = new Set<string>()
+  const desiredPaths = new Set<string>()
   for (const directory of directories) {
     const parts = posix.join('/', directory).split('/').slice(1)
-    for (const i of parts.keys()) wanted.add(`/${parts.slice(0, i + 1).join('/')}`)
+    for (const i of parts.keys()) desiredPaths.add(`/${parts.slice(0, i + 1).join('/')}`)
   }
+
   const requests: string[] = []
-  for (const path of wanted) {
+  for (const path of desiredPaths) {
     if (path !== '/' && !(await hasName(image, path))) requests.push(`mkdir "${path}"`)
   }
   if (requests.length > 0) await changeImage(image, requests)

@@ -10,31 +10,32 @@ export interface Superblock {
   readonly uuid: string
 }
 
-const SUPERBLOCK_AT = 1_024
-const MAGIC_AT = 0x38
+const SUPERBLOCK_OFFSET = 1_024
+const MAGIC_OFFSET = 0x38
 const MAGIC = 0xef53
-const UUID_AT = 0x68
-const LABEL_AT = 0x78
+const UUID_OFFSET = 0x68
+const LABEL_OFFSET = 0x78
 const LABEL_BYTES = 16
-const LENGTH = LABEL_AT + LABEL_BYTES
+const READ_BYTES = LABEL_OFFSET + LABEL_BYTES
 
 /** Reads an ext file system's label and UUID. Returns null if the file is missing or has no ext superblock. */
-export async function readSuperblock(path: string, begin = 0): Promise<Superblock | null> {
-  const bytes = await nullIfMissing(readRange(path, begin + SUPERBLOCK_AT, LENGTH))
-  return bytes === null || bytes.length < LENGTH ? null : parseSuperblock(bytes)
+export async function readSuperblock(path: string, partitionOffset = 0): Promise<Superblock | null> {
+  const bytes = await nullIfMissing(readRange(path, partitionOffset + SUPERBLOCK_OFFSET, READ_BYTES))
+  return bytes === null || bytes.length < READ_BYTES ? null : parseSuperblock(bytes)
 }
 
 function parseSuperblock(bytes: Uint8Array): Superblock | null {
   const view = Buffer.from(bytes)
-  if (view.length < LENGTH || view.readUInt16LE(MAGIC_AT) !== MAGIC) return null
-  const label = view.subarray(LABEL_AT, LABEL_AT + LABEL_BYTES).toString('latin1')
+  if (view.length < READ_BYTES || view.readUInt16LE(MAGIC_OFFSET) !== MAGIC) return null
+
+  const label = view.subarray(LABEL_OFFSET, LABEL_OFFSET + LABEL_BYTES).toString('latin1')
   return {
     label: label.replace(/\0[\s\S]*$/, ''),
-    uuid: uuidText(view.subarray(UUID_AT, UUID_AT + 16).toString('hex')),
+    uuid: formatUuid(view.subarray(UUID_OFFSET, UUID_OFFSET + 16).toString('hex')),
   }
 }
 
-export const uuidOfDigest = (digest: string): string => uuidText(digest.slice(0, 32))
+export const uuidOfDigest = (digest: string): string => formatUuid(digest.slice(0, 32))
 
-const uuidText = (hex: string): string =>
+const formatUuid = (hex: string): string =>
   [hex.slice(0, 8), hex.slice(8, 12), hex.slice(12, 16), hex.slice(16, 20), hex.slice(20, 32)].join('-')

@@ -56,80 +56,88 @@ export type RegistryRequest = (
 ) => Promise<IncomingMessage>
 
 export function authenticatedRequests({ registries, caFile, env, signal }: LoginOptions): RegistryRequest {
-  const accessTo = (host: string): RegistrySettings => settingsOf(registries, host)
+  const settingsFor = (host: string): RegistrySettings => settingsOf(registries, host)
 
   const isAllowed = ({ protocol, host }: URL): boolean =>
-    protocol === 'https:' || (protocol === 'http:' && accessTo(host).isPlainHttp === true)
+    protocol === 'https:' || (protocol === 'http:' && settingsFor(host).isPlainHttp === true)
 
   const authorizations = new Map<string, string>()
 
   const send: RegistryRequest = async (url, headers, repository) => {
-    const renewed = new Set<string>()
+    const loggedInHosts = new Set<string>()
     for (;;) {
-      const { response, host } = await follow(url, headers, (each) => authorizations.get(each))
+      const { response, host } = await followRedirects(url, headers, (requestHost) =>
+        authorizations.get(requestHost),
+      )
       const { statusCode = 0 } = response
       if (statusCode === 200 || statusCode === 206) return response
+
       response.destroy()
-      if (statusCode === 401 && renewed.has(host) && basicFor(host, repository) === null) {
-        throw loginRequired(host)
+      if (statusCode === 401 && loggedInHosts.has(host) && basicAuthorizationFor(host, repository) === null) {
+        throw loginRequiredError(host)
       }
-      if (statusCode !== 401 || renewed.has(host) || renewed.size > REDIRECTS_MAX) throw httpError(response)
+      if (statusCode !== 401 || loggedInHosts.has(host) || loggedInHosts.size > REDIRECTS_MAX)
+        throw httpError(response)
+
       // If the registry rejected a cached bearer token, drop the token and retry anonymously. Harbor sends the URL of
       // its token service only in response to anonymous requests.
       if (authorizations.delete(host)) continue
-      renewed.add(host)
+      loggedInHosts.add(host)
       authorizations.set(host, await login(host, response.headers['www-authenticate'] ?? '', repository))
     }
   }
 
-  const loginRequired = (host: string): RegistryError => {
-    const why = accessTo(host).passwords?.reread() ?? `os.registries has none for ${host}`
-    return new RegistryError(`the registry requires credentials, and ${why}`, true)
+  const loginRequiredError = (host: string): RegistryError => {
+    const reason = settingsFor(host).passwords?.reread() ?? `os.registries has none for ${host}`
+    return new RegistryError(`the registry requires credentials, and ${reason}`, true)
   }
 
-  const basicFor = (host: string, repository: string): string | null => {
-    const { username, passwords } = accessTo(host)
+  const basicAuthorizationFor = (host: string, repository: string): string | null => {
+    const { username, passwords } = settingsFor(host)
     passwords?.reread()
     const password = passwordFor(repository, passwords?.current ?? new Map())
     if (username === null || password === undefined) return null
     return `Basic ${Buffer.from(`${username}:${password.reveal()}`).toString('base64')}`
   }
 
-  const login = async (host: string, offered: string, repository: string): Promise<string> => {
-    const basic = basicFor(host, repository)
-    const challenges = parseChallenges(offered)
+  const login = async (host: string, challengeHeader: string, repository: string): Promise<string> => {
+    const basic = basicAuthorizationFor(host, repository)
+    const challenges = parseChallenges(challengeHeader)
     const bearer = challenges.find(({ scheme }) => scheme === 'bearer')?.parameters
     const realm = bearer?.get('realm') ?? ''
+
     if (bearer !== undefined && URL.canParse(realm) && isAllowed(new URL(realm))) {
       const url = new URL(realm)
       const service = bearer.get('service')
       if (service !== undefined) url.searchParams.set('service', service)
       url.searchParams.set('scope', bearer.get('scope') ?? `repository:${repository}:pull`)
-      return `Bearer ${await tokenFrom(url, host, basic)}`
+      return `Bearer ${await fetchToken(url, host, basic)}`
     }
-    if (basic === null) throw loginRequired(host)
+
+    if (basic === null) throw loginRequiredError(host)
     if (challenges.some(({ scheme }) => scheme === 'basic')) return basic
-    const offers = challenges.map((each) => each.scheme).join(', ') || 'none at all'
+    const offeredSchemes = challenges.map((challenge) => challenge.scheme).join(', ') || 'none at all'
     throw new RegistryError(
       bearer === undefined
-        ? `the registry does not support password authentication (${offers.slice(0, 100)})`
+        ? `the registry does not support password authentication (${offeredSchemes.slice(0, 100)})`
         : `the registry’s token endpoint ${redactedUrl(realm)} is not an https URL, and its host lacks plain_http`,
       true,
     )
   }
 
-  const tokenFrom = async (url: URL, host: string, basic: string | null): Promise<string> => {
-    const { response } = await follow(url.href, {}, (each) =>
-      each === url.host && basic !== null ? basic : undefined,
+  const fetchToken = async (url: URL, host: string, basic: string | null): Promise<string> => {
+    const { response } = await followRedirects(url.href, {}, (requestHost) =>
+      requestHost === url.host && basic !== null ? basic : undefined,
     )
     const { statusCode = 0 } = response
     if (statusCode !== 200) {
       response.destroy()
       if (statusCode === 429) throw httpError(response)
-      if (basic === null && [401, 403].includes(statusCode)) throw loginRequired(host)
-      const why = `${redactedUrl(url.href)} did not return an access token (HTTP status ${statusCode})`
-      throw new RegistryError(why, FINAL_STATUS.has(statusCode))
+      if (basic === null && [401, 403].includes(statusCode)) throw loginRequiredError(host)
+      const reason = `${redactedUrl(url.href)} did not return an access token (HTTP status ${statusCode})`
+      throw new RegistryError(reason, FINAL_STATUS.has(statusCode))
     }
+
     const token = tokenSchema.safeParse(jsonOrNull((await readBounded(response)).toString('utf8')))
     if (!token.success) {
       throw new RegistryError(`${redactedUrl(url.href)} did not return an access token`, true)
@@ -137,33 +145,39 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     return token.data
   }
 
-  const follow = async (
+  const followRedirects = async (
     url: string,
     headers: Readonly<Record<string, string>>,
     authorizationFor: (host: string) => string | undefined,
   ): Promise<{ response: IncomingMessage; host: string }> => {
-    let at = new URL(url)
+    let currentUrl = new URL(url)
     for (let redirects = 0; redirects <= REDIRECTS_MAX; redirects++) {
-      const authorization = authorizationFor(at.host)
-      const own = authorization === undefined ? headers : { ...headers, authorization }
-      const outbound = { caFile: accessTo(at.host).caFile ?? caFile, env }
-      const response = await sendRequest(at, { headers: own, signal }, outbound).catch((cause: Error) => {
-        if (isWithoutTls(cause.cause)) throw withoutTls(at.host)
-        throw new RegistryError(cause.message, false, { cause })
-      })
-      const { statusCode = 0, headers: given } = response
-      if (![301, 302, 303, 307, 308].includes(statusCode) || given.location === undefined) {
-        return { response, host: at.host }
+      const authorization = authorizationFor(currentUrl.host)
+      const requestHeaders = authorization === undefined ? headers : { ...headers, authorization }
+      const outbound = { caFile: settingsFor(currentUrl.host).caFile ?? caFile, env }
+      const response = await sendRequest(currentUrl, { headers: requestHeaders, signal }, outbound).catch(
+        (cause: Error) => {
+          if (isWithoutTls(cause.cause)) throw noTlsError(currentUrl.host)
+          throw new RegistryError(cause.message, false, { cause })
+        },
+      )
+
+      const { statusCode = 0, headers: responseHeaders } = response
+      if (![301, 302, 303, 307, 308].includes(statusCode) || responseHeaders.location === undefined) {
+        return { response, host: currentUrl.host }
       }
+
       response.destroy()
-      const next = URL.canParse(given.location, at.href) ? new URL(given.location, at) : null
-      if (next === null || !isAllowed(next)) {
+      const nextUrl = URL.canParse(responseHeaders.location, currentUrl.href)
+        ? new URL(responseHeaders.location, currentUrl)
+        : null
+      if (nextUrl === null || !isAllowed(nextUrl)) {
         throw new RegistryError(
           'the registry redirects to a URL that is not https, and whose host lacks plain_http',
           true,
         )
       }
-      at = next
+      currentUrl = nextUrl
     }
     throw new RegistryError(`the registry redirects more than ${REDIRECTS_MAX} times`, true)
   }
@@ -173,14 +187,14 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
 
 /** Finds a host's settings. As in URLs, the case and a default port do not matter. */
 export function settingsOf(registries: LoginOptions['registries'], host: string): RegistrySettings {
-  for (const [configured, settings] of registries) {
+  for (const [configuredHost, settings] of registries) {
     const scheme = settings.isPlainHttp ? 'http' : 'https'
-    if (new URL(`${scheme}://${configured}`).host === new URL(`${scheme}://${host}`).host) return settings
+    if (new URL(`${scheme}://${configuredHost}`).host === new URL(`${scheme}://${host}`).host) return settings
   }
   return PLAIN_REGISTRY
 }
 
-const withoutTls = (host: string): RegistryError =>
+const noTlsError = (host: string): RegistryError =>
   new RegistryError(
     `the registry does not use TLS. To allow that, set \`plain_http: true\` for ${host} in os.registries`,
     true,
@@ -211,7 +225,11 @@ function httpError({ statusCode: status = 0, headers }: IncomingMessage): Regist
     404: 'there is no such image',
     429: 'too many requests',
   }
-  const restMs = retryAfterMs(headers['retry-after'], Date.now())
-  const description = `${reasons[status] ?? `HTTP status ${status}`}${retryAfterText(restMs)}`
-  return new RegistryError(description, FINAL_STATUS.has(status), { restMs, isRateLimited: status === 429 })
+
+  const retryDelayMs = retryAfterMs(headers['retry-after'], Date.now())
+  const description = `${reasons[status] ?? `HTTP status ${status}`}${retryAfterText(retryDelayMs)}`
+  return new RegistryError(description, FINAL_STATUS.has(status), {
+    restMs: retryDelayMs,
+    isRateLimited: status === 429,
+  })
 }

@@ -29,7 +29,7 @@ export function layoutBlobs(directory: string, tag: string | null): ImageBlobs {
   return {
     name,
     root: async () => {
-      const index = await reading(readFile(join(directory, 'index.json')), name)
+      const index = await withReadError(readFile(join(directory, 'index.json')), name)
       return tag === null ? index : taggedRoot(index, tag, name)
     },
     document: async (descriptor) => readFile(await file(requireSmall(descriptor, name))),
@@ -39,12 +39,13 @@ export function layoutBlobs(directory: string, tag: string | null): ImageBlobs {
 
 export function taggedRoot(index: Uint8Array, tag: string, name: string): Uint8Array {
   const document = parseDocument(index, name)
-  const all = document.kind === 'index' ? document.manifests : []
-  const manifests = all.filter(
+  const allManifests = document.kind === 'index' ? document.manifests : []
+  const manifests = allManifests.filter(
     ({ annotations }) =>
       annotations?.[REF_NAME] === tag || annotations?.[CONTAINERD_NAME]?.endsWith(`:${tag}`) === true,
   )
   if (manifests.length > 0) return Buffer.from(JSON.stringify({ manifests }))
+
   throw new SlotError(
     'MUSTER_E_SLOT_SOURCE',
     `${name} has no image with the tag ${tag}`,
@@ -62,21 +63,21 @@ export function requireSmall(descriptor: OciDescriptor, name: string): OciDescri
 }
 
 export async function checkFile(path: string, { digest, size }: OciDescriptor): Promise<void> {
-  const found = await reading(stat(path), path)
-  const isSame = found.size === size && `sha256:${await sha256Of(path)}` === digest
-  if (!isSame) throw damaged(path, digest)
+  const stats = await withReadError(stat(path), path)
+  const isIntact = stats.size === size && `sha256:${await sha256Of(path)}` === digest
+  if (!isIntact) throw damaged(path, digest)
 }
 
-export const damaged = (where: string, digest: string): SlotError =>
+export const damaged = (subject: string, digest: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_DIGEST',
-    `${where} does not match its digest ${digest}`,
+    `${subject} does not match its digest ${digest}`,
     'the image is damaged or was changed: fetch it again',
   )
 
-async function reading<T>(what: Promise<T>, name: string): Promise<T> {
+async function withReadError<T>(operation: Promise<T>, name: string): Promise<T> {
   try {
-    return await what
+    return await operation
   } catch (error) {
     throw new SlotError(
       'MUSTER_E_SLOT_SOURCE',

@@ -14,19 +14,22 @@ const QUOTED = String.raw`"(?:[^"\\]|\\.)*"`
 /** Matches one comma-separated element of a WWW-Authenticate header. An unclosed quote extends to the header's end. */
 const ELEMENT = /(?:"(?:[^"\\]|\\.?)*(?:"|$)|[^",])+/g
 /** Matches an HTTP authentication scheme, a parameter, or both, as in `Bearer realm="…"`. Some servers omit quotes. */
-const PART = new RegExp(
+const SCHEME_OR_PARAMETER = new RegExp(
   String.raw`^(?:(?<scheme>${TOKEN})(?:\s+|$))?(?:(?<name>${TOKEN})\s*=\s*(?<value>${QUOTED}|[^\s"]+))?$`,
 )
 /** Matches a scheme followed by an unnamed value (token68), as in `Negotiate YII=`. */
-const WITH_VALUE = new RegExp(String.raw`^(?<scheme>${TOKEN})\s+[\w.~+/-]+=*$`)
+const SCHEME_WITH_VALUE = new RegExp(String.raw`^(?<scheme>${TOKEN})\s+[\w.~+/-]+=*$`)
 
 export function parseChallenges(header: string): AuthChallenge[] {
   const challenges: AuthChallenge[] = []
   let parameters = new Map<string, string>()
+
   for (const [element] of header.matchAll(ELEMENT)) {
     const text = element.trim()
     if (text === '') continue
-    const { scheme, name, value } = (WITH_VALUE.exec(text) ?? PART.exec(text))?.groups ?? {}
+    const { scheme, name, value } =
+      (SCHEME_WITH_VALUE.exec(text) ?? SCHEME_OR_PARAMETER.exec(text))?.groups ?? {}
+
     // Start a new parameter map at each authentication scheme, and also at a malformed part of the header. Otherwise
     // the parameters after the malformed part would be attributed to the previous scheme.
     if (scheme !== undefined || name === undefined) parameters = new Map()

@@ -42,31 +42,36 @@ const DOMAIN =
 const COMPONENT = /^[a-z0-9]+(?:(?:\.|_|__|-+)[a-z0-9]+)*$/
 const TAG = /^\w[\w.-]{0,127}$/
 const DIGEST = /^sha256:[0-9a-f]{64}$/
-const LENGTH_MAX = 512
+const REFERENCE_LENGTH_MAX = 512
 
 export const DOCKER_HUB = 'registry-1.docker.io'
 const HUB_NAMES: ReadonlySet<string> = new Set(['docker.io', 'index.docker.io'])
 
 export function parseReference(text: string): ImageReference | null {
-  if (text.length > LENGTH_MAX) return null
-  const at = text.indexOf('@')
-  const digest = at === -1 ? null : text.slice(at + 1)
+  if (text.length > REFERENCE_LENGTH_MAX) return null
+
+  const atIndex = text.indexOf('@')
+  const digest = atIndex === -1 ? null : text.slice(atIndex + 1)
   if (digest !== null && !DIGEST.test(digest)) return null
-  const named = at === -1 ? text : text.slice(0, at)
-  const colon = named.lastIndexOf(':')
-  const hasTag = colon > named.lastIndexOf('/')
-  const tag = hasTag ? named.slice(colon + 1) : null
+
+  const nameAndTag = atIndex === -1 ? text : text.slice(0, atIndex)
+  const colonIndex = nameAndTag.lastIndexOf(':')
+  const hasTag = colonIndex > nameAndTag.lastIndexOf('/')
+  const tag = hasTag ? nameAndTag.slice(colonIndex + 1) : null
   if (tag !== null && !TAG.test(tag)) return null
-  const name = hasTag ? named.slice(0, colon) : named
-  const slash = name.indexOf('/')
-  const first = name.slice(0, Math.max(0, slash))
-  const isDomain = /[.:]/.test(first) || first === 'localhost'
-  if (isDomain && !(DOMAIN.test(first) && URL.canParse(`https://${first}`))) return null
-  const isHub = !isDomain || HUB_NAMES.has(first)
-  const path = isDomain ? name.slice(slash + 1) : name
+
+  const name = hasTag ? nameAndTag.slice(0, colonIndex) : nameAndTag
+  const slashIndex = name.indexOf('/')
+  const firstComponent = name.slice(0, Math.max(0, slashIndex))
+  const isDomain = /[.:]/.test(firstComponent) || firstComponent === 'localhost'
+  if (isDomain && !(DOMAIN.test(firstComponent) && URL.canParse(`https://${firstComponent}`))) return null
+
+  const isHub = !isDomain || HUB_NAMES.has(firstComponent)
+  const path = isDomain ? name.slice(slashIndex + 1) : name
   if (!path.split('/').every((component) => COMPONENT.test(component))) return null
+
   return {
-    registry: isHub ? DOCKER_HUB : first,
+    registry: isHub ? DOCKER_HUB : firstComponent,
     repository: isHub && !path.includes('/') ? `library/${path}` : path,
     target: digest ?? tag ?? 'latest',
     digest,

@@ -28,17 +28,17 @@ export interface RegistryOptions {
   readonly backoffMs?: number
 }
 
-const ACCEPTED = [
+const ACCEPTED_MEDIA_TYPES = [
   'application/vnd.oci.image.index.v1+json',
   'application/vnd.oci.image.manifest.v1+json',
   'application/vnd.docker.distribution.manifest.list.v2+json',
   'application/vnd.docker.distribution.manifest.v2+json',
 ].join(', ')
 /** A registry download is abandoned after this many consecutive attempts that fail without receiving data. */
-const TRIES_MAX = 4
-const BACKOFF_MS = 1_000
+const ATTEMPTS_MAX = 4
+const RETRY_BACKOFF_MS = 1_000
 /** The longest Retry-After to wait for. A longer delay is reported as an error: Docker Hub's can last for hours. */
-const DELAY_MAX_MS = 5 * 60_000
+const RETRY_DELAY_MAX_MS = 5 * 60_000
 
 const BAD_RESPONSE_CODES: ReadonlySet<SlotErrorCode> = new Set([
   'MUSTER_E_SLOT_DIGEST',
@@ -58,7 +58,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
   const send = authenticatedRequests({ registries, caFile, env, signal })
 
   /** The `ns` query parameter tells a mirror which upstream registry has the image, as in containerd. */
-  const original = `?ns=${registry === DOCKER_HUB ? 'docker.io' : registry}`
+  const upstreamQuery = `?ns=${registry === DOCKER_HUB ? 'docker.io' : registry}`
 
   /** Whether a mirror accepted the latest request, so that a broken or wrong response body is the mirror's fault. */
   let isFromMirror = false
@@ -80,13 +80,14 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     let isFinal = true
     let isRateLimited = false
     isFromMirror = false
+
     for (const host of hosts) {
       try {
         // A mirror may serve images under a path prefix, as Harbor's proxy projects do.
-        const [domain = '', ...below] = host.split('/')
-        const name = [...below, repository].join('/')
+        const [domain = '', ...prefixSegments] = host.split('/')
+        const name = [...prefixSegments, repository].join('/')
         const scheme = settingsOf(registries, domain).isPlainHttp ? 'http' : 'https'
-        const url = `${scheme}://${domain}/v2/${name}/${path}${host === registry ? '' : original}`
+        const url = `${scheme}://${domain}/v2/${name}/${path}${host === registry ? '' : upstreamQuery}`
         const response = await send(url, headers, name)
         isFromMirror = host !== registry
         return response
@@ -98,27 +99,38 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
         if (error.restMs !== null) delays.push(error.restMs)
       }
     }
+
     throw new RegistryError(errors.join('; '), isFinal, {
       restMs: delays.length === 0 ? null : Math.min(...delays),
       isRateLimited,
     })
   }
 
-  const withRetries = async <T>(what: string, action: () => Promise<T>, progress = () => 0): Promise<T> => {
+  const withRetries = async <T>(
+    subject: string,
+    action: () => Promise<T>,
+    progress = () => 0,
+  ): Promise<T> => {
     let failures = 0
     for (;;) {
-      const before = progress()
+      const progressBefore = progress()
       try {
         return await action()
       } catch (error) {
         signal.throwIfAborted()
         if (!(error instanceof RegistryError)) throw error
-        failures = progress() > before ? 1 : failures + 1
-        const restMs = error.restMs ?? 0
-        if (error.isFinal || failures >= TRIES_MAX || restMs > DELAY_MAX_MS) throw unreachable(what, error)
-        await sleep(Math.max(restMs, backOffMs(failures + 1, options.backoffMs ?? BACKOFF_MS)), undefined, {
-          signal,
-        })
+
+        failures = progress() > progressBefore ? 1 : failures + 1
+        const retryDelayMs = error.restMs ?? 0
+        if (error.isFinal || failures >= ATTEMPTS_MAX || retryDelayMs > RETRY_DELAY_MAX_MS)
+          throw downloadError(subject, error)
+        await sleep(
+          Math.max(retryDelayMs, backOffMs(failures + 1, options.backoffMs ?? RETRY_BACKOFF_MS)),
+          undefined,
+          {
+            signal,
+          },
+        )
       }
     }
   }
@@ -131,52 +143,56 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     const path = join(work, hex)
     if (existsSync(path)) {
       // Verify the cached layer again, because a power cut may have truncated it.
-      const isWhole = await checkFile(path, descriptor).then(
+      const isIntact = await checkFile(path, descriptor).then(
         () => true,
         () => false,
       )
-      if (isWhole) return path
+      if (isIntact) return path
       await rm(path)
     }
+
     await mkdir(work, { recursive: true, mode: 0o700 })
-    const part = `${path}.part`
-    let got = existsSync(part) ? (await stat(part)).size : 0
-    if (got > descriptor.size) {
-      await rm(part)
-      got = 0
+    const partPath = `${path}.part`
+    let receivedBytes = existsSync(partPath) ? (await stat(partPath)).size : 0
+    if (receivedBytes > descriptor.size) {
+      await rm(partPath)
+      receivedBytes = 0
     }
-    const isResumed = got > 0
+    const isResumed = receivedBytes > 0
+
     await withRetries(
       `a layer of ${name}`,
       async () => {
-        if (got === descriptor.size) return
-        const range: Record<string, string> = got > 0 ? { range: `bytes=${got}-` } : {}
+        if (receivedBytes === descriptor.size) return
+        const range: Record<string, string> = receivedBytes > 0 ? { range: `bytes=${receivedBytes}-` } : {}
         const response = await get(`blobs/${descriptor.digest}`, range)
-        if (response.statusCode === 200) got = 0
-        await saveResponse(response, part, got, descriptor.size, (count) => {
-          got += count
-          onBytes?.(got)
+        if (response.statusCode === 200) receivedBytes = 0
+        await saveResponse(response, partPath, receivedBytes, descriptor.size, (count) => {
+          receivedBytes += count
+          onBytes?.(receivedBytes)
         })
-        if (got < descriptor.size) throw new RegistryError('the connection broke', false)
+        if (receivedBytes < descriptor.size) throw new RegistryError('the connection broke', false)
       },
-      () => got,
+      () => receivedBytes,
     )
+
     try {
-      await checkFile(part, descriptor)
+      await checkFile(partPath, descriptor)
     } catch (error) {
-      await rm(part, { force: true })
+      await rm(partPath, { force: true })
       // The earlier part may come from a damaged mirror, or may have been corrupted by a power cut.
       if (isResumed) return await file(descriptor, onBytes)
       throw error
     }
-    await rename(part, path)
+
+    await rename(partPath, path)
     return path
   }
 
   const root = async (): Promise<Uint8Array> => {
-    const bytes = await getDocument(`manifests/${target}`, { accept: ACCEPTED })
-    const found = `sha256:${sha256Hex(bytes)}`
-    if (digest !== null && found !== digest) throw damaged(name, digest)
+    const bytes = await getDocument(`manifests/${target}`, { accept: ACCEPTED_MEDIA_TYPES })
+    const actualDigest = `sha256:${sha256Hex(bytes)}`
+    if (digest !== null && actualDigest !== digest) throw damaged(name, digest)
     return bytes
   }
 
@@ -184,9 +200,9 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     requireSmall(descriptor, name)
     const isManifest = /(manifest|index)/.test(descriptor.mediaType ?? '')
     const path = isManifest ? `manifests/${descriptor.digest}` : `blobs/${descriptor.digest}`
-    const bytes = await getDocument(path, isManifest ? { accept: ACCEPTED } : {})
-    const found = `sha256:${sha256Hex(bytes)}`
-    if (found !== descriptor.digest) throw damaged(name, descriptor.digest)
+    const bytes = await getDocument(path, isManifest ? { accept: ACCEPTED_MEDIA_TYPES } : {})
+    const actualDigest = `sha256:${sha256Hex(bytes)}`
+    if (actualDigest !== descriptor.digest) throw damaged(name, descriptor.digest)
     return bytes
   }
 
@@ -205,13 +221,13 @@ async function saveResponse(
   size: number,
   onBytes: (count: number) => void,
 ): Promise<void> {
-  let total = start
+  let totalBytes = start
   const file = await open(path, start === 0 ? 'w' : 'a', 0o600)
   try {
     for await (const chunk of response) {
       const bytes = chunk as Uint8Array
-      total += bytes.length
-      if (total > size) {
+      totalBytes += bytes.length
+      if (totalBytes > size) {
         throw new RegistryError('the registry sent more bytes than the layer’s declared size', true)
       }
       await file.writeFile(bytes).catch((error: unknown) => {
@@ -240,10 +256,10 @@ function diskError(path: string, error: unknown): SlotError {
   )
 }
 
-const unreachable = (what: string, failure: RegistryError): SlotError =>
+const downloadError = (subject: string, failure: RegistryError): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_SOURCE',
-    `cannot download ${what}: ${failure.message}`,
+    `cannot download ${subject}: ${failure.message}`,
     failure.isRateLimited
       ? 'the registry is rate-limiting requests: try again later to resume the download. To avoid the limit, configure credentials or a mirror in os.registries'
       : 'check the reference, credentials, CA and proxy (os.registries), and try again; muster then resumes the download',

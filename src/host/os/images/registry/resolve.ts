@@ -33,17 +33,19 @@ export async function resolveContainer(
     signal,
     ...(backoffMs === undefined ? {} : { backoffMs }),
   })
+
   const root = await blobs.root()
   const digest = sha256Hex(root)
   const document = parseDocument(root, blobs.name)
   if (document.kind === 'index') {
-    const images = document.manifests.flatMap(({ digest: of, platform }) =>
+    const images = document.manifests.flatMap(({ digest: manifestDigest, platform }) =>
       platform?.os === 'linux' && platform.architecture !== 'unknown'
-        ? [{ architecture: platform.architecture, digest: of.slice('sha256:'.length) }]
+        ? [{ architecture: platform.architecture, digest: manifestDigest.slice('sha256:'.length) }]
         : [],
     )
     return { digest, version: null, images }
   }
+
   const config = parseConfig(
     await blobs.document(document.manifest.config),
     `the configuration of ${blobs.name}`,
