@@ -1,4 +1,4 @@
-/** Stores the core's facts that have their own files, because earlier releases reject a state file with an unknown key. */
+/** Stores core state that needs its own files, because earlier releases reject a state file with an unknown key. */
 import { join } from 'node:path'
 import type { ZodType } from 'zod'
 import { bootstrapLevelsSchema } from '../../core/consensus/state.ts'

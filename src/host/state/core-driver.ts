@@ -76,6 +76,7 @@ import { dropSuperseded, refusalWhileDiskFull, saveUntilDone, unsavedCommand } f
 
 type NetworkSecret = Extract<Effect, { kind: 'network-secret' }>
 
+/** The side effects that the driver performs for the core: storage, network, and the specs of the components. */
 export interface CoreHost {
   /** Saves the durable state, and resolves after fsync. */
   save(durable: Durable): Promise<void>
@@ -83,33 +84,33 @@ export interface CoreHost {
   dial(peer: NodeId, addresses: readonly string[]): void
   publish(key: string, value: Uint8Array): void
   lookup(key: string): Promise<Uint8Array[]>
-  orderMesh(order: MeshOrder): void
-  orderDistribution(order: DistributionOrder): void
-  orderManifests(order: ManifestsOrder): void
-  orderAddress(order: AddressOrder): void
-  orderFailover(order: FailoverOrder): void
+  orderMesh(spec: MeshOrder): void
+  orderDistribution(spec: DistributionOrder): void
+  orderManifests(spec: ManifestsOrder): void
+  orderAddress(spec: AddressOrder): void
+  orderFailover(spec: FailoverOrder): void
   /** Resolves to true if the kubelet at this address does not respond within PROBE_MS. */
   isKubeletUnreachable(address: string): Promise<boolean>
   /** Asks Kubernetes which apps lack replicas. The list is null if Kubernetes does not answer. */
   shortApps(): Promise<Observation<Lacking>>
-  orderOs(order: OsOrder): void
-  orderServing(order: ServingOrder | null): void
+  orderOs(spec: OsOrder): void
+  orderServing(spec: ServingOrder | null): void
   /**
    * Runs this machine's part of `muster run --all`, which executes a command on every machine as a rollout. A null
-   * `order` means that this machine's rollout step is over.
+   * `spec` means that this machine's rollout step is over.
    */
-  orderGuardedCommand(order: GuardedCommandOrder | null): void
+  orderGuardedCommand(spec: GuardedCommandOrder | null): void
   /** Watches the process of a `muster run` command, and notifies the core state machine when the process has exited. */
   watchGuardedCommand(process: string): void
   /** Saves the hardware IDs, so that the next start can detect that the disk was moved to another machine. */
-  keepSigns(signs: HardwareIds): void
+  keepSigns(hardwareIds: HardwareIds): void
   saveDowntime(downtime: SavedDowntime): void
   saveReachedMembers(reached: ReachedMembers): void
   saveBootstrapLevels(levels: BootstrapLevels): Promise<void>
   /** Blocks connections with revoked peers. Each call replaces the previous list. */
   shun(peers: readonly NodeId[]): void
   /** Switches the network to a new secret after a token rotation. */
-  renewNetwork(made: Omit<NetworkSecret, 'kind'>): void
+  renewNetwork(secret: Omit<NetworkSecret, 'kind'>): void
   /** Returns the host's problems that the core state machine does not already know about. */
   problems(): readonly HostProblem[]
   readonly log: WriteLog
@@ -119,6 +120,7 @@ export interface CoreHost {
   failed(error: unknown): void
 }
 
+/** The interface through which the rest of the daemon sends events to the core state machine and reads its state. */
 export interface CoreDriver {
   handle(event: Event): void
   receive(from: NodeId, bytes: Uint8Array): void
@@ -153,11 +155,11 @@ export interface CoreDriver {
   mayDrainForReset(): boolean
   /** Submits a command to the cluster. The promise resolves within a bounded time. */
   command(command: Command, by: CommandIssuer): Promise<CommandAnswer>
-  beginGuardedCommand(errand: GuardedCommandBegin): Promise<CommandAnswer>
+  beginGuardedCommand(guardedCommand: GuardedCommandBegin): Promise<CommandAnswer>
   /** Prepares disaster recovery: finds the surviving machines and proposes a new cluster generation. */
   survey(from: string | null, by: Pick<CommandIssuer, 'who' | 'why'>): Promise<RecoverySurvey>
-  /** Confirms the disaster recovery that `survey` proposed. `era` is the digest of the proposed cluster generation. */
-  recover(era: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer>
+  /** Confirms the disaster recovery that `survey` proposed. `generation` is the digest of the proposed generation. */
+  recover(generation: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer>
   /** Asks to leave the cluster. Resolves once this node has been removed from the plan, or after a timeout. */
   leaveCluster(): Promise<void>
   /**
@@ -176,21 +178,21 @@ export type GuardedCommandBegin = Omit<CommandStartRequest, 'kind' | 'request'>
 /** The longest time that the state machine's event loop sleeps. Without a cap, setTimeout could overflow (2^31 ms). */
 const SLEEP_MAX_MS = 60_000
 /** How long a status document is cached. */
-const STATUS_CACHE_MS = 50
+const STATUS_CACHE_TTL_MS = 50
 /** A timer that fires this many milliseconds late indicates that the process was suspended or busy. */
-const LATE_MS = 100
+const STALL_THRESHOLD_MS = 100
 /** The timeout for leaving the cluster, enough for one round trip and two disk writes even on slow SD cards. */
-const LEAVE_MS = 5_000
-const LEAVE_POLL_MS = 50
+const LEAVE_TIMEOUT_MS = 5_000
+const LEAVE_POLL_INTERVAL_MS = 50
 /** How many events the state machine handles per disk write. Replies wait for that write, so this bounds latency. */
-const BATCH_MAX = 256
+const BATCH_EVENTS_MAX = 256
 
-const STOPPED = no(
+const STOPPED_ANSWER = no(
   'the daemon stopped before it responded',
   'the command may still have been carried out: see `muster history`',
 )
 
-const UNSURVEYED: RecoverySurvey = {
+const STOPPED_SURVEY: RecoverySurvey = {
   era: null,
   nodes: [],
   proposal: null,
@@ -203,29 +205,31 @@ const UNSURVEYED: RecoverySurvey = {
 const clock = (): Millis => millis(Math.round(performance.now()))
 
 /** Wall clock changes smaller than this are ignored, so that displayed times do not flicker. */
-const CLOCK_SET_MS = 1_000
+const CLOCK_JUMP_THRESHOLD_MS = 1_000
 
 /**
  * Updates the offset between the monotonic and the wall clock after the wall clock has jumped. Otherwise, on a machine
  * without an RTC battery, events from before the first time sync would appear to be years old.
  */
-function noteWallClock(state: NodeState): void {
+function updateWallOffset(state: NodeState): void {
   const wallOffsetMs = Date.now() - clock()
-  if (Math.abs(wallOffsetMs - state.wallOffsetMs) >= CLOCK_SET_MS) state.wallOffsetMs = wallOffsetMs
+  if (Math.abs(wallOffsetMs - state.wallOffsetMs) >= CLOCK_JUMP_THRESHOLD_MS)
+    state.wallOffsetMs = wallOffsetMs
 }
 
 /** Builds the document for `muster status`. Unexpected exceptions in the daemon are listed in it as problems. */
 function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostProblem[]): StatusDocument {
   const now = clock()
   const status = statusOf(state, now, { problems, onBug: bugs.note })
-  const found = bugs.problems()
-  noteHostProblems(state.since, [...problems, ...found], now)
-  const shown = found.map((problem) => shownProblem(state, problem, now, bugs.note))
-  return { ...status, problems: [...status.problems, ...shown] }
+
+  const bugProblems = bugs.problems()
+  noteHostProblems(state.since, [...problems, ...bugProblems], now)
+  const displayedBugs = bugProblems.map((problem) => shownProblem(state, problem, now, bugs.note))
+  return { ...status, problems: [...status.problems, ...displayedBugs] }
 }
 
-export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeStart): CoreDriver {
-  const first = start(crypto, clock(), given)
+export function startCoreDriver(crypto: Crypto, machine: CoreHost, startOptions: NodeStart): CoreDriver {
+  const first = start(crypto, clock(), startOptions)
   const { state } = first
   // If the saved state has a rotated network token, apply it now, ahead of the asynchronous event loop. The daemon
   // starts libp2p right after this function returns, and would otherwise use the old token.
@@ -267,7 +271,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
 
   const ask = (eventOf: (request: string) => Event): Promise<CommandAnswer> =>
     new Promise((resolve) => {
-      if (!running) return resolve(STOPPED)
+      if (!running) return resolve(STOPPED_ANSWER)
       if (storeProblem !== null) {
         return resolve({ ok: false, ...refusalWhileDiskFull(storeProblem), later: true })
       }
@@ -291,8 +295,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       const effects: Effect[] = []
       const now = clock()
       trackHostProblems(now)
-      noteWallClock(state)
-      const batch = queue.splice(0, BATCH_MAX)
+      updateWallOffset(state)
+      const batch = queue.splice(0, BATCH_EVENTS_MAX)
       shown = null
       for (const [i, event] of batch.entries()) {
         effects.push(...step(crypto, state, now, event, i < batch.length - 1))
@@ -312,7 +316,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
         clearTimeout(timer)
         // Waking up late means that this process was stalled, so peers' replies may be waiting unread in its sockets.
         // Let Node process I/O first. Otherwise the state machine would time out peers that did reply.
-        if (clock() - at < LATE_MS) resolve()
+        if (clock() - at < STALL_THRESHOLD_MS) resolve()
         else setImmediate(resolve)
       }
 
@@ -341,11 +345,11 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       if (storeProblem === null) machine.log('error', 'store.failed', { message: problem.message })
       machine.count('store.failed')
       storeProblem = problem
-      answerAll(unsavedCommand(problem), { ...UNSURVEYED, refused: refusalWhileDiskFull(problem) })
+      answerAll(unsavedCommand(problem), { ...STOPPED_SURVEY, refused: refusalWhileDiskFull(problem) })
       trackHostProblems(clock())
       const step = { now: clock(), crypto, state, effects: [], dirty: false }
-      const order = rollbackWhileDiskFull(step, since, queue)
-      if (order !== null) machine.orderOs(order)
+      const spec = rollbackWhileDiskFull(step, since, queue)
+      if (spec !== null) machine.orderOs(spec)
     })
     if (storeProblem === null || !running) return
     machine.log('info', 'store.recovered', {})
@@ -445,9 +449,9 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     }
   }
 
-  const lookUp = async (era: Digest): Promise<void> => {
+  const lookUp = async (generation: Digest): Promise<void> => {
     try {
-      const values = await machine.lookup(leaderRecordKey(era))
+      const values = await machine.lookup(leaderRecordKey(generation))
       const records = values
         .map(decodeLeaderRecord)
         .filter((record): record is LeaderRecord => record !== null)
@@ -481,8 +485,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     },
     status: () => {
       const now = clock()
-      if (shown !== null && now - shown.at < STATUS_CACHE_MS) return shown.status
-      noteWallClock(state)
+      if (shown !== null && now - shown.at < STATUS_CACHE_TTL_MS) return shown.status
+      updateWallOffset(state)
       shown = { at: now, status: statusWithBugs(state, bugs, hostProblems()) }
       return shown.status
     },
@@ -517,13 +521,15 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       return plan !== null && isServer(plan, id)
     },
     command: (command, by) => ask((request) => ({ kind: 'command', request, command, ...by })),
-    beginGuardedCommand: (errand) => ask((request) => ({ kind: 'errand.begin', request, ...errand })),
-    recover: (era, operator) => ask((request) => ({ kind: 'recover', request, era, operator })),
+    beginGuardedCommand: (guardedCommand) =>
+      ask((request) => ({ kind: 'errand.begin', request, ...guardedCommand })),
+    recover: (generation, operator) =>
+      ask((request) => ({ kind: 'recover', request, era: generation, operator })),
     survey: (from, { who, why }) =>
       new Promise((resolve) => {
-        if (!running) return resolve(UNSURVEYED)
+        if (!running) return resolve(STOPPED_SURVEY)
         if (storeProblem !== null) {
-          return resolve({ ...UNSURVEYED, refused: refusalWhileDiskFull(storeProblem) })
+          return resolve({ ...STOPPED_SURVEY, refused: refusalWhileDiskFull(storeProblem) })
         }
         requests += 1
         const request = String(requests)
@@ -533,9 +539,9 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     leaveCluster: async () => {
       if (!mayLeave(state, clock())) return
       handle({ kind: 'leave' })
-      const until = clock() + LEAVE_MS
+      const until = clock() + LEAVE_TIMEOUT_MS
       while (running && departureOf(state) === undefined && clock() < until) {
-        await new Promise((resolve) => setTimeout(resolve, LEAVE_POLL_MS))
+        await new Promise((resolve) => setTimeout(resolve, LEAVE_POLL_INTERVAL_MS))
       }
     },
     resetMark: () => {
@@ -547,7 +553,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       running = false
       wake?.()
       await finished
-      answerAll(STOPPED, UNSURVEYED)
+      answerAll(STOPPED_ANSWER, STOPPED_SURVEY)
     },
   }
 }
@@ -556,10 +562,11 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
  * Starts a read-only CoreDriver for a node that has lost its saved state and therefore must not vote (rule 2 of
  * docs/protocol.md). The driver serves the status and refuses commands.
  */
-export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart): CoreDriver {
-  const { state } = start(crypto, clock(), given)
-  const refused = given.damaged ?? { message: STOPPED.message, hint: '' }
-  const answer = no(refused.message, refused.hint)
+export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, startOptions: NodeStart): CoreDriver {
+  const { state } = start(crypto, clock(), startOptions)
+  const refusal = startOptions.damaged ?? { message: STOPPED_ANSWER.message, hint: '' }
+  const answer = no(refusal.message, refusal.hint)
+
   return {
     handle: () => undefined,
     receive: () => undefined,
@@ -577,9 +584,9 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     previewDeparture: () => ({ machines: [], busy: null }),
     mayDrainForReset: () => false,
     mayHaveManifests: () => false,
-    beginGuardedCommand: async () => STOPPED,
+    beginGuardedCommand: async () => STOPPED_ANSWER,
     command: async () => answer,
-    survey: async () => ({ ...UNSURVEYED, refused }),
+    survey: async () => ({ ...STOPPED_SURVEY, refused: refusal }),
     recover: async () => answer,
     leaveCluster: async () => undefined,
     resetMark: () => null,

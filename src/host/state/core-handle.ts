@@ -6,21 +6,21 @@ import type { CoreDriver } from './core-driver.ts'
 
 export class CoreHandle {
   readonly #initialSettings: ClusterSettings
-  readonly #queued: Event[] = []
+  readonly #queuedEvents: Event[] = []
   #driver: CoreDriver | null = null
 
-  constructor(first: ClusterSettings) {
-    this.#initialSettings = first
+  constructor(initialSettings: ClusterSettings) {
+    this.#initialSettings = initialSettings
   }
 
   readonly report = (event: Event): void => {
-    if (this.#driver === null) this.#queued.push(event)
+    if (this.#driver === null) this.#queuedEvents.push(event)
     else this.#driver.handle(event)
   }
 
   start(driver: CoreDriver): void {
     this.#driver = driver
-    for (const event of this.#queued.splice(0)) driver.handle(event)
+    for (const event of this.#queuedEvents.splice(0)) driver.handle(event)
   }
 
   get driver(): CoreDriver {
@@ -28,6 +28,7 @@ export class CoreHandle {
     return this.#driver
   }
 
+  /** Returns the settings in the committed plan, or null before the core has started or has a plan. */
   planned(): ReturnType<CoreDriver['settings']> {
     return this.#driver?.settings() ?? null
   }

@@ -11,7 +11,7 @@ import type { Event } from '../../core/events.ts'
 import { type CommandAnswer, no } from '../../core/plan/commands.ts'
 
 /** The retry interval for saving the state, so that the daemon resumes soon after an operator frees space. */
-const SAVE_RETRY_MS = 1_000
+const SAVE_RETRY_DELAY_MS = 1_000
 
 /** Saves the node's state, retrying until the save succeeds or the daemon stops. */
 export async function saveUntilDone(
@@ -25,7 +25,7 @@ export async function saveUntilDone(
     } catch (error) {
       const hint = error instanceof HintedError ? error.hint : 'check `dmesg` for disk errors'
       onError({ code: 'store.failed', severity: 'error', message: errorText(error), hint })
-      await sleep(SAVE_RETRY_MS)
+      await sleep(SAVE_RETRY_DELAY_MS)
     }
   }
 }
@@ -51,13 +51,13 @@ export const unsavedCommand = ({ message, hint }: HostProblem): CommandAnswer =>
  * so its queue would otherwise grow without limit.
  */
 export function dropSuperseded(queue: Event[], newer: Event): void {
-  const subject = subjectOf(newer)
-  const at = subject === null ? -1 : queue.findIndex((each) => subjectOf(each) === subject)
-  if (at >= 0) queue.splice(at, 1)
+  const key = deduplicationKeyOf(newer)
+  const index = key === null ? -1 : queue.findIndex((queuedEvent) => deduplicationKeyOf(queuedEvent) === key)
+  if (index >= 0) queue.splice(index, 1)
 }
 
 /** Returns a deduplication key: an event supersedes queued events with the same key. Null means never supersede. */
-function subjectOf(event: Event): string | null {
+function deduplicationKeyOf(event: Event): string | null {
   switch (event.kind) {
     case 'connected':
     case 'disconnected':

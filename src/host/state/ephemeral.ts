@@ -8,29 +8,40 @@ import { mountOf, parseMountInfo, withoutLinks } from '../base/files/mounts.ts'
 import { readTextOrNull } from '../base/files/read.ts'
 
 /** The marker files of the Kairos boot modes that have no persistent storage. */
-const MODES: readonly (readonly [file: string, what: string])[] = [
+const EPHEMERAL_BOOT_MODES: readonly (readonly [file: string, what: string])[] = [
   ['run/cos/live_mode', 'this is a live system'],
   ['run/cos/recovery_mode', 'this is the recovery system'],
   ['run/cos/uki_install_mode', 'this is an installer'],
   ['run/cos/autoreset_mode', 'this is a reset'],
 ]
-const VOLATILE: ReadonlySet<string> = new Set(['tmpfs', 'ramfs', 'rootfs', 'devtmpfs', 'squashfs', 'iso9660'])
+const VOLATILE_FILE_SYSTEMS: ReadonlySet<string> = new Set([
+  'tmpfs',
+  'ramfs',
+  'rootfs',
+  'devtmpfs',
+  'squashfs',
+  'iso9660',
+])
 const LIVE_BOOT = /(^|\s)(boot=(live|casper)|rd\.live\.image|rd\.live\.dir=\S+|root=live:\S+)(\s|$)/
 
+/** Returns why a reboot would erase the directory, or null if it is on persistent storage. */
 export function whyEphemeral(directory: string, root = '/'): string | null {
-  for (const [file, what] of MODES) if (existsSync(join(root, file))) return what
+  for (const [file, reason] of EPHEMERAL_BOOT_MODES) if (existsSync(join(root, file))) return reason
+
   const mounts = parseMountInfo(readTextOrNull(join(root, 'proc/self/mountinfo')) ?? '')
   const mount = mountOf(mounts, withoutLinks(directory))
   if (mount === null) return null
-  if (VOLATILE.has(mount.type)) return `${mount.point} is a ${mount.type}`
+  if (VOLATILE_FILE_SYSTEMS.has(mount.type)) return `${mount.point} is a ${mount.type}`
+
   if (mount.type !== 'overlay') return null
   if (LIVE_BOOT.test(readTextOrNull(join(root, 'proc/cmdline')) ?? '')) {
     return `${mount.point} is the overlay of a live system`
   }
-  const upper = mount.upper === null ? null : mountOf(mounts, mount.upper)
+
+  const upperMount = mount.upper === null ? null : mountOf(mounts, mount.upper)
   // An overlay file system loses its data at reboot if its upper directory is in memory. If that directory's mount is
   // not visible, as in a container, assume that it is on disk.
-  return upper !== null && upper.point !== '/' && VOLATILE.has(upper.type)
-    ? `${mount.point} is an overlay whose changes are kept in a ${upper.type}`
+  return upperMount !== null && upperMount.point !== '/' && VOLATILE_FILE_SYSTEMS.has(upperMount.type)
+    ? `${mount.point} is an overlay whose changes are kept in a ${upperMount.type}`
     : null
 }

@@ -17,17 +17,19 @@ export async function takeLock(path: string): Promise<Lock> {
   } catch (error) {
     throw storeErrorOf(error, `cannot open the lock ${path}`)
   }
+
   try {
     if (!(await flock(fd))) {
-      const holder = readHolder(fd)
+      const holderPid = readHolderPid(fd)
       throw new StoreError(
         'MUSTER_E_STATE_IN_USE',
-        `the state directory is in use by another muster${holder === null ? '' : ` (process ${holder})`}`,
+        `the state directory is in use by another muster${holderPid === null ? '' : ` (process ${holderPid})`}`,
         '`muster status` shows the running daemon; stop it before you start another daemon, for example with `systemctl stop muster`',
-        { pid: holder },
+        { pid: holderPid },
       )
     }
-    writeHolder(fd)
+
+    writeHolderPid(fd)
     return { release: () => closeSync(fd) }
   } catch (error) {
     closeSync(fd)
@@ -50,6 +52,7 @@ async function flock(fd: number): Promise<boolean> {
       { cause: error },
     )
   }
+
   if (exitCode === 0) return true
   if (exitCode === 1) return false
   throw new StoreError(
@@ -60,14 +63,14 @@ async function flock(fd: number): Promise<boolean> {
 }
 
 /** Reads the lock holder's PID, which is used only in error messages. */
-function readHolder(fd: number): number | null {
+function readHolderPid(fd: number): number | null {
   const bytes = Buffer.alloc(16)
   const length = readSync(fd, bytes, 0, bytes.length, 0)
   const text = bytes.toString('latin1', 0, length).trim()
   return /^[0-9]{1,10}$/.test(text) ? Number(text) : null
 }
 
-function writeHolder(fd: number): void {
+function writeHolderPid(fd: number): void {
   try {
     ftruncateSync(fd)
     writeSync(fd, `${process.pid}\n`, 0)

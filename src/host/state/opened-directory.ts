@@ -26,13 +26,14 @@ export function openDirectory(directory: string, identityFile: string): OpenedDi
   return {
     path: `/proc/self/fd/${fd}`,
     isReplaced() {
-      const opened = fstatSync(fd, { bigint: true })
-      const found = statSync(directory, { bigint: true, throwIfNoEntry: false })
-      if (found?.dev !== opened.dev || found.ino !== opened.ino) return true
-      const current = readIdentity()
+      const openedStats = fstatSync(fd, { bigint: true })
+      const pathStats = statSync(directory, { bigint: true, throwIfNoEntry: false })
+      if (pathStats?.dev !== openedStats.dev || pathStats.ino !== openedStats.ino) return true
+
+      const currentIdentity = readIdentity()
       // A new node creates its identity after it has opened the directory.
-      identity ??= current
-      return current !== identity
+      identity ??= currentIdentity
+      return currentIdentity !== identity
     },
     close: () => closeSync(fd),
   }

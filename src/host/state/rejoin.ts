@@ -16,7 +16,7 @@ import { removeDurably, writeDurably } from '../base/files/durable-file.ts'
 
 export const CLUSTER_FILE = 'oem/muster-cluster'
 export const REJOIN_FILE = 'oem/muster-rejoin'
-const IN_STATE = 'rejoin'
+const STATE_REJOIN_FILE = 'rejoin'
 
 const rejoinSchema = z.object({
   /**
@@ -44,15 +44,17 @@ export async function rejoinToken(
   configured: Token,
   { root, stateDirectory, isNew }: Machine,
 ): Promise<Token | null> {
-  const left = join(root, REJOIN_FILE)
-  const own = join(stateDirectory, IN_STATE)
-  const given = isNew ? await readFile(left, 'utf8').catch(() => null) : null
-  if (given !== null) {
-    await writeDurably(own, given)
-    await removeDurably(left)
+  const resetCopyPath = join(root, REJOIN_FILE)
+  const statePath = join(stateDirectory, STATE_REJOIN_FILE)
+
+  const resetCopy = isNew ? await readFile(resetCopyPath, 'utf8').catch(() => null) : null
+  if (resetCopy !== null) {
+    await writeDurably(statePath, resetCopy)
+    await removeDurably(resetCopyPath)
   }
+
   try {
-    const { insteadOf, token } = rejoinSchema.parse(JSON.parse(await readFile(own, 'utf8')))
+    const { insteadOf, token } = rejoinSchema.parse(JSON.parse(await readFile(statePath, 'utf8')))
     return insteadOf === hashOf(configured) ? parseToken(token) : null
   } catch {
     return null

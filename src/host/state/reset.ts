@@ -12,35 +12,38 @@ import { IDENTITY_FILE, LOCK_FILE, STATE_FILE } from './store.ts'
 import { storeErrorOf } from './store-errors.ts'
 
 export interface ResetOutcome {
+  /** The backup directory, or null if there was nothing to move. */
   readonly aside: string | null
   readonly moved: readonly string[]
 }
 
 /**
  * Moves everything in the state directory into a backup subdirectory. It is safe to run again after an error.
- * @param before runs first, with the state directory locked. If it throws, nothing is moved.
+ * @param beforeMove runs first, with the state directory locked. If it throws, nothing is moved.
  */
 export async function resetDirectory(
   directory: string,
   now: Date = new Date(),
-  before: () => Promise<unknown> = async () => undefined,
+  beforeMove: () => Promise<unknown> = async () => undefined,
 ): Promise<ResetOutcome> {
-  const names = await contentOf(directory)
+  const names = await listMovableNames(directory)
   if (names.length === 0) return { aside: null, moved: [] }
+
   const lock = await takeLock(join(directory, LOCK_FILE))
   try {
-    await before()
-    const aside = join(directory, `${ASIDE}${now.toISOString().replaceAll(':', '-')}`)
-    await mkdir(aside, { mode: 0o700 })
-    const moved = await contentOf(directory)
+    await beforeMove()
+    const backupDirectory = join(directory, `${BACKUP_PREFIX}${now.toISOString().replaceAll(':', '-')}`)
+    await mkdir(backupDirectory, { mode: 0o700 })
+
+    const moved = await listMovableNames(directory)
     for (const name of moved) {
-      await rename(join(directory, name), join(aside, name))
+      await rename(join(directory, name), join(backupDirectory, name))
       // Fsync both directories after each rename, so that the renames reach the disk in order. A reset that a power cut
       // interrupts is safe only if the state file was moved first.
-      await syncDirectory(aside)
+      await syncDirectory(backupDirectory)
       await syncDirectory(directory)
     }
-    return { aside, moved }
+    return { aside: backupDirectory, moved }
   } catch (error) {
     throw storeErrorOf(error, `cannot move the content of ${directory} aside`)
   } finally {
@@ -48,15 +51,15 @@ export async function resetDirectory(
   }
 }
 
-const ASIDE = 'aside-'
+const BACKUP_PREFIX = 'aside-'
 
 /**
  * The files that `muster reset` moves first, in this order. Once the state file is gone, the daemon refuses to rejoin
  * the cluster with the remaining data, so an interrupted reset is safe.
  */
-const ORDER = [STATE_FILE, IDENTITY_FILE]
+const MOVED_FIRST = [STATE_FILE, IDENTITY_FILE]
 
-async function contentOf(directory: string): Promise<string[]> {
+async function listMovableNames(directory: string): Promise<string[]> {
   let names: string[]
   try {
     names = await readdir(directory)
@@ -64,6 +67,9 @@ async function contentOf(directory: string): Promise<string[]> {
     if (errorCode(error) === 'ENOENT') return []
     throw storeErrorOf(error, `cannot read the state directory ${directory}`)
   }
-  const rest = names.filter((name) => name !== LOCK_FILE && !name.startsWith(ASIDE) && !ORDER.includes(name))
-  return [...ORDER.filter((name) => names.includes(name)), ...rest.sort(compareText)]
+
+  const otherNames = names.filter(
+    (name) => name !== LOCK_FILE && !name.startsWith(BACKUP_PREFIX) && !MOVED_FIRST.includes(name),
+  )
+  return [...MOVED_FIRST.filter((name) => names.includes(name)), ...otherNames.sort(compareText)]
 }

@@ -14,18 +14,18 @@ import { writeDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
 import { bootId } from './identity/fingerprint.ts'
 
-const FILE = 'shutdown.json'
+const SHUTDOWN_FILE = 'shutdown.json'
 
 /** If the kernel provides no boot ID, each run of the daemon counts as a new boot. */
-const BOOT = bootId() ?? crypto.randomUUID()
+const BOOT_ID = bootId() ?? crypto.randomUUID()
 
-export const uptimeNow = (): Uptime => ({ boot: BOOT, now: Math.round(uptime() * 1_000) })
+export const uptimeNow = (): Uptime => ({ boot: BOOT_ID, now: Math.round(uptime() * 1_000) })
 
 /** Returns the shutdown record, adjusted to the current uptime, or null if the file is missing or damaged. */
-export function readShutdown(directory: string, at = uptimeNow()): ShutdownRecord | null {
-  const record = readJsonFile(join(directory, FILE), shutdownRecordSchema)
-  return record && recordAt(record, at)
+export function readShutdown(directory: string, now = uptimeNow()): ShutdownRecord | null {
+  const record = readJsonFile(join(directory, SHUTDOWN_FILE), shutdownRecordSchema)
+  return record && recordAt(record, now)
 }
 
 export const keepShutdown = (directory: string, record: ShutdownRecord): Promise<void> =>
-  writeDurably(join(directory, FILE), JSON.stringify(record))
+  writeDurably(join(directory, SHUTDOWN_FILE), JSON.stringify(record))

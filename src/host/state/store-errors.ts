@@ -33,15 +33,15 @@ export class StoreError extends HintedError<StoreErrorCode> {
   }
 }
 
-export function storeErrorOf(error: unknown, what: string): StoreError {
+export function storeErrorOf(error: unknown, context: string): StoreError {
   if (error instanceof StoreError) return error
   const errno = errorCode(error) ?? ''
-  const [code, hint] = causeOf(errno)
+  const [code, hint] = codeAndHintFor(errno)
   const reason = errorText(error)
-  return new StoreError(code, `${what}: ${reason}`, hint, { errno }, { cause: error })
+  return new StoreError(code, `${context}: ${reason}`, hint, { errno }, { cause: error })
 }
 
-function causeOf(errno: string): readonly [StoreErrorCode, string] {
+function codeAndHintFor(errno: string): readonly [StoreErrorCode, string] {
   switch (errno) {
     case 'ENOSPC':
     case 'EDQUOT':

@@ -72,50 +72,53 @@ export async function openStateStore<T>(directory: string, format: StateFormat<T
   } catch (error) {
     throw storeErrorOf(error, `cannot create the state directory ${directory}`)
   }
-  const held = new DisposableStack()
-  let opened: OpenedDirectory
+
+  const resources = new DisposableStack()
+  let openedDirectory: OpenedDirectory
   let loaded: LoadedState<T>
   try {
-    opened = openDirectory(directory, IDENTITY_FILE)
-    held.defer(opened.close)
+    openedDirectory = openDirectory(directory, IDENTITY_FILE)
+    resources.defer(openedDirectory.close)
     // The other components write their files by path.
-    held.defer(guardDirectory(directory, () => requireInPlace(directory, opened)))
-    held.defer((await takeLock(join(directory, LOCK_FILE))).release)
-    loaded = await readState(directory, opened, format)
-    requireInPlace(directory, opened)
+    resources.defer(guardDirectory(directory, () => requireInPlace(directory, openedDirectory)))
+    resources.defer((await takeLock(join(directory, LOCK_FILE))).release)
+    loaded = await readState(directory, openedDirectory, format)
+    requireInPlace(directory, openedDirectory)
   } catch (error) {
-    held.dispose()
+    resources.dispose()
     throw storeErrorOf(error, `cannot use the state directory ${directory}`)
   }
 
   const path = join(directory, STATE_FILE)
-  const writes = new SerialQueue()
-  let closed = false
+  const writeQueue = new SerialQueue()
+  let isClosed = false
+
   return {
     directory,
     load: () => loaded,
     async save(value) {
-      if (closed) throw closedError(directory)
+      if (isClosed) throw closedError(directory)
       if (loaded.kind === 'damaged') throw damagedError(loaded)
+
       const body = encode(value)
       checkReadable(format, body, path)
       const bytes = envelop(MAGIC, format.versionOf?.(value) ?? format.version, body)
-      await writes.run(() => writeFileIn(directory, opened, STATE_FILE, bytes))
+      await writeQueue.run(() => writeFileIn(directory, openedDirectory, STATE_FILE, bytes))
     },
-    saveIdentity: (bytes) => writeFileIn(directory, opened, IDENTITY_FILE, bytes),
+    saveIdentity: (bytes) => writeFileIn(directory, openedDirectory, IDENTITY_FILE, bytes),
     holdsOtherState() {
       try {
-        return opened.isReplaced() && existsSync(join(directory, IDENTITY_FILE))
+        return openedDirectory.isReplaced() && existsSync(join(directory, IDENTITY_FILE))
       } catch {
         // The next save reports a failing disk.
         return false
       }
     },
     async close() {
-      if (closed) return
-      closed = true
-      await writes.idle()
-      held.dispose()
+      if (isClosed) return
+      isClosed = true
+      await writeQueue.idle()
+      resources.dispose()
     },
   }
 }
@@ -143,8 +146,8 @@ const closedError = (directory: string): StoreError =>
     'start muster again',
   )
 
-function requireInPlace(directory: string, opened: OpenedDirectory): void {
-  if (!opened.isReplaced()) return
+function requireInPlace(directory: string, openedDirectory: OpenedDirectory): void {
+  if (!openedDirectory.isReplaced()) return
   throw new StoreError(
     'MUSTER_E_STATE_REPLACED',
     `the state directory ${directory} was unmounted, covered by a mount, deleted or replaced after muster opened it`,
@@ -154,15 +157,15 @@ function requireInPlace(directory: string, opened: OpenedDirectory): void {
 
 async function writeFileIn(
   directory: string,
-  opened: OpenedDirectory,
+  openedDirectory: OpenedDirectory,
   name: string,
   bytes: Uint8Array,
 ): Promise<void> {
   try {
-    requireInPlace(directory, opened)
-    await writeDurably(join(opened.path, name), bytes)
+    requireInPlace(directory, openedDirectory)
+    await writeDurably(join(openedDirectory.path, name), bytes)
     // A write must not count if the next start would not find it.
-    requireInPlace(directory, opened)
+    requireInPlace(directory, openedDirectory)
   } catch (error) {
     throw storeErrorOf(error, `cannot save the ${name} to ${join(directory, name)}`)
   }
@@ -170,74 +173,89 @@ async function writeFileIn(
 
 async function readState<T>(
   directory: string,
-  opened: OpenedDirectory,
+  openedDirectory: OpenedDirectory,
   format: StateFormat<T>,
 ): Promise<LoadedState<T>> {
   const path = join(directory, STATE_FILE)
   await rm(temporaryPath(path), { force: true })
+
   const bytes = await readIfThere(path)
-  if (bytes === null) return await begin(directory, opened)
-  if (bytes === 'too-large') return await setAside(path, 'it is too large')
+  if (bytes === null) return await loadWithoutStateFile(directory, openedDirectory)
+  if (bytes === 'too-large') return await quarantineStateFile(path, 'it is too large')
+
   const envelope = openEnvelope(MAGIC, format.version, bytes)
   if (envelope.kind === 'newer') throw newerError(path, envelope.version, format.version)
-  if (envelope.kind === 'damaged') return await setAside(path, envelope.what)
+  if (envelope.kind === 'damaged') return await quarantineStateFile(path, envelope.what)
   if (envelope.body.length === 0) return { kind: 'fresh' }
+
   try {
     return { kind: 'state', value: format.parse(decode(envelope.body)), version: envelope.version }
   } catch (error) {
     const reason = errorText(error)
-    return await setAside(path, `its checksum is right, but its content is invalid (${reason.slice(0, 300)})`)
+    return await quarantineStateFile(
+      path,
+      `its checksum is right, but its content is invalid (${reason.slice(0, 300)})`,
+    )
   }
 }
 
-async function begin<T>(directory: string, opened: OpenedDirectory): Promise<LoadedState<T>> {
+/** Creates an empty state file for a new node. If the node has an identity, reports its state as lost instead. */
+async function loadWithoutStateFile<T>(
+  directory: string,
+  openedDirectory: OpenedDirectory,
+): Promise<LoadedState<T>> {
   const path = join(directory, STATE_FILE)
   const names = await readdir(directory)
   if (!names.includes(IDENTITY_FILE)) {
-    await writeFileIn(directory, opened, STATE_FILE, envelop(MAGIC, 1, new Uint8Array()))
+    await writeFileIn(directory, openedDirectory, STATE_FILE, envelop(MAGIC, 1, new Uint8Array()))
     return { kind: 'fresh' }
   }
-  const kept = names
-    .filter((name) => name.startsWith(`${STATE_FILE}.${DAMAGED}`))
+
+  const quarantinedName = names
+    .filter((name) => name.startsWith(`${STATE_FILE}.${DAMAGED_PREFIX}`))
     .sort(compareText)
     .at(-1)
-  const keptAs = kept === undefined ? null : join(directory, kept)
-  const what = `${path} is missing, although this node has an identity: its earlier consensus votes are unknown`
+  const keptAs = quarantinedName === undefined ? null : join(directory, quarantinedName)
+  const missingMessage = `${path} is missing, although this node has an identity: its earlier consensus votes are unknown`
   return {
     kind: 'damaged',
-    what: keptAs === null ? what : `${what}; a state that could not be read is kept as ${keptAs}`,
+    what:
+      keptAs === null
+        ? missingMessage
+        : `${missingMessage}; a state that could not be read is kept as ${keptAs}`,
     keptAs,
-    hint: LOST_HINT,
+    hint: LOST_STATE_HINT,
   }
 }
 
-const DAMAGED = 'damaged-'
-const LOST_HINT =
+const DAMAGED_PREFIX = 'damaged-'
+const LOST_STATE_HINT =
   'run `muster reset` to start again as a new node. Do not restore an older copy of the state, because the node could then vote twice in one election'
 
-async function setAside<T>(path: string, what: string): Promise<LoadedState<T>> {
-  const keptAs = `${path}.${DAMAGED}${new Date().toISOString().replaceAll(':', '-')}`
+async function quarantineStateFile<T>(path: string, reason: string): Promise<LoadedState<T>> {
+  const keptAs = `${path}.${DAMAGED_PREFIX}${new Date().toISOString().replaceAll(':', '-')}`
   await rename(path, keptAs)
   await syncDirectory(dirname(path))
+
   return {
     kind: 'damaged',
-    what: `${path} cannot be read: ${what}; it is kept as ${keptAs}`,
+    what: `${path} cannot be read: ${reason}; it is kept as ${keptAs}`,
     keptAs,
-    hint: LOST_HINT,
+    hint: LOST_STATE_HINT,
   }
 }
 
-const newerError = (path: string, written: number, known: number): StoreError =>
+const newerError = (path: string, fileVersion: number, supportedVersion: number): StoreError =>
   new StoreError(
     'MUSTER_E_STATE_NEWER',
-    `${path} has version ${written}, but this muster only supports versions up to ${known}; the file was not modified`,
+    `${path} has version ${fileVersion}, but this muster only supports versions up to ${supportedVersion}; the file was not modified`,
     'start the newer muster that wrote the file',
-    { written, known },
+    { written: fileVersion, known: supportedVersion },
   )
 
 /** Reads a file. Returns null only if the file does not exist, and throws on any other error. */
 export async function readIfThere(path: string): Promise<Uint8Array | 'too-large' | null> {
-  const found = await nullIfMissing(stat(path))
-  if (found === null) return null
-  return found.size > FILE_MAX ? 'too-large' : await nullIfMissing(readFile(path))
+  const stats = await nullIfMissing(stat(path))
+  if (stats === null) return null
+  return stats.size > FILE_MAX ? 'too-large' : await nullIfMissing(readFile(path))
 }

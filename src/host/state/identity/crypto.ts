@@ -27,20 +27,20 @@ import { publicKeyOf } from './peer-id.ts'
 
 export function createCrypto(identity: Identity): Crypto {
   const signingKey = signingKeyOf(identity)
-  const { publicKey: ownSealKey } = identity.sealKey
+  const { publicKey: localSealKey } = identity.sealKey
   const openingKey = x25519PrivateKey(identity.sealKey.privateKey.reveal())
-  const keyOf = publicKeyCache()
+  const cachedPublicKeyOf = publicKeyCache()
 
   return {
     hash: (data) => digest(hash('sha256', bytesOf(data), 'hex')),
     sign: (data) => sign(null, bytesOf(data), signingKey),
     verify(signer, data, signature) {
       if (signature.length !== SIGNATURE_LENGTH) return false
-      const key = keyOf(signer)
+      const key = cachedPublicKeyOf(signer)
       return key !== null && verify(null, bytesOf(data), key, signature)
     },
     seal: (sealKey, context, plaintext, entropy) => seal(sealKey, context, plaintext, entropy),
-    open: (context, sealed) => open(openingKey, ownSealKey, context, sealed),
+    open: (context, sealed) => open(openingKey, localSealKey, context, sealed),
   }
 }
 
@@ -52,15 +52,15 @@ const KEY_LENGTH = 32
 const NONCE_LENGTH = 12
 const TAG_LENGTH = 16
 /** How many parsed node public keys are cached for signature verification. */
-const KEYS_MAX = 2_048
+const CACHED_KEYS_MAX = 2_048
 
 function publicKeyCache(): (id: NodeId) => KeyObject | null {
   const keys = new Map<NodeId, KeyObject>()
   return (id) => {
-    const known = keys.get(id)
-    const key = known ?? publicKeyOf(id)
+    const cachedKey = keys.get(id)
+    const key = cachedKey ?? publicKeyOf(id)
     if (key === null) return null
-    setBounded(keys, id, key, KEYS_MAX)
+    setBounded(keys, id, key, CACHED_KEYS_MAX)
     return key
   }
 }
@@ -71,12 +71,14 @@ function publicKeyCache(): (id: NodeId) => KeyObject | null {
  */
 function seal(sealKey: Uint8Array, context: string, plaintext: Uint8Array, entropy: Uint8Array): Uint8Array {
   if (entropy.length !== KEY_LENGTH) throw new RangeError(`entropy is 32 bytes, not ${entropy.length}`)
+
   const ephemeral = x25519PrivateKey(
     Buffer.from(hkdfSync('sha256', entropy, '', 'muster seal ephemeral 1', 32)),
   )
   const ephemeralPublic = rawPublicKey(ephemeral)
-  const keys = agree(ephemeral, sealKey, ephemeralPublic, sealKey)
+  const keys = deriveCipherKeys(ephemeral, sealKey, ephemeralPublic, sealKey)
   if (keys === null) return new Uint8Array()
+
   const cipher = createCipheriv('chacha20-poly1305', keys.key, keys.nonce, { authTagLength: TAG_LENGTH })
   cipher.setAAD(Buffer.from(context, 'utf8'), { plaintextLength: plaintext.length })
   const ciphertext = Buffer.concat([cipher.update(plaintext), cipher.final()])
@@ -84,19 +86,22 @@ function seal(sealKey: Uint8Array, context: string, plaintext: Uint8Array, entro
 }
 
 function open(
-  ownKey: KeyObject,
-  ownPublic: Uint8Array,
+  localPrivateKey: KeyObject,
+  localPublicKey: Uint8Array,
   context: string,
   sealed: Uint8Array,
 ): Uint8Array | null {
   if (sealed.length < KEY_LENGTH + TAG_LENGTH) return null
+
   const ephemeralPublic = sealed.subarray(0, KEY_LENGTH)
-  const keys = agree(ownKey, ephemeralPublic, ephemeralPublic, ownPublic)
+  const keys = deriveCipherKeys(localPrivateKey, ephemeralPublic, ephemeralPublic, localPublicKey)
   if (keys === null) return null
+
   const cipher = createDecipheriv('chacha20-poly1305', keys.key, keys.nonce, { authTagLength: TAG_LENGTH })
   const ciphertext = sealed.subarray(KEY_LENGTH, sealed.length - TAG_LENGTH)
   cipher.setAAD(Buffer.from(context, 'utf8'), { plaintextLength: ciphertext.length })
   cipher.setAuthTag(sealed.subarray(sealed.length - TAG_LENGTH))
+
   try {
     return new Uint8Array(Buffer.concat([cipher.update(ciphertext), cipher.final()]))
   } catch {
@@ -104,25 +109,29 @@ function open(
   }
 }
 
-function agree(
-  own: KeyObject,
-  other: Uint8Array,
+function deriveCipherKeys(
+  privateKey: KeyObject,
+  peerPublicKey: Uint8Array,
   ephemeral: Uint8Array,
   recipient: Uint8Array,
 ): { readonly key: Uint8Array; readonly nonce: Uint8Array } | null {
-  if (other.length !== KEY_LENGTH) return null
-  let shared: Uint8Array
+  if (peerPublicKey.length !== KEY_LENGTH) return null
+
+  let sharedSecret: Uint8Array
   try {
-    shared = diffieHellman({ privateKey: own, publicKey: x25519Key(other) })
+    sharedSecret = diffieHellman({ privateKey, publicKey: importX25519PublicKey(peerPublicKey) })
   } catch {
     return null
   }
+
   const salt = Buffer.concat([ephemeral, recipient])
-  const okm = Buffer.from(hkdfSync('sha256', shared, salt, 'muster seal 1', KEY_LENGTH + NONCE_LENGTH))
-  return { key: okm.subarray(0, KEY_LENGTH), nonce: okm.subarray(KEY_LENGTH) }
+  const keyMaterial = Buffer.from(
+    hkdfSync('sha256', sharedSecret, salt, 'muster seal 1', KEY_LENGTH + NONCE_LENGTH),
+  )
+  return { key: keyMaterial.subarray(0, KEY_LENGTH), nonce: keyMaterial.subarray(KEY_LENGTH) }
 }
 
-const x25519Key = (raw: Uint8Array): KeyObject =>
+const importX25519PublicKey = (raw: Uint8Array): KeyObject =>
   createPublicKey({
     key: { kty: 'OKP', crv: 'X25519', x: Buffer.from(raw).toString('base64url') },
     format: 'jwk',

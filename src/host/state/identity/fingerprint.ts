@@ -11,7 +11,7 @@ import { type Digest, digest } from '../../../core/base/ids.ts'
 import { HARDWARE_IDS_MAX, type HardwareIds } from '../../../core/membership/hardware-ids.ts'
 import { readDirectoryOrEmpty, readTextOrNull } from '../../base/files/read.ts'
 
-const BOOT_FILE = 'proc/sys/kernel/random/boot_id'
+const BOOT_ID_FILE = 'proc/sys/kernel/random/boot_id'
 const DMI_FILE = 'sys/class/dmi/id/product_uuid'
 const MACHINE_ID_FILES = ['etc/machine-id', 'var/lib/dbus/machine-id']
 
@@ -28,10 +28,11 @@ const VENDOR_DEFAULTS: ReadonlySet<string> = new Set([
 
 export function machineFingerprint(root = '/'): Digest | null {
   const dmi = dmiUuid(root)
-  if (dmi !== null) return isDefault(dmi) ? null : fingerprintOf('dmi', dmi)
+  if (dmi !== null) return isPlaceholder(dmi) ? null : fingerprintOf('dmi', dmi)
+
   for (const file of MACHINE_ID_FILES) {
     const id = readLine(join(root, file))
-    if (id !== null && /^[0-9a-f]{32}$/.test(id) && !isDefault(id)) return fingerprintOf('machine-id', id)
+    if (id !== null && /^[0-9a-f]{32}$/.test(id) && !isPlaceholder(id)) return fingerprintOf('machine-id', id)
   }
   return null
 }
@@ -51,9 +52,10 @@ const inOtherByteOrder = (uuid: string): string =>
 /** @param knownBoard the stored board ID, which is preferred if the board has several, as after it has gained DMI */
 export function machineHardwareIds(root = '/', knownBoard: Digest | null = null): HardwareIds {
   const uuid = dmiUuid(root)
-  const uuids = uuid === null || isDefault(uuid) ? [] : [uuid, inOtherByteOrder(uuid)]
+  const uuids = uuid === null || isPlaceholder(uuid) ? [] : [uuid, inOtherByteOrder(uuid)]
   const serials = BOARD_FILES.flatMap((file) => readLine(join(root, file)) ?? []).filter(isSerial)
   const boards = [...uuids, ...serials].map((id) => fingerprintOf('board', id))
+
   return {
     board: boards.find((id) => id === knownBoard) ?? boards[0] ?? null,
     networks: hardwareIdsIn(root, 'sys/class/net', ['address'], (name) =>
@@ -72,21 +74,21 @@ function hardwareIdsIn(
   root: string,
   directory: string,
   files: readonly string[],
-  isReal: (name: string) => boolean,
+  isPhysical: (name: string) => boolean,
 ): Digest[] {
   const ids = readDirectoryOrEmpty(join(root, directory))
-    .filter(isReal)
+    .filter(isPhysical)
     .flatMap((name) => {
-      const found = files.map((file) => readLine(join(root, directory, name, file)))
-      return found.find((id) => id !== null && isSerial(id)) ?? []
+      const candidates = files.map((file) => readLine(join(root, directory, name, file)))
+      return candidates.find((id) => id !== null && isSerial(id)) ?? []
     })
   return [...new Set(ids.map((id) => fingerprintOf(directory, id)))].sort().slice(0, HARDWARE_IDS_MAX)
 }
 
-const isSerial = (id: string): boolean => id.length >= 6 && !isDefault(id.toLowerCase())
+const isSerial = (id: string): boolean => id.length >= 6 && !isPlaceholder(id.toLowerCase())
 
 export const bootId = (root = '/'): string | null => {
-  const id = readLine(join(root, BOOT_FILE))
+  const id = readLine(join(root, BOOT_ID_FILE))
   return id !== null && /^[0-9a-f-]{8,64}$/.test(id) ? id : null
 }
 
@@ -94,7 +96,7 @@ const fingerprintOf = (source: string, id: string): Digest =>
   digest(hash('sha256', `muster fingerprint ${source} ${id}`, 'hex'))
 
 /** Whether an ID is a placeholder: a known vendor default or a single repeated digit. */
-const isDefault = (id: string): boolean =>
+const isPlaceholder = (id: string): boolean =>
   VENDOR_DEFAULTS.has(id) || new Set(id.replaceAll(/[-:]/g, '')).size === 1
 
 function readLine(path: string): string | null {

@@ -33,7 +33,7 @@ export async function loadIdentity(directory: string): Promise<Identity | null> 
   const bytes = await readIfThere(path).catch((error: unknown) => {
     throw storeErrorOf(error, `cannot read the identity ${path}`)
   })
-  if (bytes === 'too-large') throw damagedIdentity(path, 'it is too large')
+  if (bytes === 'too-large') throw damagedIdentityError(path, 'it is too large')
   return bytes === null ? null : identityOf(parseDocument(path, bytes))
 }
 
@@ -44,11 +44,12 @@ export async function loadOrCreateIdentity(
   const saved = await loadIdentity(store.directory)
   if (saved !== null) return saved
   if (store.load().kind !== 'fresh') {
-    throw damagedIdentity(
+    throw damagedIdentityError(
       join(store.directory, IDENTITY_FILE),
       'it is missing, although the node has saved state',
     )
   }
+
   const document = await createDocument()
   await store.saveIdentity(envelop(MAGIC, VERSION, encode(document)))
   return identityOf(document)
@@ -63,28 +64,29 @@ async function createDocument(): Promise<IdentityDocument> {
 }
 
 function parseDocument(path: string, bytes: Uint8Array): IdentityDocument {
-  const opened = openEnvelope(MAGIC, VERSION, bytes)
-  if (opened.kind === 'newer') {
+  const envelope = openEnvelope(MAGIC, VERSION, bytes)
+  if (envelope.kind === 'newer') {
     throw new StoreError(
       'MUSTER_E_STATE_NEWER',
-      `${path} has version ${opened.version}, but this muster only supports versions up to ${VERSION}; the file was not modified`,
+      `${path} has version ${envelope.version}, but this muster only supports versions up to ${VERSION}; the file was not modified`,
       'start the newer muster that wrote the file',
     )
   }
-  if (opened.kind === 'damaged') throw damagedIdentity(path, opened.what)
+  if (envelope.kind === 'damaged') throw damagedIdentityError(path, envelope.what)
+
   try {
-    const document = documentSchema.parse(decode(opened.body))
+    const document = documentSchema.parse(decode(envelope.body))
     if (privateKeyFromProtobuf(document.ed25519).type !== 'Ed25519') throw new Error('another type of key')
     return document
   } catch (error) {
     // Keep only the error's name, because a parser's message may quote the secret key bytes.
-    throw damagedIdentity(path, 'its checksum is right, but its content is invalid', {
-      cause: nameOf(error),
+    throw damagedIdentityError(path, 'its checksum is right, but its content is invalid', {
+      cause: errorNameOf(error),
     })
   }
 }
 
-const nameOf = (error: unknown): string => (error instanceof Error ? error.name : typeof error)
+const errorNameOf = (error: unknown): string => (error instanceof Error ? error.name : typeof error)
 
 function identityOf(document: IdentityDocument): Identity {
   return {
@@ -98,10 +100,10 @@ function identityOf(document: IdentityDocument): Identity {
   }
 }
 
-const damagedIdentity = (path: string, what: string, options?: ErrorOptions): StoreError =>
+const damagedIdentityError = (path: string, reason: string, options?: ErrorOptions): StoreError =>
   new StoreError(
     'MUSTER_E_IDENTITY_DAMAGED',
-    `the identity ${path} cannot be used: ${what}`,
+    `the identity ${path} cannot be used: ${reason}`,
     'restore the original file, or create a new node identity with `muster reset`',
     {},
     options,

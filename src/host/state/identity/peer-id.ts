@@ -5,7 +5,7 @@ import { peerIdFromPublicKey, peerIdFromString } from '@libp2p/peer-id'
 import { type NodeId, nodeId } from '../../../core/base/ids.ts'
 
 /** The length of an Ed25519 peer ID. Longer input is rejected early, because base58 decoding takes quadratic time. */
-const TEXT_MAX = 52
+const PEER_ID_LENGTH_MAX = 52
 
 export function peerIdOf(key: KeyObject): NodeId | null {
   if (key.asymmetricKeyType !== 'ed25519') return null
@@ -15,7 +15,7 @@ export function peerIdOf(key: KeyObject): NodeId | null {
 
 /** Extracts the public key from a peer ID. Returns null unless the ID is a canonically encoded Ed25519 ID. */
 export function publicKeyOf(id: NodeId): KeyObject | null {
-  if (id.length > TEXT_MAX) return null
+  if (id.length > PEER_ID_LENGTH_MAX) return null
   try {
     const peer = peerIdFromString(id)
     if (peer.type !== 'Ed25519' || peer.toString() !== id) return null
