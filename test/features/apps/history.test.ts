@@ -267,42 +267,6 @@ describe('the stored app history', () => {
     expect([...api.objects.keys()]).toEqual([PATH])
   })
 
-  it.for(['PATCH', 'DELETE'])(
-    'deletes the Secrets that a failed %s left behind when a version is added, unless they are recent',
-    async (failing) => {
-      const api = fakeKubeSystem()
-      let now = DAY
-      let isFaulty = false
-      const request: typeof api.request = async (method, path, body) => {
-        if (isFaulty && method === failing) throw new Error('connection reset')
-        if (path.includes('/secrets?')) {
-          return JSON.stringify({
-            items: [...api.objects].flatMap(([key, item]) => (key === PATH ? [] : item)),
-          })
-        }
-        if (method !== 'POST') return await api.request(method, path, body)
-        const { metadata } = body as { metadata: object }
-        const creationTimestamp = new Date(now).toISOString()
-        return await api.request(method, path, { ...body, metadata: { ...metadata, creationTimestamp } })
-      }
-      const store = (...images: string[]) =>
-        changeHistory({ request }, () => recorded(...images.map((image, i) => plan(i, image, []))), manifest)
-      await store('a', 'b')
-
-      isFaulty = true
-      await expect(store('a', 'x')).rejects.toThrow('connection reset')
-      isFaulty = false
-      now += MINUTE
-      await store('a', 'c')
-      expect(api.objects.size, 'the ConfigMap, two versions and the orphan').toBe(4)
-
-      now += DAY
-      const [first] = versionsOf(await store('a', 'c', 'd'))
-      expect(api.objects.size, 'the ConfigMap and three versions').toBe(4)
-      expect(await readVersion(api, 'shop', first ?? expect.fail())).toBe('a')
-    },
-  )
-
   it('is neither taken for an empty history nor overwritten if it is damaged', async () => {
     const api = await rewritten((text) => text.slice(0, 50))
     await expect(changeHistory(api, () => SIX, manifest)).rejects.toThrow('is damaged')

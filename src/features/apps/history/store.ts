@@ -11,12 +11,7 @@ import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { secretPath } from '../../../host/distribution/kubernetes/api.ts'
 import { hasStatus, nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
-import {
-  listObjects,
-  patchObject,
-  type Requests,
-  readObject,
-} from '../../../host/distribution/kubernetes/objects.ts'
+import { patchObject, type Requests, readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import { PeerCallError } from '../../../host/net/rpc/protocol.ts'
 import { type History, historySchema, NO_HISTORY, type Version } from '../core/history.ts'
@@ -25,12 +20,8 @@ import { openRollbackSchema, outcomeSchema } from '../core/outcomes.ts'
 const NAME = 'muster-app-history'
 const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps'
 const PATH = `${CONFIG_MAPS}/${NAME}`
-const SECRET_PREFIX = 'muster-app-version.'
 const PART_BYTES = 900 * 1024
 const TRIES_MAX = 5
-const LABEL = 'muster.dev/history'
-/** An unlisted Secret that is not this much older than the newest one may belong to another server's running update. */
-const ORPHAN_AGE_MS = 3_600_000
 
 const storedSchema = z.object({ metadata: metadataSchema, data: section({ history: text, progress: text }) })
 type Stored = z.infer<typeof storedSchema>
@@ -47,12 +38,10 @@ const progressSchema = z.array(
     rollback: openRollbackSchema.optional(),
   }),
 )
-const secretSchema = z.object({ metadata: metadataSchema })
 const partSchema = z.object({ data: section({ part: text }) })
 
 const prefixOf = (app: string, { number, sha256 }: Version): string =>
-  `${SECRET_PREFIX}${sha256Hex(`${app} ${number} ${sha256}`).slice(0, 32)}`
-
+  `muster-app-version.${sha256Hex(`${app} ${number} ${sha256}`).slice(0, 32)}`
 const manifestsIn = ({ apps }: History): Map<string, { app: string; sha256: string }> =>
   new Map(
     apps.flatMap(({ name, versions }) =>
@@ -64,13 +53,12 @@ const manifestsIn = ({ apps }: History): Map<string, { app: string; sha256: stri
 function historyIn(stored: Stored | null): History {
   if (stored === null) return NO_HISTORY
   const history = historySchema.safeParse(jsonOrNull(stored.data.history)).data
-  if (history === undefined) {
+  if (history === undefined)
     throw new PeerCallError(
       'MUSTER_E_APP_HISTORY',
       `the app history in the ConfigMap kube-system/${NAME} is damaged`,
       'repair that ConfigMap, or delete it to start a new history',
     )
-  }
   const progress = progressSchema.safeParse(jsonOrNull(stored.data.progress)).data ?? []
   const apps = history.apps.map((app) => {
     const { outcomes = [], rollback } = progress.find(({ name }) => name === app.name) ?? {}
@@ -112,11 +100,9 @@ export async function changeHistory(
     const before = historyIn(stored)
     const history = change(before)
     if (isDeepStrictEqual(history, before) || (stored === null && history.apps.length === 0)) return history
-    const had = manifestsIn(before)
-    const has = manifestsIn(history)
-    for (const [prefix, { app, sha256 }] of has) {
+    const [had, has] = [manifestsIn(before), manifestsIn(history)]
+    for (const [prefix, { app, sha256 }] of has)
       if (!had.has(prefix)) await writeParts(api, prefix, app, await manifestOf(sha256))
-    }
     const data = dataOf(history)
     try {
       if (stored === null) await api.request('POST', CONFIG_MAPS, { metadata: { name: NAME }, data })
@@ -126,7 +112,6 @@ export async function changeHistory(
       throw error
     }
     for (const prefix of had.keys()) if (!has.has(prefix)) await deleteParts(api, prefix)
-    if ([...has.keys()].some((prefix) => !had.has(prefix))) await deleteOrphans(api)
     return history
   }
 }
@@ -135,7 +120,7 @@ export async function changeHistory(
 async function writeParts(api: Requests, prefix: string, app: string, manifest: Buffer): Promise<void> {
   for (let part = 0; part * PART_BYTES < Math.min(manifest.length, MANIFEST_BYTES_MAX); part++) {
     const packed = await promisify(gzip)(manifest.subarray(part * PART_BYTES, (part + 1) * PART_BYTES))
-    const metadata = { name: `${prefix}.${part}`, labels: { [LABEL]: `${app}.app` } }
+    const metadata = { name: `${prefix}.${part}`, labels: { 'muster.dev/history': `${app}.app` } }
     await nullOnStatus(
       409,
       api.request('POST', secretPath('kube-system'), { metadata, data: { part: packed.toString('base64') } }),
@@ -149,27 +134,8 @@ const partPaths = (prefix: string): string[] =>
   )
 
 async function deleteParts(api: Requests, prefix: string): Promise<void> {
-  for (const path of partPaths(prefix)) {
+  for (const path of partPaths(prefix))
     if ((await nullOnStatus(404, api.request('DELETE', path))) === null) return
-  }
-}
-
-/** Deletes the Secrets that an interrupted update has left behind, either before listing them or after unlisting them. */
-async function deleteOrphans(api: Requests): Promise<void> {
-  const secrets = await listObjects(api, secretPath('kube-system'), secretSchema, {
-    labelSelector: LABEL,
-    limit: 5,
-  })
-  const newest = Math.max(...secrets.map(({ metadata }) => metadata.creationTimestamp ?? 0))
-  const listed = new Set([...manifestsIn(await readHistory(api)).keys()].flatMap(partPaths))
-
-  for (const { metadata } of secrets) {
-    const path = secretPath('kube-system', metadata.name)
-    const isOld = newest - (metadata.creationTimestamp ?? newest) > ORPHAN_AGE_MS
-    if (isOld && metadata.name.startsWith(SECRET_PREFIX) && !listed.has(path)) {
-      await nullOnStatus(404, api.request('DELETE', path))
-    }
-  }
 }
 
 /** Returns a version's manifest, or null if its Secrets were deleted or changed. */
