@@ -79,8 +79,8 @@ export const generationMutants: readonly Mutant[] = [
     name: 'generations: a returning node does not learn of the recovery',
     seedKind: 'quorum-losses',
     file: 'generations/generations.ts',
-    from: '  for (const generation of generations.slice(firstIndex))\n    send',
-    to: '  for (const generation of generations.slice(generations.length)) send',
+    from: 'generations.slice(firstIndex)',
+    to: 'generations.slice(generations.length)',
   },
   {
     name: 'generations: a lost server stays an etcd member',

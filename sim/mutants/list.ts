@@ -355,8 +355,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'recall: an intact disk is mistaken for an old copy',
     file: 'consensus/recall.ts',
-    from: '|| !isAfter(committed, positionAtStartup(state).last))\n    return\n',
-    to: ') return\n',
+    from: ' || !isAfter(committed, positionAtStartup(state).last)',
+    to: '',
   },
   {
     name: 'recall: a disk restored from an old copy is never detected',

@@ -205,8 +205,9 @@ export function handleCommandAnswer(step: Step, from: NodeId, message: MessageOf
     pendingCommand === undefined ||
     pendingCommand.asked !== from ||
     message.era !== plan.era
-  )
+  ) {
     return
+  }
 
   state.commands.waiting.delete(message.id)
   const { ok, message: text, hint, later, outdated } = message
@@ -440,8 +441,9 @@ function sendAnswer(step: Step, replyTo: NodeId, id: Digest, commandAnswer: Comm
   const { state } = step
   if (replyTo !== state.id) {
     const generationId = planOf(state)?.era
-    if (generationId !== undefined)
+    if (generationId !== undefined) {
       send(step, replyTo, { kind: 'command.answer', era: generationId, id, ...commandAnswer })
+    }
     return
   }
 

@@ -51,8 +51,9 @@ export function blockIfForeign(step: Step, startInfo: NodeStart): void {
     state.blocked = OLD_COPY
   } else {
     // Keep a stored fingerprint, because a fallback to the previous OS image can bring it back.
-    if (storedFingerprint === null && startInfo.fingerprint !== null)
+    if (storedFingerprint === null && startInfo.fingerprint !== null) {
       persist(step, { fingerprint: startInfo.fingerprint })
+    }
     saveHardwareIds(step, renewedHardwareIds(state.knownSigns ?? NO_HARDWARE_IDS, state.signs))
   }
 }

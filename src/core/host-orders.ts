@@ -13,6 +13,7 @@ import { passNetworkSecret } from './membership/secrets.ts'
 import { removalUnderWay } from './membership/server-replacement.ts'
 import { meshOrder, meshOrderText } from './mesh-order.ts'
 import { osOrder } from './os/os-rollout-step.ts'
+import type { CertifiedPlan } from './plan/plan.ts'
 import { awaitsBaseline } from './serving/state.ts'
 
 export function giveHostOrders(step: Step): void {
@@ -26,62 +27,65 @@ export function giveHostOrders(step: Step): void {
 /** Updates the desired state of the VPN and of Kubernetes. Each is recomputed only if its inputs changed. */
 function emitMeshAndDistributionSpecs(step: Step): void {
   const { state } = step
-  const { lastOrders: lastSent, distribution } = state
   const committed = certifiedOf(state)
   if (committed === null || !mayGiveHostOrders(state)) return
 
-  const { term, index } = committed
-  const { era: generationId } = committed.plan
-  const meshInputs = [generationId, term, index, isOldCopy(state), isRecalling(state), state.gossip.moves]
-  if (!sameItems(lastSent.meshBasis, meshInputs)) {
-    lastSent.meshBasis = meshInputs
-    const spec = meshOrder(state)
-    const specText = spec === null ? '' : meshOrderText(spec)
-    if (spec !== null && specText !== lastSent.mesh) {
-      lastSent.mesh = specText
-      step.effects.push({ kind: 'mesh', order: spec })
-    }
-  }
+  emitMeshSpec(step, committed)
+  emitDistributionSpec(step, committed)
+}
 
-  const { permitted } = state.acts
-  const { dataEpoch, revision, voter } = distribution
-  const secretGeneration = state.durable.agentSecret?.generation ?? null
-  const localInputs = [
-    isLeader(state),
-    permitted,
-    removalUnderWay(state),
-    dataEpoch,
-    revision,
-    voter,
-    secretGeneration,
-  ]
-  const mayRestart = isRestartPermitted(state, committed.plan)
-  const distributionInputs = [
-    generationId,
+function emitMeshSpec(step: Step, { plan, term, index }: CertifiedPlan): void {
+  const { state } = step
+  const lastSent = state.lastOrders
+  const inputs = [plan.era, term, index, isOldCopy(state), isRecalling(state), state.gossip.moves]
+  if (sameItems(lastSent.meshBasis, inputs)) return
+  lastSent.meshBasis = inputs
+
+  const spec = meshOrder(state)
+  if (spec === null) return
+  const specText = meshOrderText(spec)
+  if (specText === lastSent.mesh) return
+
+  lastSent.mesh = specText
+  step.effects.push({ kind: 'mesh', order: spec })
+}
+
+function emitDistributionSpec(step: Step, { plan, term, index }: CertifiedPlan): void {
+  const { state } = step
+  const lastSent = state.lastOrders
+  const { dataEpoch, revision, voter } = state.distribution
+  const mayRestart = isRestartPermitted(state, plan)
+  const inputs = [
+    plan.era,
     term,
     index,
     isOldCopy(state),
     isRecalling(state),
     awaitsBaseline(state),
     mayRestart,
-    ...localInputs,
+    isLeader(state),
+    state.acts.permitted,
+    removalUnderWay(state),
+    dataEpoch,
+    revision,
+    voter,
+    state.durable.agentSecret?.generation ?? null,
   ]
+  if (sameItems(lastSent.distributionBasis, inputs)) return
+  lastSent.distributionBasis = inputs
 
-  if (!sameItems(lastSent.distributionBasis, distributionInputs)) {
-    lastSent.distributionBasis = distributionInputs
-    const spec = distributionOrder(step, mayRestart)
-    if (ownLock(state)?.kind !== 'upgrade') {
-      lastSent.permittedRevision = null
-    } else if (isPermitted(state) && spec !== null && 'revision' in spec) {
-      lastSent.permittedRevision = spec.revision
-    }
-
-    const specText = asText(spec)
-    if (spec !== null && specText !== lastSent.distribution) {
-      lastSent.distribution = specText
-      step.effects.push({ kind: 'distribution', order: spec })
-    }
+  const spec = distributionOrder(step, mayRestart)
+  if (ownLock(state)?.kind !== 'upgrade') {
+    lastSent.permittedRevision = null
+  } else if (isPermitted(state) && spec !== null && 'revision' in spec) {
+    lastSent.permittedRevision = spec.revision
   }
+
+  const specText = asText(spec)
+  if (spec === null || specText === lastSent.distribution) return
+
+  lastSent.distribution = specText
+  step.effects.push({ kind: 'distribution', order: spec })
 }
 
 /** Sends the desired state of the A/B OS slots to the host layer, if that state has changed. */

@@ -114,14 +114,36 @@ import { problemDeadlines, tickProblems } from './status/problems.ts'
 import { trackRestore } from './status/restore-status.ts'
 import { startSharedProblems } from './status/shared-problems.ts'
 
+/** Creates a node's state when the daemon starts, and returns it with the first effects. */
 export function start(
   crypto: Crypto,
   now: Millis,
   startInfo: NodeStart,
 ): { state: NodeState; effects: Effect[] } {
+  const state = initialNodeState(crypto, now, startInfo)
+  const isNew = startInfo.durable === null && startInfo.damaged === null
+  const step: Step = { now, crypto, state, effects: [], dirty: isNew }
+
+  blockIfForeign(step, startInfo)
+  blockIfRemoved(step)
+  if (startInfo.damaged === null) rememberBoot(step)
+  resumeGuardedCommand(step)
+
+  log(step, 'info', 'node.started', { id: state.id, name: state.claim.name, version: state.version })
+  if (state.durable.certified !== null) {
+    becomeLeaderless(step, term(state.durable.certified.term))
+    keepSignatures(step, state.durable.certified)
+    beginRecall(step)
+    beginReplication(step, false)
+  }
+  return { state, effects: finishStep(step) }
+}
+
+function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): NodeState {
   const durable = startInfo.durable ?? freshDurable(startInfo.fingerprint)
   const seed = crypto.hash(startInfo.entropy)
-  const state: NodeState = {
+
+  return {
     id: startInfo.id,
     settings: startInfo.settings,
     session: seed.slice(0, 16),
@@ -196,23 +218,6 @@ export function start(
     problemsAt: now,
     since: new Map(),
   }
-
-  const isNew = startInfo.durable === null && startInfo.damaged === null
-  const step: Step = { now, crypto, state, effects: [], dirty: isNew }
-
-  blockIfForeign(step, startInfo)
-  blockIfRemoved(step)
-  if (startInfo.damaged === null) rememberBoot(step)
-  resumeGuardedCommand(step)
-
-  log(step, 'info', 'node.started', { id: state.id, name: state.claim.name, version: state.version })
-  if (state.durable.certified !== null) {
-    becomeLeaderless(step, term(state.durable.certified.term))
-    keepSignatures(step, state.durable.certified)
-    beginRecall(step)
-    beginReplication(step, false)
-  }
-  return { state, effects: finishStep(step) }
 }
 
 /** Handles one event and returns the effects. `isBehind` is true if more events are already queued. */

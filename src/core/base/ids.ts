@@ -25,7 +25,8 @@ export const generationTag = (generationId: Digest): string => generationId.slic
 
 /** Compares strings by code unit, so that the order does not depend on the locale. */
 export function compareText(a: string, b: string): number {
-  return a < b ? -1 : a > b ? 1 : 0
+  if (a < b) return -1
+  return a > b ? 1 : 0
 }
 
 export function assertNever(value: never): never {

@@ -196,8 +196,8 @@ export const APPS_POLL_MS = 5_000
 /** How long a rollout waits for the result of an app readiness query. This exceeds the query's own timeouts. */
 export const APPS_ANSWER_MS = 30_000
 /**
- * How long a rollout waits for apps to become ready before it warns the operator or goes on (rollouts/apps-wait.ts), and
- * how long a drain spares an app's last ready replica.
+ * How long a rollout waits for apps to become ready before it warns the operator or goes on (rollouts/apps-wait.ts),
+ * and how long a drain spares an app's last ready replica.
  */
 export const APPS_OVERDUE_MS = 5 * 60_000
 /** How long a rollout waits for the leader's Kubernetes API. It then goes on, because it may be the repair. */

@@ -157,8 +157,12 @@ function parseBody(body: Uint8Array): Token {
   const expect = (body[secretEnd] ?? 0) * 256 + (body[secretEnd + 1] ?? 0)
   const nameEnd = secretEnd + 3 + nameLength
   const optionalFields = body.subarray(nameEnd)
-  if (body.length < nameEnd || ![0, PIN_BYTES, PIN_BYTES + NETWORK_ID_BYTES].includes(optionalFields.length))
+  if (
+    body.length < nameEnd ||
+    ![0, PIN_BYTES, PIN_BYTES + NETWORK_ID_BYTES].includes(optionalFields.length)
+  ) {
     throw truncatedTokenError()
+  }
 
   // Decoding as ASCII is enough, because a network name that is not a DNS label is rejected below.
   const network = String.fromCharCode(...body.subarray(secretEnd + 3, nameEnd))

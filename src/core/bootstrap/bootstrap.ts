@@ -354,8 +354,9 @@ function yieldToTerm(step: Step, candidacy: Candidacy, blockingTerm: Term): void
   }
 
   const raisedTerm = term(Math.min(blockingTerm, persisted.term + TERM_JUMP_MAX))
-  if (raisedTerm > persisted.term)
+  if (raisedTerm > persisted.term) {
     persist(step, { founding: { ...persisted, term: raisedTerm, candidate: null } })
+  }
 }
 
 export function handlePromise(step: Step, from: NodeId, message: MessageOf<'promise'>): void {

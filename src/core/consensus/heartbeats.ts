@@ -53,8 +53,9 @@ export function isAlive(state: NodeState, id: NodeId, now: Millis): boolean {
   if (id === state.id) return true
   const nodeView = state.heartbeats.view.nodes.get(id)
   const hasLeader = state.replication.leader !== null
-  if (hasLeader && !isLeader(state) && id !== state.replication.leader && nodeView !== undefined)
+  if (hasLeader && !isLeader(state) && id !== state.replication.leader && nodeView !== undefined) {
     return nodeView.alive
+  }
 
   return isRecentlySeen(state, id, now)
 }
@@ -116,9 +117,11 @@ export function voterConnected({ state, now }: Step, id: NodeId): void {
 /** Gives a peer time to reconnect before it counts as down. Call this while `state.links` still lists the peer. */
 export function nodeDisconnected(step: Step, id: NodeId): void {
   const { state, now } = step
-  if (isLeader(state) && isRecentlySeen(state, id, now))
+  if (isLeader(state) && isRecentlySeen(state, id, now)) {
     state.heartbeats.backBy.set(id, after(step, RECONNECT_MS))
-  else state.heartbeats.backBy.delete(id)
+  } else {
+    state.heartbeats.backBy.delete(id)
+  }
 }
 
 /**
@@ -164,24 +167,7 @@ export function tickHeartbeats(step: Step, localStatus: OwnFacts): void {
 function refreshView(step: Step, localStatus: NodeFacts): void {
   const { state, now } = step
   const { heartbeats, replication } = state
-
-  if (heartbeats.view.term !== replication.leaderTerm) {
-    heartbeats.view = {
-      term: replication.leaderTerm,
-      version: 1,
-      nodes: new Map(),
-      datastore: null,
-      datastoreVersion: 0,
-      ahead: null,
-      excused: heartbeats.view.excused,
-      holder: null,
-    }
-    heartbeats.facts.clear()
-    heartbeats.heartbeatsAt.clear()
-    heartbeats.backBy.clear()
-    heartbeats.indexes.clear()
-    heartbeats.seen.clear()
-  }
+  if (heartbeats.view.term !== replication.leaderTerm) resetView(state)
 
   heartbeats.facts.set(state.id, localStatus)
   const { view } = heartbeats
@@ -226,6 +212,25 @@ function refreshView(step: Step, localStatus: NodeFacts): void {
   }
 
   if (hasChanged) view.version = version
+}
+
+/** Discards what this node knew about the members before its leadership began. */
+function resetView({ heartbeats, replication }: NodeState): void {
+  heartbeats.view = {
+    term: replication.leaderTerm,
+    version: 1,
+    nodes: new Map(),
+    datastore: null,
+    datastoreVersion: 0,
+    ahead: null,
+    excused: heartbeats.view.excused,
+    holder: null,
+  }
+  heartbeats.facts.clear()
+  heartbeats.heartbeatsAt.clear()
+  heartbeats.backBy.clear()
+  heartbeats.indexes.clear()
+  heartbeats.seen.clear()
 }
 
 /** The maximum length of a node's OS upgrade error in the status that the leader sends to all members. */
@@ -480,8 +485,9 @@ export function handleHeartbeatAnswer(step: Step, from: NodeId, message: Message
     // This node sent its heartbeat to a server that is not the leader. If the reply says who the leader is, contact
     // that node, but wait for its answer before accepting it as leader, because it may have failed.
     const needsLeader = isLocalGeneration(state, message.era) && leader === null && role === 'idle'
-    if (needsLeader && message.leader !== null && message.term >= leaderTerm)
+    if (needsLeader && message.leader !== null && message.term >= leaderTerm) {
       contactReportedLeader(step, message.leader)
+    }
     return
   }
 

@@ -34,12 +34,19 @@ export function farServers(state: NodeState): NonNullable<NodeFacts['far']> {
 export function latenciesFrom(state: NodeState, from: NodeId, to: readonly NodeId[]): LatencyBetween[] {
   return to.flatMap((id) => {
     if (id === from) return []
-    const localMs =
-      from === state.id ? state.latencies.get(id) : id === state.id ? state.latencies.get(from) : null
-    const measurementsMs = [reportedLatency(state, from, id), reportedLatency(state, id, from), localMs ?? 0]
+
+    const localMs = localLatency(state, from, id)
+    const measurementsMs = [reportedLatency(state, from, id), reportedLatency(state, id, from), localMs]
     const ms = Math.max(...measurementsMs)
     return ms === 0 ? [] : { between: [from, id] as const, ms }
   })
+}
+
+/** Returns the latency that this node measured between two nodes, or 0. It measures only its own connections. */
+function localLatency({ id, latencies }: NodeState, from: NodeId, to: NodeId): number {
+  if (from === id) return latencies.get(to) ?? 0
+  if (to === id) return latencies.get(from) ?? 0
+  return 0
 }
 
 /** Whether any node has a high latency. This lets callers skip checking every pair of nodes on a LAN. */

@@ -85,8 +85,9 @@ function awaitedMembers(state: NodeState): NodeId[] {
 /** Asks a newly connected member what this server has signed, to detect that its disk was restored from an old copy. */
 export function recallFrom(step: Step, peer: NodeId): void {
   const { state } = step
-  if (state.recall.began && state.blocked === null && awaitedMembers(state).includes(peer))
+  if (state.recall.began && state.blocked === null && awaitedMembers(state).includes(peer)) {
     requestSignatures(step, peer)
+  }
 }
 
 function requestSignatures(step: Step, to: NodeId): void {
@@ -112,8 +113,9 @@ export function handleRecalled(step: Step, from: NodeId, message: MessageOf<'rec
 
   if (vote !== null && isForgotten(voting, vote)) {
     const signedData = voteStatement(generationId, vote.term, vote.candidate)
-    if (crypto.verify(state.id, signedData, vote.signature))
+    if (crypto.verify(state.id, signedData, vote.signature)) {
       markDiskStale(step, `the vote in term ${vote.term}`)
+    }
   }
 }
 
@@ -164,8 +166,9 @@ export function keepSignatures(
 
 export function keepEntry({ recall: diskCheck, id }: NodeState, node: NodeId, entry: SignedEntry): void {
   const storedEntry = diskCheck.entries.get(node)
-  if (node !== id && (storedEntry === undefined || isAfter(entry, storedEntry)))
+  if (node !== id && (storedEntry === undefined || isAfter(entry, storedEntry))) {
     diskCheck.entries.set(node, entry)
+  }
 }
 
 export function keepVote({ recall: diskCheck }: NodeState, node: NodeId, vote: SignedVote): void {
@@ -179,8 +182,9 @@ export function checkForgottenEntry(step: Step, committed: CertifiedPlan): void 
   const { state, crypto } = step
   const { root } = state
   const localSignature = committed.signatures.find(({ node }) => node === state.id)
-  if (root === null || localSignature === undefined || !isAfter(committed, positionAtStartup(state).last))
+  if (root === null || localSignature === undefined || !isAfter(committed, positionAtStartup(state).last)) {
     return
+  }
 
   const { plan, base, chain } = committed
   const electorate = { outgoing: votersBefore(root, chain), incoming: plan.voters }
@@ -198,8 +202,9 @@ export function checkForgottenVote(step: Step, record: LeaderRecord): void {
   if (localSignature === undefined || !isForgotten(positionAtStartup(state).voting, vote)) return
 
   const signedData = voteStatement(record.era, record.term, record.leader)
-  if (crypto.verify(state.id, signedData, localSignature.signature))
+  if (crypto.verify(state.id, signedData, localSignature.signature)) {
     markDiskStale(step, `the vote in term ${record.term}`)
+  }
 }
 
 function markDiskStale(step: Step, forgotten: string): void {

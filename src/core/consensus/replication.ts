@@ -419,8 +419,9 @@ function countSignatures(step: Step): void {
   }))
 
   leadership.pending = null
-  if (entry.causes.some(({ what: change }) => change.kind === 'admit'))
+  if (entry.causes.some(({ what: change }) => change.kind === 'admit')) {
     leadership.admitAt = after(step, ADMIT_PAUSE_MS)
+  }
   const voters = everyVoter(pending.config)
   const previous = certifiedOf(state)
   const committed = commitEntry(step, entry, signatures)

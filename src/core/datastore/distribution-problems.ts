@@ -173,8 +173,9 @@ function lockText(state: NodeState, plan: Plan, lock: DisruptionLock, now: Milli
     : 'the servers'
   const remainingVoters = plan.voters.filter((id) => id !== lock.node)
   const unreachable = remainingVoters.filter((id) => !isAlive(state, id, now))
-  if (isMajorityOf(remainingVoters.length - unreachable.length, remainingVoters.length))
+  if (isMajorityOf(remainingVoters.length - unreachable.length, remainingVoters.length)) {
     return `leave ${groupsToLeave}`
+  }
   return `leave ${groupsToLeave}, which need it for a quorum while these are unreachable: ${unreachable.map((id) => nameOf(plan, id)).join(', ')}`
 }
 

@@ -4,7 +4,7 @@
  * one epoch is ever recorded as complete. Servers join only that epoch's datastore, and they join one at a time.
  */
 
-import { assertNever, type NodeId } from '../base/ids.ts'
+import { assertNever, type Digest, type NodeId } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
 import type { Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
@@ -44,20 +44,7 @@ export function distributionOrder(step: Step, mayRestart = false): DistributionO
   if (self === undefined || state.genesisId === null) return null
 
   const secrets = serverSecretsOf(step, plan)
-  const members = plan.datastore.members
-    .flatMap((id) => memberOf(plan, id) ?? [])
-    .filter((peer) => peer.id !== self.id && !isLeaving(plan, peer.id))
-
-  const commonSpec = {
-    epoch: plan.datastore.epoch,
-    made: madeIn(plan),
-    genesis: state.genesisId,
-    self: asDatastoreMember(self),
-    members: members.map(asDatastoreMember),
-    clusterId: plan.datastore.clusterId,
-    evict: failedJoinerNames(plan),
-  }
-
+  const commonSpec = buildCommonSpec(plan, self, state.genesisId)
   const action = secrets === null || isOldCopy(state) ? 'stop' : datastoreAction(state, plan)
   const backup = action === 'reset' ? backupToTake(plan) : null
   const backupField = backup === null ? {} : { backup }
@@ -88,15 +75,12 @@ export function distributionOrder(step: Step, mayRestart = false): DistributionO
   const [secret, otherSecret] = activeSecretFirst(secrets, prefersOldSecret)
   const [agentSecret, otherAgentSecret] = activeSecretFirst(agentSecretsOf(step, plan), prefersOldSecret)
 
-  // An agent stops Kubernetes if the datastore has no cluster ID. The ID is cleared while etcd is being rebuilt, so use
-  // the previous ID meanwhile.
-  const clusterId = plan.datastore.clusterId ?? plan.datastore.remains?.clusterId ?? null
+  const clusterId = clusterIdForAgents(plan)
   const mayRun =
     member !== undefined && clusterId !== null && agentSecret !== null && awaitedName(state, plan) === null
   const agentAction = mayRun ? 'run' : 'stop'
 
-  const isServerRole =
-    member === undefined ? departedOf(plan, state.id)?.server === true : member.role === 'server'
+  const isServerRole = hasServerRole(plan, state.id)
   const manifests = member?.role === 'server' ? manifestsOf(newestRevision.settings) : []
   const hostSettingsOf = ({ settings }: Revision) => withManifests(fromOldKubernetes(settings), manifests)
   const revisionToPrepare = settingsUnderWay(plan)?.state === 'halted' ? revision : newestRevision
@@ -129,6 +113,36 @@ export function distributionOrder(step: Step, mayRestart = false): DistributionO
     source: action === 'reset' ? snapshotToTake(plan) : null,
     ...backupField,
   }
+}
+
+/** Builds the part of the desired state that etcd, k3s and k0s have in common. */
+function buildCommonSpec(plan: Plan, self: DatastoreMember, genesis: Digest) {
+  const members = plan.datastore.members
+    .flatMap((id) => memberOf(plan, id) ?? [])
+    .filter((peer) => peer.id !== self.id && !isLeaving(plan, peer.id))
+
+  return {
+    epoch: plan.datastore.epoch,
+    made: madeIn(plan),
+    genesis,
+    self: asDatastoreMember(self),
+    members: members.map(asDatastoreMember),
+    clusterId: plan.datastore.clusterId,
+    evict: failedJoinerNames(plan),
+  }
+}
+
+/**
+ * An agent stops Kubernetes if the datastore has no cluster ID. The ID is cleared while etcd is being rebuilt, so
+ * agents get the previous ID meanwhile.
+ */
+const clusterIdForAgents = ({ datastore }: Plan): string | null =>
+  datastore.clusterId ?? datastore.remains?.clusterId ?? null
+
+/** Whether a node is a server, or was one when it left the cluster. */
+function hasServerRole(plan: Plan, id: NodeId): boolean {
+  const member = memberOf(plan, id)
+  return member === undefined ? departedOf(plan, id)?.server === true : member.role === 'server'
 }
 
 /**

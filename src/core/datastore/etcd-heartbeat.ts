@@ -33,8 +33,10 @@ export function adaptEtcdHeartbeat(step: Step, plan: Plan): string | null {
   return 'etcd to follow the latency between the servers'
 }
 
-const changeDelayMs = ({ datastore }: Plan, isSlower: boolean): number =>
-  datastore.clusterId === null ? 0 : isSlower ? HEARTBEAT_SLOWER_AFTER_MS : HEARTBEAT_FASTER_AFTER_MS
+function changeDelayMs({ datastore }: Plan, isSlower: boolean): number {
+  if (datastore.clusterId === null) return 0
+  return isSlower ? HEARTBEAT_SLOWER_AFTER_MS : HEARTBEAT_FASTER_AFTER_MS
+}
 
 /**
  * Returns the etcd heartbeat interval that suits the latencies between servers, or null to change nothing. The interval

@@ -204,8 +204,9 @@ function emitFailoverSpec(step: Step, lost: readonly Member[]): void {
   const failover = state.failover
   if (lost.length === 0 && failover.lost.length === 0) return
 
-  for (const { id, name } of lost)
+  for (const { id, name } of lost) {
     if (!failover.lost.includes(id)) log(step, 'warn', 'failover.begun', { name })
+  }
   failover.lost = lost.map(({ id }) => id)
 
   const members = planOf(state)?.members ?? []
@@ -233,7 +234,7 @@ function emitFailoverSpec(step: Step, lost: readonly Member[]): void {
   })
 }
 
-/** Returns the reachable servers in the order in which to try their APIs: ready ones first, and this one before others. */
+/** Returns the reachable servers in the order to try their APIs: ready ones first, and this one before others. */
 function apiServers(step: Step): Member[] {
   const { state, now } = step
   const plan = planOf(state)

@@ -58,13 +58,19 @@ function conflictProblems(state: NodeState, now: Millis): HostProblem[] {
       code: 'era.conflict',
       severity: 'error',
       message: `this cluster was recovered more than once, and has split into two generations (independent copies): this machine’s is ${localId.slice(0, 12)}, the other ${generationLabels.sort().join(', ')}${peerNames === '' ? '' : `: ${peerNames}`}`,
-      hint: isDroppedByRecovery(state)
-        ? 'both generations keep running, but the other one continues without this server: after `muster reset` here, this machine can join it as a new node'
-        : newerGeneration === undefined
-          ? 'both generations keep running, so choose one to keep. `muster recover` moves a machine from a replaced generation to the new one; after `muster reset`, any machine can join as a new node'
-          : 'the other generation replaced this one, and both keep running: run `muster recover` here to follow it, or `muster reset` to join it as a new node',
+      hint: conflictHint(state, newerGeneration !== undefined),
     },
   ]
+}
+
+function conflictHint(state: NodeState, hasNewerGeneration: boolean): string {
+  if (isDroppedByRecovery(state)) {
+    return 'both generations keep running, but the other one continues without this server: after `muster reset` here, this machine can join it as a new node'
+  }
+  if (hasNewerGeneration) {
+    return 'the other generation replaced this one, and both keep running: run `muster recover` here to follow it, or `muster reset` to join it as a new node'
+  }
+  return 'both generations keep running, so choose one to keep. `muster recover` moves a machine from a replaced generation to the new one; after `muster reset`, any machine can join as a new node'
 }
 
 function proposedRecoveryProblems(state: NodeState): HostProblem[] {

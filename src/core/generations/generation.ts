@@ -136,7 +136,9 @@ function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: Generati
     if (member.role !== 'server' || survivors.includes(member.id)) continue
     const { act: lock } = previousPlan
     const removalLock = lock?.kind === 'remove' && lock.node === member.id ? lock : null
-    const reason = removalLock === null ? 'dead' : removalLock.why === 'demoted' ? 'removed' : removalLock.why
+    const lockReason = removalLock === null ? 'dead' : removalLock.why
+    // A lost server cannot stay as an agent, so its demotion becomes a removal.
+    const reason = lockReason === 'demoted' ? 'removed' : lockReason
     const departed = removeMember(plan, member, reason, removalLock?.successor ?? null, removalLock?.reset)
     if (departed === null) return null
     plan = { ...plan, ...departed }

@@ -62,6 +62,7 @@ function shareGenerationsAfter(step: Step, to: NodeId, peerGenerationId: Digest)
   const { eras: generations } = step.state.durable
   const firstIndex = generations.findIndex(({ start }) => start.base.plan.era === peerGenerationId)
   if (firstIndex < 0) return
-  for (const generation of generations.slice(firstIndex))
+  for (const generation of generations.slice(firstIndex)) {
     send(step, to, { kind: 'era.share', era: generation })
+  }
 }

@@ -64,8 +64,9 @@ export function takeSurvey(
   const by = { who: author.who.slice(0, 64), where: state.id, why: author.why?.slice(0, 256) ?? null }
   recover.asked.push({ request, from, by, until: after(step, generationId === null ? 0 : SURVEY_MS) })
 
-  if (generationId !== null)
+  if (generationId !== null) {
     for (const id of state.links.keys()) send(step, id, { kind: 'survey', era: generationId })
+  }
 }
 
 export function handleSurvey(step: Step, from: NodeId, message: MessageOf<'survey'>): void {
@@ -107,8 +108,9 @@ export function handleSurveyAnswer(step: Step, from: NodeId, message: MessageOf<
 
   const { kind: _, era: generationId, ...reply } = message
   state.recover.words.set(from, reply)
-  if (reply.plan.index > committed.index)
+  if (reply.plan.index > committed.index) {
     send(step, from, { kind: 'plan.pull', era: generationId, index: committed.index })
+  }
 }
 
 export function tickRecover(step: Step): void {
@@ -232,6 +234,48 @@ function proposeRecovery(
   }
 
   const survivors = plan.voters.filter(isSurvivor).sort(compareText)
+  const sources = chooseSources(committed, survivors, replies, from)
+  if ('message' in sources) return sources
+
+  const start: GenerationStart = {
+    base: committed,
+    survivors,
+    sources,
+    // Continue allocating mesh addresses after the highest one that any server knows of, so that none is reused.
+    nextAddress: Math.max(...plan.voters.map((id) => replies.get(id)?.nextAddress ?? plan.nextAddress)),
+    by,
+    at: wallNow(step),
+  }
+
+  const root = rootOf(crypto, start)
+  if (root === null) {
+    return {
+      message: 'cannot recover: muster cannot build a valid cluster state without the lost servers',
+      hint: 'form a new cluster, and restore a backup into it (docs/recovery.md)',
+    }
+  }
+
+  const generation: ClusterGeneration = { start, operator: null, confirmations: [] }
+  setBounded(
+    state.recover.drafts,
+    root.id,
+    { era: generation, root, isForPlan: requiresNoLeader },
+    RECOVERY_DRAFTS_MAX,
+  )
+  return proposalOf(root.id, generation, 'new', uncommittedWarnings(plan, committed, replies))
+}
+
+/**
+ * Lists the servers whose data can rebuild the datastore, starting with the one that the operator chose (`from`). If an
+ * operator aborts a rebuild, the next server in the list takes over. The list is empty if no rebuild is needed.
+ */
+function chooseSources(
+  committed: CertifiedPlan,
+  survivors: readonly NodeId[],
+  replies: ReadonlyMap<NodeId, SurveyAnswer>,
+  from: string | null,
+): NodeId[] | Explanation {
+  const { plan } = committed
   const isHealthy = datastoreSurvives(plan, survivors, replies)
   const sources = isHealthy ? [] : sourcesOf(plan, survivors, replies, committed)
   const chosenSource =
@@ -259,34 +303,7 @@ function proposeRecovery(
   }
 
   const [source] = chosenSource === undefined ? sources : [chosenSource]
-  const start: GenerationStart = {
-    base: committed,
-    survivors,
-    // List the servers whose data can rebuild the datastore, starting with the chosen one. If an operator aborts its
-    // rebuild, the next server in the list takes over.
-    sources: source === undefined ? [] : [source, ...sources.filter((id) => id !== source)],
-    // Continue allocating mesh addresses after the highest one that any server knows of, so that none is reused.
-    nextAddress: Math.max(...plan.voters.map((id) => replies.get(id)?.nextAddress ?? plan.nextAddress)),
-    by,
-    at: wallNow(step),
-  }
-
-  const root = rootOf(crypto, start)
-  if (root === null) {
-    return {
-      message: 'cannot recover: muster cannot build a valid cluster state without the lost servers',
-      hint: 'form a new cluster, and restore a backup into it (docs/recovery.md)',
-    }
-  }
-
-  const generation: ClusterGeneration = { start, operator: null, confirmations: [] }
-  setBounded(
-    state.recover.drafts,
-    root.id,
-    { era: generation, root, isForPlan: requiresNoLeader },
-    RECOVERY_DRAFTS_MAX,
-  )
-  return proposalOf(root.id, generation, 'new', uncommittedWarnings(plan, committed, replies))
+  return source === undefined ? [] : [source, ...sources.filter((id) => id !== source)]
 }
 
 /** The problem codes that do not exclude a server from `muster recover`, although they keep it from voting. */
@@ -434,8 +451,9 @@ function proposalOf(
       `the datastore continues from the data of ${nameOfNode(firstSource)}: what that server had not received is lost`,
     )
   }
-  if (firstSource !== undefined && isKubernetes(plan.settings.distribution))
+  if (firstSource !== undefined && isKubernetes(plan.settings.distribution)) {
     consequences.push('all pods restart')
+  }
   if (firstSource === undefined && plan.settings.distribution !== 'none' && !isThereDatastore(plan)) {
     consequences.push('no datastore is known: if only the lost servers have one, it is lost')
   }

@@ -79,8 +79,9 @@ export function watchOtherRun(step: Step, { record }: SignedRecord, newerRecord:
   setBounded(suspectedClones, record.id, olderSession, SUSPECTED_CLONES_MAX)
 
   if (updateCount < CLONE_PROOF_UPDATES) return
-  if (updateCount === CLONE_PROOF_UPDATES)
+  if (updateCount === CLONE_PROOF_UPDATES) {
     log(step, 'warn', 'record.clone', { id: record.id, name: record.claim.name })
+  }
   // Two machines use the same node key. Tell the one that started first the other's addresses, so that it can verify
   // that it was cloned.
   send(step, record.id, { kind: 'records', records: [newerRecord] })
@@ -91,7 +92,8 @@ export function cloneProblems(state: NodeState, now: Millis): HostProblem[] {
   return [...state.clones.others].flatMap(([id, { times: updateCount, at }]) => {
     if (updateCount < CLONE_PROOF_UPDATES || now - at >= CLONE_GONE_MS) return []
     const advertisedName = state.gossip.records.get(id)?.signed.record.claim.name ?? id
-    const name = plan === null ? advertisedName : nameOf(plan, id) === id ? advertisedName : nameOf(plan, id)
+    const nameInPlan = plan === null ? id : nameOf(plan, id)
+    const name = nameInPlan === id ? advertisedName : nameInPlan
     return [
       {
         code: `node.cloned.${name}`,

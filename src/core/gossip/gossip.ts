@@ -58,7 +58,7 @@ export const presentRecords = (state: NodeState, now: Millis): NodeRecord[] =>
     .filter((knownRecord) => isPresent(state, knownRecord, now))
     .map(({ signed }) => signed.record)
 
-/** A connected peer counts even if its record is stale, because members of a large cluster renew their records rarely. */
+/** A connected peer counts even if its record is stale, because members of a large cluster rarely renew records. */
 export const isPresent = (state: NodeState, knownRecord: KnownRecord, now: Millis): boolean =>
   isFresh(state, knownRecord, now) || state.links.has(knownRecord.signed.record.id)
 
@@ -113,8 +113,9 @@ function renewalIntervalMs(step: Step): number {
 
   let isAnyNodeSearching = false
   for (const { signed, advancedAt } of state.gossip.records.values()) {
-    if (signed.record.genesis !== state.genesisId && now - advancedAt < RECORD_FRESH_MS)
+    if (signed.record.genesis !== state.genesisId && now - advancedAt < RECORD_FRESH_MS) {
       isAnyNodeSearching = true
+    }
   }
 
   return isAnyNodeSearching

@@ -155,12 +155,16 @@ export function tickGuardedCommand(step: Step): void {
   // The disruption lock is normally released if the `muster run` client stops polling. With `muster run --all` the
   // daemon runs the command itself and no client polls, so keep marking the lock as in use.
   const isRolloutStep = commandRolloutStep(plan) !== null
-  if (commandState.wanted?.attempt !== lockId || isRolloutStep)
+  if (commandState.wanted?.attempt !== lockId || isRolloutStep) {
     commandState.wanted = { attempt: lockId, at: now }
-  if (isRolloutStep) commandState.ordered = lockId
+  }
+  if (isRolloutStep) {
+    commandState.ordered = lockId
+  }
   // After `muster rollout abort`, a command that still waits for permits must not start.
-  else if (commandState.ordered === lockId)
+  else if (commandState.ordered === lockId) {
     cancelGuardedCommand(step, { kind: 'errand.cancel', attempt: lockId })
+  }
 
   const decision = guardedCommandDecision(state, plan, lockId) ?? decideStart(step, plan, lockId)
   if (decision === null) return
@@ -360,8 +364,9 @@ export function guardedCommandDeadlines(state: NodeState): Deadline[] {
 
   if (pendingStart !== null) return [{ at: pendingStart.until, why: 'permits for a command' }]
   if (awaitsChecks(state)) return []
-  if (healthySince !== null)
+  if (healthySince !== null) {
     return [{ at: millis(healthySince + OS_STEADY_MS), why: 'healthy after a command' }]
+  }
   if (lastUse === null || guardedCommandDecision(state, plan, lock.attempt) !== null) return []
   return [{ at: millis(lastUse.at + GUARDED_COMMAND_ABANDONED_MS), why: 'an act that nobody wants' }]
 }

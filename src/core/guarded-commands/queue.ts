@@ -47,8 +47,9 @@ export function commandLockError(
 }
 
 function dropStaleRequests({ lockQueue }: NodeState, now: Millis): void {
-  for (const [id, { at: polledAt }] of lockQueue)
+  for (const [id, { at: polledAt }] of lockQueue) {
     if (now - polledAt >= GUARDED_COMMAND_FRESH_MS) lockQueue.delete(id)
+  }
 }
 
 /**

@@ -122,8 +122,9 @@ function mayPermit(state: NodeState, lock: LockIdentity): boolean {
   const showsLock = (plan: Plan | undefined): boolean =>
     plan?.act?.kind === lock.kind && plan.act.node === lock.node && plan.act.attempt === lock.attempt
 
-  if (!showsLock(committed?.plan) || (voting.accepted !== null && !showsLock(voting.accepted.plan)))
+  if (!showsLock(committed?.plan) || (voting.accepted !== null && !showsLock(voting.accepted.plan))) {
     return false
+  }
 
   const isTakenDown = restartsHolder(lock.kind)
   return !isTakenDown || committed === null || mayGoDown(state, committed.plan, lock)

@@ -62,15 +62,17 @@ export function disconnectRevoked(step: Step, connectedPeer: NodeId | null = nul
   if (
     revokedText === state.lastOrders.shunned &&
     (connectedPeer === null || !revokedIds.includes(connectedPeer))
-  )
+  ) {
     return
+  }
 
   state.lastOrders.shunned = revokedText
   // Send the plan before disconnecting, so that the node learns that it was revoked.
   const committed = certifiedOf(state)
   for (const id of connectedPeer === null ? revokedIds : []) {
-    if (committed !== null && state.links.has(id))
+    if (committed !== null && state.links.has(id)) {
       send(step, id, { kind: 'plan.share', certified: committed })
+    }
   }
   step.effects.push({ kind: 'shun', peers: revokedIds })
 }

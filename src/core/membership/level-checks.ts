@@ -39,8 +39,9 @@ export function raiseError({ state, now }: Step, plan: Plan, level: number): Com
       recordOf(state, id) === undefined ||
       (id !== state.id && (!isReporting(state, id, now) || factsOf(state, id) === undefined)),
   )
-  if (unknownMembers.length === 0)
+  if (unknownMembers.length === 0) {
     return olderMembersError(state, plan, level) ?? stagedImageError(state, plan)
+  }
 
   return no(
     `cannot raise the format level: the muster version on ${namesOf(unknownMembers)} is unknown`,

@@ -216,8 +216,9 @@ export function handleSecret(step: Step, from: NodeId, message: MessageOf<'secre
     generationId !== plan.era ||
     generation !== plan.agentGeneration ||
     !lacksSecret(state)
-  )
+  ) {
     return
+  }
 
   const isReadable = unpackSecrets(crypto.open(agentsContext(state, generation), sealed)) !== null
   if (!plan.voters.includes(from) || !isReadable) {

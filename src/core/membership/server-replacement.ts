@@ -332,8 +332,9 @@ export function promotionError(state: NodeState, plan: Plan, now: Millis): strin
   if (voterCount >= SERVERS_MAX) return `there are ${SERVERS_MAX} servers already`
 
   const liveCount = livingVoters(state, plan, now).length
-  if (voterCount > 1 && !isMajorityOf(liveCount, voterCount + 1))
+  if (voterCount > 1 && !isMajorityOf(liveCount, voterCount + 1)) {
     return `only ${liveCount} of ${voterCount} servers answer`
+  }
   const isFormed = plan.settings.distribution === 'none' || plan.datastore.clusterId !== null
   return isFormed ? null : 'there is no datastore yet'
 }
@@ -448,19 +449,22 @@ function driveRemoval(step: Step, plan: Plan, lock: RemoveLock): void {
   const isListCurrent = removal.wasListed || now - removal.since >= 2 * FACTS_REPEAT_MS
   const isGone =
     state.heartbeats.view.datastore?.healthy === true && !isListedInEtcd(state, nameOf(plan, lock.node))
-  if (isListCurrent && isGone)
+  if (isListCurrent && isGone) {
     propose(step, { kind: 'datastore-left', node: lock.node, attempt: lock.attempt })
+  }
 }
 
 /**
  * Transfers leadership if a safe removal has stalled because the leader's own etcd member is down. Only the leader
- * removes members, and it needs its own member to do so. That member cannot rejoin or be replaced until the removal ends.
+ * removes members, and it needs its own member to do so. That member cannot rejoin or be replaced until the removal
+ * ends.
  */
 function handOverStalledRemoval(step: Step, plan: Plan, lock: RemoveLock, removal: Removal): boolean {
   const { state, now } = step
   const isOverdue = removal.unsafeSince === null && now - removal.since >= 2 * FACTS_REPEAT_MS
-  if (!isOverdue || !isListedInEtcd(state, nameOf(plan, lock.node)) || isServing(state, plan, state.id))
+  if (!isOverdue || !isListedInEtcd(state, nameOf(plan, lock.node)) || isServing(state, plan, state.id)) {
     return false
+  }
 
   const canRemove = (id: NodeId): boolean => plan.datastore.members.includes(id) && isServing(state, plan, id)
   const successor = successorOf(state, plan, now, canRemove)

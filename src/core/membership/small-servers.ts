@@ -1,4 +1,4 @@
-/** Reports Kubernetes servers with less memory or fewer CPU cores than k3s requires. muster changes no role for that. */
+/** Reports Kubernetes servers with less memory or fewer CPU cores than k3s requires. No role is changed for that. */
 import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import type { HostProblem } from '../base/problem.ts'

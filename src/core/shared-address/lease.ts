@@ -254,11 +254,13 @@ export function handleAddressAnswer(step: Step, from: NodeId, message: MessageOf
     requestedAt <= leaseState.void ||
     requestedAt > leaseState.askedAt ||
     leaseState.dropping !== null
-  )
+  ) {
     return
+  }
 
-  if (answer === 'granted')
+  if (answer === 'granted') {
     leaseState.granted.set(from, millis(Math.max(requestedAt, leaseState.granted.get(from) ?? 0)))
+  }
   countAnswer(step, from, answer)
 }
 
@@ -267,18 +269,12 @@ function countAnswer(step: Step, from: NodeId, answer: MessageOf<'address.answer
   const leaseState = state.address
   if (answer === 'granted') {
     if (from === state.id) leaseState.granted.set(from, leaseState.askedAt)
-    const leaseStart = [...leaseState.granted.values()]
-      .sort((a, b) => b - a)
-      .find((candidateAt) =>
-        isMajority(
-          state,
-          new Set([...leaseState.granted].flatMap(([id, sentAt]) => (sentAt >= candidateAt ? [id] : []))),
-        ),
-      )
+    const leaseStart = latestMajorityGrant(state)
     if (leaseStart === undefined || now >= leaseStart + ADDRESS_LEASE_MS) return
 
-    if (leaseState.heldUntil === null)
+    if (leaseState.heldUntil === null) {
       log(step, 'info', 'address.held', { address: leaseState.order.address })
+    }
     leaseState.heldUntil = millis(Math.max(leaseStart + ADDRESS_LEASE_MS, leaseState.heldUntil ?? 0))
   } else if (answer === 'taken') {
     leaseState.taken.add(from)
@@ -289,6 +285,16 @@ function countAnswer(step: Step, from: NodeId, answer: MessageOf<'address.answer
     // received so far, so that another server can win.
     else if (leaseState.granted.size > 0) leaseState.askAt = now
   }
+}
+
+/** Returns the latest time such that a majority has granted requests that were sent at or after that time. */
+function latestMajorityGrant(state: NodeState): Millis | undefined {
+  const { granted } = state.address
+  const grantorsSince = (time: Millis): NodeId[] =>
+    [...granted].filter(([, sentAt]) => sentAt >= time).map(([id]) => id)
+
+  const newestFirst = [...granted.values()].sort((a, b) => b - a)
+  return newestFirst.find((time) => isMajority(state, new Set(grantorsSince(time))))
 }
 
 // --- granting the lease ----------------------------------------------------------------------------------
@@ -399,8 +405,14 @@ export function handleAddressRelease(
   const { promise } = leaseState
   // Ignore a message that releases the virtual IP unless it refers to the current lease. Otherwise a delayed message
   // could cancel a newer lease of the same server.
-  if (promise?.to !== from || promise.run !== session || promise.asked > requestedAt || now >= promise.until)
+  if (
+    promise?.to !== from ||
+    promise.run !== session ||
+    promise.asked > requestedAt ||
+    now >= promise.until
+  ) {
     return
+  }
 
   leaseState.promise = { ...promise, until: now }
   if (leaseState.holder?.id === from) leaseState.holder = null

@@ -33,8 +33,13 @@ function dhcpPoolNote(state: NodeState, address: string, now: Millis): HostProbl
 
   const low = nearestAddress(addressesBelow, sharedNumber)
   const high = nearestAddress(addressesAbove, sharedNumber)
-  if (low === undefined || high === undefined || ipv4ToNumber(high) - ipv4ToNumber(low) > DHCP_POOL_SIZE_MAX)
+  if (
+    low === undefined ||
+    high === undefined ||
+    ipv4ToNumber(high) - ipv4ToNumber(low) > DHCP_POOL_SIZE_MAX
+  ) {
     return []
+  }
 
   return [
     {
