@@ -92,7 +92,7 @@ export function readClusterFiles(
   env: ConfigInputs['env'],
   texts: ReadonlyMap<string, string> = new Map(),
 ): ClusterFiles {
-  const config = read({ files, texts, env, flags: {}, isForOthers: true }, false)
+  const config = readConfiguration({ files, texts, env, flags: {}, isForOthers: true }, false)
   const cluster = config.token === null ? config.cluster : config.settings.cluster
   const advice = [...config.advice, ...decryptedSettingsAdvice(cluster)]
   if (config.token === null) return { ...config, advice }
@@ -100,18 +100,19 @@ export function readClusterFiles(
   return { cluster, token: { token, formerTokens }, omittedKeys, manifests, advice, ignored }
 }
 
-export const readConfig = (inputs: ConfigInputs): NodeConfig => read(inputs, true)
+export const readConfig = (inputs: ConfigInputs): NodeConfig => readConfiguration(inputs, true)
 
 type WithoutToken = ClusterFiles & { readonly token: null }
 
-function read(inputs: ConfigInputs, needsToken: true): NodeConfig
-function read(inputs: ConfigInputs, needsToken: false): NodeConfig | WithoutToken
-function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutToken {
+function readConfiguration(inputs: ConfigInputs, needsToken: true): NodeConfig
+function readConfiguration(inputs: ConfigInputs, needsToken: false): NodeConfig | WithoutToken
+function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutToken {
   const { files, flags, root = '/', mayBeMember = false, isForOthers = false, inImage } = inputs
   const machine = isForOthers ? null : machineEnvironment(inputs.env, root)
   // The service's token file and directories belong to the service's configuration files only.
-  const namesOwnFiles = files.length > 0 || Boolean(inputs.env.MUSTER_CONFIG)
-  const env = machine === null || namesOwnFiles ? inputs.env : machine.service
+  const hasExplicitFiles = files.length > 0 || Boolean(inputs.env.MUSTER_CONFIG)
+  const env = machine === null || hasExplicitFiles ? inputs.env : machine.service
+
   const errors: ConfigIssue[] = []
   const bootstrapErrors: ConfigIssue[] = []
   const warnings: HostProblem[] = []
@@ -121,13 +122,14 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
   const texts = new Map(inputs.texts)
   const tokenFile = nonEmpty(env.MUSTER_TOKEN_FILE)
   const documents = readDocuments(files, env.MUSTER_CONFIG, root, tokenFile !== undefined, errors, texts)
-  const isPartial = errors.length > 0
+  const hasUnreadableFiles = errors.length > 0
   // If no file is readable, report only that error instead of one error for each missing setting.
-  if (documents.length === 0 && isPartial) {
+  if (documents.length === 0 && hasUnreadableFiles) {
     throw new ConfigError(errors.map((error) => withPasteHint(error, texts)))
   }
+
   const blocks = documents.flatMap((document) => readMusterBlock(document, errors) ?? [])
-  const muster = mergeBlocks(blocks, isPartial, errors)
+  const muster = mergeBlocks(blocks, hasUnreadableFiles, errors)
   const hasTokenFile = tokenFile !== undefined || muster.isNamed('token_file')
   const isNamed = (key: string): boolean => muster.isNamed(key) || (key === 'token' && hasTokenFile)
   const kairos = readKairosBlocks(documents, isNamed, errors)
@@ -135,11 +137,12 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
   const hasToken =
     isNamed('token') || kairos.draft.token !== null || kairos.meant('p2p.network_token') !== null
   const skipsToken = !needsToken && !hasToken
-  const text = skipsToken ? null : tokenText(tokenFile, documents, muster, kairos, errors, warnings)
+  const text = skipsToken ? null : findTokenText(tokenFile, documents, muster, kairos, errors, warnings)
   if (text === null && files.length === 0 && !env.MUSTER_CONFIG) {
     errors.push(...ignoredUserData(root, documents))
   }
   const token = text === null ? null : readToken(text, kairos, errors, warnings)
+
   warnings.push(...publicFileWarnings(documents, blocks, kairos))
   warnings.push(...documents.flatMap(templateWarnings))
   warnings.push(...publicDatabaseWarnings(documents, muster, kairos))
@@ -148,8 +151,9 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
     const message = `${locationText(error)}: ${error.message}`
     warnings.push({ code: 'config.ignored', severity: 'warning', message, hint: error.hint })
   }
-  const beside = documents.flatMap((document) => forOtherProvider(document, root) ?? [])
-  bootstrapErrors.push(...beside)
+  const otherProviderErrors = documents.flatMap((document) => forOtherProvider(document, root) ?? [])
+  bootstrapErrors.push(...otherProviderErrors)
+
   const settingsInputs = {
     muster,
     kairos,
@@ -163,6 +167,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
     localManifests,
     inImage,
   }
+
   const settings = skipsToken ? null : readSettings(settingsInputs)
   const cluster = skipsToken ? readCluster(settingsInputs) : null
   const optionalFiles = new OptionalFiles()
@@ -174,6 +179,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
   const fatalErrors = errors.filter((error) => !isForOthers || !isAbsence(error))
   if (!mayBeMember || fatalErrors.length > 0) fatalErrors.push(...bootstrapErrors)
   const ignored = isForOthers ? ignoredKeys(muster, kairos) : []
+
   if (fatalErrors.length === 0 && cluster !== null) {
     return {
       cluster,
@@ -184,10 +190,14 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
       ignored,
     }
   }
+
   if (fatalErrors.length > 0 || token === null || settings === null) {
     throw new ConfigError(sortedByLocation(fatalErrors).map((error) => withPasteHint(error, texts)))
   }
-  const newcomerErrors = optionalFiles.errors().concat(settings.pin === null ? bootstrapErrors : beside)
+
+  const newcomerErrors = optionalFiles
+    .errors()
+    .concat(settings.pin === null ? bootstrapErrors : otherProviderErrors)
   return {
     token: token.token,
     formerTokens: token.former,
@@ -216,7 +226,7 @@ const incompleteLists = (errors: readonly ConfigIssue[]): SettingName[] =>
  * returns the configuration with that token, so that this machine stays in its cluster.
  */
 export function asBootstrapped(config: NodeConfig, networkId: string | null): NodeConfig {
-  const token = config.formerTokens.find((each) => deriveKeys(each).networkId === networkId)
+  const token = config.formerTokens.find((candidate) => deriveKeys(candidate).networkId === networkId)
   if (token === undefined) return config
   return { ...config, token, settings: { ...config.settings, networkId: deriveKeys(token).networkId } }
 }
@@ -232,17 +242,18 @@ function withPasteHint(error: ConfigIssue, texts: ReadonlyMap<string, string>): 
   const { file, line, key, hint } = error
   const lines = (file === null ? undefined : texts.get(file))?.split('\n')
   if (lines === undefined || line === null) return error
+
   const isFileError = key === null || key === 'muster'
-  const textAt = (number: number): string => lines[number - 1]?.replace(/\s#.*$/, '') ?? ''
-  const suspects = isFileError ? [line, line + 1, line - 1] : [line]
-  const strays = suspects.map(textAt).map(stray)
-  const why = lookalike(textAt(line)) ?? strays.find((each) => each !== null)
-  return why == null ? error : { ...error, hint: `${why}; if that does not help: ${hint}` }
+  const textAt = (lineNumber: number): string => lines[lineNumber - 1]?.replace(/\s#.*$/, '') ?? ''
+  const suspectLines = isFileError ? [line, line + 1, line - 1] : [line]
+  const strayCharacterHints = suspectLines.map(textAt).map(stray)
+  const pasteHint = lookalike(textAt(line)) ?? strayCharacterHints.find((candidate) => candidate !== null)
+  return pasteHint == null ? error : { ...error, hint: `${pasteHint}; if that does not help: ${hint}` }
 }
 
 /** Finds the token's text. The environment overrides files, and `muster:` overrides the Kairos blocks. */
-function tokenText(
-  variable: string | undefined,
+function findTokenText(
+  tokenFileFromEnv: string | undefined,
   documents: readonly ConfigDocument[],
   muster: MergedConfig,
   kairos: KairosReading,
@@ -250,45 +261,51 @@ function tokenText(
   warnings: HostProblem[],
 ): TokenText | null {
   const { token, token_file } = muster.values
-  const filePlace =
-    variable === undefined ? muster.place('token_file') : { file: null, line: null, key: 'MUSTER_TOKEN_FILE' }
-  const file = variable ?? token_file
+  const fileLocation =
+    tokenFileFromEnv === undefined
+      ? muster.place('token_file')
+      : { file: null, line: null, key: 'MUSTER_TOKEN_FILE' }
+  const file = tokenFileFromEnv ?? token_file
+
   if (token !== undefined && file !== undefined) {
     errors.push({
-      ...filePlace,
+      ...fileLocation,
       message: `this setting names a token file, but a token is also set in ${locationText(muster.place('token'))}`,
       hint: 'set either the token or the token file, not both',
     })
     return null
   }
-  if (file !== undefined) return readTokenFile(file, filePlace, errors, warnings)
+
+  if (file !== undefined) return readTokenFile(file, fileLocation, errors, warnings)
   if (token !== undefined) return { text: token, place: muster.place('token'), isKairos: false }
   if (kairos.draft.token !== null) {
     return { text: kairos.draft.token, place: kairos.place('p2p.network_token'), isKairos: true }
   }
-  const isKnown =
+
+  const isAlreadyReported =
     muster.mayBeSet('token') || muster.mayBeSet('token_file') || kairos.isFaulty('p2p.network_token')
-  if (!isKnown) errors.push(missingToken(documents, kairos))
+  if (!isAlreadyReported) errors.push(missingTokenError(documents, kairos))
   return null
 }
 
 /** Builds the error for a missing token, pointing to where the user probably meant to set it. */
-function missingToken(documents: readonly ConfigDocument[], kairos: KairosReading): ConfigIssue {
-  const mistyped = kairos.meant('p2p.network_token')
-  if (mistyped !== null) {
+function missingTokenError(documents: readonly ConfigDocument[], kairos: KairosReading): ConfigIssue {
+  const mistypedKey = kairos.meant('p2p.network_token')
+  if (mistypedKey !== null) {
     return {
-      ...mistyped,
+      ...mistypedKey,
       message: 'this is not a Kairos key: did you mean `p2p.network_token`?',
       hint: 'move the token to that key',
     }
   }
-  const [old] = documents.flatMap((document) => oldToken(document) ?? [])
-  if (old !== undefined) return old
-  const empty = kairos.place('p2p.network_token')
+
+  const [oldTokenError] = documents.flatMap((document) => oldToken(document) ?? [])
+  if (oldTokenError !== undefined) return oldTokenError
+  const kairosTokenLocation = kairos.place('p2p.network_token')
   return {
-    ...(empty.file === null ? { ...NOWHERE, key: 'muster.token' } : empty),
+    ...(kairosTokenLocation.file === null ? { ...NOWHERE, key: 'muster.token' } : kairosTokenLocation),
     message:
-      empty.file === null
+      kairosTokenLocation.file === null
         ? 'is missing: there is no network token, and no token_file'
         : 'is empty: there is no network token',
     hint: TOKEN_HINT,

@@ -12,7 +12,7 @@ setDefaultAutoSelectFamilyAttemptTimeout(2_000)
 
 // The Git commit of this build. scripts/bundle.ts inlines it, and in a checkout scripts/muster sets the variable.
 const commit = process.env.MUSTER_COMMIT
-const build = commit ? `${manifest.version}+${commit}` : manifest.version
+const buildVersion = commit ? `${manifest.version}+${commit}` : manifest.version
 
 const argv = process.argv.slice(2)
 const [command = ''] = fromSubcommandOn(argv)
@@ -21,4 +21,4 @@ const { runCommand } = await (command === 'up'
   : isOverview(argv) || ['status', 'version', '--version', '-V'].includes(command)
     ? import('./cli/quick.ts')
     : import('./cli/command.ts'))
-process.exitCode = await runCommand(argv, build)
+process.exitCode = await runCommand(argv, buildVersion)

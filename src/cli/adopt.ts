@@ -39,6 +39,7 @@ async function adopt(options: JsonOption & SocketOption, context: Context): Prom
       hint ?? '`muster status` shows what this node is waiting for',
     )
   }
+
   if (options.json) context.printJson({ ok, message })
   else context.print(plain(message))
 }

@@ -32,23 +32,23 @@ export function addBoot(program: Command, context: Context): void {
     .description('Overwrites the unbootable system with a copy of the recovery system.')
     .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', HELP)
-    .action((options: RestoreOptions) => restore(options, context))
+    .action((options: RestoreOptions) => restoreSystem(options, context))
   boot
     .command('up', { hidden: true })
     .summary('mark the current boot as successful')
     .description(
       'Tells the boot loader that the current boot succeeded. muster-boot.service runs this command before the daemon starts.',
     )
-    .action(() => up(context))
+    .action(() => markBootSuccessful(context))
 }
 
 interface RestoreOptions extends JsonOption {
   readonly yes?: true
 }
 
-const slots = async (): Promise<KairosEngine> => new KairosEngine(await installedSlots('/'))
+const openBootSlots = async (): Promise<KairosEngine> => new KairosEngine(await installedSlots('/'))
 
-async function restore(options: RestoreOptions, context: Context): Promise<void> {
+async function restoreSystem(options: RestoreOptions, context: Context): Promise<void> {
   if (!options.yes) {
     requireTerminalOrYes(context.io)
     await confirm(
@@ -56,7 +56,8 @@ async function restore(options: RestoreOptions, context: Context): Promise<void>
       context.io,
     )
   }
-  const slot = await (await slots()).restore()
+
+  const slot = await (await openBootSlots()).restore()
   if (options.json) context.printJson({ ok: true, slot })
   else context.print(`the ${slot} system was reinstalled: run \`reboot\``)
 }
@@ -65,31 +66,34 @@ async function restore(options: RestoreOptions, context: Context): Promise<void>
  * Marks the boot as successful. Errors are printed but not thrown, because a failure of this command would reboot a
  * working machine.
  */
-async function up({ print }: Context): Promise<void> {
-  const warn = (what: string) => (error: unknown) => print(`${what}: ${errorText(error)}`)
-  const standIn = readStandIn('/')
-  if (standIn !== null) print(standIn.message)
+async function markBootSuccessful({ print }: Context): Promise<void> {
+  const warn = (failure: string) => (error: unknown) => print(`${failure}: ${errorText(error)}`)
+  const fallbackBoot = readStandIn('/')
+  if (fallbackBoot !== null) print(fallbackBoot.message)
+
   // Record this boot in the boot loader. In the recovery OS, the result says whether to reboot and retry the normal OS.
   // After an error, do not reboot: a retry that was not recorded on disk could repeat forever.
-  const isAgain = await slots()
+  const shouldReboot = await openBootSlots()
     .then((engine) => engine.cameUp())
     .catch(warn('cannot mark this boot as successful in the boot loader'))
-  if (isAgain === true) {
+  if (shouldReboot === true) {
     print('rebooting to retry the OS image that failed to boot')
     if ((await runProgram('systemctl', ['reboot'])).ok) return
   }
-  if (standIn?.code === 'boot.recovery') {
-    await show(standIn).catch(warn('cannot show the recovery notice on the console'))
+
+  if (fallbackBoot?.code === 'boot.recovery') {
+    await showRecoveryNotice(fallbackBoot).catch(warn('cannot show the recovery notice on the console'))
   }
 }
 
 /** Shows above the login prompt and in the MOTD that the machine has booted its recovery system. Needs no daemon. */
-async function show({ message, hint }: StandIn): Promise<void> {
+async function showRecoveryNotice({ message, hint }: StandIn): Promise<void> {
   const lines = [
     ...wrapped('RECOVERY: ', message, SCREEN_COLUMNS),
     ...wrapped('    hint: ', hint, SCREEN_COLUMNS),
   ]
   const text = `${lines.join('\n')}\n`
+
   for (const directory of ['/run/issue.d', '/run/motd.d']) await mkdir(directory, { recursive: true })
   await writeFile('/run/issue.d/50-recovery.issue', text.replaceAll('\\', '\\\\'))
   await writeFile('/run/motd.d/50-recovery', text)

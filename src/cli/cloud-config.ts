@@ -30,19 +30,22 @@ export function addCloudConfig(program: Command, context: Context): void {
           'to validate a cloud-config, run `muster config check FILE`',
         )
       }
+
       const machine = {
         root: '/',
         takesLastNetwork: lastNetwork,
         interfaces: (await readLinks()).filter(({ kind }) => kind === null),
-        isKnown: () => existsSync(join(stateDirectory(context), 'identity')),
+        isKnown: () => existsSync(join(findStateDirectory(context), 'identity')),
       }
+
       if (network) return applyNetwork(machine)
+
       const issues = applyCloudConfig(machine)
       if (issues.length > 0) throw new ConfigError(issues)
     })
 }
 
-function stateDirectory({ io }: Context): string {
+function findStateDirectory({ io }: Context): string {
   const inputs = { files: [], env: io.env, flags: {}, mayBeMember: true }
   try {
     return readConfig(inputs).stateDirectory

@@ -44,15 +44,15 @@ const COMMANDS: CommandLoaders = {
   completion: async () => (await import('./completion/completion.ts')).addCompletion,
 }
 
-const ACCESS = { connectTo, readOperatorKey }
+const DAEMON_ACCESS = { connectTo, readOperatorKey }
 
 export const runCommand = (argv: readonly string[], version: string, io: Io = processIo()): Promise<number> =>
-  runCli(COMMANDS, argv, version, io, ACCESS, CLI_FEATURES)
+  runCli(COMMANDS, argv, version, io, DAEMON_ACCESS, CLI_FEATURES)
 
 /** Builds the full command tree, from which completion scripts and man pages are generated. */
 export const wholeCommand = (version: string, io: Io): Promise<Command> =>
   programOf(
-    contextOf(io, version, ACCESS, () => undefined, CLI_FEATURES),
+    contextOf(io, version, DAEMON_ACCESS, () => undefined, CLI_FEATURES),
     COMMANDS,
   )
 

@@ -56,7 +56,8 @@ Examples:
   muster doctor --config new.yaml && muster up --config new.yaml`
 
 /** Whether muster's WireGuard interface exists. It keeps its UDP port open even while the daemon is stopped. */
-const hasMesh = ({ interfaceName }: NodeConfig): boolean => existsSync(join('/sys/class/net', interfaceName))
+const hasMeshInterface = ({ interfaceName }: NodeConfig): boolean =>
+  existsSync(join('/sys/class/net', interfaceName))
 
 export function addDoctor(program: Command, context: Context): void {
   withSocket(withConfig(withJson(program.command('doctor'))))
@@ -77,26 +78,29 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
       if (error instanceof NoDaemonError && options.socket === undefined) return null
       throw error
     })
-  const { config, checked } = configuration(options.config ?? [], status !== null, io.env)
-  const machine = config === null ? [] : await machineChecks(config, status !== null)
-  const isItsFile = status !== null && options.socket === undefined
-  const unread = isItsFile && config !== null ? changedFilesCheck(config) : []
-  const cluster = status === null ? [stoppedDaemonCheck(config)] : await clusterChecks(status)
-  const checks = [...checked, ...unread, ...machine, ...cluster]
+
+  const { config, checked: configChecks } = checkConfiguration(options.config ?? [], status !== null, io.env)
+  const hostChecks = config === null ? [] : await machineChecks(config, status !== null)
+  const isLocalDaemon = status !== null && options.socket === undefined
+  const unreadFileChecks = isLocalDaemon && config !== null ? changedFilesCheck(config) : []
+  const clusterResults = status === null ? [stoppedDaemonCheck(config)] : await clusterChecks(status)
+  const checks = [...configChecks, ...unreadFileChecks, ...hostChecks, ...clusterResults]
+
   const isOk = !checks.some(({ problems }) => problems.some(({ severity }) => severity === 'error'))
   if (options.json) {
     printJson({ ok: isOk, checks })
   } else {
     print(
       plainly(checks)
-        .flatMap((check) => linesOf(check, terminal))
+        .flatMap((check) => formatCheck(check, terminal))
         .join('\n'),
     )
   }
+
   if (!isOk) end(EXIT.failed)
 }
 
-function configuration(
+function checkConfiguration(
   files: readonly string[],
   mayBeMember: boolean,
   env: Readonly<Record<string, string | undefined>>,
@@ -104,7 +108,7 @@ function configuration(
   const name = 'configuration'
   try {
     const config = readConfig({ files, env, flags: {}, mayBeMember })
-    const problems = config.warnings.filter(({ code }) => !isOfToken(code))
+    const problems = config.warnings.filter(({ code }) => !isTokenProblem(code))
     if (mayBeMember) problems.push(...config.optionalFiles.problems())
     return { config, checked: [{ name, about: config.sources.join(', '), problems }] }
   } catch (error) {
@@ -121,12 +125,13 @@ function configuration(
 function changedFilesCheck({ sources, socketPath }: NodeConfig): CheckResult[] {
   const changedAt = (path: string): number => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0
   const startedAt = changedAt(socketPath)
-  const later = sources.filter((file) => startedAt > 0 && changedAt(file) > startedAt)
-  if (later.length === 0) return []
+  const changedFiles = sources.filter((file) => startedAt > 0 && changedAt(file) > startedAt)
+  if (changedFiles.length === 0) return []
+
   const problem: HostProblem = {
     code: 'config.unread',
     severity: 'info',
-    message: `${later.join(', ')} changed after the daemon started, and the daemon has not read the changes yet`,
+    message: `${changedFiles.join(', ')} changed after the daemon started, and the daemon has not read the changes yet`,
     hint: 'to apply per-machine settings, run `systemctl restart muster` (Kubernetes keeps running). To apply cluster-wide settings, run `muster config apply FILE`',
   }
   return [{ name: 'daemon', about: '', problems: [problem] }]
@@ -141,6 +146,7 @@ async function mountCheck(config: NodeConfig): Promise<CheckResult> {
     readOnlyEtcProblems(machine),
     fillingDiskProblems(disks, machine.cluster.distribution),
   ].flat()
+
   if (disks.length === 0) return { ...notChecked('mounts', 'muster finds no writable disk'), problems }
   return { name: 'mounts', about: '', problems }
 }
@@ -151,7 +157,7 @@ const hostNameCheck = (): CheckResult => ({
   problems: placeholderNameProblems(nodeName(hostname())),
 })
 
-const isOfToken = (code: string): boolean => code.includes('token')
+const isTokenProblem = (code: string): boolean => code.includes('token')
 
 /** Describes the token without revealing its secret. */
 function tokenCheck({ token, settings, warnings }: NodeConfig): CheckResult {
@@ -160,7 +166,7 @@ function tokenCheck({ token, settings, warnings }: NodeConfig): CheckResult {
   return {
     name: 'token',
     about: `network ${network}, ${expect} machine${expect === 1 ? '' : 's'} expected${pin}`,
-    problems: warnings.filter(({ code }) => isOfToken(code)),
+    problems: warnings.filter(({ code }) => isTokenProblem(code)),
   }
 }
 
@@ -172,15 +178,17 @@ async function machineChecks(config: NodeConfig, isRunning: boolean): Promise<Ch
     mayServe: serverPreference !== 'never',
     hosts: configuredHosts(config),
   }
-  const names = isRunning || hasMesh(config) ? CHECKS_WHILE_RUNNING : CHECK_NAMES
+
+  const checkNames = isRunning || hasMeshInterface(config) ? CHECKS_WHILE_RUNNING : CHECK_NAMES
   const checks = [tokenCheck(config), await mountCheck(config)]
-  checks.push(...(await Promise.all(names.map((name) => reportCheck(name, machine)))))
+  checks.push(...(await Promise.all(checkNames.map((name) => reportCheck(name, machine)))))
   if (!isRunning) {
     // A k3s on a noexec mount would be reported as a broken binary.
     const canRun = noexecProblems(machine).every(({ severity }) => severity !== 'error')
     if (canRun) checks.push(...(await checkKubernetesProgram(config)))
     checks.push(await checkListenAddresses(config.listen), hostNameCheck())
   }
+
   return checks.concat(
     await checkOwnAddresses(config.listen),
     await checkRoutes(config.listen),
@@ -194,6 +202,7 @@ async function machineChecks(config: NodeConfig, isRunning: boolean): Promise<Ch
 function stoppedDaemonCheck(config: NodeConfig | null): CheckResult {
   const check = notChecked('cluster', 'muster is not running')
   if (config === null || !existsSync(join(config.stateDirectory, 'state'))) return check
+
   const problem: HostProblem = {
     code: `node.no-daemon.${nodeName(hostname())}`,
     severity: 'warning',
@@ -207,8 +216,9 @@ function stoppedDaemonCheck(config: NodeConfig | null): CheckResult {
 async function clusterChecks(status: StatusDocument): Promise<CheckResult[]> {
   const { nodes, cluster } = status
   const problems: ReportedProblem[] = [...(await meshTrafficProblems(status)), ...status.problems]
-  const others = nodes.filter(({ path, role }) => path !== 'self' && role !== 'pending')
-  const paths = others.map((node): CheckResult => {
+
+  const peers = nodes.filter(({ path, role }) => path !== 'self' && role !== 'pending')
+  const pathChecks = peers.map((node): CheckResult => {
     const { name, path, alive } = node
 
     const concernsNode = ({ code, message, machines }: ReportedProblem): boolean =>
@@ -223,8 +233,11 @@ async function clusterChecks(status: StatusDocument): Promise<CheckResult[]> {
       ...(alive ? {} : { untested: true }),
     }
   })
-  const rest = problems.filter((problem) => !paths.some((check) => check.problems.includes(problem)))
-  return [...paths, { name: 'cluster', about: cluster.state, problems: rest }]
+
+  const otherProblems = problems.filter(
+    (problem) => !pathChecks.some((check) => check.problems.includes(problem)),
+  )
+  return [...pathChecks, { name: 'cluster', about: cluster.state, problems: otherProblems }]
 }
 
 const PATH_DESCRIPTIONS: Readonly<Record<StatusDocument['nodes'][number]['path'], string>> = {
@@ -240,12 +253,13 @@ function hintLines({ hint, commands }: ReportedProblem, { width }: Terminal): st
   return ['      hint: run these commands as root:', ...commands.map((command) => `        ${command}`)]
 }
 
-function linesOf({ name, about, problems, untested }: CheckResult, terminal: Terminal): string[] {
+function formatCheck({ name, about, problems, untested }: CheckResult, terminal: Terminal): string[] {
   const isOk = !problems.some(({ severity }) => severity === 'error')
-  const withoutErrors = untested ? terminal.warn('??') : terminal.good('ok')
-  const head = `${isOk ? withoutErrors : terminal.bad('no')}  ${name}`
+  const passMarker = untested ? terminal.warn('??') : terminal.good('ok')
+  const heading = `${isOk ? passMarker : terminal.bad('no')}  ${name}`
+
   return [
-    about === '' ? head : `${head}: ${about}`,
+    about === '' ? heading : `${heading}: ${about}`,
     ...problems.flatMap((problem) => {
       const { severity, message } = problem
       const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.strong }[severity]

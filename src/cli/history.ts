@@ -28,17 +28,19 @@ export function addHistory(program: Command, context: Context): void {
     .summary('show recent changes to the cluster')
     .description('Shows what changed in the cluster, and who changed it, oldest first.')
     .addHelpText('after', HELP)
-    .action((options: JsonOption & SocketOption) => history(options, context))
+    .action((options: JsonOption & SocketOption) => printHistory(options, context))
 }
 
-async function history(options: JsonOption & SocketOption, context: Context): Promise<void> {
+async function printHistory(options: JsonOption & SocketOption, context: Context): Promise<void> {
   const entries = await context.connect(options).history()
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', history: entries })
   if (entries.length === 0) return context.print('no cluster yet')
-  context.printData(tableText(['plan', 'term', 'when', 'what'], plainly(entries).map(row), context.terminal))
+  context.printData(
+    tableText(['plan', 'term', 'when', 'what'], plainly(entries).map(historyRow), context.terminal),
+  )
 }
 
-const row = ({ index, term, at, text }: HistoryEntry): string[] => [
+const historyRow = ({ index, term, at, text }: HistoryEntry): string[] => [
   String(index),
   String(term),
   at === null ? '-' : at.replace('T', ' ').replace(/\.\d+Z$/, 'Z'),

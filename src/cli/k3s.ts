@@ -22,17 +22,17 @@ import { HELP_GROUPS } from './framework/help-groups.ts'
 import { retryIfOutdated } from './framework/outdated.ts'
 import { plain } from './terminal/plain.ts'
 
-const binaryText = (kind: KubernetesKind): string =>
+const binaryLocationText = (kind: KubernetesKind): string =>
   `Each machine then runs the new binary as /var/lib/muster/${kind}/bin/${kind}. A preinstalled binary, such as\n/usr/local/bin/${kind}, is left unchanged. Set distribution.bin_dir to use another directory.`
 
-const helpOf = (kind: KubernetesKind): string => `${COMMAND_HELP}
+const upgradeHelp = (kind: KubernetesKind): string => `${COMMAND_HELP}
 The upgrade first backs up the datastore, as before-change-TIME in \`muster snapshot list\`. It then
 upgrades the servers one at a time, followed by the agents. The rollout halts at the first failure.
 
 A file must be on this machine, which distributes it to the others. If the cluster has several architectures, pass one
 file for each, including this machine's. ${kind === 'k3s' ? 'Given a version, machines download that release.' : 'A version is enough if distribution.download is set.'}
 
-${binaryText(kind)}
+${binaryLocationText(kind)}
 A downgrade requires --allow-downgrade. Downgrades to an older minor version are rejected.
 
 Examples:
@@ -52,9 +52,9 @@ const addGroup = (kind: KubernetesKind) => (program: CliCommand, context: Contex
     .argument('<file-or-version...>', 'the path of a binary on this machine, or a release version')
     .summary(`upgrade ${kind} on one machine at a time`)
     .description(`Installs another version of ${kind} on all machines, one after another.`)
-    .addHelpText('after', helpOf(kind))
-    .action((words: string[], options: ChangeOptions) =>
-      retryIfOutdated(context, () => upgrade(kind, words, options, context)),
+    .addHelpText('after', upgradeHelp(kind))
+    .action((args: string[], options: ChangeOptions) =>
+      retryIfOutdated(context, () => upgrade(kind, args, options, context)),
     )
   return group
 }
@@ -64,90 +64,101 @@ export const addK0s = addGroup('k0s')
 
 async function upgrade(
   kind: KubernetesKind,
-  words: readonly string[],
+  args: readonly string[],
   options: ChangeOptions,
   context: Context,
 ): Promise<void> {
   const client = context.connect(options)
   const { settings } = await client.settings()
-  if (settings.distribution !== kind) throw otherKind(kind, settings)
-  const [first = ''] = words
+  if (settings.distribution !== kind) throw wrongDistributionError(kind, settings)
+
+  const [firstArg = ''] = args
   const status = await client.status()
-  const running = versionEverywhere(settings, status)
+  const runningVersion = clusterWideVersion(settings, status)
   const rollout = unfinishedRollout(status)
   const isHalted = rollout?.state === 'halted'
 
-  const change = async (wanted: ClusterSettings, prepare?: () => Promise<void>): Promise<void> => {
-    if (isHalted && !needsRollout(settings.k3s, wanted.k3s)) throw haltedError(kind, settings, rollout)
+  const applySettings = async (desired: ClusterSettings, prepare?: () => Promise<void>): Promise<void> => {
+    if (isHalted && !needsRollout(settings.k3s, desired.k3s)) throw haltedError(kind, settings, rollout)
     const unchanged = unchangedText(kind, settings, status)
-    await changeSettings(settings, wanted, options, context, { unchanged, ...(prepare && { prepare }) })
-    const isSent = wanted.k3s?.version !== settings.k3s?.version && options.dryRun !== true
-    if (isSent && options.json !== true) context.printNote(binaryText(kind).replace('\n', ' '))
+    await changeSettings(settings, desired, options, context, { unchanged, ...(prepare && { prepare }) })
+    const isSent = desired.k3s?.version !== settings.k3s?.version && options.dryRun !== true
+    if (isSent && options.json !== true) context.printNote(binaryLocationText(kind).replace('\n', ' '))
   }
 
-  if (words.length === 1 && k3sVersion(first) !== null) {
-    if (first === running) return await change(settings)
-    const edits: SettingEdit[] = [{ kind: 'set', key: 'distribution.version', value: first }]
+  if (args.length === 1 && k3sVersion(firstArg) !== null) {
+    if (firstArg === runningVersion) return await applySettings(settings)
+
+    const edits: SettingEdit[] = [{ kind: 'set', key: 'distribution.version', value: firstArg }]
     // Replace the files of a halted upgrade with the official release, which exists for every architecture.
     const isFromFiles = settings.k3s?.artefacts.every(({ url }) => url === null) === true
-    const isPending = status.nodes.some(({ distributionVersion = first }) => distributionVersion !== first)
-    if (kind === 'k3s' && isHalted && isFromFiles && isPending && first === settings.k3s?.version) {
+    const isPending = status.nodes.some(
+      ({ distributionVersion = firstArg }) => distributionVersion !== firstArg,
+    )
+    if (kind === 'k3s' && isHalted && isFromFiles && isPending && firstArg === settings.k3s?.version) {
       edits.push({ kind: 'unset', key: 'distribution.download' })
     }
-    const release = await downloadsOfRelease(settings, edits, context)
-    if (release.note !== null && kind === 'k0s') {
+
+    const downloadEdits = await downloadsOfRelease(settings, edits, context)
+    if (downloadEdits.note !== null && kind === 'k0s') {
       throw new UsageError(
-        `the download URL of ${first} is unknown, because ${kind} was installed as a file on each machine`,
+        `the download URL of ${firstArg} is unknown, because ${kind} was installed as a file on each machine`,
         `pass the binary of that release as a file: \`muster ${kind} upgrade ./${kind}\``,
       )
     }
-    if (release.note !== null && options.json !== true) context.printNote(release.note)
-    return await change(applyEdits(settings, [...edits, ...release.edits]).settings)
+    if (downloadEdits.note !== null && options.json !== true) context.printNote(downloadEdits.note)
+    return await applySettings(applyEdits(settings, [...edits, ...downloadEdits.edits]).settings)
   }
-  if (RELEASE_LIKE.test(first) && !existsSync(first)) throw incompleteRelease(kind, first)
+
+  if (RELEASE_LIKE_PATTERN.test(firstArg) && !existsSync(firstArg))
+    throw incompleteReleaseError(kind, firstArg)
   if (context.cluster() !== null) {
     throw new UsageError(
-      `${first} is a file on this computer, and the machines of ${context.cluster()} cannot download it`,
+      `${firstArg} is a file on this computer, and the machines of ${context.cluster()} cannot download it`,
       `copy the file to a server, and run the command there`,
     )
   }
-  const programs = await Promise.all(words.map((word) => inspectedBinary(kind, word)))
-  const version = programs.map((program) => program.version).find((found) => found !== null)
+
+  const binaries = await Promise.all(args.map((arg) => inspectBinary(kind, arg)))
+  const version = binaries.map((binary) => binary.version).find((result) => result !== null)
   if (version === undefined || version === null) {
     throw new UsageError(
       'cannot detect the version, because none of the specified binaries can run on this machine',
       'also pass the binary for this machine’s architecture',
     )
   }
+
   const artefacts = settings.k3s?.artefacts ?? []
 
-  const isNamed = ({ arch, sha256 }: ProgramFile): boolean =>
-    artefacts.some((named) => named.arch === arch && named.sha256 === sha256)
+  const isConfigured = ({ arch, sha256 }: ProgramFile): boolean =>
+    artefacts.some((artefact) => artefact.arch === arch && artefact.sha256 === sha256)
 
-  if (version === running && (artefacts.length === 0 || programs.every(isNamed))) {
-    return await change(settings)
+  if (version === runningVersion && (artefacts.length === 0 || binaries.every(isConfigured))) {
+    return await applySettings(settings)
   }
-  const missing = artefacts.find(({ arch }) => programs.every((program) => program.arch !== arch))
-  if (missing !== undefined) {
+
+  const uncoveredArtefact = artefacts.find(({ arch }) => binaries.every((binary) => binary.arch !== arch))
+  if (uncoveredArtefact !== undefined) {
     throw new UsageError(
-      `the cluster has machines with ${missing.arch}, and none of these files is built for that architecture`,
-      `add a binary for that architecture: \`muster ${kind} upgrade ./${kind} ./${kind}-${missing.arch}\``,
+      `the cluster has machines with ${uncoveredArtefact.arch}, and none of these files is built for that architecture`,
+      `add a binary for that architecture: \`muster ${kind} upgrade ./${kind} ./${kind}-${uncoveredArtefact.arch}\``,
     )
   }
-  const download = Object.fromEntries(programs.map(({ arch, sha256 }) => [arch, { checksum: sha256 }]))
-  const { settings: wanted } = applyEdits(settings, [
+
+  const download = Object.fromEntries(binaries.map(({ arch, sha256 }) => [arch, { checksum: sha256 }]))
+  const { settings: desired } = applyEdits(settings, [
     { kind: 'set', key: 'distribution.version', value: version },
     { kind: 'set', key: 'distribution.download', value: JSON.stringify(download) },
   ])
 
-  const prepare = async (): Promise<void> => {
-    for (const { path } of programs) {
-      const taken = await client.takeFile({ path })
-      if (!taken.ok) throw new CliError('MUSTER_E_REFUSED', taken.message, taken.hint)
+  const uploadBinaries = async (): Promise<void> => {
+    for (const { path } of binaries) {
+      const uploadResult = await client.takeFile({ path })
+      if (!uploadResult.ok) throw new CliError('MUSTER_E_REFUSED', uploadResult.message, uploadResult.hint)
     }
   }
 
-  await change(wanted, prepare)
+  await applySettings(desired, uploadBinaries)
 }
 
 function unfinishedRollout(status: StatusDocument): StatusRollout | null {
@@ -160,29 +171,32 @@ const hasMemberVersions = ({ nodes }: StatusDocument): boolean =>
   nodes.some(({ distributionVersion }) => distributionVersion !== undefined)
 
 /** Returns the Kubernetes version that the whole cluster runs, or null if some member may run another version. */
-function versionEverywhere({ k3s }: ClusterSettings, status: StatusDocument): string | null {
+function clusterWideVersion({ k3s }: ClusterSettings, status: StatusDocument): string | null {
   const { version } = status.distribution
   if (unfinishedRollout(status) !== null) return null
   if (k3s?.version != null) return k3s.version === version ? version : null
   if (!hasMemberVersions(status)) return version
+
   const members = status.nodes.filter(({ role }) => role !== 'pending')
   return members.every(({ distributionVersion }) => distributionVersion === version) ? version : null
 }
 
 function unchangedText(kind: KubernetesKind, settings: ClusterSettings, status: StatusDocument): string {
-  const configured = settings.k3s?.version ?? null
+  const configuredVersion = settings.k3s?.version ?? null
   const rollout = unfinishedRollout(status)
   if (rollout?.state === 'paused') {
-    return `the rollout of ${kind} ${configured} is paused: continue it with \`muster rollout resume\``
+    return `the rollout of ${kind} ${configuredVersion} is paused: continue it with \`muster rollout resume\``
   }
   if (rollout !== null) {
-    return `${kind} ${configured} is already being rolled out: see \`muster rollout status\``
+    return `${kind} ${configuredVersion} is already being rolled out: see \`muster rollout status\``
   }
 
-  const running = versionEverywhere(settings, status)
-  if (running === null) return `the settings specify ${kind} ${configured} already: nothing to change`
-  const who = configured === null && !hasMemberVersions(status) ? 'this machine runs' : 'the machines run'
-  return `${who} ${kind} ${running} already: nothing to change`
+  const runningVersion = clusterWideVersion(settings, status)
+  if (runningVersion === null)
+    return `the settings specify ${kind} ${configuredVersion} already: nothing to change`
+  const subject =
+    configuredVersion === null && !hasMemberVersions(status) ? 'this machine runs' : 'the machines run'
+  return `${subject} ${kind} ${runningVersion} already: nothing to change`
 }
 
 const haltedError = (kind: KubernetesKind, { k3s }: ClusterSettings, { reason }: StatusRollout): CliError =>
@@ -193,24 +207,24 @@ const haltedError = (kind: KubernetesKind, { k3s }: ClusterSettings, { reason }:
   )
 
 /** Matches what users type in place of a release name: a version without its suffix, or a release channel. */
-const RELEASE_LIKE = /^(v?\d+\.\d+[^/]*|stable|latest|testing)$/i
+const RELEASE_LIKE_PATTERN = /^(v?\d+\.\d+[^/]*|stable|latest|testing)$/i
 
-function incompleteRelease(kind: KubernetesKind, word: string): UsageError {
-  const number = /\d+\.\d+\.\d+/.exec(word)?.[0] ?? '1.36.3'
-  const example = `v${number}+${kind === 'k3s' ? 'k3s1' : 'k0s.0'}`
+function incompleteReleaseError(kind: KubernetesKind, arg: string): UsageError {
+  const versionNumber = /\d+\.\d+\.\d+/.exec(arg)?.[0] ?? '1.36.3'
+  const example = `v${versionNumber}+${kind === 'k3s' ? 'k3s1' : 'k0s.0'}`
   return new UsageError(
-    `${JSON.stringify(word)} is neither a file nor the full name of a ${kind} release`,
+    `${JSON.stringify(arg)} is neither a file nor the full name of a ${kind} release`,
     `write the release name with its suffix, as in \`muster ${kind} upgrade ${example}\``,
   )
 }
 
-async function inspectedBinary(kind: KubernetesKind, word: string): Promise<ProgramFile> {
-  const found = await inspectProgram(kind, resolve(word))
-  if ('sha256' in found) return found
-  throw new UsageError(found.message, found.hint)
+async function inspectBinary(kind: KubernetesKind, arg: string): Promise<ProgramFile> {
+  const result = await inspectProgram(kind, resolve(arg))
+  if ('sha256' in result) return result
+  throw new UsageError(result.message, result.hint)
 }
 
-const otherKind = (kind: KubernetesKind, { distribution }: ClusterSettings): UsageError =>
+const wrongDistributionError = (kind: KubernetesKind, { distribution }: ClusterSettings): UsageError =>
   new UsageError(
     `this cluster runs ${distribution === 'none' ? 'only the mesh' : distribution}, not ${kind}`,
     distribution === 'etcd'

@@ -39,26 +39,28 @@ export function addLevel(program: CliCommand, context: Context): void {
       'Shows the cluster’s format level, and lists the machines and OS slots that still have an older muster version.',
     )
     .addHelpText('after', STATUS_HELP)
-    .action((options: CommandOptions) => show(options, context))
+    .action((options: CommandOptions) => showLevel(options, context))
   withYesOption(withCommandOptions(level.command('raise')))
     .summary('raise the format level permanently')
     .description('Raises the cluster’s format level to the highest level that this muster supports.')
     .addHelpText('after', RAISE_HELP)
-    .action((options: CommandOptions) => raise(options, context))
+    .action((options: CommandOptions) => raiseLevel(options, context))
 }
 
-async function show(options: CommandOptions, context: Context): Promise<void> {
+async function showLevel(options: CommandOptions, context: Context): Promise<void> {
   const status = await context.connect(options).status()
   if (status.cluster.era === null) throw notInClusterError()
+
   const level = levelOf(status.cluster)
   const older = status.nodes.filter((node) => levelOf(node) < LEVEL).map(({ name }) => name)
   if (options.json) {
     return context.printJson({ level, highest: LEVEL, older, olderSlots: olderSlots(status, LEVEL) })
   }
-  const next =
+
+  const nextStep =
     level < LEVEL ? `\`muster level raise\` raises it to ${LEVEL}` : 'this muster supports no higher level'
   const lines = [
-    `The cluster has format level ${level}; ${next}.`,
+    `The cluster has format level ${level}; ${nextStep}.`,
     ...(older.length > 0
       ? [`muster on ${plain(older.join(', '))} may not support level ${LEVEL}: update it.`]
       : []),
@@ -67,13 +69,14 @@ async function show(options: CommandOptions, context: Context): Promise<void> {
   context.print(lines.join('\n'))
 }
 
-async function raise(options: CommandOptions, context: Context): Promise<void> {
+async function raiseLevel(options: CommandOptions, context: Context): Promise<void> {
   const level = levelOf((await context.connect(options).status()).cluster)
   if (level >= LEVEL) {
     const message = `the cluster has format level ${level} already`
     return options.json ? context.printJson({ ok: true, message }) : context.print(message)
   }
-  const lines = await checkRaise(LEVEL, options, context)
-  if (options.yes === true) for (const line of lines) context.printNote(line)
-  await confirmSendPrint({ verb: 'raise', level: LEVEL }, lines.join('\n'), options, context)
+
+  const warnings = await checkRaise(LEVEL, options, context)
+  if (options.yes === true) for (const line of warnings) context.printNote(line)
+  await confirmSendPrint({ verb: 'raise', level: LEVEL }, warnings.join('\n'), options, context)
 }

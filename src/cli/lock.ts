@@ -50,73 +50,81 @@ export function addLock(program: CliCommand, context: Context): CliCommand {
       'Shows which machine holds the disruption lock (the permission to go offline, for example to reboot) and for how long, and which agents are rebooting.',
     )
     .addHelpText('after', LIST_HELP)
-    .action((options: JsonOption & SocketOption) => list(options, context))
+    .action((options: JsonOption & SocketOption) => listLocks(options, context))
   withYesOption(withCommandOptions(lock.command('break')))
     .summary('release a lock whose holder will not come back')
     .description(LOCK_BREAK_DESCRIPTION)
     .argument('[number]', 'the lock number from `muster lock list` (default: the current lock)')
     .addHelpText('after', COMMAND_HELP)
-    .action((number: string | undefined, options: CommandOptions) => breakLock(number, options, context))
+    .action((lockNumber: string | undefined, options: CommandOptions) =>
+      breakLock(lockNumber, options, context),
+    )
   return lock
 }
 
-async function list(options: JsonOption & SocketOption, context: Context): Promise<void> {
+async function listLocks(options: JsonOption & SocketOption, context: Context): Promise<void> {
   const status = await context.connect(options).status()
-  const acts = locksOf(status)
-  if (options.json) return context.printJson({ apiVersion: 'muster/v1', acts })
-  if (acts.length === 0) {
+  const locks = locksOf(status)
+  if (options.json) return context.printJson({ apiVersion: 'muster/v1', acts: locks })
+
+  if (locks.length === 0) {
     return context.print('no disruption lock is held: no machine has reserved a reboot or other downtime')
   }
-  context.print(acts.map((act) => plain(lineOf(act, status))).join('\n'))
+  context.print(locks.map((lock) => plain(formatLock(lock, status))).join('\n'))
 }
 
 const locksOf = ({ act, turns }: StatusDocument): StatusLock[] =>
   act === null ? [...turns] : [act, ...turns]
 
-function lineOf({ attempt, node, kind, ageMs, by }: StatusLock, { nodes }: StatusDocument): string {
-  const asked = by === null ? '' : `, requested by ${by.who}${by.why === null ? '' : `: ${by.why}`}`
+function formatLock(
+  { attempt: lockId, node, kind, ageMs, by }: StatusLock,
+  { nodes }: StatusDocument,
+): string {
+  const requesterText = by === null ? '' : `, requested by ${by.who}${by.why === null ? '' : `: ${by.why}`}`
   const holder = nodes.find(({ name }) => name === node)
   const unreachable =
     holder?.alive === false ? ` (unreachable for ${durationText(holder.lastSeenMs ?? ageMs)})` : ''
-  return `${attempt}: ${lockWord(kind)} on ${node}${unreachable}, for ${durationText(ageMs)}${asked}`
+  return `${lockId}: ${lockWord(kind)} on ${node}${unreachable}, for ${durationText(ageMs)}${requesterText}`
 }
 
 async function breakLock(
-  number: string | undefined,
+  lockNumber: string | undefined,
   options: CommandOptions,
   context: Context,
 ): Promise<void> {
-  const { command, question } = lockBreakCommand(number, await context.connect(options).status())
+  const { command, question } = lockBreakCommand(lockNumber, await context.connect(options).status())
   await confirmSendPrint(command, question, options, context)
 }
 
 export function lockBreakCommand(
-  number: string | undefined,
+  lockNumber: string | undefined,
   status: StatusDocument,
 ): { readonly command: Command; readonly question: string } {
-  if (number !== undefined && !/^\d{1,15}$/.test(number)) {
+  if (lockNumber !== undefined && !/^\d{1,15}$/.test(lockNumber)) {
     throw new UsageError(
-      `${JSON.stringify(number)} is not a valid disruption lock number`,
+      `${JSON.stringify(lockNumber)} is not a valid disruption lock number`,
       'run `muster lock list` to see the lock numbers: each lock permits one machine to go offline, for example to reboot',
     )
   }
-  const acts = locksOf(status)
-  const [first, ...others] = acts
-  if (first === undefined) {
+
+  const locks = locksOf(status)
+  const [firstLock, ...otherLocks] = locks
+  if (firstLock === undefined) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       'no disruption lock is held: no machine has reserved downtime, so there is nothing to release',
       '`muster history` shows how the last lock was released',
     )
   }
-  if (number === undefined && others.length > 0) {
+  if (lockNumber === undefined && otherLocks.length > 0) {
     throw new UsageError(
       'cannot tell which lock to break: several machines each hold a disruption lock (a permission to go offline)',
       'give the number of the lock to break: `muster lock list` shows the numbers',
     )
   }
-  const attempt = number === undefined ? first.attempt : Number(number)
-  const act = acts.find((one) => one.attempt === attempt) ?? first
-  const question = `${act.node} has held lock ${act.attempt} (${lockWord(act.kind)}) for ${durationText(act.ageMs)}. This releases the lock, and another disruptive operation may start immediately.`
-  return { command: { verb: 'act-break', attempt }, question }
+
+  const lockId = lockNumber === undefined ? firstLock.attempt : Number(lockNumber)
+  const lock = locks.find((candidate) => candidate.attempt === lockId) ?? firstLock
+  const question = `${lock.node} has held lock ${lock.attempt} (${lockWord(lock.kind)}) for ${durationText(lock.ageMs)}. This releases the lock, and another disruptive operation may start immediately.`
+  return { command: { verb: 'act-break', attempt: lockId }, question }
 }

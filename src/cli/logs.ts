@@ -16,7 +16,7 @@ import { parseDuration } from './terminal/duration.ts'
 import { jsonText, plain } from './terminal/plain.ts'
 import type { Terminal } from './terminal/terminal.ts'
 
-const LINES = 200
+const DEFAULT_LINES = 200
 const LINES_MAX = 10_000
 
 const HELP = `
@@ -29,11 +29,11 @@ separate JSON document.
 Exit codes: 0 success, 1 machine unreachable, 2 usage error, 3 daemon unreachable.
 
 Examples:
-  muster logs                                 the last ${LINES} lines of muster on this machine
+  muster logs                                 the last ${DEFAULT_LINES} lines of muster on this machine
   muster logs rack-3 --since 1h --all
   muster logs rack-3 --k3s --follow`
 
-interface Options extends JsonOption, SocketOption {
+interface LogsOptions extends JsonOption, SocketOption {
   readonly follow?: true
   readonly since?: string
   readonly lines?: string
@@ -49,31 +49,33 @@ export function addLogs(program: Command, context: Context): void {
     .description('Shows the log of muster on a machine, or that of k3s, k0s or etcd.')
     .option('-f, --follow', 'keep printing new lines, until Ctrl-C')
     .option('--since <duration>', 'only lines newer than this: 90s, 5m, 1h')
-    .option('--lines <number>', `only the last lines (default: ${LINES}, with --since ${LINES_MAX})`)
+    .option('--lines <number>', `only the last lines (default: ${DEFAULT_LINES}, with --since ${LINES_MAX})`)
     .option('--k3s', 'show the log of k3s, k0s or etcd, whichever the cluster runs')
     .option('--all', 'show both logs, merged by time')
     .addHelpText('after', HELP)
-    .action((node: string | undefined, options: Options) => logs(node, options, context))
+    .action((node: string | undefined, options: LogsOptions) => printLogs(node, options, context))
 }
 
-async function logs(node: string | undefined, options: Options, context: Context): Promise<void> {
+async function printLogs(node: string | undefined, options: LogsOptions, context: Context): Promise<void> {
   const { io, terminal, printData, printJson } = context
-  const query = queryOf(node, options)
+  const query = buildLogQuery(node, options)
   const lines = context.connect(options).logs(query, io.leaving())
+
   if (options.json && !options.follow) {
-    const all: LogLine[] = []
-    for await (const line of lines) all.push(line)
-    return printJson({ apiVersion: 'muster/v1', lines: all })
+    const allLines: LogLine[] = []
+    for await (const line of lines) allLines.push(line)
+    return printJson({ apiVersion: 'muster/v1', lines: allLines })
   }
+
   for await (const line of lines) {
     if (options.json) printData(jsonText(line, 0))
     else printData(logText(line, options.all === true, terminal))
   }
 }
 
-function queryOf(
+function buildLogQuery(
   node: string | undefined,
-  { follow, since, lines, k3s, all }: Options,
+  { follow, since, lines, k3s, all }: LogsOptions,
 ): Parameters<DaemonClient['logs']>[0] {
   if (k3s && all) {
     throw new UsageError(
@@ -84,14 +86,15 @@ function queryOf(
   if (lines !== undefined && !(/^\d{1,5}$/.test(lines) && Number(lines) <= LINES_MAX)) {
     throw new UsageError(
       `--lines ${lines}: must be a number up to ${LINES_MAX}`,
-      `for example, use --lines ${LINES}`,
+      `for example, use --lines ${DEFAULT_LINES}`,
     )
   }
+
   return {
     node,
     of: all ? 'all' : k3s ? 'program' : 'muster',
     age: since === undefined ? null : parseDuration(since),
-    lines: Number(lines ?? (since === undefined ? LINES : LINES_MAX)),
+    lines: Number(lines ?? (since === undefined ? DEFAULT_LINES : LINES_MAX)),
     follow: follow ? '1' : undefined,
   }
 }
@@ -102,7 +105,7 @@ export function logText(
   terminal: Terminal,
 ): string {
   const paint = level === 'error' ? terminal.bad : level === 'warn' ? terminal.warn : terminal.strong
-  const more = Object.entries(fields).map(([name, value]) => ` ${name}=${fieldText(value)}`)
+  const fieldTexts = Object.entries(fields).map(([name, value]) => ` ${name}=${fieldText(value)}`)
   return [
     terminal.faint(
       (at ?? '-')
@@ -113,7 +116,7 @@ export function logText(
     ...(hasSources ? [source.padEnd(6)] : []),
     // Print the log level only for muster's own lines, because the lines of k3s, k0s and etcd already contain it.
     source === 'muster'
-      ? `${(level ?? '').padEnd(5)} ${paint(plain(text))}${plain(more.join(''))}`
+      ? `${(level ?? '').padEnd(5)} ${paint(plain(text))}${plain(fieldTexts.join(''))}`
       : plain(text),
   ].join(' ')
 }

@@ -24,12 +24,15 @@ export interface Link extends NetworkInterface {
   readonly ips: readonly string[]
 }
 
-const TIMEOUT_MS = 60_000
+const IP_COMMAND_TIMEOUT_MS = 60_000
 
 export async function readLinks(): Promise<readonly Link[]> {
-  const { stdout, why } = await runProgram('ip', ['-json', '-details', 'address'], { timeoutMs: TIMEOUT_MS })
+  const { stdout, why: reason } = await runProgram('ip', ['-json', '-details', 'address'], {
+    timeoutMs: IP_COMMAND_TIMEOUT_MS,
+  })
   const { data } = linksSchema.safeParse(jsonOrNull(stdout))
-  if (data === undefined) throw new Error(`\`ip address\` does not list the network interfaces: ${why}`)
+  if (data === undefined) throw new Error(`\`ip address\` does not list the network interfaces: ${reason}`)
+
   return data
     .filter(({ link_type }) => link_type === 'ether')
     .map(({ ifname, address, permaddr, flags, linkinfo, addr_info }) => ({

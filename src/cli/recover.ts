@@ -20,7 +20,7 @@ import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
 import { plain } from './terminal/plain.ts'
 import { table } from './terminal/table.ts'
 
-interface Options extends JsonOption, SocketOption {
+interface RecoverOptions extends JsonOption, SocketOption {
   readonly dryRun?: true
   readonly from?: string
   readonly key?: string
@@ -58,23 +58,26 @@ export function addRecover(program: CliCommand, context: Context): void {
     .option('--why <text>', 'a reason to record in the history')
     .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', HELP)
-    .action((options: Options) => recover(options, context))
+    .action((options: RecoverOptions) => recover(options, context))
 }
 
-async function recover(options: Options, context: Context): Promise<void> {
-  const { why, key } = reasonAndKeyOf(options, context)
-  const isAsked = options.yes !== true && options.dryRun !== true
-  if (isAsked) requireTerminalOrYes(context.io)
+async function recover(options: RecoverOptions, context: Context): Promise<void> {
+  const { why: reason, key } = reasonAndKeyOf(options, context)
+  const shouldPrompt = options.yes !== true && options.dryRun !== true
+  if (shouldPrompt) requireTerminalOrYes(context.io)
+
   const client = context.connect(options)
-  const survey = await client.survey({ from: options.from ?? null, who: whoAmI(), why })
-  const { proposal, refused } = survey
-  if (!options.json) context.print(surveyText(survey).map(plain).join('\n'))
+  const scan = await client.survey({ from: options.from ?? null, who: whoAmI(), why: reason })
+  const { proposal, refused } = scan
+  if (!options.json) context.print(formatScan(scan).map(plain).join('\n'))
   for (const line of await featureWarnings(client, proposal?.dropped ?? [])) context.printNote(line)
+
   if (options.dryRun) {
-    if (options.json) context.printJson({ survey })
+    if (options.json) context.printJson({ survey: scan })
     else if (refused !== null) context.print(plain(`${refused.message}: ${refused.hint}`))
     return context.end(proposal === null ? EXIT.failed : EXIT.fine)
   }
+
   if (proposal === null) {
     const { message, hint } = refused ?? {
       message: 'the cluster cannot be recovered from this machine',
@@ -82,17 +85,25 @@ async function recover(options: Options, context: Context): Promise<void> {
     }
     throw new CliError('MUSTER_E_REFUSED', message, hint)
   }
-  if (isAsked) await confirm(questionOf(proposal), context.io)
+
+  if (shouldPrompt) await confirm(confirmationQuestion(proposal), context.io)
   const { ok, message, hint } = await client.recover(proposal.id, key?.signEra(proposal.id) ?? null)
   if (!ok) {
     throw new CliError('MUSTER_E_REFUSED', message, hint ?? '`muster status` shows the state of the cluster')
   }
-  if (options.json) context.printJson({ survey, ok, message, hint })
+
+  if (options.json) context.printJson({ survey: scan, ok, message, hint })
   else context.print([message, ...(hint === null ? [] : [`  ${hint}`])].map(plain).join('\n'))
 }
 
-function surveyText({ nodes, proposal }: RecoverySurvey): string[] {
-  const rows = nodes.map((node) => [node.name, node.role, planText(node), dataText(node), node.blocked ?? ''])
+function formatScan({ nodes, proposal }: RecoverySurvey): string[] {
+  const rows = nodes.map((node) => [
+    node.name,
+    node.role,
+    planText(node),
+    datastoreText(node),
+    node.blocked ?? '',
+  ])
   const lines = table(['NODE', 'ROLE', 'PLAN', 'DATASTORE', 'PROBLEM'], rows)
   if (proposal === null) return lines
   return [...lines, '', ...proposalText(proposal)]
@@ -101,13 +112,13 @@ function surveyText({ nodes, proposal }: RecoverySurvey): string[] {
 const planText = ({ answers, plan }: SurveyNode): string =>
   answers && plan !== null ? `${plan.term}.${plan.index}` : 'does not answer'
 
-function dataText({ datastore }: SurveyNode): string {
+function datastoreText({ datastore }: SurveyNode): string {
   if (datastore === null) return ''
   const { epoch, healthy, logIndex } = datastore
   return `epoch ${epoch}${logIndex === null ? '' : `, up to ${logIndex}`}${healthy ? ', healthy' : ''}`
 }
 
-const KINDS: Readonly<Record<GenerationProposal['kind'], string>> = {
+const PROPOSAL_HEADINGS: Readonly<Record<GenerationProposal['kind'], string>> = {
   new: 'The cluster can be recovered as a new cluster generation',
   confirm: 'Another server began a new cluster generation, and is waiting for this one to confirm it',
   follow: 'The others began a new cluster generation without this machine, which can follow them',
@@ -115,17 +126,17 @@ const KINDS: Readonly<Record<GenerationProposal['kind'], string>> = {
 
 function proposalText({ id, kind, survivors, plan, consequences, waitsFor }: GenerationProposal): string[] {
   const lines = [
-    `${KINDS[kind]}: ${id.slice(0, 12)}, from plan ${plan.term}.${plan.index}`,
+    `${PROPOSAL_HEADINGS[kind]}: ${id.slice(0, 12)}, from plan ${plan.term}.${plan.index}`,
     `  servers: ${survivors.join(', ')}`,
     ...consequences.map((text) => `  - ${text}`),
   ]
-  const isForOne = waitsFor.length <= 1
-  return isForOne
+  const needsOneConfirmation = waitsFor.length <= 1
+  return needsOneConfirmation
     ? lines
     : [...lines, `  to be confirmed on ${waitsFor.join(', ')}, unless an operator signs it`]
 }
 
-const questionOf = ({ kind, dropped }: GenerationProposal): string =>
+const confirmationQuestion = ({ kind, dropped }: GenerationProposal): string =>
   kind === 'follow'
     ? 'This machine will join the recovered cluster, and lose any changes that the recovered cluster does not have.'
     : `This cannot be undone.${dropped.length > 0 ? ` Make sure that ${dropped.join(', ')} will not come back by themselves.` : ''}`

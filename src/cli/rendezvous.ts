@@ -10,7 +10,7 @@ import { CliError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { parsePublicKey } from './operator/allowed-keys.ts'
 
-interface Options extends Limits {
+interface RendezvousOptions extends Limits {
   readonly remotePort?: number
   readonly listen?: readonly string[]
   readonly operator?: readonly string[]
@@ -18,9 +18,9 @@ interface Options extends Limits {
   readonly protocol: string
 }
 
-const STATE = '/var/lib/muster-rendezvous'
+const DEFAULT_STATE_DIRECTORY = '/var/lib/muster-rendezvous'
 
-const LIMITS: Readonly<Record<LimitName, string>> = {
+const LIMIT_HELP: Readonly<Record<LimitName, string>> = {
   maxMachines: 'registered machines in total',
   maxMachinesPerAddress: 'registered machines per IP address',
   maxMachinesPerCluster: 'machines per cluster, for discovery',
@@ -33,7 +33,7 @@ const LIMITS: Readonly<Record<LimitName, string>> = {
   maxMbitsPerSite: 'relayed Mbit/s per site (IP address)',
 }
 
-const wholeNumber =
+const wholeNumberParser =
   (min: number, max: number) =>
   (text: string): number => {
     if (/^\d+$/.test(text) && Number(text) >= min && Number(text) <= max) return Number(text)
@@ -67,13 +67,13 @@ export function addRendezvous(program: Command, context: Context): void {
     .option(
       '--state <directory>',
       'the directory for the server’s key, which determines the ID in its address',
-      STATE,
+      DEFAULT_STATE_DIRECTORY,
     )
     .option('--protocol <name>', 'the name of the DHT protocol', DEFAULTS.discovery.rendezvousProtocol)
     .option(
       '--remote-port <port>',
       `the TCP port for remote access; 0 disables it (default: ${REMOTE_RELAY_PORT})`,
-      wholeNumber(0, 65_535),
+      wholeNumberParser(0, 65_535),
     )
     .option(
       '--operator <key>',
@@ -81,19 +81,25 @@ export function addRendezvous(program: Command, context: Context): void {
       collectValues,
     )
     .addHelpText('after', HELP)
-    .action((options: Options) => rendezvous(options, context))
-  for (const name of Object.keys(LIMITS) as LimitName[]) {
-    command.option(`${flagOf(name)} <n>`, LIMITS[name], wholeNumber(1, 1_000_000), DEFAULT_LIMITS[name])
+    .action((options: RendezvousOptions) => runRendezvous(options, context))
+
+  for (const name of Object.keys(LIMIT_HELP) as LimitName[]) {
+    command.option(
+      `${flagOf(name)} <n>`,
+      LIMIT_HELP[name],
+      wholeNumberParser(1, 1_000_000),
+      DEFAULT_LIMITS[name],
+    )
   }
 }
 
-async function rendezvous(
-  { listen, state, protocol, remotePort, operator = [], ...limits }: Options,
+async function runRendezvous(
+  { listen, state, protocol, remotePort, operator = [], ...limits }: RendezvousOptions,
   { io, print, printNote }: Context,
 ): Promise<void> {
-  const leaving = io.leaving()
+  const stopSignal = io.leaving()
   const { startRendezvousServer } = await import('../tools/rendezvous-server/rendezvous-server.ts')
-  const point = await startRendezvousServer({
+  const server = await startRendezvousServer({
     state,
     listen: listen ?? DEFAULTS.listen,
     protocol,
@@ -101,29 +107,32 @@ async function rendezvous(
     operators: operator.map(parsePublicKey),
     warn: printNote,
   })
+
   const port = remotePort ?? REMOTE_RELAY_PORT
   try {
     if (port !== 0) {
-      await point.relayRemoteApi(port)
+      await server.relayRemoteApi(port)
       printNote(`for remote access, add this host with port ${port} to muster.remote.rendezvous`)
     }
   } catch (error) {
     const message = `cannot listen for remote access: ${errorText(error)}`
     const hint = 'choose another port with --remote-port, or disable remote access with --remote-port 0'
     if (remotePort !== undefined) {
-      await point.stop()
+      await server.stop()
       throw new CliError('MUSTER_E_REFUSED', message, hint)
     }
     // Only warn if the default remote access port is unavailable. The user did not pass --remote-port, and may need
     // this rendezvous server only for peer discovery.
     printNote(`warning: ${message}; ${hint}`)
   }
+
   printNote(
     'add one of these addresses to muster.discovery.rendezvous; behind NAT, replace the IP address with the public address:',
   )
-  print(point.addresses().map(String).join('\n'))
-  if (!leaving.aborted) {
-    await new Promise((resolve) => leaving.addEventListener('abort', resolve, { once: true }))
+  print(server.addresses().map(String).join('\n'))
+
+  if (!stopSignal.aborted) {
+    await new Promise((resolve) => stopSignal.addEventListener('abort', resolve, { once: true }))
   }
-  await point.stop()
+  await server.stop()
 }

@@ -33,7 +33,7 @@ import { HELP_GROUPS } from './framework/help-groups.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
 import { plain } from './terminal/plain.ts'
 
-interface Options extends ConfigOption, JsonOption, SocketOption {
+interface ResetOptions extends ConfigOption, JsonOption, SocketOption {
   readonly state?: string
   readonly yes?: true
   readonly allowUnchecked?: true
@@ -65,22 +65,25 @@ export function addReset(program: Command, context: Context): void {
     .option('--skip-drain', SKIP_DRAIN_HELP)
     .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', HELP)
-    .action((options: Options) => reset(options, context))
+    .action((options: ResetOptions) => reset(options, context))
 }
 
-async function reset(options: Options, context: Context): Promise<void> {
+async function reset(options: ResetOptions, context: Context): Promise<void> {
   if (options.state !== undefined && options.socket !== undefined) {
     throw new UsageError('--state and --socket cannot be used together', 'specify only one of these options')
   }
   if (!options.yes) requireTerminalOrYes(context.io)
+
   const message = await resetNode(options, context)
   if (options.json) context.printJson({ ok: true, message })
   else context.print(plain(message))
 }
 
-async function resetNode(options: Options, context: Context): Promise<string> {
+async function resetNode(options: ResetOptions, context: Context): Promise<string> {
   const { state, socket } = options
-  if (state !== undefined) return resetOffline(pathsOf(resolve(state), options, context), options, context)
+  if (state !== undefined)
+    return resetOffline(daemonPathsFor(resolve(state), options, context), options, context)
+
   const client = context.connect(options)
   const status = await client.status().catch((error: unknown) => {
     // A machine can be reset without a running daemon, using the state directory from its configuration. With --socket
@@ -89,31 +92,32 @@ async function resetNode(options: Options, context: Context): Promise<string> {
     throw error
   })
   if (status !== null) return resetByDaemon(client, status, options, context)
-  const config = configuredPaths(options, context)
+
+  const config = readLocalConfig(options, context)
   requireMountedDisks(config)
   return resetOffline(config, options, context)
 }
 
-function configuredPaths({ config }: Options, { io }: Context): NodeConfig {
+function readLocalConfig({ config }: ResetOptions, { io }: Context): NodeConfig {
   try {
     return readConfig({ files: config ?? [], env: io.env, flags: {}, mayBeMember: true })
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
-    const name = 'name the directory, such as `muster reset --state /var/lib/muster`'
+    const stateOptionHint = 'name the directory, such as `muster reset --state /var/lib/muster`'
     throw new ConfigError(
       error.faults.map((issue) => ({
         ...issue,
-        hint: issue.file === null ? name : `${issue.hint}; or ${name}`,
+        hint: issue.file === null ? stateOptionHint : `${issue.hint}; or ${stateOptionHint}`,
       })),
     )
   }
 }
 
 /** Returns the daemon's configured file paths, or the defaults if `directory` is not its configured state directory. */
-function pathsOf(directory: string, { config }: Options, { io }: Context): DaemonPaths {
+function daemonPathsFor(directory: string, { config }: ResetOptions, { io }: Context): DaemonPaths {
   try {
-    const configured = readConfig({ files: config ?? [], env: io.env, flags: {}, mayBeMember: true })
-    if (configured.stateDirectory === directory) return configured
+    const configuredPaths = readConfig({ files: config ?? [], env: io.env, flags: {}, mayBeMember: true })
+    if (configuredPaths.stateDirectory === directory) return configuredPaths
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
   }
@@ -136,27 +140,30 @@ const DEFAULT_PATHS: Omit<DaemonPaths, 'stateDirectory'> = {
 async function resetByDaemon(
   client: DaemonClient,
   status: StatusDocument,
-  { yes, allowUnchecked, skipDrain }: Options,
+  { yes, allowUnchecked, skipDrain }: ResetOptions,
   context: Context,
 ): Promise<string> {
   const { self, cluster } = status
   if (!yes && self.role === 'server') await beforeDeparture(client, self.name, context)
+
   // Warn about the consequences of the reset, for example for encrypted disks that this machine unlocks. Only an agent
   // is passed as leaving the cluster, because a server stays in the member list after a reset.
   for (const line of await featureWarnings(client, self.role === 'agent' ? [self.id] : [])) {
     context.printNote(line)
   }
+
   // Skip the volume check if this machine has not joined yet. Volumes are looked up by machine name, so the check could
   // find the volumes of another machine with the same name.
-  const volumes =
+  const volumeWarnings =
     self.role === 'pending' ? [] : await previewDeparture(client, status, 'reset', self, allowUnchecked)
   if (yes) {
-    for (const line of volumes) context.printNote(line)
+    for (const line of volumeWarnings) context.printNote(line)
   } else {
-    const place = self.address === null ? self.role : `${self.role}, ${self.address}`
-    const question = `${self.name} (${place}) of the network ${cluster.network} becomes a new machine: its daemon stops what it runs, moves its state aside and exits. Nothing is deleted.`
-    await confirm([question, ...volumes].join('\n'), context.io)
+    const roleAndAddress = self.address === null ? self.role : `${self.role}, ${self.address}`
+    const question = `${self.name} (${roleAndAddress}) of the network ${cluster.network} becomes a new machine: its daemon stops what it runs, moves its state aside and exits. Nothing is deleted.`
+    await confirm([question, ...volumeWarnings].join('\n'), context.io)
   }
+
   const { ok, message, hint } = await afterDrain(
     (drain) => client.reset(allowUnchecked, drain),
     { skipDrain },
@@ -166,20 +173,27 @@ async function resetByDaemon(
   throw new CliError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status` and `muster logs`')
 }
 
-async function resetOffline(paths: DaemonPaths, { yes }: Options, { io }: Context): Promise<string> {
+async function resetOffline(paths: DaemonPaths, { yes }: ResetOptions, { io }: Context): Promise<string> {
   const directory = paths.stateDirectory
   if (!yes) {
     const question = `This machine becomes a new node: everything in ${directory} is moved aside. Nothing is deleted.`
     await confirm(hasRunKubernetes(directory) ? `${question}\n${VOLUMES_UNKNOWN}` : question, io)
   }
-  const ended: string[] = []
-  const end = async (): Promise<void> => void ended.push(...(await stopLeftRunning(paths)))
-  const { aside, moved } = await resetDirectory(directory, io.now(), end).catch((error: unknown) => {
-    throw isInUse(error) ? new StoreError(error.code, error.message, IN_USE_HINT) : error
+
+  const stoppedProcesses: string[] = []
+  const stopLeftoverProcesses = async (): Promise<void> =>
+    void stoppedProcesses.push(...(await stopLeftRunning(paths)))
+  const { aside: backupDirectory, moved } = await resetDirectory(
+    directory,
+    io.now(),
+    stopLeftoverProcesses,
+  ).catch((error: unknown) => {
+    throw isStateInUseError(error) ? new StoreError(error.code, error.message, IN_USE_HINT) : error
   })
-  if (aside === null) return `${directory} is empty: there is no state to reset`
-  const first = ended.length === 0 ? '' : `stopped ${ended.join(' and ')}; `
-  return `${first}moved to ${aside}, nothing was deleted: ${moved.join(', ')}; \`systemctl start muster\` or \`muster up\` starts it as a new node`
+
+  if (backupDirectory === null) return `${directory} is empty: there is no state to reset`
+  const stoppedPrefix = stoppedProcesses.length === 0 ? '' : `stopped ${stoppedProcesses.join(' and ')}; `
+  return `${stoppedPrefix}moved to ${backupDirectory}, nothing was deleted: ${moved.join(', ')}; \`systemctl start muster\` or \`muster up\` starts it as a new node`
 }
 
 /** Detects whether Kubernetes has run here, from the k3s or k0s subdirectory of the state directory. */
@@ -188,5 +202,5 @@ const hasRunKubernetes = (directory: string): boolean =>
 
 const IN_USE_HINT = 'stop the daemon first, or let the daemon do the reset: give --socket instead of --state'
 
-const isInUse = (error: unknown): error is StoreError =>
+const isStateInUseError = (error: unknown): error is StoreError =>
   error instanceof StoreError && error.code === 'MUSTER_E_STATE_IN_USE'

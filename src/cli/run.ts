@@ -25,7 +25,7 @@ import { HELP_GROUPS } from './framework/help-groups.ts'
 import { isDaemonAway } from './status/daemon-away.ts'
 import { parseDuration } from './terminal/duration.ts'
 
-interface Options extends CommandOptions {
+interface RunOptions extends CommandOptions {
   readonly timeout: string
   readonly settle: string
   readonly acceptDowntime?: true
@@ -38,17 +38,17 @@ interface Options extends CommandOptions {
  * How often `muster run` repeats its request for the disruption lock. The repeated requests also keep this node in the
  * queue of nodes that are waiting for the lock.
  */
-const RETRY_MS = 1_000
-const POLL_MS = 250
+const LOCK_RETRY_INTERVAL_MS = 1_000
+const STATUS_POLL_INTERVAL_MS = 250
 /**
  * After the leader grants the disruption lock, how long to wait for this node's copy of the plan to show the grant. On
  * timeout, the node requests the lock again.
  */
-const OWN_LOCK_VISIBLE_MS = 15_000
+const LOCK_VISIBLE_TIMEOUT_MS = 15_000
 /** The exit code after Ctrl-C: 128 + SIGINT, as in shells. */
-const INTERRUPTED = 130
+const EXIT_INTERRUPTED = 130
 /** The exit code if the command succeeded but a health check of the node fails afterwards. */
-const CHECK_FAILED = 123
+const EXIT_CHECK_FAILED = 123
 
 const HELP = `
 The node takes the disruption lock before the command runs. It waits until no other server is down or about to go down,
@@ -104,25 +104,27 @@ export function addRun(program: CliCommand, context: Context): void {
     .option('--accept-downtime', 'continue even if taking this server down makes the cluster unavailable')
     .option('--reboots', 'the command reboots the machine: wait until it has booted')
     .addHelpText('after', HELP)
-    .action((words: string[], options: Options) =>
-      options.all === true ? runAll(words, options, context) : run(words, options, context),
+    .action((args: string[], options: RunOptions) =>
+      options.all === true ? runAll(args, options, context) : runLocally(args, options, context),
     )
 }
 
-async function runAll(words: string[], options: Options, context: Context): Promise<void> {
+async function runAll(args: string[], options: RunOptions, context: Context): Promise<void> {
   const parsed = guardedCommandSchema.safeParse({
-    words,
-    reboots: options.reboots === true || isReboot(words),
+    words: args,
+    reboots: options.reboots === true || isReboot(args),
     drains: options.drain === true,
     timeoutMs: parseDuration(options.timeout),
     acceptDowntime: options.acceptDowntime === true,
   })
   if (parsed.success) {
     await confirmSendPrint({ verb: 'run-all', ...parsed.data }, null, options, context)
-    const cluster = context.cluster() === null ? '' : ` --cluster ${context.cluster()}`
-    if (!options.json) context.printNote(`\`muster${cluster} rollout output\` shows the command’s output.`)
+    const clusterOption = context.cluster() === null ? '' : ` --cluster ${context.cluster()}`
+    if (!options.json)
+      context.printNote(`\`muster${clusterOption} rollout output\` shows the command’s output.`)
     return
   }
+
   const [issue] = parsed.error.issues
   if (issue?.path[0] === 'timeoutMs') {
     throw new UsageError(
@@ -136,28 +138,35 @@ async function runAll(words: string[], options: Options, context: Context): Prom
   )
 }
 
-async function run(words: readonly string[], options: Options, context: Context): Promise<void> {
+async function runLocally(args: readonly string[], options: RunOptions, context: Context): Promise<void> {
   const timeoutMs = parseDuration(options.timeout)
   const settleMs = parseDuration(options.settle)
   const client = context.connect(options)
-  const reboots = options.reboots === true || isReboot(words)
+  const reboots = options.reboots === true || isReboot(args)
   const { self } = await client.status()
+
   // With --json, the command's output goes to stderr, so that stdout contains only the JSON document.
-  const gated = await startGatedProcess(words, ['inherit', options.json === true ? 2 : 'inherit', 'inherit'])
-  if (gated === null) {
+  const gatedProcess = await startGatedProcess(args, [
+    'inherit',
+    options.json === true ? 2 : 'inherit',
+    'inherit',
+  ])
+  if (gatedProcess === null) {
     throw new CliError(
       'MUSTER_E_NOT_RUN',
       'the shell for the command exited immediately',
       'check that /bin/sh exists and works',
     )
   }
-  const stop = new AbortController()
+
+  const stopController = new AbortController()
   let hasStarted = false
-  const unlisten = context.io.onSignal((name) => {
+  const removeSignalHandler = context.io.onSignal((name) => {
     // Do not forward SIGINT, because the terminal already sends it to the command.
-    if (hasStarted && name !== 'SIGINT') gated.signal(name)
-    stop.abort()
+    if (hasStarted && name !== 'SIGINT') gatedProcess.signal(name)
+    stopController.abort()
   })
+
   try {
     const request: LockRequest = {
       client,
@@ -165,59 +174,62 @@ async function run(words: readonly string[], options: Options, context: Context)
       context,
       self,
       timeoutMs,
-      stop: stop.signal,
+      stop: stopController.signal,
       lastReason: '',
       held: null,
     }
-    const attempt = await waitForPermission(request, gated, reboots)
+    const lockId = await waitForPermission(request, gatedProcess, reboots)
+
     hasStarted = true
-    gated.open()
-    const exitCode = await gated.ended
-    await client.endGuardedCommand({ process: gated.process, code: exitCode }).catch(ignoreAbsence)
-    const isGone = reboots && exitCode === 0
-    if (isGone) {
-      context.printNote(`this machine holds disruption lock ${attempt} until it has booted and is healthy`)
+    gatedProcess.open()
+    const exitCode = await gatedProcess.ended
+    await client.endGuardedCommand({ process: gatedProcess.process, code: exitCode }).catch(ignoreDaemonAway)
+
+    const isRebooting = reboots && exitCode === 0
+    if (isRebooting) {
+      context.printNote(`this machine holds disruption lock ${lockId} until it has booted and is healthy`)
     }
-    const end: LockEnd = isGone
+    const lockEnd: LockEnd = isRebooting
       ? { returned: false }
-      : await waitUntilReleased(request, attempt, settleMs, context)
-    const { failedCheck } = end
+      : await waitUntilReleased(request, lockId, settleMs, context)
+
+    const { failedCheck } = lockEnd
     if (failedCheck !== undefined) context.printNote(`muster: after the command, ${failedCheck}`)
-    if (options.json) context.printJson({ act: attempt, exitCode, ...end })
-    context.end(exitCode === 0 && failedCheck !== undefined ? CHECK_FAILED : exitCode)
+    if (options.json) context.printJson({ act: lockId, exitCode, ...lockEnd })
+    context.end(exitCode === 0 && failedCheck !== undefined ? EXIT_CHECK_FAILED : exitCode)
   } catch (error) {
-    if (!(error instanceof Interrupted)) throw error
+    if (!(error instanceof InterruptedError)) throw error
     if (options.json) {
       context.printJson({ error: { code: 'MUSTER_E_NOT_RUN', message: error.message, hint: '' } })
     }
     context.printNote(`muster: ${error.message}`)
-    context.end(INTERRUPTED)
+    context.end(EXIT_INTERRUPTED)
   } finally {
-    gated.shut()
-    unlisten()
+    gatedProcess.shut()
+    removeSignalHandler()
   }
 }
 
 /** Detects a reboot command. `systemctl` and `shutdown` are also recognized behind a wrapper such as `nsenter`. */
-function isReboot(words: readonly string[]): boolean {
-  const names = words.map((word) => basename(word))
+function isReboot(args: readonly string[]): boolean {
+  const names = args.map((arg) => basename(arg))
 
-  const after = (name: string): readonly string[] => {
-    const at = names.indexOf(name)
-    return at < 0 ? [] : words.slice(at + 1)
+  const argsAfter = (name: string): readonly string[] => {
+    const index = names.indexOf(name)
+    return index < 0 ? [] : args.slice(index + 1)
   }
 
-  if (names[0] === 'reboot' || after('systemctl').some((word) => word === 'reboot' || word === 'kexec')) {
+  if (names[0] === 'reboot' || argsAfter('systemctl').some((arg) => arg === 'reboot' || arg === 'kexec')) {
     return true
   }
-  return after('shutdown').some((word) => word === '-r' || word === '--reboot')
+  return argsAfter('shutdown').some((arg) => arg === '-r' || arg === '--reboot')
 }
 
-class Interrupted extends Error {}
+class InterruptedError extends Error {}
 
 interface LockRequest {
   readonly client: DaemonClient
-  readonly options: Options
+  readonly options: RunOptions
   readonly context: Context
   readonly self: StatusDocument['self']
   readonly timeoutMs: number
@@ -230,15 +242,15 @@ interface LockRequest {
 
 async function waitForPermission(
   request: LockRequest,
-  gated: GatedProcess,
+  gatedProcess: GatedProcess,
   reboots: boolean,
 ): Promise<number> {
   const until = AbortSignal.any([request.context.io.timeout(request.timeoutMs), request.stop])
-  const tryOnce = (): Promise<StartOutcome> => tryToStart(request, gated, reboots, until)
-  for await (const reply of pollDaemon(tryOnce, { intervalMs: RETRY_MS, until })) {
+  const tryOnce = (): Promise<StartOutcome> => tryToStart(request, gatedProcess, reboots, until)
+  for await (const reply of pollDaemon(tryOnce, { intervalMs: LOCK_RETRY_INTERVAL_MS, until })) {
     if (reply.kind === 'too-old') throw tooOldError('run this command')
     if (reply.kind === 'cannot-tell') {
-      ignoreAbsence(reply.error)
+      ignoreDaemonAway(reply.error)
       await explainWait(request, null)
     } else if (reply.value.kind === 'permitted') {
       return reply.value.attempt
@@ -246,9 +258,11 @@ async function waitForPermission(
       await explainWait(request, reply.value.answer)
     }
   }
-  gated.shut()
-  await releaseLock(request, gated)
-  if (request.stop.aborted) throw new Interrupted('interrupted before the command started: no lock is held')
+
+  gatedProcess.shut()
+  await releaseLock(request, gatedProcess)
+  if (request.stop.aborted)
+    throw new InterruptedError('interrupted before the command started: no lock is held')
   throw timeoutError(request)
 }
 
@@ -261,7 +275,7 @@ type StartOutcome =
 /** Takes the disruption lock unless it is held already, drains the node if requested, and registers the command. */
 async function tryToStart(
   request: LockRequest,
-  gated: GatedProcess,
+  gatedProcess: GatedProcess,
   reboots: boolean,
   until: AbortSignal,
 ): Promise<StartOutcome> {
@@ -271,52 +285,66 @@ async function tryToStart(
     const answer = await sendCommand({ verb: 'act-run', node: self.id, acceptDowntime }, options, context)
     if (!answer.ok && answer.later) return { kind: 'blocked', answer }
     if (!answer.ok) throw new CliError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
-    request.held = await lockOfThisNode(request, until)
+    request.held = await waitForLocalLock(request, until)
   }
-  const attempt = request.held
-  if (attempt === null || until.aborted) return { kind: 'undecided' }
-  const drained = options.drain === true ? await drain(request, attempt) : null
+
+  const lockId = request.held
+  if (lockId === null || until.aborted) return { kind: 'undecided' }
+  const drainAnswer = options.drain === true ? await drainNode(request, lockId) : null
   const answer =
-    drained?.ok === false
-      ? drained
-      : await client.beginGuardedCommand({ attempt, process: gated.process, reboots })
-  if (answer.ok) return { kind: 'permitted', attempt }
+    drainAnswer?.ok === false
+      ? drainAnswer
+      : await client.beginGuardedCommand({ attempt: lockId, process: gatedProcess.process, reboots })
+  if (answer.ok) return { kind: 'permitted', attempt: lockId }
   if (answer.later) return { kind: 'blocked', answer }
   request.held = null
   return { kind: 'undecided' }
 }
 
 /** Drains the node. If pods cannot be evicted, it releases the disruption lock and throws. */
-async function drain({ client, self }: LockRequest, attempt: number): Promise<CommandAnswer> {
-  const answer = await client.drainForGuardedCommand({ attempt })
+async function drainNode({ client, self }: LockRequest, lockId: number): Promise<CommandAnswer> {
+  const answer = await client.drainForGuardedCommand({ attempt: lockId })
   if (answer.ok || answer.later) return answer
-  const { act } = await client.status()
-  if (act?.attempt !== attempt || act.node !== self.name) return answer
-  await client.cancelGuardedCommand({ attempt })
+
+  const { act: lock } = await client.status()
+  if (lock?.attempt !== lockId || lock.node !== self.name) return answer
+  await client.cancelGuardedCommand({ attempt: lockId })
   throw new CliError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
 }
 
 /** Waits until this node holds the disruption lock. Returns the lock's ID, or null on timeout. */
-async function lockOfThisNode({ client, self }: LockRequest, over: AbortSignal): Promise<number | null> {
-  const until = AbortSignal.any([over, AbortSignal.timeout(OWN_LOCK_VISIBLE_MS)])
-  for await (const reply of pollDaemon(() => client.status(), { intervalMs: POLL_MS, until })) {
+async function waitForLocalLock(
+  { client, self }: LockRequest,
+  deadline: AbortSignal,
+): Promise<number | null> {
+  const until = AbortSignal.any([deadline, AbortSignal.timeout(LOCK_VISIBLE_TIMEOUT_MS)])
+  for await (const reply of pollDaemon(() => client.status(), {
+    intervalMs: STATUS_POLL_INTERVAL_MS,
+    until,
+  })) {
     if (reply.kind !== 'answered') continue
-    const { act } = reply.value
-    if (act?.kind === 'run' && act.node === self.name) return act.attempt
+    const { act: lock } = reply.value
+    if (lock?.kind === 'run' && lock.node === self.name) return lock.attempt
   }
   return null
 }
 
-async function releaseLock({ client, self, held }: LockRequest, gated: GatedProcess): Promise<void> {
-  await gated.ended
+async function releaseLock(
+  { client, self, held: heldLockId }: LockRequest,
+  gatedProcess: GatedProcess,
+): Promise<void> {
+  await gatedProcess.ended
   const status = await askDaemon(() => client.status())
-  if (status.kind === 'cannot-tell') ignoreAbsence(status.error)
+  if (status.kind === 'cannot-tell') ignoreDaemonAway(status.error)
   if (status.kind !== 'answered') return
-  const { act } = status.value
-  const isOurs = act?.kind === 'run' && act.node === self.name && (held === null || act.attempt === held)
-  if (!isOurs) return
-  await client.endGuardedCommand({ process: gated.process, code: EXIT.notRun }).catch(ignoreAbsence)
-  await client.cancelGuardedCommand({ attempt: act.attempt }).catch(ignoreAbsence)
+
+  const { act: lock } = status.value
+  const isHeldByThisRun =
+    lock?.kind === 'run' && lock.node === self.name && (heldLockId === null || lock.attempt === heldLockId)
+  if (!isHeldByThisRun) return
+
+  await client.endGuardedCommand({ process: gatedProcess.process, code: EXIT.notRun }).catch(ignoreDaemonAway)
+  await client.cancelGuardedCommand({ attempt: lock.attempt }).catch(ignoreDaemonAway)
 }
 
 function timeoutError({ timeoutMs, lastReason }: LockRequest): CliError {
@@ -329,14 +357,17 @@ function timeoutError({ timeoutMs, lastReason }: LockRequest): CliError {
 
 async function explainWait(request: LockRequest, answer: CommandAnswer | null): Promise<void> {
   const status = await askDaemon(() => request.client.status())
-  const act = status.kind === 'answered' ? status.value.act : null
-  const why = answer?.message ?? 'the daemon does not answer'
-  const by =
-    act?.by == null ? '' : `, requested by ${act.by.who}${act.by.why === null ? '' : ` (${act.by.why})`}`
-  const isHeld = act !== null && answer !== null && !answer.timedOut && request.held === null
-  if (why === request.lastReason) return
-  request.lastReason = why
-  request.context.printNote(`waiting: ${why}${isHeld ? `, for ${durationText(act.ageMs)}${by}` : ''}`)
+  const lock = status.kind === 'answered' ? status.value.act : null
+  const reason = answer?.message ?? 'the daemon does not answer'
+  const requesterText =
+    lock?.by == null ? '' : `, requested by ${lock.by.who}${lock.by.why === null ? '' : ` (${lock.by.why})`}`
+  const isHeldByOther = lock !== null && answer !== null && !answer.timedOut && request.held === null
+
+  if (reason === request.lastReason) return
+  request.lastReason = reason
+  request.context.printNote(
+    `waiting: ${reason}${isHeldByOther ? `, for ${durationText(lock.ageMs)}${requesterText}` : ''}`,
+  )
 }
 
 interface LockEnd {
@@ -347,26 +378,31 @@ interface LockEnd {
 
 async function waitUntilReleased(
   { client, self, stop }: LockRequest,
-  attempt: number,
+  lockId: number,
   settleMs: number,
   context: Context,
 ): Promise<LockEnd> {
   let failedCheck: string | undefined
-  const over = context.io.timeout(settleMs)
+  const deadline = context.io.timeout(settleMs)
   context.printNote(
-    `waiting until ${self.name} is healthy again; until then the machine holds disruption lock ${attempt}`,
+    `waiting until ${self.name} is healthy again; until then the machine holds disruption lock ${lockId}`,
   )
-  const until = AbortSignal.any([over, stop])
-  for await (const reply of pollDaemon(() => client.status(), { intervalMs: POLL_MS, until })) {
+
+  const until = AbortSignal.any([deadline, stop])
+  for await (const reply of pollDaemon(() => client.status(), {
+    intervalMs: STATUS_POLL_INTERVAL_MS,
+    until,
+  })) {
     if (reply.kind !== 'answered') continue
-    const { nodes, act } = reply.value
+    const { nodes, act: lock } = reply.value
     failedCheck = nodes.find(({ id }) => id === self.id)?.serving?.failed
-    if (act?.attempt !== attempt) return { returned: true, failedCheck }
+    if (lock?.attempt !== lockId) return { returned: true, failedCheck }
   }
-  context.printNote(`${self.name} still holds lock ${attempt}, and releases the lock once it is healthy`)
+
+  context.printNote(`${self.name} still holds lock ${lockId}, and releases the lock once it is healthy`)
   return { returned: false, failedCheck }
 }
 
-function ignoreAbsence(error: unknown): void {
+function ignoreDaemonAway(error: unknown): void {
   if (!isDaemonAway(error)) throw error
 }

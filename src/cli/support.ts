@@ -44,26 +44,27 @@ export function addSupport(program: Command, context: Context): void {
     .description('Collects diagnostics from all machines into an archive, with secrets redacted.')
     .addHelpText('after', HELP)
     .action((file: string | undefined, options: ConfigOption & SocketOption) =>
-      support(file, options, context),
+      createSupportArchive(file, options, context),
     )
 }
 
-type Files = ReadonlyMap<string, string>
+type MachineFiles = ReadonlyMap<string, string>
 
 /** The number of machines that are queried in parallel. Each sends a few hundred kilobytes. */
-const CONCURRENCY = 4
+const PARALLEL_QUERIES_MAX = 4
 
-async function support(
-  named: string | undefined,
+async function createSupportArchive(
+  outputFile: string | undefined,
   options: ConfigOption & SocketOption,
   context: Context,
 ): Promise<void> {
   const { io, print, printNote } = context
-  const stem = `muster-support-${io.now().toISOString().slice(0, 19).replaceAll(/[-:]/g, '').replace('T', '-')}`
-  const file = named ?? `${stem}.tar.gz`
-  const leaving = io.leaving()
-  const all = new Map<string, Files>()
-  const missing: { readonly name: string; readonly why: string }[] = []
+  const archiveName = `muster-support-${io.now().toISOString().slice(0, 19).replaceAll(/[-:]/g, '').replace('T', '-')}`
+  const file = outputFile ?? `${archiveName}.tar.gz`
+  const stopSignal = io.leaving()
+
+  const filesByMachine = new Map<string, MachineFiles>()
+  const missingMachines: { readonly name: string; readonly why: string }[] = []
   const status = await context
     .connect(options)
     .status()
@@ -73,10 +74,11 @@ async function support(
       }
       throw error
     })
+
   if (status === null) {
     printNote('no daemon answers on this machine, so the archive contains only local diagnostics')
     const inputs: ConfigInputs = { files: options.config ?? [], env: io.env, flags: {}, mayBeMember: true }
-    all.set('this-machine', await collected(localFiles(inputs, context.build, leaving)))
+    filesByMachine.set('this-machine', await collectFiles(localFiles(inputs, context.build, stopSignal)))
   } else {
     const client = context.connect(options)
     // With a remote cluster, continue with the other machines after a connection error. With the local daemon, a
@@ -84,47 +86,54 @@ async function support(
     const isRemote = context.cluster() !== null
     const members = status.nodes.filter(({ role, path }) => role !== 'pending' || path === 'self')
 
-    const ask = async (node: StatusNode): Promise<void> => {
+    const collectFromNode = async (node: StatusNode): Promise<void> => {
       try {
-        all.set(folderOf(node, members), await collected(piecesOf(client, node, leaving)))
+        filesByMachine.set(
+          directoryNameFor(node, members),
+          await collectFiles(fetchChunks(client, node, stopSignal)),
+        )
       } catch (error) {
         if (!(error instanceof DaemonApiError || (isRemote && error instanceof NoDaemonError))) throw error
-        missing.push({ name: node.name, why: error.message })
+        missingMachines.push({ name: node.name, why: error.message })
         printNote(`not in the archive: ${error.message}`)
       }
     }
 
-    const limited = limitConcurrency(CONCURRENCY)
-    await Promise.all(members.map((node) => limited(() => ask(node))))
+    const runLimited = limitConcurrency(PARALLEL_QUERIES_MAX)
+    await Promise.all(members.map((node) => runLimited(() => collectFromNode(node))))
   }
-  if (leaving.aborted) return
-  await write(file, await packed(stem, all, missing))
-  const { size } = all
+
+  if (stopSignal.aborted) return
+  await writeArchive(file, await packArchive(archiveName, filesByMachine, missingMachines))
+
+  const { size } = filesByMachine
   print(
-    `wrote ${file} with the diagnostics of ${size} machine${size === 1 ? '' : 's'}${missing.length === 0 ? '' : `, ${missing.length} missing`}`,
+    `wrote ${file} with the diagnostics of ${size} machine${size === 1 ? '' : 's'}${missingMachines.length === 0 ? '' : `, ${missingMachines.length} missing`}`,
   )
 }
 
 /** Returns a safe, unique directory name for a machine. Machine names can repeat or contain path characters. */
-function folderOf({ id, name }: StatusNode, all: readonly StatusNode[]): string {
-  const plain = name.replaceAll(/[^A-Za-z0-9-]/g, '_').slice(0, 64)
-  return all.some((other) => other.name === name && other.id !== id) ? `${plain}-${id.slice(-8)}` : plain
+function directoryNameFor({ id, name }: StatusNode, nodes: readonly StatusNode[]): string {
+  const safeName = name.replaceAll(/[^A-Za-z0-9-]/g, '_').slice(0, 64)
+  return nodes.some((other) => other.name === name && other.id !== id)
+    ? `${safeName}-${id.slice(-8)}`
+    : safeName
 }
 
-const piecesOf = (
+const fetchChunks = (
   client: DaemonClient,
   { id }: StatusNode,
-  leaving: AbortSignal,
-): AsyncIterable<SupportFilePiece> => client.support({ node: id }, leaving)
+  stopSignal: AbortSignal,
+): AsyncIterable<SupportFilePiece> => client.support({ node: id }, stopSignal)
 
 async function* localFiles(
   inputs: ConfigInputs,
   version: string,
-  leaving: AbortSignal,
+  stopSignal: AbortSignal,
 ): AsyncGenerator<SupportFilePiece> {
   try {
     const config = readConfig(inputs)
-    yield* offlineSupportFiles({ config, version, settings: settingsAsFiles(config, null) }, leaving)
+    yield* offlineSupportFiles({ config, version, settings: settingsAsFiles(config, null) }, stopSignal)
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
     // Configuration errors are safe to include, because they never quote secrets.
@@ -133,46 +142,49 @@ async function* localFiles(
 }
 
 /** The size limit for one machine's files, which is far above the normal size. */
-const MACHINE_MAX = 64 * 1024 * 1024
+const MACHINE_FILES_SIZE_MAX = 64 * 1024 * 1024
 
-async function collected(pieces: AsyncIterable<SupportFilePiece>): Promise<Files> {
+async function collectFiles(chunks: AsyncIterable<SupportFilePiece>): Promise<MachineFiles> {
   const files = new Map<string, string>()
   let length = 0
-  for await (const { file, text } of pieces) {
+  for await (const { file, text } of chunks) {
     length += text.length
-    if (length > MACHINE_MAX) break
+    if (length > MACHINE_FILES_SIZE_MAX) break
     files.set(file, (files.get(file) ?? '') + text)
   }
   return files
 }
 
-async function packed(
-  stem: string,
-  all: ReadonlyMap<string, Files>,
-  missing: readonly object[],
+async function packArchive(
+  archiveName: string,
+  filesByMachine: ReadonlyMap<string, MachineFiles>,
+  missingMachines: readonly object[],
 ): Promise<Buffer> {
   const entry = (name: string, body: string) => ({
-    header: { name: `${stem}/${name}`, size: Buffer.byteLength(body), mode: 0o600 },
+    header: { name: `${archiveName}/${name}`, size: Buffer.byteLength(body), mode: 0o600 },
     body,
   })
 
-  const entries = [...all].flatMap(([folder, files]) =>
-    [...files].map(([name, text]) => entry(`${folder}/${name}`, text.toWellFormed())),
+  const entries = [...filesByMachine].flatMap(([directory, files]) =>
+    [...files].map(([name, text]) => entry(`${directory}/${name}`, text.toWellFormed())),
   )
-  const tar = await packTar([entry('missing.json', `${JSON.stringify(missing, null, 2)}\n`), ...entries])
+  const tar = await packTar([
+    entry('missing.json', `${JSON.stringify(missingMachines, null, 2)}\n`),
+    ...entries,
+  ])
   return await promisify(gzip)(tar)
 }
 
 /** Writes the archive, and fails if the file exists so that an earlier archive is not lost. */
-async function write(path: string, content: Buffer): Promise<void> {
+async function writeArchive(path: string, content: Buffer): Promise<void> {
   try {
     const file = await open(path, 'wx', 0o600)
     await file.writeFile(content).finally(() => file.close())
   } catch (error) {
-    const why = errorCode(error) === 'EEXIST' ? 'it already exists' : errorText(error)
+    const reason = errorCode(error) === 'EEXIST' ? 'it already exists' : errorText(error)
     throw new CliError(
       'MUSTER_E_ARCHIVE',
-      `cannot write ${path}: ${why}`,
+      `cannot write ${path}: ${reason}`,
       'choose a different output file: `muster support FILE`',
     )
   }

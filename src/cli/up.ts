@@ -10,7 +10,7 @@ import {
 } from './framework/context.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 
-interface Options extends ConfigOption {
+interface UpOptions extends ConfigOption {
   readonly state?: string
   readonly socket?: string
   readonly interface?: string
@@ -46,10 +46,10 @@ export function addUp(program: Command, context: Context): void {
       collectValues,
     )
     .addHelpText('after', HELP)
-    .action((options: Options) => up(options, context))
+    .action((options: UpOptions) => up(options, context))
 }
 
-async function up(options: Options, { io, build, end }: Context): Promise<void> {
+async function up(options: UpOptions, { io, build, end }: Context): Promise<void> {
   const { config, state, socket, interface: interfaceName, listen } = options
   const flags = {
     ...(state === undefined ? {} : { state }),
@@ -57,5 +57,6 @@ async function up(options: Options, { io, build, end }: Context): Promise<void> 
     ...(interfaceName === undefined ? {} : { interfaceName }),
     ...(listen === undefined ? {} : { listen }),
   }
+
   end(await io.runDaemon({ files: config ?? [], env: io.env, flags }, build))
 }

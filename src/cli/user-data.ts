@@ -9,7 +9,7 @@ import { UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { parseDuration } from './terminal/duration.ts'
 
-interface Options extends JsonOption {
+interface UserDataOptions extends JsonOption {
   readonly url: string
   readonly checksum: string
   readonly retryFor?: string
@@ -40,10 +40,10 @@ export function addUserData(program: Command, context: Context): void {
       'how long cloud-init waits for the installation before it reports an error and runs your commands (default: one attempt)',
     )
     .addHelpText('after', HELP)
-    .action((file: string, options: Options) => printUserData(file, options, context))
+    .action((file: string, options: UserDataOptions) => printUserData(file, options, context))
 }
 
-function packageUrl(text: string): string {
+function parsePackageUrl(text: string): string {
   const url = URL.parse(text)
   if (url !== null && ['http:', 'https:'].includes(url.protocol)) return url.href
   throw new UsageError(
@@ -52,12 +52,14 @@ function packageUrl(text: string): string {
   )
 }
 
-function printUserData(file: string, options: Options, context: Context): void {
-  const url = packageUrl(options.url)
+function printUserData(file: string, options: UserDataOptions, context: Context): void {
+  const url = parsePackageUrl(options.url)
   const retrySeconds = options.retryFor === undefined ? 0 : Math.ceil(parseDuration(options.retryFor) / 1_000)
+
   const errors: ConfigIssue[] = []
   const sha256 = readChecksum(options.checksum, fileNameOf(url), { ...NOWHERE, key: '--checksum' }, errors)
   if (sha256 === null) throw new ConfigError(errors)
+
   const { text, notes } = makeUserData(file, { url, sha256, retrySeconds })
   if (options.json) context.printJson({ userData: text })
   else context.io.stdout.write(text)

@@ -8,7 +8,9 @@ import type {
 } from './completion-words.ts'
 
 /** Returns the bash script, for use with `eval` or in ~/.local/share/bash-completion/completions. */
-export const bashScript = (subcommands: readonly CompletionSubcommand[]): string => `${common(subcommands)}
+export const bashScript = (
+  subcommands: readonly CompletionSubcommand[],
+): string => `${sharedFunctions(subcommands)}
 _muster() {
   local typed=$2 before=$3 cmd=muster line i lines=()
   for ((i = 1; i < COMP_CWORD; i++)); do
@@ -33,7 +35,7 @@ complete -F _muster muster
 
 /** Returns the zsh script, for use with `eval` after compinit or as the file `_muster` in $fpath. */
 export const zshScript = (subcommands: readonly CompletionSubcommand[]): string => `#compdef muster
-${common(subcommands)}
+${sharedFunctions(subcommands)}
 _muster() {
   local typed=$words[CURRENT] before=$words[CURRENT-1] cmd=muster word line
   local -a lines shown
@@ -61,7 +63,7 @@ if [ "\${funcstack[1]-}" = _muster ]; then _muster; else compdef _muster muster;
  * Returns the functions that bash and zsh share. `_muster_after COMMAND PREVIOUS TYPED` prints one candidate per line
  * with a tab and its description, or a marker such as `:file` or `:node` that the caller expands.
  */
-const common = (subcommands: readonly CompletionSubcommand[]): string => `_muster_is_command() {
+const sharedFunctions = (subcommands: readonly CompletionSubcommand[]): string => `_muster_is_command() {
   case "$1" in
     ${subcommands.map(({ path }) => shellQuoted(path)).join(' | ')}) return 0 ;;
   esac
@@ -79,26 +81,28 @@ ${subcommands.flatMap(({ path, options }) => options.flatMap((option) => valueRu
   esac
   case "$3" in
     -*) case "$1" in
-${subcommands.map(({ path, options }) => `      ${shellQuoted(path)}) ${listed(options)} ;;`).join('\n')}
+${subcommands.map(({ path, options }) => `      ${shellQuoted(path)}) ${printWordsCommand(options)} ;;`).join('\n')}
     esac ;;
     *) case "$1" in
-${subcommands.flatMap((cmd) => following(cmd)).join('\n')}
+${subcommands.flatMap((subcommand) => positionalRules(subcommand)).join('\n')}
     esac ;;
   esac
 }`
 
 const valueRules = (path: string, { word, value }: CompletionOption): string[] =>
-  value === null ? [] : [`    ${shellQuoted(`${path} ${word}`)}) ${candidates(value)}; return ;;`]
+  value === null ? [] : [`    ${shellQuoted(`${path} ${word}`)}) ${printCandidatesCommand(value)}; return ;;`]
 
-function following({ path, subcommands, takes }: CompletionSubcommand): string[] {
-  if (subcommands.length > 0) return [`      ${shellQuoted(path)}) ${listed(subcommands)} ;;`]
-  return takes === null ? [] : [`      ${shellQuoted(path)}) ${candidates(takes)} ;;`]
+function positionalRules({ path, subcommands, takes }: CompletionSubcommand): string[] {
+  if (subcommands.length > 0) return [`      ${shellQuoted(path)}) ${printWordsCommand(subcommands)} ;;`]
+  return takes === null ? [] : [`      ${shellQuoted(path)}) ${printCandidatesCommand(takes)} ;;`]
 }
 
-const candidates = (value: CompletionValue): string =>
-  typeof value === 'string' ? `echo :${value}` : listed(value.map((word) => ({ word, about: word })))
+const printCandidatesCommand = (value: CompletionValue): string =>
+  typeof value === 'string'
+    ? `echo :${value}`
+    : printWordsCommand(value.map((word) => ({ word, about: word })))
 
-const listed = (words: readonly CompletionWord[]): string =>
+const printWordsCommand = (words: readonly CompletionWord[]): string =>
   ['printf', shellQuoted('%s\\n'), ...words.map(({ word, about }) => shellQuoted(`${word}\t${about}`))].join(
     ' ',
   )

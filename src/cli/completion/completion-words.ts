@@ -31,19 +31,23 @@ export function subcommandsOf(
   const commands = help.visibleCommands(program)
   const subcommands = commands.map((command) => ({ word: command.name(), about: command.summary() }))
   const [argument] = program.registeredArguments
-  const own: CompletionSubcommand = {
+
+  const currentCommand: CompletionSubcommand = {
     path,
     about: program.summary() || program.description(),
     subcommands,
-    options: help.visibleOptions(program).flatMap(wordsOf),
+    options: help.visibleOptions(program).flatMap(optionCompletions),
     takes: argument === undefined ? null : argumentValue(argument, root),
   }
-  return [own, ...commands.flatMap((command) => subcommandsOf(command, `${path} ${command.name()}`, root))]
+  return [
+    currentCommand,
+    ...commands.flatMap((command) => subcommandsOf(command, `${path} ${command.name()}`, root)),
+  ]
 }
 
-function wordsOf(option: Option): CompletionOption[] {
-  const name = /[<[]([^>\].]+)/.exec(option.flags)?.[1]
-  const value = name === undefined ? null : (option.argChoices ?? kindOf(name))
+function optionCompletions(option: Option): CompletionOption[] {
+  const placeholder = /[<[]([^>\].]+)/.exec(option.flags)?.[1]
+  const value = placeholder === undefined ? null : (option.argChoices ?? valueKindOf(placeholder))
   return [option.long, option.short]
     .filter((word) => word !== undefined)
     .map((word) => ({ word, about: option.description, value }))
@@ -51,11 +55,11 @@ function wordsOf(option: Option): CompletionOption[] {
 
 function argumentValue(argument: Argument, root: Command): CompletionValue {
   if (argument.name() === 'topic') return root.commands.map((command) => command.name())
-  return argument.argChoices ?? kindOf(argument.name())
+  return argument.argChoices ?? valueKindOf(argument.name())
 }
 
 /** Infers the type of a value from its placeholder in the help, such as `<file>`. */
-function kindOf(placeholder: string): CompletionValue {
+function valueKindOf(placeholder: string): CompletionValue {
   switch (placeholder) {
     case 'file':
     case 'path':

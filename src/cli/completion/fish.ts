@@ -13,45 +13,47 @@ function __muster_at
   set -l words (commandline -opc)
   set -e words[1]
   for word in $words
-    if contains -- "$cmd $word" ${subcommands.map(({ path }) => quoted(path)).join(' ')}
+    if contains -- "$cmd $word" ${subcommands.map(({ path }) => fishQuoted(path)).join(' ')}
       set cmd "$cmd $word"
     end
   end
   test "$cmd" = "$argv[1]"
 end
 complete -c muster -f
-${subcommands.flatMap(rulesOf).join('\n')}
+${subcommands.flatMap(subcommandRules).join('\n')}
 `
 
-function rulesOf({ path, subcommands, options, takes }: CompletionSubcommand): string[] {
-  const at = `complete -c muster -n ${quoted(`__muster_at ${quoted(path)}`)}`
+function subcommandRules({ path, subcommands, options, takes }: CompletionSubcommand): string[] {
+  const rulePrefix = `complete -c muster -n ${fishQuoted(`__muster_at ${fishQuoted(path)}`)}`
   return [
-    ...subcommands.map(({ word, about }) => `${at} -a ${quoted(word)} -d ${quoted(about)}`),
-    ...(subcommands.length > 0 || takes === null || takes === 'text' ? [] : [`${at} ${candidates(takes)}`]),
-    ...options.map((option) => `${at} ${optionRule(option)}`),
+    ...subcommands.map(({ word, about }) => `${rulePrefix} -a ${fishQuoted(word)} -d ${fishQuoted(about)}`),
+    ...(subcommands.length > 0 || takes === null || takes === 'text'
+      ? []
+      : [`${rulePrefix} ${candidateFlags(takes)}`]),
+    ...options.map((option) => `${rulePrefix} ${optionRule(option)}`),
   ]
 }
 
 const optionRule = ({ word, about, value }: CompletionOption): string =>
   [
     word.startsWith('--') ? `-l ${word.slice(2)}` : `-s ${word.slice(1)}`,
-    `-d ${quoted(about)}`,
-    ...(value === null ? [] : [value === 'text' ? '-x' : `-r ${candidates(value)}`]),
+    `-d ${fishQuoted(about)}`,
+    ...(value === null ? [] : [value === 'text' ? '-x' : `-r ${candidateFlags(value)}`]),
   ].join(' ')
 
-function candidates(value: Exclude<CompletionValue, 'text'>): string {
+function candidateFlags(value: Exclude<CompletionValue, 'text'>): string {
   switch (value) {
     case 'file':
       return '-F'
     case 'directory':
-      return `-f -a ${quoted('(__fish_complete_directories)')}`
+      return `-f -a ${fishQuoted('(__fish_complete_directories)')}`
     case 'node':
-      return `-f -a ${quoted('(__muster_nodes)')}`
+      return `-f -a ${fishQuoted('(__muster_nodes)')}`
     case 'cluster':
-      return `-f -a ${quoted('(__muster_clusters)')}`
+      return `-f -a ${fishQuoted('(__muster_clusters)')}`
     default:
-      return `-f -a ${quoted(value.join(' '))}`
+      return `-f -a ${fishQuoted(value.join(' '))}`
   }
 }
 
-const quoted = (text: string): string => `'${text.replaceAll('\\', '\\\\').replaceAll("'", "\\'")}'`
+const fishQuoted = (text: string): string => `'${text.replaceAll('\\', '\\\\').replaceAll("'", "\\'")}'`

@@ -63,11 +63,11 @@ export function addConfigApply(config: CliCommand, context: Context): void {
     .addHelpText('after', HELP)
     .action((files: string[], options: ApplyOptions) => {
       // Read the files only once, because they may be pipes.
-      const { result: read, secrets } = decrypting(context.io.env, () =>
+      const { result: clusterFiles, secrets } = decrypting(context.io.env, () =>
         readClusterFiles(files, context.io.env),
       )
-      for (const sentence of read.ignored) context.printNote(`warning: ${sentence}`)
-      return retryIfOutdated(context, () => apply(read, { ...options, secrets }, context))
+      for (const warning of clusterFiles.ignored) context.printNote(`warning: ${warning}`)
+      return retryIfOutdated(context, () => applyFiles(clusterFiles, { ...options, secrets }, context))
     })
 }
 
@@ -75,24 +75,34 @@ interface ApplyOptions extends ChangeOptions, WaitOptions {
   readonly keep?: true
 }
 
-async function apply(files: ClusterFiles, options: ApplyOptions, context: Context): Promise<void> {
+async function applyFiles(files: ClusterFiles, options: ApplyOptions, context: Context): Promise<void> {
   const { token, omittedKeys, manifests, advice } = files
   if (token !== null) await refuseForeignToken(token, options, context)
+
   const { settings: current } = await context.connect(options).settings()
-  const { kept, wanted } = settingsFromFiles(current, files, options)
+  const { kept: withOmittedKept, wanted: desired } = settingsFromFiles(current, files, options)
   warningAdvice(advice, context)
-  if (!options.keep && omittedKeys.includes('k3s.version') && wanted.k3s?.version != null) {
-    context.printNote(`No file sets distribution.version: it stays ${wanted.k3s.version}.`)
+  if (!options.keep && omittedKeys.includes('k3s.version') && desired.k3s?.version != null) {
+    context.printNote(`No file sets distribution.version: it stays ${desired.k3s.version}.`)
   }
-  const changes = changesBetween(current, wanted, options.secrets)
-  const fromFile = changesBetween(current, kept, options.secrets)
-  const resets = changes.filter((change) => !fromFile.some((other) => isDeepStrictEqual(other, change)))
+
+  const changes = changesBetween(current, desired, options.secrets)
+  const explicitChanges = changesBetween(current, withOmittedKept, options.secrets)
+  const resets = changes.filter(
+    (change) => !explicitChanges.some((other) => isDeepStrictEqual(other, change)),
+  )
+
   if (resets.length === 0 || options.yes === true || options.dryRun === true) {
-    const about = (change: SettingChange): string =>
+    const annotateChange = (change: SettingChange): string =>
       resets.some(({ key }) => key === change.key) ? RESET_NOTE : ''
 
-    const more = { changes: plannedChanges(current, wanted, omittedKeys, options.secrets) }
-    await changeSettings(current, wanted, options, context, { about, more, manifests })
+    const extraJson = { changes: plannedChanges(current, desired, omittedKeys, options.secrets) }
+    await changeSettings(current, desired, options, context, {
+      about: annotateChange,
+      more: extraJson,
+      manifests,
+    })
+
     if (resets.length > 0 && options.dryRun !== true) {
       context.printNote(
         `Reset to defaults, because no file sets them: ${resets.flatMap(settingChangeLines).join('; ')}`,
@@ -100,32 +110,42 @@ async function apply(files: ClusterFiles, options: ApplyOptions, context: Contex
     }
     return
   }
-  for (const each of [wanted, kept]) {
-    refuseFixedKeys(changesBetween(current, each, options.secrets))
-    refuseLockout(current.operators, each.operators, options, context)
+
+  // Some settings would be reset, so validate both alternatives and let the user choose.
+  for (const candidate of [desired, withOmittedKept]) {
+    refuseFixedKeys(changesBetween(current, candidate, options.secrets))
+    refuseLockout(current.operators, candidate.operators, options, context)
   }
-  const effects = await effectLines(current, wanted, options, context)
-  const ifKept = await effectLines(current, kept, options, context)
-  const { warnings, protect } = await settingsEffects(current, wanted, manifests, options, context)
-  const deletions = warnings.map(plain)
+
+  const effects = await effectLines(current, desired, options, context)
+  const effectsIfKept = await effectLines(current, withOmittedKept, options, context)
+  const { warnings, protect } = await settingsEffects(current, desired, manifests, options, context)
+  const deletionWarnings = warnings.map(plain)
+
   reasonAndKeyOf(options, context)
   requireTerminalOrYes(context.io)
   const answer = await ask(
     [
-      ...(fromFile.length === 0 ? [] : ['For all machines:', ...diffLines(fromFile)]),
-      ...deletions,
+      ...(explicitChanges.length === 0 ? [] : ['For all machines:', ...diffLines(explicitChanges)]),
+      ...deletionWarnings,
       'The file does not set these keys. They would go back to their defaults:',
       ...diffLines(resets),
-      ...effects.map((line) => (ifKept.includes(line) ? line : `If they are reset: ${line}`)),
-      ...ifKept.filter((line) => !effects.includes(line)).map((line) => `If they are kept: ${line}`),
-      `${fromFile.length === 0 ? 'Reset them?' : 'Continue? y: apply all of it, k: keep the keys that the file does not set'} [${fromFile.length === 0 ? 'y' : 'y/k'}/N]`,
+      ...effects.map((line) => (effectsIfKept.includes(line) ? line : `If they are reset: ${line}`)),
+      ...effectsIfKept.filter((line) => !effects.includes(line)).map((line) => `If they are kept: ${line}`),
+      `${explicitChanges.length === 0 ? 'Reset them?' : 'Continue? y: apply all of it, k: keep the keys that the file does not set'} [${explicitChanges.length === 0 ? 'y' : 'y/k'}/N]`,
     ].join('\n'),
     context.io,
   )
-  const chosen = isYes(answer) ? wanted : fromFile.length > 0 && /^k(eep)?$/i.test(answer) ? kept : null
-  if (chosen === null) throw declined()
+
+  const chosenSettings = isYes(answer)
+    ? desired
+    : explicitChanges.length > 0 && /^k(eep)?$/i.test(answer)
+      ? withOmittedKept
+      : null
+  if (chosenSettings === null) throw declined()
+
   await uploadManifests(manifests, options, context)
-  await sendAndPrintSettings(current, chosen, protect, options, context)
+  await sendAndPrintSettings(current, chosenSettings, protect, options, context)
 }
 
 /** Returns the settings to apply (`wanted`), and the alternative in which all omitted keys keep their values (`kept`). */
@@ -134,21 +154,23 @@ export function settingsFromFiles(
   { cluster, omittedKeys }: ClusterFiles,
   options: ApplyOptions,
 ): Record<'kept' | 'wanted', ClusterSettings> {
-  const stays: readonly string[] = settingsWhere(
+  const preservedSettings: readonly string[] = settingsWhere(
     ({ leftOut }) => leftOut === 'stays' || (leftOut === 'program' && !options.allowDowngrade),
   )
+
   // If the file sets a different Kubernetes version, do not keep the download URLs of the current version.
   const isOtherVersion = !omittedKeys.includes('k3s.version') && cluster.k3s?.version !== current.k3s?.version
-  const keepable = omittedKeys.filter((setting) => setting !== 'k3s.artefacts' || !isOtherVersion)
-  const kept = keepingCurrent(current, cluster, keepable)
-  const wanted = options.keep
-    ? kept
-    : keepingCurrent(
+  const keepableSettings = omittedKeys.filter((setting) => setting !== 'k3s.artefacts' || !isOtherVersion)
+
+  const withOmittedKept = withCurrentValues(current, cluster, keepableSettings)
+  const desired = options.keep
+    ? withOmittedKept
+    : withCurrentValues(
         current,
         cluster,
-        keepable.filter((setting) => stays.includes(setting)),
+        keepableSettings.filter((setting) => preservedSettings.includes(setting)),
       )
-  return { kept, wanted }
+  return { kept: withOmittedKept, wanted: desired }
 }
 
 export async function refuseForeignToken(
@@ -157,11 +179,11 @@ export async function refuseForeignToken(
   context: Context,
 ): Promise<void> {
   const { cluster } = await context.connect(options).status()
-  const foreign = foreignCluster(token, cluster)
-  if (foreign !== null) {
+  const foreignClusterName = foreignCluster(token, cluster)
+  if (foreignClusterName !== null) {
     throw new CliError(
       'MUSTER_E_REFUSED',
-      `the configuration has the token of ${foreign}, but this cluster is ${cluster.network}; nothing was changed`,
+      `the configuration has the token of ${foreignClusterName}, but this cluster is ${cluster.network}; nothing was changed`,
       'check the file name and --cluster; to apply the same settings to several clusters, use a file without a token',
     )
   }
@@ -174,31 +196,43 @@ export async function refuseForeignToken(
 
 export const RESET_NOTE = ' (reset to the default: no file sets it)'
 
-/** Returns a copy of `wanted` in which the listed settings, such as `k3s.version`, keep their `current` values. */
-function keepingCurrent(
+/** Returns a copy of `desired` in which the listed settings, such as `k3s.version`, keep their `current` values. */
+function withCurrentValues(
   current: ClusterSettings,
-  wanted: ClusterSettings,
+  desired: ClusterSettings,
   settings: readonly string[],
 ): ClusterSettings {
-  const all = settings.reduce<unknown>(
-    (kept, setting) => withSetting(kept, current, setting.split('.')),
-    wanted,
+  const merged = settings.reduce<unknown>(
+    (partial, setting) => withSetting(partial, current, setting.split('.')),
+    desired,
   )
-  const kept = all as ClusterSettings
+  const settingsWithKept = merged as ClusterSettings
+
   // A file that does not mention the distribution has the defaults of k3s, which another distribution cannot use.
-  const distribution = settingsWhere(({ keys }) => keys.some((key) => key.startsWith('distribution.')))
-  const hasNoKubernetes = current.k3s === null && distribution.every((name) => settings.includes(name))
+  const distributionSettings = settingsWhere(({ keys }) =>
+    keys.some((key) => key.startsWith('distribution.')),
+  )
+  const hasNoKubernetes =
+    current.k3s === null && distributionSettings.every((name) => settings.includes(name))
+
   return {
-    ...kept,
+    ...settingsWithKept,
     ...(hasNoKubernetes && { k3s: null }),
-    maxNodes: Math.min(kept.maxNodes, addressCapacity(kept.vpnCidr)),
+    maxNodes: Math.min(settingsWithKept.maxNodes, addressCapacity(settingsWithKept.vpnCidr)),
   }
 }
 
 /** Copies the value at a path from `from` into a copy of `into`. Does nothing if the path does not exist. */
-function withSetting(into: unknown, from: unknown, [name = '', ...rest]: readonly string[]): unknown {
+function withSetting(
+  into: unknown,
+  from: unknown,
+  [name = '', ...remainingPath]: readonly string[],
+): unknown {
   if (!isRecord(into) || !isRecord(from) || !(name in from)) return into
-  return { ...into, [name]: rest.length === 0 ? from[name] : withSetting(into[name], from[name], rest) }
+  return {
+    ...into,
+    [name]: remainingPath.length === 0 ? from[name] : withSetting(into[name], from[name], remainingPath),
+  }
 }
 
 /** Lists the changed settings for the JSON output. Keys are ClusterSettings paths, not configuration file keys. */
@@ -208,17 +242,18 @@ function plannedChanges(
   omittedKeys: readonly string[],
   secrets: readonly string[] = [],
 ): object[] {
-  const differing = (before: object, after: object, prefix: string): object[] =>
-    Object.entries(after).flatMap(([name, now]: [string, unknown]) => {
-      const was: unknown = Reflect.get(before, name)
+  const diffObjects = (before: object, after: object, prefix: string): object[] =>
+    Object.entries(after).flatMap(([name, newValue]: [string, unknown]) => {
+      const oldValue: unknown = Reflect.get(before, name)
       const key = `${prefix}${name}`
-      if (isDeepStrictEqual(was, now)) return []
-      if (prefix === '' && isRecord(was) && isRecord(now)) return differing(was, now, `${key}.`)
+      if (isDeepStrictEqual(oldValue, newValue)) return []
+      if (prefix === '' && isRecord(oldValue) && isRecord(newValue))
+        return diffObjects(oldValue, newValue, `${key}.`)
       return [
         {
           key,
-          from: showable(was, secrets),
-          to: showable(now, secrets),
+          from: redactValue(oldValue, secrets),
+          to: redactValue(newValue, secrets),
           isDefault: omittedKeys.includes(key),
         },
       ]
@@ -226,18 +261,18 @@ function plannedChanges(
 
   // Convert the settings to the JSON layout of earlier releases, which scripts may rely on: read-only keys are listed
   // in `operators`, and `failoverAfterMs` is nested under `k3s`.
-  const flat = ({ k3s, failoverAfterMs, readers, ...others }: ClusterSettings): object => ({
-    ...others,
-    operators: writtenKeys({ ...others, readers }),
+  const toLegacyLayout = ({ k3s, failoverAfterMs, readers, ...otherSettings }: ClusterSettings): object => ({
+    ...otherSettings,
+    operators: writtenKeys({ ...otherSettings, readers }),
     k3s: k3s && { ...k3s, failoverAfterMs: failoverAfterMs ?? null },
   })
 
-  return differing(flat(from), flat(to), '')
+  return diffObjects(toLegacyLayout(from), toLegacyLayout(to), '')
 }
 
 /** Redacts decrypted values, and secrets in k3s arguments and environment variables. */
-const showable = (value: unknown, secrets: readonly string[]): unknown =>
-  redactedCopy(isArguments(value) ? withoutSecrets(value) : value, secrets)
+const redactValue = (value: unknown, secrets: readonly string[]): unknown =>
+  redactedCopy(isK3sArguments(value) ? withoutSecrets(value) : value, secrets)
 
-const isArguments = (value: unknown): value is K3sArguments =>
+const isK3sArguments = (value: unknown): value is K3sArguments =>
   isRecord(value) && Array.isArray(value.args) && isRecord(value.env)

@@ -70,58 +70,78 @@ interface ChangeTexts {
   readonly prepare?: () => Promise<void>
 }
 
-const SAME = 'the cluster has these settings already: nothing to change'
+const UNCHANGED_MESSAGE = 'the cluster has these settings already: nothing to change'
 
+/** Shows the difference between the settings, asks for confirmation unless --yes is set, and applies the change. */
 export async function changeSettings(
   current: ClusterSettings,
-  wanted: ClusterSettings,
+  desired: ClusterSettings,
   options: ChangeOptions & WaitOptions,
   context: Context,
   {
     about = () => '',
     more = {},
     note,
-    unchanged = SAME,
+    unchanged = UNCHANGED_MESSAGE,
     manifests = [],
     prepare = async () => undefined,
   }: ChangeTexts = {},
 ): Promise<void> {
-  const changes = changesBetween(current, wanted, options.secrets)
+  const changes = changesBetween(current, desired, options.secrets)
   const preview = { ...more, changed: changes.length > 0, settings: changes }
+
   if (changes.length === 0) {
     await requireCurrent({ settings: current }, options, context)
     if (options.wait && !options.dryRun) await untilRolledOut('distribution', 0, options, context)
     const answer = options.dryRun === true ? preview : { ok: true, message: unchanged, changed: false }
     return options.json === true ? context.printJson(answer) : context.print(unchanged)
   }
+
   refuseFixedKeys(changes)
-  refuseLockout(current.operators, wanted.operators, options, context)
-  const effects = await effectLines(current, wanted, options, context)
-  const { warnings, protect } = await settingsEffects(current, wanted, manifests, options, context)
-  const deletions = warnings.map(plain)
-  const lines = diffLines(changes, about)
+  refuseLockout(current.operators, desired.operators, options, context)
+
+  const effects = await effectLines(current, desired, options, context)
+  const { warnings, protect } = await settingsEffects(current, desired, manifests, options, context)
+  const deletionWarnings = warnings.map(plain)
+  const changeLines = diffLines(changes, about)
+
   if (options.dryRun === true) {
-    if (options.json !== true) context.print([...lines, ...deletions, ...(note ? [note] : [])].join('\n'))
-    else for (const line of deletions) context.printNote(line)
-    await requireAccepted(await settingsCommand(current, wanted, options, context), options, context, preview)
+    if (options.json !== true)
+      context.print([...changeLines, ...deletionWarnings, ...(note ? [note] : [])].join('\n'))
+    else for (const line of deletionWarnings) context.printNote(line)
+    await requireAccepted(
+      await settingsCommand(current, desired, options, context),
+      options,
+      context,
+      preview,
+    )
     return options.json === true ? context.printJson(preview) : undefined
   }
+
   reasonAndKeyOf(options, context)
   if (options.yes !== true) {
     requireTerminalOrYes(context.io)
-    const command = await settingsCommand(current, wanted, options, context)
-    const level = await levelLines(command, options, context)
+    const command = await settingsCommand(current, desired, options, context)
+    const levelWarnings = await levelLines(command, options, context)
     await confirm(
-      ['For all machines:', ...lines, ...effects, ...deletions, ...(note ? [note] : []), ...level].join('\n'),
+      [
+        'For all machines:',
+        ...changeLines,
+        ...effects,
+        ...deletionWarnings,
+        ...(note ? [note] : []),
+        ...levelWarnings,
+      ].join('\n'),
       context.io,
     )
     await raiseFor(command, options, context)
   } else {
-    for (const line of deletions) context.printNote(line)
+    for (const line of deletionWarnings) context.printNote(line)
   }
+
   await uploadManifests(manifests, options, context)
   await prepare()
-  await sendAndPrintSettings(current, wanted, protect, options, context)
+  await sendAndPrintSettings(current, desired, protect, options, context)
 }
 
 export const diffLines = (
@@ -130,8 +150,8 @@ export const diffLines = (
 ): string[] =>
   changes.flatMap((change) => settingChangeLines(change).map((line) => `  ${plain(line)}${about(change)}`))
 
-const isRollout = (current: ClusterSettings, wanted: ClusterSettings): boolean =>
-  needsRollout(current.k3s, wanted.k3s)
+const isRollout = (current: ClusterSettings, desired: ClusterSettings): boolean =>
+  needsRollout(current.k3s, desired.k3s)
 
 /**
  * Detects an upgrade to a new Kubernetes minor version. Such an upgrade is irreversible, because the older version may
@@ -139,33 +159,36 @@ const isRollout = (current: ClusterSettings, wanted: ClusterSettings): boolean =
  */
 async function isIrreversible(
   current: ClusterSettings,
-  wanted: ClusterSettings,
+  desired: ClusterSettings,
   options: ChangeOptions,
   context: Context,
 ): Promise<boolean> {
-  const to = wanted.k3s?.version ?? null
-  if (to === null || to === current.k3s?.version) return false
-  const from = current.k3s?.version ?? (await context.connect(options).status()).distribution.version
-  return from !== null && isStepBack(to, from)
+  const targetVersion = desired.k3s?.version ?? null
+  if (targetVersion === null || targetVersion === current.k3s?.version) return false
+
+  const currentVersion =
+    current.k3s?.version ?? (await context.connect(options).status()).distribution.version
+  return currentVersion !== null && isStepBack(targetVersion, currentVersion)
 }
 
 /** Describes the effects of a change for the prompt. Throws for a downgrade without --allow-downgrade. */
 export async function effectLines(
   current: ClusterSettings,
-  wanted: ClusterSettings,
+  desired: ClusterSettings,
   options: ChangeOptions,
   context: Context,
 ): Promise<string[]> {
   const client = context.connect(options)
   const { running, warnings } = await checkVersionChange(
     current,
-    wanted,
+    desired,
     options.allowDowngrade === true,
     client,
   )
-  const isPermanent = await isIrreversible(current, wanted, options, context)
+  const isPermanent = await isIrreversible(current, desired, options, context)
+
   return [
-    ...restartLines(current, wanted, running),
+    ...restartLines(current, desired, running),
     ...warnings,
     ...(isPermanent
       ? ['To return to the older minor version later, you must restore a snapshot from before this upgrade.']
@@ -185,51 +208,57 @@ export async function uploadManifests(
 ): Promise<void> {
   const client = context.connect(options)
   for (const { name, text } of manifests) {
-    const taken = await client.takeManifest({ name, text })
-    if (!taken.ok) throw new CliError('MUSTER_E_REFUSED', taken.message, taken.hint)
+    const uploadResult = await client.takeManifest({ name, text })
+    if (!uploadResult.ok) throw new CliError('MUSTER_E_REFUSED', uploadResult.message, uploadResult.hint)
   }
 }
 
 /** Sends the new settings and prints the result. `current` must be the settings that the user reviewed. */
 export async function sendAndPrintSettings(
   current: ClusterSettings,
-  wanted: ClusterSettings,
+  desired: ClusterSettings,
   protect: SettingsEffects['protect'],
   options: ChangeOptions & WaitOptions,
   context: Context,
 ): Promise<void> {
-  const isPermanent = await isIrreversible(current, wanted, options, context)
-  const before = options.wait && (await context.connect(options).settings())
+  const isPermanent = await isIrreversible(current, desired, options, context)
+  const settingsBefore = options.wait && (await context.connect(options).settings())
+
   let message = ''
   await protect(async () => {
-    message = await sendSettings(current, wanted, options, context)
+    message = await sendSettings(current, desired, options, context)
   })
-  if (before) await untilRolledOut('distribution', before.index + 1, options, context)
-  const settings = changesBetween(current, wanted, options.secrets)
+  if (settingsBefore) await untilRolledOut('distribution', settingsBefore.index + 1, options, context)
+
+  const settings = changesBetween(current, desired, options.secrets)
   if (options.json === true) return context.printJson({ ok: true, message, changed: true, settings })
   context.print(plain(message))
-  if (wanted.k3s !== null && wanted.address !== undefined && wanted.address !== current.address) {
+
+  if (desired.k3s !== null && desired.address !== undefined && desired.address !== current.address) {
     context.printNote(
-      `Kubernetes’ certificates will include ${wanted.address} once ${wanted.distribution} has restarted on each server. You can use the kubeconfig from \`muster kubeconfig\` without waiting for the restarts.`,
+      `Kubernetes’ certificates will include ${desired.address} once ${desired.distribution} has restarted on each server. You can use the kubeconfig from \`muster kubeconfig\` without waiting for the restarts.`,
     )
   }
-  if (!isRollout(current, wanted)) return
+
+  if (!isRollout(current, desired)) return
   if (options.wait) return context.print('the rollout is done')
-  const back = isPermanent || options.isRollback ? '' : ', and `muster rollout rollback --settings` undoes it'
-  context.printNote(`\`muster rollout status --watch\` shows the progress${back}.`)
+
+  const rollbackHint =
+    isPermanent || options.isRollback ? '' : ', and `muster rollout rollback --settings` undoes it'
+  context.printNote(`\`muster rollout status --watch\` shows the progress${rollbackHint}.`)
 }
 
 export async function sendSettings(
   current: ClusterSettings,
-  wanted: ClusterSettings,
+  desired: ClusterSettings,
   options: ChangeOptions,
   context: Context,
 ): Promise<string> {
   // The reverse change adds the settings that were absent.
-  const basis = { settings: { ...current, ...settingsChange(wanted, current) } }
-  const reason = reasonFor(changesBetween(current, wanted, options.secrets), options)
+  const basis = { settings: { ...current, ...settingsChange(desired, current) } }
+  const reason = buildHistoryReason(changesBetween(current, desired, options.secrets), options)
   return await confirmAndSend(
-    await settingsCommand(current, wanted, options, context),
+    await settingsCommand(current, desired, options, context),
     null,
     { ...options, ...reason, basis },
     context,
@@ -237,7 +266,7 @@ export async function sendSettings(
 }
 
 /** Builds the history entry's text from the changed keys and --why. If both do not fit, only --why is used. */
-function reasonFor(
+function buildHistoryReason(
   changes: readonly SettingChange[],
   { why, keyChanges }: ChangeOptions,
 ): { why: string; listsSettings: boolean } {
@@ -249,18 +278,22 @@ function reasonFor(
     ),
   )
   if (keyChanges !== undefined) keys.add('operators')
-  const changed = `changed: ${[...keys].join(', ')}`
-  if (why === undefined) return { why: changed.slice(0, WHY_MAX), listsSettings: true }
-  const both = `${changed}; ${why}`
-  return both.length > WHY_MAX ? { why, listsSettings: false } : { why: both, listsSettings: true }
+
+  const changeSummary = `changed: ${[...keys].join(', ')}`
+  if (why === undefined) return { why: changeSummary.slice(0, WHY_MAX), listsSettings: true }
+
+  const combinedReason = `${changeSummary}; ${why}`
+  return combinedReason.length > WHY_MAX
+    ? { why, listsSettings: false }
+    : { why: combinedReason, listsSettings: true }
 }
 
 export function refuseFixedKeys(changes: readonly SettingChange[]): void {
-  const fixed = changes.find(({ key }) => FIXED_KEYS.includes(key))
-  if (fixed === undefined) return
+  const fixedKeyChange = changes.find(({ key }) => FIXED_KEYS.includes(key))
+  if (fixedKeyChange === undefined) return
   throw new CliError(
     'MUSTER_E_REFUSED',
-    `${settingChangeLines(fixed).join()}: this setting cannot be changed in an existing cluster`,
+    `${settingChangeLines(fixedKeyChange).join()}: this setting cannot be changed in an existing cluster`,
     'keep the current value, or create a new cluster with the new value and migrate your apps',
   )
 }
@@ -271,14 +304,14 @@ export function refuseFixedKeys(changes: readonly SettingChange[]): void {
  */
 export async function settingsCommand(
   current: ClusterSettings,
-  wanted: ClusterSettings,
+  desired: ClusterSettings,
   options: ChangeOptions,
   context: Context,
 ): Promise<Extract<Command, { verb: 'config' }>> {
-  const isOld = levelOf((await context.connect(options).status()).cluster) === FIRST_LEVEL
-  const settings = isOld
-    ? settingsChange(toOldSettings(current), toOldSettings(wanted))
-    : settingsChange(current, wanted)
+  const isFirstFormatLevel = levelOf((await context.connect(options).status()).cluster) === FIRST_LEVEL
+  const settings = isFirstFormatLevel
+    ? settingsChange(toOldSettings(current), toOldSettings(desired))
+    : settingsChange(current, desired)
   return {
     verb: 'config',
     settings,

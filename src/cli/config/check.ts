@@ -39,43 +39,44 @@ export function addConfigCheck(config: Command, context: Context): void {
     )
     .argument('[file...]', 'files to read (default: $MUSTER_CONFIG, else the files that `muster up` reads)')
     .addHelpText('after', HELP)
-    .action((files: string[], options: JsonOption) => check(files, options, context))
+    .action((files: string[], options: JsonOption) => checkConfig(files, options, context))
 }
 
 /** Validates this machine's cloud-config as the next boot would. Throws on errors, and returns the warnings. */
-async function checkOwnFile(): Promise<string[]> {
-  const faults: ConfigIssue[] = []
-  readMachineFile(`/${CLOUD_CONFIG}`, faults)
+async function checkLocalCloudConfig(): Promise<string[]> {
+  const errors: ConfigIssue[] = []
+  readMachineFile(`/${CLOUD_CONFIG}`, errors)
   const document = ConfigDocument.read(`/${CLOUD_CONFIG}`, [])
-  const judged = document && (await judge(reviewMachineConfig(document), '/'))
-  faults.push(...(judged?.faults ?? []))
-  if (faults.length > 0) throw new ConfigError(faults)
-  return judged?.warnings.map(errorLine) ?? []
+  const review = document && (await judge(reviewMachineConfig(document), '/'))
+  errors.push(...(review?.faults ?? []))
+
+  if (errors.length > 0) throw new ConfigError(errors)
+  return review?.warnings.map(errorLine) ?? []
 }
 
 /** Skips pipes and other special files, which can be read only once. */
-const documentIn = (file: string): ConfigDocument | null =>
+const readRegularDocument = (file: string): ConfigDocument | null =>
   statSync(file, { throwIfNoEntry: false })?.isFile() ? ConfigDocument.read(file, []) : null
 
-function isAboutMachines(file: string): boolean {
-  const document = documentIn(file)
+function hasMachineSettings(file: string): boolean {
+  const document = readRegularDocument(file)
   return document?.isCloudConfig === true && document.topKeys().some((key) => !KNOWN_BLOCKS.includes(key))
 }
 
-function buildErrors(file: string, isAlone: boolean): readonly ConfigIssue[] {
+function imageBuildErrors(file: string, isSingleMachine: boolean): readonly ConfigIssue[] {
   try {
     readSystemRecipe(file)
-    return readDiskConfig(file, isAlone, {}).machineErrors
+    return readDiskConfig(file, isSingleMachine, {}).machineErrors
   } catch (error) {
     if (error instanceof ConfigError) return error.faults
     throw error
   }
 }
 
-const ONLY_THE_BUILD =
+const BUILD_ONLY_CHECKS =
   'its packages, and validation by netplan and cloud-init; only `muster image build` checks these'
 
-const NO_TOKEN = {
+const NO_TOKEN_WARNING = {
   code: 'config.ignored',
   severity: 'warning',
   message: 'there is no token, so these settings are valid only for `muster config apply`',
@@ -88,41 +89,45 @@ function readAnyConfig(files: readonly string[], env: Context['io']['env']) {
     return readConfig({ files, env, flags: {} })
   } catch (error) {
     const { token, advice } = decrypting(env, () => {
-      if (files.length === 0 || files.some((file) => documentIn(file)?.isCloudConfig !== false)) throw error
+      if (files.length === 0 || files.some((file) => readRegularDocument(file)?.isCloudConfig !== false))
+        throw error
       return readClusterFiles(files, env)
     }).result
     if (token !== null) throw error
-    return { sources: files, warnings: [NO_TOKEN, ...advice], settings: null }
+    return { sources: files, warnings: [NO_TOKEN_WARNING, ...advice], settings: null }
   }
 }
 
-async function check(
+async function checkConfig(
   files: readonly string[],
   { json }: JsonOption,
   { io, terminal, print, printJson }: Context,
 ): Promise<void> {
   const { sources, warnings, settings } = readAnyConfig(files, io.env)
-  const forImages = files.filter(isAboutMachines)
-  const imageFaults = forImages.flatMap((file) => buildErrors(file, settings?.expect === 1))
+  const imageConfigFiles = files.filter(hasMachineSettings)
+  const imageErrors = imageConfigFiles.flatMap((file) => imageBuildErrors(file, settings?.expect === 1))
   const notChecked =
     files.length === 0 && appliesCloudConfig('/')
-      ? await checkOwnFile()
-      : forImages.map((file) => `${file}: ${ONLY_THE_BUILD}`)
+      ? await checkLocalCloudConfig()
+      : imageConfigFiles.map((file) => `${file}: ${BUILD_ONLY_CHECKS}`)
+
   if (json) {
     printJson({
       ok: true,
       sources,
       warnings,
-      ...(imageFaults.length > 0 && { imageFaults }),
+      ...(imageErrors.length > 0 && { imageFaults: imageErrors }),
       ...(notChecked.length > 0 && { notChecked }),
     })
     return
   }
+
   print(`${terminal.good('ok')}: ${sources.length === 0 ? 'no files' : sources.map(plain).join(', ')}`)
   for (const { severity, message, hint } of plainly(warnings)) {
     print(`${terminal.warn(`${severity}:`)} ${message}\n  hint: ${hint}`)
   }
-  if (imageFaults.length > 0) print(`${terminal.warn('note:')} \`muster image build\` would refuse the file:`)
-  for (const issue of imageFaults) print(plain(`  ${errorLine(issue)}`))
-  for (const what of notChecked) print(plain(`not checked: ${what}`))
+
+  if (imageErrors.length > 0) print(`${terminal.warn('note:')} \`muster image build\` would refuse the file:`)
+  for (const issue of imageErrors) print(plain(`  ${errorLine(issue)}`))
+  for (const uncheckedPart of notChecked) print(plain(`not checked: ${uncheckedPart}`))
 }

@@ -37,54 +37,60 @@ export function addConfigEdit(config: CliCommand, context: Context): void {
     .summary('change the cluster’s settings in your editor')
     .description('Opens the settings of the cluster in your editor, and applies what you changed.')
     .addHelpText('after', HELP)
-    .action((options: ChangeOptions) => edit(options, context))
+    .action((options: ChangeOptions) => editSettings(options, context))
 }
 
-const HEAD = `# The settings of the cluster, for all machines. After you leave the editor, your changes are shown again, and applied if
+const FILE_HEADER = `# The settings of the cluster, for all machines. After you leave the editor, your changes are shown again, and applied if
 # you say yes. A key that you delete goes back to its default. To change nothing, leave the file as it is.
 `
 
-async function edit(options: ChangeOptions, context: Context): Promise<void> {
-  const { settings } = await context.connect(options).settings()
+async function editSettings(options: ChangeOptions, context: Context): Promise<void> {
+  const { settings: originalSettings } = await context.connect(options).settings()
   const { path: directory } = await temporaryDirectory('muster-')
   const file = join(directory, 'cluster.yaml')
+
   // Only the owner may read the file, because k3s arguments and environment variables may contain secrets.
-  await inTemporaryDirectory(writeFile(file, HEAD + clusterText(settings), { mode: 0o600 }))
+  await inTemporaryDirectory(writeFile(file, FILE_HEADER + clusterText(originalSettings), { mode: 0o600 }))
   await openEditor(file, context)
+
   // Parse the edited file before the `try` block that deletes it, so that a typo does not lose the user's edits.
-  const edited = await readFile(file, 'utf8')
-  const { result: wanted } = decrypting(context.io.env, () => readClusterText(edited, file, settings))
-  warningAdvice(wanted.advice, context)
-  let isKept = false
+  const editedText = await readFile(file, 'utf8')
+  const { result: desired } = decrypting(context.io.env, () =>
+    readClusterText(editedText, file, originalSettings),
+  )
+  warningAdvice(desired.advice, context)
+
+  let shouldKeepFile = false
   try {
     await retryIfOutdated(context, async () => {
       const { settings: current } = await context.connect(options).settings()
-      const merged = mergeSettings(settings, wanted.settings, current)
-      await changeSettings(current, merged, options, context, { manifests: wanted.manifests })
+      const merged = mergeSettings(originalSettings, desired.settings, current)
+      await changeSettings(current, merged, options, context, { manifests: desired.manifests })
     })
   } catch (error) {
-    isKept = !(error instanceof CliError && error.code === 'MUSTER_E_DECLINED')
+    shouldKeepFile = !(error instanceof CliError && error.code === 'MUSTER_E_DECLINED')
     throw error
   } finally {
-    if (isKept) context.printNote(`Your edits are saved in ${file}.`)
+    if (shouldKeepFile) context.printNote(`Your edits are saved in ${file}.`)
     else await rm(directory, { recursive: true, force: true })
   }
 }
 
 async function openEditor(file: string, { io: { env } }: Context): Promise<void> {
-  const named = env.VISUAL || env.EDITOR || 'vi'
-  const [program = '', ...words] = splitShellWords(named) ?? []
-  const { ok, errno, exitCode } = await runProgram(program, [...words, file], { stdio: 'inherit' })
+  const editorCommand = env.VISUAL || env.EDITOR || 'vi'
+  const [binary = '', ...args] = splitShellWords(editorCommand) ?? []
+  const { ok, errno, exitCode } = await runProgram(binary, [...args, file], { stdio: 'inherit' })
+
   if (errno === 'ENOENT') {
     throw new UsageError(
-      `the editor ${named} is not installed`,
+      `the editor ${editorCommand} is not installed`,
       'set EDITOR to an installed editor, such as `EDITOR=nano muster config edit`',
     )
   }
   if (!ok) {
     throw new CliError(
       'MUSTER_E_DECLINED',
-      `${named} failed (${exitCode ?? errno}): nothing was changed`,
+      `${editorCommand} failed (${exitCode ?? errno}): nothing was changed`,
       `your edits are saved in ${file}`,
     )
   }

@@ -23,34 +23,44 @@ export interface VersionChange {
 
 export async function checkVersionChange(
   { k3s: current }: ClusterSettings,
-  { k3s: wanted }: ClusterSettings,
-  isAllowed: boolean,
+  { k3s: desired }: ClusterSettings,
+  isDowngradeAllowed: boolean,
   client: Pick<DaemonClient, 'status'>,
 ): Promise<VersionChange> {
-  const isSame =
-    current?.version === wanted?.version && isDeepStrictEqual(current?.artefacts, wanted?.artefacts)
-  if (current === null || wanted === null || isSame) return { running: null, warnings: [] }
+  const isSameBinary =
+    current?.version === desired?.version && isDeepStrictEqual(current?.artefacts, desired?.artefacts)
+  if (current === null || desired === null || isSameBinary) return { running: null, warnings: [] }
+
   const status = await client.status()
   const { distribution } = status
   const rollout = settingsRolloutOf(status)
-  const isUnderWay = rollout !== null && rollout.state !== 'done'
+  const isRolloutInProgress = rollout !== null && rollout.state !== 'done'
+
   // An agent may run a newer version than the servers, but it has no datastore that a downgrade could harm.
-  const ofDatastore = status.self.role === 'agent' ? serverVersionsIn(status).at(-1) : undefined
+  const newestServerVersion = status.self.role === 'agent' ? serverVersionsIn(status).at(-1) : undefined
   // If Kubernetes has never started, lowering the configured version is not a downgrade. The user may be fixing a typo.
-  const hasBegun = distribution.version !== null || distribution.members.length > 0
-  const running = [
-    ofDatastore ?? distribution.version,
-    isUnderWay || !hasBegun ? null : current.version,
-  ].filter((each) => each !== null)
-  const newer = running.find((each) => wanted.version !== null && isStepBack(each, wanted.version))
-  if (newer !== undefined) {
+  const hasKubernetesStarted = distribution.version !== null || distribution.members.length > 0
+  const runningVersions = [
+    newestServerVersion ?? distribution.version,
+    isRolloutInProgress || !hasKubernetesStarted ? null : current.version,
+  ].filter((version) => version !== null)
+
+  const newerMinorVersion = runningVersions.find(
+    (version) => desired.version !== null && isStepBack(version, desired.version),
+  )
+  if (newerMinorVersion !== undefined) {
     throw new CliError(
       'MUSTER_E_REFUSED',
-      `${wanted.version} is an older minor version than ${newer}: a downgrade requires restoring an earlier snapshot`,
-      `an older minor version may be unable to read the current datastore: stay with ${newer}, or use a later release`,
+      `${desired.version} is an older minor version than ${newerMinorVersion}: a downgrade requires restoring an earlier snapshot`,
+      `an older minor version may be unable to read the current datastore: stay with ${newerMinorVersion}, or use a later release`,
     )
   }
-  const back = downgradeIn(current, wanted, running)
-  if (back !== null && !isAllowed) throw new CliError('MUSTER_E_REFUSED', back.message, back.hint)
-  return { running: distribution.version, warnings: back === null ? [] : [`Note that ${back.message}.`] }
+
+  const downgrade = downgradeIn(current, desired, runningVersions)
+  if (downgrade !== null && !isDowngradeAllowed)
+    throw new CliError('MUSTER_E_REFUSED', downgrade.message, downgrade.hint)
+  return {
+    running: distribution.version,
+    warnings: downgrade === null ? [] : [`Note that ${downgrade.message}.`],
+  }
 }

@@ -10,9 +10,9 @@ export const mergeSettings = (
   base: ClusterSettings,
   ours: ClusterSettings,
   theirs: ClusterSettings,
-): ClusterSettings => merge(base, ours, theirs) as ClusterSettings
+): ClusterSettings => threeWayMerge(base, ours, theirs) as ClusterSettings
 
-function merge(base: unknown, ours: unknown, theirs: unknown): unknown {
+function threeWayMerge(base: unknown, ours: unknown, theirs: unknown): unknown {
   if (isDeepStrictEqual(ours, base)) return theirs
   if (isDeepStrictEqual(theirs, base) || isDeepStrictEqual(theirs, ours)) return ours
   if (!isRecord(base) || !isRecord(ours) || !isRecord(theirs)) {
@@ -22,8 +22,9 @@ function merge(base: unknown, ours: unknown, theirs: unknown): unknown {
       'see `muster history`, and run `muster config edit` again',
     )
   }
+
   const names = Object.keys({ ...ours, ...theirs })
   return withoutUndefined(
-    Object.fromEntries(names.map((name) => [name, merge(base[name], ours[name], theirs[name])])),
+    Object.fromEntries(names.map((name) => [name, threeWayMerge(base[name], ours[name], theirs[name])])),
   )
 }

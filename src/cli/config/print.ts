@@ -13,7 +13,7 @@ import {
 } from '../framework/context.ts'
 import { readableSettings } from './readable-settings.ts'
 
-interface Options extends ConfigOption, SocketOption {
+interface PrintOptions extends ConfigOption, SocketOption {
   readonly plan?: true
 }
 
@@ -36,12 +36,12 @@ export function addConfigPrint(config: Command, context: Context): void {
       'print the cluster settings, formatted as a configuration file (default with --cluster)',
     )
     .addHelpText('after', HELP)
-    .action((options: Options, command: Command) =>
-      print(options, command.optsWithGlobals().cluster !== undefined, context),
+    .action((options: PrintOptions, command: Command) =>
+      printConfig(options, command.optsWithGlobals().cluster !== undefined, context),
     )
 }
 
-function lastSource(inputs: ConfigInputs): string | undefined {
+function findLastConfigFile(inputs: ConfigInputs): string | undefined {
   try {
     return readConfig({ ...inputs, mayBeMember: true }).sources.at(-1)
   } catch (error) {
@@ -50,25 +50,28 @@ function lastSource(inputs: ConfigInputs): string | undefined {
   }
 }
 
-async function print(options: Options, isNamedCluster: boolean, context: Context): Promise<void> {
+async function printConfig(options: PrintOptions, isNamedCluster: boolean, context: Context): Promise<void> {
   const { env } = context.io
   const inputs = { files: options.config ?? [], env, flags: {} }
   if (options.plan !== true && !(isNamedCluster && inputs.files.length === 0)) {
     return context.printData(printableConfig(readConfig(inputs)).trimEnd())
   }
+
   context.printData((await readableSettings(context.connect(options))).text.trimEnd())
   if (context.cluster() !== null) return
-  const last = lastSource(inputs)
-  if (last === undefined) return
-  if (last === `/${USER_DATA_COPY}`) {
+
+  const lastFile = findLastConfigFile(inputs)
+  if (lastFile === undefined) return
+  if (lastFile === `/${USER_DATA_COPY}`) {
     return context.printNote(
-      `Copy the \`muster:\` block of ${last} to /etc/muster/muster.yaml, and save the output above as /etc/muster/zz-plan.yaml.`,
+      `Copy the \`muster:\` block of ${lastFile} to /etc/muster/muster.yaml, and save the output above as /etc/muster/zz-plan.yaml.`,
     )
   }
-  const file = join(dirname(last), 'zz-plan.yaml')
-  const isNamed = inputs.files.length > 0 || (env.MUSTER_CONFIG ?? '') !== ''
-  const after = isNamed ? 'and list it after' : 'where it is read after'
+
+  const planFile = join(dirname(lastFile), 'zz-plan.yaml')
+  const areFilesExplicit = inputs.files.length > 0 || (env.MUSTER_CONFIG ?? '') !== ''
+  const orderAdvice = areFilesExplicit ? 'and list it after' : 'where it is read after'
   context.printNote(
-    `Save this as ${file}, ${after} this machine's other files, so that the local configuration matches the cluster.`,
+    `Save this as ${planFile}, ${orderAdvice} this machine's other files, so that the local configuration matches the cluster.`,
   )
 }

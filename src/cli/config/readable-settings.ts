@@ -14,6 +14,7 @@ export async function readableSettings(client: DaemonClient): Promise<ReadableSe
     return { operators: settings.operators, readers: settings.readers ?? [], text: printablePlan(settings) }
   } catch (denial) {
     if (!(denial instanceof DaemonApiError && denial.code === 'MUSTER_E_API_RIGHT')) throw denial
+
     const reply = await askDaemon(() => client.redactedSettings())
     if (reply.kind === 'too-old') throw denial
     if (reply.kind === 'cannot-tell') throw reply.error

@@ -24,21 +24,24 @@ interface ReleaseEdits {
   readonly note: string | null
 }
 
-const NOTHING: ReleaseEdits = { edits: [], note: null }
+const NO_EDITS: ReleaseEdits = { edits: [], note: null }
 
+/** Returns the extra edits that point the downloads at the new version, if `edits` change `distribution.version`. */
 export async function downloadsOfRelease(
   { k3s, distribution }: ClusterSettings,
   edits: readonly SettingEdit[],
   context: Context,
 ): Promise<ReleaseEdits> {
-  const wanted = edits.findLast(({ kind, key }) => kind === 'set' && key === 'distribution.version')
+  const versionEdit = edits.findLast(({ kind, key }) => kind === 'set' && key === 'distribution.version')
   const isEdited = (section: string): boolean => edits.some(({ key }) => `${key}.`.startsWith(`${section}.`))
-  if (k3s === null || wanted?.kind !== 'set' || isEdited('distribution.download')) return NOTHING
-  const before = k3s.version
-  const version = wanted.value.trim()
+  if (k3s === null || versionEdit?.kind !== 'set' || isEdited('distribution.download')) return NO_EDITS
+
+  const oldVersion = k3s.version
+  const version = versionEdit.value.trim()
   // Leave the download settings alone if the Kubernetes version is unchanged or invalid. An invalid version is reported
   // later, when the settings are validated.
-  if (version === before || k3sVersion(version)?.kind !== distribution) return NOTHING
+  if (version === oldVersion || k3sVersion(version)?.kind !== distribution) return NO_EDITS
+
   if (distribution === 'k3s' && k3s.artefacts.every(({ url }) => url === null)) {
     // The k3s version is changing, so remove any configured checksums. They would not match the new binaries.
     const edits = k3s.artefacts.length === 0 ? [] : [{ kind: 'unset' as const, key: 'distribution.download' }]
@@ -47,14 +50,17 @@ export async function downloadsOfRelease(
       note: `Machines that do not have ${version} download it from a server in the cluster, or otherwise from the official release.`,
     }
   }
-  if (before === null || k3s.artefacts.length === 0) {
+
+  if (oldVersion === null || k3s.artefacts.length === 0) {
     const note = `distribution.download is not set, so every machine must have ${version} already. \`muster ${distribution} upgrade FILE\` distributes the binary.`
     return { edits: [], note }
   }
-  const next = new ReleaseFiles(before, version, distribution, context)
+
+  const releaseFiles = new ReleaseFiles(oldVersion, version, distribution, context)
   const download: Record<string, object> = {}
-  for (const { arch, url } of k3s.artefacts) download[arch] = await next.file(url, arch)
-  const images = isEdited('distribution.images') ? null : await next.images(k3s.images)
+  for (const { arch, url } of k3s.artefacts) download[arch] = await releaseFiles.file(url, arch)
+  const images = isEdited('distribution.images') ? null : await releaseFiles.images(k3s.images)
+
   return {
     edits: [
       { kind: 'set', key: 'distribution.download', value: JSON.stringify(download) },
@@ -66,78 +72,92 @@ export async function downloadsOfRelease(
   }
 }
 
+/** Resolves the URLs and checksums of a new release from the URLs of the current release. */
 class ReleaseFiles {
-  readonly #before: string
-  readonly #version: string
+  readonly #oldVersion: string
+  readonly #newVersion: string
   readonly #isK3s: boolean
   readonly #context: Context
-  readonly #lists = new Map<string, Promise<string>>()
+  readonly #checksumLists = new Map<string, Promise<string>>()
 
-  constructor(before: string, version: string, distribution: string, context: Context) {
-    this.#before = before
-    this.#version = version
+  constructor(oldVersion: string, version: string, distribution: string, context: Context) {
+    this.#oldVersion = oldVersion
+    this.#newVersion = version
     this.#isK3s = distribution === 'k3s'
     this.#context = context
   }
 
   async file(url: string | null, arch: string): Promise<{ readonly url: string; readonly checksum: string }> {
-    const next = url === null ? null : this.#follow(url)
-    if (url === null || next === null || next === url) {
-      const where = url === null ? 'came from a file' : `has a URL without its version`
-      throw this.#refused(`${this.#before} ${where}, so the URL of ${this.#version} is unknown`)
+    const newUrl = url === null ? null : this.#urlForNewVersion(url)
+    if (url === null || newUrl === null || newUrl === url) {
+      const reason = url === null ? 'came from a file' : `has a URL without its version`
+      throw this.#downloadError(`${this.#oldVersion} ${reason}, so the URL of ${this.#newVersion} is unknown`)
     }
-    return { url: next, checksum: await this.#checksum(next, arch) }
+    return { url: newUrl, checksum: await this.#fetchChecksum(newUrl, arch) }
   }
 
   /**
    * Returns the list of container image archives, with URLs and checksums updated for the new Kubernetes version.
    * Returns null if no archive's URL contains the old version.
    */
-  async images(before: KubernetesSettings['images']): Promise<object[] | null> {
-    const ofRelease = before.filter(({ url }) => url !== null && this.#follow(url) !== url)
-    if (ofRelease.length === 0) return null
+  async images(currentImages: KubernetesSettings['images']): Promise<object[] | null> {
+    const releaseImages = currentImages.filter(
+      ({ url }) => url !== null && this.#urlForNewVersion(url) !== url,
+    )
+    if (releaseImages.length === 0) return null
+
     return await Promise.all(
-      before.map(async (image) => {
+      currentImages.map(async (image) => {
         const { name, url, sha256 } = image
-        if (url === null || !ofRelease.includes(image)) return { name, ...(url && { url }), checksum: sha256 }
-        const arch = ['arm64', 'arm'].find((each) => fileNameOf(url).includes(each)) ?? 'amd64'
+        if (url === null || !releaseImages.includes(image))
+          return { name, ...(url && { url }), checksum: sha256 }
+
+        const arch = ['arm64', 'arm'].find((candidate) => fileNameOf(url).includes(candidate)) ?? 'amd64'
         const file = await this.file(url, arch)
         // In the file names of image archives, the `+` of a version is written as `-`.
-        const plain = (version: string): string => version.replace('+', '-')
-        return { name: name.replaceAll(plain(this.#before), plain(this.#version)), ...file }
+        const toFileNameVersion = (version: string): string => version.replace('+', '-')
+        return {
+          name: name.replaceAll(toFileNameVersion(this.#oldVersion), toFileNameVersion(this.#newVersion)),
+          ...file,
+        }
       }),
     )
   }
 
-  #follow(url: string): string {
+  #urlForNewVersion(url: string): string {
     return url
-      .replaceAll(this.#before, this.#version)
-      .replaceAll(encodeURIComponent(this.#before), encodeURIComponent(this.#version))
+      .replaceAll(this.#oldVersion, this.#newVersion)
+      .replaceAll(encodeURIComponent(this.#oldVersion), encodeURIComponent(this.#newVersion))
   }
 
-  async #checksum(url: string, arch: string): Promise<string> {
-    const list = new URL(this.#isK3s ? `sha256sum-${arch}.txt` : 'sha256sums.txt', url).href
-    const fetched = this.#lists.get(list) ?? this.#fetch(list)
-    this.#lists.set(list, fetched)
-    const found = checksumIn(await fetched, fileNameOf(url))
-    if ('sha256' in found) return found.sha256
-    throw this.#refused(
-      `the list of checksums of ${this.#version} ${found.error} for ${JSON.stringify(fileNameOf(url))}`,
+  async #fetchChecksum(url: string, arch: string): Promise<string> {
+    const listUrl = new URL(this.#isK3s ? `sha256sum-${arch}.txt` : 'sha256sums.txt', url).href
+    const listText = this.#checksumLists.get(listUrl) ?? this.#fetchChecksumList(listUrl)
+    this.#checksumLists.set(listUrl, listText)
+
+    const entry = checksumIn(await listText, fileNameOf(url))
+    if ('sha256' in entry) return entry.sha256
+    throw this.#downloadError(
+      `the list of checksums of ${this.#newVersion} ${entry.error} for ${JSON.stringify(fileNameOf(url))}`,
     )
   }
 
-  async #fetch(url: string): Promise<string> {
+  async #fetchChecksumList(url: string): Promise<string> {
     try {
-      return await fetchText(url, proxyAndCa(this.#context), this.#context.io.timeout(WAIT_MS))
+      return await fetchText(
+        url,
+        proxyAndCa(this.#context),
+        this.#context.io.timeout(CHECKSUM_FETCH_TIMEOUT_MS),
+      )
     } catch (error) {
-      const message = `cannot get the checksums of ${this.#version}: ${errorText(error)}`
+      const message = `cannot get the checksums of ${this.#newVersion}: ${errorText(error)}`
       throw isCausedByProxy(error)
         ? new CliError('MUSTER_E_NOT_REACHED', message, PROXY_HINT)
-        : this.#refused(message)
+        : this.#downloadError(message)
     }
   }
 
-  #refused(message: string): CliError {
+  #downloadError(message: string): CliError {
     const kind = this.#isK3s ? 'k3s' : 'k0s'
     return new CliError(
       'MUSTER_E_NOT_REACHED',
@@ -147,15 +167,16 @@ class ReleaseFiles {
   }
 }
 
-const WAIT_MS = 60_000
+const CHECKSUM_FETCH_TIMEOUT_MS = 60_000
 
+/** Returns the proxy and CA settings for downloads from this machine. */
 export function proxyAndCa({ io: { env } }: Context): Parameters<typeof fetchText>[1] {
   try {
     return originOptionsOf(readConfig({ files: [], env, flags: {}, mayBeMember: true }))
   } catch {
     // A machine's proxy also applies while its configuration has an error.
-    const { own, cloud } = defaultFiles('/')
-    const isMachine = own.length + cloud.length > 0
+    const { own: localFiles, cloud: cloudFiles } = defaultFiles('/')
+    const isMachine = localFiles.length + cloudFiles.length > 0
     return { caFile: null, env: isMachine ? machineEnvironment(env).outbound : outboundVariables(env) }
   }
 }
@@ -164,6 +185,10 @@ export function proxyAndCa({ io: { env } }: Context): Parameters<typeof fetchTex
 export function downloaderEnvironment(context: Context): Variables {
   const { env } = proxyAndCa(context)
   // Go falls back to a lower-case variable, which may hold a value that muster has replaced or turned off.
-  const unset = Object.fromEntries(OUTBOUND_NAMES.map((name) => [name, undefined]))
-  return { ...context.io.env, ...unset, ...goVariables({ ...env, ORIGIN_CA_BUNDLE: temporaryCaBundle(env) }) }
+  const clearedVariables = Object.fromEntries(OUTBOUND_NAMES.map((name) => [name, undefined]))
+  return {
+    ...context.io.env,
+    ...clearedVariables,
+    ...goVariables({ ...env, ORIGIN_CA_BUNDLE: temporaryCaBundle(env) }),
+  }
 }

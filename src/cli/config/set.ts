@@ -19,12 +19,12 @@ import {
 } from './change-settings.ts'
 import { downloadsOfRelease } from './release-downloads.ts'
 
-const KEYS = `
+const KEYS_HELP = `
 config/reference.yaml describes all keys, and \`muster config print --plan\` shows their current values. Changes to the
 k3s settings or version are rolled out one machine at a time.
 ${CHANGE_HELP}`
 
-const SET_HELP = `${COMMAND_HELP}${KEYS}
+const SET_HELP = `${COMMAND_HELP}${KEYS_HELP}
 
 To upgrade k3s, set \`distribution.version\`. The machines download that release, and muster updates
 \`distribution.download\` if it is set. To upgrade from a file, use \`muster k3s upgrade ./k3s\`.
@@ -37,7 +37,7 @@ Examples:
   muster config set servers 5 replace_after 30m
   muster config set distribution.env.GOGC 50`
 
-const LIST_HELP = `${COMMAND_HELP}${KEYS}
+const LIST_HELP = `${COMMAND_HELP}${KEYS_HELP}
 
 Examples:
   muster config add distribution.args --disable=traefik
@@ -53,21 +53,25 @@ export function addConfigSet(config: CliCommand, context: Context): void {
     .summary('change individual cluster settings')
     .description('Changes the given settings for all machines. Other settings keep their values.')
     .addHelpText('after', SET_HELP)
-    .action((words: string[], options: ChangeOptions) => change(keyValuePairs(words), options, context))
+    .action((args: string[], options: ChangeOptions) =>
+      applySettingEdits(parseKeyValuePairs(args), options, context),
+    )
+
   withDowngradeOption(withVolumeBackupOption(withOwnKeyOption(withChangeOptions(config.command('unset')))))
     .argument('<key...>', 'keys, such as distribution.args')
     .summary('reset cluster settings to their defaults')
     .description('Resets the given cluster settings to their defaults, for all machines.')
-    .addHelpText('after', `${COMMAND_HELP}${KEYS}`)
+    .addHelpText('after', `${COMMAND_HELP}${KEYS_HELP}`)
     .action((keys: string[], options: ChangeOptions) =>
-      change(
+      applySettingEdits(
         keys.map((key) => ({ kind: 'unset', key: withoutPrefix(key) })),
         options,
         context,
       ),
     )
+
   for (const kind of ['add', 'remove'] as const) {
-    const what =
+    const summary =
       kind === 'add'
         ? 'add items to a list in the cluster settings'
         : 'remove items from a list in the cluster settings'
@@ -77,17 +81,18 @@ export function addConfigSet(config: CliCommand, context: Context): void {
       .allowExcessArguments()
       .usage('[options] <key> <item...>')
       .argument('<key>', 'a key whose value is a list, such as distribution.args')
-      .summary(what)
+      .summary(summary)
       .description(
         `${kind === 'add' ? 'Adds items to' : 'Removes items from'} a cluster setting that is a list, for all machines.`,
       )
       .addHelpText('after', LIST_HELP)
+
     command.action((key: string, options: ChangeOptions) => {
       const items = command.args.slice(1)
       if (items.length === 0) {
         throw new UsageError('no list item was specified', `use \`muster config ${kind} KEY ITEM\``)
       }
-      return change(
+      return applySettingEdits(
         items.map((value) => ({ kind, key: withoutPrefix(key), value })),
         options,
         context,
@@ -100,41 +105,48 @@ export function addConfigSet(config: CliCommand, context: Context): void {
 const withoutPrefix = (key: string): string => key.replace(/^muster\./, '')
 
 /** Parses arguments of the form `servers 5` or `servers=5`. */
-function keyValuePairs(words: readonly string[]): SettingEdit[] {
-  const [first, ...rest] = words
-  if (first === undefined) return []
-  if (first.startsWith('-')) {
-    throw new UsageError(`unknown option '${first}'`, '`muster help config set` lists the options')
+function parseKeyValuePairs(args: readonly string[]): SettingEdit[] {
+  const [firstArg, ...remainingArgs] = args
+  if (firstArg === undefined) return []
+  if (firstArg.startsWith('-')) {
+    throw new UsageError(`unknown option '${firstArg}'`, '`muster help config set` lists the options')
   }
-  const [, key, value] = /^([\w.]+)=([\s\S]*)$/.exec(first) ?? []
+
+  const [, key, value] = /^([\w.]+)=([\s\S]*)$/.exec(firstArg) ?? []
   if (key !== undefined && value !== undefined) {
-    return [{ kind: 'set', key: withoutPrefix(key), value }, ...keyValuePairs(rest)]
+    return [{ kind: 'set', key: withoutPrefix(key), value }, ...parseKeyValuePairs(remainingArgs)]
   }
-  const [next, ...others] = rest
-  if (next !== undefined) {
-    return [{ kind: 'set', key: withoutPrefix(first), value: next }, ...keyValuePairs(others)]
+
+  const [separateValue, ...argsAfterValue] = remainingArgs
+  if (separateValue !== undefined) {
+    return [
+      { kind: 'set', key: withoutPrefix(firstArg), value: separateValue },
+      ...parseKeyValuePairs(argsAfterValue),
+    ]
   }
+
   throw new UsageError(
-    `${first} has no value`,
-    `specify the value after the key; \`muster config unset ${first}\` resets the key to its default`,
+    `${firstArg} has no value`,
+    `specify the value after the key; \`muster config unset ${firstArg}\` resets the key to its default`,
   )
 }
 
-async function change(
+async function applySettingEdits(
   edits: readonly SettingEdit[],
   options: ChangeOptions,
   context: Context,
 ): Promise<void> {
   await retryIfOutdated(context, async () => {
     const { settings } = await context.connect(options).settings()
-    const release = await downloadsOfRelease(settings, edits, context)
-    const { result: wanted } = decrypting(context.io.env, () =>
-      applyEdits(settings, [...edits, ...release.edits]),
+    const downloadEdits = await downloadsOfRelease(settings, edits, context)
+    const { result: desired } = decrypting(context.io.env, () =>
+      applyEdits(settings, [...edits, ...downloadEdits.edits]),
     )
-    warningAdvice(wanted.advice, context)
-    await changeSettings(settings, wanted.settings, options, context, {
-      manifests: wanted.manifests,
-      ...(release.note !== null && { note: release.note }),
+
+    warningAdvice(desired.advice, context)
+    await changeSettings(settings, desired.settings, options, context, {
+      manifests: desired.manifests,
+      ...(downloadEdits.note !== null && { note: downloadEdits.note }),
     })
   })
 }

@@ -20,55 +20,65 @@ export function changesBetween(
   to: ClusterSettings,
   secrets: readonly string[] = [],
 ): SettingChange[] {
-  const real = (settings: ClusterSettings): unknown => clusterKeys(settings, (given) => given)
+  const realValues = (settings: ClusterSettings): unknown =>
+    clusterKeys(settings, (k3sArguments) => k3sArguments)
 
-  const shown = (settings: ClusterSettings): unknown =>
+  const redactedValues = (settings: ClusterSettings): unknown =>
     redactedCopy(clusterKeys(settings, withoutSecrets), secrets)
 
-  return differing('', { from: real(from), to: real(to) }, { from: shown(from), to: shown(to) })
+  return diffValues(
+    '',
+    { from: realValues(from), to: realValues(to) },
+    { from: redactedValues(from), to: redactedValues(to) },
+  )
 }
 
-interface Both {
+interface ValuePair {
   readonly from: unknown
   readonly to: unknown
 }
 
 /**
- * Lists the changed settings with their redacted (`shown`) values. The comparison uses the `real` values, because two
+ * Lists the changed settings with their `redacted` values. The comparison uses the `real` values, because two
  * different secrets are identical after redaction.
  */
-function differing(key: string, real: Both, shown: Both): SettingChange[] {
+function diffValues(key: string, real: ValuePair, redacted: ValuePair): SettingChange[] {
   if (isDeepStrictEqual(real.from, real.to)) return []
   if (!isRecord(real.from ?? real.to) || !isRecord(real.to ?? real.from)) {
-    return [{ key, from: shown.from ?? null, to: shown.to ?? null }]
+    return [{ key, from: redacted.from ?? null, to: redacted.to ?? null }]
   }
-  const at = ({ from, to }: Both, name: string): Both => ({ from: inside(from, name), to: inside(to, name) })
+
+  const childPair = ({ from, to }: ValuePair, name: string): ValuePair => ({
+    from: childValue(from, name),
+    to: childValue(to, name),
+  })
   const names = new Set([...Object.keys(real.from ?? {}), ...Object.keys(real.to ?? {})])
   return [...names].flatMap((name) =>
-    differing(key === '' ? name : `${key}.${name}`, at(real, name), at(shown, name)),
+    diffValues(key === '' ? name : `${key}.${name}`, childPair(real, name), childPair(redacted, name)),
   )
 }
 
-const inside = (value: unknown, name: string): unknown => (isRecord(value) ? value[name] : undefined)
+const childValue = (value: unknown, name: string): unknown => (isRecord(value) ? value[name] : undefined)
 
 /** Formats a change as `key: old → new`. A list gets one line per added or removed item. */
 export function settingChangeLines({ key, from, to }: SettingChange): string[] {
   if (isDeepStrictEqual(from, to)) return [`${key}: a different secret`]
   if (!Array.isArray(from ?? to) || !Array.isArray(to ?? from)) {
-    return [`${key}: ${text(from)} → ${text(to)}`]
+    return [`${key}: ${formatValue(from)} → ${formatValue(to)}`]
   }
-  const [before, after] = [from, to].map((list) => (Array.isArray(list) ? list.map(text) : []))
+
+  const [before, after] = [from, to].map((list) => (Array.isArray(list) ? list.map(formatValue) : []))
   const added = (after ?? []).filter((item) => before?.includes(item) !== true)
-  const dropped = (before ?? []).filter((item) => after?.includes(item) !== true)
-  const lines = [...dropped.map((item) => `without ${item}`), ...added.map((item) => `with ${item}`)]
+  const removed = (before ?? []).filter((item) => after?.includes(item) !== true)
+  const lines = [...removed.map((item) => `without ${item}`), ...added.map((item) => `with ${item}`)]
   return (lines.length === 0 ? ['the same in another order'] : lines).map((line) => `${key}: ${line}`)
 }
 
-function text(value: unknown): string {
+function formatValue(value: unknown): string {
   if (value === null || value === undefined) return 'not set'
-  if (typeof value !== 'object') return String(value).replace(CHECKSUM, '$1…')
-  return stringify(value, { collectionStyle: 'flow', lineWidth: 0 }).trim().replace(CHECKSUM, '$1…')
+  if (typeof value !== 'object') return String(value).replace(CHECKSUM_PATTERN, '$1…')
+  return stringify(value, { collectionStyle: 'flow', lineWidth: 0 }).trim().replace(CHECKSUM_PATTERN, '$1…')
 }
 
 /** Matches a SHA-256 checksum, and captures the first 12 digits for display. */
-const CHECKSUM = /\b([0-9a-f]{12})[0-9a-f]{52}\b/g
+const CHECKSUM_PATTERN = /\b([0-9a-f]{12})[0-9a-f]{52}\b/g

@@ -2,9 +2,9 @@
 
 /** Returns the command-line arguments without any leading `--cluster NAME` options. */
 export function fromSubcommandOn(argv: readonly string[]): readonly string[] {
-  const [first, , ...rest] = argv
-  if (first === '--cluster') return fromSubcommandOn(rest)
-  return first?.startsWith('--cluster=') ? fromSubcommandOn(argv.slice(1)) : argv
+  const [firstArg, , ...remainingArgs] = argv
+  if (firstArg === '--cluster') return fromSubcommandOn(remainingArgs)
+  return firstArg?.startsWith('--cluster=') ? fromSubcommandOn(argv.slice(1)) : argv
 }
 
 /** Maps old command names, which still work as aliases, to their current names. The first matching entry is used. */
@@ -20,24 +20,26 @@ const ALIASES: readonly (readonly [former: readonly string[], current: readonly 
 
 /** Replaces an alias in a command line with the command's current name. `kubectl` is short for `kubectl --`. */
 export function resolveAlias(argv: readonly string[]): readonly string[] {
-  let words = fromSubcommandOn(argv)
-  if (words[0] === 'help') words = words.slice(1)
-  const before = argv.slice(0, argv.length - words.length)
+  let commandArgs = fromSubcommandOn(argv)
+  if (commandArgs[0] === 'help') commandArgs = commandArgs.slice(1)
+  const leadingArgs = argv.slice(0, argv.length - commandArgs.length)
+
   // --cluster may also stand between a command and its subcommand.
-  const rest = fromSubcommandOn(words.slice(1))
-  const between = words.slice(1, words.length - rest.length)
-  const path = [...words.slice(0, 1), ...rest]
-  const found = ALIASES.find(([former]) => former.every((word, index) => path[index] === word))
-  return found === undefined
+  const subcommandArgs = fromSubcommandOn(commandArgs.slice(1))
+  const clusterOptionArgs = commandArgs.slice(1, commandArgs.length - subcommandArgs.length)
+  const commandPath = [...commandArgs.slice(0, 1), ...subcommandArgs]
+
+  const alias = ALIASES.find(([former]) => former.every((arg, index) => commandPath[index] === arg))
+  return alias === undefined
     ? protectKubectlArguments(argv)
-    : [...before, ...found[1], ...between, ...path.slice(found[0].length)]
+    : [...leadingArgs, ...alias[1], ...clusterOptionArgs, ...commandPath.slice(alias[0].length)]
 }
 
 /** Inserts `--` after `muster kubectl`, so that kubectl gets its arguments unchanged, including its own `--`. */
 function protectKubectlArguments(argv: readonly string[]): readonly string[] {
-  const [command, ...rest] = fromSubcommandOn(argv)
-  if (command !== 'kubectl' || ['--', '--help', '-h', undefined].includes(rest[0])) return argv
-  return argv.toSpliced(argv.length - rest.length, 0, '--')
+  const [command, ...kubectlArgs] = fromSubcommandOn(argv)
+  if (command !== 'kubectl' || ['--', '--help', '-h', undefined].includes(kubectlArgs[0])) return argv
+  return argv.toSpliced(argv.length - kubectlArgs.length, 0, '--')
 }
 
 /** Whether the command line asks only for the list of commands. */

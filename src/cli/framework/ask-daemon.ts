@@ -1,4 +1,4 @@
-/** Gives commands one way to ask the daemon, and one way to wait for it. Neither takes an error for an answer. */
+/** Provides the standard ways to query and to poll the daemon. Neither mistakes an error for an answer. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isOldUnknownRouteMessage } from '../../core/old-formats/sentences.ts'
 import { DaemonApiError, NoDaemonError } from '../../host/api/errors.ts'
@@ -6,10 +6,10 @@ import { CliError } from './errors.ts'
 
 export type RequestError = DaemonApiError | NoDaemonError
 
-/** The result of a request. A command that guards data or access must not take the last two kinds for good news. */
+/** The result of a request. A command that guards data or access must not treat the last two kinds as success. */
 export type Reply<T> =
   | { readonly kind: 'answered'; readonly value: T }
-  /** The daemon's release lacks the route. */
+  /** The daemon's release does not have the route. */
   | { readonly kind: 'too-old' }
   /** The daemon is unreachable, has refused the request, or could not find out. */
   | { readonly kind: 'cannot-tell'; readonly error: RequestError }
@@ -23,7 +23,7 @@ export async function askDaemon<T>(request: () => Promise<T>): Promise<Reply<T>>
   }
 }
 
-interface Polling {
+interface PollOptions {
   readonly intervalMs: number
   /** Ends the polling when it aborts. The first request is always made. */
   readonly until?: AbortSignal | undefined
@@ -36,9 +36,9 @@ interface Polling {
  */
 export async function* pollDaemon<T>(
   request: () => Promise<T>,
-  { intervalMs, until }: Polling,
+  { intervalMs, until }: PollOptions,
 ): AsyncGenerator<Reply<T>, void, undefined> {
-  let internalErrors = 0
+  let consecutiveInternalErrors = 0
   do {
     let reply: Reply<T>
     try {
@@ -47,9 +47,15 @@ export async function* pollDaemon<T>(
       if (until?.aborted && error === until.reason) return
       throw error
     }
+
     const failure = reply.kind === 'cannot-tell' ? reply.error : null
-    internalErrors = failure?.code === 'MUSTER_E_API_INTERNAL' ? internalErrors + 1 : 0
-    if (failure && (PERMANENT_CODES.has(failure.code) || internalErrors > INTERNAL_ERRORS_MAX)) throw failure
+    consecutiveInternalErrors = failure?.code === 'MUSTER_E_API_INTERNAL' ? consecutiveInternalErrors + 1 : 0
+    if (
+      failure &&
+      (PERMANENT_ERROR_CODES.has(failure.code) || consecutiveInternalErrors > INTERNAL_ERRORS_MAX)
+    )
+      throw failure
+
     yield reply
     await sleep(intervalMs, undefined, { signal: until }).catch(() => undefined)
   } while (!until?.aborted)
@@ -58,7 +64,7 @@ export async function* pollDaemon<T>(
 /** A request can fail inside a daemon that is stopping. More failures in a row indicate a bug. */
 const INTERNAL_ERRORS_MAX = 4
 
-const PERMANENT_CODES: ReadonlySet<string> = new Set([
+const PERMANENT_ERROR_CODES: ReadonlySet<string> = new Set([
   'MUSTER_E_API_ANSWER',
   'MUSTER_E_API_BODY',
   'MUSTER_E_API_DENIED',

@@ -41,7 +41,7 @@ export interface CommandOptions extends JsonOption, KeyOption, SocketOption {
 
 /** The maximum length of --why, which is the limit for a reason in the cluster history. */
 export const WHY_MAX = 256
-const WHO_MAX = 64
+const REQUESTER_LENGTH_MAX = 64
 
 export const COMMAND_HELP = `
 Run this command on a server, or sign it with an operator key (--key FILE) on any machine. Agents reject unsigned
@@ -71,6 +71,7 @@ export async function confirmSendPrint(
   else context.print(plain(message))
 }
 
+/** Prompts with `question` unless it is null or --yes is set, sends the command, and returns the leader's message. */
 export async function confirmAndSend(
   command: Command,
   question: string | null,
@@ -79,11 +80,12 @@ export async function confirmAndSend(
   send: typeof sendCommand = sendCommand,
 ): Promise<string> {
   reasonAndKeyOf(options, context)
-  const isAsked = question !== null && options.yes !== true
-  if (isAsked) requireTerminalOrYes(context.io)
+  const shouldPrompt = question !== null && options.yes !== true
+  if (shouldPrompt) requireTerminalOrYes(context.io)
+
   const client = context.connect(options)
   let { basis } = options
-  if (isAsked) {
+  if (shouldPrompt) {
     // Report an unreachable daemon or a mistyped machine name before the prompt.
     const status = await client.status()
     await requireKnownMachines(command, status.nodes, client)
@@ -91,17 +93,20 @@ export async function confirmAndSend(
     await confirm([question, ...(await levelLines(command, options, context))].join('\n'), context.io)
     await raiseFor(command, options, context)
   }
+
   const answer = await send(command, { ...options, basis }, context)
   if (!answer.ok) throw refusedError(answer)
   return answer.message
 }
 
+/** Sends a command without prompting. If the command drains a machine first, this waits for the drain. */
 export async function sendCommand(
   command: Command,
   options: CommandOptions,
   context: Context,
 ): Promise<CommandAnswer> {
   if (!drainsFirst(command)) return await sendOnce(command, options, context)
+
   // A drain takes minutes, in which the name could pass to another machine.
   const status = await context.connect(options).status()
   const basis = options.basis ?? basisIn(status, command)
@@ -122,19 +127,26 @@ async function sendOnce(
   const { why, key } = reasonAndKeyOf(options, context)
   const { basis, listsSettings } = options
   const allowUnchecked = options.allowUnchecked ?? options.skipVolumeBackup
+
   // A leader that runs 0.4.0 or older ignores the basis, so check it here too. @until 16
-  const outdated =
+  const outdatedAnswer =
     (basis?.settings || basis?.app) && settingsBasisError((await client.settings()).settings, basis)
-  if (outdated) return outdated
-  const by = { who: whoAmI(), why, basis, listsSettings, allowUnchecked, drain }
-  if (key === null) return await client.order(command, { ...by, operator: null })
+  if (outdatedAnswer) return outdatedAnswer
+
+  const metadata = { who: whoAmI(), why, basis, listsSettings, allowUnchecked, drain }
+  if (key === null) return await client.order(command, { ...metadata, operator: null })
+
   const { cluster, nodes } = await client.status()
   const { era, planIndex } = cluster
   if (era === null || planIndex === null) throw notInClusterError()
-  const meant = withIds(command, nodes)
+  const resolvedCommand = withNodeIds(command, nodes)
+
   // Sign the command together with the plan version (`planIndex`) and the cluster generation (`era`). This limits
   // replay attacks: the signature expires after a few plan changes, or after a disaster recovery.
-  return await client.order(meant, { ...by, operator: key.sign(digest(era), meant, planIndex) })
+  return await client.order(resolvedCommand, {
+    ...metadata,
+    operator: key.sign(digest(era), resolvedCommand, planIndex),
+  })
 }
 
 /**
@@ -147,14 +159,15 @@ export async function requireAccepted(
   context: Context,
   data: CliError['data'] = {},
 ): Promise<void> {
-  const missing = await missingLevel(command, context.connect(options))
-  if (missing !== null) {
+  const missingLevel = await findMissingLevel(command, context.connect(options))
+  if (missingLevel !== null) {
     context.printNote(
-      `This needs format level ${missing}. Without --dry-run, muster asks whether to raise the cluster’s format level.`,
+      `This needs format level ${missingLevel}. Without --dry-run, muster asks whether to raise the cluster’s format level.`,
     )
   }
-  const checked = missing === null ? command : ({ verb: 'raise', level: missing } as const)
-  const answer = await sendCommand({ ...checked, dryRun: true }, options, context)
+
+  const commandToCheck = missingLevel === null ? command : ({ verb: 'raise', level: missingLevel } as const)
+  const answer = await sendCommand({ ...commandToCheck, dryRun: true }, options, context)
   if (!answer.ok) throw refusedError(answer, data)
 }
 
@@ -165,15 +178,18 @@ export async function requireAccepted(
 export async function requireCurrent(basis: Basis, options: CommandOptions, context: Context): Promise<void> {
   const { self, cluster } = await context.connect(options).status()
   if (cluster.leader === self.id) return
-  const noChange = { verb: 'config', settings: {}, acceptDowntime: false, dryRun: true } as const
-  const answer = await sendCommand(noChange, { ...options, basis }, context)
+
+  const noopCommand = { verb: 'config', settings: {}, acceptDowntime: false, dryRun: true } as const
+  const answer = await sendCommand(noopCommand, { ...options, basis }, context)
   if (answer.outdated || answer.later) throw refusedError(answer)
 }
 
 /** Returns the format level that the command requires, or null if the cluster already has that level. */
-async function missingLevel(command: Command, client: DaemonClient): Promise<number | null> {
-  const needed = levelOfCommand(command)
-  return needed > FIRST_LEVEL && needed > levelOf((await client.status()).cluster) ? needed : null
+async function findMissingLevel(command: Command, client: DaemonClient): Promise<number | null> {
+  const requiredLevel = levelOfCommand(command)
+  return requiredLevel > FIRST_LEVEL && requiredLevel > levelOf((await client.status()).cluster)
+    ? requiredLevel
+    : null
 }
 
 /** Asks the leader whether the format level can be raised. Returns the warnings to show before the user confirms. */
@@ -191,6 +207,7 @@ export async function checkRaise(
       'update muster on that machine first',
     )
   }
+
   await requireAccepted({ verb: 'raise', level }, options, context)
   return raiseLines(status, level)
 }
@@ -201,7 +218,7 @@ export async function levelLines(
   options: CommandOptions,
   context: Context,
 ): Promise<string[]> {
-  const level = await missingLevel(command, context.connect(options))
+  const level = await findMissingLevel(command, context.connect(options))
   return level === null
     ? []
     : [`This needs format level ${level}.`, ...(await checkRaise(level, options, context))]
@@ -212,49 +229,53 @@ export async function levelLines(
  * prompt, because raising the level cannot be undone.
  */
 export async function raiseFor(command: Command, options: CommandOptions, context: Context): Promise<void> {
-  const level = await missingLevel(command, context.connect(options))
+  const level = await findMissingLevel(command, context.connect(options))
   if (level !== null) {
     context.printNote(plain(await confirmAndSend({ verb: 'raise', level }, null, options, context)))
   }
 }
 
 /** The maximum number of machine names that a hint lists. */
-const NAMED_MAX = 20
+const HINT_NAMES_MAX = 20
 
 async function requireKnownMachines(
   command: Command,
   nodes: readonly StatusNode[],
   client: DaemonClient,
 ): Promise<void> {
-  const words = 'node' in command ? [command.node] : []
-  if (command.verb === 'replace') words.push(command.old, command.new)
-  const unknown = words.filter((word) => machinesNamed(word, nodes).length === 0)
-  if (unknown.length === 0) return
-  // Look for the unknown machine names in the cluster history, because a user can also revoke a removed machine.
-  const past = await client.history()
+  const machineArgs = 'node' in command ? [command.node] : []
+  if (command.verb === 'replace') machineArgs.push(command.old, command.new)
+  const unknownArgs = machineArgs.filter((machineArg) => machinesNamed(machineArg, nodes).length === 0)
+  if (unknownArgs.length === 0) return
 
-  const isPast = (given: string): boolean =>
-    past.some(({ node, name, text }) => {
-      if (node?.includes(given.replace(/^…/, ''))) return true
-      return name === undefined ? isOldHistoryTextOf(text, given) : name === given
+  // Look for the unknown machine names in the cluster history, because a user can also revoke a removed machine.
+  const history = await client.history()
+
+  const isInHistory = (machineArg: string): boolean =>
+    history.some(({ node, name, text }) => {
+      if (node?.includes(machineArg.replace(/^…/, ''))) return true
+      return name === undefined ? isOldHistoryTextOf(text, machineArg) : name === machineArg
     })
 
-  const word = unknown.find((each) => !isPast(each))
-  if (word === undefined) return
+  const invalidArg = unknownArgs.find((candidate) => !isInHistory(candidate))
+  if (invalidArg === undefined) return
+
   const names = nodes.map(({ name }) => name)
-  const hint = names.length > NAMED_MAX ? 'see `muster node list`' : nearest(word, names, 'machines')
-  throw new CliError('MUSTER_E_REFUSED', `no machine is called ${word}`, hint)
+  const hint =
+    names.length > HINT_NAMES_MAX ? 'see `muster node list`' : nearest(invalidArg, names, 'machines')
+  throw new CliError('MUSTER_E_REFUSED', `no machine is called ${invalidArg}`, hint)
 }
 
 /** Finds machines by name, by ID prefix or suffix, or by host name if the node name has an ID suffix. */
-export function machinesNamed(word: string, nodes: readonly StatusNode[]): StatusNode[] {
-  const plainly = nodes.filter(({ id, name }) => name === word || id.startsWith(word))
-  if (plainly.length > 0) return plainly
-  const end = word.startsWith('…') ? word.slice(1) : word
+export function machinesNamed(machineArg: string, nodes: readonly StatusNode[]): StatusNode[] {
+  const directMatches = nodes.filter(({ id, name }) => name === machineArg || id.startsWith(machineArg))
+  if (directMatches.length > 0) return directMatches
+
+  const idSuffix = machineArg.startsWith('…') ? machineArg.slice(1) : machineArg
   return nodes.filter(
     ({ id, name }) =>
-      (end.length >= 4 && id.endsWith(end)) ||
-      (name.startsWith(`${word}-`) && id.toLowerCase().endsWith(name.slice(word.length + 1))),
+      (idSuffix.length >= 4 && id.endsWith(idSuffix)) ||
+      (name.startsWith(`${machineArg}-`) && id.toLowerCase().endsWith(name.slice(machineArg.length + 1))),
   )
 }
 
@@ -262,16 +283,16 @@ export function machinesNamed(word: string, nodes: readonly StatusNode[]): Statu
  * Replaces abbreviated machine names and IDs in a command with full node IDs. This must happen before the command is
  * signed, because any later change would invalidate the signature.
  */
-function withIds(command: Command, nodes: readonly StatusNode[]): Command {
-  return withMachines(command, (word) => {
-    if (nodes.some(({ id, name }) => name === word || id.startsWith(word))) return word
-    const [found, ...others] = machinesNamed(word, nodes)
-    return found === undefined || others.length > 0 ? word : found.id
+function withNodeIds(command: Command, nodes: readonly StatusNode[]): Command {
+  return withMachines(command, (machineArg) => {
+    if (nodes.some(({ id, name }) => name === machineArg || id.startsWith(machineArg))) return machineArg
+    const [match, ...otherMatches] = machinesNamed(machineArg, nodes)
+    return match === undefined || otherMatches.length > 0 ? machineArg : match.id
   })
 }
 
 /** Returns the command with `idFor` applied to each of its machine arguments. */
-export function withMachines(command: Command, idFor: (word: string) => string): Command {
+export function withMachines(command: Command, idFor: (machineArg: string) => string): Command {
   if ('node' in command) return { ...command, node: idFor(command.node) }
   return command.verb === 'replace'
     ? { ...command, old: idFor(command.old), new: idFor(command.new) }
@@ -279,13 +300,13 @@ export function withMachines(command: Command, idFor: (word: string) => string):
 }
 
 /** Throws a usage error if the text of --why is blank or too long. */
-export function validateReason(why: string, maxLength = WHY_MAX): void {
-  if (why.trim() === '') {
+export function validateReason(reason: string, maxLength = WHY_MAX): void {
+  if (reason.trim() === '') {
     throw new UsageError('the reason given with --why is blank', 'specify a reason, or omit --why')
   }
-  if (why.length > maxLength) {
+  if (reason.length > maxLength) {
     throw new UsageError(
-      `--why has ${why.length} characters, but the limit is ${maxLength}`,
+      `--why has ${reason.length} characters, but the limit is ${maxLength}`,
       'shorten the reason',
     )
   }
@@ -312,7 +333,7 @@ export function whoAmI(): string {
     // In a container the user ID may have no name.
     user = `user ${process.getuid?.() ?? 'unknown'}`
   }
-  return `${user}@${hostname()}`.slice(0, WHO_MAX)
+  return `${user}@${hostname()}`.slice(0, REQUESTER_LENGTH_MAX)
 }
 
 export const notInClusterError = (): CliError =>

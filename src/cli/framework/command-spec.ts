@@ -57,26 +57,30 @@ export async function warningOf(
 /** Describes what happens to volumes and encrypted disks when a machine leaves the cluster. */
 export async function departureEffects(
   departure: CommandSpec['departure'],
-  [word = '']: readonly string[],
+  [machineArg = '']: readonly string[],
   options: CommandOptions,
   context: Context,
   { offersMove = false } = {},
 ): Promise<string[]> {
   if (departure === undefined) return []
+
   const client = context.connect(options)
   const reply = await askDaemon(() => client.status())
   // The user sees a lasting connection error later, when the command is sent.
   if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return [VOLUMES_UNKNOWN]
+
   const status = reply.value
   const members = status.nodes.filter(({ role }) => role !== 'pending')
-  const [machine, ...others] = machinesNamed(word, members)
-  if (machine === undefined || others.length > 0) return []
+  const [machine, ...otherMatches] = machinesNamed(machineArg, members)
+  if (machine === undefined || otherMatches.length > 0) return []
+
   // Do not offer to move volumes off a revoked machine, which is untrusted and must leave immediately.
   if (offersMove && departure !== 'revoke') await beforeDeparture(client, machine.name, context)
-  const lines = await previewDeparture(client, status, departure, machine, options.allowUnchecked)
-  return [...lines, ...(await featureWarnings(client, [machine.id]))]
+  const volumeWarnings = await previewDeparture(client, status, departure, machine, options.allowUnchecked)
+  return [...volumeWarnings, ...(await featureWarnings(client, [machine.id]))]
 }
 
+/** Registers the command that `spec` describes as a subcommand of `group`. */
 export function addClusterCommand(
   group: CliCommand,
   commandName: string,
@@ -89,24 +93,29 @@ export function addClusterCommand(
   withYesOption(command)
   for (const [name, help] of Object.entries(spec.args)) command.argument(`<${name}>`, help)
   for (const [flag, help] of Object.entries(spec.flags)) command.option(`--${flag}`, help)
+
   command.addHelpText('after', `${spec.help ?? ''}${COMMAND_HELP}`).action(async () => {
-    const flags = command.options.filter((option) => command.getOptionValue(option.attributeName()) === true)
-    const given = new Set(flags.map(({ long }) => long?.slice(2) ?? ''))
+    const enabledOptions = command.options.filter(
+      (option) => command.getOptionValue(option.attributeName()) === true,
+    )
+    const enabledFlags = new Set(enabledOptions.map(({ long }) => long?.slice(2) ?? ''))
     const options = command.opts<CommandOptions>()
-    if (await spec.runInstead?.(given, options, context)) return
-    const isAsked = context.io.stdin.isTTY === true && options.yes !== true
+    if (await spec.runInstead?.(enabledFlags, options, context)) return
+
+    const shouldPrompt = context.io.stdin.isTTY === true && options.yes !== true
     const question =
       spec.question?.(...command.args) ??
-      (isAsked ? await warningOf(spec.warning, command.args, options, context) : null)
+      (shouldPrompt ? await warningOf(spec.warning, command.args, options, context) : null)
     const effects =
-      isAsked || options.yes
-        ? await departureEffects(spec.departure, command.args, options, context, { offersMove: isAsked })
+      shouldPrompt || options.yes
+        ? await departureEffects(spec.departure, command.args, options, context, { offersMove: shouldPrompt })
         : []
-    if (!isAsked) for (const line of effects) context.printNote(line)
-    const whole = question === null ? null : [question, ...effects].join('\n')
+    if (!shouldPrompt) for (const line of effects) context.printNote(line)
+
+    const fullQuestion = question === null ? null : [question, ...effects].join('\n')
     await confirmSendPrint(
-      spec.command(command.args, given),
-      whole,
+      spec.command(command.args, enabledFlags),
+      fullQuestion,
       options,
       context,
       spec.waits && sendWhenPossible,

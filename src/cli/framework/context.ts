@@ -29,8 +29,9 @@ export interface Context {
   printJson(document: unknown): void
   /** Prints a sanitized note or warning on stderr. */
   printNote(text: string): void
+  /** Sets the exit code that the process returns after the command has finished. */
   end(exitCode: number): void
-  useRemoteCluster(elsewhere: RemoteCluster | null): void
+  useRemoteCluster(remote: RemoteCluster | null): void
   /** Records that the command addresses a local daemon, so that prompts name that daemon's cluster. */
   useLocalDaemon(options: SocketOption): void
   /** Returns a client for the selected remote cluster, or otherwise for the local daemon. */
@@ -75,28 +76,31 @@ export function contextOf(
   end: Context['end'],
   features: readonly CliFeature[],
 ): Context {
-  let chosen: RemoteCluster | null = null
-  let local: SocketOption | null = null
-  const cluster = (): string | null => chosen?.name ?? null
+  let remoteCluster: RemoteCluster | null = null
+  let localDaemonOptions: SocketOption | null = null
+  const cluster = (): string | null => remoteCluster?.name ?? null
 
-  const socketOf = ({ socket }: SocketOption): string =>
+  const socketPathOf = ({ socket }: SocketOption): string =>
     socket ?? (machineEnvironment(io.env).service.MUSTER_SOCKET || DEFAULT_SOCKET)
 
-  const connect: Context['connect'] = (options) => chosen?.client ?? connectTo(socketOf(options))
+  const connect: Context['connect'] = (options) => remoteCluster?.client ?? connectTo(socketPathOf(options))
   const printData = (text: string): void => void io.stdout.write(`${text}\n`)
 
   const labelPrompt = async (question: string): Promise<string> => {
     // Some commands, such as `muster reset`, also work while the daemon is stopped.
-    const name =
+    const clusterName =
       cluster() ??
-      (local &&
+      (localDaemonOptions &&
         (
-          await connect(local)
+          await connect(localDaemonOptions)
             .status()
             .catch(() => null)
         )?.cluster.network)
-    if (!name) return question
-    return withClusterOption(question, cluster()).replace(/.*$/, (last) => `Cluster ${name}: ${last}`)
+    if (!clusterName) return question
+    return withClusterOption(question, cluster()).replace(
+      /.*$/,
+      (lastLine) => `Cluster ${clusterName}: ${lastLine}`,
+    )
   }
 
   return {
@@ -110,15 +114,15 @@ export function contextOf(
     printData,
     printJson: (document) => void io.stdout.write(`${jsonText(document)}\n`),
     printNote: (text) => void io.stderr.write(`${withClusterOption(plain(text), cluster())}\n`),
-    useRemoteCluster: (elsewhere) => {
-      chosen = elsewhere
+    useRemoteCluster: (remote) => {
+      remoteCluster = remote
     },
     useLocalDaemon: (options) => {
-      local = options
+      localDaemonOptions = options
     },
     connect,
-    connectForStatus: (options) => chosen?.client ?? connectForStatus(socketOf(options)),
-    keyFor: ({ key }) => (key === undefined ? (chosen?.key ?? null) : readOperatorKey(key)),
+    connectForStatus: (options) => remoteCluster?.client ?? connectForStatus(socketPathOf(options)),
+    keyFor: ({ key }) => (key === undefined ? (remoteCluster?.key ?? null) : readOperatorKey(key)),
     cluster,
   }
 }

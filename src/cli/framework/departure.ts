@@ -15,14 +15,14 @@ import { CliError } from './errors.ts'
 
 export const ALLOW_UNCHECKED_HELP = 'continue even if muster cannot check whether data would be lost'
 
-const UNKNOWN =
+const WARNINGS_UNKNOWN =
   'The daemon cannot tell whether this leaves an encrypted disk unprotected. If you use disk_encryption, check `muster status` afterwards.'
 
 /** Asks the daemon for warnings to show before machines leave the cluster. `leaving` lists their node IDs or names. */
 export async function featureWarnings(client: DaemonClient, leaving: readonly string[]): Promise<string[]> {
   if (leaving.length === 0) return []
   const reply = await askDaemon(() => client.departureWarnings({ leaving: leaving.join(',') }))
-  return reply.kind === 'answered' ? reply.value.warnings.map(plain) : [UNKNOWN]
+  return reply.kind === 'answered' ? reply.value.warnings.map(plain) : [WARNINGS_UNKNOWN]
 }
 
 /**
@@ -38,20 +38,23 @@ export async function previewDeparture(
 ): Promise<string[]> {
   const volumes = await readClusterVolumes(client, status)
   if (kind !== 'revoke') {
-    // A fallback for daemons up to 0.3.0, which lack this check: refuse to let a machine leave if it has the last
-    // replica of a volume.
-    const checkHere = (): CommandAnswer | null => {
-      const alive = status.nodes.flatMap((node) => (node.alive && node.role !== 'pending' ? node.name : []))
+    // A fallback for daemons up to 0.3.0, which do not have this check: refuse to let a machine leave if it has the
+    // last replica of a volume.
+    const checkLocally = (): CommandAnswer | null => {
+      const reachableNames = status.nodes.flatMap((node) =>
+        node.alive && node.role !== 'pending' ? node.name : [],
+      )
       const veto = volumes
-        ? lastReplicaVeto(volumes, name, alive)
+        ? lastReplicaVeto(volumes, name, reachableNames)
         : kind === 'erase' && unknownVolumesVeto(name)
       return departureRefusal(veto ? [veto] : [], allowUnchecked)
     }
 
     const reply = await askDaemon(() => client.checkDeparture({ kind, node: id, allowUnchecked }))
     // A daemon that cannot tell now repeats its own check when it receives the command.
-    const answer = reply.kind === 'answered' ? reply.value : checkHere()
+    const answer = reply.kind === 'answered' ? reply.value : checkLocally()
     if (answer?.ok === false) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint ?? '')
   }
+
   return volumes === null ? [VOLUMES_UNKNOWN] : departureLines(volumes, name, kind)
 }

@@ -21,25 +21,25 @@ export async function afterDrain(
   { skipDrain }: { readonly skipDrain?: boolean | undefined },
   context: Context,
 ): Promise<CommandAnswer> {
-  let shown: string | null = null
+  let lastNote: string | null = null
   let deadline: AbortSignal | null = null
 
-  const show = (note: string): void => {
-    if (note !== shown) context.printNote(plain(note))
-    shown = note
+  const printIfChanged = (note: string): void => {
+    if (note !== lastNote) context.printNote(plain(note))
+    lastNote = note
   }
 
   for (let hasDrained = false; ; hasDrained = true) {
     const answer = await request(skipDrain ? 'skip' : 'poll')
     if (answer.draining) {
-      show(`Waiting (--skip-drain skips this): ${answer.message}`)
+      printIfChanged(`Waiting (--skip-drain skips this): ${answer.message}`)
       continue
     }
     if (!hasDrained || !isTemporaryRefusal(answer)) return answer
 
     deadline ??= context.io.timeout(WAIT_MINUTES * 60_000)
     if (deadline.aborted) return answer
-    show(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
+    printIfChanged(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
     await sleep(RETRY_MS)
   }
 }

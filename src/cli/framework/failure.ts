@@ -16,7 +16,7 @@ export interface Failure {
   readonly explanations: readonly Explanation[]
 }
 
-const OWN_EXIT_CODES: Partial<Record<CliErrorCode, number>> = {
+const SPECIAL_EXIT_CODES: Partial<Record<CliErrorCode, number>> = {
   MUSTER_E_NOT_RUN: EXIT.notRun,
   MUSTER_E_SITES_DENIED: EXIT.sitesDenied,
 }
@@ -24,29 +24,32 @@ const OWN_EXIT_CODES: Partial<Record<CliErrorCode, number>> = {
 /** Converts an expected error to a failure. Returns null for an unexpected error, which indicates a bug. */
 export function failureOf(error: unknown): Failure | null {
   if (error instanceof CliError) {
-    return failure(OWN_EXIT_CODES[error.code] ?? exitCodeOf(error), error, error.data)
+    return buildFailure(SPECIAL_EXIT_CODES[error.code] ?? exitCodeOf(error), error, error.data)
   }
-  if (error instanceof UsageError || error instanceof TokenError) return failure(EXIT.usage, error)
+  if (error instanceof UsageError || error instanceof TokenError) return buildFailure(EXIT.usage, error)
+
   if (error instanceof ConfigError) {
     const explanations = error.faults.map((issue) => ({
       message: [locationText(issue), issue.message].filter((part) => part !== '').join(': '),
       hint: issue.hint,
     }))
-    return { ...failure(EXIT.usage, error, { faults: error.faults }), explanations }
+    return { ...buildFailure(EXIT.usage, error, { faults: error.faults }), explanations }
   }
+
   if (error instanceof OnTrialError) {
     const { explanations = [] } = failureOf(error.cause) ?? {}
-    const last = failure(EXIT.failed, error)
-    return { ...last, explanations: [...explanations, ...last.explanations] }
+    const trialFailure = buildFailure(EXIT.failed, error)
+    return { ...trialFailure, explanations: [...explanations, ...trialFailure.explanations] }
   }
+
   if (!(error instanceof HintedError)) return null
-  return failure(exitCodeOf(error), error)
+  return buildFailure(exitCodeOf(error), error)
 }
 
 const exitCodeOf = (error: Error): number =>
   [error, error.cause].some(isDaemonAway) ? EXIT.noDaemon : EXIT.failed
 
-const failure = (
+const buildFailure = (
   exitCode: number,
   { code, message, hint }: { readonly code: string; readonly message: string; readonly hint: string },
   data: Failure['data'] = {},

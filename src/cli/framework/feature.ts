@@ -7,27 +7,29 @@ import type { CliFeature, Context } from './context.ts'
 export const withVolumeBackupOption = (command: Command): Command =>
   command.option('--skip-volume-backup', 'delete an app’s volumes without backing them up first')
 
+/** Combines the effects that all features report for a settings change. Their `protect` hooks are nested. */
 export const settingsEffects: Required<CliFeature>['settingsEffects'] = async (
   current,
-  wanted,
+  desired,
   manifests,
   options,
   context,
 ) => {
-  const all = (
+  const effects = (
     await Promise.all(
       context.features.map(
-        (each) => each.settingsEffects?.(current, wanted, manifests, options, context) ?? [],
+        (feature) => feature.settingsEffects?.(current, desired, manifests, options, context) ?? [],
       ),
     )
   ).flat()
+
   return {
-    warnings: all.flatMap(({ warnings }) => warnings),
+    warnings: effects.flatMap(({ warnings }) => warnings),
     protect: (send) =>
-      all.reduce(
-        (next, { protect }) =>
+      effects.reduce(
+        (sendInner, { protect }) =>
           () =>
-            protect(next),
+            protect(sendInner),
         send,
       )(),
   }

@@ -16,8 +16,11 @@ export function foreignCluster(
   cluster: StatusDocument['cluster'],
 ): string | null {
   if (token.network !== cluster.network) return token.network
-  const ids: readonly string[] = [token, ...formerTokens].map((each) => deriveKeys(each).networkId)
-  const isOtherNetwork = cluster.networkId !== undefined && !ids.includes(cluster.networkId)
+
+  const networkIds: readonly string[] = [token, ...formerTokens].map(
+    (candidate) => deriveKeys(candidate).networkId,
+  )
+  const isOtherNetwork = cluster.networkId !== undefined && !networkIds.includes(cluster.networkId)
   const isPinnedElsewhere = token.pin !== null && cluster.id !== null && token.pin !== cluster.id
   return isOtherNetwork || isPinnedElsewhere ? `another cluster named ${token.network}` : null
 }

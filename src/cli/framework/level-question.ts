@@ -9,34 +9,34 @@ export function olderSlots(
   { nodes }: StatusDocument,
   level: number,
 ): Record<'fallback' | 'recovery', string[]> {
-  const withSlots = nodes.filter(({ os }) => (os.levels ?? os.slot ?? os.digest) !== null)
+  const nodesWithSlots = nodes.filter(({ os }) => (os.levels ?? os.slot ?? os.digest) !== null)
 
-  const below = (known: (os: StatusNode['os']) => number): string[] =>
-    withSlots.filter(({ os }) => known(os) < level).map(({ name }) => name)
+  const namesBelowLevel = (slotLevelOf: (os: StatusNode['os']) => number): string[] =>
+    nodesWithSlots.filter(({ os }) => slotLevelOf(os) < level).map(({ name }) => name)
 
   return {
-    fallback: below(({ levels }) => levels?.fallback ?? FIRST_LEVEL),
-    recovery: below(({ levels }) => levels?.recovery ?? level),
+    fallback: namesBelowLevel(({ levels }) => levels?.fallback ?? FIRST_LEVEL),
+    recovery: namesBelowLevel(({ levels }) => levels?.recovery ?? level),
   }
 }
 
 export function olderSlotLines(status: StatusDocument, level: number): string[] {
   const { fallback, recovery } = olderSlots(status, level)
 
-  const about = (slot: string, names: string[], then: string): string[] =>
+  const describeSlot = (slot: string, names: string[], consequence: string): string[] =>
     names.length === 0
       ? []
       : [
-          `The ${slot} of ${plain(names.join(', '))} may have a muster that is too old for level ${level}. ${then}`,
+          `The ${slot} of ${plain(names.join(', '))} may have a muster that is too old for level ${level}. ${consequence}`,
         ]
 
   return [
-    ...about(
+    ...describeSlot(
       'other slot',
       fallback,
       'A machine that falls back to that slot keeps its data, but cannot rejoin until it boots the newer system. Rollbacks to that slot are refused. The next `muster upgrade` replaces that slot.',
     ),
-    ...about(
+    ...describeSlot(
       'recovery system',
       recovery,
       'A machine that boots its recovery system shows as unreachable, not as in recovery.',

@@ -2,13 +2,15 @@
 
 import { distance } from 'fastest-levenshtein'
 
-export function nearest(text: string, known: readonly string[], kind: string): string {
-  const ranked = known
+export function nearest(text: string, candidates: readonly string[], kind: string): string {
+  const ranked = candidates
     .map((word) => ({ word, edits: distance(text.toLowerCase(), word) }))
     .sort((a, b) => a.edits - b.edits)
-  const [best] = ranked
-  const all = `the ${kind} are ${known.join(', ')}`
-  return best !== undefined && best.edits <= Math.max(best.word.length < 4 ? 1 : 2, best.word.length / 2)
-    ? `did you mean ${best.word}? (${all})`
-    : all
+  const [bestMatch] = ranked
+
+  const candidateList = `the ${kind} are ${candidates.join(', ')}`
+  return bestMatch !== undefined &&
+    bestMatch.edits <= Math.max(bestMatch.word.length < 4 ? 1 : 2, bestMatch.word.length / 2)
+    ? `did you mean ${bestMatch.word}? (${candidateList})`
+    : candidateList
 }

@@ -22,11 +22,11 @@ export const isOutdated = (error: unknown): error is CliError =>
 
 /** Repeats `attempt` while its basis turns out to be outdated. Each attempt must read, check and prompt again. */
 export async function retryIfOutdated<T>(context: Context, attempt: () => Promise<T>): Promise<T> {
-  for (let count = 1; ; count += 1) {
+  for (let attemptNumber = 1; ; attemptNumber += 1) {
     try {
       return await attempt()
     } catch (error) {
-      if (!isOutdated(error) || count === ATTEMPTS_MAX) throw error
+      if (!isOutdated(error) || attemptNumber === ATTEMPTS_MAX) throw error
       context.printNote(`Starting again: ${error.message}.`)
     }
   }
@@ -37,7 +37,8 @@ export function basisIn(status: StatusDocument, command: Command): Basis | undef
   if (command.verb === 'rollout') return { osRollout: osRolloutOf(status)?.number ?? 0 }
   // These commands may mean a new machine that is about to take over a member's name.
   if (command.verb === 'approve' || command.verb === 'promote') return undefined
-  const word = 'node' in command ? command.node : command.verb === 'replace' && command.old
-  const member = status.nodes.find(({ name, role }) => name === word && role !== 'pending')
+
+  const machineArg = 'node' in command ? command.node : command.verb === 'replace' && command.old
+  const member = status.nodes.find(({ name, role }) => name === machineArg && role !== 'pending')
   return member && { member: { name: member.name, id: member.id } }
 }

@@ -57,24 +57,26 @@ interface ClusterOption {
 /** Selects the command modules to load. Loading all of them takes almost a second on a slow CPU. */
 function loadersNeededFor(
   argv: readonly string[],
-  lists: readonly CommandLoaders[],
+  loaderTables: readonly CommandLoaders[],
 ): [string, CommandLoaders[string]][] {
-  const [first = '', topic] = fromSubcommandOn(argv)
-  const all = lists.flatMap((list) => Object.entries(list))
-  const named = all.filter(([name]) => name === (first === 'help' ? topic : first))
-  if (first !== 'completion' && named.length > 0) return named
-  return ['--version', '-V'].includes(first) ? [] : all
+  const [firstArg = '', topic] = fromSubcommandOn(argv)
+  const allLoaders = loaderTables.flatMap((list) => Object.entries(list))
+  const matchingLoaders = allLoaders.filter(([name]) => name === (firstArg === 'help' ? topic : firstArg))
+
+  if (firstArg !== 'completion' && matchingLoaders.length > 0) return matchingLoaders
+  return ['--version', '-V'].includes(firstArg) ? [] : allLoaders
 }
 
+/** Parses the command line, runs the command, and returns the exit code. */
 export async function runCli(
   loaders: CommandLoaders,
-  given: readonly string[],
+  rawArgv: readonly string[],
   version: string,
   io: Io,
   access: ClusterAccess,
   features: readonly CliFeature[],
 ): Promise<number> {
-  const argv = resolveAlias(given)
+  const argv = resolveAlias(rawArgv)
   let exitCode: number = EXIT.fine
   const context = contextOf(
     io,
@@ -86,6 +88,7 @@ export async function runCli(
     features,
   )
   const program = await programOf(context, loaders, argv)
+
   try {
     await program.parseAsync([...argv], { from: 'user' })
     return exitCode
@@ -96,7 +99,7 @@ export async function runCli(
     const { reportError } = await import('./report-error.ts')
     return reportError(
       misplacedOption(error, argv, program) ?? mistypedCommand(error, program) ?? error,
-      helpFor(argv, program),
+      helpCommandFor(argv, program),
       argv.includes('--json'),
       context,
     )
@@ -109,6 +112,7 @@ export async function programOf(
   argv: readonly string[] = [],
 ): Promise<Command> {
   const { stdout, stderr } = context.io
+
   // Do not register the global --version option for `muster app apply`. That command has its own --version, for the
   // version of a Helm chart, and the global option would override it.
   const versionFlags = fromSubcommandOn(argv)[0] === 'app' && argv.includes('apply') ? '-V' : '-V, --version'
@@ -125,8 +129,8 @@ export async function programOf(
     .helpCommand(false)
     .addHelpText('before', FIRST_STEPS)
     .addHelpText('after', HELP)
-    .hook('preAction', (whole, command) =>
-      chooseCluster(command, whole.opts<ClusterOption>().cluster, context),
+    .hook('preAction', (rootCommand, command) =>
+      chooseCluster(command, rootCommand.opts<ClusterOption>().cluster, context),
     )
     .exitOverride()
     .configureOutput({
@@ -138,30 +142,32 @@ export async function programOf(
       getOutHasColors: () => false,
       getErrHasColors: () => false,
     })
+
   for (const [name, load] of loadersNeededFor(argv, [
     loaders,
     ...context.features.map(({ commands }) => commands),
   ])) {
-    ;(await load())(program.commands.find((each) => each.name() === name) ?? program, context)
+    ;(await load())(program.commands.find((command) => command.name() === name) ?? program, context)
   }
   addHelp(program)
+
   return program
 }
 
-const HELP_WIDTH = 100
+const DEFAULT_HELP_WIDTH = 100
 
 /**
  * Returns the width for help text. The default width is used if the terminal reports 0 columns, as serial consoles do.
  */
-const helpWidth = ({ columns }: Output): number => columns || HELP_WIDTH
+const helpWidth = ({ columns }: Output): number => columns || DEFAULT_HELP_WIDTH
 
-function helpFor(argv: readonly string[], program: Command): string {
-  const words = ['muster']
+function helpCommandFor(argv: readonly string[], program: Command): string {
+  const commandPath = ['muster']
   let group: Command | undefined = program
-  for (const word of fromSubcommandOn(argv)) {
-    group = group.commands.find((command) => command.name() === word)
+  for (const arg of fromSubcommandOn(argv)) {
+    group = group.commands.find((command) => command.name() === arg)
     if (group === undefined) break
-    words.push(word)
+    commandPath.push(arg)
   }
-  return [...words, '--help'].join(' ')
+  return [...commandPath, '--help'].join(' ')
 }

@@ -10,26 +10,26 @@ import { EXIT, UsageError } from './errors.ts'
 import { type Failure, failureOf } from './failure.ts'
 
 /** Prints the error on stderr, and with `isJson` also as JSON on stdout. Returns the exit code. */
-export function reportError(error: unknown, help: string, isJson: boolean, context: Context): number {
-  const failure = failureOf(withUsageError(error, help)) ?? unexpectedFailure(error)
+export function reportError(error: unknown, helpCommand: string, isJson: boolean, context: Context): number {
+  const failure = failureOf(withUsageError(error, helpCommand)) ?? unexpectedFailure(error)
   const { exitCode, code, message, hint, data, explanations } = failure
   const cluster = context.cluster()
   if (isJson) context.printJson({ error: { code, message, hint: withClusterOption(hint, cluster) }, ...data })
-  for (const each of explanations) explain(each, context)
+  for (const explanation of explanations) printExplanation(explanation, context)
   return exitCode
 }
 
-function explain({ message, hint }: Explanation, { io, cluster }: Context): void {
-  const [first = '', ...more] = message.split('\n').map(plain)
-  const lines = [`muster: ${first}`, ...more.map((line) => `  ${line}`)]
+function printExplanation({ message, hint }: Explanation, { io, cluster }: Context): void {
+  const [firstLine = '', ...otherLines] = message.split('\n').map(plain)
+  const lines = [`muster: ${firstLine}`, ...otherLines.map((line) => `  ${line}`)]
   if (hint !== '') lines.push(`  hint: ${plain(hint)}`)
   io.stderr.write(`${withClusterOption(lines.join('\n'), cluster())}\n`)
 }
 
-function withUsageError(error: unknown, help: string): unknown {
+function withUsageError(error: unknown, helpCommand: string): unknown {
   if (!(error instanceof CommanderError)) return error
   const message = error.message.replace(/^error: /, '').replaceAll('\n', ' ')
-  return new UsageError(message, `see \`${help}\``)
+  return new UsageError(message, `see \`${helpCommand}\``)
 }
 
 function unexpectedFailure(error: unknown): Failure {

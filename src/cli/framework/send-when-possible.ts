@@ -15,18 +15,21 @@ export async function sendWhenPossible(
   const client = context.connect(options)
   const { nodes } = await client.status()
   const deadline = context.io.timeout(WAIT_MINUTES * 60_000)
+
   let answer = await sendCommand(command, options, context)
   if (!isTemporaryRefusal(answer) || deadline.aborted) return answer
-  let shown: string | null = null
+
+  let lastMessage: string | null = null
   // Poll the status instead of the command. A command whose answer is lost may have taken effect, and is not repeated.
   for await (const reply of pollDaemon(() => client.status(), { intervalMs: RETRY_MS, until: deadline })) {
-    if (answer.message !== shown) {
+    if (answer.message !== lastMessage) {
       context.printNote(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
     }
-    shown = answer.message
+    lastMessage = answer.message
+
     if (reply.kind === 'too-old') throw tooOldError('report its status')
     if (reply.kind === 'cannot-tell') continue
-    answer = await sendCommand(pinned(command, nodes), options, context)
+    answer = await sendCommand(pinToNodeIds(command, nodes), options, context)
     if (!isTemporaryRefusal(answer)) break
   }
   return answer
@@ -37,10 +40,10 @@ export async function sendWhenPossible(
  * name. The exception is `muster node promote` with the name of an existing server. A server needs no promotion, so the
  * user must mean a replacement machine that is about to get that name.
  */
-const pinned = (command: Command, nodes: readonly StatusNode[]): Command =>
-  withMachines(command, (word) => {
-    const member = nodes.find(({ name, role }) => name === word && role !== 'pending')
-    const [machine, ...others] = member === undefined ? machinesNamed(word, nodes) : [member]
-    if (machine === undefined || others.length > 0) return word
-    return command.verb === 'promote' && machine.role === 'server' ? word : machine.id
+const pinToNodeIds = (command: Command, nodes: readonly StatusNode[]): Command =>
+  withMachines(command, (machineArg) => {
+    const member = nodes.find(({ name, role }) => name === machineArg && role !== 'pending')
+    const [machine, ...otherMatches] = member === undefined ? machinesNamed(machineArg, nodes) : [member]
+    if (machine === undefined || otherMatches.length > 0) return machineArg
+    return command.verb === 'promote' && machine.role === 'server' ? machineArg : machine.id
   })

@@ -14,10 +14,10 @@ export function addHelp(program: Command): void {
     .helpGroup(HELP_GROUPS.other)
     .summary('show the help for a command')
     .description('Shows the help for a command, like `muster COMMAND --help`.')
-    .action((words: readonly string[]) => {
-      let found = program
-      for (const word of words) found = subcommandOf(found, word)
-      found.outputHelp()
+    .action((topics: readonly string[]) => {
+      let command = program
+      for (const arg of topics) command = requireSubcommand(command, arg)
+      command.outputHelp()
     })
 }
 
@@ -26,11 +26,14 @@ export function addHelp(program: Command): void {
  * this mistake: for a group that is also a command, such as `muster sites`, it reports too many arguments.
  */
 export function mistypedCommand(error: unknown, group: Command): UsageError | null {
-  const [word] = group.args
-  if (!(error instanceof CommanderError) || word === undefined || word.startsWith('-')) return null
+  const [arg] = group.args
+  if (!(error instanceof CommanderError) || arg === undefined || arg.startsWith('-')) return null
   if (group.commands.length === 0 || group.registeredArguments.length > 0) return null
-  const found = group.commands.find((each) => [each.name(), ...each.aliases()].includes(word))
-  return found === undefined ? unknownCommand(group, word) : mistypedCommand(error, found)
+
+  const subcommand = group.commands.find((candidate) =>
+    [candidate.name(), ...candidate.aliases()].includes(arg),
+  )
+  return subcommand === undefined ? unknownCommandError(group, arg) : mistypedCommand(error, subcommand)
 }
 
 /**
@@ -43,23 +46,28 @@ export function misplacedOption(
   program: Command,
 ): UsageError | null {
   if (!(error instanceof CommanderError)) return null
-  if (error.code === 'commander.excessArguments') return withoutOption(argv, program)
+  if (error.code === 'commander.excessArguments') return missingConfigOption(argv, program)
   if (error.code !== 'commander.unknownOption') return null
+
   const path: string[] = []
   let command = program
-  for (const [place, word] of argv.entries()) {
-    const found = command.commands.find((each) => each.name() === word)
-    if (found === undefined) continue
-    path.push(word)
-    command = found
-    const early = argv.slice(0, place).find((each) => optionOf(command, each) !== undefined)
-    if (early === undefined) continue
-    const line = ['muster', ...path, optionOf(command, early)?.flags].join(' ')
+  for (const [position, arg] of argv.entries()) {
+    const subcommand = command.commands.find((candidate) => candidate.name() === arg)
+    if (subcommand === undefined) continue
+    path.push(arg)
+    command = subcommand
+
+    const misplacedArg = argv
+      .slice(0, position)
+      .find((candidate) => findOption(command, candidate) !== undefined)
+    if (misplacedArg === undefined) continue
+    const correctedCommand = ['muster', ...path, findOption(command, misplacedArg)?.flags].join(' ')
     return new UsageError(
-      `the option ${early} must come after the command name`,
-      `move the option: \`${line}\``,
+      `the option ${misplacedArg} must come after the command name`,
+      `move the option: \`${correctedCommand}\``,
     )
   }
+
   // Suggest `--` if the command's usage has that separator and the user omitted it. For example,
   // `muster run --all sh -c true` fails because -c is parsed as an option of muster.
   const usage = command.usage()
@@ -69,19 +77,21 @@ export function misplacedOption(
 }
 
 /** Detects a configuration file that was passed without --config, as in `muster up my.yaml`. */
-function withoutOption(argv: readonly string[], program: Command): UsageError | null {
+function missingConfigOption(argv: readonly string[], program: Command): UsageError | null {
   const [name] = fromSubcommandOn(argv)
-  const command = program.commands.find((each) => each.name() === name)
-  const file = argv.find((word) => /\.ya?ml$/.test(word))
-  if (file === undefined || command === undefined || optionOf(command, '--config') === undefined) return null
+  const command = program.commands.find((candidate) => candidate.name() === name)
+  const file = argv.find((arg) => /\.ya?ml$/.test(arg))
+  if (file === undefined || command === undefined || findOption(command, '--config') === undefined)
+    return null
+
   return new UsageError(
     `the configuration file ${file} needs --config in front of it`,
     `write --config ${file}`,
   )
 }
 
-const optionOf = (command: Command, word: string): Option | undefined =>
-  command.options.find(({ long }) => long === word.split('=')[0])
+const findOption = (command: Command, arg: string): Option | undefined =>
+  command.options.find(({ long }) => long === arg.split('=')[0])
 
 /** The words that people try instead of each command. */
 const SYNONYMS: Readonly<Record<string, readonly string[]>> = {
@@ -98,41 +108,44 @@ const SYNONYMS: Readonly<Record<string, readonly string[]>> = {
 }
 
 /** Finds the commands that an unknown first word may mean: by a synonym, or as a subcommand without its group. */
-function commandsMeantBy(word: string, program: Command): string[] {
-  const bySynonym = Object.keys(SYNONYMS).filter((command) => SYNONYMS[command]?.includes(word))
+function commandsMeantBy(arg: string, program: Command): string[] {
+  const bySynonym = Object.keys(SYNONYMS).filter((command) => SYNONYMS[command]?.includes(arg))
   if (bySynonym.length > 0) return bySynonym
-  const group = program.commands.find(({ commands }) => commands.some((command) => command.name() === word))
-  return group === undefined ? [] : [`${group.name()} ${word}`]
+  const group = program.commands.find(({ commands }) => commands.some((command) => command.name() === arg))
+  return group === undefined ? [] : [`${group.name()} ${arg}`]
 }
 
 /** Groups of synonyms for "did you mean" hints, so that the unknown subcommand `delete` suggests `remove`. */
-const ALIASES_IN_GROUPS: readonly (readonly string[])[] = [
+const SUBCOMMAND_SYNONYMS: readonly (readonly string[])[] = [
   ['create', 'generate', 'new', 'make', 'save', 'add'],
   ['delete', 'rm', 'remove'],
   ['show', 'ls', 'list', 'print'],
 ]
 
-const aliasOf = (word: string, known: readonly string[]): string =>
-  ALIASES_IN_GROUPS.find((words) => words.includes(word))?.find((each) => known.includes(each)) ?? word
+const resolveSynonym = (arg: string, commandNames: readonly string[]): string =>
+  SUBCOMMAND_SYNONYMS.find((synonyms) => synonyms.includes(arg))?.find((candidate) =>
+    commandNames.includes(candidate),
+  ) ?? arg
 
-function subcommandOf(group: Command, word: string): Command {
-  const found = group.commands.find((command) => command.name() === word)
-  if (found === undefined) throw unknownCommand(group, word)
-  return found
+function requireSubcommand(group: Command, arg: string): Command {
+  const subcommand = group.commands.find((command) => command.name() === arg)
+  if (subcommand === undefined) throw unknownCommandError(group, arg)
+  return subcommand
 }
 
-function unknownCommand(group: Command, word: string): UsageError {
+function unknownCommandError(group: Command, arg: string): UsageError {
   const path = group.parent === null ? '' : `${pathOf(group)} `
-  const meant = group.parent === null ? commandsMeantBy(word, group) : []
-  const suggestions = meant.map((command) => `\`muster ${command}\``).join(' or ')
-  const shown = group
+  const intendedCommands = group.parent === null ? commandsMeantBy(arg, group) : []
+  const suggestions = intendedCommands.map((command) => `\`muster ${command}\``).join(' or ')
+  const visibleNames = group
     .createHelp()
     .visibleCommands(group)
     .map((command) => command.name())
+
   return new UsageError(
-    `unknown command ${path}${word}`,
-    meant.length === 0
-      ? nearest(aliasOf(word, shown), shown, 'commands')
+    `unknown command ${path}${arg}`,
+    intendedCommands.length === 0
+      ? nearest(resolveSynonym(arg, visibleNames), visibleNames, 'commands')
       : `did you mean ${suggestions}? \`muster help\` lists all commands`,
   )
 }

@@ -24,6 +24,7 @@ export function lockedOut(config: NodeConfig, hasLogin: boolean): string | null 
   ) {
     return null
   }
+
   const fix = namesOperators(config)
     ? 'add `remote: {}` below `muster:`'
     : 'run `muster operator new me.pem`, and add `remote: {}` and `operators: [WHAT IT PRINTS]` below `muster:`'
@@ -38,53 +39,61 @@ export interface Admitted {
 }
 
 /** Adds the user as an operator, with their existing key for this cluster or a newly generated key. */
-export async function admit(person: Person, config: NodeConfig, text: string): Promise<Admitted> {
+export async function admit(user: Person, config: NodeConfig, text: string): Promise<Admitted> {
   const { network, cluster } = config.settings
-  const { all, faulty } = readContexts(person.contexts)
-  const entryError = faulty.get(network)
+  const { all: contexts, faulty: invalidEntries } = readContexts(user.contexts)
+  const entryError = invalidEntries.get(network)
   if (entryError !== undefined) throw entryError
-  const known = all.get(network)?.key
+
+  const savedKeyFile = contexts.get(network)?.key
   const keyFile =
-    known === undefined
-      ? join(dirname(resolve(person.contexts)), `${network}.pem`)
-      : expandHome(known, person.behindSudo?.home)
+    savedKeyFile === undefined
+      ? join(dirname(resolve(user.contexts)), `${network}.pem`)
+      : expandHome(savedKeyFile, user.behindSudo?.home)
+
   // Generate an operator key only if the user has never had one for this cluster. If contexts.yaml names a key file
   // that is missing, a new key would not help, because the existing machines authorize only the old key.
-  const isNew = known === undefined && !existsSync(keyFile)
-  const { operator } = isNew ? newKey(person, keyFile) : readOperatorKey(keyFile)
-  const admitted = withOperators(text, [operator, ...writtenKeys(cluster)])
-  if (admitted === null) {
+  const needsNewKey = savedKeyFile === undefined && !existsSync(keyFile)
+  const { operator } = needsNewKey ? createUserKey(user, keyFile) : readOperatorKey(keyFile)
+
+  const updatedText = withOperators(text, [operator, ...writtenKeys(cluster)])
+  if (updatedText === null) {
     throw new UsageError(
       'cannot add your operator key to the `muster:` block automatically, because of the block’s YAML layout',
       `add \`remote: {}\` and \`operators: [${operator}]\` to that block manually`,
     )
   }
-  const whose = person.behindSudo === null ? 'you' : person.behindSudo.name
+
+  const keyOwner = user.behindSudo === null ? 'you' : user.behindSudo.name
   const warnings = [
-    isNew
-      ? `The file names no operators, so ${whose === 'you' ? 'you get' : `${whose} gets`} a key: ${keyFile}. Keep a copy: you need it to manage the cluster.`
+    needsNewKey
+      ? `The file names no operators, so ${keyOwner === 'you' ? 'you get' : `${keyOwner} gets`} a key: ${keyFile}. Keep a copy: you need it to manage the cluster.`
       : `The file names no operators, so the machines get your existing key: ${keyFile}.`,
   ]
-  if (config.remote.rendezvous.length > 0) return { text: admitted, keyFile, warnings }
+
+  if (config.remote.rendezvous.length > 0) return { text: updatedText, keyFile, warnings }
   const address = cluster.address ?? null
-  if (known === undefined && address !== null) {
-    const shared = memberAddressText({ host: address, port: config.remote.port || DEFAULTS.remote.port })
-    const site = { addresses: [shared], key: keyFile, network }
-    await changeContextsOf(person, () => ({ sites: new Map([[network, site]]) }))
+  if (savedKeyFile === undefined && address !== null) {
+    const sharedAddress = memberAddressText({
+      host: address,
+      port: config.remote.port || DEFAULTS.remote.port,
+    })
+    const site = { addresses: [sharedAddress], key: keyFile, network }
+    await changeContextsOf(user, () => ({ sites: new Map([[network, site]]) }))
     warnings.push(
-      `${network} is now in ${person.contexts}. \`muster image serve\` adds the machines that it sees join.`,
+      `${network} is now in ${user.contexts}. \`muster image serve\` adds the machines that it sees join.`,
     )
-  } else if (known === undefined) {
+  } else if (savedKeyFile === undefined) {
     warnings.push(
-      `\`muster image serve\` adds ${network} to ${person.contexts} when it has seen the machines' addresses.`,
+      `\`muster image serve\` adds ${network} to ${user.contexts} when it has seen the machines' addresses.`,
     )
   }
-  return { text: admitted, keyFile, warnings }
+  return { text: updatedText, keyFile, warnings }
 }
 
-function newKey(person: Person, file: string): ReturnType<typeof makeOperatorKey> {
+function createUserKey(user: Person, file: string): ReturnType<typeof makeOperatorKey> {
   try {
-    makeFolderFor(person, dirname(file))
+    makeFolderFor(user, dirname(file))
   } catch (error) {
     throw new CliError(
       'MUSTER_E_OPERATOR_KEY',
@@ -92,7 +101,8 @@ function newKey(person: Person, file: string): ReturnType<typeof makeOperatorKey
       'set MUSTER_CONTEXTS to a contexts.yaml in a writable directory; the key is stored next to it',
     )
   }
+
   const key = makeOperatorKey(file)
-  giveTo(person, file)
+  giveTo(user, file)
   return key
 }

@@ -78,13 +78,13 @@ export function addImageBuild(image: Command, context: Context): void {
       `also export the system, without the token, as an OCI archive of ${EXPORTED_NAME}`,
     )
     .addHelpText('after', HELP)
-    .action((file: string, options: BuildOptions) => build(file, options, context))
+    .action((file: string, options: BuildOptions) => buildImage(file, options, context))
 }
 
-async function build(file: string, options: BuildOptions, context: Context): Promise<void> {
+async function buildImage(file: string, options: BuildOptions, context: Context): Promise<void> {
   const { env } = context.io
-  const read = readDiskConfig(file, options.oneMachine === true, env)
-  const disk = { ...read, others: read.others.filter((key) => !RECIPE_KEYS.includes(key)) }
+  const diskConfig = readDiskConfig(file, options.oneMachine === true, env)
+  const disk = { ...diskConfig, others: diskConfig.others.filter((key) => !RECIPE_KEYS.includes(key)) }
   const { config } = disk
   const recipe = readSystemRecipe(file)
   const issues: ConfigIssue[] = [...disk.machineErrors]
@@ -96,9 +96,10 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
       'add `disk_encryption: true` to that file',
     )
   }
+
   const run = new DiskRun(disk, options, context)
-  for (const note of recipe.warnings) run.warn(errorLine(note))
-  const archive = options.oci === undefined ? null : await archivePath(options.oci, recipe, run.output)
+  for (const warning of recipe.warnings) run.warn(errorLine(warning))
+  const archive = options.oci === undefined ? null : await checkArchivePath(options.oci, recipe, run.output)
   const arch = run.arch ?? recipe.arch ?? ownDebianArchitecture()
 
   // Check all prerequisites first, because the build takes minutes.
@@ -111,7 +112,8 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
   refuseWithoutRoot(context)
   await refuseAllButDisk(run.output)
   await rm(await workBeside(run.output), { recursive: true })
-  const recovery = disk.isEncrypted
+
+  const recoveryPublicKey = disk.isEncrypted
     ? await recoveryKeyFor(config.settings, options.recoveryKey, context)
     : undefined
   if (config.settings.expect === 1 && disk.review.config.disk_encryption?.tang.length === 0) {
@@ -119,16 +121,17 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
       'warning: encryption does not protect a single machine, because the key is stored on the same disk. To protect it, set `disk_encryption.tang` to a Tang server',
     )
   }
-  const person = await personOf(context.io)
-  const admitted = namesOperators(config) ? null : await admit(person, config, disk.text)
-  if (admitted === null) run.warn(lockedOut(config, disk.hasLogin))
-  for (const note of admitted?.warnings ?? []) run.warn(note)
-  run.warn(await saveRelayedContext(person, accessOf(config), admitted?.keyFile))
+
+  const user = await personOf(context.io)
+  const operatorAccess = namesOperators(config) ? null : await admit(user, config, disk.text)
+  if (operatorAccess === null) run.warn(lockedOut(config, disk.hasLogin))
+  for (const warning of operatorAccess?.warnings ?? []) run.warn(warning)
+  run.warn(await saveRelayedContext(user, accessOf(config), operatorAccess?.keyFile))
 
   const proxies = config.origin.proxies.reveal()
   const origin = { caFile: null, env: proxies }
   const kubernetes = { cluster: config.settings.cluster, releases, origin, folder: dirname(resolve(file)) }
-  const system: CompleteOptions = {
+  const systemOptions: CompleteOptions = {
     ...recipe,
     isEncrypted: disk.isEncrypted,
     arch,
@@ -145,32 +148,43 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
   }
 
   const customize = async (unpacked: UnpackedSystem): Promise<boolean> => {
-    const isChanged = await completeSystem(unpacked, system)
+    const isChanged = await completeSystem(unpacked, systemOptions)
     if (!hasValidator(unpacked.root)) return isChanged
+
     run.step('letting netplan and cloud-init check the cloud-config')
-    const judged = await judge(disk.review, unpacked.root)
-    if (judged.faults.length > 0) throw new ConfigError(judged.faults)
-    for (const note of judged.warnings) run.warn(errorLine(note))
+    const review = await judge(disk.review, unpacked.root)
+    if (review.faults.length > 0) throw new ConfigError(review.faults)
+    for (const warning of review.warnings) run.warn(errorLine(warning))
     return isChanged
   }
 
-  const wanted = { text: admitted?.text ?? disk.text, arch, replaces: true, recovery, customize }
+  const diskSpec = {
+    text: operatorAccess?.text ?? disk.text,
+    arch,
+    replaces: true,
+    recovery: recoveryPublicKey,
+    customize,
+  }
   const { from } = recipe
-  if (from !== null) return await run.toItsEnd(() => run.makeDisk(from, wanted))
+  if (from !== null) return await run.toItsEnd(() => run.makeDisk(from, diskSpec))
   await run.toItsEnd(() =>
-    withSystem(system, async (root) => {
-      const made = await run.makeDisk(root, wanted)
-      if (archive === null) return made
+    withSystem(systemOptions, async (root) => {
+      const diskImage = await run.makeDisk(root, diskSpec)
+      if (archive === null) return diskImage
       run.step(`exporting ${EXPORTED_NAME} to ${archive}`)
       await writeOciArchive(root, archive, arch, run.signal)
-      giveTo(person, archive)
-      return made
+      giveTo(user, archive)
+      return diskImage
     }),
   )
 }
 
 /** Checks the value of --oci, and returns its absolute path. */
-async function archivePath(file: string, { from }: SystemRecipe, disk: string): Promise<string> {
+async function checkArchivePath(
+  file: string,
+  { from }: SystemRecipe,
+  diskImagePath: string,
+): Promise<string> {
   const path = resolve(file)
   if (from !== null) {
     throw new UsageError(
@@ -178,12 +192,13 @@ async function archivePath(file: string, { from }: SystemRecipe, disk: string): 
       'omit one of them',
     )
   }
-  if (path === disk) {
+  if (path === diskImagePath) {
     throw new UsageError('--oci names the disk image', 'choose another file, such as base.tar')
   }
   if (existsSync(path)) {
     throw new UsageError(`${path} already exists`, 'remove the file, or pass another to --oci')
   }
+
   await rm(await workBeside(path), { recursive: true })
   return path
 }

@@ -40,7 +40,7 @@ export const withDiskOptions = (command: Command, defaultArch: string): Command 
 
 type DiskConfig = ReturnType<typeof readDiskConfig>
 
-interface Wanted extends Pick<SourceOptions, 'customize'> {
+interface DiskSpec extends Pick<SourceOptions, 'customize'> {
   /** The cloud-config text that is written to the image. */
   readonly text: string
   readonly arch: SystemArchitecture | null
@@ -49,6 +49,7 @@ interface Wanted extends Pick<SourceOptions, 'customize'> {
   readonly recovery?: string | undefined
 }
 
+/** One run of a command that creates a disk image. It reports progress, and collects the warnings. */
 export class DiskRun {
   readonly output: string
   /** The architecture from --arch, or null if the option was not given. */
@@ -58,7 +59,7 @@ export class DiskRun {
   readonly #isJson: boolean
   readonly #slotBytes: number | null
   /** The warnings so far, which are collected for the JSON output. */
-  readonly #remarks: string[] = []
+  readonly #warnings: string[] = []
   #signal: AbortSignal | null = null
   #hasProgress = false
 
@@ -66,9 +67,10 @@ export class DiskRun {
     this.#disk = disk
     this.#context = context
     this.#isJson = options.json === true
-    this.#slotBytes = options.slot === undefined ? null : bytesOf(options.slot)
-    this.arch = options.arch === undefined ? null : architectureOf(options.arch)
+    this.#slotBytes = options.slot === undefined ? null : parseSlotSize(options.slot)
+    this.arch = options.arch === undefined ? null : parseArchitecture(options.arch)
     this.output = resolve(options.output ?? `${disk.config.settings.network}.img`)
+
     for (const { message, hint } of disk.config.warnings) this.warn(`${message}; ${hint}`)
     if (disk.config.backups.s3 !== null && !options.oneMachine) {
       this.warn(
@@ -98,26 +100,27 @@ export class DiskRun {
 
   warn(text: string | null): void {
     if (text === null) return
-    this.#remarks.push(text)
+    this.#warnings.push(text)
     this.step(text)
   }
 
-  async makeDisk(system: string, { text, arch, replaces, recovery, customize }: Wanted): Promise<MadeDisk> {
+  async makeDisk(system: string, { text, arch, replaces, recovery, customize }: DiskSpec): Promise<MadeDisk> {
     const { config, blocks, others, files, oemFiles, manifests, checkManifests } = this.#disk
-    const made = await makeDisk(system, {
+    const diskImage = await makeDisk(system, {
       output: this.output,
       replaces,
       customize,
       arch: arch === null ? null : CPU_ARCHITECTURES[arch].node,
       cloudConfig: text,
       oemFiles: new Map([...oemFiles, ...(recovery === undefined ? [] : encryptionFiles(recovery))]),
-      checkSystem: async (read) => {
-        const found = new Map<string, Uint8Array>()
-        for (const path of manifests) found.set(path, await read(path, MANIFEST_BYTES_MAX + 1))
-        for (const { message, hint } of checkManifests(found)) this.warn(`${message}; ${hint}`)
+      checkSystem: async (readSystemFile) => {
+        const manifestContents = new Map<string, Uint8Array>()
+        for (const path of manifests)
+          manifestContents.set(path, await readSystemFile(path, MANIFEST_BYTES_MAX + 1))
+        for (const { message, hint } of checkManifests(manifestContents)) this.warn(`${message}; ${hint}`)
       },
       wanted: {
-        program: programOf(config),
+        program: requiredBinaryOf(config),
         blocks,
         others,
         machineErrors: [...this.#disk.machineErrors, ...this.#disk.review.warnings].map(errorLine),
@@ -130,33 +133,37 @@ export class DiskRun {
       onStep: (step) => this.step(step),
       onWarning: (warning) => this.warn(warning),
     })
+
     // Make the user the owner of the image, so that `muster upgrade` can read it without sudo.
     giveTo(await personOf(this.#context.io), this.output)
-    return made
+    return diskImage
   }
 
   /** Runs the build, then prints the result and the next steps. */
-  async toItsEnd(work: () => Promise<MadeDisk>): Promise<void> {
+  async toItsEnd(build: () => Promise<MadeDisk>): Promise<void> {
     const { print, printJson, printNote, end } = this.#context
     const { signal, output } = this
-    const made = await work()
+    const diskImage = await build()
       .catch((error: unknown) => {
         if (signal.aborted) return null
         throw error
       })
       .finally(() => this.progress(''))
-    if (made === null) {
+    if (diskImage === null) {
       printNote('interrupted: no disk image was written')
       return end(EXIT.failed)
     }
-    const { version, digest, bytes } = made
+
+    const { version, digest, bytes } = diskImage
     if (this.#isJson) {
-      return printJson({ file: output, system: { version, digest }, bytes, remarks: this.#remarks })
+      return printJson({ file: output, system: { version, digest }, bytes, remarks: this.#warnings })
     }
+
     const { network } = this.#disk.config.settings
     print(
       plain(`${output}: ${version ?? 'the system'} for ${network}, for disks of ${sizeText(bytes)} or more`),
     )
+
     printNote('The disk image contains the token: anyone who has the file can join the cluster.')
     if (this.#disk.isEncrypted) {
       printNote(
@@ -175,36 +182,38 @@ export class DiskRun {
     ) {
       printNote('All passwords and keys that the cloud-config refers to are copied to every machine.')
     }
-    const file = plain(shellWord(nearby(output)))
-    const next = [
+
+    const file = plain(shellWord(shortenPath(output)))
+    const nextSteps = [
       [`sudo muster image serve ${file}`, 'installs machines over the network'],
       [`sudo muster image stick ${file} /dev/sdX`, 'creates a USB installer'],
       [`muster --cluster ${network} upgrade ${file}`, 'upgrades running machines'],
     ] as const
-    const width = Math.max(...next.map(([command]) => command.length))
-    for (const [command, what] of next) print(`  ${command.padEnd(width)}  # ${what}`)
+    const commandWidth = Math.max(...nextSteps.map(([command]) => command.length))
+    for (const [command, description] of nextSteps)
+      print(`  ${command.padEnd(commandWidth)}  # ${description}`)
   }
 }
 
-const nearby = (path: string): string => (dirname(path) === process.cwd() ? `./${basename(path)}` : path)
+const shortenPath = (path: string): string => (dirname(path) === process.cwd() ? `./${basename(path)}` : path)
 
-function architectureOf(word: string): SystemArchitecture {
-  const known = SYSTEM_ARCHITECTURES.find((each) => each === word)
-  if (known !== undefined) return known
+function parseArchitecture(text: string): SystemArchitecture {
+  const architecture = SYSTEM_ARCHITECTURES.find((candidate) => candidate === text)
+  if (architecture !== undefined) return architecture
   throw new UsageError(
-    `unknown architecture --arch ${JSON.stringify(word)}`,
+    `unknown architecture --arch ${JSON.stringify(text)}`,
     `use ${SYSTEM_ARCHITECTURES.join(' or ')}: x86_64 is amd64, and aarch64 is arm64`,
   )
 }
 
 /** Returns the Kubernetes binary that the image must contain, or null if it is downloaded or not needed. */
-function programOf({ settings, k3s }: NodeConfig): { name: string; path: string | null } | null {
+function requiredBinaryOf({ settings, k3s }: NodeConfig): { name: string; path: string | null } | null {
   const { distribution, k3s: kubernetes } = settings.cluster
   if (distribution !== 'k3s' && distribution !== 'k0s') return null
   return (kubernetes?.artefacts.length ?? 0) > 0 ? null : { name: distribution, path: k3s.bin }
 }
 
-const UNITS: Readonly<Record<string, number>> = {
+const BYTES_PER_UNIT: Readonly<Record<string, number>> = {
   M: 1e6,
   G: 1e9,
   T: 1e12,
@@ -213,9 +222,9 @@ const UNITS: Readonly<Record<string, number>> = {
   TI: 1024 ** 4,
 }
 
-function bytesOf(text: string): number {
+function parseSlotSize(text: string): number {
   const [, count = '', unit = ''] = /^(\d+(?:\.\d+)?) ?([MGT]i?)B?$/i.exec(text) ?? []
-  const factor = UNITS[unit.toUpperCase()]
+  const factor = BYTES_PER_UNIT[unit.toUpperCase()]
   if (factor !== undefined) return Number(count) * factor
   throw new UsageError(
     `--slot ${JSON.stringify(text)} is not a size`,

@@ -14,7 +14,7 @@ import { CliError, UsageError } from '../framework/errors.ts'
 import { plain } from '../terminal/plain.ts'
 import { withConfig } from './with-config.ts'
 
-interface Options extends JsonOption {
+interface ExtractOptions extends JsonOption {
   readonly withConfig?: true
 }
 
@@ -40,10 +40,17 @@ export function addImageExtract(image: Command, context: Context): void {
       'include the cloud-config and its passwords, to sign the file for `muster upgrade --with-config`',
     )
     .addHelpText('after', HELP)
-    .action((disk: string, file: string, options: Options) => extract(disk, file, options, context))
+    .action((disk: string, file: string, options: ExtractOptions) =>
+      extractSystem(disk, file, options, context),
+    )
 }
 
-async function extract(disk: string, file: string, options: Options, context: Context): Promise<void> {
+async function extractSystem(
+  disk: string,
+  file: string,
+  options: ExtractOptions,
+  context: Context,
+): Promise<void> {
   const system = await openImageFile(disk)
   if (!system.isInDisk) {
     throw new UsageError(
@@ -51,6 +58,7 @@ async function extract(disk: string, file: string, options: Options, context: Co
       '`muster upgrade` accepts this file directly, without extraction',
     )
   }
+
   const { read } = options.withConfig ? await withConfig(system) : system
   try {
     await pipeline(read(), createWriteStream(file, { flags: 'wx', mode: options.withConfig ? 0o600 : 0o666 }))
@@ -61,6 +69,7 @@ async function extract(disk: string, file: string, options: Options, context: Co
         'move the existing file, or choose a different output file',
       )
     }
+
     await rm(file, { force: true })
     if (error instanceof DiskError) throw error
     throw new CliError(
@@ -69,6 +78,7 @@ async function extract(disk: string, file: string, options: Options, context: Co
       'choose an output path in a writable directory with enough free space',
     )
   }
+
   const sha256 = await sha256Of(file)
   if (options.json) return context.printJson({ file, sha256 })
   if (options.withConfig) {

@@ -5,7 +5,7 @@ import { kernelArgumentsSchema, persistentDirectorySchema } from '../../host/os/
 import { finishImage, finishWarnings } from '../../tools/system/finish.ts'
 import type { Context } from '../framework/context.ts'
 
-interface Options {
+interface FinishOptions {
   readonly named?: string
   readonly persistent?: string[]
   readonly kernelArgs?: string[]
@@ -30,11 +30,11 @@ export function addImageFinish(image: Command, context: Context): void {
     .option(
       '--persistent <directory...>',
       'keep these directories across reboots',
-      listOf(persistentDirectorySchema),
+      listParser(persistentDirectorySchema),
     )
-    .option('--kernel-args <argument...>', 'add these kernel arguments', listOf(kernelArgumentsSchema))
+    .option('--kernel-args <argument...>', 'add these kernel arguments', listParser(kernelArgumentsSchema))
     .addHelpText('after', HELP)
-    .action(async ({ named, persistent = [], kernelArgs = [] }: Options) => {
+    .action(async ({ named, persistent = [], kernelArgs = [] }: FinishOptions) => {
       await finishImage(named ?? null, { persistent, kernelArguments: kernelArgs })
       for (const warning of await finishWarnings('/', Object.keys(context.io.env))) {
         context.printNote(`warning: ${warning}`)
@@ -50,10 +50,10 @@ function parseVersion(version: string): string {
   throw new InvalidArgumentError('the version must have 1 to 64 letters, digits or characters of ._+-')
 }
 
-const listOf =
+const listParser =
   (schema: z.ZodType<string | string[]>) =>
-  (text: string, earlier: string[] = []): string[] => {
+  (text: string, previousValues: string[] = []): string[] => {
     const { data, error } = schema.safeParse(text)
     if (data === undefined) throw new InvalidArgumentError(`the value ${error?.issues[0]?.message}`)
-    return earlier.concat(data)
+    return previousValues.concat(data)
   }

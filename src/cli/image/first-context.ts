@@ -47,23 +47,23 @@ export const accessOf = ({ token, settings: { cluster }, remote }: NodeConfig): 
 const FIRST_MEMBERS_MAX = 3
 
 export class FirstContext {
-  readonly #person: Person
+  readonly #user: Person
   readonly #cluster: ClusterAccess
-  readonly #heard = new Map<NodeId, ConnectedMember>()
+  readonly #seenMembers = new Map<NodeId, ConnectedMember>()
   /** The cluster members that this run of `muster image serve` has saved as trusted machines in contexts.yaml. */
-  readonly #trusted = new Map<NodeId, ConnectedMember>()
+  readonly #trustedMembers = new Map<NodeId, ConnectedMember>()
   readonly #writes = new SerialQueue()
-  #failure: unknown = null
+  #writeError: unknown = null
 
-  constructor(person: Person, cluster: ClusterAccess) {
-    this.#person = person
+  constructor(user: Person, cluster: ClusterAccess) {
+    this.#user = user
     this.#cluster = cluster
   }
 
   /** Saves the context at once if the image uses a rendezvous, because the cluster may form later at another site. */
   start(): Promise<string | null> {
     return this.#writes
-      .run(() => saveRelayedContext(this.#person, this.#cluster))
+      .run(() => saveRelayedContext(this.#user, this.#cluster))
       .catch(
         (error: unknown) =>
           `${this.#cluster.token.network} could not be added to your clusters: ${errorText(error)}`,
@@ -71,12 +71,12 @@ export class FirstContext {
   }
 
   hear(member: ConnectedMember): void {
-    this.#heard.set(member.id, member)
+    this.#seenMembers.set(member.id, member)
     void this.#writes.run(() =>
-      this.#trust(member)
+      this.#trustMember(member)
         .then(() => this.#stopTrustingToken())
         .catch((error: unknown) => {
-          this.#failure = error
+          this.#writeError = error
         }),
     )
   }
@@ -86,14 +86,16 @@ export class FirstContext {
     await this.#writes.idle()
     const { token, keys, port, rendezvous } = this.#cluster
     const name = token.network
-    if (this.#heard.size === 0) return []
+
+    if (this.#seenMembers.size === 0) return []
     if ((port === 0 && rendezvous.length === 0) || keys.length === 0) {
       return [
         `${name} cannot be reached from here: its image lacks \`remote\` or \`operators\` (docs/remote-access.md)`,
       ]
     }
+
     try {
-      if (this.#failure !== null) throw this.#failure
+      if (this.#writeError !== null) throw this.#writeError
       return this.#adviceFor(name)
     } catch (error) {
       return [`${name} could not be added to your clusters: ${errorText(error)}`, ...this.#manualSteps(null)]
@@ -101,59 +103,72 @@ export class FirstContext {
   }
 
   #adviceFor(name: string): readonly string[] {
-    const site = this.#site()
-    const known = Object.keys(site?.members ?? {})
-    if ([...this.#heard.keys()].some((id) => known.includes(id))) {
+    const site = this.#readSavedContext()
+    const trustedIds = Object.keys(site?.members ?? {})
+    if ([...this.#seenMembers.keys()].some((id) => trustedIds.includes(id))) {
       return [`You can reach it now, without sudo: muster --cluster ${name} status`]
     }
-    const key = this.#key()
-    const why =
-      known.length > 0
+
+    const key = this.#findOperatorKey()
+    const reason =
+      trustedIds.length > 0
         ? `Your context ${name} trusts other machines than the ones just seen, so it was not changed.`
         : key === null
           ? 'This computer has none of the operator keys that the image authorizes.'
           : 'These machines were not installed by this run, so they are not trusted automatically.'
-    return [why, ...this.#manualSteps(key, known.length > 0)]
+    return [reason, ...this.#manualSteps(key, trustedIds.length > 0)]
   }
 
-  #manualSteps(key: string | null, replaces = false): readonly string[] {
-    const all = [...this.#heard.values()]
-    const own = all.filter(({ isInstalledHere }) => isInstalledHere)
-    const members = (own.length > 0 ? own : all).slice(0, FIRST_MEMBERS_MAX)
-    const words = [
-      ...['muster context add', this.#cluster.token.network, ...members.flatMap(({ ip }) => this.#at(ip))],
-      ...this.#cluster.rendezvous.map((at) => `--rendezvous ${shellWord(at)}`),
+  #manualSteps(key: string | null, shouldReplace = false): readonly string[] {
+    const seenMembers = [...this.#seenMembers.values()]
+    const installedMembers = seenMembers.filter(({ isInstalledHere }) => isInstalledHere)
+    const members = (installedMembers.length > 0 ? installedMembers : seenMembers).slice(0, FIRST_MEMBERS_MAX)
+
+    const commandArgs = [
+      ...[
+        'muster context add',
+        this.#cluster.token.network,
+        ...members.flatMap(({ ip }) => this.#apiAddressesOf(ip)),
+      ],
+      ...this.#cluster.rendezvous.map((rendezvousAddress) => `--rendezvous ${shellWord(rendezvousAddress)}`),
       ...['--key', shellWord(key ?? 'YOUR-KEY.pem'), ...members.map(({ id }) => `--member ${id}`)],
-      ...(replaces ? ['--replace'] : []),
+      ...(shouldReplace ? ['--replace'] : []),
     ]
-    return ['If the machines’ screens show these IDs, type this without sudo:', words.join(' ')]
+    return ['If the machines’ screens show these IDs, type this without sudo:', commandArgs.join(' ')]
   }
 
-  async #trust(member: ConnectedMember): Promise<void> {
+  async #trustMember(member: ConnectedMember): Promise<void> {
     const { token, address, port, rendezvous } = this.#cluster
-    const before = this.#trusted.get(member.id)
-    const isChanged = before?.ip !== member.ip || before.role !== member.role
+    const previous = this.#trustedMembers.get(member.id)
+    const isChanged = previous?.ip !== member.ip || previous.role !== member.role
+
     // Save every server if the cluster uses a rendezvous, because the CLI can connect only to server IDs that it knows.
     const isRelayed = rendezvous.length > 0 && member.role === 'server'
-    const isFull = !isRelayed && this.#trusted.size >= FIRST_MEMBERS_MAX && !this.#trusted.has(member.id)
+    const isFull =
+      !isRelayed && this.#trustedMembers.size >= FIRST_MEMBERS_MAX && !this.#trustedMembers.has(member.id)
     const key =
-      member.isInstalledHere && isChanged && !isFull && (port !== 0 || isRelayed) ? this.#key() : null
+      member.isInstalledHere && isChanged && !isFull && (port !== 0 || isRelayed)
+        ? this.#findOperatorKey()
+        : null
     if (key === null) return
-    await changeContextsOf(this.#person, ({ all }) => {
-      const site = all.get(token.network)
-      const known = Object.keys(site?.members ?? {})
-      if (known.length > 0 && ![...this.#trusted.keys()].some((id) => known.includes(id))) return {}
-      this.#trusted.set(member.id, member)
-      const given = site?.addresses ?? (address === null ? [] : this.#at(address))
-      const changed: Partial<ClusterContext> = {
-        addresses: [...new Set([...given, ...this.#at(member.ip)])],
+
+    await changeContextsOf(this.#user, ({ all: savedContexts }) => {
+      const site = savedContexts.get(token.network)
+      const trustedIds = Object.keys(site?.members ?? {})
+      if (trustedIds.length > 0 && ![...this.#trustedMembers.keys()].some((id) => trustedIds.includes(id)))
+        return {}
+
+      this.#trustedMembers.set(member.id, member)
+      const savedAddresses = site?.addresses ?? (address === null ? [] : this.#apiAddressesOf(address))
+      const update: Partial<ClusterContext> = {
+        addresses: [...new Set([...savedAddresses, ...this.#apiAddressesOf(member.ip)])],
         ...(rendezvous.length > 0 && { rendezvous: [...rendezvous] }),
         key,
         network: token.network,
         members: { ...site?.members, [member.id]: { name: member.name, server: member.role === 'server' } },
         shared: site?.shared ?? null,
       }
-      return { sites: new Map([[token.network, changed]]) }
+      return { sites: new Map([[token.network, update]]) }
     })
   }
 
@@ -163,29 +178,35 @@ export class FirstContext {
    */
   async #stopTrustingToken(): Promise<void> {
     const { token, rendezvous } = this.#cluster
-    const own = [...this.#heard.values()].filter(({ isInstalledHere }) => isInstalledHere)
+    const installedMembers = [...this.#seenMembers.values()].filter(({ isInstalledHere }) => isInstalledHere)
     const isComplete =
-      own.filter(({ role }) => role === 'server').length > 1 ||
-      own.length >= (token.expect ?? Number.POSITIVE_INFINITY)
-    if (rendezvous.length === 0 || this.#trusted.size === 0 || !isComplete || this.#site()?.seen !== null) {
+      installedMembers.filter(({ role }) => role === 'server').length > 1 ||
+      installedMembers.length >= (token.expect ?? Number.POSITIVE_INFINITY)
+    if (
+      rendezvous.length === 0 ||
+      this.#trustedMembers.size === 0 ||
+      !isComplete ||
+      this.#readSavedContext()?.seen !== null
+    ) {
       return
     }
+
     const seen = new Date().toISOString()
-    await changeContextsOf(this.#person, () => ({ sites: new Map([[token.network, { seen }]]) }))
+    await changeContextsOf(this.#user, () => ({ sites: new Map([[token.network, { seen }]]) }))
   }
 
-  #at = (host: string): string[] =>
+  #apiAddressesOf = (host: string): string[] =>
     this.#cluster.port === 0 ? [] : [memberAddressText({ host, port: this.#cluster.port })]
 
   /** Reads this cluster's entry in contexts.yaml. Throws if the file or the entry is invalid. */
-  #site(): ClusterContext | undefined {
-    const { all, faulty } = readContexts(this.#person.contexts)
-    const entryError = faulty.get(this.#cluster.token.network)
+  #readSavedContext(): ClusterContext | undefined {
+    const { all: savedContexts, faulty: invalidEntries } = readContexts(this.#user.contexts)
+    const entryError = invalidEntries.get(this.#cluster.token.network)
     if (entryError !== undefined) throw entryError
-    return all.get(this.#cluster.token.network)
+    return savedContexts.get(this.#cluster.token.network)
   }
 
-  #key = (): string | null => findKey(this.#person, this.#site(), this.#cluster.keys)
+  #findOperatorKey = (): string | null => findKey(this.#user, this.#readSavedContext(), this.#cluster.keys)
 }
 
 /**
@@ -194,38 +215,47 @@ export class FirstContext {
  * @param keyFile the key that `muster image build` added to the image, if any
  */
 export async function saveRelayedContext(
-  person: Person,
+  user: Person,
   { token, address, keys, port, rendezvous }: ClusterAccess,
   keyFile?: string,
 ): Promise<string | null> {
   const { network } = token
   if (rendezvous.length === 0 || (keys.length === 0 && keyFile === undefined)) return null
-  const { all, faulty } = readContexts(person.contexts)
-  if (faulty.has(network)) throw faulty.get(network)
-  const known = all.get(network)
 
-  const save = (site: Partial<ClusterContext>) =>
-    changeContextsOf(person, () => ({ sites: new Map([[network, site]]) }))
+  const { all: savedContexts, faulty: invalidEntries } = readContexts(user.contexts)
+  if (invalidEntries.has(network)) throw invalidEntries.get(network)
+  const savedContext = savedContexts.get(network)
 
-  if (Object.keys(known?.members ?? {}).length > 0) {
+  const saveContext = (site: Partial<ClusterContext>) =>
+    changeContextsOf(user, () => ({ sites: new Map([[network, site]]) }))
+
+  if (Object.keys(savedContext?.members ?? {}).length > 0) {
     // Keep the saved rendezvous addresses too, because the cluster uses them until it is upgraded to the new image.
-    await save({
-      rendezvous: [...new Set([...(known?.rendezvous ?? []), ...rendezvous])].slice(-RENDEZVOUS_MAX),
+    await saveContext({
+      rendezvous: [...new Set([...(savedContext?.rendezvous ?? []), ...rendezvous])].slice(-RENDEZVOUS_MAX),
     })
     return `Your context ${network} keeps trusting its current machines. If this image is for a new cluster, run \`muster context remove ${network}\`, and repeat this command.`
   }
-  const key = keyFile ?? findKey(person, known, keys)
-  const site = siteIdOf(deriveKeys(token).psk.reveal())
+
+  const key = keyFile ?? findKey(user, savedContext, keys)
+  const siteId = siteIdOf(deriveKeys(token).psk.reveal())
   if (key === null) {
-    return `None of the image’s operator keys is next to ${person.contexts}. To reach the site, add this under \`contexts:\` in that file: ${network}: {key: YOUR-KEY.pem, rendezvous: ${JSON.stringify(rendezvous)}, site: ${site}}`
+    return `None of the image’s operator keys is next to ${user.contexts}. To reach the site, add this under \`contexts:\` in that file: ${network}: {key: YOUR-KEY.pem, rendezvous: ${JSON.stringify(rendezvous)}, site: ${siteId}}`
   }
+
   const addresses = address && port !== 0 ? [memberAddressText({ host: address, port })] : []
-  await save({ ...(known === undefined && { addresses }), rendezvous: [...rendezvous], site, key, network })
-  const replaced =
-    known?.site && known.site !== site
-      ? `, and replaces an entry for another token (site: ${known.site})`
+  await saveContext({
+    ...(savedContext === undefined && { addresses }),
+    rendezvous: [...rendezvous],
+    site: siteId,
+    key,
+    network,
+  })
+  const replacementNote =
+    savedContext?.site && savedContext.site !== siteId
+      ? `, and replaces an entry for another token (site: ${savedContext.site})`
       : ''
-  return `${network} is now in ${person.contexts}${replaced}. Once the machines run, try \`muster --cluster ${network} status\`.`
+  return `${network} is now in ${user.contexts}${replacementNote}. Once the machines run, try \`muster --cluster ${network} status\`.`
 }
 
 /**
@@ -234,14 +264,16 @@ export async function saveRelayedContext(
  */
 function findKey(
   { contexts, behindSudo }: Person,
-  own: ClusterContext | undefined,
+  clusterContext: ClusterContext | undefined,
   keys: readonly NodeId[],
 ): string | null {
-  const folder = dirname(resolve(contexts))
-  const named = [own, ...readContexts(contexts).all.values()].flatMap((site) => site?.key ?? [])
-  const beside = globSync('*.pem', { cwd: folder }).map((file) => join(folder, file))
+  const directory = dirname(resolve(contexts))
+  const listedKeyFiles = [clusterContext, ...readContexts(contexts).all.values()].flatMap(
+    (site) => site?.key ?? [],
+  )
+  const siblingKeyFiles = globSync('*.pem', { cwd: directory }).map((file) => join(directory, file))
 
-  const isAllowed = (file: string): boolean => {
+  const isAuthorized = (file: string): boolean => {
     try {
       return keys.includes(readOperatorKey(expandHome(file, behindSudo?.home)).operator)
     } catch (error) {
@@ -250,5 +282,5 @@ function findKey(
     }
   }
 
-  return [...named, ...beside].find(isAllowed) ?? null
+  return [...listedKeyFiles, ...siblingKeyFiles].find(isAuthorized) ?? null
 }

@@ -36,10 +36,15 @@ export function addImageMake(image: Command, context: Context): void {
       'Creates a disk image from a container image and a cloud-config. Machines that boot it form their cluster.',
     )
     .addHelpText('after', HELP)
-    .action((system: string, file: string, options: DiskOptions) => make(system, file, options, context))
+    .action((system: string, file: string, options: DiskOptions) => makeImage(system, file, options, context))
 }
 
-async function make(system: string, file: string, options: DiskOptions, context: Context): Promise<void> {
+async function makeImage(
+  system: string,
+  file: string,
+  options: DiskOptions,
+  context: Context,
+): Promise<void> {
   const disk = readDiskConfig(file, options.oneMachine === true, context.io.env)
   if (disk.isEncrypted || disk.machineErrors.some(({ key }) => key?.startsWith('disk_encryption'))) {
     throw new UsageError(
@@ -47,6 +52,7 @@ async function make(system: string, file: string, options: DiskOptions, context:
       'name the system in `image.from` and run `muster image build`, or remove `disk_encryption` from the cloud-config',
     )
   }
+
   const run = new DiskRun(disk, options, context)
   // Do not warn that nobody can log in if muster merely failed to parse the cloud-config's `users`. A Kairos image
   // accepts entries that muster does not, such as SSH keys from GitHub.

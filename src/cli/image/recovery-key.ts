@@ -22,36 +22,42 @@ export async function recoveryKeyFor(
   file: string | undefined,
   { io, printNote }: Pick<Context, 'io' | 'printNote'>,
 ): Promise<string> {
-  const person = await personOf(io)
+  const user = await personOf(io)
   // Include the network ID in the file name, so that a new cluster does not reuse the recovery key of an earlier
   // cluster with the same name. The user may have lost that key.
-  const kept = join(dirname(resolve(person.contexts)), `${network}.${networkId.slice(0, 8)}.recovery.pub`)
-  if (file === undefined && existsSync(kept)) {
-    const publicHalf = readFileSync(kept, 'utf8')
-    printNote(
-      `The image reuses the existing recovery key ${recoveryName(publicHalf)}. If you have lost that key, delete ${kept}.`,
-    )
-    return publicHalf
-  }
-  const publicHalf = file === undefined ? await typedBack(network, io) : inFile(file, person)
-  makeFolderFor(person, dirname(kept))
-  writeDurablySync(kept, publicHalf)
-  giveTo(person, kept)
-  printNote(
-    `Store the recovery key ${recoveryName(publicHalf)}${file === undefined ? '' : ` in ${file}`} separately from the machines. muster does not keep a copy.`,
+  const publicKeyFile = join(
+    dirname(resolve(user.contexts)),
+    `${network}.${networkId.slice(0, 8)}.recovery.pub`,
   )
-  return publicHalf
+  if (file === undefined && existsSync(publicKeyFile)) {
+    const publicKey = readFileSync(publicKeyFile, 'utf8')
+    printNote(
+      `The image reuses the existing recovery key ${recoveryName(publicKey)}. If you have lost that key, delete ${publicKeyFile}.`,
+    )
+    return publicKey
+  }
+
+  const publicKey =
+    file === undefined ? await promptForRecoveryKey(network, io) : readOrCreateKeyFile(file, user)
+  makeFolderFor(user, dirname(publicKeyFile))
+  writeDurablySync(publicKeyFile, publicKey)
+  giveTo(user, publicKeyFile)
+
+  printNote(
+    `Store the recovery key ${recoveryName(publicKey)}${file === undefined ? '' : ` in ${file}`} separately from the machines. muster does not keep a copy.`,
+  )
+  return publicKey
 }
 
-function inFile(file: string, person: Person): string {
+function readOrCreateKeyFile(file: string, user: Person): string {
   const issues: ConfigIssue[] = []
   try {
     if (!existsSync(file)) {
       writeDurablySync(file, `${newRecoveryKey()}\n`)
-      giveTo(person, file)
+      giveTo(user, file)
     }
-    const read = readConfigFile(file, false, issues)
-    if (read !== null) return recoveryPair(read.text).publicHalf
+    const keyFile = readConfigFile(file, false, issues)
+    if (keyFile !== null) return recoveryPair(keyFile.text).publicHalf
   } catch (error) {
     throw new UsageError(
       `--recovery-key ${file}: ${errorText(error)}`,
@@ -61,30 +67,34 @@ function inFile(file: string, person: Person): string {
   throw new ConfigError(issues)
 }
 
-async function typedBack(network: string, io: Io): Promise<string> {
+async function promptForRecoveryKey(network: string, io: Io): Promise<string> {
   if (io.stdin.isTTY !== true) {
     throw new UsageError(
       '`disk_encryption` needs a recovery key, and there is no terminal to display the key',
       'add --recovery-key FILE to save the key to a file',
     )
   }
+
   const key = newRecoveryKey()
-  const name = recoveryName(recoveryPair(key).publicHalf)
+  const keyName = recoveryName(recoveryPair(key).publicHalf)
+
   for (;;) {
-    const use =
+    const instructions =
       'This key unlocks a disk when no unlock server can, and is stored nowhere. Write it down, and press Enter.'
-    await ask(`The recovery key ${name} of ${network}:\n\n    ${key}\n\n${use}`, io)
+    await ask(`The recovery key ${keyName} of ${network}:\n\n    ${key}\n\n${instructions}`, io)
     io.stderr.write(CLEAR_SCREEN)
-    const typed = await ask('Type the recovery key, or an earlier one that you want to keep:', io)
-    if (typed === '') {
+
+    const typedKey = await ask('Type the recovery key, or an earlier one that you want to keep:', io)
+    if (typedKey === '') {
       throw new CliError(
         'MUSTER_E_DECLINED',
         'no recovery key was entered, so nothing was built',
         'enter the recovery key at the prompt, or add --recovery-key FILE',
       )
     }
+
     try {
-      return recoveryPair(typed).publicHalf
+      return recoveryPair(typedKey).publicHalf
     } catch (error) {
       io.stderr.write(`${errorText(error)}\n`)
     }

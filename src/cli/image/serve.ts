@@ -12,7 +12,7 @@ import { QuestionLine } from '../terminal/question-line.ts'
 import { accessOf, type ClusterAccess, FirstContext } from './first-context.ts'
 import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 
-interface Options {
+interface ServeOptions {
   readonly interface?: string
   readonly dhcp?: true
   readonly unsigned?: true
@@ -60,31 +60,32 @@ export function addImageServe(image: Command, context: Context): void {
     .option('--wipe <machine>', WIPE_HELP, addWipeTarget, [])
     .option('--json', 'print one JSON document for each change')
     .addHelpText('after', HELP)
-    .action((path: string, options: Options) => serve(path, options, context))
+    .action((path: string, options: ServeOptions) => serve(path, options, context))
 }
 
-async function serve(path: string, options: Options, context: Context): Promise<void> {
+async function serve(path: string, options: ServeOptions, context: Context): Promise<void> {
   const { io } = context
   const questions = options.json ? null : QuestionLine.of(io)
 
-  const above = (write: (text: string) => void) => (text: string) =>
+  const abovePrompt = (write: (text: string) => void) => (text: string) =>
     questions === null ? write(text) : questions.above(() => write(text))
 
-  const print = above(context.print)
-  const printNote = above(context.printNote)
+  const print = abovePrompt(context.print)
+  const printNote = abovePrompt(context.printNote)
   const signal = io.leaving()
-  const person = await personOf(io)
-  let access: FirstContext | null = null
+  const user = await personOf(io)
+  let firstContext: FirstContext | null = null
 
-  const advise = async (): Promise<void> => {
-    for (const line of (await access?.advice()) ?? []) printNote(line)
+  const printAdvice = async (): Promise<void> => {
+    for (const line of (await firstContext?.advice()) ?? []) printNote(line)
   }
 
-  const begun = new Set<string>()
-  const show = options.json
+  const installingNics = new Set<string>()
+  const printMachine = options.json
     ? ({ card, address, state, text, percent }: Machine) =>
         print(jsonText(plainly({ card, address, state, text, percent }), 0))
     : progressPrinter(print)
+
   await serveImage(resolve(path), {
     nic: options.interface ?? null,
     isDhcp: options.dhcp === true,
@@ -93,8 +94,8 @@ async function serve(path: string, options: Options, context: Context): Promise<
     signal,
     readCluster: (cloudConfig) => {
       const cluster = clusterIn(cloudConfig, printNote)
-      access = cluster && new FirstContext(person, cluster)
-      void access?.start().then((note) => note !== null && printNote(note))
+      firstContext = cluster && new FirstContext(user, cluster)
+      void firstContext?.start().then((note) => note !== null && printNote(note))
       return cluster
     },
     onStep: printNote,
@@ -103,29 +104,30 @@ async function serve(path: string, options: Options, context: Context): Promise<
         `serving on ${name} (${address}): switch the machines on, and let them boot from the network`,
       ),
     onMachine: (machine) => {
-      if (machine.state === 'writing') begun.add(machine.card)
-      else begun.delete(machine.card)
-      show(machine)
+      if (machine.state === 'writing') installingNics.add(machine.card)
+      else installingNics.delete(machine.card)
+      printMachine(machine)
     },
     ask:
       questions &&
       (({ card, address, text }, withdrawn, answer) =>
-        questions.ask(lineOf(card, address, text), withdrawn, answer)),
-    onMember: (member) => access?.hear(member),
+        questions.ask(formatMachineLine(card, address, text), withdrawn, answer)),
+    onMember: (member) => firstContext?.hear(member),
     onWhole: () =>
-      void advise().then(() => printNote('Press Ctrl-C unless you have more machines to install.')),
+      void printAdvice().then(() => printNote('Press Ctrl-C unless you have more machines to install.')),
   })
     .catch((error: unknown) => {
       if (!signal.aborted) throw error
     })
     .finally(() => questions?.close())
+
   printNote('ended')
-  if (begun.size > 0) {
+  if (installingNics.size > 0) {
     printNote(
-      `these machines are not installed yet: ${[...begun].join(', ')}. Run the command again to restart their installation`,
+      `these machines are not installed yet: ${[...installingNics].join(', ')}. Run the command again to restart their installation`,
     )
   }
-  await advise()
+  await printAdvice()
 }
 
 /**
@@ -138,9 +140,9 @@ export function clusterIn(cloudConfig: string, printNote: (text: string) => void
     )
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
-    const why = error.faults.map(({ key, message }) => `${key ?? 'cloud-config'}: ${message}`).join('; ')
+    const reason = error.faults.map(({ key, message }) => `${key ?? 'cloud-config'}: ${message}`).join('; ')
     printNote(
-      `this muster version cannot read the image’s configuration (${why}). The machines are still installed, but this command cannot show them joining the cluster. With --dhcp, a machine may be assigned the cluster’s shared address by mistake`,
+      `this muster version cannot read the image’s configuration (${reason}). The machines are still installed, but this command cannot show them joining the cluster. With --dhcp, a machine may be assigned the cluster’s shared address by mistake`,
     )
     return null
   }
@@ -148,15 +150,15 @@ export function clusterIn(cloudConfig: string, printNote: (text: string) => void
 
 /** Prints a line for each change, and for every 10 % of an installation. */
 function progressPrinter(print: (text: string) => void): (machine: Machine) => void {
-  const tenths = new Map<string, number>()
+  const lastTenthByNic = new Map<string, number>()
   return ({ card, address, text, percent }) => {
     const tenth = Math.floor((percent ?? 0) / 10)
-    const isPrinted = percent !== null && tenths.get(card) === tenth
-    tenths.set(card, tenth)
+    const isPrinted = percent !== null && lastTenthByNic.get(card) === tenth
+    lastTenthByNic.set(card, tenth)
     if (isPrinted) return
-    print(lineOf(card, address, percent === null ? text : `${percent} %`))
+    print(formatMachineLine(card, address, percent === null ? text : `${percent} %`))
   }
 }
 
-const lineOf = (card: string, address: string | null, text: string): string =>
-  `${plain(card)}  ${plain(address ?? '').padEnd(15)}  ${plain(text)}`
+const formatMachineLine = (macAddress: string, address: string | null, text: string): string =>
+  `${plain(macAddress)}  ${plain(address ?? '').padEnd(15)}  ${plain(text)}`

@@ -10,7 +10,7 @@ import { plain } from '../terminal/plain.ts'
 import { sizeText } from '../terminal/size.ts'
 import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 
-interface Options extends JsonOption {
+interface StickOptions extends JsonOption {
   readonly overwrite?: true
   readonly wipe: readonly string[]
 }
@@ -41,18 +41,21 @@ export function addImageStick(image: Command, context: Context): void {
     .option('--wipe <machine>', WIPE_HELP, addWipeTarget, [])
     .option('--overwrite', 'erase existing data on the USB stick')
     .addHelpText('after', HELP)
-    .action((path: string, stick: string, options: Options) => make(path, stick, options, context))
+    .action((path: string, stick: string, options: StickOptions) =>
+      createUsbInstaller(path, stick, options, context),
+    )
 }
 
-async function make(
+async function createUsbInstaller(
   path: string,
   stick: string,
-  { wipe, overwrite, json }: Options,
+  { wipe, overwrite, json }: StickOptions,
   context: Context,
 ): Promise<void> {
   const { io, printNote, end } = context
   const output = resolve(stick)
   const signal = io.leaving()
+
   const bytes = await makeStick(resolve(path), {
     output,
     overwrite: overwrite === true,
@@ -63,10 +66,12 @@ async function make(
     if (signal.aborted) return null
     throw error
   })
+
   if (bytes === null) {
     printNote('interrupted: nothing was written')
     return end(EXIT.failed)
   }
+
   if (json) return context.printJson({ file: output, bytes })
   if (output.startsWith('/dev/')) {
     context.print(plain(`${output} is ready: machines that boot from it are installed`))
@@ -74,6 +79,7 @@ async function make(
     context.print(plain(`${output}: for USB sticks of ${sizeText(bytes)} or more`))
     context.print(`  dd if=${plain(shellWord(output))} of=/dev/sdX bs=4M conv=fsync status=progress`)
   }
+
   printNote(
     'The USB stick contains the token: anyone who has the stick can join the cluster and read any Secrets in its manifests.',
   )

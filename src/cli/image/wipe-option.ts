@@ -5,13 +5,13 @@ export const WIPE_HELP =
   'erase and install this machine without confirmation, identified by MAC address or disk serial number; can be repeated'
 
 /** Matches a MAC address with colons. Leading zeros are optional, because macOS omits them. */
-const MAC = /^[0-9a-f]{1,2}(:[0-9a-f]{1,2}){5}$/
+const MAC_PATTERN = /^[0-9a-f]{1,2}(:[0-9a-f]{1,2}){5}$/
 /**
  * Matches MAC addresses written without colons: 525400123456, 52-54-00-12-34-56, 5254.0012.3456, enx525400123456 and
  * 01-52-54-00-12-34-56. A disk serial number can also match this pattern.
  */
 const MAC_OTHER_NOTATIONS = /^(?:enx|01-)?([0-9a-f]{2}(?:[-.]?[0-9a-f]{2}){5})$/
-const SERIAL = /^[\w-]{4,64}$/
+const SERIAL_PATTERN = /^[\w-]{4,64}$/
 /** Common mistakes in --wipe values, which would otherwise be accepted as a serial number and match no disk. */
 const MISTAKES: readonly (readonly [RegExp, string])[] = [
   [/^(nvme\d+n\d+(p\d+)?|mmcblk\d+(p\d+)?|[sv]d[a-z]\d+)$/, 'is a disk’s name, which every machine may have'],
@@ -19,13 +19,15 @@ const MISTAKES: readonly (readonly [RegExp, string])[] = [
   [/^[0-9a-f]{2}(-[0-9a-f]{2}){3,}$/, 'does not have the six bytes of a MAC address'],
 ]
 
-export function addWipeTarget(text: string, before: readonly string[]): readonly string[] {
-  const name = text.toLowerCase()
-  if (MAC.test(name)) return [...before, name.replace(/\b\w\b/g, '0$&')]
-  const mac = MAC_OTHER_NOTATIONS.exec(name)?.[1]?.match(/\w\w/g)?.join(':')
-  if (mac !== undefined) return [...before, ...(SERIAL.test(name) ? [name] : []), mac]
-  const mistake = MISTAKES.find(([pattern]) => pattern.test(name))?.[1]
-  if (mistake === undefined && SERIAL.test(name)) return [...before, name]
+export function addWipeTarget(text: string, previousTargets: readonly string[]): readonly string[] {
+  const target = text.toLowerCase()
+  if (MAC_PATTERN.test(target)) return [...previousTargets, target.replace(/\b\w\b/g, '0$&')]
+
+  const mac = MAC_OTHER_NOTATIONS.exec(target)?.[1]?.match(/\w\w/g)?.join(':')
+  if (mac !== undefined) return [...previousTargets, ...(SERIAL_PATTERN.test(target) ? [target] : []), mac]
+
+  const mistake = MISTAKES.find(([pattern]) => pattern.test(target))?.[1]
+  if (mistake === undefined && SERIAL_PATTERN.test(target)) return [...previousTargets, target]
   throw new UsageError(
     `--wipe ${JSON.stringify(text)} ${mistake ?? 'is neither a MAC address nor the serial number of a disk'}`,
     'copy the --wipe value from the target machine’s console; a MAC address looks like 52:54:00:12:34:56',

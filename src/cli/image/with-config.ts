@@ -30,24 +30,28 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
       'build the image with `muster image build` of this release, or omit --with-config',
     )
   }
-  const { path: work } = await temporaryDirectory('muster-config-')
+
+  const { path: workDirectory } = await temporaryDirectory('muster-config-')
   try {
-    const file = await copyCloudConfig(disk, work)
+    const file = await copyCloudConfig(disk, workDirectory)
     const issues: ConfigIssue[] = []
     const { config, written } = readMachineFile(file, issues)
     if (issues.length > 0) {
       throw new ConfigError(issues.map((issue) => ({ ...issue, file: `the cloud-config in ${name}` })))
     }
-    if ([keysText(written), ...(config.write_files ?? []).map(contentOf)].some(holdsToken)) {
+
+    if ([keysText(written), ...(config.write_files ?? []).map(decodeFileContent)].some(holdsToken)) {
       throw new DiskError(
         'MUSTER_E_DISK_FILE',
         `a file or command in the cloud-config of ${name} contains a token, which must not be uploaded to the cluster with the OS image`,
         'keep the token only in the `muster:` block, and rebuild the image',
       )
     }
+
     // Fail early: an encrypted machine would also reject this configuration, but only after the upload.
     const exposure = config.disk_encryption === undefined ? null : exposureOf(config)
     if (exposure !== null) throw new DiskError('MUSTER_E_DISK_FILE', exposure, EXPOSURE_HINT)
+
     const { token, formerTokens } = readConfig({
       files: [file],
       env: {},
@@ -66,13 +70,16 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
       },
     }
   } finally {
-    await rm(work, { recursive: true })
+    await rm(workDirectory, { recursive: true })
   }
 }
 
-function contentOf({ content, encoding = '' }: NonNullable<MachineConfig['write_files']>[number]): string {
-  const given = Buffer.from(content ?? '')
-  const bytes = encoding.endsWith('64') ? Buffer.from(given.toString(), 'base64') : given
+function decodeFileContent({
+  content,
+  encoding = '',
+}: NonNullable<MachineConfig['write_files']>[number]): string {
+  const rawBytes = Buffer.from(content ?? '')
+  const bytes = encoding.endsWith('64') ? Buffer.from(rawBytes.toString(), 'base64') : rawBytes
   try {
     return unzipSync(bytes).toString()
   } catch {

@@ -26,19 +26,23 @@ export function addNodeList(node: CliCommand, context: Context): void {
     .summary('list the members and the machines waiting to join')
     .description('Lists the members of the cluster and the machines that are waiting to join.')
     .addHelpText('after', HELP)
-    .action((options: JsonOption & SocketOption) => list(options, context))
+    .action((options: JsonOption & SocketOption) => listNodes(options, context))
 }
 
-async function list(options: JsonOption & SocketOption, context: Context): Promise<void> {
+async function listNodes(options: JsonOption & SocketOption, context: Context): Promise<void> {
   const { nodes } = await context.connect(options).status()
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', nodes })
   if (nodes.length === 0) return context.print('no machines discovered')
   context.print(
-    tableText(['name', 'role', 'stage', 'address', 'alive', 'id'], plainly(nodes).map(row), context.terminal),
+    tableText(
+      ['name', 'role', 'stage', 'address', 'alive', 'id'],
+      plainly(nodes).map(nodeRow),
+      context.terminal,
+    ),
   )
 }
 
-const row = ({ name, role, stage, unready, address, alive, id }: StatusNode): string[] => [
+const nodeRow = ({ name, role, stage, unready, address, alive, id }: StatusNode): string[] => [
   name,
   role,
   stage === null ? '-' : stageWord(stage, unready),

@@ -5,17 +5,17 @@ import type { CommandSpec } from '../framework/command-spec.ts'
 import { ALLOW_UNCHECKED_HELP } from '../framework/departure.ts'
 import { SKIP_DRAIN_HELP } from '../framework/drain.ts'
 
-const NODE = 'a machine name or ID prefix'
+const NODE_ARG_HELP = 'a machine name or ID prefix'
 const DRAIN_FLAGS = { 'skip-drain': SKIP_DRAIN_HELP }
 const REMOVAL_FLAGS = { 'allow-unchecked': ALLOW_UNCHECKED_HELP, ...DRAIN_FLAGS }
 
-const about = (
+const nodeCommandSpec = (
   verb: 'promote' | 'demote' | 'remove' | 'revoke',
   texts: Pick<CommandSpec, 'summary' | 'description' | 'question' | 'departure'>,
   flags: CommandSpec['flags'] = {},
 ): CommandSpec => ({
   ...texts,
-  args: { node: NODE },
+  args: { node: NODE_ARG_HELP },
   flags,
   waits: true,
   command: ([node = '']) => ({ verb, node }),
@@ -26,7 +26,7 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
     summary: 'let a waiting machine join',
     description:
       'Admits a waiting machine as an agent. With --server, the machine may later become a server, for example to replace a failed server.',
-    args: { node: NODE },
+    args: { node: NODE_ARG_HELP },
     flags: { server: 'allow the machine to become a server' },
     question: null,
     command: ([node = ''], flags) => ({
@@ -36,20 +36,21 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
     }),
   },
   promote: {
-    ...about('promote', {
+    ...nodeCommandSpec('promote', {
       summary: 'make an agent a server',
       description:
         'Promotes an agent to a server. The machine first becomes a voter, and then joins the datastore.',
       question: null,
     }),
-    warning: ({ self, nodes }, word = '') => {
-      const { name, rttMs = 0 } = nodes.find((node) => node.name === word || node.id.startsWith(word)) ?? {}
+    warning: ({ self, nodes }, nodeArg = '') => {
+      const { name, rttMs = 0 } =
+        nodes.find((node) => node.name === nodeArg || node.id.startsWith(nodeArg)) ?? {}
       return self.role === 'server' && rttMs > SERVER_LATENCY_MAX_MS
         ? `${name} is ${rttMs} ms away from ${self.name}: each write to Kubernetes may take that long.`
         : null
     },
   },
-  demote: about(
+  demote: nodeCommandSpec(
     'demote',
     {
       summary: 'make a server an agent',
@@ -59,7 +60,7 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
     },
     DRAIN_FLAGS,
   ),
-  remove: about(
+  remove: nodeCommandSpec(
     'remove',
     {
       summary: 'remove a machine from the cluster',
@@ -70,7 +71,7 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
     },
     REMOVAL_FLAGS,
   ),
-  revoke: about('revoke', {
+  revoke: nodeCommandSpec('revoke', {
     summary: 'ban a machine permanently, for example after theft',
     description:
       'Removes a machine immediately and bans its key. The machine still knows the token, so from then on new machines need `muster node approve`.',
@@ -82,7 +83,7 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
     summary: 'give a reinstalled machine its name back',
     description:
       'Replaces the node of a reinstalled machine. The old node leaves the cluster, and the new node takes its name. Both are drained first if they are reachable.',
-    args: { old: `the old node: ${NODE}`, new: `the new node: ${NODE}` },
+    args: { old: `the old node: ${NODE_ARG_HELP}`, new: `the new node: ${NODE_ARG_HELP}` },
     flags: REMOVAL_FLAGS,
     question: (old, successor) => `${old} leaves the cluster permanently, and ${successor} takes its name.`,
     departure: 'replace',

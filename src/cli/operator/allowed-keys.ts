@@ -69,7 +69,7 @@ JSON output: {"apiVersion", "operators": […], "readers": […], "labels": [{"k
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
 /** Unrelated keys differ in about 40 characters, so a key this close to an authorized key is mistyped. */
-const TYPOS_MAX = 16
+const TYPO_DISTANCE_MAX = 16
 
 export function addKeySubcommands(operator: CliCommand, context: Context): void {
   withOwnKeyOption(withYesOption(withCommandOptions(operator.command('add'))))
@@ -79,7 +79,7 @@ export function addKeySubcommands(operator: CliCommand, context: Context): void 
     .option('--read-only', 'grant read-only access')
     .addHelpText('after', HELP)
     .action((key: string, options: AddOptions) =>
-      retryIfOutdated(context, () => add(parsePublicKey(key), options, context)),
+      retryIfOutdated(context, () => addKey(parsePublicKey(key), options, context)),
     )
   withOwnKeyOption(withYesOption(withCommandOptions(operator.command('remove'))))
     .argument('<key>', 'a public key from `muster operator list`')
@@ -87,13 +87,13 @@ export function addKeySubcommands(operator: CliCommand, context: Context): void 
     .description('Removes an authorized key from all members, and closes the connections that use the key.')
     .addHelpText('after', HELP)
     .action((key: string, options: OwnKeyOptions) =>
-      retryIfOutdated(context, () => remove(parsePublicKey(key), options, context)),
+      retryIfOutdated(context, () => removeKey(parsePublicKey(key), options, context)),
     )
   withSocket(withJson(operator.command('list')))
     .summary('list the authorized keys')
     .description('Lists the operator keys and the read-only keys.')
     .addHelpText('after', LIST_HELP)
-    .action((options: JsonOption & SocketOption) => list(options, context))
+    .action((options: JsonOption & SocketOption) => listKeys(options, context))
 }
 
 export function parsePublicKey(text: string): NodeId {
@@ -105,16 +105,17 @@ export function parsePublicKey(text: string): NodeId {
   )
 }
 
-async function add(key: NodeId, options: AddOptions, context: Context): Promise<void> {
+async function addKey(key: NodeId, options: AddOptions, context: Context): Promise<void> {
   const { readOnly = false } = options
-  const before = await authorizedKeys(options, context)
+  const before = await fetchAuthorizedKeys(options, context)
   const { operators, readers } = before
-  const isThere = readOnly ? readers.includes(key) : operators.includes(key)
+
+  const isAlreadyAuthorized = readOnly ? readers.includes(key) : operators.includes(key)
   const labels = await newLabels(key, options, context)
-  if (isThere && labels !== undefined) {
-    return await change({ before, after: before, labels }, null, 'labelled', key, options, context)
+  if (isAlreadyAuthorized && labels !== undefined) {
+    return await sendKeyChange({ before, after: before, labels }, null, 'labelled', key, options, context)
   }
-  if (isThere) {
+  if (isAlreadyAuthorized) {
     return await printUnchanged(
       before,
       `${key} is ${readOnly ? 'a read-only key' : 'an operator'} already`,
@@ -122,6 +123,7 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
       context,
     )
   }
+
   const after = {
     operators: readOnly ? operators.filter((other) => other !== key) : [...operators, key],
     readers: readOnly ? [...readers, key] : readers.filter((other) => other !== key),
@@ -134,20 +136,22 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
     )
   }
   refuseLockout(operators, after.operators, options, context)
-  const what = readOnly ? 'view the whole cluster, but not change it' : 'manage the whole cluster'
-  const question = `Whoever has the key ${key} may ${what}.`
+
+  const permission = readOnly ? 'view the whole cluster, but not change it' : 'manage the whole cluster'
+  const question = `Whoever has the key ${key} may ${permission}.`
   const { revoked } = await keyRecords(context.connect(options))
-  const reinstate = revoked.find((each) => each === key)
+  const reinstate = revoked.find((revokedKey) => revokedKey === key)
   if (reinstate) context.printNote('warning: this key was revoked, and adding it lifts the revocation')
-  await change({ before, after, labels, reinstate }, question, 'added', key, options, context)
-  if (options.why !== undefined && labels === undefined && !(await keepsLabels(options, context))) {
+  await sendKeyChange({ before, after, labels, reinstate }, question, 'added', key, options, context)
+
+  if (options.why !== undefined && labels === undefined && !(await planStoresLabels(options, context))) {
     context.printNote(
       'The key loses its label after 64 changes to the cluster, unless you run `muster level raise`.',
     )
   }
 }
 
-const keepsLabels = async (options: SocketOption, context: Context): Promise<boolean> =>
+const planStoresLabels = async (options: SocketOption, context: Context): Promise<boolean> =>
   has((await context.connect(options).status()).cluster, 'plan.labels')
 
 /** Returns the labels and the revocations in a cluster's plan. Lower format levels have none. */
@@ -162,28 +166,31 @@ export async function keyRecords(
 
 /** Returns the label that --why gives to a key, or undefined if there is no new label for the plan. */
 async function newLabels(key: NodeId, options: AddOptions, context: Context): Promise<KeyLabels | undefined> {
-  if (options.why === undefined || !(await keepsLabels(options, context))) return undefined
+  if (options.why === undefined || !(await planStoresLabels(options, context))) return undefined
+
   validateReason(options.why, LABEL_MAX)
   const label = redactedText(options.why).slice(0, LABEL_MAX)
   const { labels = [] } = await context.connect(options).redactedSettings()
-  return labels.some((each) => each.key === key && each.label === label) ? undefined : [{ key, label }]
+  return labels.some((entry) => entry.key === key && entry.label === label) ? undefined : [{ key, label }]
 }
 
-async function remove(key: NodeId, options: OwnKeyOptions, context: Context): Promise<void> {
-  const before = await authorizedKeys(options, context)
+async function removeKey(key: NodeId, options: OwnKeyOptions, context: Context): Promise<void> {
+  const before = await fetchAuthorizedKeys(options, context)
   const { operators, readers } = before
-  const all = [...operators, ...readers]
-  if (!all.includes(key)) {
-    const absent = `the cluster has no key ${key} among its operator and read-only keys`
-    const similar = all.find((known) => distance(known, key) <= TYPOS_MAX)
-    if (similar !== undefined) throw new UsageError(absent, `did you mean ${similar}?`)
-    return await printUnchanged(before, `${absent}: nothing to remove`, options, context)
+  const allKeys = [...operators, ...readers]
+  if (!allKeys.includes(key)) {
+    const notFoundMessage = `the cluster has no key ${key} among its operator and read-only keys`
+    const similarKey = allKeys.find((authorizedKey) => distance(authorizedKey, key) <= TYPO_DISTANCE_MAX)
+    if (similarKey !== undefined) throw new UsageError(notFoundMessage, `did you mean ${similarKey}?`)
+    return await printUnchanged(before, `${notFoundMessage}: nothing to remove`, options, context)
   }
-  const others = (keys: readonly NodeId[]): NodeId[] => keys.filter((other) => other !== key)
-  const after = { operators: others(operators), readers: others(readers) }
+
+  const withoutKey = (keys: readonly NodeId[]): NodeId[] => keys.filter((other) => other !== key)
+  const after = { operators: withoutKey(operators), readers: withoutKey(readers) }
   refuseLockout(operators, after.operators, options, context)
+
   const question = `The key ${key} becomes invalid on all machines, and its connections are closed.`
-  await change({ before, after }, question, 'removed', key, options, context)
+  await sendKeyChange({ before, after }, question, 'removed', key, options, context)
   context.printNote(
     'If a configuration file lists this key under `operators`, remove it there too. Otherwise `muster config apply` authorizes the key again.',
   )
@@ -206,33 +213,34 @@ export function refuseLockout(
       'add another operator first, or remove this key on a server',
     )
   }
+
   // With --key, one key signs the command and the context's key opens the connection.
-  const own = [context.keyFor(options)?.operator, context.keyFor({})?.operator]
-  const lost = before.find((key) => own.includes(key) && !after.includes(key))
-  if (lost === undefined || options.removeOwnKey) return
+  const userKeys = [context.keyFor(options)?.operator, context.keyFor({})?.operator]
+  const lostKey = before.find((key) => userKeys.includes(key) && !after.includes(key))
+  if (lostKey === undefined || options.removeOwnKey) return
   throw new CliError(
     'MUSTER_E_REFUSED',
-    `this would remove your own key ${lost} from the operators; nothing was changed`,
+    `this would remove your own key ${lostKey} from the operators; nothing was changed`,
     'keep the key in `operators`, or add --remove-own-key to give up your access',
   )
 }
 
-interface Keys {
+interface KeyChange {
   readonly before: AuthorizedKeys
   readonly after: AuthorizedKeys
   readonly labels?: KeyLabels | undefined
   readonly reinstate?: NodeId | undefined
 }
 
-async function change(
-  { before, after, labels, reinstate }: Keys,
+async function sendKeyChange(
+  { before, after, labels, reinstate }: KeyChange,
   question: string | null,
-  done: string,
+  action: string,
   key: NodeId,
   options: CommandOptions,
   context: Context,
 ): Promise<void> {
-  const why = `…${key.slice(-8)} ${done}${reasonIn(options)}`
+  const reason = `…${key.slice(-8)} ${action}${reasonSuffix(options)}`
   const settings = { operators: writtenKeys(after) }
   await confirmSendPrint(
     {
@@ -243,18 +251,18 @@ async function change(
       ...(reinstate && { reinstate }),
     },
     question,
-    { ...options, why, basis: basisOf(before) },
+    { ...options, why: reason, basis: basisOf(before) },
     context,
   )
 }
 
-function reasonIn({ why }: CommandOptions): string {
-  if (why === undefined) return ''
-  validateReason(why, LABEL_MAX)
-  return `: ${why}`
+function reasonSuffix({ why: reason }: CommandOptions): string {
+  if (reason === undefined) return ''
+  validateReason(reason, LABEL_MAX)
+  return `: ${reason}`
 }
 
-async function authorizedKeys(options: SocketOption, context: Context): Promise<AuthorizedKeys> {
+async function fetchAuthorizedKeys(options: SocketOption, context: Context): Promise<AuthorizedKeys> {
   const { operators, readers = [] } = (await context.connect(options).settings()).settings
   return { operators, readers }
 }
@@ -272,28 +280,31 @@ async function printUnchanged(
   else context.print(message)
 }
 
-async function list(options: JsonOption & SocketOption, context: Context): Promise<void> {
+async function listKeys(options: JsonOption & SocketOption, context: Context): Promise<void> {
   const client = context.connect(options)
   const settings = await readableSettings(client)
   const keys = { operators: settings.operators.map(nodeId), readers: settings.readers.map(nodeId) }
   const { operators, readers } = keys
-  const inHistory = labelsInHistory([...operators, ...readers], await client.history())
-  const { labels: inPlan, revoked } = await keyRecords(client)
-  const labels = labelsOfKeys(keys, [...inHistory, ...inPlan])
+
+  const historyLabels = labelsInHistory([...operators, ...readers], await client.history())
+  const { labels: planLabels, revoked } = await keyRecords(client)
+  const labels = labelsOfKeys(keys, [...historyLabels, ...planLabels])
+
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', operators, readers, labels, revoked })
   if (operators.length + readers.length + revoked.length === 0) {
     return context.print('no keys are authorized, so only root on the servers can manage the cluster')
   }
-  const own = context.keyFor({})?.operator
 
-  const mark = (key: string): string => {
-    const label = labels.filter((each) => each.key === key).map((each) => plain(each.label))
-    return [...label, ...(key === own ? ['this is yours'] : [])].join('; ')
+  const userKey = context.keyFor({})?.operator
+
+  const describeKey = (key: string): string => {
+    const keyLabels = labels.filter((entry) => entry.key === key).map((entry) => plain(entry.label))
+    return [...keyLabels, ...(key === userKey ? ['this is yours'] : [])].join('; ')
   }
 
   const rows = [
-    ...operators.map((key) => [key, 'read-write', mark(key)]),
-    ...readers.map((key) => [key, 'read-only', mark(key)]),
+    ...operators.map((key) => [key, 'read-write', describeKey(key)]),
+    ...readers.map((key) => [key, 'read-only', describeKey(key)]),
     // Scripts search this table for a key to learn whether it is authorized.
     ...revoked.map((key) => [`…${key.slice(-8)}`, 'revoked', '']),
   ]

@@ -21,16 +21,16 @@ import { peerIdOf } from '../../host/state/identity/peer-id.ts'
 import { CliError } from '../framework/errors.ts'
 
 /** The size limit for a key file. A valid file has 119 bytes. */
-const FILE_BYTES_MAX = 4_096
+const KEY_FILE_BYTES_MAX = 4_096
 
 export interface OperatorKey {
   /** The public key, in the format of `muster.operators`. */
   readonly operator: NodeId
   /**
    * Signs a command. To limit replay attacks, the signature also covers the plan version (`index`) and the cluster
-   * generation (`era`), which changes with each disaster recovery.
+   * generation (`generation`), which changes with each disaster recovery.
    */
-  sign(era: Digest, command: Command, index: number): SignedCommand
+  sign(generation: Digest, command: Command, index: number): SignedCommand
   signEra(id: Digest): NonNullable<ClusterGeneration['operator']>
   /** Returns the TLS client credentials for the remote API. */
   credentials(): Promise<KeyCredentials>
@@ -43,58 +43,62 @@ export function makeOperatorKey(file: string): OperatorKey {
     writeFileSync(file, privateKey.export({ type: 'pkcs8', format: 'pem' }), { mode: 0o600, flag: 'wx' })
   } catch (error) {
     const exists = errorCode(error) === 'EEXIST'
-    throw failed(
+    throw keyError(
       exists
         ? `${file} already exists`
         : `${file} cannot be written (${errorCode(error) ?? 'unknown reason'})`,
       exists ? 'name another file: a key is never overwritten' : 'name another file',
     )
   }
-  return keyOf(privateKey, peerIdOf(publicKey) as NodeId)
+
+  return createOperatorKey(privateKey, peerIdOf(publicKey) as NodeId)
 }
 
 /** Reads a key file. Throws a CliError if the file is invalid or accessible to other users. */
 export function readOperatorKey(file: string): OperatorKey {
   let privateKey: KeyObject
-  const pem = readPrivately(file)
+  const pem = readPrivateFile(file)
   try {
     privateKey = createPrivateKey(decodeText(pem).text ?? '')
   } catch {
     // Discard the parser's message, because it may quote the private key.
-    throw failed(`${file} is not a private key`, HOW)
+    throw keyError(`${file} is not a private key`, GENERATE_KEY_HINT)
   }
+
   const operator = peerIdOf(privateKey)
-  if (operator === null) throw failed(`${file} is not an Ed25519 key`, HOW)
-  return keyOf(privateKey, operator)
+  if (operator === null) throw keyError(`${file} is not an Ed25519 key`, GENERATE_KEY_HINT)
+  return createOperatorKey(privateKey, operator)
 }
 
-const HOW = 'generate a key with `muster operator new FILE`'
+const GENERATE_KEY_HINT = 'generate a key with `muster operator new FILE`'
 
-function readPrivately(file: string): Buffer {
+function readPrivateFile(file: string): Buffer {
   let fd: number
   try {
     fd = openSync(file, 'r')
   } catch (error) {
-    throw failed(`${file} cannot be read (${errorCode(error) ?? 'unknown reason'})`, HOW)
+    throw keyError(`${file} cannot be read (${errorCode(error) ?? 'unknown reason'})`, GENERATE_KEY_HINT)
   }
+
   try {
     const stat = fstatSync(fd)
-    if (!stat.isFile() || stat.size > FILE_BYTES_MAX) throw failed(`${file} is not a private key`, HOW)
-    if ((stat.mode & 0o077) !== 0) throw failed(`${file} can be read by others`, `chmod 600 ${file}`)
+    if (!stat.isFile() || stat.size > KEY_FILE_BYTES_MAX)
+      throw keyError(`${file} is not a private key`, GENERATE_KEY_HINT)
+    if ((stat.mode & 0o077) !== 0) throw keyError(`${file} can be read by others`, `chmod 600 ${file}`)
     return readFileSync(fd)
   } finally {
     closeSync(fd)
   }
 }
 
-function keyOf(privateKey: KeyObject, operator: NodeId): OperatorKey {
+function createOperatorKey(privateKey: KeyObject, operator: NodeId): OperatorKey {
   let credentials: Promise<KeyCredentials> | null = null
   return {
     operator,
-    sign: (era, command, index) => {
+    sign: (generation, command, index) => {
       // Round-trip the command through JSON, so that the signature covers exactly what the daemon parses.
-      const arriving = commandSchema.parse(JSON.parse(JSON.stringify(command)))
-      const bytes = bytesOf(commandStatement(era, arriving, index))
+      const parsedCommand = commandSchema.parse(JSON.parse(JSON.stringify(command)))
+      const bytes = bytesOf(commandStatement(generation, parsedCommand, index))
       return { operator, index, signature: new Uint8Array(signBytes(null, bytes, privateKey)) }
     },
     signEra: (id) => ({
@@ -108,5 +112,5 @@ function keyOf(privateKey: KeyObject, operator: NodeId): OperatorKey {
   }
 }
 
-const failed = (message: string, hint: string): CliError =>
+const keyError = (message: string, hint: string): CliError =>
   new CliError('MUSTER_E_OPERATOR_KEY', message, hint)

@@ -30,18 +30,18 @@ export function addOperator(program: CliCommand, context: Context): CliCommand {
     .description('Writes a new private key into a file that only you can read, and prints its public key.')
     .argument('<file>', 'the file to write')
     .addHelpText('after', HELP)
-    .action((file: string, options: JsonOption) => show(makeOperatorKey(file), options, context))
+    .action((file: string, options: JsonOption) => printPublicKey(makeOperatorKey(file), options, context))
   withJson(operator.command('public'))
     .summary('print the public key for a private key')
     .description('Prints the public key that belongs to a private key.')
     .argument('<file>', 'a private key file from `muster operator new`')
     .addHelpText('after', HELP)
-    .action((file: string, options: JsonOption) => show(readOperatorKey(file), options, context))
+    .action((file: string, options: JsonOption) => printPublicKey(readOperatorKey(file), options, context))
   addKeySubcommands(operator, context)
   return operator
 }
 
-function show({ operator }: OperatorKey, { json }: JsonOption, context: Context): void {
+function printPublicKey({ operator }: OperatorKey, { json }: JsonOption, context: Context): void {
   if (json) context.printJson({ operator })
   else context.print(operator)
 }

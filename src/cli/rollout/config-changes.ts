@@ -17,8 +17,8 @@ export interface ConfigChanges {
 
 const SINGLE_MACHINE_WARNING =
   'A single machine rolls back a broken network configuration only if a check in its os.health fails.'
-const ANSWER_MS = 30_000
-const CONCURRENCY = 4
+const REQUEST_TIMEOUT_MS = 30_000
+const PARALLEL_REQUESTS_MAX = 4
 
 export async function configChanges(
   files: readonly WithConfig[],
@@ -26,53 +26,60 @@ export async function configChanges(
 ): Promise<ConfigChanges[]> {
   const { cluster, nodes } = await client.status()
   for (const file of files) {
-    const foreign = foreignCluster(file, cluster)
-    if (foreign !== null) {
+    const foreignClusterName = foreignCluster(file, cluster)
+    if (foreignClusterName !== null) {
       throw new UsageError(
-        `${file.name} contains the accounts and network settings of ${foreign}, but this cluster’s network is ${cluster.network}`,
+        `${file.name} contains the accounts and network settings of ${foreignClusterName}, but this cluster’s network is ${cluster.network}`,
         'build an image from this cluster’s cloud-config, or omit --with-config',
       )
     }
   }
-  const [after = [], ...others] = files.map(({ config }) => outlineOf(config))
-  if (others.some((other) => changesBetween(other, after).length > 0)) {
+
+  const [newOutline = [], ...otherOutlines] = files.map(({ config }) => outlineOf(config))
+  if (otherOutlines.some((other) => changesBetween(other, newOutline).length > 0)) {
     throw new UsageError(
       'the specified images were built from different cloud-configs',
       'build all images from the same cloud-config',
     )
   }
-  const limited = limitConcurrency(CONCURRENCY)
 
-  const ask = async (node: string) =>
-    Array.fromAsync(await client.machineFile({ node }, AbortSignal.timeout(ANSWER_MS)))
+  const runLimited = limitConcurrency(PARALLEL_REQUESTS_MAX)
+
+  const fetchOutline = async (node: string) =>
+    Array.fromAsync(await client.machineFile({ node }, AbortSignal.timeout(REQUEST_TIMEOUT_MS)))
 
   const answers = nodes
     .filter(({ role }) => role !== 'pending')
     .map(async ({ id, name, alive }) => ({
       name,
-      before: alive ? await limited(() => ask(id)).catch(() => null) : null,
+      before: alive ? await runLimited(() => fetchOutline(id)).catch(() => null) : null,
     }))
+
   const groups = new Map<string, ConfigChanges>()
-  for (const { name, before } of await Promise.all(answers)) {
-    const found = { isKnown: before !== null, changes: changesBetween(before ?? [], after) }
-    const key = JSON.stringify(found)
-    groups.set(key, { machines: [...(groups.get(key)?.machines ?? []), name], ...found })
+  for (const { name, before: currentOutline } of await Promise.all(answers)) {
+    const diff = {
+      isKnown: currentOutline !== null,
+      changes: changesBetween(currentOutline ?? [], newOutline),
+    }
+    const groupKey = JSON.stringify(diff)
+    groups.set(groupKey, { machines: [...(groups.get(groupKey)?.machines ?? []), name], ...diff })
   }
   return [...groups.values()]
 }
 
-export const configChangesLines = (all: readonly ConfigChanges[]): string[] => [
+export const configChangesLines = (groups: readonly ConfigChanges[]): string[] => [
   'The image’s accounts, keys, time settings, files, commands and network settings replace those in each /oem/90_custom.yaml, including local edits.',
-  ...all.flatMap(({ machines, isKnown, changes }) => {
+  ...groups.flatMap(({ machines, isKnown, changes }) => {
     const names = plain(joinNames(machines))
-    const head = isKnown
+    const heading = isKnown
       ? `On ${names} the upgrade`
       : `The current file of ${names} is unknown. There the upgrade removes all such settings, and`
-    if (changes.length === 0) return [`${head} ${isKnown ? 'changes' : 'adds'} nothing.`]
+    if (changes.length === 0) return [`${heading} ${isKnown ? 'changes' : 'adds'} nothing.`]
+
     const isAtRisk =
-      all.length === 1 && machines.length === 1 && changes.some((change) => / network\./.test(change))
+      groups.length === 1 && machines.length === 1 && changes.some((change) => / network\./.test(change))
     return [
-      head,
+      heading,
       ...changes.map((change) => `  ${plain(change)}`),
       ...(isAtRisk ? [SINGLE_MACHINE_WARNING] : []),
     ]

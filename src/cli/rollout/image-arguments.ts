@@ -28,54 +28,58 @@ export interface ImageArguments {
 }
 
 export async function parseImageArguments(
-  words: readonly string[],
+  args: readonly string[],
   options: UpgradeOptions,
 ): Promise<ImageArguments> {
-  const signatures = readSignatures(options.signature ?? [], words)
-  const [first] = words
-  const source = words.length === 1 && first !== undefined && needsDaemon(first) ? first : null
-  const files = words.some(isPath) ? await filesToSend(words, signatures, options) : []
-  const isGiven = source === null && files.length === 0
+  const signatures = readSignatures(options.signature ?? [], args)
+  const [firstArg] = args
+  const source = args.length === 1 && firstArg !== undefined && needsDaemon(firstArg) ? firstArg : null
+  const files = args.some(isPath) ? await filesToSend(args, signatures, options) : []
+  const areUrls = source === null && files.length === 0
   if (source === null && files.length !== 1 && options.arch !== undefined) {
     throw new UsageError(
       '--arch requires a container image',
       'omit --arch, and write the architecture before each image file or URL, such as arm64=os.img',
     )
   }
-  const images = isGiven ? words.map((word, i) => parseImage(word, signatures[i] ?? null)) : []
+
+  const images = areUrls ? args.map((arg, i) => parseImage(arg, signatures[i] ?? null)) : []
   return { images, source, signature: signatures[0] ?? null, files }
 }
 
 export const ARCHITECTURE = /^([a-z0-9]{1,32})=/
 
 /** Whether an argument is a local path: either the file exists, or the argument looks like a path. */
-function isPath(word: string): boolean {
-  const path = word.replace(ARCHITECTURE, '')
+function isPath(arg: string): boolean {
+  const path = arg.replace(ARCHITECTURE, '')
   if (needsDaemon(path) || /^(https?|file|docker-archive|oci-archive):/.test(path)) return false
   return existsSync(path) || /^\.{0,2}\/|\.(img|tar|gz|tgz|zst|raucb)$/.test(path)
 }
 
 export async function filesToSend(
-  words: readonly string[],
+  args: readonly string[],
   signatures: readonly string[],
   { arch = [] }: StartOptions,
 ): Promise<FileToSend[]> {
-  const named = words.map((word) => ARCHITECTURE.exec(word)?.[1])
+  const namedArchitectures = args.map((arg) => ARCHITECTURE.exec(arg)?.[1])
   if (
-    words.length > 1 &&
-    (!words.every(isPath) || named.includes(undefined) || new Set(named).size < words.length)
+    args.length > 1 &&
+    (!args.every(isPath) ||
+      namedArchitectures.includes(undefined) ||
+      new Set(namedArchitectures).size < args.length)
   ) {
     throw new UsageError(
       'multiple images must be either all files or all URLs, with one image per architecture',
       'for example: amd64=shop-12.img arm64=shop-12-arm64.img',
     )
   }
+
   const files: FileToSend[] = []
-  for (const [i, word] of words.entries()) {
-    const file = await openImageFile(word.replace(ARCHITECTURE, ''))
+  for (const [i, arg] of args.entries()) {
+    const file = await openImageFile(arg.replace(ARCHITECTURE, ''))
     files.push({
       file,
-      architectures: named[i] === undefined ? arch : [named[i]],
+      architectures: namedArchitectures[i] === undefined ? arch : [namedArchitectures[i]],
       signature: signatures[i] ?? null,
     })
   }
@@ -86,38 +90,39 @@ export async function filesToSend(
  * Whether an OS image argument, such as `docker://NAME:TAG`, must be resolved by the daemon before a rollout can use
  * it.
  */
-const needsDaemon = (word: string): boolean =>
-  /^(?:docker|oci|ocifile|ocidir|dir|ref|bundle):/.test(word) ||
-  (word.startsWith('file:') && !word.includes('@sha256:'))
+const needsDaemon = (arg: string): boolean =>
+  /^(?:docker|oci|ocifile|ocidir|dir|ref|bundle):/.test(arg) ||
+  (arg.startsWith('file:') && !arg.includes('@sha256:'))
 
 /** Matches a k3s or k0s version, such as v1.33.10+k3s1. */
-const RELEASE = /^v?\d+\.\d+(\.\d+)?(\+k[03]s\S*)?$/
+const KUBERNETES_VERSION_PATTERN = /^v?\d+\.\d+(\.\d+)?(\+k[03]s\S*)?$/
 
-export function parseImage(word: string, signature: string | null): Image {
-  const image = imageOf(word, signature)
+export function parseImage(arg: string, signature: string | null): Image {
+  const image = imageOf(arg, signature)
   if (image !== null) return image
-  if (RELEASE.test(word)) {
+
+  if (KUBERNETES_VERSION_PATTERN.test(arg)) {
     throw new UsageError(
-      `${JSON.stringify(word)} is a version of Kubernetes, not an image of an operating system`,
+      `${JSON.stringify(arg)} is a version of Kubernetes, not an image of an operating system`,
       'use `muster k3s upgrade VERSION` or `muster k0s upgrade VERSION`',
     )
   }
-  if (needsDaemon(word)) {
+  if (needsDaemon(arg)) {
     throw new UsageError(
-      `${JSON.stringify(word)} must be the only image, because this kind of source cannot be combined with others`,
+      `${JSON.stringify(arg)} must be the only image, because this kind of source cannot be combined with others`,
       'remove the other images from the command; for a multi-architecture container image, select the architectures with --arch',
     )
   }
   throw new UsageError(
-    `${JSON.stringify(word)} is not an image`,
+    `${JSON.stringify(arg)} is not an image`,
     'specify the path of a file on this computer, or docker://REGISTRY/NAME:TAG for a container image. For a download, use [ARCH=]URL@sha256:DIGEST with the digest that `sha256sum IMAGE` prints. To pass a version or name to the OS’s own update tool, use ref:WORDS',
   )
 }
 
-export function readSignatures(signatures: readonly string[], words: readonly string[]): string[] {
-  if (signatures.length > 0 && signatures.length !== words.length) {
+export function readSignatures(signatures: readonly string[], args: readonly string[]): string[] {
+  if (signatures.length > 0 && signatures.length !== args.length) {
     throw new UsageError(
-      `the number of images (${words.length}) does not match the number of signatures (${signatures.length})`,
+      `the number of images (${args.length}) does not match the number of signatures (${signatures.length})`,
       'pass one signature for each image, in the same order as the images',
     )
   }
@@ -128,7 +133,7 @@ function readSignature(path: string): string {
   try {
     return readFileSync(path, 'utf8')
   } catch (error) {
-    const why = errorText(error)
-    throw new UsageError(`the signature cannot be read: ${why}`, 'check the path of the signature file')
+    const reason = errorText(error)
+    throw new UsageError(`the signature cannot be read: ${reason}`, 'check the path of the signature file')
   }
 }

@@ -36,40 +36,42 @@ export function addRunOutput(rollout: CliCommand, context: Context): void {
     )
     .argument('[machine...]', 'names or IDs (default: all)')
     .addHelpText('after', HELP)
-    .action((names: string[], options: JsonOption & SocketOption) => output(names, options, context))
+    .action((names: string[], options: JsonOption & SocketOption) => printRunOutput(names, options, context))
 }
 
-type Run = Omit<Extract<GuardedCommandOutput, { kind: 'run' }>, 'kind'> & { readonly lines: string[] }
+type CommandRun = Omit<Extract<GuardedCommandOutput, { kind: 'run' }>, 'kind'> & { readonly lines: string[] }
 type MachineOutput = { readonly name: string } & (
-  | Run
+  | CommandRun
   | { readonly error?: { message: string; hint: string } }
 )
 
-async function output(
+async function printRunOutput(
   names: readonly string[],
   options: JsonOption & SocketOption,
   context: Context,
 ): Promise<void> {
   const client = context.connect(options)
   const { nodes } = await client.status()
-  const members = nodes.filter(({ role }) => role !== 'pending').map(({ name }) => name)
+  const memberNames = nodes.filter(({ role }) => role !== 'pending').map(({ name }) => name)
+
   const machines: MachineOutput[] = []
-  for (const name of names.length > 0 ? names : members) {
-    const machine = await outputOf(name, client)
+  for (const name of names.length > 0 ? names : memberNames) {
+    const machine = await fetchOutput(name, client)
     machines.push(machine)
     if ('error' in machine) context.end(EXIT.failed)
-    if (!options.json) context.printData(linesOf(machine, context).join('\n'))
+    if (!options.json) context.printData(formatOutput(machine, context).join('\n'))
   }
+
   if (options.json) context.printJson({ machines })
 }
 
 /**
  * Matches the error codes for a failure to fetch one machine's output. Such a failure does not abort the whole command.
  */
-const OF_ONE_MACHINE = /^MUSTER_E_(SILENT|OLDER|BROKE_OFF|BUSY|PEER_CALLS|NOT_SERVER)$/
+const PER_MACHINE_ERROR_CODES = /^MUSTER_E_(SILENT|OLDER|BROKE_OFF|BUSY|PEER_CALLS|NOT_SERVER)$/
 
-async function outputOf(name: string, client: DaemonClient): Promise<MachineOutput> {
-  let run: Run | null = null
+async function fetchOutput(name: string, client: DaemonClient): Promise<MachineOutput> {
+  let run: CommandRun | null = null
   try {
     for await (const item of client.guardedCommandOutput({ node: name })) {
       if (item.kind === 'line') {
@@ -86,25 +88,26 @@ async function outputOf(name: string, client: DaemonClient): Promise<MachineOutp
     }
     return { name, ...run }
   } catch (error) {
-    if (!(error instanceof DaemonApiError && OF_ONE_MACHINE.test(error.code))) throw error
+    if (!(error instanceof DaemonApiError && PER_MACHINE_ERROR_CODES.test(error.code))) throw error
     return { name, error: { message: error.message, hint: error.hint } }
   }
 }
 
-function linesOf(machine: MachineOutput, { terminal }: Context): string[] {
-  const head = (text: string): string => `${terminal.strong(plain(machine.name))}: ${plain(text)}`
+function formatOutput(machine: MachineOutput, { terminal }: Context): string[] {
+  const heading = (text: string): string => `${terminal.strong(plain(machine.name))}: ${plain(text)}`
   if (!('lines' in machine)) {
-    return [head(machine.error ? `${machine.error.message}; ${machine.error.hint}` : 'has run no command')]
+    return [heading(machine.error ? `${machine.error.message}; ${machine.error.hint}` : 'has run no command')]
   }
+
   const { command, exitCode, ageMs, isCut, lines } = machine
-  const end = exitCode === null ? 'has not ended' : `exit code ${exitCode}`
+  const exitText = exitCode === null ? 'has not ended' : `exit code ${exitCode}`
   return [
-    head(`${command ?? 'a command'} (${end}, ${durationText(ageMs)} ago)`),
+    heading(`${command ?? 'a command'} (${exitText}, ${durationText(ageMs)} ago)`),
     ...(isCut ? ['  …'] : []),
-    ...lines.map((line) => `  ${shown(line)}`),
+    ...lines.map((line) => `  ${sanitizeOutputLine(line)}`),
   ]
 }
 
 /** Removes escape sequences from a line of command output, and any text that a carriage return overwrote. */
-const shown = (line: string): string =>
+const sanitizeOutputLine = (line: string): string =>
   (stripVTControlCharacters(line).replace(/\r+$/, '').split('\r').at(-1) ?? '').replace(/[^ \t]+/g, plain)

@@ -9,45 +9,48 @@ import { askDaemon } from '../framework/ask-daemon.ts'
 
 export type UploadAnswer = Awaited<ReturnType<DaemonClient['upload']>>
 
-type Member = Pick<DaemonClient, 'uploadPiece' | 'compareBlocks'>
+type UploadTarget = Pick<DaemonClient, 'uploadPiece' | 'compareBlocks'>
 
 export class PieceSender {
-  readonly #member: Member
+  readonly #member: UploadTarget
   readonly #sha256: string
-  #compares: boolean
+  #isDeltaUpload: boolean
   #sentBytes = 0
 
-  constructor(member: Member, { sha256, form }: Pick<UploadRequest, 'sha256' | 'form'>) {
+  constructor(member: UploadTarget, { sha256, form }: Pick<UploadRequest, 'sha256' | 'form'>) {
     this.#member = member
     this.#sha256 = sha256
-    this.#compares = form === 'file-system'
+    this.#isDeltaUpload = form === 'file-system'
   }
 
   /** The number of bytes sent in a delta upload, or null if this is a full upload. */
   get changedBytes(): number | null {
-    return this.#compares && this.#sentBytes > 0 ? this.#sentBytes : null
+    return this.#isDeltaUpload && this.#sentBytes > 0 ? this.#sentBytes : null
   }
 
-  async send(piece: Uint8Array, offset: number): Promise<UploadAnswer> {
-    const request = async (bytes: Uint8Array) => {
+  async send(chunk: Uint8Array, offset: number): Promise<UploadAnswer> {
+    const buildRequest = async (bytes: Uint8Array) => {
       const body = await promisify(zstdCompress)(bytes)
       this.#sentBytes += body.length
       return { sha256: this.#sha256, offset, body }
     }
 
-    if (this.#compares) {
-      const ids = await request(await idsOf(piece))
-      const reply = await askDaemon(() => this.#member.compareBlocks(ids))
+    if (this.#isDeltaUpload) {
+      const blockIdsRequest = await buildRequest(await idsOf(chunk))
+      const reply = await askDaemon(() => this.#member.compareBlocks(blockIdsRequest))
       if (reply.kind === 'cannot-tell') throw reply.error
+
       // An older daemon has no delta uploads. @until 15
-      const compared = reply.kind === 'too-old' ? null : reply.value
-      if (compared !== null && (!compared.ok || compared.bytes !== offset)) return compared
-      if (compared !== null && compared.lacks !== null) {
-        const lacking = lackingIn(piece, Buffer.from(compared.lacks, 'base64'))
-        return await this.#member.uploadPiece({ ...(await request(lacking)), only: 'lacking' })
+      const comparison = reply.kind === 'too-old' ? null : reply.value
+      if (comparison !== null && (!comparison.ok || comparison.bytes !== offset)) return comparison
+      if (comparison !== null && comparison.lacks !== null) {
+        const missingBlocks = lackingIn(chunk, Buffer.from(comparison.lacks, 'base64'))
+        return await this.#member.uploadPiece({ ...(await buildRequest(missingBlocks)), only: 'lacking' })
       }
-      this.#compares = false
+
+      this.#isDeltaUpload = false
     }
-    return await this.#member.uploadPiece(await request(piece))
+
+    return await this.#member.uploadPiece(await buildRequest(chunk))
   }
 }

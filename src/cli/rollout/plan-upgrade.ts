@@ -18,12 +18,13 @@ export interface PlannedUpgrade extends Omit<ImageArguments, 'images'> {
 }
 
 export async function planUpgrade(
-  words: readonly string[],
+  args: readonly string[],
   options: UpgradeOptions,
   context: Context,
 ): Promise<PlannedUpgrade> {
   const policy = policyOf(options)
-  const { images, source, signature, files } = await parseImageArguments(words, options)
+  const { images, source, signature, files } = await parseImageArguments(args, options)
+
   const status = await context.connect(options).status()
   const order = upgradeOrder(status, policy)
   const target = { version: options.named ?? source ?? files[0]?.file.name ?? null, images }
@@ -39,8 +40,9 @@ export async function withConfigs(planned: PlannedUpgrade, options: UpgradeOptio
       'pass the path of a disk image created by `muster image build`',
     )
   }
+
   const files = await Promise.all(
-    planned.files.map(async (one) => ({ ...one, file: await withConfig(one.file) })),
+    planned.files.map(async (fileToSend) => ({ ...fileToSend, file: await withConfig(fileToSend.file) })),
   )
   const config = await configChanges(
     files.map(({ file }) => file),

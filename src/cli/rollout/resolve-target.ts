@@ -45,44 +45,52 @@ export async function prepareTarget(
   context: Context,
 ): Promise<OsRelease> {
   const client = context.connect(options)
-  const made: OsRelease[] = []
-  for (const file of files) made.push(await uploadImage(file, client, options, context))
-  if (made[0] !== undefined) {
-    return { version: options.named ?? made[0].version, images: made.flatMap(({ images }) => images) }
+  const uploadedReleases: OsRelease[] = []
+  for (const file of files) uploadedReleases.push(await uploadImage(file, client, options, context))
+  if (uploadedReleases[0] !== undefined) {
+    return {
+      version: options.named ?? uploadedReleases[0].version,
+      images: uploadedReleases.flatMap(({ images }) => images),
+    }
   }
+
   if (source === null) return target
   if (!source.startsWith('ref:')) {
     context.printNote(`resolving ${source} and building the image, which can take several minutes`)
   }
-  const wanted = { source, architectures: options.arch ?? [], signature }
-  const answer = await requestImage(wanted, client, options, context)
+
+  const imageRequest = { source, architectures: options.arch ?? [], signature }
+  const answer = await requestImage(imageRequest, client, options, context)
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   return { version: options.named ?? answer.version, images: answer.images }
 }
 
 async function uploadImage(
-  { file, measured, ...wanted }: FileToSend,
+  { file, measured, ...imageRequest }: FileToSend,
   client: DaemonClient,
   options: StartOptions,
   context: Context,
 ): Promise<OsRelease> {
-  const traits = { isSigned: wanted.signature !== null, arch: wanted.architectures[0] ?? null }
-  const sent = await sendFile(file, traits, client, context, measured)
+  const traits = { isSigned: imageRequest.signature !== null, arch: imageRequest.architectures[0] ?? null }
+  const uploadReference = await sendFile(file, traits, client, context, measured)
+
   context.printNote(
     file.form === 'container' ? 'building the image, which can take several minutes' : 'checking the image',
   )
-  const answer = await requestImage({ ...wanted, source: sent }, client, options, context)
+  const answer = await requestImage({ ...imageRequest, source: uploadReference }, client, options, context)
   if (answer.ok) {
     return { version: answer.version ?? basename(file.name).slice(0, VERSION_MAX), images: answer.images }
   }
+
   // The daemon's error names its own copy of the uploaded image. Show the user's file name instead.
-  const copy = answer.uploadPath ?? uploadPathInOldMessage(answer.message)
-  const message = copy === undefined ? answer.message : answer.message.replaceAll(copy, () => file.name)
+  const daemonCopyPath = answer.uploadPath ?? uploadPathInOldMessage(answer.message)
+  const message =
+    daemonCopyPath === undefined ? answer.message : answer.message.replaceAll(daemonCopyPath, () => file.name)
   throw new CliError('MUSTER_E_REFUSED', message, answer.hint)
 }
 
 async function requestImage(
-  wanted: Parameters<DaemonClient['image']>[0],
+  imageRequest: Parameters<DaemonClient['image']>[0],
   client: DaemonClient,
   { retry }: StartOptions,
   context: Context,
@@ -90,11 +98,11 @@ async function requestImage(
   using stack = new DisposableStack()
   const { signal } = stack.adopt(new AbortController(), (polling) => polling.abort())
   // A failure to read the progress must not end the conversion.
-  printProgress(wanted.source, client, context, signal).catch(() => undefined)
+  printProgress(imageRequest.source, client, context, signal).catch(() => undefined)
 
-  const answer = await client.image(wanted)
+  const answer = await client.image(imageRequest)
   if (answer.ok || !answer.needsRetry) return answer
-  if (retry) return await client.image({ ...wanted, retry })
+  if (retry) return await client.image({ ...imageRequest, retry })
   throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint, { needsRetry: true })
 }
 

@@ -20,7 +20,7 @@ and all servers already run a newer minor version, because the old version may b
 restart, and the API is down for several minutes.
 `
 
-const steeringCommand = (
+const rolloutControlCommand = (
   to: Extract<Command, { verb: 'rollout' }>['to'],
   summary: string,
   description: string,
@@ -34,23 +34,23 @@ const steeringCommand = (
 })
 
 export const ROLLOUT_COMMANDS: Readonly<Record<string, CommandSpec>> = {
-  pause: steeringCommand(
+  pause: rolloutControlCommand(
     'pause',
     'pause the rollout after the current machine',
     'Pauses the rollout after the current machine.',
   ),
-  resume: steeringCommand(
+  resume: rolloutControlCommand(
     'resume',
     'resume a paused or halted rollout',
     'Resumes a rollout that was paused, or that halted after a failure.',
   ),
-  abort: steeringCommand(
+  abort: rolloutControlCommand(
     'abort',
     'abort the rollout of an image or command',
     'Aborts the rollout, so that no further machine installs the image or runs the command. A settings rollout cannot be aborted.',
   ),
   rollback: {
-    ...steeringCommand(
+    ...rolloutControlCommand(
       'rollback',
       'return all machines to the previous image or settings',
       'Returns all machines to the previous image or settings.',
@@ -76,6 +76,7 @@ export const ROLLOUT_COMMANDS: Readonly<Record<string, CommandSpec>> = {
           'specify only one of these options',
         )
       }
+
       return {
         verb: 'rollout',
         to: 'rollback',

@@ -15,37 +15,40 @@ import { durationText } from '../../host/api/status-text.ts'
 import { table } from '../terminal/table.ts'
 import { type Terminal, wrapped } from '../terminal/terminal.ts'
 
-type State = StatusRollout['nodes'][number]['state']
+type NodeState = StatusRollout['nodes'][number]['state']
 
 export function rolloutText(status: StatusDocument, terminal: Terminal): string {
-  const { rollout, act, problems } = status
+  const { rollout, act: lock, problems } = status
   if (rollout === null) return 'there has been no rollout yet'
-  const { done, all } = countDone(rollout)
-  const head = `${whatText(rollout)}: ${stateWords(rollout.state, terminal)}, ${done} of ${all} done`
-  const why = rollout.reason === null ? [] : wrapped('  ', rollout.reason, terminal.width)
+
+  const { done, all: total } = countDone(rollout)
+  const heading = `${describeRollout(rollout)}: ${formatRolloutState(rollout.state, terminal)}, ${done} of ${total} done`
+  const reasonLines = rollout.reason === null ? [] : wrapped('  ', rollout.reason, terminal.width)
   const [header = '', ...lines] = table(
     ['name', 'role', 'state', ''],
     rollout.nodes.map(({ name, role, state, detail }) => [
       name,
       role,
-      painted(state, terminal),
+      formatNodeState(state, terminal),
       detail ?? '',
     ]),
   )
-  const underWay =
-    act === null ? [] : [`under way  ${act.node}: ${lockWord(act.kind)}, for ${durationText(act.ageMs)}`]
+
+  const lockLines =
+    lock === null ? [] : [`under way  ${lock.node}: ${lockWord(lock.kind)}, for ${durationText(lock.ageMs)}`]
   const mixedImages = problems
     .filter(({ code }) => code === 'os.images-differ')
     .flatMap(({ message, hint }) => wrapped('note: ', `${message}. To fix this, ${hint}`, terminal.width))
   const hints = problems
-    .filter(({ code }) => HELD_UP.has(code))
+    .filter(({ code }) => BLOCKED_ROLLOUT_CODES.has(code))
     .flatMap(({ hint }) => wrapped('hint: ', hint, terminal.width))
+
   return [
-    head,
-    ...why,
+    heading,
+    ...reasonLines,
     terminal.faint(header),
     ...lines,
-    ...underWay,
+    ...lockLines,
     ...checkNotes(status, terminal),
     ...stoppedImageRollout(status, terminal),
     ...deferralNotes(status, terminal),
@@ -57,8 +60,8 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
 /** Says that a deferred rollout blocks nothing, and lists what else machines have to catch up on. */
 function deferralNotes({ rollout, otherRollouts = [] }: StatusDocument, { width }: Terminal): string[] {
   const notes = otherRollouts.map((other) => {
-    const left = other.nodes.filter(({ state }) => state !== 'done').map(({ name }) => name)
-    return `${whatText(other)}: ${other.state}, and still has to reach ${joinNames(left)}`
+    const remainingNames = other.nodes.filter(({ state }) => state !== 'done').map(({ name }) => name)
+    return `${describeRollout(other)}: ${other.state}, and still has to reach ${joinNames(remainingNames)}`
   })
   if (rollout?.isDeferred === true) notes.unshift('this rollout is deferred, so it blocks no other work')
   return notes.flatMap((note) => wrapped('note: ', note, width))
@@ -70,7 +73,7 @@ function stoppedImageRollout({ rollout, beside }: StatusDocument, terminal: Term
   if (beside?.state !== 'halted' && beside?.state !== 'paused') return []
   return wrapped(
     'note: ',
-    `${whatText(beside)} is ${beside.state}; \`muster rollout status --os\` shows it`,
+    `${describeRollout(beside)} is ${beside.state}; \`muster rollout status --os\` shows it`,
     terminal.width,
   )
 }
@@ -91,29 +94,30 @@ function checkNotes(status: StatusDocument, { width }: Terminal): string[] {
           width,
         ),
   )
-  const check = CHECKS.find((each) => each === checkInRolloutReason(rollout?.reason ?? null))
-  if (check === undefined || !hasKubernetes(status)) return notes
-  const command = `kubectl annotate --overwrite node --all ${SKIP_ANNOTATION}=${check}`
+
+  const failedCheck = CHECKS.find((candidate) => candidate === checkInRolloutReason(rollout?.reason ?? null))
+  if (failedCheck === undefined || !hasKubernetes(status)) return notes
+  const command = `kubectl annotate --overwrite node --all ${SKIP_ANNOTATION}=${failedCheck}`
   return [
     ...notes,
     ...wrapped('hint: ', `to accept the change anyway, run \`${command}\`, then resume`, width),
   ]
 }
 
-const HELD_UP: ReadonlySet<string> = new Set([
+const BLOCKED_ROLLOUT_CODES: ReadonlySet<string> = new Set([
   ...['os.halted', 'os.paused', 'rollout.halted', 'rollout.paused'],
   ...['errand.halted', 'errand.paused'],
 ])
 
-function whatText({ kind, number, target, command, isBack }: StatusRollout): string {
+function describeRollout({ kind, number, target, command, isBack }: StatusRollout): string {
   if (command !== undefined) return `on every machine, ${command}`
   // An OS image without a version is named `image DIGEST`. Strip that prefix to avoid printing "the image image
   // DIGEST".
-  const what = kind === 'os' && !isBack ? `the image ${target?.replace(/^image /, '')}` : target
-  return `rollout ${number} to ${target === null ? 'settings' : what}`
+  const targetText = kind === 'os' && !isBack ? `the image ${target?.replace(/^image /, '')}` : target
+  return `rollout ${number} to ${target === null ? 'settings' : targetText}`
 }
 
-function stateWords(state: StatusRollout['state'], terminal: Terminal): string {
+function formatRolloutState(state: StatusRollout['state'], terminal: Terminal): string {
   switch (state) {
     case 'done':
       return terminal.good(state)
@@ -127,7 +131,7 @@ function stateWords(state: StatusRollout['state'], terminal: Terminal): string {
   }
 }
 
-function painted(state: State, terminal: Terminal): string {
+function formatNodeState(state: NodeState, terminal: Terminal): string {
   switch (state) {
     case 'done':
       return terminal.good(state)

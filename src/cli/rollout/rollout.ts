@@ -75,7 +75,7 @@ export function addRollout(program: CliCommand, context: Context): CliCommand {
     .option('--watch', 'print every change until the rollout ends')
     .option('--os', OS_HELP)
     .addHelpText('after', STATUS_HELP)
-    .action((options: StatusOptions) => status(options, context))
+    .action((options: StatusOptions) => printRolloutStatus(options, context))
   for (const [name, spec] of Object.entries(ROLLOUT_COMMANDS)) addClusterCommand(rollout, name, spec, context)
   withYesOption(withCommandOptions(rollout.command('limit')))
     .summary('change the limits of the current rollout')
@@ -90,9 +90,9 @@ export function addRollout(program: CliCommand, context: Context): CliCommand {
     .option('--os', OS_HELP)
     .addHelpText('after', COMMAND_HELP)
     .action((options: LimitOptions) => {
-      const limits = limitsOf(options)
+      const limits = parseLimits(options)
       return confirmSendPrint(
-        { verb: 'rollout', to: 'limit', ...kindOf(options), limits },
+        { verb: 'rollout', to: 'limit', ...rolloutKindOption(options), limits },
         null,
         options,
         context,
@@ -102,28 +102,31 @@ export function addRollout(program: CliCommand, context: Context): CliCommand {
   return rollout
 }
 
-const kindOf = ({ os }: Pick<LimitOptions, 'os'>): { readonly kind?: 'os' } => (os ? { kind: 'os' } : {})
+const rolloutKindOption = ({ os }: Pick<LimitOptions, 'os'>): { readonly kind?: 'os' } =>
+  os ? { kind: 'os' } : {}
 
-function limitsOf(options: LimitOptions): z.infer<typeof limitsSchema> {
+function parseLimits(options: LimitOptions): z.infer<typeof limitsSchema> {
   const { maxUnavailable, healthDeadline, window, acceptDowntime } = options
-  const given = {
+  const providedLimits = {
     ...(maxUnavailable !== undefined && { maxUnavailable }),
     ...(healthDeadline !== undefined && { healthDeadlineMs: parseDuration(healthDeadline) }),
     ...(window !== undefined && { window: window === false ? null : window }),
     ...(acceptDowntime !== undefined && { acceptDowntime }),
   }
-  if (Object.keys(given).length === 0) {
+
+  if (Object.keys(providedLimits).length === 0) {
     throw new UsageError(
       'no rollout limit was given',
       'pass an option such as --no-window or --max-unavailable 3',
     )
   }
-  const limits = limitsSchema.safeParse(given)
+
+  const limits = limitsSchema.safeParse(providedLimits)
   if (limits.success) return limits.data
   throw outOfRange(limits.error)
 }
 
-async function status(options: StatusOptions, context: Context): Promise<void> {
+async function printRolloutStatus(options: StatusOptions, context: Context): Promise<void> {
   const { json, watch: isWatching, os = false } = options
   if (isWatching && json) {
     throw new UsageError(
@@ -131,16 +134,19 @@ async function status(options: StatusOptions, context: Context): Promise<void> {
       'to monitor from a script, run the command repeatedly with only --json',
     )
   }
+
   const client = context.connect(options)
-  if (isWatching) return throwUnlessDone(await watch(client, context, os ? OS_ROLLOUT : ROLLOUT), os)
+  if (isWatching)
+    return throwUnlessDone(await watch(client, context, os ? OS_ROLLOUT_VIEW : ROLLOUT_VIEW), os)
+
   const document = withOsRollout(await client.status(), os)
   if (json) return context.printJson({ apiVersion: 'muster/v1', rollout: document.rollout })
   context.print(rolloutText(plainly(document), context.terminal))
 }
 
-const ROLLOUT: WatchedPart = {
+const ROLLOUT_VIEW: WatchedPart = {
   text: (document, { terminal }) => rolloutText(document, terminal),
-  lasting: ({ rollout, act }) => ({ rollout, act: act?.attempt }),
+  lasting: ({ rollout, act: lock }) => ({ rollout, act: lock?.attempt }),
   isOver,
 }
 
@@ -149,14 +155,14 @@ const withOsRollout = (document: StatusDocument, isOs: boolean): StatusDocument 
     ? { ...document, rollout: document.beside }
     : document
 
-const OS_ROLLOUT: WatchedPart = {
-  text: (document, context) => ROLLOUT.text(withOsRollout(document, true), context),
-  lasting: (document) => ROLLOUT.lasting(withOsRollout(document, true)),
+const OS_ROLLOUT_VIEW: WatchedPart = {
+  text: (document, context) => ROLLOUT_VIEW.text(withOsRollout(document, true), context),
+  lasting: (document) => ROLLOUT_VIEW.lasting(withOsRollout(document, true)),
   isOver: (document) => isOver(withOsRollout(document, true)),
 }
 
 /** Whether watching should stop, because the rollout has ended or needs an operator. */
-function isOver({ rollout, act, turns, nodes }: StatusDocument): boolean {
+function isOver({ rollout, act: lock, turns, nodes }: StatusDocument): boolean {
   switch (rollout?.state) {
     case 'running':
     case 'paused':
@@ -164,12 +170,12 @@ function isOver({ rollout, act, turns, nodes }: StatusDocument): boolean {
     case 'aborted': {
       // Aborting a rollout does not interrupt the machines that are already upgrading. Keep watching until each of them
       // has finished or has been unreachable for a long time.
-      const holders = [act, ...turns].map((one) => one?.node)
+      const lockHolders = [lock, ...turns].map((heldLock) => heldLock?.node)
 
       const isLost = (lastSeenMs: number | null): boolean =>
         lastSeenMs === null || lastSeenMs > OS_ROLLOUT_STEP_MS
 
-      return nodes.every(({ name, lastSeenMs }) => !holders.includes(name) || isLost(lastSeenMs))
+      return nodes.every(({ name, lastSeenMs }) => !lockHolders.includes(name) || isLost(lastSeenMs))
     }
     // A halted rollout waits for an operator and makes no progress on its own, so stop watching immediately.
     case 'halted':
@@ -179,9 +185,10 @@ function isOver({ rollout, act, turns, nodes }: StatusDocument): boolean {
   }
 }
 
-function throwUnlessDone(last: StatusDocument | null, isOs: boolean): void {
-  const { rollout } = last === null ? { rollout: null } : withOsRollout(last, isOs)
+function throwUnlessDone(lastStatus: StatusDocument | null, isOs: boolean): void {
+  const { rollout } = lastStatus === null ? { rollout: null } : withOsRollout(lastStatus, isOs)
   if (rollout?.state !== 'halted' && rollout?.state !== 'aborted') return
+
   if (rollout.state === 'aborted' && rollout.command !== undefined) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
@@ -193,17 +200,18 @@ function throwUnlessDone(last: StatusDocument | null, isOs: boolean): void {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       'the rollout is halted, and has not finished',
-      last?.problems.find(({ code }) => code === 'rollout.halted')?.hint ??
+      lastStatus?.problems.find(({ code }) => code === 'rollout.halted')?.hint ??
         'to continue, fix the cause and run `muster rollout resume`',
     )
   }
-  const isAmbiguous = rollout.command === undefined && last?.otherRollouts !== undefined
-  const flag = isOs || isAmbiguous ? ' --os' : ''
-  const back = rollout.isBack ? 'upgrade' : `rollout rollback${flag}`
-  const end = rollout.command === undefined ? back : 'rollout abort'
+
+  const isAmbiguous = rollout.command === undefined && lastStatus?.otherRollouts !== undefined
+  const osFlag = isOs || isAmbiguous ? ' --os' : ''
+  const rollbackCommand = rollout.isBack ? 'upgrade' : `rollout rollback${osFlag}`
+  const giveUpCommand = rollout.command === undefined ? rollbackCommand : 'rollout abort'
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `the rollout is ${rollout.state}, and has not finished`,
-    `to continue, fix the cause and run \`muster rollout resume${flag}\`. Otherwise, run \`muster ${end}\``,
+    `to continue, fix the cause and run \`muster rollout resume${osFlag}\`. Otherwise, run \`muster ${giveUpCommand}\``,
   )
 }

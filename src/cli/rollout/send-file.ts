@@ -16,8 +16,8 @@ import { plain } from '../terminal/plain.ts'
 import { PieceSender, type UploadAnswer } from './piece-sender.ts'
 
 /** How long to retry an interrupted upload. This is longer than a router or member takes to restart. */
-const RETRY_FOR_MS = 5 * 60_000
-const RETRY_MS = 2_000
+const RETRY_TIMEOUT_MS = 5 * 60_000
+const RETRY_INTERVAL_MS = 2_000
 
 /**
  * Uploads the file, and returns the `upload:` reference under which the member stores it.
@@ -35,6 +35,7 @@ export async function sendFile(
       ? `reading the system in ${file.name}; its token ${'config' in file ? 'stays' : 'and its cloud-config stay'} here`
       : `reading ${file.name}`,
   )
+
   const { sha256, size } = measured ?? (await measure(file))
   if (file.form === 'file-system') {
     // This check only saves the upload. Without an answer, the daemon checks the size afterwards.
@@ -44,22 +45,29 @@ export async function sendFile(
     }
   }
 
-  const wanted = { sha256, size, form: file.form, isSigned }
-  let bytes = arrived(await client.upload(wanted), file)
-  if (bytes === wanted.size) context.printNote('skipping the upload: the cluster has this file already')
-  else if (bytes > 0) context.printNote(`${inMebibytes(bytes)} were already uploaded; sending the rest`)
-  using progress = progressOf(wanted.size, context)
-  const sender = new PieceSender(client, wanted)
-  while (bytes < wanted.size) {
-    progress.show(bytes, sender.changedBytes)
-    let offset = bytes
-    for await (const piece of piecesOf(file.read(), UPLOAD_PIECE_BYTES, bytes)) {
-      bytes = arrived(await withRetries(() => sender.send(piece, offset), progress.printNote, context), file)
-      progress.show(bytes, sender.changedBytes)
-      offset += piece.length
-      if (bytes !== offset) break
+  const upload = { sha256, size, form: file.form, isSigned }
+  let uploadedBytes = acknowledgedBytes(await client.upload(upload), file)
+  if (uploadedBytes === upload.size)
+    context.printNote('skipping the upload: the cluster has this file already')
+  else if (uploadedBytes > 0)
+    context.printNote(`${inMebibytes(uploadedBytes)} were already uploaded; sending the rest`)
+
+  using progress = createProgressReporter(upload.size, context)
+  const sender = new PieceSender(client, upload)
+  while (uploadedBytes < upload.size) {
+    progress.show(uploadedBytes, sender.changedBytes)
+    let offset = uploadedBytes
+    for await (const chunk of piecesOf(file.read(), UPLOAD_PIECE_BYTES, uploadedBytes)) {
+      uploadedBytes = acknowledgedBytes(
+        await withRetries(() => sender.send(chunk, offset), progress.printNote, context),
+        file,
+      )
+      progress.show(uploadedBytes, sender.changedBytes)
+      offset += chunk.length
+      if (uploadedBytes !== offset) break
     }
-    if (bytes === offset && bytes < wanted.size) {
+
+    if (uploadedBytes === offset && uploadedBytes < upload.size) {
       throw new CliError(
         'MUSTER_E_REFUSED',
         `${file.name} changed while it was being uploaded`,
@@ -67,37 +75,40 @@ export async function sendFile(
       )
     }
   }
-  return `upload:${wanted.sha256}`
+  return `upload:${upload.sha256}`
 }
 
-function arrived(answer: UploadAnswer, file: ImageFile): number {
+function acknowledgedBytes(answer: UploadAnswer, file: ImageFile): number {
   const { name, isInDisk } = file
   if (answer.ok) return answer.bytes
+
   const isUnsigned =
     answer.code === undefined ? isOldSignatureHint(answer.hint) : answer.code === 'MUSTER_E_SLOT_SIGNATURE'
-  const isToSign = isInDisk && isUnsigned
-  const before = isToSign
+  const needsExtraction = isInDisk && isUnsigned
+  const extractHint = needsExtraction
     ? `extract the OS image with \`muster image extract ${shellWord(name)} FILE${'config' in file ? ' --with-config' : ''}\`, then `
     : ''
-  throw new CliError('MUSTER_E_REFUSED', `${name}: ${answer.message}`, `${before}${answer.hint}`)
+  throw new CliError('MUSTER_E_REFUSED', `${name}: ${answer.message}`, `${extractHint}${answer.hint}`)
 }
 
 async function withRetries<T>(
-  ask: () => Promise<T>,
+  request: () => Promise<T>,
   printNote: Context['printNote'],
   { io }: Context,
 ): Promise<T> {
-  let over: AbortSignal | null = null
+  let retryDeadline: AbortSignal | null = null
   let failure: unknown
-  for await (const reply of pollDaemon(ask, { intervalMs: RETRY_MS })) {
+  for await (const reply of pollDaemon(request, { intervalMs: RETRY_INTERVAL_MS })) {
     if (reply.kind === 'answered') return reply.value
     if (reply.kind === 'too-old') throw tooOldError('accept uploads')
     if (!isDaemonAway(reply.error)) throw reply.error
+
     failure = reply.error
-    if (over === null) printNote(`${errorText(failure)}; trying again`)
-    over ??= io.timeout(RETRY_FOR_MS)
-    if (over.aborted) break
+    if (retryDeadline === null) printNote(`${errorText(failure)}; trying again`)
+    retryDeadline ??= io.timeout(RETRY_TIMEOUT_MS)
+    if (retryDeadline.aborted) break
   }
+
   throw new DaemonApiError(
     'MUSTER_E_NOT_REACHED',
     `the upload was interrupted: ${errorText(failure)}`,
@@ -107,7 +118,7 @@ async function withRetries<T>(
 }
 
 /** Reports upload progress: as one updating line on a terminal, and otherwise as a line for every 10 %. */
-function progressOf(size: number, { io: { stderr }, printNote }: Context) {
+function createProgressReporter(size: number, { io: { stderr }, printNote }: Context) {
   let tenths = -1
   let isLineOpen = false
 
@@ -118,15 +129,18 @@ function progressOf(size: number, { io: { stderr }, printNote }: Context) {
 
   return {
     show(bytes: number, changedBytes: number | null): void {
-      const done = `${inMebibytes(bytes)} of ${inMebibytes(size)} (${Math.floor((100 * bytes) / size)} %)`
+      const progressText = `${inMebibytes(bytes)} of ${inMebibytes(size)} (${Math.floor((100 * bytes) / size)} %)`
       const line = plain(
-        changedBytes === null ? `sent ${done}` : `sent ${inMebibytes(changedBytes)} of changes for ${done}`,
+        changedBytes === null
+          ? `sent ${progressText}`
+          : `sent ${inMebibytes(changedBytes)} of changes for ${progressText}`,
       )
-      const before = tenths
+
+      const previousTenths = tenths
       tenths = Math.floor((10 * bytes) / size)
       isLineOpen = stderr.isTTY === true
       if (isLineOpen) stderr.write(`\r${line}\x1b[K`)
-      else if (tenths !== before) printNote(line)
+      else if (tenths !== previousTenths) printNote(line)
     },
     printNote(text: string): void {
       endLine()

@@ -24,9 +24,10 @@ export async function settingsToRollBack(
   flags: ReadonlySet<string>,
 ): Promise<SettingsRollback | null> {
   if (flags.has('os')) return null
-  if (!flags.has('settings') && !(await concernsSettings(client))) return null
-  const { settings: current, before } = await client.settings()
-  if (before != null) return { current, wanted: { ...current, k3s: before } }
+  if (!flags.has('settings') && !(await isSettingsRolloutLatest(client))) return null
+
+  const { settings: current, before: previousSettings } = await client.settings()
+  if (previousSettings != null) return { current, wanted: { ...current, k3s: previousSettings } }
   throw new CliError(
     'MUSTER_E_REFUSED',
     'cannot roll back: this machine does not know the former settings',
@@ -35,15 +36,16 @@ export async function settingsToRollBack(
 }
 
 /** The history entries that show which kind of rollout came last. `upgrade` is a server's step in a settings rollout. */
-const ROLLOUT_CAUSES: readonly string[] = ['upgrade', 'upgrade-begun', 'rollback-begun']
+const ROLLOUT_CHANGE_KINDS: readonly string[] = ['upgrade', 'upgrade-begun', 'rollback-begun']
 
-async function concernsSettings(client: DaemonClient): Promise<boolean> {
+async function isSettingsRolloutLatest(client: DaemonClient): Promise<boolean> {
   const status = await client.status()
   if (settingsRolloutOf(status)?.isDeferred !== true) return status.rollout?.kind === 'distribution'
   if (osRolloutOf(status) === null) return true
+
   // A deferred rollout stays unfinished during later upgrades, so only the history tells whether it is the latest.
-  const latest = (await client.history()).findLast(({ cause }) => ROLLOUT_CAUSES.includes(cause))
-  if (latest?.cause === 'upgrade') return true
+  const latestEntry = (await client.history()).findLast(({ cause }) => ROLLOUT_CHANGE_KINDS.includes(cause))
+  if (latestEntry?.cause === 'upgrade') return true
   throw new UsageError(
     'both the settings and the operating system could be rolled back',
     'add --settings or --os',
@@ -56,15 +58,17 @@ export async function rollBackSettings(
   options: ChangeOptions,
   context: Context,
 ): Promise<boolean> {
-  const back = await settingsToRollBack(context.connect(options), flags)
-  if (back === null) return false
-  const other = ['restore-snapshot', 'keep-datastore'].find((flag) => flags.has(flag))
-  if (other !== undefined) {
+  const rollback = await settingsToRollBack(context.connect(options), flags)
+  if (rollback === null) return false
+
+  const osOnlyFlag = ['restore-snapshot', 'keep-datastore'].find((flag) => flags.has(flag))
+  if (osOnlyFlag !== undefined) {
     throw new UsageError(
-      `--${other} applies only to operating system rollouts, but the last rollout changed settings`,
+      `--${osOnlyFlag} applies only to operating system rollouts, but the last rollout changed settings`,
       'remove that option, or select the operating system rollout with --os',
     )
   }
-  await changeSettings(back.current, back.wanted, { ...options, ...ROLLBACK }, context)
+
+  await changeSettings(rollback.current, rollback.wanted, { ...options, ...ROLLBACK }, context)
   return true
 }

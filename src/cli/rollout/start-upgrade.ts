@@ -26,9 +26,10 @@ export async function startUpgrade(
 ): Promise<UpgradeResult> {
   const { target, policy, latest } = planned
   const basis = { osRollout: latest?.number ?? 0 }
+
   try {
     return (
-      (await checkRepeat(planned, options, context)) ?? {
+      (await checkRepeatedUpgrade(planned, options, context)) ?? {
         message: await confirmAndSend(
           { verb: 'upgrade', target, policy },
           question,
@@ -40,14 +41,14 @@ export async function startUpgrade(
     )
   } catch (error) {
     // Somebody else may have just started the same upgrade.
-    const repeat = isOutdated(error) ? await checkRepeat(planned, options, context) : null
-    if (repeat === null) throw error
-    return repeat
+    const repeatResult = isOutdated(error) ? await checkRepeatedUpgrade(planned, options, context) : null
+    if (repeatResult === null) throw error
+    return repeatResult
   }
 }
 
 /** Returns a result if this upgrade is already under way or done, and throws if its image has failed before. */
-async function checkRepeat(
+async function checkRepeatedUpgrade(
   planned: PlannedUpgrade,
   options: StartOptions,
   context: Context,
@@ -55,15 +56,17 @@ async function checkRepeat(
   if (runsImage(await context.connect(options).status(), planned.target)) {
     return { message: 'the machines run this image already: nothing to change', changed: false }
   }
-  const past = await askDaemon(() => context.connect(options).pastUpgrades())
-  if (past.kind === 'cannot-tell') throw past.error
-  if (past.kind === 'too-old') {
+
+  const historyReply = await askDaemon(() => context.connect(options).pastUpgrades())
+  if (historyReply.kind === 'cannot-tell') throw historyReply.error
+  if (historyReply.kind === 'too-old') {
     if (planned.latest !== null) {
       context.printNote('The daemon is too old to tell whether this image has failed before.')
     }
     return null
   }
-  const answer = answerToRepeat(past.value, planned, options.retry === true)
+
+  const answer = answerToRepeat(historyReply.value, planned, options.retry === true)
   const { order, target } = planned
   if (answer?.ok === false) throw refusedError(answer, { order, target, needsRetry: answer.needsRetry })
   return answer && { message: answer.message, changed: false }
@@ -83,17 +86,19 @@ export async function dryRun(
 ): Promise<UpgradeResult> {
   const { order, target, policy, latest } = planned
   const isResolved = target.images.length > 0
-  const underWay = isResolved ? await checkRepeat(planned, options, context) : null
-  if (underWay !== null) return underWay
-  const asked = {
+  const repeatResult = isResolved ? await checkRepeatedUpgrade(planned, options, context) : null
+  if (repeatResult !== null) return repeatResult
+
+  const dryRunCommand = {
     verb: 'upgrade',
     target: isResolved ? target : PLACEHOLDER_IMAGE,
     policy,
     dryRun: true,
   } as const
-  const answer = await sendCommand(asked, options, context)
+  const answer = await sendCommand(dryRunCommand, options, context)
   if (answer.ok) return { message: answer.message, changed: true }
-  // Only the image's digest tells whether the rollout in the way is this same upgrade.
+
+  // Only the image's digest tells whether the blocking rollout is this same upgrade.
   if (!isResolved && answer.later && latest?.nodes.some(({ state }) => state === 'changing')) {
     return { message: `the rollout of ${latest.target} is under way`, changed: false }
   }

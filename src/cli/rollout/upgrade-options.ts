@@ -53,7 +53,7 @@ export function policyOf(options: UpgradeOptions): RolloutPolicy {
   throw outOfRange(policy.error)
 }
 
-const FLAGS: Readonly<Record<string, string>> = {
+const FLAG_BY_POLICY_KEY: Readonly<Record<string, string>> = {
   canary: '--canary',
   maxUnavailable: '--max-unavailable',
   healthDeadlineMs: '--health-deadline',
@@ -63,7 +63,7 @@ const FLAGS: Readonly<Record<string, string>> = {
 export function outOfRange({ issues: [issue] }: ZodError): UsageError {
   const key = String(issue?.path[0])
   return new UsageError(
-    `invalid value for ${FLAGS[key] ?? key}: ${issue?.message ?? 'out of range'}`,
+    `invalid value for ${FLAG_BY_POLICY_KEY[key] ?? key}: ${issue?.message ?? 'out of range'}`,
     '--canary takes 0 to 64, --max-unavailable 1 to 64, --health-deadline 30s to 24h, and --window a range such as 22:30-05:00',
   )
 }

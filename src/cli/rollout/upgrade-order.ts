@@ -24,10 +24,11 @@ export function upgradeOrder({ nodes, cluster }: StatusDocument, { canary }: Rol
   const servers = members
     .filter(({ role }) => role === 'server')
     .sort((a, b) => Number(a.id === cluster.leader) - Number(b.id === cluster.leader))
-  const first = [...agents, ...servers].slice(0, canary)
-  const rest = [...servers, ...agents].filter((member) => !first.includes(member))
 
-  const step =
+  const canaries = [...agents, ...servers].slice(0, canary)
+  const otherMembers = [...servers, ...agents].filter((member) => !canaries.includes(member))
+
+  const toStep =
     (isCanary: boolean) =>
     ({ name, role, runs }: Omit<UpgradeStep, 'canary'>): UpgradeStep => ({
       name,
@@ -36,7 +37,7 @@ export function upgradeOrder({ nodes, cluster }: StatusDocument, { canary }: Rol
       canary: isCanary,
     })
 
-  return [...first.map(step(true)), ...rest.map(step(false))]
+  return [...canaries.map(toStep(true)), ...otherMembers.map(toStep(false))]
 }
 
 export function upgradeOrderLines({
@@ -47,14 +48,19 @@ export function upgradeOrderLines({
   readonly target: OsRelease
 }): string[] {
   const { version, images } = target
-  const what = version ?? images[0]?.digest.slice(0, 12) ?? ''
+  const targetName = version ?? images[0]?.digest.slice(0, 12) ?? ''
 
-  const lineOf = ({ name, role, runs }: UpgradeStep): string =>
-    `  ${plain(`${name} (${role}): ${runs ?? 'unknown'} → ${what}`)}`
+  const formatStep = ({ name, role, runs }: UpgradeStep): string =>
+    `  ${plain(`${name} (${role}): ${runs ?? 'unknown'} → ${targetName}`)}`
 
-  const canaries = order.filter(({ canary }) => canary).map(lineOf)
-  const others = order.filter(({ canary }) => !canary).map(lineOf)
-  const head = `${plain(what)} goes to every machine that boots from images, in this order:`
-  if (canaries.length === 0 || others.length === 0) return [head, ...canaries, ...others]
-  return [head, ...canaries, 'then the rollout waits for `muster rollout resume`, and continues:', ...others]
+  const canaryLines = order.filter(({ canary }) => canary).map(formatStep)
+  const otherLines = order.filter(({ canary }) => !canary).map(formatStep)
+  const heading = `${plain(targetName)} goes to every machine that boots from images, in this order:`
+  if (canaryLines.length === 0 || otherLines.length === 0) return [heading, ...canaryLines, ...otherLines]
+  return [
+    heading,
+    ...canaryLines,
+    'then the rollout waits for `muster rollout resume`, and continues:',
+    ...otherLines,
+  ]
 }

@@ -22,7 +22,7 @@ import {
 import { upgradeOrderLines } from './upgrade-order.ts'
 import { type WaitOptions, withWaitOptions } from './wait.ts'
 
-interface Options extends UpgradeOptions, WaitOptions {
+interface UpgradeCommandOptions extends UpgradeOptions, WaitOptions {
   readonly dryRun?: true
 }
 
@@ -108,27 +108,34 @@ export function addUpgrade(program: CliCommand, context: Context): void {
       'check the image, and show the upgrade order and any blockers, without starting the rollout',
     )
     .addHelpText('after', HELP)
-    .action((images: string[], options: Options) => upgrade(images, options, context))
+    .action((images: string[], options: UpgradeCommandOptions) => upgrade(images, options, context))
 }
 
-async function upgrade(words: readonly string[], options: Options, context: Context): Promise<void> {
-  const { planned, config } = await withConfigs(await planUpgrade(words, options, context), options, context)
+async function upgrade(
+  args: readonly string[],
+  options: UpgradeCommandOptions,
+  context: Context,
+): Promise<void> {
+  const { planned, config } = await withConfigs(await planUpgrade(args, options, context), options, context)
   const { order } = planned
   if (options.dryRun !== true && options.yes !== true) requireTerminalOrYes(context.io)
+
   // Validate the upgrade before uploading or converting the image, which can take minutes.
   if (planned.target.images.length === 0) await dryRun(planned, options, context)
   const target = await resolveTarget(planned, options, context)
-  const lines = upgradeOrderLines({ order, target })
+  const orderLines = upgradeOrderLines({ order, target })
+
   if (options.dryRun !== true) {
-    const started = await startUpgrade({ ...planned, target }, lines.join('\n'), options, context)
-    const { changed } = started
+    const result = await startUpgrade({ ...planned, target }, orderLines.join('\n'), options, context)
+    const { changed } = result
     if (options.wait) await untilUpgraded({ ...planned, target }, changed, options, context)
-    const message = options.wait ? `the machines run ${target.version ?? 'this image'}` : started.message
+    const message = options.wait ? `the machines run ${target.version ?? 'this image'}` : result.message
     return options.json === true
       ? context.printJson({ ok: true, message, changed })
       : context.print(plain(message))
   }
+
   const { message, changed } = await dryRun({ ...planned, target }, options, context)
   if (options.json === true) context.printJson({ order, target, message, changed, config })
-  else context.print([...(changed ? lines : []), plain(message)].join('\n'))
+  else context.print([...(changed ? orderLines : []), plain(message)].join('\n'))
 }

@@ -18,7 +18,7 @@ export interface WaitOptions extends SocketOption {
 
 export const ROLLOUT_TIMEOUT_MS = 30 * 60_000
 /** Long enough for an election, or for one request to time out on a server that went down. */
-const QUIET_GAP_MS = 15_000
+const LEADERLESS_GRACE_MS = 15_000
 
 export const withWaitOptions = (command: Command): Command =>
   command
@@ -37,39 +37,42 @@ export async function untilDone(
 ): Promise<StatusDocument> {
   const { timeout = ROLLOUT_TIMEOUT_MS, signal } = options
   const client = context.connect(options)
-  const seen = new Set<string>()
-  let shown: RolloutOutcome | null = null
-  let progressAt = performance.now()
+  const seenTexts = new Set<string>()
+  let lastPrinted: RolloutOutcome | null = null
+  let lastProgressAt = performance.now()
   let leaderSeenAt = performance.now()
+
   for await (const reply of pollDaemon(() => client.status(), { intervalMs: 1_000, until: signal })) {
     const now = performance.now()
     if (reply.kind === 'too-old') throw tooOldError('report its status')
-    if (reply.kind === 'cannot-tell' && now - progressAt > timeout) throw reply.error
+    if (reply.kind === 'cannot-tell' && now - lastProgressAt > timeout) throw reply.error
+
     const outcome: RolloutOutcome =
       reply.kind === 'answered' ? outcomeOf(reply.value) : { state: 'running', text: reply.error.message }
     const { state, text } = outcome
     if (reply.kind === 'answered' && state === 'done') return reply.value
-    if (state === 'stopped') throw notDone(text)
+    if (state === 'stopped') throw notDoneError(text)
 
-    if (!seen.has(text) || state === 'scheduled') progressAt = now
-    seen.add(text)
-    if (now - progressAt > timeout) throw notDone(`no progress for ${durationText(timeout)}: ${text}`)
+    if (!seenTexts.has(text) || state === 'scheduled') lastProgressAt = now
+    seenTexts.add(text)
+    if (now - lastProgressAt > timeout)
+      throw notDoneError(`no progress for ${durationText(timeout)}: ${text}`)
 
     // Every rollout transfers the leadership and interrupts connections, so a short gap is not reported.
     const hasLeader = reply.kind === 'answered' && reply.value.cluster.leader !== null
     if (hasLeader) leaderSeenAt = now
-    else if (now - leaderSeenAt < QUIET_GAP_MS) continue
-    if (isNews(outcome, shown)) context.printNote(`waiting: ${text}`)
-    shown = outcome
+    else if (now - leaderSeenAt < LEADERLESS_GRACE_MS) continue
+    if (isWorthPrinting(outcome, lastPrinted)) context.printNote(`waiting: ${text}`)
+    lastPrinted = outcome
   }
   throw signal?.reason
 }
 
-/** The text of a scheduled rollout has the machine's local time, which is not news every minute. */
-const isNews = ({ state, text }: RolloutOutcome, shown: RolloutOutcome | null): boolean =>
-  state === 'scheduled' ? shown?.state !== 'scheduled' : text !== shown?.text
+/** The text of a scheduled rollout contains the machine's local time, so a change of that text is not printed. */
+const isWorthPrinting = ({ state, text }: RolloutOutcome, lastPrinted: RolloutOutcome | null): boolean =>
+  state === 'scheduled' ? lastPrinted?.state !== 'scheduled' : text !== lastPrinted?.text
 
-const notDone = (message: string): CliError =>
+const notDoneError = (message: string): CliError =>
   new CliError(
     'MUSTER_E_NOT_REACHED',
     message,

@@ -23,32 +23,37 @@ export interface ScreenFacts {
 }
 
 /** The smallest console is 80x25. The last column stays empty, because a full line would wrap. */
-const WIDTH = 79
+const CONSOLE_WIDTH = 79
 /** The number of rows for the status. The remaining rows are for the login prompt. */
-const ROWS = 22
+const STATUS_ROWS = 22
 const LINKS_MAX = 4
 /** The maximum number of lines for a message, and separately for its hint. */
-const LINES_MAX = 6
+const MESSAGE_LINES_MAX = 6
 /** The interface types to show, which are those that a cloud-config can configure. */
-const KINDS = [null, 'bond', 'vlan', 'bridge']
-const OF_KUBERNETES = /^(cni|kube|docker)/
+const DISPLAYED_LINK_KINDS = [null, 'bond', 'vlan', 'bridge']
+const KUBERNETES_INTERFACE_PATTERN = /^(cni|kube|docker)/
 
 /** Renders the text in the format of /etc/issue. Backslashes are escaped, because agetty interprets them. */
-export function screenText(given: ScreenFacts, now: Date): string {
-  const facts = mapTexts(given, (text) => forConsole(redactOwnSentence(plain(text))))
-  const terminal = terminalOf({ isTTY: true, columns: WIDTH, write: () => undefined }, {})
-  const { name, links, muster, cloudConfig } = facts
+export function screenText(rawInfo: ScreenFacts, now: Date): string {
+  const info = mapTexts(rawInfo, (text) => forConsole(redactOwnSentence(plain(text))))
+  const terminal = terminalOf({ isTTY: true, columns: CONSOLE_WIDTH, write: () => undefined }, {})
+  const { name, links, muster, cloudConfig } = info
+
   const blocks = [
     [`${terminal.strong(name)}   ${timeText(now).replace(/:\d\dZ$/, ' UTC')}`, ...linkLines(links, terminal)],
     musterLines(muster, now, terminal),
-    cloudConfig === null ? [] : explained(terminal.warn('cloud-config:'), cloudConfig),
+    cloudConfig === null ? [] : explanationLines(terminal.warn('cloud-config:'), cloudConfig),
   ]
-  const all = blocks
+
+  const spacedLines = blocks
     .filter((lines) => lines.length > 0)
     .flatMap((lines) => ['', ...lines])
     .slice(1)
-  const lines = all.length <= ROWS ? all : all.filter((line) => line !== '').slice(0, ROWS)
-  const text = lines.map((line) => truncated(line, WIDTH)).join('\n')
+  const lines =
+    spacedLines.length <= STATUS_ROWS
+      ? spacedLines
+      : spacedLines.filter((line) => line !== '').slice(0, STATUS_ROWS)
+  const text = lines.map((line) => truncated(line, CONSOLE_WIDTH)).join('\n')
   return `${text.replaceAll('…', '~').replaceAll('\\', '\\\\')}\n\n`
 }
 
@@ -57,13 +62,16 @@ const forConsole = (text: string): string =>
   text.replace(/[‘’]/g, "'").replace(/[“”]/g, '"').replaceAll('…', '...')
 
 function linkLines(links: readonly Link[], { warn }: Terminal): string[] {
-  const shown = links
-    .filter(({ kind, name }) => KINDS.includes(kind) && !OF_KUBERNETES.test(name))
+  const displayedLinks = links
+    .filter(
+      ({ kind, name }) => DISPLAYED_LINK_KINDS.includes(kind) && !KUBERNETES_INTERFACE_PATTERN.test(name),
+    )
     .toSorted((a, b) => Number(b.ips.length > 0) - Number(a.ips.length > 0))
     .slice(0, LINKS_MAX)
-  if (shown.length === 0) return [warn('No network interface was found. A driver may be missing.')]
-  const width = Math.max(...shown.map(({ name }) => name.length))
-  return shown.map(({ name, address, isConnected, ips }) => {
+  if (displayedLinks.length === 0) return [warn('No network interface was found. A driver may be missing.')]
+
+  const width = Math.max(...displayedLinks.map(({ name }) => name.length))
+  return displayedLinks.map(({ name, address, isConnected, ips }) => {
     const isLinkLocal = ips.length > 0 && ips.every((ip) => ip.startsWith('169.254.'))
     const note = !isConnected ? warn('not connected') : isLinkLocal ? warn('(no answer from DHCP)') : []
     return `${name.padEnd(width)}  ${address}  ${[ips, note].flat().join(' ')}`.trimEnd()
@@ -74,30 +82,40 @@ function musterLines(muster: ScreenFacts['muster'], now: Date, terminal: Termina
   if (muster.kind === 'starting') return ['muster is starting']
   if (muster.kind !== 'running') {
     const label = muster.kind === 'away' ? 'muster is not running:' : 'muster does not answer:'
-    return explained(terminal.bad(label), muster.why)
+    return explanationLines(terminal.bad(label), muster.why)
   }
+
   const { status } = muster
-  const [worst, ...others] = status.problems.toSorted(bySeverity)
+  const [worstProblem, ...otherProblems] = status.problems.toSorted(bySeverity)
   const [waiting] = status.waitingFor
-  const more = `and ${others.length} more: \`muster status\` shows all`
+  const moreProblemsText = `and ${otherProblems.length} more: \`muster status\` shows all`
   return [
-    ...cut(wrapped('', clusterWords(status, terminal), WIDTH)),
-    ...cut(wrapped('', selfWords(status, terminal, false), WIDTH)),
+    ...limitLines(wrapped('', clusterWords(status, terminal), CONSOLE_WIDTH)),
+    ...limitLines(wrapped('', selfWords(status, terminal, false), CONSOLE_WIDTH)),
     `its ID is ${status.self.id}`,
-    ...(waiting === undefined ? [] : cut(wrapped('waiting for ', waitingText(waiting, now), WIDTH))),
-    ...(worst === undefined
+    ...(waiting === undefined
       ? []
-      : ['', ...cut(problemLines({ ...worst, hint: '' }, now, terminal)), ...hintLines(worst.hint)]),
-    ...(others.length === 0 ? [] : [more]),
+      : limitLines(wrapped('waiting for ', waitingText(waiting, now), CONSOLE_WIDTH))),
+    ...(worstProblem === undefined
+      ? []
+      : [
+          '',
+          ...limitLines(problemLines({ ...worstProblem, hint: '' }, now, terminal)),
+          ...hintLines(worstProblem.hint),
+        ]),
+    ...(otherProblems.length === 0 ? [] : [moreProblemsText]),
   ]
 }
 
-const explained = (label: string, { message, hint }: Explanation): string[] => [
-  ...cut(wrapped('', `${label} ${message}`, WIDTH)),
+const explanationLines = (label: string, { message, hint }: Explanation): string[] => [
+  ...limitLines(wrapped('', `${label} ${message}`, CONSOLE_WIDTH)),
   ...hintLines(hint),
 ]
 
-const hintLines = (hint: string): string[] => (hint === '' ? [] : cut(wrapped('  hint: ', hint, WIDTH)))
+const hintLines = (hint: string): string[] =>
+  hint === '' ? [] : limitLines(wrapped('  hint: ', hint, CONSOLE_WIDTH))
 
-const cut = (lines: readonly string[]): string[] =>
-  lines.length <= LINES_MAX ? [...lines] : [...lines.slice(0, LINES_MAX - 1), `${lines[LINES_MAX - 1]} ...`]
+const limitLines = (lines: readonly string[]): string[] =>
+  lines.length <= MESSAGE_LINES_MAX
+    ? [...lines]
+    : [...lines.slice(0, MESSAGE_LINES_MAX - 1), `${lines[MESSAGE_LINES_MAX - 1]} ...`]

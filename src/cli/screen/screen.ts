@@ -18,8 +18,8 @@ import { readLinks } from '../network-interfaces.ts'
 import { type ScreenFacts, screenText } from './screen-text.ts'
 
 /** The refresh interval. Each refresh queries the daemon and runs `ip`. */
-const EVERY_MS = 10_000
-const PROGRAM = { timeoutMs: 60_000 }
+const REFRESH_INTERVAL_MS = 10_000
+const COMMAND_OPTIONS = { timeoutMs: 60_000 }
 const CLOUD_CONFIG_ERRORS = '/run/muster-cloud-config/faults'
 const CLOUD_INIT_RESULT = '/run/cloud-init/result.json'
 
@@ -34,38 +34,46 @@ export function addScreen(program: Command, context: Context): void {
 }
 
 async function updateLoop(file: string, client: DaemonClient, { io }: Context): Promise<void> {
-  const leaving = io.leaving()
-  let shown = ''
+  const stopSignal = io.leaving()
+  let displayedText = ''
   for (;;) {
-    const [links, muster] = await Promise.all([readLinks().catch(() => []), musterOf(client, leaving)])
-    if (leaving.aborted) return
+    const [links, muster] = await Promise.all([
+      readLinks().catch(() => []),
+      readDaemonState(client, stopSignal),
+    ])
+    if (stopSignal.aborted) return
+
     const text = screenText({ name: hostname(), links, muster, cloudConfig: cloudConfigError() }, io.now())
-    if (text !== shown) {
+    if (text !== displayedText) {
       writeFileSync(`${file}.new`, text, { mode: 0o600 })
       renameSync(`${file}.new`, file)
-      await runProgram('agetty', ['--reload'], PROGRAM)
-      shown = text
+      await runProgram('agetty', ['--reload'], COMMAND_OPTIONS)
+      displayedText = text
     }
-    await sleep(EVERY_MS, undefined, { signal: leaving }).catch(() => undefined)
+    await sleep(REFRESH_INTERVAL_MS, undefined, { signal: stopSignal }).catch(() => undefined)
   }
 }
 
-async function musterOf(client: DaemonClient, leaving: AbortSignal): Promise<ScreenFacts['muster']> {
+async function readDaemonState(
+  client: DaemonClient,
+  stopSignal: AbortSignal,
+): Promise<ScreenFacts['muster']> {
   try {
-    return { kind: 'running', status: await client.status(leaving) }
+    return { kind: 'running', status: await client.status(stopSignal) }
   } catch (error) {
-    if (error instanceof NoDaemonError) return serviceState()
+    if (error instanceof NoDaemonError) return readServiceState()
     const { message, hint } = failureOf(error) ?? { message: asError(error).message, hint: '' }
     return { kind: 'unresponsive', why: { message, hint } }
   }
 }
 
-async function serviceState(): Promise<ScreenFacts['muster']> {
+async function readServiceState(): Promise<ScreenFacts['muster']> {
   const properties = '--property=ActiveState,Result,NRestarts,Job'
-  const { stdout } = await runProgram('systemctl', ['show', properties, 'muster'], PROGRAM)
-  const has = (line: RegExp): boolean => line.test(stdout)
-  const isStarting = has(/^(ActiveState=activating|Job=\d+)$/m)
-  const hasFailed = !has(/^Result=success$/m) || (isStarting && !has(/^NRestarts=0$/m))
+  const { stdout } = await runProgram('systemctl', ['show', properties, 'muster'], COMMAND_OPTIONS)
+  const hasProperty = (line: RegExp): boolean => line.test(stdout)
+  const isStarting = hasProperty(/^(ActiveState=activating|Job=\d+)$/m)
+  const hasFailed = !hasProperty(/^Result=success$/m) || (isStarting && !hasProperty(/^NRestarts=0$/m))
+
   if (!hasFailed) {
     if (isStarting) return { kind: 'starting' }
     return {
@@ -73,17 +81,20 @@ async function serviceState(): Promise<ScreenFacts['muster']> {
       why: { message: 'the muster service was stopped', hint: 'run `systemctl start muster`, or reboot' },
     }
   }
-  const log = [
+
+  const journalArgs = [
     '--boot',
     '--identifier=muster',
     '--output=json',
     '--output-fields=MESSAGE,_STREAM_ID',
     '--lines=50',
   ]
-  const why = complaintIn(lastRunIn((await runProgram('journalctl', log, PROGRAM)).stdout))
+  const startError = complaintIn(
+    lastRunIn((await runProgram('journalctl', journalArgs, COMMAND_OPTIONS)).stdout),
+  )
   return {
     kind: 'away',
-    why: why ?? { message: 'the service failed', hint: '`journalctl -u muster` shows the cause' },
+    why: startError ?? { message: 'the service failed', hint: '`journalctl -u muster` shows the cause' },
   }
 }
 
@@ -92,27 +103,28 @@ const entrySchema = z.object({ MESSAGE: z.string().catch(''), _STREAM_ID: z.stri
 /** Extracts the daemon's last run from the journal, because errors of earlier runs may already be fixed. */
 export function lastRunIn(journal: string): string {
   const entries = journal.split('\n').flatMap((line) => entrySchema.safeParse(jsonOrNull(line)).data ?? [])
-  const last = entries.at(-1)?._STREAM_ID
-  return entries.flatMap(({ MESSAGE, _STREAM_ID }) => (_STREAM_ID === last ? MESSAGE : [])).join('\n')
+  const lastStreamId = entries.at(-1)?._STREAM_ID
+  return entries.flatMap(({ MESSAGE, _STREAM_ID }) => (_STREAM_ID === lastStreamId ? MESSAGE : [])).join('\n')
 }
 
 /** Parses the errors at the end of a muster command's output, and returns the first of them. */
 export function complaintIn(output: string): Explanation | null {
   const lines = output.trimEnd().split('\n')
-  const last = lines.slice(lines.findLastIndex((line) => !/^(muster: | {2})/.test(line)) + 1)
+  const errorLines = lines.slice(lines.findLastIndex((line) => !/^(muster: | {2})/.test(line)) + 1)
   const [, message, hint = ''] =
-    /^muster: (.*)(?:\n {2}(?!hint: ).*)*(?:\n {2}hint: (.*))?/.exec(last.join('\n')) ?? []
+    /^muster: (.*)(?:\n {2}(?!hint: ).*)*(?:\n {2}hint: (.*))?/.exec(errorLines.join('\n')) ?? []
   return message === undefined ? null : { message, hint }
 }
 
 const resultSchema = z.object({ v1: z.object({ errors: z.array(z.unknown()) }) })
 
 function cloudConfigError(): Explanation | null {
-  const textOf = (file: string): string => (existsSync(file) ? readFileSync(file, 'utf8') : '')
-  const firstError = complaintIn(textOf(CLOUD_CONFIG_ERRORS))
+  const readIfExists = (file: string): string => (existsSync(file) ? readFileSync(file, 'utf8') : '')
+  const firstError = complaintIn(readIfExists(CLOUD_CONFIG_ERRORS))
   if (firstError !== null) return firstError
+
   // Do not show cloud-init's error text, because it may quote a command that contains a password.
-  const errors = resultSchema.safeParse(jsonOrNull(textOf(CLOUD_INIT_RESULT))).data?.v1.errors ?? []
+  const errors = resultSchema.safeParse(jsonOrNull(readIfExists(CLOUD_INIT_RESULT))).data?.v1.errors ?? []
   if (errors.length === 0) return null
   return {
     message: 'cloud-init reported errors',

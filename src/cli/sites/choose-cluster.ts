@@ -29,75 +29,92 @@ const LOCAL_SUBCOMMANDS: Readonly<Record<string, 'always' | 'never'>> = {
 
 export async function chooseCluster(
   command: Command,
-  named: string | undefined,
+  clusterOption: string | undefined,
   context: Context,
 ): Promise<void> {
-  const path = pathOf(command)
-  const asksDaemon = command.options.some(({ long }) => long === '--socket')
+  const commandPath = pathOf(command)
+  const usesDaemon = command.options.some(({ long }) => long === '--socket')
   const { socket } = command.opts<SocketOption>()
   const { env } = context.io
   // Unlike plain `muster run`, `muster run --all` also works remotely.
-  const here = command.getOptionValue('all') === true ? undefined : LOCAL_SUBCOMMANDS[path]
-  if (named !== undefined && (!asksDaemon || here !== undefined)) {
+  const localOnlyRule = command.getOptionValue('all') === true ? undefined : LOCAL_SUBCOMMANDS[commandPath]
+
+  if (clusterOption !== undefined && (!usesDaemon || localOnlyRule !== undefined)) {
     throw new UsageError(
-      `\`muster ${path}\` only works on the machine where you type it, not with --cluster`,
+      `\`muster ${commandPath}\` only works on the machine where you type it, not with --cluster`,
       'omit --cluster, or log in to the machine where the command should run',
     )
   }
-  if (named !== undefined && socket !== undefined) {
+  if (clusterOption !== undefined && socket !== undefined) {
     throw new UsageError(
       '--cluster and --socket cannot be used together',
       'specify only one of these options',
     )
   }
-  if (asksDaemon) context.useLocalDaemon(command.opts())
-  if (!asksDaemon || socket !== undefined || here === 'always') return
-  const asked = named ?? (env.MUSTER_CLUSTER || undefined)
-  if (asked === undefined && env.MUSTER_SOCKET) return
+
+  if (usesDaemon) context.useLocalDaemon(command.opts())
+  if (!usesDaemon || socket !== undefined || localOnlyRule === 'always') return
+
+  const requestedCluster = clusterOption ?? (env.MUSTER_CLUSTER || undefined)
+  if (requestedCluster === undefined && env.MUSTER_SOCKET) return
   const file = existingContextsPath(context.io)
-  if (asked === undefined && !existsSync(file)) return
+  if (requestedCluster === undefined && !existsSync(file)) return
+
   // Import the contexts.yaml reader only here, so that commands for the local daemon do not load the YAML parser.
   const { CONTEXT_NAME, readContexts } = await import('./contexts-file.ts')
-  const { all, current, faulty } = readContexts(file)
-  const name = asked ?? current
+  const { all: contexts, current, faulty: invalidEntries } = readContexts(file)
+  const name = requestedCluster ?? current
   if (name === null) return
-  if (here === 'never') {
+
+  if (localOnlyRule === 'never') {
     throw new UsageError(
-      `\`muster ${path}\` only works on the machine where you type it, but the remote cluster ${name} is selected`,
-      named === undefined && env.MUSTER_CLUSTER
+      `\`muster ${commandPath}\` only works on the machine where you type it, but the remote cluster ${name} is selected`,
+      clusterOption === undefined && env.MUSTER_CLUSTER
         ? 'log in to the target machine; to run the command locally, unset MUSTER_CLUSTER'
         : 'log in to the target machine; to run the command locally, first run `muster context use` without a name',
     )
   }
-  const site = all.get(name)
+
+  const site = contexts.get(name)
   if (site === undefined) {
     // The requested cluster was not found. If an entry in contexts.yaml was skipped because of its invalid name, report
     // that error instead of "no such cluster", because the user may have meant that entry.
-    const [misnamed] = [...faulty].filter(([each]) => !CONTEXT_NAME.test(each))
+    const [misnamedEntry] = [...invalidEntries].filter(([entryName]) => !CONTEXT_NAME.test(entryName))
     throw (
-      faulty.get(name) ??
-      misnamed?.[1] ??
+      invalidEntries.get(name) ??
+      misnamedEntry?.[1] ??
       new UsageError(
         `your list of remote clusters in ${file} has no cluster ${name}`,
-        all.size === 0
+        contexts.size === 0
           ? '`muster context add NAME ADDRESS --key FILE` adds a cluster'
-          : nearest(name, [...all.keys()], 'clusters'),
+          : nearest(name, [...contexts.keys()], 'clusters'),
       )
     )
   }
+
   // The CLI connects only to machines that it trusts. Fail if contexts.yaml lists none for this cluster, and they
   // cannot be looked up at a rendezvous server either.
   if (Object.keys(site.members).length === 0 && !(site.site && site.rendezvous?.length)) {
-    const add = ['muster context add', name, ...site.addresses.map(shellWord), '--key', shellWord(site.key)]
+    const addCommand = [
+      'muster context add',
+      name,
+      ...site.addresses.map(shellWord),
+      '--key',
+      shellWord(site.key),
+    ]
     if (site.rendezvous?.length) {
-      add.push(...site.rendezvous.map((at) => `--rendezvous ${shellWord(at)}`), '--member ID')
+      addCommand.push(
+        ...site.rendezvous.map((address) => `--rendezvous ${shellWord(address)}`),
+        '--member ID',
+      )
     }
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `cannot connect to the cluster ${name}, because none of its machines is registered on this computer yet`,
-      `\`muster image serve\` registers the machines that it installs. If the machines are already running, run \`${add.join(' ')}\``,
+      `\`muster image serve\` registers the machines that it installs. If the machines are already running, run \`${addCommand.join(' ')}\``,
     )
   }
+
   const { remoteClusterOf } = await import('./remote-cluster.ts')
   context.useRemoteCluster(remoteClusterOf(name, site, file, context.printNote, context.io.env))
 }

@@ -5,19 +5,27 @@ import { keyReader, type LearntContext, remoteClusterOf, saveLearnt } from './re
 
 export class Connections {
   readonly #context: Context
-  readonly #keyOf: ReturnType<typeof keyReader>
-  readonly #learnt: LearntContext[] = []
+  readonly #readKey: ReturnType<typeof keyReader>
+  readonly #contextUpdates: LearntContext[] = []
 
   constructor(context: Context) {
     this.#context = context
-    this.#keyOf = keyReader(context.io.env)
+    this.#readKey = keyReader(context.io.env)
   }
 
   /** Returns a context that addresses one site, and that passes all its output to `note`. */
   contextOf(name: string, saved: ClusterContext, note: (text: string) => void): Context {
     const { io, printNote } = this.#context
-    const { client, key, learnt } = remoteClusterOf(name, saved, null, printNote, io.env, this.#keyOf(saved))
-    this.#learnt.push({ name, before: saved, after: learnt })
+    const { client, key, learnt } = remoteClusterOf(
+      name,
+      saved,
+      null,
+      printNote,
+      io.env,
+      this.#readKey(saved),
+    )
+    this.#contextUpdates.push({ name, before: saved, after: learnt })
+
     const write = (text: string): void => note(text.trimEnd())
     return {
       ...this.#context,
@@ -33,7 +41,7 @@ export class Connections {
 
   /** Saves the sites' members, and when each site was last seen, in the contexts file. */
   save(path: string): Promise<void> {
-    const news = this.#learnt.filter(({ before, after }) => after() !== before)
-    return saveLearnt(path, news, this.#context.printNote, this.#context.io.env)
+    const changedContexts = this.#contextUpdates.filter(({ before, after }) => after() !== before)
+    return saveLearnt(path, changedContexts, this.#context.printNote, this.#context.io.env)
   }
 }

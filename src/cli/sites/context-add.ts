@@ -29,7 +29,7 @@ import { contextsPath, expandHome } from './contexts-path.ts'
 import { parseMemberAddress, parseRendezvous, relayedAddresses, unnamedServers } from './member-address.ts'
 import { isSameCluster, withStatus } from './remote-cluster.ts'
 
-interface Options extends JsonOption {
+interface ContextAddOptions extends JsonOption {
   readonly key: string
   readonly member?: readonly string[]
   readonly rendezvous?: readonly string[]
@@ -78,13 +78,17 @@ export function addContextAdd(group: Command, context: Context): void {
     .option('--replace', 'use the name even if it belongs to another cluster, or to an earlier installation')
     .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', HELP)
-    .action(async (name: string, addresses: string[], options: Options) =>
-      add(name, addresses, await withConfiguredSite(name, options, context), context),
+    .action(async (name: string, addresses: string[], options: ContextAddOptions) =>
+      addClusterContext(name, addresses, await withConfiguredSite(name, options, context), context),
     )
 }
 
 /** For --config, fills in --rendezvous from the files, and --member with the servers that have their token. */
-async function withConfiguredSite(name: string, options: Options, { io }: Context): Promise<Options> {
+async function withConfiguredSite(
+  name: string,
+  options: ContextAddOptions,
+  { io }: Context,
+): Promise<ContextAddOptions> {
   if (options.config === undefined) return options
   const { token, remote } = readConfig({ files: options.config, env: {}, flags: {}, isForOthers: true })
   const rendezvous = options.rendezvous ?? remote.rendezvous.map(memberAddressText)
@@ -94,21 +98,22 @@ async function withConfiguredSite(name: string, options: Options, { io }: Contex
       'add --rendezvous, or pass a member’s address instead of --config',
     )
   }
-  const member =
+
+  const memberIds =
     options.member ??
     (await lookUpSite(
       name,
       siteIdOf(deriveKeys(token).psk.reveal()),
-      rendezvous.map((at) => ({ ...parseRendezvous(at), outbound: io.env })),
+      rendezvous.map((address) => ({ ...parseRendezvous(address), outbound: io.env })),
       await readOperatorKey(expandHome(options.key)).credentials(),
     ))
-  return { ...options, rendezvous, member }
+  return { ...options, rendezvous, member: memberIds }
 }
 
-async function add(
+async function addClusterContext(
   name: string,
-  words: readonly string[],
-  options: Options,
+  addressArgs: readonly string[],
+  options: ContextAddOptions,
   context: Context,
 ): Promise<void> {
   if (!CONTEXT_NAME.test(name)) {
@@ -117,13 +122,15 @@ async function add(
       'use up to 64 characters from A-Z, a-z, 0-9, ., _ and -',
     )
   }
-  const addresses = words.map(parseMemberAddress)
+
+  const addresses = addressArgs.map(parseMemberAddress)
   const rendezvous = (options.rendezvous ?? []).map(parseRendezvous)
-  checkPaths(words, options)
-  const isAsked = options.yes !== true && options.member === undefined
+  validateAddressOptions(addressArgs, options)
+  const shouldPrompt = options.yes !== true && options.member === undefined
   const keyFile = resolve(expandHome(options.key))
   const key = readOperatorKey(keyFile)
-  let answering: { readonly id: NodeId; readonly address: string } | null = null
+
+  let responder: { readonly id: NodeId; readonly address: string } | null = null
   const client = clientOver(
     overHttps({
       name,
@@ -133,12 +140,13 @@ async function add(
       isMember: (id) => options.member?.includes(id) ?? true,
       isServer: () => true,
       reached: (address, id) => {
-        answering = { id, address: memberAddressText(address) }
+        responder = { id, address: memberAddressText(address) }
       },
     }),
   )
+
   const status = await client.status()
-  const { id, address } = answering ?? { id: '', address: '' }
+  const { id, address } = responder ?? { id: '', address: '' }
   if (status.cluster.id === null || !status.nodes.some((node) => node.id === id && node.role !== 'pending')) {
     throw new CliError(
       'MUSTER_E_NOT_FOUNDED',
@@ -146,6 +154,7 @@ async function add(
       'try again when `muster status` on that machine shows that the cluster has formed',
     )
   }
+
   const site: ClusterContext = withStatus(
     {
       addresses: addresses.map(memberAddressText),
@@ -160,36 +169,40 @@ async function add(
     status,
     context.io.now(),
   )
+
   const path = contextsPath(context.io)
   // Refuse before the prompt, and check again while the file is locked.
-  entryFor(name, site, readContexts(path), options)
+  entryToSave(name, site, readContexts(path), options)
   if (!options.json) context.print(membersTable(status, id, site.reached ?? address))
-  if (isAsked && context.io.stdin.isTTY !== true) {
+  if (shouldPrompt && context.io.stdin.isTTY !== true) {
     throw new UsageError(
       'this command requires confirmation, but there is no terminal to prompt on',
       `check that the machine’s console shows the same node ID, then add --member ${id}. To skip this check, add --yes`,
     )
   }
-  if (isAsked) {
+  if (shouldPrompt) {
     await confirm(
       `From now on you trust these machines as ${name}, and those that they let join.`,
       context.io,
     )
   }
-  await changeContexts(path, (saved) => ({ sites: new Map([[name, entryFor(name, site, saved, options)]]) }))
+
+  await changeContexts(path, (saved) => ({
+    sites: new Map([[name, entryToSave(name, site, saved, options)]]),
+  }))
   if (options.json) context.printJson({ ok: true, name, ...site })
   else context.print(plain(`added: try \`muster --cluster ${name} status\``))
 }
 
 /** Returns the entry to save. Throws if the name belongs to another cluster (rule 24 of docs/protocol.md). */
-function entryFor(
+function entryToSave(
   name: string,
   site: ClusterContext,
-  { all, faulty }: ClusterContexts,
-  { replace }: Options,
+  { all: contexts, faulty: invalidEntries }: ClusterContexts,
+  { replace }: ContextAddOptions,
 ): ClusterContext {
-  const saved = all.get(name)
-  if (saved === undefined ? !faulty.has(name) : isSameCluster(saved, site)) return site
+  const saved = contexts.get(name)
+  if (saved === undefined ? !invalidEntries.has(name) : isSameCluster(saved, site)) return site
   if (replace) return { rendezvous: undefined, site: undefined, ...site }
   throw new CliError(
     'MUSTER_E_REFUSED',
@@ -200,7 +213,10 @@ function entryFor(
   )
 }
 
-function checkPaths(addresses: readonly string[], { rendezvous = [], member = [] }: Options): void {
+function validateAddressOptions(
+  addresses: readonly string[],
+  { rendezvous = [], member = [] }: ContextAddOptions,
+): void {
   if (rendezvous.length > RENDEZVOUS_MAX) {
     throw new UsageError(
       `--rendezvous can be given at most ${RENDEZVOUS_MAX} times`,
@@ -213,8 +229,8 @@ function checkPaths(addresses: readonly string[], { rendezvous = [], member = []
       'add HOST or HOST:PORT, or --rendezvous for a site behind NAT',
     )
   }
-  const isInvalid = member.some((id) => publicKeyOf(nodeId(id)) === null)
-  if (rendezvous.length > 0 && (isInvalid || addresses.length + member.length === 0)) {
+  const hasInvalidId = member.some((id) => publicKeyOf(nodeId(id)) === null)
+  if (rendezvous.length > 0 && (hasInvalidId || addresses.length + member.length === 0)) {
     throw new UsageError(
       '--rendezvous needs the complete ID of a cluster server to connect to, which begins with 12D3KooW',
       'add --member ID; `muster node list --json` shows the IDs. Or pass the site’s configuration with --config',

@@ -34,13 +34,13 @@ export function addContext(program: Command, context: Context): Command {
       'Lists the remote clusters that are registered on this computer. `muster sites` also shows their state.',
     )
     .addHelpText('after', HELP)
-    .action((options: JsonOption) => list(options, context))
+    .action((options: JsonOption) => listContexts(options, context))
   withJson(group.command('use'))
     .argument('[cluster]', 'the new default cluster; omit it to use the local daemon')
     .summary('choose the default cluster')
     .description('Sets the default cluster for commands that are run without --cluster.')
     .addHelpText('after', HELP)
-    .action((name: string | undefined, options: JsonOption) => use(name ?? null, options, context))
+    .action((name: string | undefined, options: JsonOption) => useContext(name ?? null, options, context))
   withJson(group.command('remove'))
     .argument('<cluster>', 'a name from `muster context list`')
     .summary('remove a cluster from the list')
@@ -48,33 +48,34 @@ export function addContext(program: Command, context: Context): Command {
       'Removes a cluster from this computer’s list of remote clusters. The key file and the cluster itself are not changed.',
     )
     .addHelpText('after', HELP)
-    .action((name: string, options: JsonOption) => remove(name, options, context))
+    .action((name: string, options: JsonOption) => removeContext(name, options, context))
   return group
 }
 
-function list({ json }: JsonOption, { io, terminal, print, printJson, printNote }: Context): void {
-  const { current, all, faulty } = readContexts(existingContextsPath(io))
-  for (const { message } of faulty.values()) printNote(plain(message))
-  const shown = [...all].map(([name, site]) => ({ name, isCurrent: name === current, ...site }))
+function listContexts({ json }: JsonOption, { io, terminal, print, printJson, printNote }: Context): void {
+  const { current, all: contexts, faulty: invalidEntries } = readContexts(existingContextsPath(io))
+  for (const { message } of invalidEntries.values()) printNote(plain(message))
+
+  const entries = [...contexts].map(([name, site]) => ({ name, isCurrent: name === current, ...site }))
   if (json) {
-    printJson({ apiVersion: 'muster/v1', contexts: shown })
-  } else if (shown.length === 0) {
+    printJson({ apiVersion: 'muster/v1', contexts: entries })
+  } else if (entries.length === 0) {
     print('no clusters are registered: add one with `muster context add NAME ADDRESS --key FILE`')
   } else {
-    print(listed(all, current, terminal))
+    print(contextsTable(contexts, current, terminal))
   }
 }
 
-function listed(
-  all: ClusterContexts['all'],
+function contextsTable(
+  contexts: ClusterContexts['all'],
   current: ClusterContexts['current'],
   terminal: Terminal,
 ): string {
-  const rows = [...all].map(([name, site]) => plainly(row(name, site, name === current)))
+  const rows = [...contexts].map(([name, site]) => plainly(contextRow(name, site, name === current)))
   return tableText(['cluster', '', 'network', 'machines', 'address', 'key'], rows, terminal)
 }
 
-const row = (name: string, site: ClusterContext, isCurrent: boolean): string[] => [
+const contextRow = (name: string, site: ClusterContext, isCurrent: boolean): string[] => [
   name,
   isCurrent ? 'in use' : '',
   site.network ?? '',
@@ -83,17 +84,18 @@ const row = (name: string, site: ClusterContext, isCurrent: boolean): string[] =
   site.key,
 ]
 
-async function use(name: string | null, { json }: JsonOption, context: Context): Promise<void> {
+async function useContext(name: string | null, { json }: JsonOption, context: Context): Promise<void> {
   await changeContexts(contextsPath(context.io), (sites) => {
     if (name !== null) requireContext(name, sites)
     return { current: name }
   })
+
   if (json) return context.printJson({ ok: true, current: name })
-  const whom = name === null ? 'the daemon of this machine' : `the cluster ${name}`
-  context.print(plain(`commands without --cluster go to ${whom} from now on`))
+  const target = name === null ? 'the daemon of this machine' : `the cluster ${name}`
+  context.print(plain(`commands without --cluster go to ${target} from now on`))
 }
 
-async function remove(name: string, { json }: JsonOption, context: Context): Promise<void> {
+async function removeContext(name: string, { json }: JsonOption, context: Context): Promise<void> {
   await changeContexts(contextsPath(context.io), (sites) => {
     if (!sites.faulty.has(name)) requireContext(name, sites)
     return { sites: new Map([[name, null]]), ...(sites.current === name ? { current: null } : {}) }
@@ -102,10 +104,11 @@ async function remove(name: string, { json }: JsonOption, context: Context): Pro
   else context.print(plain(`${name} is no longer in the list`))
 }
 
-function requireContext(name: string, { all, faulty }: ClusterContexts): void {
-  if (all.has(name)) return
-  const hint = all.size === 0 ? 'there are none yet' : nearest(name, [...all.keys()], 'clusters')
+function requireContext(name: string, { all: contexts, faulty: invalidEntries }: ClusterContexts): void {
+  if (contexts.has(name)) return
+  const hint = contexts.size === 0 ? 'there are none yet' : nearest(name, [...contexts.keys()], 'clusters')
   throw (
-    faulty.get(name) ?? new UsageError(`no cluster is called ${name} in your list of remote clusters`, hint)
+    invalidEntries.get(name) ??
+    new UsageError(`no cluster is called ${name} in your list of remote clusters`, hint)
   )
 }

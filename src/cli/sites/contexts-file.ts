@@ -44,7 +44,7 @@ import { nearest } from '../framework/nearest.ts'
 export const CONTEXT_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/
 
 /** Accepts numbers as strings, because YAML parses a name such as `12` as a number. */
-const wordSchema = z.union([z.string(), z.number()]).transform(String)
+const stringOrNumberSchema = z.union([z.string(), z.number()]).transform(String)
 
 const ADDRESSES_MAX = 64
 export const RENDEZVOUS_MAX = 3
@@ -52,7 +52,7 @@ export const RENDEZVOUS_MAX = 3
 const siteSchema = z
   .strictObject({
     addresses: z
-      .array(wordSchema.pipe(z.string().min(1).max(300)))
+      .array(stringOrNumberSchema.pipe(z.string().min(1).max(300)))
       .max(ADDRESSES_MAX)
       .default([]),
     /** The rendezvous servers that relay the CLI's connection if it cannot reach the cluster directly. */
@@ -71,11 +71,13 @@ const siteSchema = z
      */
     site: nodeIdSchema.optional(),
     key: z.string().min(1).max(4_096),
-    network: wordSchema.nullable().default(null),
+    network: stringOrNumberSchema.nullable().default(null),
     /** The trusted members, keyed by node ID. */
-    members: z.record(nodeIdSchema, z.strictObject({ name: wordSchema, server: z.boolean() })).default({}),
+    members: z
+      .record(nodeIdSchema, z.strictObject({ name: stringOrNumberSchema, server: z.boolean() }))
+      .default({}),
     /** The address at which the CLI last reached the cluster. */
-    reached: wordSchema.nullable().default(null),
+    reached: stringOrNumberSchema.nullable().default(null),
     seen: z.string().max(40).nullable().default(null),
   })
   .refine(({ addresses, rendezvous = [] }) => addresses.length + rendezvous.length > 0, {
@@ -92,7 +94,7 @@ export interface ClusterContext extends Readonly<z.infer<typeof siteSchema>> {
 }
 
 const fileSchema = z.strictObject({
-  current: wordSchema.nullable().default(null),
+  current: stringOrNumberSchema.nullable().default(null),
   contexts: z.record(z.string(), z.unknown()).nullable().default({}),
 })
 
@@ -100,7 +102,7 @@ const fileSchema = z.strictObject({
  * The expected format of each key in contexts.yaml, for error messages. `entry` and `file` are not real keys: they
  * describe one cluster's entry and the file as a whole.
  */
-const FORMS: Readonly<Record<string, string>> = {
+const EXPECTED_FORMATS: Readonly<Record<string, string>> = {
   current: 'the name of a cluster',
   contexts:
     'a map with the clusters’ names as keys, such as `shop: {addresses: [192.0.2.1], key: me.pem}`, without a - before them',
@@ -129,13 +131,13 @@ export interface ContextsChange {
   readonly sites?: ReadonlyMap<string, Partial<ClusterContext> | null>
 }
 
-const SHARED = 'shared by the servers; muster keeps it up to date'
-const HEAD =
+const SHARED_ADDRESS_COMMENT = 'shared by the servers; muster keeps it up to date'
+const FILE_HEADER =
   ' Clusters that `muster --cluster NAME` reaches from here. `muster context` changes this file, and so may you.'
 /** The size limit for contexts.yaml, which is enough for thousands of clusters. */
-const BYTES_MAX = 4 * 1024 * 1024
+const FILE_BYTES_MAX = 4 * 1024 * 1024
 
-export const readContexts = (path: string): ClusterContexts => sitesIn(parsed(path))
+export const readContexts = (path: string): ClusterContexts => toClusterContexts(parseContextsFile(path))
 
 interface ParsedFile {
   readonly document: Document
@@ -144,19 +146,24 @@ interface ParsedFile {
   readonly faulty: ClusterContexts['faulty']
 }
 
-function sitesIn({ document, current, sites, faulty }: ParsedFile): ClusterContexts {
+function toClusterContexts({
+  document,
+  current,
+  sites,
+  faulty: invalidEntries,
+}: ParsedFile): ClusterContexts {
   const entries = entriesOf(document)
-  const all = [...sites].map(([name, site]) => {
-    const at = sharedIndexIn(addressListOf(entries.get(name), document))
-    const addresses = site.addresses.filter((_, index) => index !== at)
-    return [name, { ...site, addresses, shared: site.addresses[at] ?? null }] as const
+  const contexts = [...sites].map(([name, site]) => {
+    const sharedIndex = sharedIndexIn(addressListOf(entries.get(name), document))
+    const addresses = site.addresses.filter((_, index) => index !== sharedIndex)
+    return [name, { ...site, addresses, shared: site.addresses[sharedIndex] ?? null }] as const
   })
-  return { current, all: new Map(all), faulty }
+  return { current, all: new Map(contexts), faulty: invalidEntries }
 }
 
 function addressListOf(entry: YAMLMap | undefined, document: Document): YAMLSeq | null {
-  const found = entry?.get('addresses', true)
-  const list = isAlias(found) ? found.resolve(document) : found
+  const addressesNode = entry?.get('addresses', true)
+  const list = isAlias(addressesNode) ? addressesNode.resolve(document) : addressesNode
   return isSeq(list) ? list : null
 }
 
@@ -167,77 +174,88 @@ function addressListOf(entry: YAMLMap | undefined, document: Document): YAMLSeq 
 const sharedIndexIn = (list: YAMLSeq | null): number =>
   list === null || list.items.length < 2
     ? -1
-    : list.items.findLastIndex((item) => isScalar(item) && item.comment?.trim() === SHARED)
+    : list.items.findLastIndex((item) => isScalar(item) && item.comment?.trim() === SHARED_ADDRESS_COMMENT)
 
 function setShared(list: YAMLSeq | null, shared: string | null, document: Document): void {
-  const at = sharedIndexIn(list)
-  if (list === null || (at >= 0 && list.get(at) === shared)) return
-  if (at >= 0) list.delete(at)
+  const sharedIndex = sharedIndexIn(list)
+  if (list === null || (sharedIndex >= 0 && list.get(sharedIndex) === shared)) return
+  if (sharedIndex >= 0) list.delete(sharedIndex)
   if (shared === null || list.items.length >= ADDRESSES_MAX) return
   const item = document.createNode(shared)
-  item.comment = ` ${SHARED}`
+  item.comment = ` ${SHARED_ADDRESS_COMMENT}`
   list.add(item)
 }
 
-function parsed(path: string): ParsedFile {
-  const text = textOf(path)
-  const lines = new LineCounter()
+function parseContextsFile(path: string): ParsedFile {
+  const text = readContextsText(path)
+  const lineCounter = new LineCounter()
   const document =
     text === null || text.trim() === ''
       ? new Document({})
-      : parseDocument(text, { lineCounter: lines, uniqueKeys: false })
+      : parseDocument(text, { lineCounter, uniqueKeys: false })
   keepNamesAsWritten(document)
+
   const [syntaxError] = document.errors
   if (syntaxError !== undefined) {
     const line = syntaxError.linePos?.[0].line
-    throw unusableFile(
+    throw unusableFileError(
       path,
       `${line === undefined ? '' : `line ${line}: `}this is not valid YAML (${syntaxError.code})`,
     )
   }
 
-  const violationAt = (place: readonly PropertyKey[], what: string): UsageError => {
-    const line = lineAt(document, lines, place)
-    return unusableFile(
+  const errorAt = (keyPath: readonly PropertyKey[], reason: string): UsageError => {
+    const line = lineAt(document, lineCounter, keyPath)
+    return unusableFileError(
       path,
-      `${line === null ? '' : `line ${line}: `}${place.join('.') || 'the file'}: ${what}`,
+      `${line === null ? '' : `line ${line}: `}${keyPath.join('.') || 'the file'}: ${reason}`,
     )
   }
 
-  const file = fileSchema.safeParse(dataIn(document, path))
-  if (!file.success) throw violationAt(...mistakeIn(file.error, []))
-  const faulty = new Map<string, UsageError>()
-  for (const place of repeated(document.contents, [], DEPTH)) {
-    const twice = violationAt(place, 'appears twice; keep one of the two')
-    if (place.length === 1) throw twice
-    faulty.set(String(place[1]), twice)
+  const file = fileSchema.safeParse(documentData(document, path))
+  if (!file.success) throw errorAt(...describeSchemaError(file.error, []))
+
+  const invalidEntries = new Map<string, UsageError>()
+  for (const keyPath of repeated(document.contents, [], DUPLICATE_CHECK_DEPTH)) {
+    const duplicateError = errorAt(keyPath, 'appears twice; keep one of the two')
+    if (keyPath.length === 1) throw duplicateError
+    invalidEntries.set(String(keyPath[1]), duplicateError)
   }
+
   const sites = new Map<string, z.infer<typeof siteSchema>>()
   for (const [name, entry] of Object.entries(file.data.contexts ?? {})) {
     const site = siteSchema.safeParse(entry)
-    if (!CONTEXT_NAME.test(name)) faulty.set(name, violationAt(['contexts', name], NAME_RULE))
-    else if (!site.success) faulty.set(name, violationAt(...mistakeIn(site.error, ['contexts', name])))
-    else if (!faulty.has(name)) sites.set(name, site.data)
+    if (!CONTEXT_NAME.test(name)) invalidEntries.set(name, errorAt(['contexts', name], NAME_RULE))
+    else if (!site.success)
+      invalidEntries.set(name, errorAt(...describeSchemaError(site.error, ['contexts', name])))
+    else if (!invalidEntries.has(name)) sites.set(name, site.data)
   }
-  return { document, current: file.data.current, sites, faulty }
+  return { document, current: file.data.current, sites, faulty: invalidEntries }
 }
 
 /** How many YAML nesting levels are checked for duplicate keys. This covers every level of a valid contexts.yaml. */
-const DEPTH = 5
+const DUPLICATE_CHECK_DEPTH = 5
 const NAME_RULE = 'a name has up to 64 letters, digits, dots, _ and -, and no spaces, such as shop-12'
 
-/** Describes a schema error. `under` is the path of the cluster's entry, or empty for the whole file. */
-function mistakeIn({ issues }: z.ZodError, under: readonly string[]): [place: PropertyKey[], what: string] {
-  const isFile = under.length === 0
+/** Describes a schema error. `parentPath` is the path of the cluster's entry, or empty for the whole file. */
+function describeSchemaError(
+  { issues }: z.ZodError,
+  parentPath: readonly string[],
+): [place: PropertyKey[], what: string] {
+  const isFile = parentPath.length === 0
   // Report an unknown key first. A typo such as `address:` also causes a less helpful error about a missing key.
-  const unknown = issues.find(({ code, path }) => code === 'unrecognized_keys' && path.length === 0)
-  if (unknown?.code === 'unrecognized_keys') {
-    const [key = ''] = unknown.keys
-    const known = Object.keys((isFile ? fileSchema : siteSchema).shape)
-    return [[...under, key], `unknown key; ${nearest(key, known, 'keys here')}`]
+  const unknownKeyIssue = issues.find(({ code, path }) => code === 'unrecognized_keys' && path.length === 0)
+  if (unknownKeyIssue?.code === 'unrecognized_keys') {
+    const [key = ''] = unknownKeyIssue.keys
+    const validKeys = Object.keys((isFile ? fileSchema : siteSchema).shape)
+    return [[...parentPath, key], `unknown key; ${nearest(key, validKeys, 'keys here')}`]
   }
+
   const path = issues[0]?.path.slice(0, 1) ?? []
-  return [[...under, ...path], `must be ${FORMS[String(path[0] ?? (isFile ? 'file' : 'entry'))]}`]
+  return [
+    [...parentPath, ...path],
+    `must be ${EXPECTED_FORMATS[String(path[0] ?? (isFile ? 'file' : 'entry'))]}`,
+  ]
 }
 
 /** Keeps numeric cluster names as strings, because YAML parses `12` and `012` as the same number. */
@@ -273,91 +291,96 @@ function entriesOf(document: Document): Map<string, YAMLMap> {
  * (`&name`), that function replaces each dangling alias (`*name`) with its former value.
  */
 function trackAliases(document: Document): () => void {
-  const meant = new Map<Alias, unknown>()
-  visit(document, { Alias: (_, alias) => void meant.set(alias, alias.toJS(document)) })
+  const aliasValues = new Map<Alias, unknown>()
+  visit(document, { Alias: (_, alias) => void aliasValues.set(alias, alias.toJS(document)) })
   return () =>
     visit(document, {
       Alias: (_, alias) =>
-        alias.resolve(document) === undefined ? document.createNode(meant.get(alias)) : undefined,
+        alias.resolve(document) === undefined ? document.createNode(aliasValues.get(alias)) : undefined,
     })
 }
 
-function dataIn(document: Document, path: string): unknown {
+function documentData(document: Document, path: string): unknown {
   try {
     return document.toJS({ maxAliasCount: 100 }) ?? {}
   } catch {
-    throw unusableFile(path, 'an alias (*) has no anchor, or expands to too much')
+    throw unusableFileError(path, 'an alias (*) has no anchor, or expands to too much')
   }
 }
 
-const unusableFile = (path: string, why: string): UsageError =>
+const unusableFileError = (path: string, reason: string): UsageError =>
   new UsageError(
-    `${path}: ${why}`,
+    `${path}: ${reason}`,
     'correct the file, or move it away and add the clusters again with `muster context add`',
   )
 
-function textOf(path: string): string | null {
-  let file: number
+function readContextsText(path: string): string | null {
+  let fd: number
   try {
-    file = openSync(path, 'r')
+    fd = openSync(path, 'r')
   } catch (error) {
     if (errorCode(error) === 'ENOENT') return null
-    throw unusableFile(path, `it cannot be read (${errorCode(error) ?? errorText(error)})`)
+    throw unusableFileError(path, `it cannot be read (${errorCode(error) ?? errorText(error)})`)
   }
+
   try {
-    const { mode, size } = fstatSync(file)
+    const { mode, size } = fstatSync(fd)
     if ((mode & 0o022) !== 0) {
       throw new UsageError(
         `${path} is writable by other users, who could add their own machines as trusted cluster members`,
         `chmod 600 ${path}`,
       )
     }
-    if (size > BYTES_MAX) throw unusableFile(path, 'it is too large')
-    const { text, brokenLine } = decodeText(readFileSync(file))
-    if (text === null) throw unusableFile(path, `line ${brokenLine}: this is not text`)
+    if (size > FILE_BYTES_MAX) throw unusableFileError(path, 'it is too large')
+    const { text, brokenLine } = decodeText(readFileSync(fd))
+    if (text === null) throw unusableFileError(path, `line ${brokenLine}: this is not text`)
     return text
   } finally {
-    closeSync(file)
+    closeSync(fd)
   }
 }
 
 /** Rereads and updates contexts.yaml under a lock. Unrelated entries and comments are preserved. */
 export async function changeContexts(
-  named: string,
+  givenPath: string,
   change: (sites: ClusterContexts) => ContextsChange,
 ): Promise<void> {
   // Follow symbolic links, because some users keep the file in a dotfiles repository.
-  const path = existsSync(named) ? realpathSync(named) : named
+  const path = existsSync(givenPath) ? realpathSync(givenPath) : givenPath
   try {
     const owner = statSync(nearestExisting(path))
     const firstCreated = await mkdir(dirname(path), { recursive: true, mode: 0o700 })
     if (firstCreated !== undefined) restoreOwner(dirname(path), firstCreated, owner)
+
     const unlock = await lockFile(path)
     try {
-      const file = parsed(path)
+      const file = parseContextsFile(path)
       const { document } = file
-      const { current, sites } = change(sitesIn(file))
+      const { current, sites } = change(toClusterContexts(file))
+
       expandAliasedEntries(document)
-      const writeOutBroken = trackAliases(document)
-      if (!existsSync(path)) document.commentBefore = HEAD
+      const expandDanglingAliases = trackAliases(document)
+      if (!existsSync(path)) document.commentBefore = FILE_HEADER
       if (current !== undefined) document.set('current', current)
       if (!isMap(document.get('contexts', true))) document.set('contexts', document.createNode({}))
-      const known = entriesOf(document)
+
+      const existingEntries = entriesOf(document)
       for (const [name, site] of sites ?? []) {
         if (site === null) {
           document.deleteIn(['contexts', name])
           continue
         }
         const { shared, ...keys } = site
-        const entry = known.get(name) ?? new YAMLMap()
+        const entry = existingEntries.get(name) ?? new YAMLMap()
         for (const [key, item] of Object.entries(keys)) {
           if (item === undefined) entry.delete(key)
           else entry.set(key, document.createNode(item))
         }
         if (shared !== undefined) setShared(addressListOf(entry, document), shared, document)
-        if (!known.has(name)) document.setIn(['contexts', name], entry)
+        if (!existingEntries.has(name)) document.setIn(['contexts', name], entry)
       }
-      writeOutBroken()
+
+      expandDanglingAliases()
       writeDurablySync(path, document.toString({ lineWidth: 0 }))
       restoreOwner(path, path, owner)
     } finally {
@@ -383,22 +406,24 @@ function restoreOwner(path: string, top: string, owner: Stats): void {
 }
 
 /** The age at which a lock file is assumed to be left over from a killed process. Updates take milliseconds. */
-const STALE_MS = 10_000
-const WAIT_MS = 15_000
-const PAUSE_MS = 20
+const LOCK_STALE_AFTER_MS = 10_000
+const LOCK_TIMEOUT_MS = 15_000
+const LOCK_RETRY_DELAY_MS = 20
 
 async function lockFile(path: string): Promise<() => void> {
-  const lock = `${path}.lock`
-  const until = performance.now() + WAIT_MS
+  const lockPath = `${path}.lock`
+  const deadline = performance.now() + LOCK_TIMEOUT_MS
   for (;;) {
     try {
-      closeSync(openSync(lock, 'wx', 0o600))
-      return () => rmSync(lock, { force: true })
+      closeSync(openSync(lockPath, 'wx', 0o600))
+      return () => rmSync(lockPath, { force: true })
     } catch (error) {
-      if (errorCode(error) !== 'EEXIST' || performance.now() > until) throw error
+      if (errorCode(error) !== 'EEXIST' || performance.now() > deadline) throw error
     }
-    const since = statSync(lock, { throwIfNoEntry: false })?.mtimeMs
-    if (since !== undefined && Math.abs(Date.now() - since) > STALE_MS) rmSync(lock, { force: true })
-    else await sleep(PAUSE_MS)
+
+    const lockedAt = statSync(lockPath, { throwIfNoEntry: false })?.mtimeMs
+    if (lockedAt !== undefined && Math.abs(Date.now() - lockedAt) > LOCK_STALE_AFTER_MS)
+      rmSync(lockPath, { force: true })
+    else await sleep(LOCK_RETRY_DELAY_MS)
   }
 }

@@ -11,18 +11,18 @@ import {
 import { UsageError } from '../framework/errors.ts'
 
 /** The default of `muster.remote.port`. */
-const PORT = 7948
+const DEFAULT_PORT = 7948
 
 export function parseMemberAddress(text: string): MemberAddress {
-  const bare = text
+  const hostAndPort = text
     .trim()
     .replace(/^https:\/\//i, '')
     .replace(/\/$/, '')
-  const address = parseHostPort(bare, PORT)
+  const address = parseHostPort(hostAndPort, DEFAULT_PORT)
   if (address !== null) return address
   throw new UsageError(
     `${JSON.stringify(text)} is not an address`,
-    `use HOST or HOST:PORT, such as 192.0.2.11 or rack-1.example:${PORT}`,
+    `use HOST or HOST:PORT, such as 192.0.2.11 or rack-1.example:${DEFAULT_PORT}`,
   )
 }
 
@@ -46,7 +46,7 @@ export const relayedAddresses = (
   Object.entries(members)
     .toSorted(([, a], [, b]) => Number(b.server) - Number(a.server))
     .slice(0, SERVERS_MAX)
-    .flatMap(([id, { name }]) => rendezvous.map((at) => ({ ...at, relayTo: { id: nodeId(id), name } })))
+    .flatMap(([id, { name }]) => rendezvous.map((relay) => ({ ...relay, relayTo: { id: nodeId(id), name } })))
 
 /** Builds contexts.yaml member entries for servers whose names are not known yet. Each ID doubles as the name. */
 export const unnamedServers = (ids: readonly string[]) =>

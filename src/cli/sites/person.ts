@@ -21,15 +21,15 @@ interface Account {
 }
 
 export async function personOf({ env }: Pick<Io, 'env'>): Promise<Person> {
-  const named = process.getuid?.() === 0 ? env.SUDO_USER || env.DOAS_USER || env.PKEXEC_UID : undefined
-  const behindSudo = named ? await accountOf(named) : null
-  const own = behindSudo === null ? env : { ...env, HOME: behindSudo.home }
-  return { behindSudo, contexts: contextsPath({ env: own }) }
+  const invokingUser = process.getuid?.() === 0 ? env.SUDO_USER || env.DOAS_USER || env.PKEXEC_UID : undefined
+  const behindSudo = invokingUser ? await lookUpAccount(invokingUser) : null
+  const userEnv = behindSudo === null ? env : { ...env, HOME: behindSudo.home }
+  return { behindSudo, contexts: contextsPath({ env: userEnv }) }
 }
 
 /** Looks up an account with getent, which also covers directory services such as LDAP. */
-async function accountOf(named: string): Promise<Account | null> {
-  const { ok, stdout } = await runProgram('getent', ['passwd', '--', named])
+async function lookUpAccount(nameOrUid: string): Promise<Account | null> {
+  const { ok, stdout } = await runProgram('getent', ['passwd', '--', nameOrUid])
   const [name = '', , uid, gid, , home = ''] = stdout.split(':')
   return ok && uid !== '0' ? { name, uid: Number(uid), gid: Number(gid), home } : null
 }
@@ -43,18 +43,18 @@ export function giveTo({ behindSudo }: Person, path: string): void {
  * Creates a directory and its missing parents, owned by the user who ran sudo. A root-owned ~/.config would break that
  * user's other programs.
  */
-export function makeFolderFor(person: Person, path: string): void {
+export function makeFolderFor(user: Person, path: string): void {
   if (existsSync(path)) return
-  makeFolderFor(person, dirname(path))
+  makeFolderFor(user, dirname(path))
   mkdirSync(path, { mode: 0o700 })
-  giveTo(person, path)
+  giveTo(user, path)
 }
 
 export async function changeContextsOf(
-  person: Person,
+  user: Person,
   change: (sites: ClusterContexts) => ContextsChange,
 ): Promise<void> {
-  makeFolderFor(person, dirname(person.contexts))
-  await changeContexts(person.contexts, change)
-  giveTo(person, realpathSync(person.contexts))
+  makeFolderFor(user, dirname(user.contexts))
+  await changeContexts(user.contexts, change)
+  giveTo(user, realpathSync(user.contexts))
 }

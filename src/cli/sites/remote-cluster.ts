@@ -25,9 +25,9 @@ export interface RemoteCluster {
   readonly key: OperatorKey
 }
 
-const SEEN_MS = 60_000
+const LAST_SEEN_SAVE_INTERVAL_MS = 60_000
 /** Commands refresh the saved member list at this age, because a rendezvous connects only to known server IDs. */
-const REFRESH_MS = 3_600_000
+const MEMBERS_REFRESH_AFTER_MS = 3_600_000
 
 /** Returns a function that reads a cluster's key. It caches the keys, because generating a TLS certificate is slow. */
 export function keyReader(env: Variables): (site: ClusterContext) => OperatorKey {
@@ -51,39 +51,41 @@ export function remoteClusterOf(
   outbound: Variables,
   key = keyReader(outbound)(site),
 ): RemoteCluster & { learnt(): ClusterContext } {
-  let known = site
-  const given = site.addresses.map(parseMemberAddress)
+  let currentContext = site
+  const configuredAddresses = site.addresses.map(parseMemberAddress)
   const rendezvous = (site.rendezvous ?? []).map(parseRendezvous)
 
   /** Returns the addresses to try. The cluster's virtual IP comes first, because it is assigned to a healthy server. */
   const addresses = (): readonly MemberAddress[] => [
-    ...(known.shared === null ? [] : [{ ...parseMemberAddress(known.shared), isReported: true } as const]),
-    ...given,
-    ...relayedAddresses(rendezvous, known.members),
+    ...(currentContext.shared === null
+      ? []
+      : [{ ...parseMemberAddress(currentContext.shared), isReported: true } as const]),
+    ...configuredAddresses,
+    ...relayedAddresses(rendezvous, currentContext.members),
   ]
 
   /** The other servers, according to the last status that showed a leader. They are not saved. */
   let otherServers: readonly MemberAddress[] = []
 
-  const lastFirst = (all: readonly MemberAddress[]): MemberAddress[] =>
-    all.toSorted((a, b) => Number(isLast(b)) - Number(isLast(a)))
+  const lastReachedFirst = (candidates: readonly MemberAddress[]): MemberAddress[] =>
+    candidates.toSorted((a, b) => Number(isLastReached(b)) - Number(isLastReached(a)))
 
   const transport = overHttps({
     name,
     credentials: key.credentials(),
     outbound,
-    addresses: () => lastFirst(addresses()),
-    fallbackAddresses: () => lastFirst([...addresses(), ...otherServers]),
-    isMember: (id) => Object.hasOwn(known.members, id),
-    isServer: (id) => known.members[id]?.server !== false,
+    addresses: () => lastReachedFirst(addresses()),
+    fallbackAddresses: () => lastReachedFirst([...addresses(), ...otherServers]),
+    isMember: (id) => Object.hasOwn(currentContext.members, id),
+    isServer: (id) => currentContext.members[id]?.server !== false,
     reached: (address) => {
-      known = { ...known, reached: memberAddressText(address) }
+      currentContext = { ...currentContext, reached: memberAddressText(address) }
     },
   })
 
   const refresh = async (signal: AbortSignal): Promise<void> => {
     const status = await clientOver(transport).status(signal)
-    await learn(withStatus(known, status, new Date()))
+    await updateContext(withStatus(currentContext, status, new Date()))
   }
 
   /**
@@ -94,47 +96,53 @@ export function remoteClusterOf(
     if (rendezvous.length === 0) return
     const knowsMembers = Object.keys(site.members).length > 0
     if (site.site === undefined || (knowsMembers && site.seen !== null)) {
-      const isFresh = route.path === '/v1/status' || Date.now() - Date.parse(site.seen ?? '') < REFRESH_MS
+      const isFresh =
+        route.path === '/v1/status' || Date.now() - Date.parse(site.seen ?? '') < MEMBERS_REFRESH_AFTER_MS
       return isFresh ? undefined : await refresh(signal)
     }
+
     try {
       if (knowsMembers) return await refresh(signal)
     } catch (error) {
       if (!(error instanceof NoDaemonError)) throw error
       if (error.cause instanceof RelayError && error.cause.answer?.kind === 'limit') throw error
     }
-    const routes = rendezvous.map((at) => ({ ...at, outbound }))
+
+    const routes = rendezvous.map((relay) => ({ ...relay, outbound }))
     const servers = await lookUpSite(name, site.site, routes, await key.credentials())
-    known = { ...known, members: unnamedServers(servers) }
+    currentContext = { ...currentContext, members: unnamedServers(servers) }
     await refresh(signal)
     if (knowsMembers) {
       warn(
-        `warning: no saved member of ${name} answers, so this computer now trusts these machines, which have its token: ${Object.keys(known.members).join(', ')}`,
+        `warning: no saved member of ${name} answers, so this computer now trusts these machines, which have its token: ${Object.keys(currentContext.members).join(', ')}`,
       )
     }
   }
 
-  let hasMembers: Promise<void> | null = null
+  let membersLoaded: Promise<void> | null = null
   const client = clientOver({
     async open(request, signal) {
-      hasMembers ??= learnMembers(request, signal).catch((error: unknown) => {
-        hasMembers = null
+      membersLoaded ??= learnMembers(request, signal).catch((error: unknown) => {
+        membersLoaded = null
         throw error
       })
-      await hasMembers
+      await membersLoaded
       return await transport.open(request, signal)
     },
   })
-  const isLast = (address: MemberAddress): boolean => memberAddressText(address) === known.reached
-  let written = site
+  const isLastReached = (address: MemberAddress): boolean =>
+    memberAddressText(address) === currentContext.reached
+  let savedContext = site
 
-  const learn = async (news: ClusterContext): Promise<void> => {
-    known = news
-    const isNews = !isDeepStrictEqual({ ...known, seen: null }, { ...written, seen: null })
-    const isOld = Date.parse(known.seen ?? '') - (Date.parse(written.seen ?? '') || 0) > SEEN_MS
-    if (path === null || !(isNews || isOld)) return
-    written = known
-    await saveLearnt(path, [{ name, before: site, after: () => known }], warn, outbound)
+  const updateContext = async (updatedContext: ClusterContext): Promise<void> => {
+    currentContext = updatedContext
+    const hasChanged = !isDeepStrictEqual({ ...currentContext, seen: null }, { ...savedContext, seen: null })
+    const isSeenOutdated =
+      Date.parse(currentContext.seen ?? '') - (Date.parse(savedContext.seen ?? '') || 0) >
+      LAST_SEEN_SAVE_INTERVAL_MS
+    if (path === null || !(hasChanged || isSeenOutdated)) return
+    savedContext = currentContext
+    await saveLearnt(path, [{ name, before: site, after: () => currentContext }], warn, outbound)
   }
 
   const withHints = <T>(answer: T): T => mapTexts(answer, (text) => withClusterOption(text, name))
@@ -143,42 +151,56 @@ export function remoteClusterOf(
    * Fetches the cluster status. A member that reports no leader may be cut off from the other members, so in that case
    * the cluster's next known address is queried too.
    */
-  const asking: DaemonClient['status'] = async (signal) => {
+  const fetchStatus: DaemonClient['status'] = async (signal) => {
     let status = await client.status(signal)
-    const isRelayed = addresses().find(isLast)?.relayTo !== undefined
-    const all = [...addresses(), ...otherServers].filter(({ relayTo }) => !isRelayed || relayTo !== undefined)
-    if (status.cluster.leader === null && all.length > 1) {
-      const next = all[(all.findIndex(isLast) + 1) % all.length]
-      known = { ...known, reached: next === undefined ? null : memberAddressText(next) }
-      const other = await client.status(signal).catch(() => null)
-      if (other !== null && other.cluster.leader !== null) status = other
+    const isRelayed = addresses().find(isLastReached)?.relayTo !== undefined
+    const candidates = [...addresses(), ...otherServers].filter(
+      ({ relayTo }) => !isRelayed || relayTo !== undefined,
+    )
+    if (status.cluster.leader === null && candidates.length > 1) {
+      const nextAddress = candidates[(candidates.findIndex(isLastReached) + 1) % candidates.length]
+      currentContext = {
+        ...currentContext,
+        reached: nextAddress === undefined ? null : memberAddressText(nextAddress),
+      }
+      const otherStatus = await client.status(signal).catch(() => null)
+      if (otherStatus !== null && otherStatus.cluster.leader !== null) status = otherStatus
     }
-    if (status.cluster.leader !== null) otherServers = unlistedServers(status, given)
-    await learn(withStatus(known, status, new Date()))
+
+    if (status.cluster.leader !== null) otherServers = unlistedServers(status, configuredAddresses)
+    await updateContext(withStatus(currentContext, status, new Date()))
     return withHints(status)
   }
 
   /** Sends a command. If the command changes the cluster's virtual IP, also saves the new address in contexts.yaml. */
-  const order: DaemonClient['order'] = async (command, by) => {
-    const answer = await client.order(command, by)
+  const sendCommand: DaemonClient['order'] = async (command, metadata) => {
+    const answer = await client.order(command, metadata)
     if (answer.ok && command.verb === 'config' && !command.dryRun && command.settings.address !== undefined) {
-      await learn(withShared(known, command.settings.address))
+      await updateContext(withShared(currentContext, command.settings.address))
     }
     return withHints(answer)
   }
 
   const health: DaemonClient['health'] = async (signal) => withHints(await client.health(signal))
-  return { name, key, client: { ...client, status: asking, order, health }, learnt: () => known }
+  return {
+    name,
+    key,
+    client: { ...client, status: fetchStatus, order: sendCommand, health },
+    learnt: () => currentContext,
+  }
 }
 
 /** Returns the servers' LAN addresses that the user has not listed, assuming that all members listen on the same port. */
-function unlistedServers({ nodes }: StatusDocument, listed: readonly MemberAddress[]): MemberAddress[] {
-  const port = listed[0]?.port
+function unlistedServers(
+  { nodes }: StatusDocument,
+  listedAddresses: readonly MemberAddress[],
+): MemberAddress[] {
+  const port = listedAddresses[0]?.port
   if (port === undefined) return []
   return nodes
     .filter(({ role }) => role === 'server')
     .flatMap(({ lanAddress }) => lanAddress ?? [])
-    .filter((host) => isIP(host) !== 0 && listed.every((address) => address.host !== host))
+    .filter((host) => isIP(host) !== 0 && listedAddresses.every((address) => address.host !== host))
     .map((host) => ({ host, port, isReported: true }))
 }
 
@@ -190,10 +212,10 @@ export interface LearntContext {
 }
 
 /** Compares clusters by their members, because network names need not be unique. A new context has only the name. */
-export function isSameCluster(saved: ClusterContext, other: ClusterContext): boolean {
+export function isSameCluster(saved: ClusterContext, otherContext: ClusterContext): boolean {
   const ids = Object.keys(saved.members)
-  if (ids.length === 0) return saved.network === null || saved.network === other.network
-  return ids.some((id) => Object.hasOwn(other.members, id))
+  if (ids.length === 0) return saved.network === null || saved.network === otherContext.network
+  return ids.some((id) => Object.hasOwn(otherContext.members, id))
 }
 
 /**
@@ -202,33 +224,35 @@ export function isSameCluster(saved: ClusterContext, other: ClusterContext): boo
  */
 export async function saveLearnt(
   path: string,
-  learnt: readonly LearntContext[],
+  updates: readonly LearntContext[],
   warn: (text: string) => void,
   env: Variables = {},
 ): Promise<void> {
-  const warnUnsaved = (why: string): void => {
-    for (const { name, before } of learnt) {
+  const warnUnsaved = (reason: string): void => {
+    for (const { name, before } of updates) {
       if (before.site !== undefined && before.seen === null) {
-        warn(`warning: ${path} ${why}, so this computer keeps trusting any machine with the token of ${name}`)
+        warn(
+          `warning: ${path} ${reason}, so this computer keeps trusting any machine with the token of ${name}`,
+        )
       }
     }
   }
 
   if (env.MUSTER_KEY_FILE) return warnUnsaved('is not updated while MUSTER_KEY_FILE is set')
-  await changeContexts(path, ({ all }) => ({
+  await changeContexts(path, ({ all: contexts }) => ({
     sites: new Map(
-      learnt.flatMap(({ name, before, after }) => {
-        const saved = all.get(name)
+      updates.flatMap(({ name, before, after }) => {
+        const saved = contexts.get(name)
         // The user may have pointed the name at another cluster while this command ran.
         const isSame = saved && (isSameCluster(saved, before) || isSameCluster(saved, after()))
-        return isSame ? [[name, learntPart(after())]] : []
+        return isSame ? [[name, discoveredFields(after())]] : []
       }),
     ),
   })).catch(() => warnUnsaved('cannot be written'))
 }
 
 /** Returns the fields of a contexts.yaml entry that muster learns from the cluster, and that users do not set. */
-const learntPart = ({ shared, members, reached, seen }: ClusterContext): Partial<ClusterContext> => ({
+const discoveredFields = ({ shared, members, reached, seen }: ClusterContext): Partial<ClusterContext> => ({
   shared,
   members,
   reached,
@@ -245,18 +269,22 @@ export function withStatus(
   now: Date,
 ): ClusterContext {
   const members = nodes.filter(({ role }) => role !== 'pending')
-  const list = members.map(({ id, name, role }) => [id, { name, server: role === 'server' }] as const)
+  const memberEntries = members.map(
+    ({ id, name, role }) => [id, { name, server: role === 'server' }] as const,
+  )
   const seen = now.toISOString()
   // If the last used address has the form "SERVER-ID via RENDEZVOUS", replace the ID with the server's name.
   const reached =
-    site.reached?.replace(/^\w+(?= via )/, (id) => members.find((each) => each.id === id)?.name ?? id) ?? null
-  return cluster.id === null || list.length === 0
+    site.reached?.replace(/^\w+(?= via )/, (id) => members.find((member) => member.id === id)?.name ?? id) ??
+    null
+
+  return cluster.id === null || memberEntries.length === 0
     ? { ...site, seen }
     : {
         ...withShared(site, cluster.address?.address ?? null),
         seen,
         reached,
-        members: Object.fromEntries(list),
+        members: Object.fromEntries(memberEntries),
       }
 }
 
@@ -265,13 +293,19 @@ export function withStatus(
  * release that does not report the virtual IP.
  */
 function withShared(site: ClusterContext, address: string | null): ClusterContext {
-  const isIt = (known: string): boolean => parseMemberAddress(known).host === address
-  if (address === null || isIP(address) === 0 || site.addresses.length === 0 || site.addresses.some(isIt)) {
+  const isSharedAddress = (savedAddress: string): boolean => parseMemberAddress(savedAddress).host === address
+  if (
+    address === null ||
+    isIP(address) === 0 ||
+    site.addresses.length === 0 ||
+    site.addresses.some(isSharedAddress)
+  ) {
     return { ...site, shared: null }
   }
-  if (site.shared !== null && isIt(site.shared)) return site
+  if (site.shared !== null && isSharedAddress(site.shared)) return site
+
   // Use the port of a known member for the virtual IP too, assuming that all members listen on the same port.
-  const direct = site.reached?.includes(' via ') ? site.addresses[0] : site.reached
-  const { port } = parseMemberAddress(direct ?? address)
+  const directAddress = site.reached?.includes(' via ') ? site.addresses[0] : site.reached
+  const { port } = parseMemberAddress(directAddress ?? address)
   return { ...site, shared: memberAddressText({ host: address, port }) }
 }

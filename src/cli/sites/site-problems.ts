@@ -11,28 +11,33 @@ export function siteProblems(
   status: StatusDocument,
   health: ClusterHealth | null,
 ): SiteProblem[] {
-  const elsewhere = (health?.backupProblems ?? []).filter(({ code }) =>
-    status.problems.every((own) => own.code !== code),
+  const unreportedBackupProblems = (health?.backupProblems ?? []).filter(({ code }) =>
+    status.problems.every((problem) => problem.code !== code),
   )
-  const reported = [...status.problems, ...elsewhere, ...problemsElsewhere(status, health)].flatMap(
-    ({ code, severity, message, hint }): SiteProblem | [] =>
-      severity === 'info' ? [] : { severity: DATA_AT_RISK.test(code) ? 'error' : severity, message, hint },
+  const reportedProblems = [
+    ...status.problems,
+    ...unreportedBackupProblems,
+    ...problemsElsewhere(status, health),
+  ].flatMap(({ code, severity, message, hint }): SiteProblem | [] =>
+    severity === 'info' ? [] : { severity: DATA_AT_RISK.test(code) ? 'error' : severity, message, hint },
   )
+
   const hint = `see \`muster --cluster ${name} status\``
-  const down = (health?.apps ?? [])
+  const appProblems = (health?.apps ?? [])
     .filter((app) => isDown(app) || app.isCrashing)
     .map(
-      ({ namespace, name: app, why, isStarting, isCrashing }): SiteProblem => ({
+      ({ namespace, name: app, why: reason, isStarting, isCrashing }): SiteProblem => ({
         severity: isStarting ? 'warning' : 'error',
-        message: `the app ${namespace}/${app} is ${isCrashing ? 'crashing' : 'down'}${why === null ? '' : `: ${why}`}`,
+        message: `the app ${namespace}/${app} is ${isCrashing ? 'crashing' : 'down'}${reason === null ? '' : `: ${reason}`}`,
         hint,
       }),
     )
-  const unknown: SiteProblem[] =
+  const unknownAppsProblems: SiteProblem[] =
     hasKubernetes(status) && health?.apps == null
       ? [{ severity: 'warning', message: 'the state of the apps is unknown', hint }]
       : []
-  return [...down, ...reported, ...unknown].toSorted(
+
+  return [...appProblems, ...reportedProblems, ...unknownAppsProblems].toSorted(
     (a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'),
   )
 }

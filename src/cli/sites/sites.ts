@@ -27,7 +27,7 @@ import { existingContextsPath } from './contexts-path.ts'
 import { keyReader, type LearntContext, remoteClusterOf, saveLearnt } from './remote-cluster.ts'
 import { isNoAccess, type SiteProblem, siteProblems } from './site-problems.ts'
 
-interface Options extends JsonOption {
+interface SitesOptions extends JsonOption {
   readonly watch?: true
   readonly maxOffline?: number
 }
@@ -54,9 +54,9 @@ Examples:
   muster sites --watch
   muster sites --json | jq -r '.sites[] | select(.state != "formed" or .problem).name'`
 
-const CONCURRENCY = 128
-const ANSWER_MS = 6_000
-const PAUSE_MS = 5_000
+const PARALLEL_QUERIES_MAX = 128
+const QUERY_TIMEOUT_MS = 6_000
+const WATCH_INTERVAL_MS = 5_000
 
 export function addSites(program: Command, context: Context): void {
   withJson(program.command('sites'))
@@ -66,7 +66,7 @@ export function addSites(program: Command, context: Context): void {
     .option('--watch', 'refresh the table every few seconds, until Ctrl-C')
     .option('--max-offline <duration>', 'fail if a cluster has been offline for this long', parseDuration)
     .addHelpText('after', HELP)
-    .action((options: Options) => sites(options, context))
+    .action((options: SitesOptions) => printSites(options, context))
 }
 
 export interface SiteSummary {
@@ -92,35 +92,44 @@ export interface SiteSummary {
   readonly rollouts: readonly StatusRollout[] | null
 }
 
-async function sites({ json, watch, maxOffline }: Options, context: Context): Promise<void> {
+async function printSites({ json, watch, maxOffline }: SitesOptions, context: Context): Promise<void> {
   if (watch && (json || maxOffline !== undefined)) {
     throw new UsageError(
       `${json ? '--json' : '--max-offline'} cannot be combined with --watch`,
       'specify only one of these options',
     )
   }
+
   const { io, print, printJson, terminal } = context
-  const leaving = io.leaving()
+  const stopSignal = io.leaving()
   const show = watch && io.stdout.isTTY === true ? redrawing(context) : print
+
   do {
-    const seen = await summarizeSites(existingContextsPath(io), leaving, context.printNote, context.io.env)
-    if (leaving.aborted) return
-    if (!json) show(textOf(seen, io.now(), terminal))
-    if (maxOffline !== undefined) requireSeenWithin(maxOffline, seen, io.now())
-    if (json) printJson({ apiVersion: 'muster/v1', sites: seen })
-    if (watch) await sleep(PAUSE_MS, undefined, { signal: leaving }).catch(() => undefined)
-  } while (watch && !leaving.aborted)
+    const summaries = await summarizeSites(
+      existingContextsPath(io),
+      stopSignal,
+      context.printNote,
+      context.io.env,
+    )
+    if (stopSignal.aborted) return
+    if (!json) show(sitesTable(summaries, io.now(), terminal))
+    if (maxOffline !== undefined) requireSeenWithin(maxOffline, summaries, io.now())
+    if (json) printJson({ apiVersion: 'muster/v1', sites: summaries })
+    if (watch) await sleep(WATCH_INTERVAL_MS, undefined, { signal: stopSignal }).catch(() => undefined)
+  } while (watch && !stopSignal.aborted)
 }
 
 function requireSeenWithin(limitMs: number, sites: readonly SiteSummary[], now: Date): void {
   const wasSeen = ({ answers, offlineMs = Number.POSITIVE_INFINITY, seenAt }: SiteSummary): boolean =>
     answers || offlineMs < limitMs || (seenAt !== null && now.getTime() - Date.parse(seenAt) < limitMs)
 
-  const missing = sites.filter((site) => !wasSeen(site)).map((site) => `${site.name} (${noAnswerText(site)})`)
-  if (missing.length === 0) return
+  const overdueSites = sites
+    .filter((site) => !wasSeen(site))
+    .map((site) => `${site.name} (${noAnswerText(site)})`)
+  if (overdueSites.length === 0) return
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
-    `these clusters have not been seen in the last ${durationText(limitMs)}: ${missing.join(', ')}`,
+    `these clusters have not been seen in the last ${durationText(limitMs)}: ${overdueSites.join(', ')}`,
     '`muster --cluster NAME status` shows the reason. For a site that has closed, run `muster context remove NAME`',
     { sites },
   )
@@ -129,40 +138,40 @@ function requireSeenWithin(limitMs: number, sites: readonly SiteSummary[], now: 
 /** Queries all clusters, and returns their summaries with the worst state first. */
 export async function summarizeSites(
   path: string,
-  leaving: AbortSignal,
+  stopSignal: AbortSignal,
   warn: (text: string) => void,
   outbound: Variables,
 ): Promise<SiteSummary[]> {
-  const { all, faulty } = readContexts(path)
-  const learnt: LearntContext[] = []
-  const queue = [...all]
-  const keyOf = keyReader(outbound)
-  const unknown = { network: null, members: {}, seen: null }
-  const seen = [...faulty].map(
+  const { all: contexts, faulty: invalidEntries } = readContexts(path)
+  const contextUpdates: LearntContext[] = []
+  const queue = [...contexts]
+  const readKey = keyReader(outbound)
+  const unknownSite = { network: null, members: {}, seen: null }
+  const summaries = [...invalidEntries].map(
     ([name, { message }]): SiteSummary => ({
-      ...unreachable(name, unknown, message),
+      ...unreachableSummary(name, unknownSite, message),
       errorCode: 'MUSTER_E_CONTEXTS',
     }),
   )
-  const deadline = (): AbortSignal => AbortSignal.any([leaving, AbortSignal.timeout(ANSWER_MS)])
+  const deadline = (): AbortSignal => AbortSignal.any([stopSignal, AbortSignal.timeout(QUERY_TIMEOUT_MS)])
 
-  const work = async (): Promise<void> => {
-    for (let next = queue.shift(); next !== undefined; next = queue.shift()) {
-      const [name, site] = next
+  const queryQueuedSites = async (): Promise<void> => {
+    for (let entry = queue.shift(); entry !== undefined; entry = queue.shift()) {
+      const [name, site] = entry
       const signal = deadline()
       try {
         // Pass null as the path of contexts.yaml, so that the file is not rewritten for each queried cluster.
-        const remote = remoteClusterOf(name, site, null, warn, outbound, keyOf(site))
+        const remote = remoteClusterOf(name, site, null, warn, outbound, readKey(site))
         const status = await remote.client.status(signal)
         const health = await remote.client.health(deadline()).catch(() => null)
-        seen.push(ofStatus(name, status, health, remote.learnt()))
-        learnt.push({ name, before: site, after: remote.learnt })
+        summaries.push(summarizeStatus(name, status, health, remote.learnt()))
+        contextUpdates.push({ name, before: site, after: remote.learnt })
       } catch (error) {
-        const fault = signal.aborted
-          ? `no answer within ${ANSWER_MS / 1_000} s`
+        const errorMessage = signal.aborted
+          ? `no answer within ${QUERY_TIMEOUT_MS / 1_000} s`
           : (failureOf(error)?.message ?? String(error))
-        seen.push({
-          ...unreachable(name, site, fault),
+        summaries.push({
+          ...unreachableSummary(name, site, errorMessage),
           errorCode: failureOf(error)?.code,
           offlineMs: offlineMsOf(error),
         })
@@ -170,9 +179,9 @@ export async function summarizeSites(
     }
   }
 
-  await Promise.all(Array.from({ length: CONCURRENCY }, work))
-  if (learnt.length > 0) await saveLearnt(path, learnt, warn, outbound)
-  return seen.toSorted((a, b) => severityRank(a) - severityRank(b) || (a.name < b.name ? -1 : 1))
+  await Promise.all(Array.from({ length: PARALLEL_QUERIES_MAX }, queryQueuedSites))
+  if (contextUpdates.length > 0) await saveLearnt(path, contextUpdates, warn, outbound)
+  return summaries.toSorted((a, b) => severityRank(a) - severityRank(b) || (a.name < b.name ? -1 : 1))
 }
 
 function severityRank({ answers, state, problem }: SiteSummary): number {
@@ -181,7 +190,7 @@ function severityRank({ answers, state, problem }: SiteSummary): number {
   return problem?.severity === 'warning' ? 2 : 3
 }
 
-function ofStatus(
+function summarizeStatus(
   name: string,
   status: StatusDocument,
   health: ClusterHealth | null,
@@ -191,9 +200,11 @@ function ofStatus(
   const members = nodes.filter(({ role }) => role !== 'pending')
   const problems = siteProblems(name, status, health)
   const apps = health && appsBy(health)?.people
-  const rollouts = [rollout, beside].filter((one) => one !== null)
-  const underWay = rollouts.find((one) => !['done', 'aborted'].includes(one.state))
-  const { done, all } = underWay ? countDone(underWay) : { done: 0, all: 0 }
+
+  const rollouts = [rollout, beside].filter((candidate) => candidate !== null)
+  const activeRollout = rollouts.find((candidate) => !['done', 'aborted'].includes(candidate.state))
+  const { done, all } = activeRollout ? countDone(activeRollout) : { done: 0, all: 0 }
+
   return {
     name,
     answers: true,
@@ -201,7 +212,7 @@ function ofStatus(
     state: cluster.state,
     alive: members.filter(({ alive }) => alive).length,
     machines: members.length,
-    rollout: underWay ? `${underWay.state}, ${done} of ${all}` : null,
+    rollout: activeRollout ? `${activeRollout.state}, ${done} of ${all}` : null,
     problem: problems[0] ?? null,
     problems: problems.length,
     seenAt,
@@ -225,10 +236,10 @@ function offlineMsOf(error: unknown): number | undefined {
   return answer?.kind === 'offline' ? (answer.forMs ?? undefined) : undefined
 }
 
-const unreachable = (
+const unreachableSummary = (
   name: string,
   { network, members, seen }: Pick<ClusterContext, 'network' | 'members' | 'seen'>,
-  fault: string,
+  errorMessage: string,
 ): SiteSummary => ({
   name,
   answers: false,
@@ -240,7 +251,7 @@ const unreachable = (
   problem: null,
   problems: 0,
   seenAt: seen,
-  fault,
+  fault: errorMessage,
   level: null,
   apps: null,
   versions: null,
@@ -251,9 +262,10 @@ const unreachable = (
 export const noAnswerText = ({ errorCode = '' }: SiteSummary): string =>
   isNoAccess(errorCode) ? 'no access' : 'unreachable'
 
-function textOf(seen: readonly SiteSummary[], now: Date, terminal: Terminal): string {
-  if (seen.length === 0) return 'no clusters yet: add one with `muster context add NAME ADDRESS --key FILE`'
-  const rows = seen.map((site) => row(plainly(site), now, terminal))
+function sitesTable(summaries: readonly SiteSummary[], now: Date, terminal: Terminal): string {
+  if (summaries.length === 0)
+    return 'no clusters yet: add one with `muster context add NAME ADDRESS --key FILE`'
+  const rows = summaries.map((site) => siteRow(plainly(site), now, terminal))
   return tableText(
     ['cluster', 'state', 'alive', 'apps', 'versions', 'level', 'rollout', 'seen', 'worst problem'],
     rows,
@@ -261,10 +273,21 @@ function textOf(seen: readonly SiteSummary[], now: Date, terminal: Terminal): st
   )
 }
 
-function row(site: SiteSummary, now: Date, terminal: Terminal): string[] {
-  const { name, answers, state, alive, machines, rollout, problem, problems, seenAt, fault } = site
+function siteRow(site: SiteSummary, now: Date, terminal: Terminal): string[] {
+  const {
+    name,
+    answers,
+    state,
+    alive,
+    machines,
+    rollout,
+    problem,
+    problems,
+    seenAt,
+    fault: errorMessage,
+  } = site
   if (!answers) {
-    const seen = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
+    const lastSeenText = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
     return [
       name,
       terminal.bad(noAnswerText(site)),
@@ -273,34 +296,36 @@ function row(site: SiteSummary, now: Date, terminal: Terminal): string[] {
       '',
       '',
       '',
-      seen,
-      short(fault ?? ''),
+      lastSeenText,
+      shortenProblem(errorMessage ?? ''),
     ]
   }
-  const tone = state === 'formed' ? terminal.good : state === 'degraded' ? terminal.bad : terminal.warn
+
+  const paintState = state === 'formed' ? terminal.good : state === 'degraded' ? terminal.bad : terminal.warn
   const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.faint }
-  const more = problems > 1 ? ` (and ${problems - 1} more)` : ''
-  const worst = problem === null ? '' : paint[problem.severity](short(problem.message)) + more
-  const count = `${alive} of ${machines}`
+  const moreProblemsText = problems > 1 ? ` (and ${problems - 1} more)` : ''
+  const worstProblem =
+    problem === null ? '' : paint[problem.severity](shortenProblem(problem.message)) + moreProblemsText
+  const aliveText = `${alive} of ${machines}`
   return [
     name,
-    tone(state ?? ''),
-    alive === machines ? count : terminal.bad(count),
+    paintState(state ?? ''),
+    alive === machines ? aliveText : terminal.bad(aliveText),
     site.apps?.all ? `${site.apps.up} of ${site.apps.all}` : '',
     Object.values(site.versions ?? {})
-      .flatMap((each) => each.map((version) => version.replace(/\+.*/, '')).join('/') || [])
+      .flatMap((versions) => versions.map((version) => version.replace(/\+.*/, '')).join('/') || [])
       .join(', '),
     String(site.level ?? ''),
     rollout ?? '',
     'now',
-    worst,
+    worstProblem,
   ]
 }
 
 /** The maximum length of a problem in the table. `muster status` shows the full text. */
-const SHOWN = 72
+const PROBLEM_LENGTH_MAX = 72
 
-const short = (text: string): string => {
+const shortenProblem = (text: string): string => {
   const line = plain(text)
-  return line.length <= SHOWN ? line : `${line.slice(0, SHOWN - 1)}…`
+  return line.length <= PROBLEM_LENGTH_MAX ? line : `${line.slice(0, PROBLEM_LENGTH_MAX - 1)}…`
 }

@@ -14,12 +14,12 @@ export function isDaemonAway(error: unknown): error is DaemonAway {
 /** Returns the status, the error if the daemon is temporarily unavailable, or null after Ctrl-C. */
 export async function statusOrAway(
   client: StatusClient,
-  leaving: AbortSignal,
+  stopSignal: AbortSignal,
 ): Promise<StatusDocument | DaemonAway | null> {
   try {
-    return await client.status(leaving)
+    return await client.status(stopSignal)
   } catch (error) {
-    if (leaving.aborted) return null
+    if (stopSignal.aborted) return null
     if (isDaemonAway(error)) return error
     throw error
   }

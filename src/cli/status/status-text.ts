@@ -41,12 +41,12 @@ export function statusText(
   status: StatusDocument,
   now: Date,
   terminal: Terminal,
-  { health, isElsewhere }: StatusExtras = { health: null, isElsewhere: false },
+  { health, isElsewhere: isRemote }: StatusExtras = { health: null, isElsewhere: false },
 ): string {
   const { width } = terminal
   const blocks = [
-    wrapped('', `${clusterWords(status, terminal)}; ${selfWords(status, terminal, isElsewhere)}`, width),
-    nodesTable(status, terminal, isElsewhere),
+    wrapped('', `${clusterWords(status, terminal)}; ${selfWords(status, terminal, isRemote)}`, width),
+    nodesTable(status, terminal, isRemote),
     factLines(status, now, terminal, healthLines(status, health, now, terminal)),
     [...status.problems, ...problemsElsewhere(status, health)]
       .sort(bySeverity)
@@ -61,34 +61,40 @@ export function statusText(
 export function clusterWords(status: StatusDocument, terminal: Terminal): string {
   const { cluster, nodes } = status
   const network = terminal.strong(cluster.network)
-  const state = stateWords(status, terminal)
+  const state = formatClusterState(status, terminal)
+
   if (!isFormed(status)) {
-    const here = nodes.length
-    const count = here > cluster.expect ? `${here} machines` : `${here} of ${machines(cluster.expect)}`
-    const expected = here > cluster.expect ? `, ${cluster.expect} expected` : ''
+    const discoveredCount = nodes.length
+    const count =
+      discoveredCount > cluster.expect
+        ? `${discoveredCount} machines`
+        : `${discoveredCount} of ${machineCountText(cluster.expect)}`
+    const expected = discoveredCount > cluster.expect ? `, ${cluster.expect} expected` : ''
     return `${network}: ${state}, ${count} discovered${expected}`
   }
+
   const members = nodes.filter((node) => node.role !== 'pending')
   const alive = members.filter((node) => node.alive).length
   const pending = nodes.length - members.length
   const waiting = pending === 0 ? '' : `, ${pending} more not admitted yet`
+
   // Do not print "no leader" on a machine that has not joined yet, because such a machine is not
   // told who the leader is.
-  const isUnknown = status.self.role === 'pending' && cluster.state === 'formed'
-  const none = isUnknown ? '' : `, ${terminal.bad('no leader')}`
-  const leader = cluster.leader === null ? none : `, leader ${nameOf(status, cluster.leader)}`
-  return `${network}: ${state}, ${alive} of ${machines(members.length)}${waiting}${leader}`
+  const isLeaderUnknown = status.self.role === 'pending' && cluster.state === 'formed'
+  const noLeaderText = isLeaderUnknown ? '' : `, ${terminal.bad('no leader')}`
+  const leader = cluster.leader === null ? noLeaderText : `, leader ${nameOf(status, cluster.leader)}`
+  return `${network}: ${state}, ${alive} of ${machineCountText(members.length)}${waiting}${leader}`
 }
 
 /** Whether the status describes a formed cluster, meaning that at least one machine has been assigned a role. */
 export const isFormed = ({ nodes }: StatusDocument): boolean => nodes.some((node) => node.role !== 'pending')
 
-const machines = (count: number): string => `${count} machine${count === 1 ? '' : 's'}`
+const machineCountText = (count: number): string => `${count} machine${count === 1 ? '' : 's'}`
 
-function stateWords({ cluster, restore }: StatusDocument, terminal: Terminal): string {
+function formatClusterState({ cluster, restore }: StatusDocument, terminal: Terminal): string {
   if (restore !== undefined && cluster.state !== 'conflict') {
-    const words = terminal.warn('a restore is under way')
-    return cluster.state === 'degraded' ? `${terminal.bad('degraded')}, ${words}` : words
+    const restoreText = terminal.warn('a restore is under way')
+    return cluster.state === 'degraded' ? `${terminal.bad('degraded')}, ${restoreText}` : restoreText
   }
   switch (cluster.state) {
     case 'discovering':
@@ -110,16 +116,17 @@ function nameOf({ nodes }: StatusDocument, id: string): string {
 
 const shortId = (id: string): string => `…${id.slice(-8)}`
 
-export function selfWords(status: StatusDocument, terminal: Terminal, isElsewhere: boolean): string {
+export function selfWords(status: StatusDocument, terminal: Terminal, isRemote: boolean): string {
   const { self } = status
-  const place = self.role === 'pending' ? '' : ` (${[self.role, self.address ?? []].flat().join(', ')})`
-  const stage = stageWords(self, status.distribution.kind, terminal)
-  return isElsewhere
-    ? `connected to ${self.name}${place}, which ${stage}`
-    : `this machine ${self.name}${place} ${stage}`
+  const roleAndAddress =
+    self.role === 'pending' ? '' : ` (${[self.role, self.address ?? []].flat().join(', ')})`
+  const stage = formatStage(self, status.distribution.kind, terminal)
+  return isRemote
+    ? `connected to ${self.name}${roleAndAddress}, which ${stage}`
+    : `this machine ${self.name}${roleAndAddress} ${stage}`
 }
 
-function stageWords({ stage, unready }: StatusDocument['self'], kind: string, terminal: Terminal): string {
+function formatStage({ stage, unready }: StatusDocument['self'], kind: string, terminal: Terminal): string {
   switch (stage) {
     case 'discovering':
       return 'is looking for the others'
@@ -141,20 +148,21 @@ function stageWords({ stage, unready }: StatusDocument['self'], kind: string, te
   }
 }
 
-function nodesTable(status: StatusDocument, terminal: Terminal, isElsewhere: boolean): string[] {
+function nodesTable(status: StatusDocument, terminal: Terminal, isRemote: boolean): string[] {
   const names = status.nodes.map((node) => node.name)
   const isAmbiguous = new Set(names).size < names.length
 
   /** Creates a table column that stays empty if all machines have the same value. */
-  const whereMixed = (read: (node: StatusNode) => string | null | undefined) => {
-    const isMixed = new Set(status.nodes.flatMap((node) => read(node) ?? [])).size > 1
-    return (node: StatusNode): string => (isMixed ? (read(node) ?? '') : '')
+  const columnIfMixed = (readValue: (node: StatusNode) => string | null | undefined) => {
+    const isMixed = new Set(status.nodes.flatMap((node) => readValue(node) ?? [])).size > 1
+    return (node: StatusNode): string => (isMixed ? (readValue(node) ?? '') : '')
   }
 
-  const muster = whereMixed(({ version }) => version)
-  const kubernetes = whereMixed(({ distributionVersion }) => distributionVersion)
+  const musterVersion = columnIfMixed(({ version }) => version)
+  const kubernetesVersion = columnIfMixed(({ distributionVersion }) => distributionVersion)
   const { kind } = status.distribution
-  const system = whereMixed(({ os }) => os?.version)
+  const systemVersion = columnIfMixed(({ os }) => os?.version)
+
   const header = ['node', 'id', 'address', 'role', 'stage', 'seen', 'path', 'muster', kind, 'system', '']
   const rows = status.nodes.map((node) => [
     node.name,
@@ -164,13 +172,14 @@ function nodesTable(status: StatusDocument, terminal: Terminal, isElsewhere: boo
     stageText(node),
     seenWords(node, terminal),
     pathText(node),
-    muster(node),
-    kubernetes(node),
-    system(node),
-    nodeMarks(status, node, isElsewhere),
+    musterVersion(node),
+    kubernetesVersion(node),
+    systemVersion(node),
+    nodeMarks(status, node, isRemote),
   ])
-  const [first = '', ...rest] = table(header, rows)
-  return [terminal.faint(first), ...rest]
+
+  const [headerLine = '', ...rowLines] = table(header, rows)
+  return [terminal.faint(headerLine), ...rowLines]
 }
 
 export function seenWords({ alive, lastSeenMs }: StatusNode, terminal: Terminal): string {
@@ -178,15 +187,11 @@ export function seenWords({ alive, lastSeenMs }: StatusNode, terminal: Terminal)
   return terminal.bad(lastSeenMs === null ? 'not yet' : `${durationText(lastSeenMs)} ago`)
 }
 
-export function nodeMarks(
-  { self, cluster }: StatusDocument,
-  { id }: StatusNode,
-  isElsewhere: boolean,
-): string {
-  const words: string[] = []
-  if (id === self.id) words.push(isElsewhere ? 'connected' : 'this machine')
-  if (id === cluster.leader) words.push('leader')
-  return words.join(', ')
+export function nodeMarks({ self, cluster }: StatusDocument, { id }: StatusNode, isRemote: boolean): string {
+  const marks: string[] = []
+  if (id === self.id) marks.push(isRemote ? 'connected' : 'this machine')
+  if (id === cluster.leader) marks.push('leader')
+  return marks.join(', ')
 }
 
 export function healthLines(
@@ -196,10 +201,14 @@ export function healthLines(
   { warn, bad }: Terminal,
 ): (readonly [label: string, text: string])[] {
   if (health === null) return []
+
   // Report unknown app health explicitly, because a missing line would suggest that all is well.
-  const isUnknown = hasKubernetes(status) && status.distribution.members.length > 0 && health.apps === null
-  const unknown = isUnknown ? [['apps up', warn('unknown: Kubernetes has not responded yet')] as const] : []
-  const down = (health.apps ?? []).filter((app) => !isUp(app))
+  const areAppsUnknown =
+    hasKubernetes(status) && status.distribution.members.length > 0 && health.apps === null
+  const unknownAppsLines = areAppsUnknown
+    ? [['apps up', warn('unknown: Kubernetes has not responded yet')] as const]
+    : []
+  const appsNotUp = (health.apps ?? []).filter((app) => !isUp(app))
   const {
     unanswered = [],
     risks = [],
@@ -207,18 +216,21 @@ export function healthLines(
     oomKills = [],
     interruptedJobs = [],
   } = health.remarks ?? {}
-  const known = factsOf(status, health, now, true).filter(([label]) => label !== 'machines alive')
+  const healthSummary = factsOf(status, health, now, true).filter(([label]) => label !== 'machines alive')
+
   return [
-    ...unknown,
-    ...known,
-    ...down.slice(0, DOWN_MAX).map((app) => {
+    ...unknownAppsLines,
+    ...healthSummary,
+    ...appsNotUp.slice(0, LISTED_APPS_MAX).map((app) => {
       const text = `${app.namespace}/${app.name}, ${app.ready} of ${app.wanted}`
       return [
         'not up',
         `${(isDown(app) ? bad : warn)(text)}${app.why === null ? '' : `: ${app.why}`}`,
       ] as const
     }),
-    ...(down.length > DOWN_MAX ? [['not up', `and ${down.length - DOWN_MAX} more`] as const] : []),
+    ...(appsNotUp.length > LISTED_APPS_MAX
+      ? [['not up', `and ${appsNotUp.length - LISTED_APPS_MAX} more`] as const]
+      : []),
     ...unanswered.map((text) => ['no answer', warn(text)] as const),
     ...pressures.map((text) => ['pressure', warn(text)] as const),
     ...oomKills.map((text) => ['out of memory', warn(text)] as const),
@@ -232,16 +244,17 @@ export function healthLines(
   ]
 }
 
-const DOWN_MAX = 20
+const LISTED_APPS_MAX = 20
 
 export function factLines(
   status: StatusDocument,
   now: Date,
   terminal: Terminal,
-  more: readonly (readonly [label: string, text: string])[] = [],
+  extraItems: readonly (readonly [label: string, text: string])[] = [],
 ): string[] {
-  const { cluster, act, rollout, beside, waitingFor } = status
-  const items: [label: string, text: string][] = [['datastore', datastoreWords(status, terminal)]]
+  const { cluster, act: lock, rollout, beside, waitingFor } = status
+  const items: [label: string, text: string][] = [['datastore', formatDatastore(status, terminal)]]
+
   if (cluster.id !== null) {
     const plan = cluster.planIndex === null ? 'none yet' : `${cluster.planIndex} of term ${cluster.term}`
     items.push(['plan', `${plan}, cluster ${cluster.id.slice(0, 12)}`])
@@ -250,37 +263,39 @@ export function factLines(
     const { address, holder } = cluster.address
     items.push(['address', `${address}, ${holder === null ? terminal.warn('not assigned') : `at ${holder}`}`])
   }
-  if (act !== null) {
-    items.push(['under way', `${act.node}: ${lockWord(act.kind)}, for ${durationText(act.ageMs)}`])
+  if (lock !== null) {
+    items.push(['under way', `${lock.node}: ${lockWord(lock.kind)}, for ${durationText(lock.ageMs)}`])
   }
-  if (rollout !== null && rollout.state !== 'done') items.push(['rollout', rolloutWords(rollout, terminal)])
+  if (rollout !== null && rollout.state !== 'done') items.push(['rollout', formatRollout(rollout, terminal)])
   if (beside?.state === 'halted' || beside?.state === 'paused') {
-    items.push(['rollout', rolloutWords(beside, terminal)])
+    items.push(['rollout', formatRollout(beside, terminal)])
   }
-  for (const other of status.otherRollouts ?? []) items.push(['rollout', rolloutWords(other, terminal)])
-  for (const [label, text] of more) items.push([label, text])
+  for (const other of status.otherRollouts ?? []) items.push(['rollout', formatRollout(other, terminal)])
+  for (const [label, text] of extraItems) items.push([label, text])
   for (const text of waitingFor) items.push(['waiting for', terminal.warn(waitingText(text, now))])
+
   const labelWidth = Math.max(...items.map(([label]) => label.length))
-  return items.flatMap(([label, text], place) => {
-    const isRepeated = items[place - 1]?.[0] === label
+  return items.flatMap(([label, text], index) => {
+    const isRepeated = items[index - 1]?.[0] === label
     return wrapped(`${(isRepeated ? '' : label).padEnd(labelWidth)}  `, text, terminal.width)
   })
 }
 
-function rolloutWords(rollout: StatusRollout, terminal: Terminal): string {
+function formatRollout(rollout: StatusRollout, terminal: Terminal): string {
   const { target, command, state, reason } = rollout
-  const { done, all } = countDone(rollout)
+  const { done, all: total } = countDone(rollout)
   const running = rollout.isDeferred === true ? 'deferred for unreachable agents' : state
-  const how = state === 'running' ? running : terminal.warn(state)
-  const why = reason === null ? '' : ` (${reason})`
-  return `${command === undefined ? 'to ' : 'of '}${target ?? 'new settings'}, ${how}${why}: ${done} of ${all} done`
+  const stateText = state === 'running' ? running : terminal.warn(state)
+  const reasonText = reason === null ? '' : ` (${reason})`
+  return `${command === undefined ? 'to ' : 'of '}${target ?? 'new settings'}, ${stateText}${reasonText}: ${done} of ${total} done`
 }
 
-function datastoreWords(status: StatusDocument, terminal: Terminal): string {
+function formatDatastore(status: StatusDocument, terminal: Terminal): string {
   const { cluster, distribution, nodes } = status
   const { kind, healthy, members } = distribution
   const version = serverVersionsIn(status).join(' and ') || distribution.version
   if (kind === 'none') return 'none, mesh only'
+
   if (!healthy && members.length === 0) {
     // This machine cannot reach etcd. If another machine is ready, etcd must nevertheless have been created.
     const isFormedElsewhere = nodes.some(({ stage }) => stage === 'ready')
@@ -290,13 +305,14 @@ function datastoreWords(status: StatusDocument, terminal: Terminal): string {
     if (isFormedElsewhere || isStageUnknown) return `${kind}, not reachable from this machine yet`
     return distribution.silent === true ? `${kind}, formed, but not answering yet` : `${kind}, not formed yet`
   }
+
   const { tone, text } = datastoreHealth({ healthy, members })
-  const list = members.map(({ name, voter, healthy: isHealthy }) => {
+  const memberTexts = members.map(({ name, voter, healthy: isHealthy }) => {
     const notes = [voter ? [] : 'learner', isHealthy ? [] : terminal.bad('not healthy')].flat()
     return notes.length === 0 ? name : `${name} (${notes.join(', ')})`
   })
-  const who = list.length === 0 ? '' : `: ${list.join(', ')}`
-  return `${kind}${version === null ? '' : ` ${version}`}, ${terminal[tone](text)}${who}`
+  const memberList = memberTexts.length === 0 ? '' : `: ${memberTexts.join(', ')}`
+  return `${kind}${version === null ? '' : ` ${version}`}, ${terminal[tone](text)}${memberList}`
 }
 
 export function problemLines(problem: StatusProblem, now: Date, terminal: Terminal): string[] {

@@ -18,7 +18,7 @@ import { statusText } from './status-text.ts'
 import { STAGES, waitForStage } from './wait.ts'
 import { watchStatus } from './watch.ts'
 
-interface Options extends JsonOption, SocketOption {
+interface StatusOptions extends JsonOption, SocketOption {
   readonly watch?: true
   readonly wait?: NodeStage
   readonly timeout?: number
@@ -51,11 +51,11 @@ export function addStatus(program: Command, context: Context): void {
     .option('--wait <stage>', 'wait until this node reaches the stage', parseStage)
     .option('--timeout <duration>', 'how long --wait waits: 90s, 5m, 1h (default: 60s)', parseDuration)
     .addHelpText('after', HELP)
-    .action((options: Options) => status(options, context))
+    .action((options: StatusOptions) => printStatus(options, context))
 }
 
 function parseStage(text: string): NodeStage {
-  const stage = STAGES.find((known) => known === text)
+  const stage = STAGES.find((candidate) => candidate === text)
   if (stage !== undefined) return stage
   throw new UsageError(
     `${JSON.stringify(text)} is not a stage that --wait supports`,
@@ -63,7 +63,7 @@ function parseStage(text: string): NodeStage {
   )
 }
 
-async function status(options: Options, context: Context): Promise<void> {
+async function printStatus(options: StatusOptions, context: Context): Promise<void> {
   const { json, watch, wait, timeout } = options
   if (timeout !== undefined && wait === undefined) {
     throw new UsageError('--timeout needs --wait', 'add --wait ready')
@@ -74,13 +74,16 @@ async function status(options: Options, context: Context): Promise<void> {
   if (watch && json) {
     throw new UsageError('--json cannot be combined with --watch', 'poll `muster status --json` instead')
   }
+
   const client = context.connectForStatus(options)
   if (watch) return watchStatus(client, context)
+
   const document =
     wait === undefined
       ? await client.status()
       : await waitForStage(client, wait, timeout ?? DEFAULT_TIMEOUT_MS, context.io)
   if (json) return context.printJson(document)
+
   const health = plainly(await client.health().catch(() => null))
   const extras = { health, isElsewhere: context.cluster() !== null }
   context.print(statusText(plainly(document), context.io.now(), context.terminal, extras))

@@ -11,10 +11,10 @@ import type { Io } from '../terminal/io.ts'
 import { plain } from '../terminal/plain.ts'
 
 export const STAGES: readonly NodeStage[] = stageSchema.options
-const READY = STAGES.indexOf('ready')
+const READY_INDEX = STAGES.indexOf('ready')
 
 /** The status polling interval. It can be short, because the daemon answers in less than a millisecond. */
-const POLL_MS = 250
+const POLL_INTERVAL_MS = 250
 
 export async function waitForStage(
   client: { status(signal: AbortSignal): Promise<StatusDocument> },
@@ -22,32 +22,42 @@ export async function waitForStage(
   timeoutMs: number,
   io: Pick<Io, 'timeout' | 'now'>,
 ): Promise<StatusDocument> {
-  const over = io.timeout(timeoutMs)
-  let last: StatusDocument | null = null
+  const deadline = io.timeout(timeoutMs)
+  let lastStatus: StatusDocument | null = null
   let failure: RequestError | null = null
   let reachedPolls = 0
-  for await (const reply of pollDaemon(() => client.status(over), { intervalMs: POLL_MS, until: over })) {
+
+  for await (const reply of pollDaemon(() => client.status(deadline), {
+    intervalMs: POLL_INTERVAL_MS,
+    until: deadline,
+  })) {
     if (reply.kind === 'too-old') throw tooOldError('report its status')
     if (reply.kind === 'cannot-tell') {
       failure = reply.error
       reachedPolls = 0
       continue
     }
-    last = reply.value
+
+    lastStatus = reply.value
     failure = null
-    if (!isReached(last.self.stage, stage)) {
+    if (!isReached(lastStatus.self.stage, stage)) {
       reachedPolls = 0
       continue
     }
-    if (stage !== 'ready') return last
-    if (last.restore === undefined && addressWait(last, reachedPolls * POLL_MS) === null) return last
+
+    if (stage !== 'ready') return lastStatus
+    if (
+      lastStatus.restore === undefined &&
+      pendingAddressCondition(lastStatus, reachedPolls * POLL_INTERVAL_MS) === null
+    )
+      return lastStatus
     reachedPolls += 1
   }
-  throw notReached(stage, timeoutMs, last, failure, io.now())
+  throw notReachedError(stage, timeoutMs, lastStatus, failure, io.now())
 }
 
 /** Returns what must happen before the next daemon may restart without interrupting the shared address, or null. */
-function addressWait(
+function pendingAddressCondition(
   { addressWaitsFor, cluster, self, nodes }: StatusDocument,
   readyMs: number,
 ): string | null {
@@ -62,27 +72,32 @@ function addressWait(
     : `the daemon to stay ready for ${durationText(ADDRESS_PROMISE_MS)}`
 }
 
-function isReached(now: NodeStage, wanted: NodeStage): boolean {
-  const at = STAGES.indexOf(now)
-  const goal = STAGES.indexOf(wanted)
-  return goal > READY ? at === goal : at >= goal && at <= READY
+function isReached(currentStage: NodeStage, targetStage: NodeStage): boolean {
+  const currentIndex = STAGES.indexOf(currentStage)
+  const targetIndex = STAGES.indexOf(targetStage)
+  return targetIndex > READY_INDEX
+    ? currentIndex === targetIndex
+    : currentIndex >= targetIndex && currentIndex <= READY_INDEX
 }
 
-function notReached(
+function notReachedError(
   stage: NodeStage,
   timeoutMs: number,
-  last: StatusDocument | null,
+  lastStatus: StatusDocument | null,
   failure: RequestError | null,
   now: Date,
 ): Error {
-  const time = durationText(timeoutMs)
-  if (last === null) {
+  const timeoutText = durationText(timeoutMs)
+  if (lastStatus === null) {
     return new NoDaemonError(
-      failure === null ? `the daemon did not answer within ${time}` : `${failure.message}, for ${time}`,
+      failure === null
+        ? `the daemon did not answer within ${timeoutText}`
+        : `${failure.message}, for ${timeoutText}`,
       failure?.hint ?? "check the daemon's log, and whether the machine is overloaded",
     )
   }
-  const { waitingFor, problems } = last
+
+  const { waitingFor, problems } = lastStatus
   const reasons = [
     ...(failure === null ? [] : [`the daemon no longer answers: ${failure.message}`]),
     ...waitingFor.map((item) => `waiting for ${waitingText(item, now)}`),
@@ -92,20 +107,21 @@ function notReached(
   ]
   return new CliError(
     'MUSTER_E_NOT_REACHED',
-    [unreachedText(last, stage, time), ...reasons].map(plain).join('\n'),
+    [unreachedText(lastStatus, stage, timeoutText), ...reasons].map(plain).join('\n'),
     'see `muster status`; allow more time with --timeout',
-    { status: last },
+    { status: lastStatus },
   )
 }
 
-function unreachedText(status: StatusDocument, stage: NodeStage, time: string): string {
+function unreachedText(status: StatusDocument, stage: NodeStage, timeoutText: string): string {
   const { self, restore } = status
   if (stage === 'ready' && restore !== undefined) {
-    return `the restore is still under way after ${time}: ${restore.waitsFor.join(', ')} must still load the restored datastore`
+    return `the restore is still under way after ${timeoutText}: ${restore.waitsFor.join(', ')} must still load the restored datastore`
   }
-  const wait = stage === 'ready' && self.stage === 'ready' ? addressWait(status, 0) : null
-  if (wait !== null) {
-    return `${self.name} is ready, but still waits for ${wait} after ${time}: restarting another server’s daemon could interrupt the shared address`
+  const pendingCondition =
+    stage === 'ready' && self.stage === 'ready' ? pendingAddressCondition(status, 0) : null
+  if (pendingCondition !== null) {
+    return `${self.name} is ready, but still waits for ${pendingCondition} after ${timeoutText}: restarting another server’s daemon could interrupt the shared address`
   }
-  return `${self.name} is ${self.stage}, not ${stage}, after ${time}`
+  return `${self.name} is ${self.stage}, not ${stage}, after ${timeoutText}`
 }

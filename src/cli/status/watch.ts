@@ -10,7 +10,7 @@ import { CLEAR_SCREEN, redrawn } from '../terminal/redraw.ts'
 import { type DaemonAway, statusOrAway } from './daemon-away.ts'
 import { statusText } from './status-text.ts'
 
-const POLL_MS = 500
+const POLL_INTERVAL_MS = 500
 
 export interface WatchedPart {
   /** Renders the status, which is already sanitized. */
@@ -24,43 +24,45 @@ export interface WatchedPart {
 
 /** Displays the full status until Ctrl-C, and keeps polling while the daemon restarts. */
 export async function watchStatus(client: StatusClient, context: Context): Promise<void> {
-  await watch(client, context, WHOLE)
+  await watch(client, context, FULL_STATUS_VIEW)
 }
 
-/** Displays the status until `shown.isOver` is true. Returns the final status, or null after Ctrl-C. */
+/** Displays the status until `view.isOver` is true. Returns the final status, or null after Ctrl-C. */
 export async function watch(
   client: StatusClient,
   context: Context,
-  shown: WatchedPart,
+  view: WatchedPart,
 ): Promise<StatusDocument | null> {
-  const leaving = context.io.leaving()
-  const show = context.io.stdout.isTTY === true ? redraw(context, shown) : printChanges(context, shown)
-  let absence: DaemonAway | null = null
+  const stopSignal = context.io.leaving()
+  const show = context.io.stdout.isTTY === true ? redraw(context, view) : printChanges(context, view)
+  let lastError: DaemonAway | null = null
   let hasAnswered = false
-  while (!leaving.aborted) {
-    const seen = await statusOrAway(client, leaving)
-    if (seen === null) break
-    if (seen instanceof Error) absence = seen
+
+  while (!stopSignal.aborted) {
+    const result = await statusOrAway(client, stopSignal)
+    if (result === null) break
+    if (result instanceof Error) lastError = result
     else hasAnswered = true
-    show(seen)
-    if (!(seen instanceof Error) && shown.isOver(seen)) return seen
-    await sleep(POLL_MS, undefined, { signal: leaving }).catch(() => undefined)
+    show(result)
+    if (!(result instanceof Error) && view.isOver(result)) return result
+    await sleep(POLL_INTERVAL_MS, undefined, { signal: stopSignal }).catch(() => undefined)
   }
-  if (!hasAnswered && absence !== null) throw absence
+
+  if (!hasAnswered && lastError !== null) throw lastError
   return null
 }
 
-type Seen = StatusDocument | DaemonAway
-type Show = (seen: Seen) => void
+type PollResult = StatusDocument | DaemonAway
+type ResultPrinter = (result: PollResult) => void
 
-function textOf(seen: Seen, context: Context, shown: WatchedPart): string {
-  if (seen instanceof Error) return context.terminal.bad(plain(`${seen.message}; ${seen.hint}`))
-  return shown.text(plainly(seen), context)
+function formatResult(result: PollResult, context: Context, view: WatchedPart): string {
+  if (result instanceof Error) return context.terminal.bad(plain(`${result.message}; ${result.hint}`))
+  return view.text(plainly(result), context)
 }
 
-function redraw(context: Context, what: WatchedPart): Show {
+function redraw(context: Context, view: WatchedPart): ResultPrinter {
   const draw = redrawing(context)
-  return (seen) => draw(textOf(seen, context, what))
+  return (result) => draw(formatResult(result, context, view))
 }
 
 export function redrawing(context: Context): (text: string) => void {
@@ -70,23 +72,25 @@ export function redrawing(context: Context): (text: string) => void {
     const heading = context.terminal.faint(`${timeText(now())}, Ctrl-C to quit`)
     const lines = [heading, '', ...withClusterOption(text, context.cluster()).split('\n')]
     // A terminal that does not know its size reports 0 rows.
-    const room = stdout.rows ? Math.max(2, stdout.rows - 1) : Number.POSITIVE_INFINITY
-    const shown =
-      lines.length <= room ? lines : [...lines.slice(0, room - 1), `… ${lines.length - room + 1} more lines`]
-    stdout.write(`${isFirst ? CLEAR_SCREEN : ''}${redrawn([...shown, ''])}`)
+    const availableRows = stdout.rows ? Math.max(2, stdout.rows - 1) : Number.POSITIVE_INFINITY
+    const visibleLines =
+      lines.length <= availableRows
+        ? lines
+        : [...lines.slice(0, availableRows - 1), `… ${lines.length - availableRows + 1} more lines`]
+    stdout.write(`${isFirst ? CLEAR_SCREEN : ''}${redrawn([...visibleLines, ''])}`)
     isFirst = false
   }
 }
 
-function printChanges(context: Context, shown: WatchedPart): Show {
-  let last: string | null = null
-  return (seen) => {
+function printChanges(context: Context, view: WatchedPart): ResultPrinter {
+  let lastState: string | null = null
+  return (result) => {
     // Compare errors by their hints, because a message can contain an age.
-    const state = seen instanceof Error ? seen.hint : JSON.stringify(shown.lasting(seen))
-    if (state === last) return
-    const separator = last === null ? '' : '\n'
-    last = state
-    context.print(`${separator}-- ${timeText(context.io.now())}\n${textOf(seen, context, shown)}`)
+    const state = result instanceof Error ? result.hint : JSON.stringify(view.lasting(result))
+    if (state === lastState) return
+    const separator = lastState === null ? '' : '\n'
+    lastState = state
+    context.print(`${separator}-- ${timeText(context.io.now())}\n${formatResult(result, context, view)}`)
   }
 }
 
@@ -97,11 +101,11 @@ export const withoutAges = (status: StatusDocument): unknown => ({
   act: status.act === null ? null : { ...status.act, ageMs: 0 },
 })
 
-const WHOLE: WatchedPart = {
+const FULL_STATUS_VIEW: WatchedPart = {
   text: (status, { io, terminal, cluster }) =>
     statusText(status, io.now(), terminal, { health: null, isElsewhere: cluster() !== null }),
   lasting: withoutAges,
   isOver: () => false,
 }
 
-export const timeText = (at: Date): string => `${at.toISOString().slice(0, 19).replace('T', ' ')}Z`
+export const timeText = (time: Date): string => `${time.toISOString().slice(0, 19).replace('T', ' ')}Z`

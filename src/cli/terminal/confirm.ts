@@ -31,7 +31,8 @@ export async function ask(question: string, { stdin, stderr, labelPrompt }: Io):
   const text = (await labelPrompt?.(question)) ?? question
   const lines = text.split('\n').map((line) => `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`)
   stderr.write(`${lines.join('\n')} `)
+
   // Keep a terminal open for a further prompt.
-  const isKept = stdin.isTTY === true && stdin instanceof Readable
-  return (await readLine(isKept ? stdin.iterator({ destroyOnReturn: false }) : stdin)).trim()
+  const shouldKeepOpen = stdin.isTTY === true && stdin instanceof Readable
+  return (await readLine(shouldKeepOpen ? stdin.iterator({ destroyOnReturn: false }) : stdin)).trim()
 }

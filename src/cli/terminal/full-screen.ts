@@ -18,12 +18,12 @@ export interface KeyListener {
 }
 
 /** The escape sequence that switches to the alternate screen and hides the cursor. */
-const OPEN = '\x1b[?1049h\x1b[?25l'
-const CLOSE = '\x1b[?25h\x1b[?1049l'
+const ENTER_FULL_SCREEN = '\x1b[?1049h\x1b[?25l'
+const LEAVE_FULL_SCREEN = '\x1b[?25h\x1b[?1049l'
 /** How long to wait for SIGTSTP to suspend the process before resuming anyway. */
-const STOPPED_MS = 100
+const SUSPEND_TIMEOUT_MS = 100
 /** Signals that terminate the process without an `exit` event, and so need their own cleanup handler. */
-const ENDING = ['SIGQUIT', 'SIGABRT', 'SIGALRM', 'SIGUSR2'] as const
+const FATAL_SIGNALS = ['SIGQUIT', 'SIGABRT', 'SIGALRM', 'SIGUSR2'] as const
 
 /**
  * Switches the terminal to full-screen mode. With TERM=dumb, each frame is instead printed below the previous frame.
@@ -33,15 +33,15 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
   let isOpen = false
   let isClosed = false
 
-  // `show` is safe to call from an `exit` handler, because writes to a terminal are synchronous.
-  const show = (text: string): void => {
+  // `writeControl` is safe to call from an `exit` handler, because writes to a terminal are synchronous.
+  const writeControl = (text: string): void => {
     if (!isDumb) stdout.write(text)
   }
 
   const open = (): void => {
     isOpen = true
     stdin.setRawMode(true)
-    show(`${OPEN}${CLEAR_SCREEN}`)
+    writeControl(`${ENTER_FULL_SCREEN}${CLEAR_SCREEN}`)
   }
 
   const restore = (): void => {
@@ -49,14 +49,14 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
     isOpen = false
     try {
       stdin.setRawMode(false)
-      show(CLOSE)
+      writeControl(LEAVE_FULL_SCREEN)
     } catch {
       // Ignore the error, because the terminal has been closed.
     }
   }
 
-  const typed = (text: string | undefined, key: Key): void => {
-    const name = nameOf(text, key)
+  const onKeypress = (text: string | undefined, key: Key): void => {
+    const name = keyNameOf(text, key)
     if (name === 'ctrl-z') suspend()
     else if (name !== null) pressed(name)
   }
@@ -68,7 +68,7 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
     process.kill(0, 'SIGTSTP')
     // Return to full-screen mode even if the process was never suspended. SIGTSTP has no effect without job control, as
     // in `ssh -t HOST muster top`.
-    setTimeout(resume, STOPPED_MS)
+    setTimeout(resume, SUSPEND_TIMEOUT_MS)
   }
 
   const resume = (): void => {
@@ -77,20 +77,22 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
     changed()
   }
 
-  const end = (signal: NodeJS.Signals): void => {
+  const onFatalSignal = (signal: NodeJS.Signals): void => {
     restore()
-    for (const each of ENDING) process.off(each, end)
+    for (const fatalSignal of FATAL_SIGNALS) process.off(fatalSignal, onFatalSignal)
     process.kill(process.pid, signal)
   }
 
   emitKeypressEvents(stdin)
-  stdin.on('keypress', typed)
+  stdin.on('keypress', onKeypress)
   stdout.on('resize', changed)
   process.on('SIGCONT', resume)
   process.on('exit', restore)
-  for (const signal of ENDING) process.on(signal, end)
+  for (const signal of FATAL_SIGNALS) process.on(signal, onFatalSignal)
+
   open()
   stdin.resume()
+
   return {
     draw(lines) {
       // Draw only while full-screen mode is active. Otherwise a late update would overwrite the user's shell.
@@ -99,17 +101,17 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
     close() {
       isClosed = true
       restore()
-      stdin.off('keypress', typed)
+      stdin.off('keypress', onKeypress)
       stdout.off('resize', changed)
       process.off('SIGCONT', resume)
       process.off('exit', restore)
-      for (const signal of ENDING) process.off(signal, end)
+      for (const signal of FATAL_SIGNALS) process.off(signal, onFatalSignal)
       stdin.pause()
     },
   }
 }
 
-function nameOf(text: string | undefined, { name, ctrl, meta }: Key): string | null {
+function keyNameOf(text: string | undefined, { name, ctrl, meta }: Key): string | null {
   if (ctrl) return name === undefined ? null : `ctrl-${name}`
   // Prefer the typed character to the key name, so that `G` and `g` differ.
   if (text !== undefined && !meta && /^[^\p{Cc}\p{Cf}]$/u.test(text)) return text

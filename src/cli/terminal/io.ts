@@ -35,19 +35,20 @@ export interface Io {
 }
 
 /** Repeated signals within this time are ignored, because npx and shells forward the terminal's Ctrl-C again. */
-const ECHO_MS = 1_000
+const REPEATED_SIGNAL_WINDOW_MS = 1_000
 
 /** Returns the real process I/O. The daemon is imported lazily, so other commands start without libp2p. */
 export function processIo(): Io {
-  const closed = new AbortController()
+  const stdoutClosed = new AbortController()
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     // A closed pipe, as in `muster … | head`, is not an error.
-    if (error.code === 'EPIPE') return closed.abort()
+    if (error.code === 'EPIPE') return stdoutClosed.abort()
     process.stderr.write(`muster: cannot write the result: ${error.message}\n`)
     process.exit(EXIT.failed)
   })
   // A closed stderr must not stop the command.
   process.stderr.on('error', () => undefined)
+
   return {
     stdin: process.stdin,
     stdout: process.stdout,
@@ -56,26 +57,26 @@ export function processIo(): Io {
     now: () => new Date(),
     timeout: (ms) => AbortSignal.timeout(ms),
     leaving() {
-      const asked = new AbortController()
-      let askedAt = 0
-      const stop = this.onSignal((name) => {
-        if (!asked.signal.aborted) {
-          askedAt = performance.now()
-          asked.abort()
-        } else if (performance.now() - askedAt > ECHO_MS) {
-          stop()
+      const interrupt = new AbortController()
+      let interruptedAt = 0
+      const removeHandler = this.onSignal((name) => {
+        if (!interrupt.signal.aborted) {
+          interruptedAt = performance.now()
+          interrupt.abort()
+        } else if (performance.now() - interruptedAt > REPEATED_SIGNAL_WINDOW_MS) {
+          removeHandler()
           process.kill(process.pid, name)
         }
       })
-      return AbortSignal.any([closed.signal, asked.signal])
+      return AbortSignal.any([stdoutClosed.signal, interrupt.signal])
     },
     onSignal(listener) {
       // Listen with `on` instead of `once`. The execa library terminates this process on a signal that has no other
       // listener, so a second signal would be fatal.
-      const names = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
-      for (const name of names) process.on(name, listener)
+      const signalNames = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
+      for (const name of signalNames) process.on(name, listener)
       return () => {
-        for (const name of names) process.off(name, listener)
+        for (const name of signalNames) process.off(name, listener)
       }
     },
     async openFullScreen(listener, isDumb) {

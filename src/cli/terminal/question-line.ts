@@ -8,13 +8,13 @@ import { ReadStream, WriteStream } from 'node:tty'
 import { isYes } from './confirm.ts'
 import type { Io } from './io.ts'
 
-interface Waiting {
+interface QueuedPrompt {
   readonly prompt: string
   answer(isYes: boolean): void
 }
 
-interface Shown {
-  readonly waiting: Waiting
+interface ActivePrompt {
+  readonly waiting: QueuedPrompt
   readonly editor: Interface
   readonly since: number
 }
@@ -31,12 +31,12 @@ interface Keyboard {
 }
 
 /** An answer given this soon after a prompt appears is rejected, because the user cannot have read the prompt yet. */
-const UNREAD_MS = 1_000
+const MIN_READ_DURATION_MS = 1_000
 
 export class QuestionLine {
   readonly #keyboard: Keyboard
-  readonly #queue = new Set<Waiting>()
-  #shown: Shown | null = null
+  readonly #queue = new Set<QueuedPrompt>()
+  #active: ActivePrompt | null = null
 
   constructor(keyboard: Keyboard) {
     this.#keyboard = keyboard
@@ -56,23 +56,24 @@ export class QuestionLine {
 
   /** Queues a prompt. The caller must sanitize `question` for the terminal. */
   ask(question: string, withdrawn: AbortSignal, answer: (isYes: boolean) => void): void {
-    const waiting = { prompt: `${question} [y/N] `, answer }
-    this.#queue.add(waiting)
+    const queued = { prompt: `${question} [y/N] `, answer }
+    this.#queue.add(queued)
+
     withdrawn.addEventListener('abort', () => {
-      this.#queue.delete(waiting)
-      if (this.#shown?.waiting !== waiting) return
+      this.#queue.delete(queued)
+      if (this.#active?.waiting !== queued) return
       this.#erase()
       this.#showNext()
     })
-    if (this.#shown === null) this.#showNext()
+    if (this.#active === null) this.#showNext()
   }
 
   /** Prints above the current prompt. `print` must write complete lines. */
   above(print: () => void): void {
     this.#erase()
     print()
-    if (this.#shown !== null) {
-      this.#keyboard.output.write(this.#shown.waiting.prompt + this.#shown.editor.line)
+    if (this.#active !== null) {
+      this.#keyboard.output.write(this.#active.waiting.prompt + this.#active.editor.line)
     }
   }
 
@@ -84,56 +85,60 @@ export class QuestionLine {
   }
 
   #erase(): void {
-    if (this.#shown === null) return
-    const { rows } = this.#shown.editor.getCursorPos()
+    if (this.#active === null) return
+    const { rows } = this.#active.editor.getCursorPos()
     this.#keyboard.output.write(this.#keyboard.isDumb ? '\n' : `${rows > 0 ? `\x1b[${rows}A` : ''}\r\x1b[J`)
   }
 
   /** Shows the next prompt in a new readline interface, so that a partly typed answer does not carry over. */
   #showNext(): void {
-    const before = this.#shown
-    this.#shown = null
-    before?.editor.close()
-    const [waiting] = this.#queue
-    if (waiting === undefined) return
+    const previous = this.#active
+    this.#active = null
+    previous?.editor.close()
+
+    const [queued] = this.#queue
+    if (queued === undefined) return
+
     const { input, output, interrupt, now } = this.#keyboard
-    const editor = createInterface({ input, output, terminal: true, prompt: waiting.prompt, historySize: 0 })
-    const shown = { waiting, editor, since: now() }
-    this.#shown = shown
+    const editor = createInterface({ input, output, terminal: true, prompt: queued.prompt, historySize: 0 })
+    const active = { waiting: queued, editor, since: now() }
+    this.#active = active
+
     editor.on('SIGINT', interrupt)
-    editor.on('line', (line) => this.#take(shown, line.trim()))
+    editor.on('line', (line) => this.#handleLine(active, line.trim()))
     // Ctrl-D closes the interface, and counts as "no".
     editor.on('close', () => {
-      if (this.#shown !== shown) return
+      if (this.#active !== active) return
       output.write('\n')
-      this.#answer(waiting, false)
+      this.#answer(queued, false)
     })
     editor.prompt()
   }
 
-  #take(shown: Shown, line: string): void {
-    if (this.#shown !== shown) return
+  #handleLine(active: ActivePrompt, line: string): void {
+    if (this.#active !== active) return
+
     const { output, now } = this.#keyboard
-    const isUnread = now() - shown.since < UNREAD_MS
+    const isUnread = now() - active.since < MIN_READ_DURATION_MS
     if (!isUnread && (isYes(line) || /^(no?)?$/i.test(line))) {
-      this.#answer(shown.waiting, isYes(line))
+      this.#answer(active.waiting, isYes(line))
       return
     }
     output.write(isUnread ? 'This question is new: read it, and answer again.\n' : 'Type y or n.\n')
-    shown.editor.prompt()
+    active.editor.prompt()
   }
 
-  #answer(waiting: Waiting, isYes: boolean): void {
-    this.#queue.delete(waiting)
-    waiting.answer(isYes)
+  #answer(queued: QueuedPrompt, isYes: boolean): void {
+    this.#queue.delete(queued)
+    queued.answer(isYes)
     this.#showNext()
   }
 }
 
 /** Whether this process is a background job, which is suspended if it reads the terminal. See tpgid in proc(5). */
 function isInBackground(): boolean {
-  const [, , group, , , foreground] = readFileSync('/proc/self/stat', 'utf8')
+  const [, , processGroup, , , foregroundGroup] = readFileSync('/proc/self/stat', 'utf8')
     .replace(/^.*\) /s, '')
     .split(' ')
-  return foreground !== '-1' && group !== foreground
+  return foregroundGroup !== '-1' && processGroup !== foregroundGroup
 }

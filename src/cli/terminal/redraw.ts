@@ -1,7 +1,7 @@
 /** Redraws the terminal line by line, to avoid flicker. */
 
 export const CLEAR_SCREEN = '\x1b[2J'
-const HOME = '\x1b[H'
+const CURSOR_HOME = '\x1b[H'
 const CLEAR_TO_END_OF_LINE = '\x1b[K'
 const CLEAR_BELOW = '\x1b[J'
 /** The escape sequences that disable and enable line wrapping. */
@@ -13,4 +13,4 @@ const WRAP = '\x1b[?7h'
  * would erase the last character of a full-width line.
  */
 export const redrawn = (lines: readonly string[]): string =>
-  `${HOME}${NO_WRAP}${lines.map((line) => `${CLEAR_TO_END_OF_LINE}${line}`).join('\n')}${WRAP}${CLEAR_BELOW}`
+  `${CURSOR_HOME}${NO_WRAP}${lines.map((line) => `${CLEAR_TO_END_OF_LINE}${line}`).join('\n')}${WRAP}${CLEAR_BELOW}`

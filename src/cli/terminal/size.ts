@@ -6,10 +6,10 @@ const UNITS = ['kB', 'MB', 'GB', 'TB'] as const
 export function sizeText(bytes: number): string {
   let size = bytes
   let unit = 'B'
-  for (const next of UNITS) {
+  for (const largerUnit of UNITS) {
     if (size < 1_000) break
     size /= 1_000
-    unit = next
+    unit = largerUnit
   }
   return `${unit === 'B' || size >= 10 ? Math.round(size) : size.toFixed(1)} ${unit}`
 }

@@ -6,12 +6,14 @@ import { type Terminal, widthOf } from './terminal.ts'
 export function table(header: readonly string[], rows: readonly (readonly string[])[]): string[] {
   const isUsed = (column: number): boolean => rows.some((row) => (row[column] ?? '') !== '')
   const columns = [...header.keys()].filter(isUsed)
+
   const cellsOf = (row: readonly string[]): string[] => columns.map((column) => row[column] ?? '')
   const lines = [header, ...rows].map(cellsOf)
   const widths = columns.map((_, column) => Math.max(...lines.map((cells) => widthOf(cells[column] ?? ''))))
+
   return lines.map((cells) =>
     cells
-      .map((cell, column) => padded(cell, widths[column] ?? 0))
+      .map((cell, column) => padCell(cell, widths[column] ?? 0))
       .join('  ')
       .trimEnd(),
   )
@@ -19,8 +21,8 @@ export function table(header: readonly string[], rows: readonly (readonly string
 
 /** Formats a table for the terminal, with a dimmed header row. */
 export function tableText(header: readonly string[], rows: readonly string[][], terminal: Terminal): string {
-  const [first = '', ...lines] = table(header, rows)
-  return [terminal.faint(first), ...lines].join('\n')
+  const [headerLine = '', ...lines] = table(header, rows)
+  return [terminal.faint(headerLine), ...lines].join('\n')
 }
 
-const padded = (cell: string, width: number): string => cell + ' '.repeat(Math.max(0, width - widthOf(cell)))
+const padCell = (cell: string, width: number): string => cell + ' '.repeat(Math.max(0, width - widthOf(cell)))

@@ -16,17 +16,17 @@ export interface Terminal {
   readonly width: number
 }
 
-const NARROWEST = 40
+const MIN_WIDTH = 40
 
 /** Detects the width and colour support of an output. NO_COLOR disables colours (no-color.org). */
 export function terminalOf(output: Output, env: Io['env']): Terminal {
   const isTerminal = output.isTTY === true
-  const coloured = isTerminal && (env.NO_COLOR ?? '') === '' && env.TERM !== 'dumb'
+  const useColours = isTerminal && (env.NO_COLOR ?? '') === '' && env.TERM !== 'dumb'
 
   const style =
     (format: Parameters<typeof styleText>[0]): Style =>
     (text) =>
-      coloured && text !== '' ? styleText(format, text, { validateStream: false }) : text
+      useColours && text !== '' ? styleText(format, text, { validateStream: false }) : text
 
   return {
     strong: style('bold'),
@@ -37,7 +37,7 @@ export function terminalOf(output: Output, env: Io['env']): Terminal {
     chosen: style('inverse'),
     width:
       isTerminal && output.columns !== undefined && output.columns > 0
-        ? Math.max(NARROWEST, output.columns)
+        ? Math.max(MIN_WIDTH, output.columns)
         : Number.POSITIVE_INFINITY,
   }
 }
@@ -47,32 +47,34 @@ export const widthOf = (text: string): number => [...stripVTControlCharacters(te
 /** Truncates text to a width. All colour codes are kept, so that colours are still reset. */
 export function truncated(text: string, width: number): string {
   if (widthOf(text) <= width) return text
-  let room = Math.max(0, width - 1)
-  const parts = text.split(COLOUR).map((part, at) => {
-    if (at % 2 === 1) return part
-    const shown = [...part].slice(0, room)
-    room -= shown.length
-    return shown.join('')
+
+  let remainingWidth = Math.max(0, width - 1)
+  const parts = text.split(COLOUR_CODE_PATTERN).map((part, index) => {
+    if (index % 2 === 1) return part
+    const keptCharacters = [...part].slice(0, remainingWidth)
+    remainingWidth -= keptCharacters.length
+    return keptCharacters.join('')
   })
   return `${parts.join('')}…`
 }
 
-const COLOUR = /(\p{Cc}\[[\d;]*m)/u
+const COLOUR_CODE_PATTERN = /(\p{Cc}\[[\d;]*m)/u
 
-/** Wraps `text` after the prefix `head`, and indents continuation lines by the width of the prefix. */
-export function wrapped(head: string, text: string, width: number): string[] {
-  const indent = ' '.repeat(widthOf(head))
+/** Wraps `text` after `prefix`, and indents continuation lines by the width of the prefix. */
+export function wrapped(prefix: string, text: string, width: number): string[] {
+  const indent = ' '.repeat(widthOf(prefix))
   const lines: string[] = []
-  let line = head
-  let isFresh = true
+  let line = prefix
+  let isLineStart = true
+
   for (const word of text.split(' ')) {
-    if (!isFresh && widthOf(line) + 1 + widthOf(word) > width) {
+    if (!isLineStart && widthOf(line) + 1 + widthOf(word) > width) {
       lines.push(line)
       line = indent
-      isFresh = true
+      isLineStart = true
     }
-    line += isFresh ? word : ` ${word}`
-    isFresh = false
+    line += isLineStart ? word : ` ${word}`
+    isLineStart = false
   }
   return [...lines, line]
 }

@@ -12,7 +12,7 @@ import {
 import { UsageError } from '../framework/errors.ts'
 import { configuredToken, tokenOfArgument, tokenOfFile } from './read-token.ts'
 
-interface Options extends ConfigOption, JsonOption {
+interface InspectOptions extends ConfigOption, JsonOption {
   readonly file?: string
 }
 
@@ -38,11 +38,15 @@ export function addTokenInspect(token: Command, context: Context): void {
     )
     .option('--file <file>', 'file with the token; - is the standard input')
     .addHelpText('after', HELP)
-    .action((text: string | undefined, options: Options) => inspect(text, options, context))
+    .action((text: string | undefined, options: InspectOptions) => inspectToken(text, options, context))
 }
 
-async function inspect(text: string | undefined, options: Options, context: Context): Promise<void> {
-  const { version, expect, network, pin } = describe(await tokenOf(text, options, context))
+async function inspectToken(
+  text: string | undefined,
+  options: InspectOptions,
+  context: Context,
+): Promise<void> {
+  const { version, expect, network, pin } = publicTokenFields(await readSelectedToken(text, options, context))
   if (options.json) return context.printJson({ version, expect, network, pin })
   context.print(
     [
@@ -54,7 +58,7 @@ async function inspect(text: string | undefined, options: Options, context: Cont
   )
 }
 
-const describe = ({
+const publicTokenFields = ({
   expect,
   network,
   pin,
@@ -65,19 +69,25 @@ const describe = ({
   pin,
 })
 
-async function tokenOf(text: string | undefined, options: Options, context: Context): Promise<Token> {
+async function readSelectedToken(
+  text: string | undefined,
+  options: InspectOptions,
+  context: Context,
+): Promise<Token> {
   if (text !== undefined && options.file !== undefined) {
     throw new UsageError(
       'there are two tokens: one was passed as an argument and one with --file',
       'pass the token in only one way',
     )
   }
+
   if (text !== undefined && text !== '-') {
     context.printNote(
       'warning: others can see arguments (ps): pass the token on standard input or with --file',
     )
     return tokenOfArgument(text, context)
   }
+
   const file = text ?? options.file
   return file === undefined ? configuredToken(options.config ?? [], context) : tokenOfFile(file, context)
 }

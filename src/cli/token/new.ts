@@ -6,7 +6,7 @@ import { encodeToken, makeToken } from '../../core/base/token.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
 
-interface Options extends JsonOption {
+interface NewTokenOptions extends JsonOption {
   readonly expect: string
   readonly network: string
 }
@@ -33,23 +33,25 @@ export function addTokenNew(token: Command, context: Context): void {
     .requiredOption('--expect <number>', 'how many machines start together, 1 to 512')
     .requiredOption('--network <name>', 'name of the network, a DNS label such as shop-12')
     .addHelpText('after', HELP)
-    .action((options: Options) => makeNew(options, context))
+    .action((options: NewTokenOptions) => printNewToken(options, context))
 }
 
-function makeNew({ expect, network, json }: Options, context: Context): void {
+function printNewToken({ expect, network, json }: NewTokenOptions, context: Context): void {
   if (!/^[0-9]{1,6}$/.test(expect)) {
     throw new UsageError(
       `--expect ${JSON.stringify(expect)} is not a number`,
       'count every machine that starts together, including agents',
     )
   }
-  const machines = Number(expect)
-  const token = makeToken(new Uint8Array(randomBytes(SECRET_BYTES)), machines, network, null)
-  const text = encodeToken(token)
-  if (json) context.printJson({ token: text, expect: machines, network })
-  else context.print(text)
+
+  const machineCount = Number(expect)
+  const token = makeToken(new Uint8Array(randomBytes(SECRET_BYTES)), machineCount, network, null)
+  const encodedToken = encodeToken(token)
+  if (json) context.printJson({ token: encodedToken, expect: machineCount, network })
+  else context.print(encodedToken)
+
   context.printNote('--expect must count every machine that starts together, including agents.')
-  if (machines === 2) {
+  if (machineCount === 2) {
     context.printNote(
       'Two machines cannot tolerate a failure: the cluster stops if a server fails. Fault tolerance needs three machines, one of which can be small and run no apps.',
     )

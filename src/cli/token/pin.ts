@@ -15,7 +15,7 @@ import { CliError } from '../framework/errors.ts'
 import { foreignCluster } from '../framework/foreign-token.ts'
 import { configuredToken, tokenOfFile } from './read-token.ts'
 
-interface Options extends ConfigOption, JsonOption, SocketOption {
+interface PinOptions extends ConfigOption, JsonOption, SocketOption {
   readonly tokenFile?: string
   readonly genesis?: string
 }
@@ -41,27 +41,34 @@ export function addTokenPin(token: Command, context: Context): void {
     .option('--token-file <file>', 'file with the token; - is the standard input')
     .option('--genesis <id>', "the cluster's ID (default: that of the daemon's cluster)")
     .addHelpText('after', HELP)
-    .action((options: Options) => pin(options, context))
+    .action((options: PinOptions) => printPinnedToken(options, context))
 }
 
-async function pin(options: Options, context: Context): Promise<void> {
+async function printPinnedToken(options: PinOptions, context: Context): Promise<void> {
   const { tokenFile } = options
   const token =
-    tokenFile === undefined ? await currentToken(options, context) : await tokenOfFile(tokenFile, context)
-  const genesis = options.genesis ?? (await genesisOfDaemon(options, token, context))
-  const pinned = pinToken(token, genesis)
-  if (token.pin !== null && token.pin !== pinned.pin) {
+    tokenFile === undefined ? await readCurrentToken(options, context) : await tokenOfFile(tokenFile, context)
+  const genesis = options.genesis ?? (await fetchClusterId(options, token, context))
+
+  const pinnedToken = pinToken(token, genesis)
+  if (token.pin !== null && token.pin !== pinnedToken.pin) {
     throw new CliError(
       'MUSTER_E_PINNED',
       `the token is pinned to another cluster, ${token.pin}, so it can join only that cluster`,
       'use the network’s original, unpinned token',
     )
   }
-  const text = encodeToken(pinned)
+
+  const encodedToken = encodeToken(pinnedToken)
   if (options.json) {
-    context.printJson({ token: text, expect: pinned.expect, network: pinned.network, pin: pinned.pin })
+    context.printJson({
+      token: encodedToken,
+      expect: pinnedToken.expect,
+      network: pinnedToken.network,
+      pin: pinnedToken.pin,
+    })
   } else {
-    context.print(text)
+    context.print(encodedToken)
   }
   context.printNote(
     `This is a secret. The token can only join cluster ${genesis.slice(0, 12)} of ${token.network}.`,
@@ -72,7 +79,7 @@ async function pin(options: Options, context: Context): Promise<void> {
  * Returns the current network token. The daemon is asked first, because the configuration file still contains the old
  * token after a token rotation.
  */
-async function currentToken(options: Options, context: Context): Promise<Token> {
+async function readCurrentToken(options: PinOptions, context: Context): Promise<Token> {
   if (options.genesis === undefined) {
     const { generation, token } = await context.connect(options).networkToken()
     if (token !== null) return parseToken(token)
@@ -91,21 +98,23 @@ async function currentToken(options: Options, context: Context): Promise<Token> 
       )
     }
   }
+
   return configuredToken(options.config ?? [], context)
 }
 
-async function genesisOfDaemon(options: Options, token: Token, context: Context): Promise<string> {
+async function fetchClusterId(options: PinOptions, token: Token, context: Context): Promise<string> {
   const { cluster } = await context.connect(options).status()
   // Check that the token belongs to the daemon's network. Ignore which cluster ID the token is pinned to, because the
   // caller checks that and reports a more specific error.
-  const foreign = foreignCluster({ token: { ...token, pin: null }, formerTokens: [] }, cluster)
-  if (foreign !== null) {
+  const foreignClusterName = foreignCluster({ token: { ...token, pin: null }, formerTokens: [] }, cluster)
+  if (foreignClusterName !== null) {
     throw new CliError(
       'MUSTER_E_PINNED',
-      `the daemon belongs to the network ${cluster.network}, but the token belongs to ${foreign}`,
+      `the daemon belongs to the network ${cluster.network}, but the token belongs to ${foreignClusterName}`,
       'pass the token of the daemon’s network, or use --genesis to specify the ID of the cluster that the token should join',
     )
   }
+
   if (cluster.id !== null) return cluster.id
   throw new CliError(
     'MUSTER_E_NOT_FOUNDED',

@@ -10,7 +10,7 @@ import type { Context } from '../framework/context.ts'
 import { readAll, readLine } from '../terminal/stdin.ts'
 
 export function tokenOfArgument(text: string, context: Context): Token {
-  return tokenOf(text, { ...NOWHERE, key: 'argument' }, context)
+  return parseTokenText(text, { ...NOWHERE, key: 'argument' }, context)
 }
 
 /** Reads a token from a file, or from stdin if `file` is `-`. */
@@ -22,29 +22,30 @@ export async function tokenOfFile(file: string, context: Context): Promise<Token
       stdin.isTTY === true
         ? await readLine(stdin, (line) => withoutComments(line) !== '')
         : await readAll(stdin)
-    return tokenOf(withoutComments(text), { ...NOWHERE, key: 'standard input' }, context)
+    return parseTokenText(withoutComments(text), { ...NOWHERE, key: 'standard input' }, context)
   }
+
   const issues: ConfigIssue[] = []
   const warnings: HostProblem[] = []
-  const found = readTokenFile(file, NOWHERE, issues, warnings)
-  warn(warnings, context)
-  if (found === null) throw new ConfigError(issues)
-  return tokenOf(found.text, found.place, context)
+  const tokenText = readTokenFile(file, NOWHERE, issues, warnings)
+  printWarnings(warnings, context)
+  if (tokenText === null) throw new ConfigError(issues)
+  return parseTokenText(tokenText.text, tokenText.place, context)
 }
 
 export function configuredToken(files: readonly string[], { io }: Context): Token {
   return readConfig({ files, env: io.env, flags: {}, mayBeMember: true }).token
 }
 
-function tokenOf(text: string, place: ConfigLocation, context: Context): Token {
+function parseTokenText(text: string, location: ConfigLocation, context: Context): Token {
   const issues: ConfigIssue[] = []
   const warnings: HostProblem[] = []
-  const read = readToken({ text, place, isKairos: false }, null, issues, warnings)
-  warn(warnings, context)
-  if (read === null) throw new ConfigError(issues)
-  return read.token
+  const parsed = readToken({ text, place: location, isKairos: false }, null, issues, warnings)
+  printWarnings(warnings, context)
+  if (parsed === null) throw new ConfigError(issues)
+  return parsed.token
 }
 
-function warn(warnings: readonly HostProblem[], { printNote }: Context): void {
+function printWarnings(warnings: readonly HostProblem[], { printNote }: Context): void {
   for (const { severity, message, hint } of warnings) printNote(`${severity}: ${message} (${hint})`)
 }

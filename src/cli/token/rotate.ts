@@ -15,7 +15,7 @@ import { CliError } from '../framework/errors.ts'
 import { sendWhenPossible } from '../framework/send-when-possible.ts'
 import { plain } from '../terminal/plain.ts'
 
-interface Options extends CommandOptions {
+interface RotateOptions extends CommandOptions {
   readonly acceptDowntime?: true
 }
 
@@ -43,13 +43,14 @@ export function addTokenRotate(token: CliCommand, context: Context): void {
     )
     .option('--accept-downtime', 'continue even if restarting a server makes the API unavailable')
     .addHelpText('after', HELP)
-    .action((options: Options) => rotate(options, context))
+    .action((options: RotateOptions) => rotateToken(options, context))
 }
 
-async function rotate(options: Options, context: Context): Promise<void> {
+async function rotateToken(options: RotateOptions, context: Context): Promise<void> {
   const client = context.connect(options)
   const { generation } = await client.networkToken()
   const acceptDowntime = options.acceptDowntime ?? false
+
   const message = await confirmAndSend(
     { verb: 'rotate', acceptDowntime },
     QUESTION,
@@ -57,7 +58,8 @@ async function rotate(options: Options, context: Context): Promise<void> {
     context,
     sendWhenPossible,
   )
-  const token = await tokenAfter(generation, client, context)
+
+  const token = await waitForNewToken(generation, client, context)
   if (options.json) return context.printJson({ ok: true, message, token })
   context.print(plain(message))
   context.printNote(
@@ -66,14 +68,14 @@ async function rotate(options: Options, context: Context): Promise<void> {
   context.print(token)
 }
 
-const PAUSE_MS = 200
+const POLL_INTERVAL_MS = 200
 /** How long to wait for the new token to reach this node. An agent has to fetch it from a server. */
-const WAIT_MS = 20_000
+const NEW_TOKEN_TIMEOUT_MS = 20_000
 
-async function tokenAfter(generation: number, client: DaemonClient, { io }: Context): Promise<string> {
-  const polling = { intervalMs: PAUSE_MS, until: io.timeout(WAIT_MS) }
+async function waitForNewToken(generation: number, client: DaemonClient, { io }: Context): Promise<string> {
+  const pollOptions = { intervalMs: POLL_INTERVAL_MS, until: io.timeout(NEW_TOKEN_TIMEOUT_MS) }
   let failure: RequestError | undefined
-  for await (const reply of pollDaemon(() => client.networkToken(), polling)) {
+  for await (const reply of pollDaemon(() => client.networkToken(), pollOptions)) {
     if (reply.kind === 'too-old') throw tooOldError('print the new token')
     if (reply.kind === 'cannot-tell') {
       failure = reply.error
@@ -82,6 +84,7 @@ async function tokenAfter(generation: number, client: DaemonClient, { io }: Cont
     failure = undefined
     if (reply.value.generation > generation && reply.value.token !== null) return reply.value.token
   }
+
   throw new CliError(
     'MUSTER_E_REFUSED',
     `the tokens were rotated, but ${failure?.message ?? 'this node does not know the new token yet'}`,

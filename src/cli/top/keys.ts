@@ -44,7 +44,7 @@ export const KEY_HELP: readonly (readonly [keys: string, does: string])[] = [
   ['q, F10, Ctrl-C', 'quit'],
 ]
 
-const MOVES: Readonly<Record<KeyName, (page: number) => number>> = {
+const MOVE_BY_KEY: Readonly<Record<KeyName, (page: number) => number>> = {
   up: () => -1,
   k: () => -1,
   down: () => 1,
@@ -58,7 +58,7 @@ const MOVES: Readonly<Record<KeyName, (page: number) => number>> = {
   G: () => Number.POSITIVE_INFINITY,
 }
 
-const VIEWS: Readonly<Record<KeyName, TopView>> = {
+const VIEW_BY_KEY: Readonly<Record<KeyName, TopView>> = {
   return: 'machine',
   right: 'machine',
   l: 'log',
@@ -68,56 +68,64 @@ const VIEWS: Readonly<Record<KeyName, TopView>> = {
   f1: 'help',
 }
 
-const BACK: readonly KeyName[] = ['escape', 'left', 'backspace']
-const END: readonly KeyName[] = ['ctrl-c', 'f10', 'q']
-const FILTER_MAX = 64
+const BACK_KEYS: readonly KeyName[] = ['escape', 'left', 'backspace']
+const QUIT_KEYS: readonly KeyName[] = ['ctrl-c', 'f10', 'q']
+const FILTER_LENGTH_MAX = 64
 
 /** Returns the state after a key press, or null to quit. */
-export function stateAfterKey(state: TopState, key: KeyName, around: ScrollRange): TopState | null {
+export function stateAfterKey(state: TopState, key: KeyName, range: ScrollRange): TopState | null {
   if (key === 'ctrl-c') return null
-  if (state.isTyping) return typed(state, key)
-  if (END.includes(key)) return null
-  const move = MOVES[key]?.(Math.max(1, around.page - 1))
-  if (move !== undefined) return moved(state, move, around)
+  if (state.isTyping) return editFilter(state, key)
+  if (QUIT_KEYS.includes(key)) return null
+
+  const move = MOVE_BY_KEY[key]?.(Math.max(1, range.page - 1))
+  if (move !== undefined) return moveBy(state, move, range)
   if (state.view === 'cluster' && key === '/') return { ...state, isTyping: true }
-  if (BACK.includes(key)) return back(state)
-  const view = VIEWS[key]
+  if (BACK_KEYS.includes(key)) return goBack(state)
+
+  const view = VIEW_BY_KEY[key]
   // Ignore a key that opens no view. Pressing a view's key a second time closes that view again.
   if (view === undefined) return state
-  const next = { ...state, view: view === state.view ? 'cluster' : view, scroll: 0 }
-  if (state.view !== 'cluster') return next
+
+  const nextState = { ...state, view: view === state.view ? 'cluster' : view, scroll: 0 }
+  if (state.view !== 'cluster') return nextState
   // Remember the machine by ID, so that it stays selected when the list changes.
-  const machine = chosenOf(state, around.listed)?.id
-  if (machine !== undefined) return { ...next, machine }
-  return view === 'machine' || view === 'log' ? state : next
+  const machine = chosenOf(state, range.listed)?.id
+  if (machine !== undefined) return { ...nextState, machine }
+  return view === 'machine' || view === 'log' ? state : nextState
 }
 
-function typed(state: TopState, key: KeyName): TopState {
+function editFilter(state: TopState, key: KeyName): TopState {
   if (key === 'return') return { ...state, isTyping: false }
   if (key === 'escape') return { ...state, isTyping: false, filter: '' }
   if (key === 'backspace') return { ...state, filter: [...state.filter].slice(0, -1).join('') }
-  const isText = [...key].length === 1 && state.filter.length < FILTER_MAX
+  const isText = [...key].length === 1 && state.filter.length < FILTER_LENGTH_MAX
   return isText ? { ...state, filter: state.filter + key } : state
 }
 
-function back(state: TopState): TopState {
+function goBack(state: TopState): TopState {
   if (state.view === 'log') return { ...state, view: 'machine', scroll: 0 }
   return state.view === 'cluster' ? { ...state, filter: '' } : { ...state, view: 'cluster', scroll: 0 }
 }
 
-function moved(state: TopState, by: number, { listed, beyond }: ScrollRange): TopState {
+function moveBy(
+  state: TopState,
+  offset: number,
+  { listed: listedNodes, beyond: maxScroll }: ScrollRange,
+): TopState {
   if (state.view !== 'cluster') {
     const isFromEnd = state.view === 'log'
-    return { ...state, scroll: within(state.scroll + (isFromEnd ? -by : by), beyond) }
+    return { ...state, scroll: clamp(state.scroll + (isFromEnd ? -offset : offset), maxScroll) }
   }
-  const at = listed.findIndex(({ id }) => id === chosenOf(state, listed)?.id)
-  return { ...state, machine: listed[within(at + by, listed.length - 1)]?.id ?? null }
+
+  const selectedIndex = listedNodes.findIndex(({ id }) => id === chosenOf(state, listedNodes)?.id)
+  return { ...state, machine: listedNodes[clamp(selectedIndex + offset, listedNodes.length - 1)]?.id ?? null }
 }
 
-const within = (value: number, last: number): number => Math.max(0, Math.min(last, value))
+const clamp = (value: number, max: number): number => Math.max(0, Math.min(max, value))
 
 /** Returns the selected machine, or the first machine if the selection is no longer listed. */
 export const chosenOf = (
   { machine }: Pick<TopState, 'machine'>,
-  listed: readonly StatusNode[],
-): StatusNode | undefined => listed.find(({ id }) => id === machine) ?? listed[0]
+  listedNodes: readonly StatusNode[],
+): StatusNode | undefined => listedNodes.find(({ id }) => id === machine) ?? listedNodes[0]

@@ -31,18 +31,21 @@ export interface ScreenSize {
   readonly now: Date
 }
 
-export function screenLines(seen: TopData, state: TopState, room: ScreenSize): string[] {
-  const { rows, terminal } = room
-  const body = state.view === 'cluster' ? clusterLines(seen, state, room) : pageLines(seen, state, room)
-  const above = body.slice(0, Math.max(0, rows - 1))
-  const gap = Array.from({ length: rows - 1 - above.length }, () => '')
-  return [...above, ...gap, footer(seen, state, terminal)].map((line) => truncated(line, terminal.width))
+export function screenLines(data: TopData, state: TopState, size: ScreenSize): string[] {
+  const { rows, terminal } = size
+  const body = state.view === 'cluster' ? clusterLines(data, state, size) : pageLines(data, state, size)
+  const visibleBody = body.slice(0, Math.max(0, rows - 1))
+  const gap = Array.from({ length: rows - 1 - visibleBody.length }, () => '')
+  return [...visibleBody, ...gap, footer(data, state, terminal)].map((line) =>
+    truncated(line, terminal.width),
+  )
 }
 
-export function scrollRange(seen: TopData, state: TopState, room: ScreenSize): ScrollRange {
-  const page = Math.max(1, room.rows - 3)
-  const beyond = state.view === 'cluster' ? 0 : Math.max(0, longLines(seen, state, room).length - page)
-  return { listed: listedOf(seen, state, room.terminal), page, beyond }
+export function scrollRange(data: TopData, state: TopState, size: ScreenSize): ScrollRange {
+  const pageRows = Math.max(1, size.rows - 3)
+  const maxScroll =
+    state.view === 'cluster' ? 0 : Math.max(0, detailPageLines(data, state, size).length - pageRows)
+  return { listed: filterNodes(data, state, size.terminal), page: pageRows, beyond: maxScroll }
 }
 
 function footer({ daemonError }: TopData, state: TopState, terminal: Terminal): string {
@@ -58,83 +61,117 @@ function footer({ daemonError }: TopData, state: TopState, terminal: Terminal): 
 }
 
 /** The maximum number of terminal rows for the cluster history in `muster top`, including the heading. */
-const HISTORY_ROWS = 6
-const HISTORY_ROWS_LEAST = 3
+const HISTORY_ROWS_MAX = 6
+const HISTORY_ROWS_MIN = 3
 /** The rows that are reserved for the machine table, including its header. */
-const MACHINE_ROWS_LEAST = 5
+const MACHINE_ROWS_MIN = 5
 /** A terminal with fewer rows shows only a summary line and the machine table. */
-const ROWS_LEAST = 14
-const ALL = 'p shows all'
+const FULL_LAYOUT_ROWS_MIN = 14
+const SHOW_ALL_HINT = 'p shows all'
 
-function clusterLines(seen: TopData, state: TopState, room: ScreenSize): string[] {
-  const { status } = seen
-  const { terminal } = room
-  const total = room.rows - 1
-  const head = wrapped(
+function clusterLines(data: TopData, state: TopState, size: ScreenSize): string[] {
+  const { status } = data
+  const { terminal } = size
+  const totalRows = size.rows - 1
+  const summary = wrapped(
     '',
-    `${clusterWords(status, terminal)}; ${selfWords(status, terminal, seen.isElsewhere)}`,
+    `${clusterWords(status, terminal)}; ${selfWords(status, terminal, data.isElsewhere)}`,
     terminal.width,
   )
-  const machines = machineLines(seen, state, terminal)
-  if (room.rows < ROWS_LEAST) {
-    return [clusterWords(status, terminal), ...linesAroundChosen(machines, total - 1, seen, state, terminal)]
+  const machines = machineLines(data, state, terminal)
+
+  if (size.rows < FULL_LAYOUT_ROWS_MIN) {
+    return [
+      clusterWords(status, terminal),
+      ...linesAroundSelection(machines, totalRows - 1, data, state, terminal),
+    ]
   }
-  const problems = shortened(problemsOf(seen, room), Math.max(2, Math.floor(total / 3)))
-  const taken = head.length + problems.length + Math.min(machines.length, MACHINE_ROWS_LEAST) + 2
-  const work = shortened(workOf(seen, room), Math.max(2, total - taken))
-  const rest = total - head.length - work.length - (problems.length === 0 ? 0 : problems.length + 1) - 1
-  const least = rest > 4 * HISTORY_ROWS_LEAST ? HISTORY_ROWS_LEAST : 0
-  const historyRows = Math.min(HISTORY_ROWS, Math.max(least, rest - machines.length - 1))
-  const history = historyRows < 2 ? [] : latest(seen.history, historyRows - 1, terminal)
-  const tableRows = rest - (history.length === 0 ? 0 : history.length + 1)
+
+  const problems = limitLines(allProblemLines(data, size), Math.max(2, Math.floor(totalRows / 3)))
+  const reservedRows = summary.length + problems.length + Math.min(machines.length, MACHINE_ROWS_MIN) + 2
+  const activity = limitLines(activityLines(data, size), Math.max(2, totalRows - reservedRows))
+  const remainingRows =
+    totalRows - summary.length - activity.length - (problems.length === 0 ? 0 : problems.length + 1) - 1
+
+  const minHistoryRows = remainingRows > 4 * HISTORY_ROWS_MIN ? HISTORY_ROWS_MIN : 0
+  const historyRows = Math.min(
+    HISTORY_ROWS_MAX,
+    Math.max(minHistoryRows, remainingRows - machines.length - 1),
+  )
+  const history = historyRows < 2 ? [] : latestHistoryLines(data.history, historyRows - 1, terminal)
+  const tableRows = remainingRows - (history.length === 0 ? 0 : history.length + 1)
+
   return withGaps([
-    [...head, ...work],
+    [...summary, ...activity],
     problems,
-    linesAroundChosen(machines, tableRows, seen, state, terminal),
+    linesAroundSelection(machines, tableRows, data, state, terminal),
     history,
   ])
 }
 
 const withGaps = (blocks: readonly (readonly string[])[]): string[] =>
-  blocks.filter((lines) => lines.length > 0).flatMap((lines, at) => (at === 0 ? lines : ['', ...lines]))
+  blocks.filter((lines) => lines.length > 0).flatMap((lines, index) => (index === 0 ? lines : ['', ...lines]))
 
-function shortened(lines: readonly string[], most: number): string[] {
-  if (lines.length <= most) return [...lines]
-  return [...lines.slice(0, most - 1), `… ${lines.length - most + 1} more lines: ${ALL}`]
+function limitLines(lines: readonly string[], maxLines: number): string[] {
+  if (lines.length <= maxLines) return [...lines]
+  return [...lines.slice(0, maxLines - 1), `… ${lines.length - maxLines + 1} more lines: ${SHOW_ALL_HINT}`]
 }
 
-function workOf({ status, health }: TopData, { now, terminal }: ScreenSize): string[] {
+function activityLines({ status, health }: TopData, { now, terminal }: ScreenSize): string[] {
   const rollouts = [status.rollout, status.beside].filter((rollout) => rollout !== null)
-  const more = [...healthLines(status, health, now, terminal), ...rollouts.flatMap(progressOf(terminal))]
-  return factLines(status, now, terminal, more)
+  const extraItems = [
+    ...healthLines(status, health, now, terminal),
+    ...rollouts.flatMap(progressItems(terminal)),
+  ]
+  return factLines(status, now, terminal, extraItems)
 }
 
-const BAR = 30
+const PROGRESS_BAR_WIDTH = 30
 
-const progressOf =
+const progressItems =
   ({ good }: Terminal) =>
   (rollout: StatusRollout): [string, string][] => {
     if (rollout.state === 'done') return []
-    const { done, all } = countDone(rollout)
-    const full = all === 0 ? 0 : Math.round((BAR * done) / all)
+    const { done, all: total } = countDone(rollout)
+    const filledWidth = total === 0 ? 0 : Math.round((PROGRESS_BAR_WIDTH * done) / total)
     const changing = rollout.nodes.filter(({ state }) => state === 'changing').map(({ name }) => name)
-    const who = changing.length === 0 ? '' : `, now ${changing.join(', ')}`
-    return [['progress', `[${good('#'.repeat(full))}${'.'.repeat(BAR - full)}] ${done} of ${all}${who}`]]
+    const changingText = changing.length === 0 ? '' : `, now ${changing.join(', ')}`
+    return [
+      [
+        'progress',
+        `[${good('#'.repeat(filledWidth))}${'.'.repeat(PROGRESS_BAR_WIDTH - filledWidth)}] ${done} of ${total}${changingText}`,
+      ],
+    ]
   }
 
-const problemsOf = ({ status }: TopData, { now, terminal }: ScreenSize): string[] =>
+const allProblemLines = ({ status }: TopData, { now, terminal }: ScreenSize): string[] =>
   status.problems.toSorted(bySeverity).flatMap((problem) => problemLines(problem, now, terminal))
 
-function machineLines(seen: TopData, state: TopState, terminal: Terminal): string[] {
+function machineLines(data: TopData, state: TopState, terminal: Terminal): string[] {
   return table(
-    HEADER,
-    listedOf(seen, state, terminal).map((node) => cells(node, seen, terminal)),
+    MACHINE_TABLE_HEADER,
+    filterNodes(data, state, terminal).map((node) => machineCells(node, data, terminal)),
   )
 }
 
-const HEADER = ['machine', 'role', 'stage', 'seen', 'path', 'address', 'in', 'out', 'system', '']
+const MACHINE_TABLE_HEADER = [
+  'machine',
+  'role',
+  'stage',
+  'seen',
+  'path',
+  'address',
+  'in',
+  'out',
+  'system',
+  '',
+]
 
-function cells(node: StatusNode, { status, rates, isElsewhere }: TopData, terminal: Terminal): string[] {
+function machineCells(
+  node: StatusNode,
+  { status, rates, isElsewhere }: TopData,
+  terminal: Terminal,
+): string[] {
   const rate = rates.get(node.id)
   return [
     node.name,
@@ -153,65 +190,86 @@ function cells(node: StatusNode, { status, rates, isElsewhere }: TopData, termin
 const rateText = (rate: TrafficRate['sent'] | undefined): string =>
   rate === undefined ? '' : `${sizeText(rate)}/s`
 
-function listedOf(seen: TopData, { filter }: TopState, terminal: Terminal): StatusNode[] {
-  const { nodes } = seen.status
+function filterNodes(data: TopData, { filter }: TopState, terminal: Terminal): StatusNode[] {
+  const { nodes } = data.status
   if (filter === '') return [...nodes]
-  const wanted = filter.toLowerCase()
-  return nodes.filter((node) => cells(node, seen, terminal).join(' ').toLowerCase().includes(wanted))
+  const searchText = filter.toLowerCase()
+  return nodes.filter((node) =>
+    machineCells(node, data, terminal).join(' ').toLowerCase().includes(searchText),
+  )
 }
 
-function linesAroundChosen(
+function linesAroundSelection(
   [header = '', ...lines]: readonly string[],
   rows: number,
-  seen: TopData,
+  data: TopData,
   state: TopState,
   terminal: Terminal,
 ): string[] {
-  const listed = listedOf(seen, state, terminal)
-  const at = Math.max(
+  const listedNodes = filterNodes(data, state, terminal)
+  const selectedIndex = Math.max(
     0,
-    listed.findIndex(({ id }) => id === chosenOf(state, listed)?.id),
+    listedNodes.findIndex(({ id }) => id === chosenOf(state, listedNodes)?.id),
   )
-  const room = Math.max(1, rows - 1)
-  const first = Math.max(0, Math.min(at - Math.floor(room / 2), lines.length - room))
-  const shown = lines.slice(first, first + room).map((line, place) => {
-    const isChosen = first + place === at
-    return isChosen ? terminal.chosen(`> ${line}`) : `  ${line}`
+
+  const availableRows = Math.max(1, rows - 1)
+  const firstIndex = Math.max(
+    0,
+    Math.min(selectedIndex - Math.floor(availableRows / 2), lines.length - availableRows),
+  )
+  const visible = lines.slice(firstIndex, firstIndex + availableRows).map((line, offset) => {
+    const isSelected = firstIndex + offset === selectedIndex
+    return isSelected ? terminal.chosen(`> ${line}`) : `  ${line}`
   })
-  const filtered = state.filter === '' ? '' : `  (only with "${state.filter}")`
-  const count = lines.length > room ? `  ${first + 1} to ${first + shown.length} of ${lines.length}` : ''
-  return [terminal.faint(`  ${header}${count}${filtered}`), ...shown]
+
+  const filterNote = state.filter === '' ? '' : `  (only with "${state.filter}")`
+  const rangeText =
+    lines.length > availableRows
+      ? `  ${firstIndex + 1} to ${firstIndex + visible.length} of ${lines.length}`
+      : ''
+  return [terminal.faint(`  ${header}${rangeText}${filterNote}`), ...visible]
 }
 
-function latest(history: readonly HistoryEntry[], most: number, terminal: Terminal): string[] {
-  const shown = history.slice(-most).toReversed()
-  return shown.length === 0
+function latestHistoryLines(
+  history: readonly HistoryEntry[],
+  maxLines: number,
+  terminal: Terminal,
+): string[] {
+  const visible = history.slice(-maxLines).toReversed()
+  return visible.length === 0
     ? []
-    : [terminal.faint('latest'), ...shown.map((entry) => entryText(entry, terminal))]
+    : [terminal.faint('latest'), ...visible.map((entry) => entryText(entry, terminal))]
 }
 
 function entryText({ at, text, by }: HistoryEntry, terminal: Terminal): string {
   const when = terminal.faint(at === null ? '-'.padEnd(20) : timeText(new Date(at)))
-  const who =
+  const requesterText =
     by === null ? '' : terminal.faint(` (${by.who} on ${by.where}${by.why === null ? '' : `: ${by.why}`})`)
-  return `${when} ${text}${who}`
+  return `${when} ${text}${requesterText}`
 }
 
-function pageLines(seen: TopData, state: TopState, room: ScreenSize): string[] {
-  const { terminal } = room
-  const lines = longLines(seen, state, room)
-  const { page, beyond } = scrollRange(seen, state, room)
-  const scroll = Math.min(state.scroll, beyond)
-  const first = state.view === 'log' ? Math.max(0, lines.length - page - scroll) : scroll
-  const place =
-    beyond === 0 ? '' : `, ${first + 1} to ${Math.min(lines.length, first + page)} of ${lines.length}`
-  return [terminal.strong(`${titleOf(seen, state)}${place}`), '', ...lines.slice(first, first + page)]
+function pageLines(data: TopData, state: TopState, size: ScreenSize): string[] {
+  const { terminal } = size
+  const lines = detailPageLines(data, state, size)
+  const { page: pageRows, beyond: maxScroll } = scrollRange(data, state, size)
+  const scroll = Math.min(state.scroll, maxScroll)
+  const firstIndex = state.view === 'log' ? Math.max(0, lines.length - pageRows - scroll) : scroll
+
+  const rangeText =
+    maxScroll === 0
+      ? ''
+      : `, ${firstIndex + 1} to ${Math.min(lines.length, firstIndex + pageRows)} of ${lines.length}`
+  return [
+    terminal.strong(`${titleOf(data, state)}${rangeText}`),
+    '',
+    ...lines.slice(firstIndex, firstIndex + pageRows),
+  ]
 }
 
-function titleOf(seen: TopData, state: TopState): string {
-  const name = chosenOf(state, seen.status.nodes)?.name ?? 'no machine'
+function titleOf(data: TopData, state: TopState): string {
+  const name = chosenOf(state, data.status.nodes)?.name ?? 'no machine'
   const titles: Readonly<Record<TopState['view'], string>> = {
-    cluster: seen.status.cluster.network,
+    cluster: data.status.cluster.network,
     machine: name,
     log: `log of ${name}`,
     problems: 'problems, and what is under way',
@@ -221,21 +279,21 @@ function titleOf(seen: TopData, state: TopState): string {
   return titles[state.view]
 }
 
-function longLines(seen: TopData, state: TopState, room: ScreenSize): string[] {
-  const { terminal, now } = room
+function detailPageLines(data: TopData, state: TopState, size: ScreenSize): string[] {
+  const { terminal, now } = size
   switch (state.view) {
     case 'cluster':
       return []
     case 'machine':
-      return machineDetails(seen, state, now, terminal)
+      return machineDetails(data, state, now, terminal)
     case 'log':
-      return seen.log.length === 0 ? ['no lines yet'] : [...seen.log]
+      return data.log.length === 0 ? ['no lines yet'] : [...data.log]
     case 'problems': {
-      const problems = problemsOf(seen, room)
-      return withGaps([problems.length === 0 ? ['no problems'] : problems, workOf(seen, room)])
+      const problems = allProblemLines(data, size)
+      return withGaps([problems.length === 0 ? ['no problems'] : problems, activityLines(data, size)])
     }
     case 'history':
-      return seen.history.toReversed().map((entry) => entryText(entry, terminal))
+      return data.history.toReversed().map((entry) => entryText(entry, terminal))
     case 'help':
       return table(
         ['', ''],
@@ -244,39 +302,42 @@ function longLines(seen: TopData, state: TopState, room: ScreenSize): string[] {
   }
 }
 
-function machineDetails(seen: TopData, state: TopState, now: Date, terminal: Terminal): string[] {
-  const node = chosenOf(state, seen.status.nodes)
+function machineDetails(data: TopData, state: TopState, now: Date, terminal: Terminal): string[] {
+  const node = chosenOf(state, data.status.nodes)
   if (node === undefined) return ['no machines discovered']
-  const { status, history } = seen
-  const counted = seen.traffic.find(({ id }) => id === node.id)
+
+  const { status, history } = data
+  const counters = data.traffic.find(({ id }) => id === node.id)
   const member = status.distribution.members.find(({ name }) => name === node.name)
   const system = [node.os.version, node.os.slot === null ? null : `slot ${node.os.slot}`, node.os.digest]
+
   const items: (readonly [string, string | null])[] = [
     ['id', node.id],
-    ['role', [node.role, nodeMarks(status, node, seen.isElsewhere)].filter((word) => word !== '').join(', ')],
+    ['role', [node.role, nodeMarks(status, node, data.isElsewhere)].filter((word) => word !== '').join(', ')],
     ['stage', stageText(node)],
     ['seen', seenWords(node, terminal)],
     ['path', pathText(node)],
     ['address', node.address],
-    ['received', counted === undefined ? null : sizeText(counted.receivedBytes)],
-    ['sent', counted === undefined ? null : sizeText(counted.sentBytes)],
-    ['handshake', handshakeText(counted?.handshakeS ?? null, now)],
-    ...usageOf(seen, node.id),
+    ['received', counters === undefined ? null : sizeText(counters.receivedBytes)],
+    ['sent', counters === undefined ? null : sizeText(counters.sentBytes)],
+    ['handshake', handshakeText(counters?.handshakeS ?? null, now)],
+    ...usageOf(data, node.id),
     ['system', system.filter((word) => word !== null).join(', ')],
     ['datastore', member === undefined ? null : memberText(member)],
     ...[status.rollout, status.beside].map((rollout) => ['rollout', stepText(rollout, node.name)] as const),
   ]
-  const own = history.filter(({ node: id }) => id === node.id).toReversed()
+
+  const nodeHistory = history.filter(({ node: id }) => id === node.id).toReversed()
   return [
     ...items.flatMap(([label, text]) => (text === null || text === '' ? [] : [`${label.padEnd(11)}${text}`])),
-    ...(own.length === 0
+    ...(nodeHistory.length === 0
       ? []
-      : ['', terminal.faint('history'), ...own.map((entry) => entryText(entry, terminal))]),
+      : ['', terminal.faint('history'), ...nodeHistory.map((entry) => entryText(entry, terminal))]),
   ]
 }
 
 function usageOf({ health }: TopData, id: string): [string, string][] {
-  const machine = health?.machines.find((one) => one.id === id)
+  const machine = health?.machines.find((candidate) => candidate.id === id)
   if (machine === undefined) return []
   return [
     ['load', `${percent(machine.load)} of its cores`],
@@ -292,7 +353,7 @@ const memberText = ({ voter, healthy }: { readonly voter: boolean; readonly heal
   `${voter ? 'member' : 'learner'}, ${healthy ? 'healthy' : 'not healthy'}`
 
 function stepText(rollout: StatusRollout | null, name: string): string | null {
-  const step = rollout?.nodes.find((one) => one.name === name)
+  const step = rollout?.nodes.find((candidate) => candidate.name === name)
   if (step === undefined) return null
   return [step.state, ...(step.detail === null ? [] : [step.detail])].join(': ')
 }

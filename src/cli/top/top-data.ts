@@ -23,18 +23,18 @@ export interface TopData extends StatusExtras {
 
 /** Computes traffic rates from two samples. Machines whose counters were reset are left out. */
 export function ratesOf(
-  before: TrafficCounters,
-  now: TrafficCounters,
+  previousSample: TrafficCounters,
+  currentSample: TrafficCounters,
   seconds: number,
 ): Map<string, TrafficRate> {
-  const former = new Map(before.map((peer) => [peer.id, peer]))
+  const previousById = new Map(previousSample.map((peer) => [peer.id, peer]))
   return new Map(
-    now.flatMap((peer) => {
-      const old = former.get(peer.id)
-      if (old === undefined || seconds <= 0) return []
+    currentSample.flatMap((peer) => {
+      const previous = previousById.get(peer.id)
+      if (previous === undefined || seconds <= 0) return []
       const rate = {
-        received: (peer.receivedBytes - old.receivedBytes) / seconds,
-        sent: (peer.sentBytes - old.sentBytes) / seconds,
+        received: (peer.receivedBytes - previous.receivedBytes) / seconds,
+        sent: (peer.sentBytes - previous.sentBytes) / seconds,
       }
       return rate.received < 0 || rate.sent < 0 ? [] : [[peer.id, rate]]
     }),

@@ -18,16 +18,16 @@ import { chosenOf, INITIAL_STATE, KEY_HELP, stateAfterKey, type TopState } from 
 import { type ScreenSize, screenLines, scrollRange } from './screen.ts'
 import { ratesOf, type TopData, type TrafficCounters } from './top-data.ts'
 
-const POLL_MS = 1_000
-const LOG_MAX = 2_000
-const LOG_FIRST = 200
+const POLL_INTERVAL_MS = 1_000
+const LOG_LINES_MAX = 2_000
+const INITIAL_LOG_LINES = 200
 
 const HELP = `
 This view is read-only. The traffic columns show the WireGuard traffic between the machine you are connected to and each
 other machine. For output that you can save to a file, use \`muster status --watch\`.
 
 Keys:
-${KEY_HELP.map(([keys, does]) => `  ${keys.padEnd(28)}${does}`).join('\n')}
+${KEY_HELP.map(([keys, action]) => `  ${keys.padEnd(28)}${action}`).join('\n')}
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
@@ -39,36 +39,37 @@ export function addTop(program: Command, context: Context): void {
       'Shows a live view of the machines, their traffic, the datastore, rollouts, problems and history.',
     )
     .addHelpText('after', HELP)
-    .action((options: SocketOption) => top(options, context))
+    .action((options: SocketOption) => runTop(options, context))
 }
 
-async function top(options: SocketOption, context: Context): Promise<void> {
+async function runTop(options: SocketOption, context: Context): Promise<void> {
   const { io } = context
   if (io.stdin.isTTY !== true || io.stdout.isTTY !== true) {
     throw new UsageError('there is no terminal, which `muster top` requires', 'use `muster status --watch`')
   }
+
   const client = context.connect(options)
   // Fetch the status before switching to full-screen mode, so that an unreachable daemon causes a normal error message.
   const status = await client.status()
-  await new Top(client, context, status).run()
+  await new TopSession(client, context, status).run()
 }
 
-class Top {
+class TopSession {
   readonly #client: DaemonClient
   readonly #io: Context['io']
   readonly #isDumb: boolean
-  #seen: TopData
+  #data: TopData
   #state: TopState = INITIAL_STATE
   /** The plan index at which the history was last fetched. */
-  #historyOf: number | null = null
-  #followed: { readonly id: string; readonly end: AbortController } | null = null
+  #historyPlanIndex: number | null = null
+  #followedLog: { readonly id: string; readonly end: AbortController } | null = null
   #draw: (lines: readonly string[]) => void = () => undefined
 
   constructor(client: DaemonClient, { io, cluster }: Context, status: StatusDocument) {
     this.#client = client
     this.#io = io
     this.#isDumb = io.env.TERM === 'dumb'
-    this.#seen = {
+    this.#data = {
       status: plainly(status),
       health: null,
       isElsewhere: cluster() !== null,
@@ -81,132 +82,152 @@ class Top {
   }
 
   async run(): Promise<void> {
-    const gone = new AbortController()
-    const leaving = AbortSignal.any([this.#io.leaving(), gone.signal])
+    const quit = new AbortController()
+    const stopSignal = AbortSignal.any([this.#io.leaving(), quit.signal])
     const screen = await this.#io.openFullScreen(
       {
         pressed: (key) => {
-          const next = stateAfterKey(this.#state, key, scrollRange(this.#seen, this.#state, this.#room()))
-          if (next === null) return gone.abort()
-          this.#state = next
+          const nextState = stateAfterKey(
+            this.#state,
+            key,
+            scrollRange(this.#data, this.#state, this.#screenSize()),
+          )
+          if (nextState === null) return quit.abort()
+          this.#state = nextState
           this.#followLog()
-          this.#show()
+          this.#redraw()
         },
-        changed: () => this.#show(),
+        changed: () => this.#redraw(),
       },
       this.#isDumb,
     )
+
     this.#draw = screen.draw
-    this.#show()
+    this.#redraw()
+
     try {
-      await this.#watch(leaving)
+      await this.#pollLoop(stopSignal)
     } finally {
-      this.#followed?.end.abort()
+      this.#followedLog?.end.abort()
       screen.close()
     }
   }
 
-  #room(): ScreenSize {
+  #screenSize(): ScreenSize {
     const { stdout, env, now } = this.#io
     // A terminal that does not know its size reports 0 rows.
     return { rows: stdout.rows || 24, terminal: terminalOf(stdout, env), now: now() }
   }
 
-  #show(): void {
-    this.#draw(screenLines(this.#seen, this.#state, this.#room()))
+  #redraw(): void {
+    this.#draw(screenLines(this.#data, this.#state, this.#screenSize()))
   }
 
-  async #watch(leaving: AbortSignal): Promise<void> {
-    let last: Counted | null = null
-    let drawnFor = ''
-    while (!leaving.aborted) {
-      const status = await statusOrAway(this.#client, leaving)
+  async #pollLoop(stopSignal: AbortSignal): Promise<void> {
+    let previousSample: TrafficSample | null = null
+    let drawnFingerprint = ''
+    while (!stopSignal.aborted) {
+      const status = await statusOrAway(this.#client, stopSignal)
       if (status === null) return
       if (status instanceof Error) {
-        this.#seen = { ...this.#seen, daemonError: plain(`${status.message}; ${status.hint}`) }
+        this.#data = { ...this.#data, daemonError: plain(`${status.message}; ${status.hint}`) }
       } else {
-        const [counted, history, health]: [Counted, readonly HistoryEntry[], TopData['health']] =
+        const [sample, history, health]: [TrafficSample, readonly HistoryEntry[], TopData['health']] =
           await Promise.all([
-            this.#count(last, leaving),
-            this.#historyFor(status, leaving),
-            this.#orElse(() => this.#client.health(leaving), null),
+            this.#sampleTraffic(previousSample, stopSignal),
+            this.#fetchHistory(status, stopSignal),
+            this.#orElse(() => this.#client.health(stopSignal), null),
           ])
-        this.#seen = {
-          ...this.#seen,
-          ...counted,
+        this.#data = {
+          ...this.#data,
+          ...sample,
           status: plainly(status),
           health: plainly(health),
           history,
           daemonError: null,
         }
-        last = counted
+        previousSample = sample
       }
+
       // With TERM=dumb, each redraw appends a full screen of text, so redraw only if the data has changed.
-      const { status: latest, daemonError, log } = this.#seen
-      const news = this.#isDumb ? JSON.stringify([withoutAges(latest), daemonError, log.at(-1)]) : null
-      if (news !== drawnFor) this.#show()
-      drawnFor = news ?? ''
-      await sleep(POLL_MS, undefined, { signal: leaving }).catch(() => undefined)
+      const { status: latestStatus, daemonError, log } = this.#data
+      const fingerprint = this.#isDumb
+        ? JSON.stringify([withoutAges(latestStatus), daemonError, log.at(-1)])
+        : null
+      if (fingerprint !== drawnFingerprint) this.#redraw()
+      drawnFingerprint = fingerprint ?? ''
+      await sleep(POLL_INTERVAL_MS, undefined, { signal: stopSignal }).catch(() => undefined)
     }
   }
 
-  async #count(last: Counted | null, leaving: AbortSignal): Promise<Counted> {
+  async #sampleTraffic(
+    previousSample: TrafficSample | null,
+    stopSignal: AbortSignal,
+  ): Promise<TrafficSample> {
     const atMs = performance.now()
-    const traffic = await this.#orElse(() => this.#client.traffic(leaving), [])
-    const rates = last === null ? new Map() : ratesOf(last.traffic, traffic, (atMs - last.atMs) / 1_000)
+    const traffic = await this.#orElse(() => this.#client.traffic(stopSignal), [])
+    const rates =
+      previousSample === null
+        ? new Map()
+        : ratesOf(previousSample.traffic, traffic, (atMs - previousSample.atMs) / 1_000)
     return { atMs, traffic, rates }
   }
 
   /** Returns the history, which is large and therefore only fetched when the plan has changed. */
-  async #historyFor({ cluster }: StatusDocument, leaving: AbortSignal): Promise<readonly HistoryEntry[]> {
-    if (this.#historyOf === cluster.planIndex) return this.#seen.history
-    const history = await this.#orElse(() => this.#client.history(leaving), null)
-    if (history === null) return this.#seen.history
-    this.#historyOf = cluster.planIndex
+  async #fetchHistory(
+    { cluster }: StatusDocument,
+    stopSignal: AbortSignal,
+  ): Promise<readonly HistoryEntry[]> {
+    if (this.#historyPlanIndex === cluster.planIndex) return this.#data.history
+
+    const history = await this.#orElse(() => this.#client.history(stopSignal), null)
+    if (history === null) return this.#data.history
+    this.#historyPlanIndex = cluster.planIndex
     return plainly(history)
   }
 
   /** Returns a fallback if a request fails, because the daemon may be restarting or too old to know the route. */
-  async #orElse<T>(asked: () => Promise<T>, otherwise: T): Promise<T> {
+  async #orElse<T>(request: () => Promise<T>, fallback: T): Promise<T> {
     try {
-      return await asked()
+      return await request()
     } catch (error) {
-      if (errorCode(error) !== null) return otherwise
+      if (errorCode(error) !== null) return fallback
       throw error
     }
   }
 
   #followLog(): void {
-    const { nodes } = this.#seen.status
+    const { nodes } = this.#data.status
     const id = this.#state.view === 'log' ? chosenOf(this.#state, nodes)?.id : undefined
-    if (id === this.#followed?.id) return
-    this.#followed?.end.abort()
-    this.#followed = id === undefined ? null : { id, end: new AbortController() }
-    this.#seen = { ...this.#seen, log: [] }
-    if (this.#followed !== null) void this.#readLog(this.#followed.id, this.#followed.end.signal)
+    if (id === this.#followedLog?.id) return
+
+    this.#followedLog?.end.abort()
+    this.#followedLog = id === undefined ? null : { id, end: new AbortController() }
+    this.#data = { ...this.#data, log: [] }
+    if (this.#followedLog !== null) void this.#readLog(this.#followedLog.id, this.#followedLog.end.signal)
   }
 
-  async #readLog(node: string, leaving: AbortSignal): Promise<void> {
-    const query = { node, of: 'all', lines: LOG_FIRST, follow: '1' } as const
+  async #readLog(node: string, stopSignal: AbortSignal): Promise<void> {
+    const query = { node, of: 'all', lines: INITIAL_LOG_LINES, follow: '1' } as const
 
-    const add = (line: string): void => {
-      if (leaving.aborted) return
-      this.#seen = { ...this.#seen, log: [...this.#seen.log, line].slice(-LOG_MAX) }
+    const appendLine = (line: string): void => {
+      if (stopSignal.aborted) return
+      this.#data = { ...this.#data, log: [...this.#data.log, line].slice(-LOG_LINES_MAX) }
     }
 
-    const { terminal } = this.#room()
+    const { terminal } = this.#screenSize()
     try {
-      for await (const line of this.#client.logs(query, leaving)) add(logText(line, true, terminal))
-      add(terminal.faint('the machine no longer answers; press l twice to ask again'))
+      for await (const line of this.#client.logs(query, stopSignal)) appendLine(logText(line, true, terminal))
+      appendLine(terminal.faint('the machine no longer answers; press l twice to ask again'))
     } catch (error) {
       const hint = error instanceof DaemonApiError ? `; ${error.hint}` : ''
-      add(terminal.bad(plain(`${errorText(error)}${hint}`)))
+      appendLine(terminal.bad(plain(`${errorText(error)}${hint}`)))
     }
-    this.#show()
+    this.#redraw()
   }
 }
 
-interface Counted extends Pick<TopData, 'rates'> {
+interface TrafficSample extends Pick<TopData, 'rates'> {
   readonly atMs: number
   readonly traffic: TrafficCounters
 }
