@@ -45,65 +45,71 @@ export async function runDaemon(inputs: ConfigInputs, version: string): Promise<
   const config = readConfig({ ...inputs, mayBeMember: true })
   const { MUSTER_LOG } = machineEnvironment(inputs.env).service
   const log = createLog(logOptions(MUSTER_LOG, process.stderr.isTTY === true))
-  const ended = Promise.withResolvers<DaemonExit>()
+
+  const exitRequest = Promise.withResolvers<DaemonExit>()
   const metrics = createMetrics()
-  handleSignals(log, metrics, ended.resolve)
+  handleSignals(log, metrics, exitRequest.resolve)
   const notifyReady = takeNotifySocket(process.env, log)
-  const starting = startDaemon({ config, version, log, metrics, end: ended.resolve })
-  return await runUntilEnded(starting, ended.promise, log, notifyReady)
+
+  const starting = startDaemon({ config, version, log, metrics, end: exitRequest.resolve })
+  return await runUntilEnded(starting, exitRequest.promise, log, notifyReady)
 }
 
-async function startDaemon(given: DaemonOptions): Promise<Daemon> {
+async function startDaemon(options: DaemonOptions): Promise<Daemon> {
   // Grow the data partition before any component writes to it or measures its free space.
   const resizeProblems =
-    process.getuid?.() === 0 && isKairos('/') ? await growPersistent(given.log.write) : []
-  const base = await openContext(given)
-  base.problems.push(() => resizeProblems)
-  const { opened, keep, log, identity } = base
+    process.getuid?.() === 0 && isKairos('/') ? await growPersistent(options.log.write) : []
+  const context = await openContext(options)
+  context.problems.push(() => resizeProblems)
+
+  const { opened: cleanup, keep: keepServices, log, identity } = context
   try {
-    opened.defer(maintainCaBundle(originOptionsOf(base.config).env, log.write))
-    const mesh = startMeshParts(base)
-    const checks = await runFirstChecks(base)
-    const files = await startFileParts(base)
+    cleanup.defer(maintainCaBundle(originOptionsOf(context.config).env, log.write))
+    const meshParts = startMeshParts(context)
+    const startupChecks = await runFirstChecks(context)
+    const fileParts = await startFileParts(context)
     // Do not add an `await` between here and the start of the features. Otherwise a component could take an action,
     // such as a reboot, before the features are running and can veto that action.
-    const distribution = startDatastore(base, files)
-    const serving = startServingPart(base, distribution)
-    const system = startSystemParts(base, files, distribution, serving)
-    const failover = startFailoverPart(base, distribution)
-    const ordered = { ...mesh, ...files, ...system, distribution, failover }
+    const distribution = startDatastore(context, fileParts)
+    const serving = startServingPart(context, distribution)
+    const systemParts = startSystemParts(context, fileParts, distribution, serving)
+    const failover = startFailoverPart(context, distribution)
+    const components = { ...meshParts, ...fileParts, ...systemParts, distribution, failover }
 
-    const core = startCore(base, ordered, checks)
-    const parts = { ...ordered, driver: core.driver }
-    startControllers(base, parts)
-    startWatches(base)
-    const peers = startPeerCalls(base, parts)
-    const view = viewOf(base, parts, peers.ask)
-    runFeatures(base, parts, view, peers, startFeatures)
+    const core = startCore(context, components, startupChecks)
+    const parts = { ...components, driver: core.driver }
+    startControllers(context, parts)
+    startWatches(context)
+    const peers = startPeerCalls(context, parts)
+    const view = viewOf(context, parts, peers.ask)
+    runFeatures(context, parts, view, peers, startFeatures)
 
-    const api = await openApi(base, view)
+    const api = await openApi(context, view)
     try {
       // Do not connect to peers if this machine's saved state is corrupt. The daemon then runs only to report that
       // error.
-      if (base.damaged === null) await openNetwork(base, mesh, core)
+      if (context.damaged === null) await openNetwork(context, meshParts, core)
       // At shutdown, hand the cluster's virtual IP to another server. The handover needs the peer network, so register
       // it last: deferred cleanup steps run in reverse order.
-      opened.defer(() => mesh.sharedAddress.handOver(() => core.driver.handle({ kind: 'address.leave' })))
+      cleanup.defer(() =>
+        meshParts.sharedAddress.handOver(() => core.driver.handle({ kind: 'address.leave' })),
+      )
     } catch (error) {
       await api.close()
       throw error
     }
-    const { stateDirectory, socketPath } = base.config
+
+    const { stateDirectory, socketPath } = context.config
     const tookMs = Math.round(performance.now())
     log.write('info', 'daemon.started', { id: identity.id, stateDirectory, socket: socketPath, tookMs })
     return {
-      async stop(ending) {
-        keep.isOn = keep.isOn && !stopsServices(ending)
-        await opened.disposeAsync().finally(api.close)
+      async stop(exit) {
+        keepServices.isOn = keepServices.isOn && !stopsServices(exit)
+        await cleanup.disposeAsync().finally(api.close)
       },
     }
   } catch (error) {
-    await closeWithin(STOP_MS, log, () => opened.disposeAsync())
+    await closeWithin(STOP_MS, log, () => cleanup.disposeAsync())
     throw error
   }
 }

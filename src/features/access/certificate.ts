@@ -21,7 +21,8 @@ export async function issueCertificate(
   const caKey = createPrivateKey(await readFile(`${caPath}.key`)).export({ type: 'pkcs8', format: 'der' })
   // Take the signature algorithm from the CA's key, which is ECDSA on k3s and RSA on k0s.
   const signingAlgorithm = { ...ca.publicKey.algorithm, hash: 'SHA-256' }
-  const pair = await crypto.subtle.generateKey({ name: 'ECDSA', namedCurve: 'P-256' }, true, [
+
+  const keyPair = await crypto.subtle.generateKey({ name: 'ECDSA', namedCurve: 'P-256' }, true, [
     'sign',
     'verify',
   ])
@@ -32,7 +33,7 @@ export async function issueCertificate(
       notBefore: new Date(now - CLOCK_SKEW_MS),
       notAfter: new Date(now + CERTIFICATE_LIFETIME_MS),
       signingAlgorithm,
-      publicKey: pair.publicKey,
+      publicKey: keyPair.publicKey,
       signingKey: await crypto.subtle.importKey('pkcs8', caKey, signingAlgorithm, false, ['sign']),
       extensions: [
         new x509.BasicConstraintsExtension(false, undefined, true),
@@ -42,6 +43,7 @@ export async function issueCertificate(
     },
     crypto,
   )
-  const key = await crypto.subtle.exportKey('pkcs8', pair.privateKey)
-  return { cert: certificate.toString('pem'), key: x509.PemConverter.encode(key, 'PRIVATE KEY') }
+
+  const privateKey = await crypto.subtle.exportKey('pkcs8', keyPair.privateKey)
+  return { cert: certificate.toString('pem'), key: x509.PemConverter.encode(privateKey, 'PRIVATE KEY') }
 }

@@ -19,7 +19,7 @@ interface AccessContext
 }
 
 /** The CA that the API server trusts for client certificates, relative to the data directory. */
-const CLIENT_CA = { k3s: 'server/tls/client-ca', k0s: 'pki/ca' }
+const CLIENT_CA_PATHS = { k3s: 'server/tls/client-ca', k0s: 'pki/ca' }
 
 /**
  * Each client key may request this many Kubernetes certificates and API connections per second. Otherwise the holder of
@@ -28,7 +28,7 @@ const CLIENT_CA = { k3s: 'server/tls/client-ca', k0s: 'pki/ca' }
 const REQUESTS_PER_SECOND = 4
 const REQUESTS_BURST = 200
 
-const tooOften = (): Response =>
+const rateLimitResponse = (): Response =>
   errorResponse(429, {
     code: 'MUSTER_E_API_TOO_OFTEN',
     message: `this key requests more than ${REQUESTS_PER_SECOND} Kubernetes certificates or connections per second`,
@@ -36,14 +36,15 @@ const tooOften = (): Response =>
   })
 
 export function accessFeature(context: AccessContext): Feature {
-  const limits = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
+  const rateLimits = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
   const routes = bindRoutes(ACCESS_ROUTES, {
     endpoint: forRemoteClient(async (_, { address }) => {
       const { server, credentials } = parseKubeconfig(await context.datastore.kubeconfig(address))
       return { server, ca: credentials.ca }
     }),
     credential: forRemoteClient(async ({ id, role }, { by }) => {
-      if (!limits.take(id, context.clock.monotonic())) return tooOften()
+      if (!rateLimits.take(id, context.clock.monotonic())) return rateLimitResponse()
+
       // Issue the certificate even if the ClusterRoleBinding cannot be checked because the local API server is down.
       // The binding usually exists already, and the client can use another server's API.
       const warning = await withOwnApi(context, (api) =>
@@ -53,17 +54,23 @@ export function accessFeature(context: AccessContext): Feature {
             `the server could not check your role with its Kubernetes API: ${errorText(error)}`,
         ),
       )
+
       const kind = context.distribution()?.kind === 'k0s' ? 'k0s' : 'k3s'
-      const ca = join(context.config.k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind], CLIENT_CA[kind])
+      const caPath = join(
+        context.config.k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],
+        CLIENT_CA_PATHS[kind],
+      )
       const { issueCertificate } = await import('./certificate.ts')
+
       context.log('info', 'access.credential', { key: id, by, role })
       const subject = { user: `muster:${id}:${by}`, groups: [groupOf(role), `muster:${id}`] }
-      return { ...(await issueCertificate(ca, subject, context.clock.now())), warning }
+      return { ...(await issueCertificate(caPath, subject, context.clock.now())), warning }
     }),
     kubernetesTunnel: forRemoteClient(async ({ id: key }, { by }) => {
-      if (!limits.take(key, context.clock.monotonic())) return tooOften()
+      if (!rateLimits.take(key, context.clock.monotonic())) return rateLimitResponse()
       context.log('info', 'access.kubernetes', { key, by })
       const port = Number(new URL(parseKubeconfig(await context.kubeconfig()).server).port)
+
       // Never connect through 127.0.0.1, because k3s answers some requests from that address without authentication.
       const servers = context
         .members()
@@ -102,6 +109,7 @@ function forRemoteClient<Request, Result>(
         hint: 'run the command with --cluster NAME, which sends it with your key',
       })
     }
+
     try {
       return await handle(client, request)
     } catch (error) {

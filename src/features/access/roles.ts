@@ -7,16 +7,16 @@ import { listObjects, type Requests, readObject } from '../../host/distribution/
 import { listOf, metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 
 const apiGroup = 'rbac.authorization.k8s.io'
-const RBAC = `/apis/${apiGroup}/v1`
+const RBAC_API_PATH = `/apis/${apiGroup}/v1`
 const READER_ROLE = 'muster:view-without-logs'
 /** k3s' Helm jobs can print secret values, and its event about a refused manifest can quote a whole Secret. */
-const MAY_QUOTE_SECRETS = ['pods/log', 'events']
+const RESOURCES_THAT_QUOTE_SECRETS = ['pods/log', 'events']
 const CLUSTER_ROLES: Readonly<Record<RemoteCaller, string>> = {
   operator: 'cluster-admin',
   reader: READER_ROLE,
 }
 
-const namedSchema = z.object({ metadata: metadataSchema })
+const namedObjectSchema = z.object({ metadata: metadataSchema })
 const bindingSchema = z.object({
   roleRef: section({ name: text }),
   subjects: listOf(z.object({ name: text })),
@@ -25,7 +25,7 @@ const roleSchema = z.object({ rules: listOf(z.looseObject({ resources: listOf(te
 
 export const groupOf = (role: RemoteCaller): string => `muster:${role}s`
 
-const bindingOf = (name: string, clusterRole: string) => ({
+const buildBinding = (name: string, clusterRole: string) => ({
   metadata: { name },
   roleRef: { apiGroup, kind: 'ClusterRole', name: clusterRole },
   subjects: [{ apiGroup, kind: 'Group', name }],
@@ -35,13 +35,15 @@ const bindingOf = (name: string, clusterRole: string) => ({
 export async function ensureBinding(api: Requests, role: RemoteCaller): Promise<void> {
   const name = groupOf(role)
   // Resource version 0 reads from the API server's cache, which also works while etcd elects a leader.
-  const existing = await readObject(
+  const existingBinding = await readObject(
     api,
-    `${RBAC}/clusterrolebindings/${name}?resourceVersion=0`,
+    `${RBAC_API_PATH}/clusterrolebindings/${name}?resourceVersion=0`,
     bindingSchema,
   )
-  const binding = existing ?? bindingOf(name, CLUSTER_ROLES[role])
-  if (existing === null) await nullOnStatus(409, api.request('POST', `${RBAC}/clusterrolebindings`, binding))
+
+  const binding = existingBinding ?? buildBinding(name, CLUSTER_ROLES[role])
+  if (existingBinding === null)
+    await nullOnStatus(409, api.request('POST', `${RBAC_API_PATH}/clusterrolebindings`, binding))
   if (binding.roleRef.name === READER_ROLE && binding.subjects.some((subject) => subject.name === name)) {
     await grantView(api, name)
   }
@@ -52,28 +54,34 @@ export async function ensureBinding(api: Requests, role: RemoteCaller): Promise<
  * gets a copy of `view` without those, and `view` itself in every other namespace.
  */
 async function grantView(api: Requests, group: string): Promise<void> {
-  const rulesOf = async (name: string) =>
-    (await readObject(api, `${RBAC}/clusterroles/${name}?resourceVersion=0`, roleSchema))?.rules ?? []
+  const readRules = async (name: string) =>
+    (await readObject(api, `${RBAC_API_PATH}/clusterroles/${name}?resourceVersion=0`, roleSchema))?.rules ??
+    []
 
-  const rules = (await rulesOf('view'))
+  const rules = (await readRules('view'))
     .map((rule) => ({
       ...rule,
-      resources: rule.resources.filter((resource) => !MAY_QUOTE_SECRETS.includes(resource)),
+      resources: rule.resources.filter((resource) => !RESOURCES_THAT_QUOTE_SECRETS.includes(resource)),
     }))
     .filter(({ resources }) => resources.length > 0)
-  if (!isDeepStrictEqual(rules, await rulesOf(READER_ROLE))) {
+  if (!isDeepStrictEqual(rules, await readRules(READER_ROLE))) {
     await nullOnStatus(
       409,
-      api.request('PUT', `${RBAC}/clusterroles/${READER_ROLE}`, { metadata: { name: READER_ROLE }, rules }),
+      api.request('PUT', `${RBAC_API_PATH}/clusterroles/${READER_ROLE}`, {
+        metadata: { name: READER_ROLE },
+        rules,
+      }),
     )
   }
-  const list = (path: string, fieldSelector: string) => listObjects(api, path, namedSchema, { fieldSelector })
-  const bound = (await list(`${RBAC}/rolebindings`, `metadata.name=${group}`)).map(
-    ({ metadata }) => metadata.namespace,
-  )
-  for (const { metadata } of await list('/api/v1/namespaces', 'status.phase=Active')) {
-    if (metadata.name === 'kube-system' || bound.includes(metadata.name)) continue
-    const path = `${RBAC}/namespaces/${metadata.name}/rolebindings`
-    await nullOnStatus(409, api.request('POST', path, bindingOf(group, 'view')))
+
+  const listNamedObjects = (path: string, fieldSelector: string) =>
+    listObjects(api, path, namedObjectSchema, { fieldSelector })
+  const boundNamespaces = (
+    await listNamedObjects(`${RBAC_API_PATH}/rolebindings`, `metadata.name=${group}`)
+  ).map(({ metadata }) => metadata.namespace)
+  for (const { metadata } of await listNamedObjects('/api/v1/namespaces', 'status.phase=Active')) {
+    if (metadata.name === 'kube-system' || boundNamespaces.includes(metadata.name)) continue
+    const path = `${RBAC_API_PATH}/namespaces/${metadata.name}/rolebindings`
+    await nullOnStatus(409, api.request('POST', path, buildBinding(group, 'view')))
   }
 }

@@ -22,13 +22,14 @@ export class TargetError extends HintedError {
 }
 
 export function machineAddress(members: readonly ClusterMember[], name: string, port: number): HostPort {
-  const member = members.find((each) => each.name === name)
+  const member = members.find((candidate) => candidate.name === name)
   if (member === undefined) {
     throw new TargetError(
       `the cluster has no machine named ${name}`,
       'use a name from `muster node list`, or svc/NAME for a Service',
     )
   }
+
   // Refuse to connect to an unreachable machine, because DHCP may have given its LAN address to another device.
   if (!member.alive) throw new TargetError(`${name} is unreachable`, 'see `muster status`')
   return { host: member.address, port }
@@ -52,50 +53,58 @@ export async function serviceAddresses(
   api: Requests,
   { service: name, namespace, port }: Extract<ForwardTarget, { service: string }>,
 ): Promise<HostPort[]> {
-  const refuse = (reason: string, hint: string): TargetError =>
+  const serviceError = (reason: string, hint: string): TargetError =>
     new TargetError(`the Service ${namespace}/${name} ${reason}`, hint)
 
   const service = await readObject(api, pathOf('/api/v1', 'services', { namespace, name }), serviceSchema)
-  if (service === null) throw refuse('does not exist', 'check the name and --namespace')
+  if (service === null) throw serviceError('does not exist', 'check the name and --namespace')
+
   const labelSelector = Object.entries(service.spec.selector)
     .map((pair) => pair.join('='))
     .join(',')
   if (service.spec.type === 'ExternalName' || labelSelector === '') {
-    throw refuse(
+    throw serviceError(
       'does not select pods, so it may lead out of the cluster',
       'use a Service that has a selector and is not of type ExternalName',
     )
   }
-  const ports = service.spec.ports.filter(({ protocol }) => protocol === 'TCP')
-  const target = ports.find((each) => each.port === port)?.targetPort
-  if (target === undefined) {
-    throw refuse(
+
+  const tcpPorts = service.spec.ports.filter(({ protocol }) => protocol === 'TCP')
+  const targetPort = tcpPorts.find((servicePort) => servicePort.port === port)?.targetPort
+  if (targetPort === undefined) {
+    throw serviceError(
       `has no TCP port ${port}`,
-      `its TCP ports are: ${ports.map((each) => each.port).join(', ') || 'none'}`,
+      `its TCP ports are: ${tcpPorts.map((servicePort) => servicePort.port).join(', ') || 'none'}`,
     )
   }
+
   const addresses = (await listPods(api, { namespace, labelSelector }))
     .filter(({ isReady, isTerminating, status }) => isReady && !isTerminating && status.podIP !== '')
     .flatMap(({ spec, status }) => {
-      const declared = [...spec.containers, ...spec.initContainers].flatMap((container) => container.ports)
-      const number =
-        typeof target === 'number' ? target : declared.find((each) => each.name === target)?.containerPort
-      return number === undefined ? [] : { host: status.podIP, port: number }
+      const containerPorts = [...spec.containers, ...spec.initContainers].flatMap(
+        (container) => container.ports,
+      )
+      const podPort =
+        typeof targetPort === 'number'
+          ? targetPort
+          : containerPorts.find((containerPort) => containerPort.name === targetPort)?.containerPort
+      return podPort === undefined ? [] : { host: status.podIP, port: podPort }
     })
-  if (addresses.length === 0) throw refuse(`has no ready pod for port ${port}`, 'check its pods with kubectl')
+  if (addresses.length === 0)
+    throw serviceError(`has no ready pod for port ${port}`, 'check its pods with kubectl')
   return addresses
 }
 
-const CONNECT_MS = 4_000
-const ATTEMPTS_MAX = 5
-const KEEP_ALIVE = { keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS }
+const CONNECT_TIMEOUT_MS = 4_000
+const CONNECT_ATTEMPTS_MAX = 5
+const KEEP_ALIVE_OPTIONS = { keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS }
 
 /** Connects to the first address that accepts a connection. */
 export async function connectToFirst(name: string, addresses: readonly HostPort[]): Promise<Socket> {
   const failures: string[] = []
-  for (const address of addresses.slice(0, ATTEMPTS_MAX)) {
-    const socket = connect({ ...address, ...KEEP_ALIVE }).on('error', () => undefined)
-    const signal = AbortSignal.timeout(CONNECT_MS)
+  for (const address of addresses.slice(0, CONNECT_ATTEMPTS_MAX)) {
+    const socket = connect({ ...address, ...KEEP_ALIVE_OPTIONS }).on('error', () => undefined)
+    const signal = AbortSignal.timeout(CONNECT_TIMEOUT_MS)
     try {
       await once(socket, 'connect', { signal })
       return socket
@@ -106,6 +115,7 @@ export async function connectToFirst(name: string, addresses: readonly HostPort[
       )
     }
   }
+
   throw new TargetError(
     `the cluster was reached, but ${name} accepts no connection (${failures.join('; ')})`,
     'check that the program listens on that address, and that no firewall or NetworkPolicy blocks it',

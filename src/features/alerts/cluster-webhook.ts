@@ -22,7 +22,7 @@ import { SealedSetting } from '../sealed-settings/sealed-setting.ts'
 import { type WebhookSetting, webhookSchema } from './api.ts'
 import { receiverHost, type Webhook } from './webhook.ts'
 
-const POLL_MS = 5_000
+const POLL_INTERVAL_MS = 5_000
 
 /** Asks a server for the webhook with this ID. A server that has another value returns nothing. */
 const WEBHOOK_CALL = peerCall({
@@ -31,9 +31,9 @@ const WEBHOOK_CALL = peerCall({
   item: webhookSchema,
 })
 
-const fileSchema = z.object({ id: digestSchema, sealed: z.base64() })
+const storedWebhookSchema = z.object({ id: digestSchema, sealed: z.base64() })
 
-const UNREADABLE: HostProblem = {
+const UNREADABLE_SETTING_PROBLEM: HostProblem = {
   code: 'events.untold',
   severity: 'warning',
   message: 'cannot send events to the cluster’s webhook, because this server cannot decrypt the setting',
@@ -44,12 +44,12 @@ export class ClusterWebhook {
   readonly setting: SealedSetting<WebhookSetting>
   readonly peerCall: PeerCallHandler
   readonly #context: FeatureContext
-  readonly #own: Webhook | null
+  readonly #machineWebhook: Webhook | null
   readonly #file: string
   readonly #loop: ControllerLoop
-  readonly #webhooks = new WeakMap<WebhookSetting, Webhook>()
+  readonly #webhookCache = new WeakMap<WebhookSetting, Webhook>()
   /** An agent's copy. It stays in use until the agent has fetched a newer one. */
-  #fetched: { readonly id: Digest; readonly value: WebhookSetting } | null = null
+  #fetchedCopy: { readonly id: Digest; readonly value: WebhookSetting } | null = null
 
   constructor(context: FeatureContext) {
     const { config, origin, log } = context
@@ -58,52 +58,58 @@ export class ClusterWebhook {
       const value = this.setting.value()
       return value !== null && id === this.setting.id() ? [value] : []
     })
+
     this.#context = context
-    this.#own = config.events && { ...config.events, origin }
+    this.#machineWebhook = config.events && { ...config.events, origin }
     this.#file = join(config.stateDirectory, 'webhook.json')
-    const stored = readJsonFile(this.#file, fileSchema)
+
+    const stored = readJsonFile(this.#file, storedWebhookSchema)
     const value = stored && this.setting.open({ id: stored.id, sealed: Buffer.from(stored.sealed, 'base64') })
-    if (stored !== null && value !== null) this.#fetched = { id: stored.id, value }
+    if (stored !== null && value !== null) this.#fetchedCopy = { id: stored.id, value }
+
     this.#loop = new ControllerLoop({
       isCoalesced: true,
-      reconcile: (signal) => this.#updateCopy(signal).then(() => POLL_MS),
+      reconcile: (signal) => this.#updateFetchedCopy(signal).then(() => POLL_INTERVAL_MS),
       onError(error) {
         log('warn', 'event.webhook-not-stored', { message: errorText(error) })
-        return POLL_MS
+        return POLL_INTERVAL_MS
       },
     })
   }
 
   /** Returns the machine's own webhook, or otherwise the cluster's. The object stays the same until the webhook changes. */
   current(): Webhook | null {
-    const value = this.#value()
-    return this.#own ?? (value && this.webhookOf(value))
+    const value = this.#clusterSetting()
+    return this.#machineWebhook ?? (value && this.webhookOf(value))
   }
 
   webhookOf(value: WebhookSetting): Webhook {
     const { url, key, format } = value
-    const webhook = this.#webhooks.get(value) ?? {
+    const webhook = this.#webhookCache.get(value) ?? {
       url: new Secret(url),
       key: key === null ? null : { current: new Secret(key) },
       format,
       origin: this.#context.origin,
     }
-    this.#webhooks.set(value, webhook)
+    this.#webhookCache.set(value, webhook)
     return webhook
   }
 
   inEffect(): InEffect {
     const webhook = this.current()
     if (webhook === null) return { source: 'none', value: null }
-    return { source: webhook === this.#own ? 'machine' : 'cluster', value: summaryOfWebhook(webhook) }
+    return {
+      source: webhook === this.#machineWebhook ? 'machine' : 'cluster',
+      value: summaryOfWebhook(webhook),
+    }
   }
 
   problems(): HostProblem[] {
-    return this.#own === null && this.setting.isUnreadable() ? [UNREADABLE] : []
+    return this.#machineWebhook === null && this.setting.isUnreadable() ? [UNREADABLE_SETTING_PROBLEM] : []
   }
 
   secrets(): string[] {
-    const value = this.#value()
+    const value = this.#clusterSetting()
     return value === null ? [] : [value.url, value.key ?? []].flat()
   }
 
@@ -111,30 +117,33 @@ export class ClusterWebhook {
     return this.#loop.stop()
   }
 
-  #value(): WebhookSetting | null {
+  #clusterSetting(): WebhookSetting | null {
     if (this.setting.id() === null) return null
-    return this.setting.value() ?? this.#fetched?.value ?? null
+    return this.setting.value() ?? this.#fetchedCopy?.value ?? null
   }
 
-  async #updateCopy(signal: AbortSignal): Promise<void> {
+  async #updateFetchedCopy(signal: AbortSignal): Promise<void> {
     const { driver, self, ask, members } = this.#context
     const plan = driver.plan()
     if (plan === null) return
+
     const id = this.setting.id()
     const member = memberOf(plan, self)
-    if (id === null || member === undefined || isServer(plan, self) || this.#own !== null) {
-      if (this.#fetched !== null) await rm(this.#file, { force: true })
-      this.#fetched = null
+    if (id === null || member === undefined || isServer(plan, self) || this.#machineWebhook !== null) {
+      if (this.#fetchedCopy !== null) await rm(this.#file, { force: true })
+      this.#fetchedCopy = null
       return
     }
-    if (id === this.#fetched?.id) return
+
+    if (id === this.#fetchedCopy?.id) return
     const value = await firstResponse(liveServers(members(), {}), (server) =>
       itemFrom(ask, server, WEBHOOK_CALL, { id }, signal),
     )
     if (value === null) return
+
     const sealed = Buffer.from(this.setting.seal(value, id, member.sealKey)).toString('base64')
     await writeDurably(this.#file, JSON.stringify({ id, sealed }), 0o600)
-    this.#fetched = { id, value }
+    this.#fetchedCopy = { id, value }
   }
 }
 

@@ -9,16 +9,16 @@ import { itemsFrom } from '../../host/net/rpc/collect.ts'
  * The maximum number of members to ask whether they have already sent an event to the webhook.
  * A few suffice, because most events are sent by one of the few servers.
  */
-const ASKED_MAX = 6
-const IDS_MAX = 32
-const idSchema = z.string().max(256)
+const QUERIED_MEMBERS_MAX = 6
+const EVENT_IDS_MAX = 32
+const eventIdSchema = z.string().max(256)
 
 /** The peer RPC that takes event IDs, and returns those that the called member knows were delivered to the webhook. */
 export const DELIVERED_CALL = peerCall({
   about: 'told',
-  request: z.object({ ids: z.array(idSchema).max(IDS_MAX).readonly() }),
-  item: idSchema,
-  itemsMax: IDS_MAX,
+  request: z.object({ ids: z.array(eventIdSchema).max(EVENT_IDS_MAX).readonly() }),
+  item: eventIdSchema,
+  itemsMax: EVENT_IDS_MAX,
   timeoutMs: 5_000,
   isRoutine: true,
 })
@@ -27,14 +27,15 @@ export const DELIVERED_CALL = peerCall({
 export async function deliveredByOthers(
   { ask, self, members, status }: FeatureContext,
   ids: readonly string[],
-  ending: AbortSignal,
+  signal: AbortSignal,
 ): Promise<ReadonlySet<string>> {
   const { leader } = status().cluster
   const rank = ({ id, role }: ClusterMember): number => (id === leader ? 0 : role === 'server' ? 1 : 2)
+
   const responses = members()
     .filter(({ id, alive }) => id !== self && alive)
     .sort((a, b) => rank(a) - rank(b))
-    .slice(0, ASKED_MAX)
-    .map(async ({ id }) => (await itemsFrom(ask, id, DELIVERED_CALL, { ids }, ending)) ?? [])
+    .slice(0, QUERIED_MEMBERS_MAX)
+    .map(async ({ id }) => (await itemsFrom(ask, id, DELIVERED_CALL, { ids }, signal)) ?? [])
   return new Set((await Promise.all(responses)).flat())
 }

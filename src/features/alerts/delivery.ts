@@ -32,7 +32,7 @@ export interface DeliveryTimings {
   readonly retryMaxMs: number
 }
 
-const TIMINGS: DeliveryTimings = {
+const DEFAULT_TIMINGS: DeliveryTimings = {
   beginMs: 60_000,
   pollMs: 10_000,
   leaderMs: 60_000,
@@ -41,20 +41,20 @@ const TIMINGS: DeliveryTimings = {
   retryMaxMs: 10 * 60_000,
 }
 /** The status reports a webhook problem only after this many failed deliveries, to ignore brief receiver restarts. */
-const FAILURES_SHOWN = 4
+const FAILURES_BEFORE_PROBLEM = 4
 
 /**
  * After this many failed deliveries, an event whose text the webhook rejects is resent with a generic text, so that it
  * does not block later events.
  */
-const SHORT_AFTER = 2
-const CONTENT_ERRORS = [400, 413, 422]
-const SHORT = {
+const FAILURES_BEFORE_GENERIC_TEXT = 2
+const CONTENT_ERROR_STATUSES = [400, 413, 422]
+const GENERIC_TEXT = {
   message: 'an event occurred in the cluster, but the webhook receiver refused this event’s text',
   hint: '`muster events` shows the full text of the event',
 } as const
 
-const REFUSED = 'check the webhook’s URL and key, and whether its format is what the receiver expects'
+const REFUSED_HINT = 'check the webhook’s URL and key, and whether its format is what the receiver expects'
 
 export interface EventDeliveryOptions extends Pick<FeatureContext, 'status' | 'clock' | 'log'> {
   readonly directory: string
@@ -83,7 +83,7 @@ export interface EventDelivery {
 
 export function startEventDelivery(options: EventDeliveryOptions): EventDelivery {
   const { directory, status, history, webhook, deliveredByOthers, clock, log, onBug = rethrow } = options
-  const timings = { ...TIMINGS, ...options.timings }
+  const timings = { ...DEFAULT_TIMINGS, ...options.timings }
   const outbox = openClusterEventOutbox(directory)
   const listeners = new Set<(notice: ClusterEvent) => void>()
   const ending = new AbortController()
@@ -144,8 +144,8 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
     let askedMs = 0
     try {
       let answer = await postEvent(hook, documentOf(event), clock.now(), ending.signal)
-      if (failures >= SHORT_AFTER && CONTENT_ERRORS.includes(answer.status)) {
-        answer = await postEvent(hook, documentOf({ ...event, ...SHORT }), clock.now(), ending.signal)
+      if (failures >= FAILURES_BEFORE_GENERIC_TEXT && CONTENT_ERROR_STATUSES.includes(answer.status)) {
+        answer = await postEvent(hook, documentOf({ ...event, ...GENERIC_TEXT }), clock.now(), ending.signal)
       }
       askedMs = Math.min(answer.retryAfterMs ?? 0, timings.retryMaxMs)
       const refusal = refusalIn(answer)
@@ -256,10 +256,14 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
         hint: '',
         message: `this is a test: ${name} can send you its events`,
       })
-      return await testResult(receiverHost(hook), postEvent(hook, event, clock.now(), ending.signal), REFUSED)
+      return await testResult(
+        receiverHost(hook),
+        postEvent(hook, event, clock.now(), ending.signal),
+        REFUSED_HINT,
+      )
     },
     problems: () =>
-      tried === null || tried !== webhook() || failures < FAILURES_SHOWN
+      tried === null || tried !== webhook() || failures < FAILURES_BEFORE_PROBLEM
         ? []
         : [
             {

@@ -26,7 +26,7 @@ const EVENTS_CALL = peerCall({
   item: z.unknown(),
 })
 
-const REVOKED =
+const REVOKE_REMINDER =
   'The revoked machine knows the webhook’s URL and key: replace them, and run `muster events webhook set`'
 
 export function alertsFeature(
@@ -40,42 +40,46 @@ export function alertsFeature(
     directory: config.stateDirectory,
     history: context.driver.history,
     webhook: () => (config.backups.isDrill ? null : webhook.current()),
-    outages: (): readonly Outage[] => watch.outages(),
+    outages: (): readonly Outage[] => outageWatch.outages(),
     isQuiet: () => shutdown.isQuiet('machines'),
     deliveredByOthers: (ids, signal) => deliveredByOthers(context, ids, signal),
   })
-  const watch = startOutageWatch({
+  const outageWatch = startOutageWatch({
     ...context,
     stored: delivery.storedOutages,
     isQuiet: () => shutdown.isQuiet('apps'),
   })
 
-  const test: EventDelivery['test'] = async (hook) => {
+  const sendTestEvent: EventDelivery['test'] = async (hook) => {
     refuseInDrill(config.backups)
     return await delivery.test(hook)
   }
 
-  const served = serveSetting(context, {
+  const settingHandlers = serveSetting(context, {
     setting: webhook.setting,
     ownKey: 'events.webhook',
     isForAgents: true,
     summaryOf: (value) => summaryOfWebhook(webhook.webhookOf(value)),
     inEffect: () => webhook.inEffect(),
-    test: async (value) => [await test(webhook.webhookOf(value))],
+    test: async (value) => [await sendTestEvent(webhook.webhookOf(value))],
   })
-  const withReminder = remindOnRevoke(() => (webhook.setting.id() === null ? null : REVOKED))
+  const withReminder = remindOnRevoke(() => (webhook.setting.id() === null ? null : REVOKE_REMINDER))
+
   return {
     async stop() {
       await webhook.stop()
-      await watch.stop()
+      await outageWatch.stop()
       await delivery.stop()
     },
     problems: () => [...delivery.problems(), ...webhook.problems()],
     secrets: () => webhook.secrets(),
     aroundCommand: (command, _, send) => withReminder(command, send),
-    routes: [...eventRoutes(context.ask, () => test().then(yes, failedTest)), ...served.routes],
+    routes: [
+      ...eventRoutes(context.ask, () => sendTestEvent().then(yes, testFailureAnswer)),
+      ...settingHandlers.routes,
+    ],
     peerCalls: [
-      ...served.peerCalls,
+      ...settingHandlers.peerCalls,
       webhook.peerCall,
       handleCall(EVENTS_CALL, ({ follow }, signal) =>
         follow ? followEvents(delivery, signal) : delivery.recent(),
@@ -83,29 +87,29 @@ export function alertsFeature(
       handleCall(DELIVERED_CALL, ({ ids }) => delivery.delivered(ids)),
       // The outage list also has entries for apps that are only at risk (`isRisk`). Return those entries only if the
       // caller asks for them, because older releases would report those apps as down. @until 15
-      handleCall(OUTAGES_CALL, ({ risks }) => watch.outages().filter(({ isRisk }) => risks || !isRisk)),
+      handleCall(OUTAGES_CALL, ({ risks }) => outageWatch.outages().filter(({ isRisk }) => risks || !isRisk)),
     ],
     // Export the number of app outages, which only servers track. App names are omitted, because the metrics endpoint
     // has no authentication.
     metrics() {
       if (status().self.role !== 'server') return []
-      const open = watch.outages().filter(({ up, isRisk }) => up === null && !isRisk)
-      return [['muster_app_outages', 'Number of ongoing app outages', open.length]]
+      const openOutages = outageWatch.outages().filter(({ up, isRisk }) => up === null && !isRisk)
+      return [['muster_app_outages', 'Number of ongoing app outages', openOutages.length]]
     },
     recentEvents: () => delivery.recent(),
   }
 }
 
-function failedTest(error: unknown): CommandAnswer {
+function testFailureAnswer(error: unknown): CommandAnswer {
   if (error instanceof TestError) return no(error.message, error.hint)
   throw error
 }
 
-export const eventRoutes = (ask: AskPeer, test: () => Promise<CommandAnswer>): BoundRoute[] =>
+export const eventRoutes = (ask: AskPeer, sendTestEvent: () => Promise<CommandAnswer>): BoundRoute[] =>
   bindRoutes(EVENT_ROUTES, {
     clusterEvents: ({ node, follow, apps }, signal) =>
       jsonLines(ask(node, EVENTS_CALL, { follow: follow === '1', apps: apps === '1' }, signal)),
-    testEvent: () => test(),
+    testEvent: () => sendTestEvent(),
   })
 
 function followEvents(delivery: EventDelivery, signal: AbortSignal): AsyncIterable<ClusterEvent> {

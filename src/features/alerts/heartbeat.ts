@@ -8,13 +8,13 @@ import { type HeartbeatSetting, heartbeatSchema } from './api.ts'
 import { askReceiver, type ReceiverAnswer, refusalIn, refuseInDrill, testResult } from './receiver.ts'
 
 /** Shorter than Uptime Kuma's default interval of 60 s, and within Healthchecks' limit of five pings a minute. */
-const INTERVAL_MS = 50_000
+const PING_INTERVAL_MS = 50_000
 
 const summaryOf = ({ url }: HeartbeatSetting): { host: string } => ({ host: new URL(url).host })
 
 export function heartbeatFeature(
   context: FeatureContext,
-  intervalMs = INTERVAL_MS,
+  intervalMs = PING_INTERVAL_MS,
 ): Feature & { readonly setting: SealedSetting<HeartbeatSetting> } {
   const { config, origin, status, log } = context
   const setting = new SealedSetting('heartbeat', heartbeatSchema, context)
@@ -28,6 +28,7 @@ export function heartbeatFeature(
     async reconcile(signal) {
       const value = setting.value()
       if (value === null || config.backups.isDrill) return intervalMs
+
       const { self, cluster } = status()
       const refusal = cluster.leader === self.id ? refusalIn(await ping(value, signal)) : null
       if (refusal !== null) throw new Error(refusal)
@@ -38,7 +39,8 @@ export function heartbeatFeature(
       return intervalMs
     },
   })
-  const served = serveSetting(context, {
+
+  const settingHandlers = serveSetting(context, {
     setting,
     isForAgents: false,
     summaryOf,
@@ -52,5 +54,11 @@ export function heartbeatFeature(
       return [await testResult(summaryOf(value).host, ping(value, signal), hint)]
     },
   })
-  return { ...served, setting, secrets: () => Object.values(setting.value() ?? {}), stop: () => loop.stop() }
+
+  return {
+    ...settingHandlers,
+    setting,
+    secrets: () => Object.values(setting.value() ?? {}),
+    stop: () => loop.stop(),
+  }
 }

@@ -31,14 +31,14 @@ export interface OutageWatch {
   stop(): Promise<void>
 }
 
-const POLL_MS = 10_000
+const POLL_INTERVAL_MS = 10_000
 /** The delay between app health polls, as a multiple of a poll's duration. It limits load on the Kubernetes API. */
-const REST_TIMES = 10
+const POLL_DELAY_FACTOR = 10
 /** The delay between app health polls while an app or machine seems to be down, as a multiple of a poll's duration. */
-const URGENT_TIMES = 2
-const REST_MAX_MS = 60_000
+const URGENT_POLL_DELAY_FACTOR = 2
+const POLL_DELAY_MAX_MS = 60_000
 /** How often a poll also reads all pods, which is needed to find apps that still run but are at risk of an outage. */
-const FULL_POLL_MS = 60_000
+const FULL_POLL_INTERVAL_MS = 60_000
 
 export const OUTAGES_CALL = peerCall({
   about: 'outages',
@@ -50,39 +50,43 @@ export const OUTAGES_CALL = peerCall({
 })
 
 export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
-  const { status, members, ask, clock, stored, onBug, pollMs = POLL_MS } = options
-  let state = outageStateOf(stored)
-  let untold: RiskState['untold'] = new Map()
-  let fullAt = 0
+  const { status, members, ask, clock, stored: storedOutages, onBug, pollMs = POLL_INTERVAL_MS } = options
+  let state = outageStateOf(storedOutages)
+  let unreportedRisks: RiskState['untold'] = new Map()
+  let lastFullPollAt = 0
   /**
    * How long the last three polls of the apps took. Slower polls are repeated less often, to limit the API load. Only
    * the shortest duration counts, so that a single slow poll during an etcd election does not delay the next poll.
    */
-  let tookMs = [0, 0, 0]
+  let pollDurationsMs = [0, 0, 0]
   let ledTerm: number | null = null
   let followedTerm: number | null = null
 
-  const lead = async (ending: AbortSignal): Promise<void> => {
-    const seen = status()
-    if (ledTerm !== seen.cluster.term) {
+  const pollAsLeader = async (signal: AbortSignal): Promise<void> => {
+    const currentStatus = status()
+    if (ledTerm !== currentStatus.cluster.term) {
       // A new leader fetches the app outages that other servers know, because it may have been down when they began.
-      const others = liveServers(members(), { except: seen.self.id })
-      const theirs = await Promise.all(
-        others.map((id) => itemsFrom(ask, id, OUTAGES_CALL, { risks: true }, ending)),
+      const otherServers = liveServers(members(), { except: currentStatus.self.id })
+      const outagesByServer = await Promise.all(
+        otherServers.map((id) => itemsFrom(ask, id, OUTAGES_CALL, { risks: true }, signal)),
       )
-      state = outageStateOf(mergeOutages([...state.outages, ...theirs.flatMap((each) => each ?? [])]))
-      untold = new Map()
-      ledTerm = seen.cluster.term
+      state = outageStateOf(
+        mergeOutages([...state.outages, ...outagesByServer.flatMap((outages) => outages ?? [])]),
+      )
+      unreportedRisks = new Map()
+      ledTerm = currentStatus.cluster.term
     }
+
     if (options.isQuiet?.()) {
       state = outageStateOf(state.outages)
-      untold = new Map()
+      unreportedRisks = new Map()
       return
     }
-    const isFull = Math.abs(clock.now() - fullAt) >= FULL_POLL_MS
-    const began = clock.monotonic()
-    const apps = await firstResponse(liveServers(members(), { first: seen.self.id }), (id) =>
-      itemsFrom(ask, id, APPS_CALL, { brief: !isFull }, ending),
+
+    const isFullPoll = Math.abs(clock.now() - lastFullPollAt) >= FULL_POLL_INTERVAL_MS
+    const startedAt = clock.monotonic()
+    const apps = await firstResponse(liveServers(members(), { first: currentStatus.self.id }), (id) =>
+      itemsFrom(ask, id, APPS_CALL, { brief: !isFullPoll }, signal),
     )
     // No server could list the apps. Remember how long each app has been down, because restarting that count whenever
     // the Kubernetes API fails would delay the app's alert.
@@ -90,38 +94,52 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
       state = { ...state, recovering: new Map() }
       return
     }
-    tookMs = [clock.monotonic() - began, ...tookMs.slice(0, -1)]
-    const found = { apps, isWhole: apps.length < APPS_MAX }
-    state = watchApps(state, found, status(), clock.now())
-    if (!isFull) return
-    const risks = watchRisks({ outages: state.outages, untold }, found, status(), clock.now())
+
+    pollDurationsMs = [clock.monotonic() - startedAt, ...pollDurationsMs.slice(0, -1)]
+    const appList = { apps, isWhole: apps.length < APPS_MAX }
+    state = watchApps(state, appList, status(), clock.now())
+
+    if (!isFullPoll) return
+    const risks = watchRisks(
+      { outages: state.outages, untold: unreportedRisks },
+      appList,
+      status(),
+      clock.now(),
+    )
     state = { ...state, outages: risks.outages }
-    untold = risks.untold
-    fullAt = clock.now()
+    unreportedRisks = risks.untold
+    lastFullPollAt = clock.now()
   }
 
-  const follow = async (leader: string, ending: AbortSignal): Promise<void> => {
-    const theirs = await itemsFrom(ask, leader, OUTAGES_CALL, { risks: true }, ending)
-    if (theirs === null) return
+  const copyFromLeader = async (leader: string, signal: AbortSignal): Promise<void> => {
+    const leaderOutages = await itemsFrom(ask, leader, OUTAGES_CALL, { risks: true }, signal)
+    if (leaderOutages === null) return
+
     // Replace this server's list of app outages with the leader's list. Right after a leader election, merge the two
     // lists instead, because the new leader may not know all outages yet.
     const { term } = status().cluster
-    state = outageStateOf(followedTerm === term ? theirs : mergeOutages([...state.outages, ...theirs]))
+    state = outageStateOf(
+      followedTerm === term ? leaderOutages : mergeOutages([...state.outages, ...leaderOutages]),
+    )
     followedTerm = term
   }
 
   const loop = new ControllerLoop({
     isCoalesced: true,
-    async reconcile(ending) {
-      const seen = status()
-      const { self, cluster } = seen
+    async reconcile(signal) {
+      const currentStatus = status()
+      const { self, cluster } = currentStatus
       if (self.role !== 'server') state = outageStateOf([])
-      if (self.role !== 'server' || cluster.leader === null || !hasKubernetes(seen)) return pollMs
-      await (cluster.leader === self.id ? lead(ending) : follow(cluster.leader, ending))
+      if (self.role !== 'server' || cluster.leader === null || !hasKubernetes(currentStatus)) return pollMs
+
+      await (cluster.leader === self.id ? pollAsLeader(signal) : copyFromLeader(cluster.leader, signal))
       const isUrgent = state.suspects.size > 0 || members().some(({ alive }) => !alive)
       return Math.max(
         pollMs,
-        Math.min(REST_MAX_MS, (isUrgent ? URGENT_TIMES : REST_TIMES) * Math.min(...tookMs)),
+        Math.min(
+          POLL_DELAY_MAX_MS,
+          (isUrgent ? URGENT_POLL_DELAY_FACTOR : POLL_DELAY_FACTOR) * Math.min(...pollDurationsMs),
+        ),
       )
     },
     onError(error) {

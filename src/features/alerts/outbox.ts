@@ -12,7 +12,7 @@ import { writeDurably } from '../../host/base/files/durable-file.ts'
 import { readJsonFile } from '../../host/base/files/json.ts'
 import { type Outage, outageSchema } from './core/outages.ts'
 
-const FILE = 'events.json'
+const OUTBOX_FILE = 'events.json'
 /**
  * The maximum number of stored events. The oldest are dropped first. A healthy cluster takes months to reach the limit.
  */
@@ -32,6 +32,7 @@ const entrySchema = z.object({
 export type OutboxEntry = z.infer<typeof entrySchema>
 
 const outboxSchema = z.object({
+  /** The cluster state for which events were already recorded, or null before the first check. */
   told: deliveredEventsSchema.nullable(),
   /** The app outages for which events were already recorded. This field is absent in files from older releases. */
   outages: z.array(outageSchema).default([]),
@@ -41,7 +42,7 @@ const outboxSchema = z.object({
   /** Identifies the webhook that `sentBy` refers to, or is null for none. Absent in files of 0.6.0 or older. */
   receiver: z.string().nullable().optional(),
 })
-type Content = z.infer<typeof outboxSchema>
+type OutboxContent = z.infer<typeof outboxSchema>
 
 export interface ClusterEventOutbox {
   readonly told: DeliveredEvents | null
@@ -54,24 +55,32 @@ export interface ClusterEventOutbox {
    */
   add(news: ClusterEventUpdate, outages: readonly Outage[], isToBeSent: boolean): Promise<void>
   /** Records the webhook in effect. If it is a new one, the alerts with these IDs are queued again. */
-  useReceiver(receiver: string | null, open: readonly string[]): Promise<void>
-  sent(number: number, by: Exclude<OutboxEntry['sentBy'], null>): Promise<void>
+  useReceiver(receiver: string | null, openAlertIds: readonly string[]): Promise<void>
+  sent(number: number, sender: Exclude<OutboxEntry['sentBy'], null>): Promise<void>
 }
 
 /** Forgets the open alerts whose events were merged into another or dropped, so that they are raised again. */
-const withoutMissingAlerts = (told: DeliveredEvents, entries: readonly OutboxEntry[]): DeliveredEvents => ({
-  ...told,
-  standing: told.standing.filter(({ id }) => entries.some(({ notice }) => notice.id === id)),
+const withoutMissingAlerts = (
+  reportedState: DeliveredEvents,
+  entries: readonly OutboxEntry[],
+): DeliveredEvents => ({
+  ...reportedState,
+  standing: reportedState.standing.filter(({ id }) => entries.some(({ notice: event }) => event.id === id)),
 })
 
 export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
-  const path = join(directory, FILE)
-  let content: Content = readJsonFile(path, outboxSchema) ?? { told: null, outages: [], entries: [], lost: 0 }
+  const path = join(directory, OUTBOX_FILE)
+  let content: OutboxContent = readJsonFile(path, outboxSchema) ?? {
+    told: null,
+    outages: [],
+    entries: [],
+    lost: 0,
+  }
 
   /** Saves the event queue to disk. Write errors are ignored, because muster reports a failing disk separately. */
-  const save = async (next: Content): Promise<void> => {
-    content = next
-    await writeDurably(path, JSON.stringify(next)).catch(() => undefined)
+  const save = async (newContent: OutboxContent): Promise<void> => {
+    content = newContent
+    await writeDurably(path, JSON.stringify(newContent)).catch(() => undefined)
   }
 
   return {
@@ -87,31 +96,39 @@ export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
     get lost() {
       return content.lost
     },
-    async add({ told, events: all, mistaken }, outages, isToBeSent) {
-      const isUnsentFalseAlarm = ({ notice, sentBy }: OutboxEntry): boolean =>
-        mistaken.includes(notice.id) && (sentBy === null || sentBy === 'nobody')
+    async add({ told: reportedState, events: newEvents, mistaken: falseAlarmIds }, outages, isToBeSent) {
+      const isUnsentFalseAlarm = ({ notice: event, sentBy }: OutboxEntry): boolean =>
+        falseAlarmIds.includes(event.id) && (sentBy === null || sentBy === 'nobody')
 
-      const ends = content.entries.filter(isUnsentFalseAlarm).map(({ notice }) => endOf(notice.id))
-      const events = all.filter(({ id }) => !ends.includes(id))
-      const isSame = JSON.stringify([told, outages]) === JSON.stringify([content.told, content.outages])
-      if (events.length === 0 && isSame) return
-      const first = (content.entries.at(-1)?.number ?? 0) + 1
+      const falseAlarmEndIds = content.entries
+        .filter(isUnsentFalseAlarm)
+        .map(({ notice: event }) => endOf(event.id))
+      const events = newEvents.filter(({ id }) => !falseAlarmEndIds.includes(id))
+      const isStateUnchanged =
+        JSON.stringify([reportedState, outages]) === JSON.stringify([content.told, content.outages])
+      if (events.length === 0 && isStateUnchanged) return
+
+      const firstNumber = (content.entries.at(-1)?.number ?? 0) + 1
       const entries = [
         ...content.entries.filter((entry) => !isUnsentFalseAlarm(entry)),
         ...events.map(
-          (notice, n): OutboxEntry => ({ number: first + n, notice, sentBy: isToBeSent ? null : 'nobody' }),
+          (event, index): OutboxEntry => ({
+            number: firstNumber + index,
+            notice: event,
+            sentBy: isToBeSent ? null : 'nobody',
+          }),
         ),
       ]
-      const dropped = entries.slice(0, -ENTRIES_MAX).filter(({ sentBy }) => sentBy === null)
+      const droppedEntries = entries.slice(0, -ENTRIES_MAX).filter(({ sentBy }) => sentBy === null)
       await save({
         ...content,
-        told,
+        told: reportedState,
         outages: [...outages],
         entries: entries.slice(-ENTRIES_MAX),
-        lost: content.lost + dropped.length,
+        lost: content.lost + droppedEntries.length,
       })
     },
-    async useReceiver(receiver, open) {
+    async useReceiver(receiver, openAlertIds) {
       if (receiver === content.receiver) return
 
       // An update of muster must not repeat the alerts that the older release has delivered.
@@ -119,18 +136,20 @@ export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
         sentBy === 'nobody' || (sentBy !== null && content.receiver !== undefined)
 
       const entries = content.entries.map((entry): OutboxEntry => {
-        const isDue = receiver !== null && open.includes(entry.notice.id) && isMissed(entry)
-        return isDue ? { ...entry, sentBy: null, isRequeued: true } : entry
+        const shouldRequeue = receiver !== null && openAlertIds.includes(entry.notice.id) && isMissed(entry)
+        return shouldRequeue ? { ...entry, sentBy: null, isRequeued: true } : entry
       })
+
       const isReplaced = receiver !== null && content.receiver !== undefined
-      const told = isReplaced && content.told ? withoutMissingAlerts(content.told, entries) : content.told
-      await save({ ...content, told, entries, receiver })
+      const reportedState =
+        isReplaced && content.told ? withoutMissingAlerts(content.told, entries) : content.told
+      await save({ ...content, told: reportedState, entries, receiver })
     },
-    async sent(number, by) {
+    async sent(number, sender) {
       const entries = content.entries.map((entry) =>
-        entry.number === number ? { ...entry, sentBy: by } : entry,
+        entry.number === number ? { ...entry, sentBy: sender } : entry,
       )
-      await save({ ...content, entries, lost: by === 'here' ? 0 : content.lost })
+      await save({ ...content, entries, lost: sender === 'here' ? 0 : content.lost })
     },
   }
 }

@@ -11,8 +11,8 @@ import { Redactor } from '../../host/observe/journal/redactor.ts'
 import { DEFAULT_RETRY_MS } from '../sealed-settings/api.ts'
 import { TestError } from '../sealed-settings/serve.ts'
 
-const ANSWER_MS = 15_000
-const ANSWER_SHOWN = 200
+const RESPONSE_TIMEOUT_MS = 15_000
+const RESPONSE_TEXT_MAX = 200
 const BUSY_STATUSES = [429, 502, 503, 504]
 
 export interface ReceiverAnswer {
@@ -27,18 +27,20 @@ export async function askReceiver(
   request: OutboundRequest,
   origin: OutboundOptions,
 ): Promise<ReceiverAnswer> {
-  const address = new URL(url)
-  const signal = AbortSignal.any([request.signal, AbortSignal.timeout(ANSWER_MS)])
-  const answer = await sendRequest(address, { ...request, signal }, origin).catch((cause: unknown) => {
-    throw signal.aborted ? new Error(`no answer in time${viaProxy(address, origin.env)}`, { cause }) : cause
+  const parsedUrl = new URL(url)
+  const signal = AbortSignal.any([request.signal, AbortSignal.timeout(RESPONSE_TIMEOUT_MS)])
+  const response = await sendRequest(parsedUrl, { ...request, signal }, origin).catch((cause: unknown) => {
+    throw signal.aborted ? new Error(`no answer in time${viaProxy(parsedUrl, origin.env)}`, { cause }) : cause
   })
-  const status = answer.statusCode ?? 0
-  const beginning = (await firstLine(answer)).slice(0, ANSWER_SHOWN + url.length)
-  const text = withoutUrl(beginning, address).slice(0, ANSWER_SHOWN)
+
+  const status = response.statusCode ?? 0
+  const bodyStart = (await readFirstLine(response)).slice(0, RESPONSE_TEXT_MAX + url.length)
+  const text = redactUrl(bodyStart, parsedUrl).slice(0, RESPONSE_TEXT_MAX)
   if (!BUSY_STATUSES.includes(status)) return { status, text }
+
   // Retry-After can also be a date, which is ignored because it depends on the receiver's clock.
-  const seconds = Number(answer.headers['retry-after'])
-  return { status, text, retryAfterMs: seconds >= 0 ? seconds * 1_000 : DEFAULT_RETRY_MS }
+  const retryAfterSeconds = Number(response.headers['retry-after'])
+  return { status, text, retryAfterMs: retryAfterSeconds >= 0 ? retryAfterSeconds * 1_000 : DEFAULT_RETRY_MS }
 }
 
 /** Returns null if the receiver has accepted the request. Healthchecks answers with 200 even for an unknown check. */
@@ -57,12 +59,14 @@ export async function testResult(
   request: Promise<ReceiverAnswer>,
   hint: string,
 ): Promise<string> {
-  const answer = await request.catch((error: unknown) => {
+  const response = await request.catch((error: unknown) => {
     throw new TestError(`cannot send the test to ${host}: ${errorText(error)}`, hint)
   })
-  const { status, text, retryAfterMs } = answer
+
+  const { status, text, retryAfterMs } = response
   const message = `${host} answers with ${status}${text && `: ${text}`}`
-  if (refusalIn(answer) === null) return message
+  if (refusalIn(response) === null) return message
+
   throw new TestError(
     message,
     retryAfterMs === undefined ? hint : 'the receiver is busy: try again later',
@@ -80,13 +84,13 @@ export function refuseInDrill({ isDrill }: { readonly isDrill: boolean }): void 
 }
 
 /** Redacts the parts of the URL after the host, which a receiver may quote in its response. */
-const withoutUrl = (text: string, { pathname, searchParams }: URL): string =>
+const redactUrl = (text: string, { pathname, searchParams }: URL): string =>
   new Redactor([pathname, ...pathname.split('/'), ...searchParams.values()]).redact(text)
 
-async function firstLine(answer: IncomingMessage): Promise<string> {
+async function readFirstLine(response: IncomingMessage): Promise<string> {
   try {
-    for await (const piece of answer) {
-      const text = String(piece).trim()
+    for await (const chunk of response) {
+      const text = String(chunk).trim()
       // The first line of indented JSON would be only a brace.
       return text.startsWith('{') ? text.replace(/\s+/g, ' ') : (text.split(/\r?\n/)[0] ?? '')
     }

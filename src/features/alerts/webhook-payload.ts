@@ -24,7 +24,7 @@ export interface WebhookPayload {
 /** The maximum size of an ntfy message. ntfy turns longer messages into attachments (docs.ntfy.sh/publish). */
 const NTFY_BYTES_MAX = 4_096
 /** The maximum number of characters in a chat message. Discord rejects longer messages. */
-const CHAT_MAX = 2_000
+const CHAT_LENGTH_MAX = 2_000
 
 export function webhookPayload(format: EventFormat, event: EventDocument): WebhookPayload {
   switch (format) {
@@ -37,7 +37,7 @@ export function webhookPayload(format: EventFormat, event: EventDocument): Webho
   }
 }
 
-const TITLES: Readonly<Record<EventDocument['event'], string>> = {
+const EVENT_TITLES: Readonly<Record<EventDocument['event'], string>> = {
   'rollout.halted': 'rollout halted',
   'rollout.done': 'rollout finished',
   'quorum.lost': 'no leader',
@@ -51,7 +51,8 @@ const TITLES: Readonly<Record<EventDocument['event'], string>> = {
   'app.up': 'app up',
   test: 'test',
 }
-const titleOf = ({ cluster, event }: EventDocument): string => `${cluster.network}: ${TITLES[event]}`
+const formatTitle = ({ cluster, event }: EventDocument): string =>
+  `${cluster.network}: ${EVENT_TITLES[event]}`
 
 /** ntfy's priorities and emoji tags (docs.ntfy.sh/publish). Priority 4 vibrates longer, and 2 makes no sound. */
 const NTFY_STYLES = {
@@ -65,12 +66,12 @@ function ntfyPayload(event: EventDocument): WebhookPayload {
   return {
     headers: {
       'content-type': 'text/plain; charset=utf-8',
-      'x-title': headerText(titleOf(event)),
+      'x-title': encodeHeaderValue(formatTitle(event)),
       // Use ntfy's `x-priority` header instead of `priority`, because some proxies set a `priority` header themselves.
       'x-priority': priority,
       'x-tags': tag,
     },
-    body: withinBytes(textOf(event), NTFY_BYTES_MAX),
+    body: truncateToBytes(formatBody(event), NTFY_BYTES_MAX),
   }
 }
 
@@ -79,7 +80,7 @@ function ntfyPayload(event: EventDocument): WebhookPayload {
  * A zero-width space keeps Mattermost from turning words such as `@all` into mentions.
  */
 function slackPayload(event: EventDocument): WebhookPayload {
-  const text = `${titleOf(event)}\n${textOf(event)}`
+  const text = `${formatTitle(event)}\n${formatBody(event)}`
     // Escape `&` only where it would start an entity, because Mattermost shows `&amp;` literally in code spans.
     .replace(/&(?=#?\w+;)/g, '&amp;')
     .replaceAll('<', '&lt;')
@@ -87,24 +88,27 @@ function slackPayload(event: EventDocument): WebhookPayload {
     .replace(/@(?=all|channel|here|everyone)/gi, '@\u200b')
   return {
     headers: { 'content-type': 'application/json; charset=utf-8' },
-    body: JSON.stringify({ text: withinChat(text) }),
+    body: JSON.stringify({ text: truncateForChat(text) }),
   }
 }
 
 /** Truncates a chat message without splitting an HTML entity or a surrogate pair. */
-const withinChat = (text: string): string =>
-  text.length <= CHAT_MAX ? text : `${text.slice(0, CHAT_MAX - 1).replace(/(?:&\w{0,3}|\p{Cs})$/u, '')}…`
+const truncateForChat = (text: string): string =>
+  text.length <= CHAT_LENGTH_MAX
+    ? text
+    : `${text.slice(0, CHAT_LENGTH_MAX - 1).replace(/(?:&\w{0,3}|\p{Cs})$/u, '')}…`
 
-const textOf = ({ message, hint }: EventDocument): string => (hint === '' ? message : `${message}\n${hint}`)
+const formatBody = ({ message, hint }: EventDocument): string =>
+  hint === '' ? message : `${message}\n${hint}`
 
 /** Makes a text safe for an HTTP header. Non-ASCII text is encoded as in RFC 2047. */
-function headerText(text: string): string {
+function encodeHeaderValue(text: string): string {
   const line = text.replace(/\p{Cc}+/gu, ' ')
   return /^[ -~]*$/.test(line) ? line : `=?UTF-8?B?${Buffer.from(line).toString('base64')}?=`
 }
 
-function withinBytes(text: string, max: number): string {
+function truncateToBytes(text: string, maxBytes: number): string {
   const bytes = Buffer.from(text)
-  if (bytes.length <= max) return text
-  return new TextDecoder().decode(bytes.subarray(0, max - 3), { stream: true })
+  if (bytes.length <= maxBytes) return text
+  return new TextDecoder().decode(bytes.subarray(0, maxBytes - 3), { stream: true })
 }

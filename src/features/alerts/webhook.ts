@@ -24,26 +24,27 @@ export const receiverHost = ({ url }: Webhook): string => new URL(url.reveal()).
 export const receiverId = ({ url, format }: Webhook): string =>
   sha256Hex(`${format} ${url.reveal()}`).slice(0, 8)
 
-function signature(key: string, body: string, now: number): string {
+function signBody(key: string, body: string, now: number): string {
   const seconds = Math.floor(now / 1_000)
   const digest = createHmac('sha256', key).update(`${seconds}.${body}`).digest('hex')
   return `t=${seconds},v1=${digest}`
 }
 
 export async function postEvent(
-  hook: Webhook,
+  webhook: Webhook,
   event: EventDocument,
   now: number,
   signal: AbortSignal,
 ): Promise<ReceiverAnswer> {
-  const key = hook.key?.current
+  const key = webhook.key?.current
   if (key === null) throw new Error('the file in events.key_file is unusable, so the event cannot be signed')
-  const { headers: ofFormat, body } = webhookPayload(hook.format, event)
+
+  const { headers: formatHeaders, body } = webhookPayload(webhook.format, event)
   const headers = {
-    ...ofFormat,
-    ...(key && { 'muster-signature': signature(key.reveal(), body, now) }),
+    ...formatHeaders,
+    ...(key && { 'muster-signature': signBody(key.reveal(), body, now) }),
     'muster-event-id': encodeURI(event.id),
     'content-length': Buffer.byteLength(body),
   }
-  return await askReceiver(hook.url.reveal(), { method: 'POST', headers, body, signal }, hook.origin)
+  return await askReceiver(webhook.url.reveal(), { method: 'POST', headers, body, signal }, webhook.origin)
 }

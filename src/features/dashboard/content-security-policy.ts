@@ -1,5 +1,5 @@
 /** Builds a Content-Security-Policy that blocks resources from other origins and forbids framing the dashboard. */
-export const contentSecurityPolicy = (forms: 'none' | 'self'): string =>
+export const contentSecurityPolicy = (formAction: 'none' | 'self'): string =>
   [
     "default-src 'none'",
     "style-src 'self'",
@@ -7,6 +7,6 @@ export const contentSecurityPolicy = (forms: 'none' | 'self'): string =>
     "connect-src 'self'",
     'img-src data:',
     "base-uri 'none'",
-    `form-action '${forms}'`,
+    `form-action '${formAction}'`,
     "frame-ancestors 'none'",
   ].join('; ')

@@ -5,7 +5,7 @@ export type Html = ReturnType<typeof html>
 
 /** Renders the backtick-quoted parts of a message as `<code>` elements. */
 export const withCode = (text: string): Html =>
-  html`${text.split(/`([^`]+)`/).map((piece, at) => (at % 2 === 0 ? piece : html`<code>${piece}</code>`))}`
+  html`${text.split(/`([^`]+)`/).map((part, index) => (index % 2 === 0 ? part : html`<code>${part}</code>`))}`
 
 /** Matches an HTTP(S) URL without credentials, a wildcard host, or a path that is a regular expression. */
 const PLAIN_URL = /^https?:\/\/([a-z\d.-]+|\[[a-f\d:]+\])(:\d+)?\/[\w./~%-]*$/

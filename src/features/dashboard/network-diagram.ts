@@ -11,41 +11,46 @@ const MARGIN_X = 90
 const MARGIN_Y = 45
 
 export function networkDiagram({ nodes, self }: StatusDocument): Html {
-  const others = nodes.filter(({ id }) => id !== self.id)
-  if (others.length === 0 || others.length >= MACHINES_MAX) return html``
-  const middle = { x: WIDTH / 2, y: HEIGHT / 2 }
-  const placed = others.map((node, at) => {
-    const angle = (2 * Math.PI * at) / others.length - startAngle(others.length)
+  const peers = nodes.filter(({ id }) => id !== self.id)
+  if (peers.length === 0 || peers.length >= MACHINES_MAX) return html``
+
+  const center = { x: WIDTH / 2, y: HEIGHT / 2 }
+  const peerPositions = peers.map((node, index) => {
+    const angle = (2 * Math.PI * index) / peers.length - startAngle(peers.length)
     return {
       node,
-      x: Math.round(middle.x + Math.cos(angle) * (middle.x - MARGIN_X)),
-      y: Math.round(middle.y + Math.sin(angle) * (middle.y - MARGIN_Y)),
+      x: Math.round(center.x + Math.cos(angle) * (center.x - MARGIN_X)),
+      y: Math.round(center.y + Math.sin(angle) * (center.y - MARGIN_Y)),
     }
   })
-  const lines = placed
+
+  const lines = peerPositions
     .filter(({ node }) => node.alive && node.path !== 'none')
     .map(
       ({ node, x, y }) =>
-        html`<line class="${node.path}" x1="${middle.x}" y1="${middle.y}" x2="${x}" y2="${y}"/>`,
+        html`<line class="${node.path}" x1="${center.x}" y1="${center.y}" x2="${x}" y2="${y}"/>`,
     )
-  const own = nodes.find(({ id }) => id === self.id)
-  const rows = [middle.y, ...placed.map(({ y }) => y)]
-  const top = Math.min(...rows) - MARGIN_Y
-  const height = Math.max(...rows) + MARGIN_Y - top
-  const machines = own === undefined ? placed : [{ node: own, ...middle }, ...placed]
-  const direct = others.filter((node) => node.alive && node.path === 'direct').length
-  return html`<svg viewBox="0 ${top} ${WIDTH} ${height}" role="img" aria-label="${self.name} has a direct path to ${direct} of ${others.length} other machines">
-${lines}${machines.map(({ node, x, y }) => machine(node, x, y))}</svg>`
+
+  const selfNode = nodes.find(({ id }) => id === self.id)
+  const yCoordinates = [center.y, ...peerPositions.map(({ y }) => y)]
+  const top = Math.min(...yCoordinates) - MARGIN_Y
+  const height = Math.max(...yCoordinates) + MARGIN_Y - top
+  const machines = selfNode === undefined ? peerPositions : [{ node: selfNode, ...center }, ...peerPositions]
+  const directPeerCount = peers.filter((node) => node.alive && node.path === 'direct').length
+
+  return html`<svg viewBox="0 ${top} ${WIDTH} ${height}" role="img" aria-label="${self.name} has a direct path to ${directPeerCount} of ${peers.length} other machines">
+${lines}${machines.map(({ node, x, y }) => renderMachine(node, x, y))}</svg>`
 }
 
 /**
  * Returns the angle of the first peer in the circular network diagram. The angle keeps the connecting lines clear of
  * the label below the machine in the centre.
  */
-const startAngle = (count: number): number => (count % 2 === 1 ? Math.PI / 2 : Math.PI / 2 - Math.PI / count)
+const startAngle = (peerCount: number): number =>
+  peerCount % 2 === 1 ? Math.PI / 2 : Math.PI / 2 - Math.PI / peerCount
 
 /** Draws a server as a square and any other machine as a circle, with its name on the side that has no lines. */
-const machine = ({ role, alive, name }: StatusNode, x: number, y: number): Html => {
+const renderMachine = ({ role, alive, name }: StatusNode, x: number, y: number): Html => {
   const tone = alive ? 'alive' : 'unreachable'
   const shape =
     role === 'server'

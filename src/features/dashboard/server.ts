@@ -36,12 +36,12 @@ export interface DashboardServer {
 
 type DashboardView = OpenView & Pick<RouteOptions['view'], 'health'>
 
-const RETRY_MS = 2_000
+const LISTEN_RETRY_DELAY_MS = 2_000
 /** The rate limit per client IP. A browser sends three requests on load, then at most two per second. */
 const REQUESTS_PER_SECOND = 5
 const REQUESTS_BURST = 30
-const IDLE_MS = 30_000
-const WILDCARDS = ['0.0.0.0', '::']
+const IDLE_TIMEOUT_MS = 30_000
+const WILDCARD_ADDRESSES = ['0.0.0.0', '::']
 
 export function startDashboardServer(options: DashboardOptions): DashboardServer {
   const { port, listen, clock = SYSTEM_CLOCK } = options
@@ -51,44 +51,47 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
     metrics: () => options.view.metrics(),
     health: async () => publicHealth(await options.view.health()),
   }
+
   const routes = openRoutes(
     { ...options, view },
     requireIpHost,
     rateLimit(REQUESTS_PER_SECOND, REQUESTS_BURST, clock),
   )
-  addDashboard(routes, view, clock, options.onBug)
+  addDashboardRoutes(routes, view, clock, options.onBug)
+
   const servers = new Map<string, Server>()
   const listenErrors = new Map<string, string>()
   let meshAddress: string | null = null
-  let retry: Promise<void> | null = null
+  let pendingRetry: Promise<void> | null = null
   const closing = new AbortController()
 
-  const wanted = (): string[] => {
+  const desiredAddresses = (): string[] => {
     if (port === 0 || closing.signal.aborted) return []
-    const named = [...new Set(listen)]
+    const configured = [...new Set(listen)]
     // Do not listen separately on the mesh address if a wildcard address such as 0.0.0.0 already covers it.
     return meshAddress === null ||
-      named.some((address) => WILDCARDS.includes(address)) ||
-      named.includes(meshAddress)
-      ? named
-      : [meshAddress, ...named]
+      configured.some((address) => WILDCARD_ADDRESSES.includes(address)) ||
+      configured.includes(meshAddress)
+      ? configured
+      : [meshAddress, ...configured]
   }
 
   const updateServers = (): void => {
-    const addresses = wanted()
+    const addresses = desiredAddresses()
     for (const [address, server] of servers) {
       if (addresses.includes(address)) continue
       servers.delete(address)
       listenErrors.delete(address)
       void closeGently(server)
     }
-    for (const address of addresses) if (!servers.has(address)) open(address)
+    for (const address of addresses) if (!servers.has(address)) openServer(address)
   }
 
-  const open = (address: string): void => {
+  const openServer = (address: string): void => {
     const server = httpServer(routes)
-    server.setTimeout(IDLE_MS)
+    server.setTimeout(IDLE_TIMEOUT_MS)
     servers.set(address, server)
+
     server.once('listening', () => {
       listenErrors.delete(address)
       options.log('info', 'page.opened', { address, port })
@@ -98,15 +101,17 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
       servers.delete(address)
       server.close()
       listenErrors.set(address, error.code ?? error.message)
-      if (retry !== null) return
-      retry = clock.sleep(RETRY_MS, closing.signal).then(
+
+      if (pendingRetry !== null) return
+      pendingRetry = clock.sleep(LISTEN_RETRY_DELAY_MS, closing.signal).then(
         () => {
-          retry = null
+          pendingRetry = null
           updateServers()
         },
         () => undefined,
       )
     })
+
     server.listen({ host: address, port, ipv6Only: address.includes(':') })
   }
 
@@ -119,14 +124,14 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
     problems: () => [...listenErrors].map(([address, code]) => listenProblem(address, port, code)),
     async close() {
       closing.abort()
-      const open = [...servers.values()]
+      const openServers = [...servers.values()]
       servers.clear()
-      await Promise.all(open.map(closeGently))
+      await Promise.all(openServers.map(closeGently))
     },
   }
 }
 
-function addDashboard(routes: Routes, view: DashboardView, clock: Clock, onBug = rethrow): void {
+function addDashboardRoutes(routes: Routes, view: DashboardView, clock: Clock, onBug = rethrow): void {
   for (const { name, type, text } of [STYLE, SCRIPT]) {
     routes.get(`/${name}`, (request) => request.body(text, 200, { 'content-type': type }))
   }
@@ -170,9 +175,9 @@ const requireIpHost: RouteMiddleware = async ({ req }, next) => {
 
 /** Limits the request rate per client IP before any handler runs, because every pod can reach this server. */
 function rateLimit(perSecond: number, burst: number, clock: Clock): RouteMiddleware {
-  const budgets = new KeyedRateLimits(perSecond, burst)
+  const rateLimits = new KeyedRateLimits(perSecond, burst)
   return async (request, next) =>
-    budgets.take(getConnInfo(request).remote.address ?? '', clock.monotonic())
+    rateLimits.take(getConnInfo(request).remote.address ?? '', clock.monotonic())
       ? await next()
       : json({ error: tooManyRequests } satisfies ErrorDocument, 429, { 'retry-after': '1' })
 }

@@ -12,29 +12,31 @@ export function volumeTable(listing: Listing | null, now: Date): Html {
   if (listing === null) {
     return html`<p>The state of the volume backups is ${UNKNOWN}. Run <code>muster volume list</code> on a server.</p>`
   }
-  const ago = (at: number): Html => html`${agoText(now.getTime() - at)}`
 
-  const offSiteCopy = ({ offSite, places }: ListedVolume): Html => {
+  const renderAge = (timeMs: number): Html => html`${agoText(now.getTime() - timeMs)}`
+
+  const renderOffSiteCopy = ({ offSite, places: locations }: ListedVolume): Html => {
     // Daemons up to 0.3.0 do not report off-site copies.
     if (offSite === undefined) return UNKNOWN
-    if (offSite !== null) return html`${ago(offSite.at)} <small>${offSite.place}</small>`
+    if (offSite !== null) return html`${renderAge(offSite.at)} <small>${offSite.place}</small>`
     // Show "incomplete" if an off-site copy exists but cannot be restored, because it is damaged or lacks a datastore
-    // backup. `places` lists the backup server first, so any further entry is an off-site copy.
-    return places.length > 1 ? html`<strong class="bad">incomplete</strong>` : NEVER
+    // backup. `locations` lists the backup server first, so any further entry is an off-site copy.
+    return locations.length > 1 ? html`<strong class="bad">incomplete</strong>` : NEVER
   }
 
   const rows = listing.volumes.map((volume) => {
     const { claim, machine, isScheduled, backup, problems } = volume
     const note = html`on ${machine}${isScheduled ? '' : '; scheduled backups are off'}
 ${problems.map(({ message }) => html`<p class="warn">${withCode(message)}</p>`)}`
-    return row(claim, note, backup === null ? NEVER : ago(backup.at), offSiteCopy(volume))
+    return renderRow(claim, note, backup === null ? NEVER : renderAge(backup.at), renderOffSiteCopy(volume))
   })
-  const unmanaged = listing.unsaved.map(({ name, why }) =>
-    row(name, withCode(why), html`not by muster`, UNKNOWN),
+  const unmanagedRows = listing.unsaved.map(({ name, why: reason }) =>
+    renderRow(name, withCode(reason), html`not by muster`, UNKNOWN),
   )
+
   return html`<table><thead><tr><th scope="col">volume</th><th scope="col">last backup</th><th scope="col">last off-site copy</th></tr></thead>
-<tbody>${rows}${unmanaged}</tbody></table>`
+<tbody>${rows}${unmanagedRows}</tbody></table>`
 }
 
-const row = (name: string, note: Html, backup: Html, offSite: Html): Html =>
+const renderRow = (name: string, note: Html, backup: Html, offSite: Html): Html =>
   html`<tr><th scope="row">${name} <div class="note">${note}</div></th><td data-name="backup">${backup}</td><td data-name="off site">${offSite}</td></tr>`

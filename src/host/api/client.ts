@@ -36,18 +36,22 @@ export function clientOver(transport: DaemonTransport) {
     /** Returns the client methods for a feature's routes. */
     routes,
     async settings() {
-      const { settings, before, ...rest } = await methods.settings({ level: LEVEL })
+      const { settings, before, ...otherFields } = await methods.settings({ level: LEVEL })
       // A 0.2.0 daemon returns the settings in its old format, so convert them. @until 15
-      return { ...rest, settings: fromOldSettings(settings), before: before && fromOldKubernetes(before) }
+      return {
+        ...otherFields,
+        settings: fromOldSettings(settings),
+        before: before && fromOldKubernetes(before),
+      }
     },
-    recover: (era: Digest, operator: ClusterGeneration['operator']) =>
-      methods.recover({ era, operator: inJson(operator) }),
+    recover: (generationId: Digest, operator: ClusterGeneration['operator']) =>
+      methods.recover({ era: generationId, operator: withBase64Signature(operator) }),
     order(
-      { verb, ...rest }: Command,
+      { verb, ...commandFields }: Command,
       { who, why, operator, once, basis, listsSettings, allowUnchecked, drain }: ApiIssuer,
     ) {
       const route = orderRoute(verb)
-      const body = { ...rest, who, why, operator: inJson(operator), once: once ?? null }
+      const body = { ...commandFields, who, why, operator: withBase64Signature(operator), once: once ?? null }
       return withNewerFields({ drain, listsSettings, basis, allowUnchecked }, (fields) =>
         exchange(transport, requestOf(route, { ...body, ...fields }), route.answer),
       )
@@ -63,18 +67,19 @@ export function clientOver(transport: DaemonTransport) {
  * and up to 0.3.0 also `allowUnchecked`.
  */
 async function withNewerFields<T>(fields: object, send: (fields: object) => Promise<T>): Promise<T> {
-  const given = Object.entries(fields).filter(([, value]) => value)
+  const setFields = Object.entries(fields).filter(([, value]) => value)
+
   try {
-    return await send(Object.fromEntries(given))
+    return await send(Object.fromEntries(setFields))
   } catch (error) {
-    if (given.length === 0 || !(error instanceof DaemonApiError) || error.code !== 'MUSTER_E_API_BODY') {
+    if (setFields.length === 0 || !(error instanceof DaemonApiError) || error.code !== 'MUSTER_E_API_BODY') {
       throw error
     }
-    return await withNewerFields(Object.fromEntries(given.slice(1)), send)
+    return await withNewerFields(Object.fromEntries(setFields.slice(1)), send)
   }
 }
 
-const inJson = <Signed extends { readonly signature: Uint8Array }>(signed: Signed | null) =>
+const withBase64Signature = <Signed extends { readonly signature: Uint8Array }>(signed: Signed | null) =>
   signed && {
     ...(signed as Omit<Signed, 'signature'>),
     signature: Buffer.from(signed.signature).toString('base64'),

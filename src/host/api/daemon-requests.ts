@@ -26,18 +26,18 @@ export async function kubeconfigOf(
   }
 }
 
-export async function storedFile(take: Promise<Artefact>): Promise<TakenFile> {
+export async function storedFile(storing: Promise<Artefact>): Promise<TakenFile> {
   try {
-    return { ok: true, sha256: (await take).sha256 }
+    return { ok: true, sha256: (await storing).sha256 }
   } catch (error) {
     if (!(error instanceof ContentError)) throw error
     return { ok: false, message: error.message, hint: error.hint }
   }
 }
 
-export async function uploadedBytes(bytes: Promise<number>): Promise<AnswerOf<'upload'>> {
+export async function uploadedBytes(uploading: Promise<number>): Promise<AnswerOf<'upload'>> {
   try {
-    return { ok: true, bytes: await bytes }
+    return { ok: true, bytes: await uploading }
   } catch (error) {
     if (!(error instanceof SlotError || error instanceof ContentError)) throw error
     return { ok: false, code: error.code, message: error.message, hint: error.hint }
@@ -45,14 +45,15 @@ export async function uploadedBytes(bytes: Promise<number>): Promise<AnswerOf<'u
 }
 
 export async function offeredImage(
-  offer: Promise<OsRelease>,
+  preparing: Promise<OsRelease>,
   source: string,
   content: Pick<Content, 'find'>,
 ): Promise<AnswerOf<'image'>> {
   try {
-    return { ...(await offer), ok: true }
+    return { ...(await preparing), ok: true }
   } catch (error) {
     if (!(error instanceof SlotError || error instanceof ContentError)) throw error
+
     const refusal = { ok: false, message: error.message, hint: error.hint } as const
     if (error instanceof FailedImageError) return { ...refusal, needsRetry: true }
     const sha256 = uploadIn(source)
@@ -61,11 +62,12 @@ export async function offeredImage(
   }
 }
 
+/** Turns an operation's result into an API answer, and an expected image or content error into a refusal. */
 export async function withRefusal<Fields extends object>(
-  work: Promise<Fields>,
+  operation: Promise<Fields>,
 ): Promise<(Fields & { ok: true }) | { ok: false; message: string; hint: string }> {
   try {
-    return { ...(await work), ok: true }
+    return { ...(await operation), ok: true }
   } catch (error) {
     if (!(error instanceof SlotError || error instanceof ContentError)) throw error
     return { ok: false, message: error.message, hint: error.hint }
@@ -73,22 +75,27 @@ export async function withRefusal<Fields extends object>(
 }
 
 /**
- * Sets `acceptDowntime` on a command if `accepts` is true. A signed command is not changed, because a change would
- * invalidate its signature.
+ * Sets `acceptDowntime` on a command if `acceptsDowntime` is true. A signed command is not changed, because a change
+ * would invalidate its signature.
  */
-export function withDowntime(command: Command, { operator }: CommandIssuer, accepts: boolean): Command {
-  if (operator !== null || !accepts) return command
+export function withDowntime(
+  command: Command,
+  { operator }: CommandIssuer,
+  acceptsDowntime: boolean,
+): Command {
+  if (operator !== null || !acceptsDowntime) return command
   if (command.verb === 'act-run' || command.verb === 'run-all') return { ...command, acceptDowntime: true }
   if (command.verb !== 'upgrade') return command
   return { ...command, policy: { ...command.policy, acceptDowntime: true } }
 }
 
 export function adoptDisk(driver: CoreDriver): CommandAnswer {
-  const isAsked = driver.status().problems.some((problem) => problem.code === 'state.other-machine')
-  if (!isAsked) {
+  const needsAdoption = driver.status().problems.some((problem) => problem.code === 'state.other-machine')
+  if (!needsAdoption) {
     const message = 'there is nothing to adopt: the state directory was created on this machine'
     return no(message, '`muster status` shows what this node is waiting for')
   }
+
   driver.handle({ kind: 'adopt' })
   return yes(
     'this machine has adopted the disk that was moved from another machine, and now uses the node identity on that disk',
@@ -102,8 +109,9 @@ export async function resetMachine(
 ): Promise<CommandAnswer> {
   await driver.leaveCluster()
   await leave()
-  const { aside } = await resetDirectory(stateDirectory)
+
+  const { aside: backupDirectory } = await resetDirectory(stateDirectory)
   return yes(
-    `this machine’s state was moved to ${aside}, and nothing was deleted; \`systemctl restart muster\` or \`muster up\` starts the machine as a new node`,
+    `this machine’s state was moved to ${backupDirectory}, and nothing was deleted; \`systemctl restart muster\` or \`muster up\` starts the machine as a new node`,
   )
 }

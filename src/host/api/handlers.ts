@@ -32,7 +32,7 @@ import {
 import type { DaemonParts } from './view.ts'
 
 /** The handlers of the API routes that are implemented by the daemon instead of in this file. */
-export type DaemonHandlers = Omit<Handlers<typeof ROUTES>, keyof ReturnType<typeof handlersOver>>
+export type DaemonHandlers = Omit<Handlers<typeof ROUTES>, keyof ReturnType<typeof createBuiltinHandlers>>
 
 export interface RouteOptions {
   readonly view: DaemonView
@@ -48,37 +48,40 @@ export function openRoutes(
 ): Routes {
   const routes = newRoutes(onFailure, ...guards)
   const { status, history, metrics } = ROUTES
-  for (const route of bindRoutes({ status, history, metrics }, openHandlers(view))) serve(routes, route)
+  for (const route of bindRoutes({ status, history, metrics }, createPublicHandlers(view)))
+    serve(routes, route)
   return routes
 }
 
 /** @param caller the remote client's role, or null for the local Unix socket */
 export function allRoutes({ view, onFailure }: RouteOptions, caller: RemoteCaller | null = null): Routes {
-  const own = handlersOver(view)
-  const all = [
+  const builtinHandlers = createBuiltinHandlers(view)
+  const boundRoutes = [
     ...Object.entries(ROUTES).flatMap(([name, route]) =>
       // Use this file's handler for the route if there is one, and otherwise the daemon's. The cast is safe, because
       // the type `DaemonHandlers` makes the daemon implement all remaining routes.
-      bindRoutes({ [name]: route as Route }, (name in own ? own : view) as never),
+      bindRoutes({ [name]: route as Route }, (name in builtinHandlers ? builtinHandlers : view) as never),
     ),
     ...ORDER_ROUTES.flatMap((order) =>
-      bindRoutes({ order }, { order: ({ command, ...by }) => view.order(command, by) }),
+      bindRoutes({ order }, { order: ({ command, ...issuer }) => view.order(command, issuer) }),
     ),
     ...view.featureRoutes(),
   ]
+
   const routes = newRoutes(onFailure, async ({ req: { method, path } }, next) => {
-    const route = all.find((each) => each.method === method && each.path === path)
+    const route = boundRoutes.find((candidate) => candidate.method === method && candidate.path === path)
     if (caller !== null && route === undefined) return errorResponse(403, NOT_FOUND)
     const denial = caller && route && whyRemoteDenied(caller, route)
     return denial ? errorResponse(403, denial) : await next()
   })
-  for (const route of all) serve(routes, route, caller)
+
+  for (const route of boundRoutes) serve(routes, route, caller)
   return routes
 }
 
 const apiVersion = 'muster/v1'
 
-const openHandlers = (view: OpenView) =>
+const createPublicHandlers = (view: OpenView) =>
   ({
     status: () => mapTexts(view.status(), plainText),
     history: () => ({ apiVersion, history: mapTexts(view.history(), plainText) }),
@@ -86,9 +89,9 @@ const openHandlers = (view: OpenView) =>
       new Response(await view.metrics(), { headers: { 'content-type': METRICS_CONTENT_TYPE } }),
   }) satisfies Partial<Handlers<typeof ROUTES>>
 
-const handlersOver = (view: DaemonParts) =>
+const createBuiltinHandlers = (view: DaemonParts) =>
   ({
-    ...openHandlers(view),
+    ...createPublicHandlers(view),
     logs: ({ node, of, age, lines, follow }, signal) =>
       jsonLines(view.askPeer(node, LOGS_CALL, { of, ageMs: age, lines, follow: follow === '1' }, signal)),
     support: ({ node }, signal) => jsonLines(view.askPeer(node, SUPPORT_CALL, {}, signal)),
@@ -100,26 +103,27 @@ const handlersOver = (view: DaemonParts) =>
     health: () => view.health(),
     volumes: async () => ({
       apiVersion,
-      volumes: await askVolumes({ status: () => view.status(), ask: (...asked) => view.askPeer(...asked) }),
+      volumes: await askVolumes({ status: () => view.status(), ask: (...args) => view.askPeer(...args) }),
     }),
     settings({ level }) {
-      const known = view.settings()
-      if (known === null) return errorResponse(404, NO_PLAN)
-      const { index, settings, before: k3s } = known
+      const planSettings = view.settings()
+      if (planSettings === null) return errorResponse(404, NO_PLAN_ERROR)
+
+      const { index, settings, before: k3s } = planSettings
       const before = k3s && settingsAt(level, { ...settings, k3s }).k3s
       return { apiVersion, index, settings: settingsAt(level, settings), before }
     },
     networkToken: () => ({ apiVersion, ...view.networkToken() }),
-    image: (wanted, signal, isLocal) =>
-      !isLocal && /^(ocifile|ocidir|dir|file):/.test(wanted.source)
+    image: (imageRequest, signal, isLocal) =>
+      !isLocal && /^(ocifile|ocidir|dir|file):/.test(imageRequest.source)
         ? errorResponse(403, FILES_OF_MACHINE)
-        : view.image(wanted, signal),
+        : view.image(imageRequest, signal),
     imageProgress: async ({ source }) => ({ step: await view.imageProgress(source) }),
     checkImageSize: (image) => view.checkImageSize(image),
     imageWarnings: async (target) => ({ warnings: await view.imageWarnings(target) }),
     recover: ({ era, operator }) => view.recover(era, operator),
-    cancelGuardedCommand({ attempt }) {
-      view.cancelGuardedCommand(attempt)
+    cancelGuardedCommand({ attempt: lockId }) {
+      view.cancelGuardedCommand(lockId)
       return yes('heard')
     },
     endGuardedCommand({ process, code }) {
@@ -128,7 +132,7 @@ const handlersOver = (view: DaemonParts) =>
     },
   }) satisfies Partial<Handlers<typeof ROUTES>>
 
-const NO_PLAN: ErrorDocument['error'] = {
+const NO_PLAN_ERROR: ErrorDocument['error'] = {
   code: 'MUSTER_E_API_NO_PLAN',
   message: 'this node is not in a cluster yet',
   hint: '`muster status` shows what this node is waiting for',

@@ -3,35 +3,36 @@ import { Readable } from 'node:stream'
 import type { LogEvent } from '../base/log/log.ts'
 import type { DaemonParts } from './view.ts'
 
-const QUEUE_MAX = 256
+const QUEUED_EVENTS_MAX = 256
 
 /** Returns log events as JSON lines. The first event, `events.opened`, confirms that the subscription is active. */
 export function logStream(view: Pick<DaemonParts, 'subscribe'>): Readable {
   let unsubscribe: () => void = () => undefined
-  let missed = 0
+  let droppedCount = 0
   const stream = new Readable({
     objectMode: true,
-    highWaterMark: QUEUE_MAX,
+    highWaterMark: QUEUED_EVENTS_MAX,
     read: () => undefined,
     destroy(error, done) {
       unsubscribe()
       done(error)
     },
   })
-  const put = (event: LogEvent): boolean => stream.push(Buffer.from(`${JSON.stringify(event)}\n`))
+  const pushEvent = (event: LogEvent): boolean => stream.push(Buffer.from(`${JSON.stringify(event)}\n`))
 
-  const own = (event: string, fields: LogEvent['fields']): boolean =>
-    put({ at: new Date().toISOString(), level: 'info', event, fields })
+  const pushStreamEvent = (event: string, fields: LogEvent['fields']): boolean =>
+    pushEvent({ at: new Date().toISOString(), level: 'info', event, fields })
 
-  own('events.opened', {})
+  pushStreamEvent('events.opened', {})
   unsubscribe = view.subscribe((event) => {
-    if (stream.readableLength >= QUEUE_MAX) {
-      missed += 1
+    if (stream.readableLength >= QUEUED_EVENTS_MAX) {
+      droppedCount += 1
       return
     }
-    if (missed > 0) own('events.missed', { count: missed })
-    missed = 0
-    put(event)
+
+    if (droppedCount > 0) pushStreamEvent('events.missed', { count: droppedCount })
+    droppedCount = 0
+    pushEvent(event)
   })
   return stream
 }

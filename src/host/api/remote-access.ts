@@ -5,26 +5,33 @@
 import type { Explanation } from '../../core/base/problem.ts'
 
 /** Whether an action is allowed. `signed` allows it only with an operator's signature on each command. */
-type Right = 'yes' | 'signed' | 'no'
+type AccessLevel = 'yes' | 'signed' | 'no'
 
 interface Permission {
   /** Describes the action, as shown in the permission table of docs/security.md. */
   readonly what: string
   /** The access of local users on a server: root and members of the group `muster`. */
-  readonly server: Right
-  readonly agent: Right
+  readonly server: AccessLevel
+  readonly agent: AccessLevel
   /** The access of a remote client that authenticates with an operator key. */
-  readonly operator: Right
-  readonly reader: Right
-  readonly page: Right
-  readonly token: Right
+  readonly operator: AccessLevel
+  readonly reader: AccessLevel
+  readonly page: AccessLevel
+  readonly token: AccessLevel
 }
 
 export type RemoteCaller = 'operator' | 'reader'
 
-const may = (
+const definePermission = (
   what: string,
-  [server, agent, operator, reader, page, token]: readonly [Right, Right, Right, Right, Right, Right],
+  [server, agent, operator, reader, page, token]: readonly [
+    AccessLevel,
+    AccessLevel,
+    AccessLevel,
+    AccessLevel,
+    AccessLevel,
+    AccessLevel,
+  ],
 ): Permission => ({ what, server, agent, operator, reader, page, token })
 
 /**
@@ -33,13 +40,24 @@ const may = (
  * the network token.
  */
 export const PERMISSIONS = {
-  see: may('view the status, history and metrics', ['yes', 'yes', 'yes', 'yes', 'yes', 'no']),
-  read: may(
+  see: definePermission('view the status, history and metrics', ['yes', 'yes', 'yes', 'yes', 'yes', 'no']),
+  read: definePermission(
     'read logs, events, settings, support archives, traffic, app health and volume lists, without secrets',
     ['yes', 'yes', 'yes', 'yes', 'no', 'no'],
   ),
-  command: may('run commands that change the cluster', ['yes', 'signed', 'signed', 'no', 'no', 'no']),
-  others: may('read what `muster run --all` printed on other machines, and prepare their factory reset', [
+  command: definePermission('run commands that change the cluster', [
+    'yes',
+    'signed',
+    'signed',
+    'no',
+    'no',
+    'no',
+  ]),
+  others: definePermission(
+    'read what `muster run --all` printed on other machines, and prepare their factory reset',
+    ['yes', 'no', 'yes', 'no', 'no', 'no'],
+  ),
+  compare: definePermission('compare the cloud-config of other machines with a new one', [
     'yes',
     'no',
     'yes',
@@ -47,15 +65,7 @@ export const PERMISSIONS = {
     'no',
     'no',
   ]),
-  compare: may('compare the cloud-config of other machines with a new one', [
-    'yes',
-    'no',
-    'yes',
-    'no',
-    'no',
-    'no',
-  ]),
-  prepare: may('read all settings, upload images and manifests, and plan a recovery', [
+  prepare: definePermission('read all settings, upload images and manifests, and plan a recovery', [
     'yes',
     'yes',
     'yes',
@@ -63,21 +73,17 @@ export const PERMISSIONS = {
     'no',
     'no',
   ]),
-  datastore: may('get the administrator kubeconfig, make and list backups, restore and move volumes', [
-    'yes',
-    'no',
-    'yes',
-    'no',
-    'no',
-    'no',
-  ]),
-  kubernetes: may(
+  datastore: definePermission(
+    'get the administrator kubeconfig, make and list backups, restore and move volumes',
+    ['yes', 'no', 'yes', 'no', 'no', 'no'],
+  ),
+  kubernetes: definePermission(
     'use Kubernetes with a short-lived certificate (read-only keys get a limited `view` role)',
     ['no', 'no', 'yes', 'yes', 'no', 'no'],
   ),
-  forward: may('forward a port to a machine or Service', ['no', 'no', 'yes', 'no', 'no', 'no']),
-  power: may('power off the cluster', ['yes', 'no', 'yes', 'no', 'no', 'no']),
-  token: may('get the network token, which lets a machine join as an agent', [
+  forward: definePermission('forward a port to a machine or Service', ['no', 'no', 'yes', 'no', 'no', 'no']),
+  power: definePermission('power off the cluster', ['yes', 'no', 'yes', 'no', 'no', 'no']),
+  token: definePermission('get the network token, which lets a machine join as an agent', [
     'yes',
     'yes',
     'yes',
@@ -85,7 +91,7 @@ export const PERMISSIONS = {
     'no',
     'yes',
   ]),
-  act: may('run a local command under the disruption lock (`muster run`)', [
+  act: definePermission('run a local command under the disruption lock (`muster run`)', [
     'yes',
     'signed',
     'no',
@@ -93,7 +99,14 @@ export const PERMISSIONS = {
     'no',
     'no',
   ]),
-  machine: may('adopt or reset the local machine, and use its files', ['yes', 'yes', 'no', 'no', 'no', 'no']),
+  machine: definePermission('adopt or reset the local machine, and use its files', [
+    'yes',
+    'yes',
+    'no',
+    'no',
+    'no',
+    'no',
+  ]),
 }
 export type PermissionName = keyof typeof PERMISSIONS
 
@@ -108,6 +121,7 @@ export function whyRemoteDenied(
 ): AccessDenied | null {
   const permission = PERMISSIONS[route.may]
   if (permission[caller] !== 'no') return null
+
   const isForOperators = permission.operator !== 'no'
   return {
     code: 'MUSTER_E_API_RIGHT',

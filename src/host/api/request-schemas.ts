@@ -22,7 +22,7 @@ export const issuerSchema = z.strictObject({
   why: z.string().min(1).max(256).nullable().default(null),
 })
 
-const signedSchema = z.strictObject({
+const operatorSignatureSchema = z.strictObject({
   operator: nodeIdSchema,
   index: countSchema,
   signature: z
@@ -30,7 +30,7 @@ const signedSchema = z.strictObject({
     .max(128)
     .transform((text): Uint8Array => new Uint8Array(Buffer.from(text, 'base64'))),
 })
-export const generationSignatureSchema = signedSchema.omit({ index: true })
+export const generationSignatureSchema = operatorSignatureSchema.omit({ index: true })
 
 /** `allowUnchecked` lets a machine leave the cluster, or a manifest change, even if a check for data loss was inconclusive. */
 export const overrideSchema = z.strictObject({ allowUnchecked: z.boolean().optional() })
@@ -39,12 +39,12 @@ export const departureOptionsSchema = overrideSchema.extend({ drain: drainModeSc
 export type DepartureOptions = z.infer<typeof departureOptionsSchema>
 export type ApiIssuer = CommandIssuer & DepartureOptions
 
-const orderSchema = z.looseObject({
+const commandRequestSchema = z.looseObject({
   ...issuerSchema.shape,
   ...departureOptionsSchema.shape,
   basis: basisSchema.optional(),
   listsSettings: z.boolean().optional(),
-  operator: signedSchema.nullable().default(null),
+  operator: operatorSignatureSchema.nullable().default(null),
   /** An idempotency key, so that a retried command runs only once. `index` is the plan version at the first try. */
   once: z
     .strictObject({ name: z.string().min(1).max(256), index: countSchema })
@@ -54,9 +54,12 @@ const orderSchema = z.looseObject({
 
 /** Builds the schema of a cluster command's request body: its arguments plus metadata, such as who sent it and why. */
 export const orderSchemaOf = (verb: Command['verb']) =>
-  orderSchema.transform(
-    ({ who, why, operator, once, basis, listsSettings, allowUnchecked, drain, ...rest }, context) => {
-      const command = commandSchema.safeParse({ ...rest, verb })
+  commandRequestSchema.transform(
+    (
+      { who, why, operator, once, basis, listsSettings, allowUnchecked, drain, ...commandFields },
+      context,
+    ) => {
+      const command = commandSchema.safeParse({ ...commandFields, verb })
       if (command.success) {
         return {
           command: command.data,
@@ -70,6 +73,7 @@ export const orderSchemaOf = (verb: Command['verb']) =>
           ...(drain && { drain }),
         }
       }
+
       for (const { path, message } of command.error.issues) {
         context.addIssue({ code: 'custom', path, message })
       }
@@ -77,7 +81,7 @@ export const orderSchemaOf = (verb: Command['verb']) =>
     },
   )
 
-const number = (max: number) => z.coerce.number<number>().int().min(0).max(max)
+const boundedInteger = (max: number) => z.coerce.number<number>().int().min(0).max(max)
 const YEAR_MS = 366 * 24 * 3_600_000
 
 export const nodeQuerySchema = z.object({ node: z.string().min(1).max(128).nullable().default(null) })
@@ -85,6 +89,6 @@ export const followQuerySchema = nodeQuerySchema.extend({ follow: z.literal('1')
 export const logsQuerySchema = followQuerySchema.extend({
   of: z.enum(['muster', 'program', 'all']).default('muster'),
   /** The maximum age of the log lines, in milliseconds. */
-  age: number(YEAR_MS).nullable().default(null),
-  lines: number(LOG_LINES_MAX).default(LOG_LINES_MAX),
+  age: boundedInteger(YEAR_MS).nullable().default(null),
+  lines: boundedInteger(LOG_LINES_MAX).default(LOG_LINES_MAX),
 })

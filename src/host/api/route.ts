@@ -58,7 +58,7 @@ const routeBuilder =
 export const get = routeBuilder('GET', GET_TIMEOUT_MS)
 export const post = routeBuilder('POST', COMMAND_MS)
 
-export const boundedText = (max: number) => z.string().min(1).max(max)
+export const boundedText = (maxLength: number) => z.string().min(1).max(maxLength)
 export const queryFlag = z.literal('1').optional().catch(undefined)
 
 export type RouteTable = Readonly<Record<string, Route>>

@@ -43,16 +43,16 @@ import { boundedText, get, IMAGE_MS, type PartOf, post, type RouteTable } from '
 import { STATUS_ROUTES } from './status-routes.ts'
 
 /** The upload timeout. It allows for one chunk at 128 kbit/s, or for rereading a partial upload after a restart. */
-const PIECE_MS = 10 * 60_000
-const UPLOAD_PIECE_ROUTE = {
+const UPLOAD_CHUNK_TIMEOUT_MS = 10 * 60_000
+const UPLOAD_CHUNK_ROUTE = {
   request: uploadPieceSchema.extend({ body: z.instanceof(Uint8Array) as z.ZodType<Uint8Array, Uint8Array> }),
   takesBytes: true,
   // Allow slightly more than one upload chunk, because compressing a chunk can make it larger.
   bytesMax: UPLOAD_PIECE_BYTES + 64 * 1024,
-  timeoutMs: PIECE_MS,
+  timeoutMs: UPLOAD_CHUNK_TIMEOUT_MS,
 } as const
 
-const takenFileSchema = outcomeOf(z.object({ sha256: z.string() }))
+const storedFileSchema = outcomeOf(z.object({ sha256: z.string() }))
 
 export const ROUTES = {
   status: STATUS_ROUTES.status,
@@ -165,18 +165,18 @@ export const ROUTES = {
   upload: post('/v1/uploads', 'prepare', {
     request: uploadRequestSchema,
     answer: uploadAnswerSchema,
-    timeoutMs: PIECE_MS,
+    timeoutMs: UPLOAD_CHUNK_TIMEOUT_MS,
     isFirstStep: true,
   }),
-  uploadPiece: post('/v1/uploads/piece', 'prepare', { ...UPLOAD_PIECE_ROUTE, answer: uploadAnswerSchema }),
+  uploadPiece: post('/v1/uploads/piece', 'prepare', { ...UPLOAD_CHUNK_ROUTE, answer: uploadAnswerSchema }),
   compareBlocks: post('/v1/uploads/blocks', 'prepare', {
-    ...UPLOAD_PIECE_ROUTE,
+    ...UPLOAD_CHUNK_ROUTE,
     answer: outcomeOf(comparedSchema),
   }),
   /** Stores a manifest. It is applied to Kubernetes only after a command adds its checksum to the plan. */
   takeManifest: post('/v1/manifests', 'prepare', {
     request: z.strictObject({ name: boundedText(200), text: z.string().min(1) }),
-    answer: takenFileSchema,
+    answer: storedFileSchema,
     // The body limit allows for an 8 MiB manifest plus the overhead of JSON escaping.
     bytesMax: 10 * 1024 ** 2,
   }),
@@ -237,7 +237,7 @@ export const ROUTES = {
     answer: commandAnswerSchema,
   }),
   /** Stores a local file so that other machines can download it. */
-  takeFile: post('/v1/files', 'machine', { request: pathSchema, answer: takenFileSchema }),
+  takeFile: post('/v1/files', 'machine', { request: pathSchema, answer: storedFileSchema }),
   /** Streams the daemon's log until the client disconnects. */
   events: get('/v1/events', 'machine', { lines: logEventSchema, isEndless: true }),
 } satisfies RouteTable

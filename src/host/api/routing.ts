@@ -62,9 +62,9 @@ export const bindRoutes = <Table extends RouteTable>(
     handle: (...request) => handlers[name as keyof Table](...request),
   }))
 
-const BODY_MAX = 64 * 1024
-const NO_BODY = z.strictObject({})
-const NO_STORE = { 'cache-control': 'no-store' }
+const BODY_BYTES_MAX = 64 * 1024
+const emptyBodySchema = z.strictObject({})
+const NO_STORE_HEADERS = { 'cache-control': 'no-store' }
 
 export function newRoutes(
   onFailure: ((error: unknown) => void) | undefined,
@@ -72,43 +72,52 @@ export function newRoutes(
 ): Routes {
   const routes: Routes = new Hono()
   for (const guard of guards) routes.use(guard)
+
   routes.notFound(() => errorResponse(404, NOT_FOUND))
   routes.onError((error) => {
     if (error instanceof PeerCallError) return errorResponse(503, error)
     onFailure?.(error)
-    return errorResponse(500, internal)
+    return errorResponse(500, INTERNAL_ERROR)
   })
   return routes
 }
 
 /** @param caller the remote client's role, or null for the local Unix socket */
 export function serve(routes: Routes, route: BoundRoute, caller: RemoteCaller | null = null): void {
-  const { method, path, bytesMax = BODY_MAX } = route
+  const { method, path, bytesMax = BODY_BYTES_MAX } = route
   const isPost = method === 'POST'
-  const schema = route.request ?? (isPost ? NO_BODY : z.unknown())
+  const schema = route.request ?? (isPost ? emptyBodySchema : z.unknown())
   if (isPost) {
-    routes.post(path, bodyLimit({ maxSize: bytesMax, onError: () => errorResponse(413, tooLarge(bytesMax)) }))
+    routes.post(
+      path,
+      bodyLimit({ maxSize: bytesMax, onError: () => errorResponse(413, tooLargeError(bytesMax)) }),
+    )
   }
+
   routes.on(method, path, async (context) => {
-    const request = schema.safeParse(await requestInput(context, route))
-    if (!request.success) return errorResponse(400, (isPost ? badBody : badQuery)(request.error))
+    const request = schema.safeParse(await readRequestInput(context, route))
+    if (!request.success)
+      return errorResponse(400, (isPost ? invalidBodyError : invalidQueryError)(request.error))
     if (caller !== null && isUnsigned(caller, route, request.data)) {
       return errorResponse(403, UNSIGNED_COMMAND)
     }
-    if (route.isTunnel && !isTunnelRequest(context.env.incoming)) return errorResponse(426, upgradeRequired)
+    if (route.isTunnel && !isTunnelRequest(context.env.incoming))
+      return errorResponse(426, UPGRADE_REQUIRED_ERROR)
+
     const reply = (await route.handle(
       request.data as never,
       context.req.raw.signal,
       caller === null,
       caller && remoteClientOf(context.env, caller),
     )) as object
+
     if (reply instanceof Response) return reply
     if (reply instanceof Socket) {
       acceptTunnel(context.env.incoming.socket, reply)
       return RESPONSE_ALREADY_SENT
     }
     if (reply instanceof Readable) return ndjsonResponse(context, reply)
-    return json(reply, 'ok' in reply && !reply.ok ? 409 : 200, route.isSecret ? NO_STORE : {})
+    return json(reply, 'ok' in reply && !reply.ok ? 409 : 200, route.isSecret ? NO_STORE_HEADERS : {})
   })
 }
 
@@ -119,9 +128,9 @@ function remoteClientOf(env: HttpBindings | undefined, role: RemoteCaller): Remo
   return id ? { id, role } : null
 }
 
-async function requestInput({ req }: RequestContext, { method, takesBytes }: Route): Promise<unknown> {
+async function readRequestInput({ req }: RequestContext, { method, takesBytes }: Route): Promise<unknown> {
   if (takesBytes) return { ...req.query(), body: new Uint8Array(await req.arrayBuffer()) }
-  return method === 'POST' ? jsonOf(await req.text()) : req.query()
+  return method === 'POST' ? parseJsonBody(await req.text()) : req.query()
 }
 
 export const json = (
@@ -134,15 +143,15 @@ export const errorResponse = (status: number, { code, message, hint }: ErrorDocu
   json({ error: { code, message, hint } } satisfies ErrorDocument, status)
 
 /** Wraps a stream in an NDJSON response. The stream is destroyed when the client disconnects. */
-function ndjsonResponse({ req }: RequestContext, bytes: Readable): Response {
+function ndjsonResponse({ req }: RequestContext, stream: Readable): Response {
   // The response to a HEAD request has no body, so nothing else would close the stream.
-  if (req.method === 'HEAD') bytes.destroy()
-  return new Response(req.method === 'HEAD' ? null : (Readable.toWeb(bytes) as ReadableStream), {
-    headers: { 'content-type': 'application/x-ndjson', ...NO_STORE },
+  if (req.method === 'HEAD') stream.destroy()
+  return new Response(req.method === 'HEAD' ? null : (Readable.toWeb(stream) as ReadableStream), {
+    headers: { 'content-type': 'application/x-ndjson', ...NO_STORE_HEADERS },
   })
 }
 
-function jsonOf(text: string): unknown {
+function parseJsonBody(text: string): unknown {
   if (text.trim() === '') return {}
   try {
     return JSON.parse(text)
@@ -153,23 +162,23 @@ function jsonOf(text: string): unknown {
 
 type Refusal = ErrorDocument['error']
 
-const tooLarge = (bytesMax: number): Refusal => ({
+const tooLargeError = (bytesMax: number): Refusal => ({
   code: 'MUSTER_E_API_TOO_LARGE',
   message: `the request is larger than ${bytesMax} bytes, the limit of this API endpoint`,
   hint: `reduce the request body to at most ${bytesMax} bytes`,
 })
 
-function badBody({ issues: [issue] }: z.ZodError): Refusal {
-  const what =
+function invalidBodyError({ issues: [issue] }: z.ZodError): Refusal {
+  const detail =
     issue === undefined || issue.path.length === 0 ? '' : ` (${issue.path.join('.')}: ${issue.message})`
   return {
     code: 'MUSTER_E_API_BODY',
-    message: `the request is not the JSON that this command expects${what}`,
+    message: `the request is not the JSON that this command expects${detail}`,
     hint: 'send the command’s arguments as a JSON object, or {} if the command has none',
   }
 }
 
-const badQuery = ({ issues: [issue] }: z.ZodError): Refusal => ({
+const invalidQueryError = ({ issues: [issue] }: z.ZodError): Refusal => ({
   code: 'MUSTER_E_API_QUERY',
   message: `the query is not valid: ${issue?.path.join('.')} ${issue?.message}`,
   hint: 'correct the URL’s query parameters: node=NAME selects a machine, and log requests also accept age=MS, lines=NUMBER and of=SOURCE (muster, program or all)',
@@ -180,12 +189,12 @@ export const NOT_FOUND: Refusal = {
   message: 'this daemon has no such endpoint',
   hint: 'the CLI and the daemon may have different versions: compare `muster version` with the version in `muster status`',
 }
-const upgradeRequired: Refusal = {
+const UPGRADE_REQUIRED_ERROR: Refusal = {
   code: 'MUSTER_E_API_UPGRADE',
   message: 'this endpoint is a tunnel, which needs an HTTP upgrade on the remote API',
   hint: 'use `muster forward` or `muster kubectl`',
 }
-const internal: Refusal = {
+const INTERNAL_ERROR: Refusal = {
   code: 'MUSTER_E_API_INTERNAL',
   message: 'the daemon failed to answer',
   hint: 'run `muster logs` to see the cause',
@@ -199,14 +208,14 @@ export async function jsonLines(
   items: AsyncIterable<unknown> | Promise<AsyncIterable<unknown>>,
 ): Promise<Readable | Response> {
   try {
-    return pipe(await items, lineByLine, Readable.from)
+    return pipe(await items, encodeJsonLines, Readable.from)
   } catch (error) {
     if (error instanceof PeerCallError) return errorResponse(409, error)
     throw error
   }
 }
 
-async function* lineByLine(items: AsyncIterable<unknown>): AsyncGenerator<Buffer> {
+async function* encodeJsonLines(items: AsyncIterable<unknown>): AsyncGenerator<Buffer> {
   try {
     for await (const item of items) yield Buffer.from(`${JSON.stringify(item)}\n`)
   } catch (error) {

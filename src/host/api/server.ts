@@ -22,20 +22,22 @@ export interface LocalApiServer {
   close(): Promise<void>
 }
 
-const GROUP = 'muster'
+const SOCKET_GROUP = 'muster'
 
 export async function startLocalApi(options: ApiServerOptions): Promise<LocalApiServer> {
   const { socketPath } = options
   const server = httpServer(allRoutes(options))
   await removeStaleSocket(socketPath)
+
   try {
     await makeDirectoryDurably(dirname(socketPath), 0o755)
     await listen(server, socketPath)
-    allowGroup(socketPath, options.groupFile ?? '/etc/group')
+    grantGroupAccess(socketPath, options.groupFile ?? '/etc/group')
   } catch (error) {
     server.close()
-    throw socketFailed(socketPath, error)
+    throw toSocketError(socketPath, error)
   }
+
   return {
     socketPath,
     close: () => closeGently(server),
@@ -46,29 +48,29 @@ export async function startLocalApi(options: ApiServerOptions): Promise<LocalApi
 function listen(server: Server, socketPath: string): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once('error', reject)
-    const umask = process.umask(0o177)
+    const previousUmask = process.umask(0o177)
     try {
       server.listen(socketPath, () => {
         server.off('error', reject)
         resolve()
       })
     } finally {
-      process.umask(umask)
+      process.umask(previousUmask)
     }
   })
 }
 
-function allowGroup(socketPath: string, groupFile: string): void {
-  const gid = groupId(groupFile)
+function grantGroupAccess(socketPath: string, groupFile: string): void {
+  const gid = readGroupId(groupFile)
   if (gid === null || process.getuid?.() !== 0) return
   chownSync(socketPath, 0, gid)
   chmodSync(socketPath, 0o660)
 }
 
-function groupId(groupFile: string): number | null {
+function readGroupId(groupFile: string): number | null {
   const fields = readTextOrNull(groupFile)
     ?.split('\n')
-    .find((line) => line.startsWith(`${GROUP}:`))
+    .find((line) => line.startsWith(`${SOCKET_GROUP}:`))
     ?.split(':')
   return fields?.[2] !== undefined && /^[0-9]+$/.test(fields[2]) ? Number(fields[2]) : null
 }
@@ -85,9 +87,10 @@ async function removeStaleSocket(socketPath: string): Promise<void> {
     }
   } catch (error) {
     if (errorCode(error) === 'ENOENT') return
-    throw socketFailed(socketPath, error)
+    throw toSocketError(socketPath, error)
   }
-  if (await answers(socketPath)) {
+
+  if (await isDaemonListening(socketPath)) {
     throw new ApiServerError(
       'MUSTER_E_SOCKET_IN_USE',
       `another daemon is already listening on ${socketPath}`,
@@ -98,23 +101,23 @@ async function removeStaleSocket(socketPath: string): Promise<void> {
 }
 
 /** Checks whether a daemon is listening on the socket. A busy daemon whose backlog is full causes EAGAIN at once. */
-function answers(socketPath: string): Promise<boolean> {
+function isDaemonListening(socketPath: string): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(socketPath)
 
-    const done = (alive: boolean): void => {
+    const finish = (isListening: boolean): void => {
       socket.destroy()
-      resolve(alive)
+      resolve(isListening)
     }
 
-    socket.once('connect', () => done(true))
+    socket.once('connect', () => finish(true))
     socket.once('error', (error: NodeJS.ErrnoException) =>
-      done(error.code !== 'ECONNREFUSED' && error.code !== 'ENOENT'),
+      finish(error.code !== 'ECONNREFUSED' && error.code !== 'ENOENT'),
     )
   })
 }
 
-function socketFailed(socketPath: string, error: unknown): ApiServerError {
+function toSocketError(socketPath: string, error: unknown): ApiServerError {
   if (error instanceof ApiServerError) return error
   const reason = errorText(error)
   return new ApiServerError(

@@ -16,7 +16,7 @@ import type { TakenFile } from './view.ts'
  * The timeout for copying a manifest to other servers. It allows for 8 MiB at 1 Mbit/s, and is shorter than the API
  * client's timeout. A retry resumes the transfer.
  */
-const SPREAD_MS = 90_000
+const REPLICATION_TIMEOUT_MS = 90_000
 
 /** The RPC with which a server asks another server to fetch and store a manifest. A response item confirms success. */
 export const STORE_CALL = peerCall({
@@ -25,7 +25,7 @@ export const STORE_CALL = peerCall({
   item: z.string(),
 })
 
-interface Servers {
+interface ReplicationContext {
   readonly status: {
     readonly self: Pick<StatusNode, 'id'>
     readonly nodes: readonly Pick<StatusNode, 'id' | 'name' | 'role'>[]
@@ -40,15 +40,16 @@ interface Servers {
  */
 export async function spreadManifest(
   { name, sha256 }: Pick<Artefact, 'name' | 'sha256'>,
-  { status: { self, nodes }, ask }: Servers,
+  { status: { self, nodes }, ask }: ReplicationContext,
 ): Promise<TakenFile> {
   const servers = nodes.filter(({ role }) => role === 'server')
-  const others = servers.filter(({ id }) => id !== self.id)
-  if (others.length === servers.length) return { ok: true, sha256 }
-  const signal = AbortSignal.timeout(SPREAD_MS)
+  const otherServers = servers.filter(({ id }) => id !== self.id)
+  if (otherServers.length === servers.length) return { ok: true, sha256 }
+
+  const signal = AbortSignal.timeout(REPLICATION_TIMEOUT_MS)
   const errors: string[] = []
 
-  const store = async (server: (typeof others)[number]): Promise<boolean> => {
+  const storeOn = async (server: (typeof otherServers)[number]): Promise<boolean> => {
     try {
       for await (const _ of await ask(server.id, STORE_CALL, { name, sha256 }, signal)) return true
       errors.push(`${server.name} did not get it in time`)
@@ -58,13 +59,14 @@ export async function spreadManifest(
     return false
   }
 
-  let missing = Math.floor(servers.length / 2)
-  const enough = Promise.withResolvers<void>()
-  const all = others.map(async (server) => {
-    if ((await store(server)) && --missing === 0) enough.resolve()
+  let missingCopies = Math.floor(servers.length / 2)
+  const majorityReached = Promise.withResolvers<void>()
+  const transfers = otherServers.map(async (server) => {
+    if ((await storeOn(server)) && --missingCopies === 0) majorityReached.resolve()
   })
-  await Promise.race([enough.promise, Promise.all(all)])
-  if (missing <= 0) return { ok: true, sha256 }
+  await Promise.race([majorityReached.promise, Promise.all(transfers)])
+
+  if (missingCopies <= 0) return { ok: true, sha256 }
   return {
     ok: false,
     message: `too few servers could store the manifest ${name}: ${errors.join('; ')}`,

@@ -27,7 +27,7 @@ type Arguments<R, Request = PartOf<R, 'request', 'input'>> = [Request] extends [
 /** A client method for each route in a table of API routes. */
 export type RouteMethods<Table> = {
   readonly [Name in keyof Table]: (
-    ...given: Arguments<Table[Name]>
+    ...input: Arguments<Table[Name]>
   ) => Table[Name] extends { lines: z.ZodType }
     ? AsyncGenerator<PartOf<Table[Name], 'lines', 'output'>, void, undefined>
     : Promise<Table[Name] extends { isTunnel: true } ? Socket : PartOf<Table[Name], 'answer', 'output'>>
@@ -40,26 +40,28 @@ export function routeMethods<Table extends RouteTable>(
   transport: DaemonTransport,
   table: Table,
 ): RouteMethods<Table> {
-  const methodOf = (route: Route) => {
+  const createMethod = (route: Route) => {
     const { answer, lines } = route
 
-    const call = (given: object, signal?: AbortSignal) => {
-      const request = requestOf(route, given)
+    const call = (input: object, signal?: AbortSignal) => {
+      const request = requestOf(route, input)
       if (route.isTunnel) return openTunnel(transport, request, signal)
       return lines
-        ? linesOf(transport, request, lines, signal)
+        ? streamLines(transport, request, lines, signal)
         : answer && exchange(transport, request, answer, signal)
     }
 
     return route.request ? call : (signal?: AbortSignal) => call({}, signal)
   }
 
-  return Object.fromEntries(Object.entries(table).map(([name, route]) => [name, methodOf(route)])) as never
+  return Object.fromEntries(
+    Object.entries(table).map(([name, route]) => [name, createMethod(route)]),
+  ) as never
 }
 
-export function requestOf(route: Route, given: object): ApiRequest {
-  if (route.takesBytes && 'body' in given && given.body instanceof Uint8Array) {
-    const { body, ...query } = given
+export function requestOf(route: Route, input: object): ApiRequest {
+  if (route.takesBytes && 'body' in input && input.body instanceof Uint8Array) {
+    const { body, ...query } = input
     return {
       route,
       path: withQuery(route, query),
@@ -67,25 +69,27 @@ export function requestOf(route: Route, given: object): ApiRequest {
       body,
     }
   }
+
   if (route.method === 'POST') {
     return {
       route,
       path: route.path,
       headers: { 'content-type': 'application/json' },
-      body: JSON.stringify(given),
+      body: JSON.stringify(input),
     }
   }
-  return { route, path: withQuery(route, given), headers: {} }
+
+  return { route, path: withQuery(route, input), headers: {} }
 }
 
-function withQuery({ path }: Route, given: object): string {
+function withQuery({ path }: Route, input: object): string {
   const query = new URLSearchParams(
-    Object.entries(given).filter(([, value]) => value !== undefined && value !== null),
+    Object.entries(input).filter(([, value]) => value !== undefined && value !== null),
   )
   return query.size === 0 ? path : `${path}?${query}`
 }
 
-async function* linesOf<T>(
+async function* streamLines<T>(
   transport: DaemonTransport,
   request: ApiRequest,
   schema: z.ZodType<T>,
@@ -95,45 +99,47 @@ async function* linesOf<T>(
   let response: IncomingMessage | undefined
   try {
     response = await transport.open(request, signal)
-    if (response.statusCode !== 200) throw refusal(jsonOf(await textOf(response)))
+    if (response.statusCode !== 200) throw refusalError(parseJson(await readBody(response)))
     for await (const line of textLines(response)) {
-      const value = jsonOf(line)
-      if (errorSchema.safeParse(value).success) throw refusal(value)
-      yield parse(value, schema)
+      const value = parseJson(line)
+      if (errorSchema.safeParse(value).success) throw refusalError(value)
+      yield parseResponse(value, schema)
     }
   } catch (error) {
     // A stream marked `isEndless`, such as the event log, runs until the daemon exits. A closed connection is the
     // normal end of such a stream, so it is not reported as an error.
-    const ended = response !== undefined && isEndless && !(error instanceof DaemonApiError)
-    if (!signal.aborted && !ended) throw isKnown(error) ? error : connectionLost(error)
+    const isNormalEnd = response !== undefined && isEndless && !(error instanceof DaemonApiError)
+    if (!signal.aborted && !isNormalEnd) throw isClientError(error) ? error : connectionLostError(error)
   } finally {
     response?.destroy()
   }
 }
 
-const isKnown = (error: unknown): boolean => error instanceof DaemonApiError || error instanceof NoDaemonError
+const isClientError = (error: unknown): boolean =>
+  error instanceof DaemonApiError || error instanceof NoDaemonError
 
-const connectionLost = (cause?: unknown): NoDaemonError =>
+const connectionLostError = (cause?: unknown): NoDaemonError =>
   new NoDaemonError('the connection broke while the daemon was responding', 'try again', { cause })
 
 export async function exchange<T>(
   transport: DaemonTransport,
   request: ApiRequest,
   schema: z.ZodType<T>,
-  cancel?: AbortSignal,
+  cancelSignal?: AbortSignal,
 ): Promise<T> {
   const { timeoutMs } = request.route
   const timeout = AbortSignal.timeout(timeoutMs)
-  const signal = cancel === undefined ? timeout : AbortSignal.any([timeout, cancel])
+  const signal = cancelSignal === undefined ? timeout : AbortSignal.any([timeout, cancelSignal])
+
   try {
     const response = await transport.open(request, signal)
-    const value = jsonOf(await textOf(response))
-    if (response.statusCode === 200 || response.statusCode === 409) return parse(value, schema)
-    throw refusal(value)
+    const value = parseJson(await readBody(response))
+    if (response.statusCode === 200 || response.statusCode === 409) return parseResponse(value, schema)
+    throw refusalError(value)
   } catch (error) {
-    cancel?.throwIfAborted()
+    cancelSignal?.throwIfAborted()
     if (!timeout.aborted) throw error
-    throw timedOut(timeoutMs)
+    throw timeoutError(timeoutMs)
   }
 }
 
@@ -143,24 +149,25 @@ export async function exchange<T>(
 async function openTunnel(
   transport: DaemonTransport,
   request: ApiRequest,
-  cancel?: AbortSignal,
+  cancelSignal?: AbortSignal,
 ): Promise<Socket> {
   const { timeoutMs } = request.route
   const timeout = new AbortController()
   const timer = setTimeout(() => timeout.abort(), timeoutMs)
-  const signal = cancel === undefined ? timeout.signal : AbortSignal.any([timeout.signal, cancel])
+  const signal = cancelSignal === undefined ? timeout.signal : AbortSignal.any([timeout.signal, cancelSignal])
+
   try {
     const response = await transport.open({ ...request, headers: TUNNEL_HEADERS }, signal)
     if (response.statusCode === 101) return response.socket
-    throw refusal(jsonOf(await textOf(response)))
+    throw refusalError(parseJson(await readBody(response)))
   } catch (error) {
-    throw timeout.signal.aborted ? timedOut(timeoutMs) : error
+    throw timeout.signal.aborted ? timeoutError(timeoutMs) : error
   } finally {
     clearTimeout(timer)
   }
 }
 
-const timedOut = (timeoutMs: number): DaemonApiError =>
+const timeoutError = (timeoutMs: number): DaemonApiError =>
   new DaemonApiError(
     'MUSTER_E_API_TIMEOUT',
     `the daemon did not answer within ${timeoutMs / 1_000} s`,
@@ -172,51 +179,52 @@ export const overSocket = (socketPath: string): DaemonTransport => ({
     new Promise((resolve, reject) => {
       const createConnection = (): Socket => connect({ path: socketPath })
       const request = httpRequest({ createConnection, method, path, headers, signal }, resolve)
-      request.once('error', (error: NodeJS.ErrnoException) => reject(unreachable(socketPath, error)))
+      request.once('error', (error: NodeJS.ErrnoException) => reject(unreachableError(socketPath, error)))
       request.end(body)
     }),
 })
 
-async function textOf(response: IncomingMessage): Promise<string> {
+async function readBody(response: IncomingMessage): Promise<string> {
   const bytes = await readLimited(response, RESPONSE_BYTES_MAX).catch((error: unknown) => {
-    throw connectionLost(error)
+    throw connectionLostError(error)
   })
-  if (bytes === null) throw invalidResponse('it is too long')
+  if (bytes === null) throw invalidResponseError('it is too long')
   return bytes.toString('utf8')
 }
 
-function jsonOf(text: string): unknown {
+function parseJson(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch (error) {
-    throw invalidResponse('it is not JSON', error)
+    throw invalidResponseError('it is not JSON', error)
   }
 }
 
-function parse<T>(value: unknown, schema: z.ZodType<T>): T {
+function parseResponse<T>(value: unknown, schema: z.ZodType<T>): T {
   // A command parses few responses, so compiling the schema would cost more than it saves.
   const result = schema.safeParse(value, { jitless: true })
   if (result.success) return result.data
+
   const [issue] = result.error.issues
-  throw invalidResponse(
+  throw invalidResponseError(
     issue === undefined ? 'it does not have the expected form' : `${issue.path.join('.')}: ${issue.message}`,
   )
 }
 
-const invalidResponse = (why: string, cause?: unknown): DaemonApiError =>
+const invalidResponseError = (reason: string, cause?: unknown): DaemonApiError =>
   new DaemonApiError(
     'MUSTER_E_API_ANSWER',
-    `cannot parse the daemon's response: ${why}`,
+    `cannot parse the daemon's response: ${reason}`,
     'the CLI and the daemon may have different versions: restart the daemon so that it runs the installed version',
     { cause },
   )
 
-function refusal(value: unknown): DaemonApiError {
-  const { error } = parse(value, errorSchema)
+function refusalError(value: unknown): DaemonApiError {
+  const { error } = parseResponse(value, errorSchema)
   return new DaemonApiError(error.code, error.message, error.hint)
 }
 
-function unreachable(socketPath: string, error: NodeJS.ErrnoException): Error {
+function unreachableError(socketPath: string, error: NodeJS.ErrnoException): Error {
   if (error.name === 'AbortError') return error
   if (error.code === 'EACCES' || error.code === 'EPERM') {
     return new DaemonApiError(
@@ -226,6 +234,7 @@ function unreachable(socketPath: string, error: NodeJS.ErrnoException): Error {
       { cause: error },
     )
   }
+
   return new NoDaemonError(
     `no daemon answers at ${socketPath}${error.code === undefined ? '' : ` (${error.code})`}`,
     'start it with `systemctl start muster`, or in the foreground with `muster up`. If that fails, run `muster doctor`. If the daemon uses a different socket, pass --socket',

@@ -26,6 +26,7 @@ export function routeUpgrades(server: Server): void {
   server.on('upgrade', (request, _, head) => {
     const { socket } = request
     socket.on('error', () => undefined).unshift(head)
+
     const response = new ServerResponse(request)
     response.shouldKeepAlive = false
     response.assignSocket(socket)
@@ -42,9 +43,9 @@ export function acceptTunnel(client: Socket, target: Socket): void {
 
 /**
  * Copies data in both directions until either socket closes. A half-close is passed on.
- * @param through creates a stream that the data of one direction passes through, for example to limit its rate
+ * @param createTransform creates a stream that the data of one direction passes through, for example to limit its rate
  */
-export function joinSockets(first: Socket, second: Socket, through?: () => Transform): void {
+export function joinSockets(first: Socket, second: Socket, createTransform?: () => Transform): void {
   const copy = (from: Socket, to: Socket): void => {
     const close = (): void => {
       if (from.readableEnded && !to.writableFinished) to.once('finish', () => to.destroy())
@@ -53,8 +54,9 @@ export function joinSockets(first: Socket, second: Socket, through?: () => Trans
 
     from.allowHalfOpen = true
     from.on('error', () => undefined).setNoDelay(true)
-    const source = through ? from.pipe(through()) : from
+    const source = createTransform ? from.pipe(createTransform()) : from
     source.pipe(to)
+
     if (from.destroyed) close()
     else from.once('close', close)
   }

@@ -27,7 +27,7 @@ export interface DaemonParts {
   subscribe(listener: (event: LogEvent) => void): () => void
   metrics(): Promise<string>
   traffic(): Promise<Readonly<AnswerOf<'traffic'>>>
-  image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
+  image(request: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
   imageProgress(source: string): Promise<string | null>
   checkImageSize(
     image: Pick<OsRelease['images'][number], 'digest' | 'size' | 'arch'>,
@@ -35,10 +35,10 @@ export interface DaemonParts {
   imageWarnings(target: OsRelease): Promise<readonly string[]>
   health(): Promise<ClusterHealth>
   /** Submits a cluster command. Resolves within a bounded time, once the command is committed or has failed. */
-  order(command: Command, by: ApiIssuer): Promise<CommandAnswer>
-  cancelGuardedCommand(attempt: number): void
+  order(command: Command, issuer: ApiIssuer): Promise<CommandAnswer>
+  cancelGuardedCommand(lockId: number): void
   endGuardedCommand(process: string, code: number): void
   readonly askPeer: AskPeer
   featureRoutes(): readonly BoundRoute[]
-  recover(era: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer>
+  recover(generationId: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer>
 }

@@ -37,30 +37,33 @@ import { refusalToLeave } from './vetoes.ts'
  * Starts the API servers, and returns the Unix socket server. The caller must close that server last, because the
  * response to `muster reset` is sent after the other components have stopped.
  */
-export async function openApi(base: DaemonContext, view: DaemonView): Promise<LocalApiServer> {
-  const { config, identity, log, opened } = base
-  const answering = {
+export async function openApi(context: DaemonContext, view: DaemonView): Promise<LocalApiServer> {
+  const { config, identity, log, opened: cleanup } = context
+  const routeOptions = {
     view,
     onFailure: (error: unknown) => log.write('error', 'api.failed', { message: stackOf(error) }),
   }
-  const api = await startLocalApi({ ...answering, socketPath: config.socketPath })
+  const localApi = await startLocalApi({ ...routeOptions, socketPath: config.socketPath })
+
   if (config.remote.port !== 0) {
     const credentials = await credentialsOf(signingKeyOf(identity))
-    const remote = startRemoteApi({ ...answering, ...config.remote, credentials, log: log.write })
-    opened.defer(remote.close)
-    base.problems.push(remote.problems)
+    const remoteApi = startRemoteApi({ ...routeOptions, ...config.remote, credentials, log: log.write })
+    cleanup.defer(remoteApi.close)
+    context.problems.push(remoteApi.problems)
   }
-  return api
+  return localApi
 }
 
-export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonView {
-  const { bugs, config, features, log, metrics, token, opened, keep, end } = base
+export function viewOf(context: DaemonContext, parts: Parts, ask: AskPeer): DaemonView {
+  const { bugs, config, features, log, metrics, token, opened: cleanup, keep: keepServices, end } = context
   const { mesh, content, distribution, commandWatch, driver } = parts
-  const remembered = trackPreviousSettings(config.stateDirectory, driver.settings, (error) =>
+
+  const previousSettings = trackPreviousSettings(config.stateDirectory, driver.settings, (error) =>
     log.write('warn', 'settings.not-remembered', { message: stackOf(error) }),
   )
-  opened.defer(remembered.stop)
-  const departures = departuresOf(base, driver, ask)
+  cleanup.defer(previousSettings.stop)
+  const departures = departuresOf(context, driver, ask)
+
   return {
     status: driver.status,
     history: driver.history,
@@ -68,74 +71,74 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     metrics: async () =>
       await metrics.text(
         {
-          version: base.version,
+          version: context.version,
           status: driver.status(),
           traffic: await mesh.traffic(),
-          gauges: () => features.flatMap((each) => each.metrics?.() ?? []),
+          gauges: () => features.flatMap((feature) => feature.metrics?.() ?? []),
         },
         bugs.note,
       ),
     traffic: () => mesh.traffic(),
     health: startHealthPoller({ status: driver.status, ask }).poll,
-    settings: remembered.known,
+    settings: previousSettings.known,
     async redactedSettings() {
-      const settings = base.core.settings()
-      const text = new Redactor(await knownSecrets(base)).redact(printablePlan(settings))
+      const settings = context.core.settings()
+      const text = new Redactor(await knownSecrets(context)).redact(printablePlan(settings))
       const { labels = [], revokedKeys: revoked = [] } = driver.plan() ?? {}
       return { operators: settings.operators, readers: settings.readers ?? [], labels, revoked, text }
     },
     networkToken: () => token.shown(),
     kubeconfig: ({ address }) => kubeconfigOf(distribution, address),
-    async order(command, by) {
-      const self = () => driver.status().nodes.find(({ id }) => id === base.identity.id)
-      const given = withDowntime(command, by, config.os.acceptDowntime)
-      return architectureMismatch(command, self) ?? (await departures.order(given, by))
+    async order(command, issuer) {
+      const findSelf = () => driver.status().nodes.find(({ id }) => id === context.identity.id)
+      const adjustedCommand = withDowntime(command, issuer, config.os.acceptDowntime)
+      return architectureMismatch(command, findSelf) ?? (await departures.order(adjustedCommand, issuer))
     },
     checkDeparture: async ({ allowUnchecked, ...departure }) =>
       (await refusalToLeave(features, departure, allowUnchecked)) ??
       yes('the safety checks allow this machine to leave the cluster'),
     pastUpgrades: () => pastUpgrades(driver, ask),
-    image: async (wanted, signal) =>
-      offeredImage((await parts.slots).offer(wanted, signal), wanted.source, content),
+    image: async (request, signal) =>
+      offeredImage((await parts.slots).offer(request, signal), request.source, content),
     imageProgress: async (source) => (await parts.slots).progressOf(source),
     checkImageSize: async (image) => withRefusal((await parts.slots).checkSize(image).then(() => ({}))),
-    imageWarnings: async (offered) => (await parts.slots).warnings(offered),
-    upload: async (wanted) => {
-      const isOnPeer = () => isOnAnotherMember(wanted.sha256, driver.status(), ask)
-      return await uploadedBytes((await parts.slots).beginUpload(wanted, isOnPeer))
+    imageWarnings: async (release) => (await parts.slots).warnings(release),
+    upload: async (request) => {
+      const isOnPeer = () => isOnAnotherMember(request.sha256, driver.status(), ask)
+      return await uploadedBytes((await parts.slots).beginUpload(request, isOnPeer))
     },
-    uploadPiece: async ({ body, ...piece }) => uploadedBytes((await parts.slots).addToUpload(piece, body)),
-    compareBlocks: async ({ body, ...piece }) => withRefusal((await parts.slots).compareBlocks(piece, body)),
+    uploadPiece: async ({ body, ...chunk }) => uploadedBytes((await parts.slots).addToUpload(chunk, body)),
+    compareBlocks: async ({ body, ...chunk }) => withRefusal((await parts.slots).compareBlocks(chunk, body)),
     takeFile: ({ path }) => storedFile(content.adoptLocal(path, UPLOAD_KEPT_MS)),
     takeManifest: async ({ name, text }) => {
-      const taken = await storedFile(content.adoptText(name, text, UPLOAD_KEPT_MS))
+      const stored = await storedFile(content.adoptText(name, text, UPLOAD_KEPT_MS))
       const servers = { status: driver.status(), ask }
-      return taken.ok ? await spreadManifest({ name, sha256: taken.sha256 }, servers) : taken
+      return stored.ok ? await spreadManifest({ name, sha256: stored.sha256 }, servers) : stored
     },
     askPeer: ask,
     featureRoutes: () => features.flatMap(({ routes = [] }) => routes),
     beginGuardedCommand: driver.beginGuardedCommand,
-    async drainForGuardedCommand({ attempt }) {
-      driver.handle({ kind: 'errand.wanted', attempt })
-      const answer = parts.guardedCommandDrain.ask(attempt)
-      const waiting = driver.status().nodes.find(({ id }) => id === base.identity.id)?.serving?.waiting
+    async drainForGuardedCommand({ attempt: lockId }) {
+      driver.handle({ kind: 'errand.wanted', attempt: lockId })
+      const answer = parts.guardedCommandDrain.ask(lockId)
+      const waiting = driver.status().nodes.find(({ id }) => id === context.identity.id)?.serving?.waiting
       return answer.later && waiting !== undefined ? { ...answer, message: waiting } : answer
     },
-    cancelGuardedCommand: (attempt) => driver.handle({ kind: 'errand.cancel', attempt }),
+    cancelGuardedCommand: (lockId) => driver.handle({ kind: 'errand.cancel', attempt: lockId }),
     endGuardedCommand: commandWatch.ended,
-    survey: ({ from, ...by }) => driver.survey(from, by),
+    survey: ({ from, ...issuer }) => driver.survey(from, issuer),
     recover: driver.recover,
     departureWarnings: async ({ leaving }) => ({
       warnings: (
-        await Promise.all(features.map((each) => each.departureWarnings?.(leaving.split(',')) ?? []))
+        await Promise.all(features.map((feature) => feature.departureWarnings?.(leaving.split(',')) ?? []))
       ).flat(),
     }),
     adopt: () => adoptDisk(driver),
     reset: (options) =>
       departures.reset(options, () =>
         resetMachine(driver, config.stateDirectory, async () => {
-          keep.isOn = false
-          await opened.disposeAsync()
+          keepServices.isOn = false
+          await cleanup.disposeAsync()
         }).finally(() => end('reset')),
       ),
   }

@@ -36,7 +36,7 @@ export interface DaemonOptions {
   readonly version: string
   readonly log: Log
   readonly metrics: Metrics
-  readonly end: (ending: DaemonExit) => void
+  readonly end: (exit: DaemonExit) => void
 }
 
 export interface DaemonContext extends DaemonOptions {
@@ -47,6 +47,7 @@ export interface DaemonContext extends DaemonOptions {
   readonly damaged: NodeStart['damaged']
   /** The record of the last `muster shutdown`, as read when the daemon started. */
   readonly shutdown: ShutdownRecord | null
+  /** Set if the machine has booted a fallback system, such as the recovery image, instead of its regular OS. */
   readonly standIn: StandIn | null
   readonly identity: Identity
   readonly crypto: Crypto
@@ -55,8 +56,10 @@ export interface DaemonContext extends DaemonOptions {
   readonly configuredToken: Token
   readonly redactor: FactRedactor
   readonly bugs: Bugs
+  /** A handle for the core state machine, which components can hold before it has started. */
   readonly core: CoreHandle
   readonly network: NetworkHandle
+  /** Whether an IP address is in one of the cluster's own ranges. */
   readonly isInside: IsClusterInternal
   /** The cluster settings at startup: from the stored plan, or from the configuration on a new machine. */
   readonly cluster: ClusterSettings
@@ -64,13 +67,15 @@ export interface DaemonContext extends DaemonOptions {
   readonly members: { ask: AskPeer | null }
   /** The running features. The list is empty until the core state machine has started. */
   readonly features: Feature[]
+  /** Functions that return each component's current problems, for the status. */
   readonly problems: (() => readonly HostProblem[])[]
+  /** The cleanup steps of all started components. They run in reverse order when the daemon stops. */
   readonly opened: AsyncDisposableStack
   /** Whether the mesh and the datastore keep running after the daemon exits. */
   readonly keep: { isOn: boolean }
 }
 
-const STATE_CHECK_MS = 1_000
+const STATE_CHECK_INTERVAL_MS = 1_000
 
 const withToken = (config: NodeConfig, token: Token): NodeConfig => ({
   ...config,
@@ -78,46 +83,51 @@ const withToken = (config: NodeConfig, token: Token): NodeConfig => ({
   settings: { ...config.settings, pin: token.pin, networkId: deriveKeys(token).networkId },
 })
 
-export async function openContext(given: DaemonOptions): Promise<DaemonContext> {
-  const { log, metrics } = given
-  const { stateDirectory } = given.config
-  const opened = new AsyncDisposableStack()
+export async function openContext(options: DaemonOptions): Promise<DaemonContext> {
+  const { log, metrics } = options
+  const { stateDirectory } = options.config
+  const cleanup = new AsyncDisposableStack()
+
   try {
-    await waitForDisks(given.config, log.write)
+    await waitForDisks(options.config, log.write)
     const store = await openStateStore(stateDirectory, STATE_FORMAT)
-    opened.defer(() => store.close())
+    cleanup.defer(() => store.close())
     // Restart to load the state that has appeared. An empty directory is no reason, as it would start a new node.
-    opened.defer(
-      pollEvery(STATE_CHECK_MS, () => {
-        if (store.holdsOtherState()) given.end('state-replaced')
+    cleanup.defer(
+      pollEvery(STATE_CHECK_INTERVAL_MS, () => {
+        if (store.holdsOtherState()) options.end('state-replaced')
       }),
     )
+
     const isMountedByInitrd = isKairos('/') && stateDirectory.startsWith('/usr/local/')
-    if (!isMountedByInitrd) await rememberStateDisks(given.config, log.write)
+    if (!isMountedByInitrd) await rememberStateDisks(options.config, log.write)
+
     const loaded = store.load()
     const durable = loaded.kind === 'state' ? loaded.value : null
-    const rejoin = await rejoinToken(given.config.token, {
+    const tokenForRejoin = await rejoinToken(options.config.token, {
       root: '/',
       stateDirectory,
       isNew: loaded.kind !== 'damaged' && durable === null,
     })
     const config =
-      rejoin === null
-        ? asBootstrapped(given.config, durable?.genesis?.genesis.networkId ?? null)
-        : withToken(given.config, rejoin)
+      tokenForRejoin === null
+        ? asBootstrapped(options.config, durable?.genesis?.genesis.networkId ?? null)
+        : withToken(options.config, tokenForRejoin)
     const isNew = (durable?.genesis ?? null) === null
     if (isNew && config.newcomerErrors.length > 0) throw new ConfigError(config.newcomerErrors)
+
     const identity = await loadOrCreateIdentity(store)
     const cluster = durable?.certified?.plan.settings ?? config.settings.cluster
     const core = new CoreHandle(cluster)
     const token = new TokenHistory(config.token, config.settings.networkId, stateDirectory)
     const network = new NetworkHandle()
-    network.onOpen((joined) => token.join(joined))
+    network.onOpen((openedNetwork) => token.join(openedNetwork))
     const redactor = new FactRedactor(ownSecrets(identity, [config.token], config))
+
     return {
-      ...given,
+      ...options,
       config,
-      configuredToken: given.config.token,
+      configuredToken: options.config.token,
       report: { log: log.write, count: (name, labels) => metrics.count(name, labels) },
       store,
       durable,
@@ -136,11 +146,11 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
       members: { ask: null },
       features: [],
       problems: [],
-      opened,
+      opened: cleanup,
       keep: { isOn: true },
     }
   } catch (error) {
-    await closeWithin(STOP_MS, log, () => opened.disposeAsync())
+    await closeWithin(STOP_MS, log, () => cleanup.disposeAsync())
     throw error
   }
 }

@@ -31,7 +31,7 @@ import type { DaemonContext } from './context.ts'
 import { replicatedVolumesOf } from './feature.ts'
 import { controlPlaneOf, type FileParts, type MeshParts, type SystemParts } from './parts.ts'
 
-interface OrderedParts extends MeshParts, FileParts, SystemParts {
+interface Components extends MeshParts, FileParts, SystemParts {
   readonly distribution: Distribution
   readonly failover: Failover
 }
@@ -41,7 +41,7 @@ export interface Core {
   readonly preflight: Preflight
 }
 
-type FirstChecks = Pick<Parameters<typeof startPreflight>[0], 'prospect' | 'first'>
+type StartupChecks = Pick<Parameters<typeof startPreflight>[0], 'prospect' | 'first'>
 
 /**
  * Runs the preflight checks at startup. Skips them if this machine is already in a cluster, so that it restarts
@@ -52,49 +52,59 @@ export async function runFirstChecks({
   cluster,
   durable,
   identity,
-}: DaemonContext): Promise<FirstChecks> {
+}: DaemonContext): Promise<StartupChecks> {
   const mayServe = machineClaim(identity, config.settings).serverPreference !== 'never'
-  const prospect = { ...config, cluster, mayServe, hosts: configuredHosts(config) }
-  return { prospect, first: durable?.certified ? { problems: [], routes: '' } : await runChecks(prospect) }
+  const preflightConfig = { ...config, cluster, mayServe, hosts: configuredHosts(config) }
+  return {
+    prospect: preflightConfig,
+    first: durable?.certified ? { problems: [], routes: '' } : await runChecks(preflightConfig),
+  }
 }
 
-export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, first }: FirstChecks): Core {
-  const { config, core, crypto, durable, identity, log, network, opened, redactor } = base
+export function startCore(
+  context: DaemonContext,
+  parts: Components,
+  { prospect: preflightConfig, first: initialResult }: StartupChecks,
+): Core {
+  const { config, core, crypto, durable, identity, log, network, opened: cleanup, redactor } = context
   const { stateDirectory, settings } = config
-  const knownSigns = durable?.hardware ?? HARDWARE_IDS_FILE.read(stateDirectory)
+
+  const knownHardwareIds = durable?.hardware ?? HARDWARE_IDS_FILE.read(stateDirectory)
   const start: NodeStart = {
     id: identity.id,
     settings: { ...settings, cluster: withDefaults(settings.cluster), omittedKeys: config.omittedKeys },
     claim: machineClaim(identity, settings),
-    version: base.version,
+    version: context.version,
     architecture: platformArchitecture(),
     fingerprint: machineFingerprint(),
-    signs: machineHardwareIds('/', knownSigns?.board),
-    knownSigns,
+    signs: machineHardwareIds('/', knownHardwareIds?.board),
+    knownSigns: knownHardwareIds,
     downtime: DOWNTIME_FILE.read(stateDirectory),
     bootstrapLevels: BOOTSTRAP_LEVELS_FILE.read(stateDirectory) ?? [],
     reachedMembers: REACHED_MEMBERS_FILE.read(stateDirectory),
     boot: bootId(),
-    shutdown: holdOf(base.shutdown),
+    shutdown: holdOf(context.shutdown),
     ephemeral: whyEphemeral(stateDirectory),
-    standIn: base.standIn,
-    damaged: base.damaged,
+    standIn: context.standIn,
+    damaged: context.damaged,
     entropy: randomBytes(32),
     wallMs: Date.now(),
     durable,
     distribution: redactor.facts(parts.distribution.facts()),
     hasServingChecks: true,
-    preflight: first.problems.map(({ code }) => code),
+    preflight: initialResult.problems.map(({ code }) => code),
   }
+
   const driver =
     start.damaged === null
-      ? startCoreDriver(crypto, coreHostOf(base, parts), start)
-      : startReadOnlyDriver(crypto, base.bugs, start)
-  opened.defer(() => driver.stop())
+      ? startCoreDriver(crypto, createCoreHost(context, parts), start)
+      : startReadOnlyDriver(crypto, context.bugs, start)
+  cleanup.defer(() => driver.stop())
   core.start(driver)
+
   const preflight = startPreflight({
-    prospect,
-    first,
+    prospect: preflightConfig,
+    first: initialResult,
     status: driver.status,
     planned: () => driver.settings()?.settings ?? null,
     memberAddresses: () => driver.status().nodes.flatMap(({ address }) => address ?? []),
@@ -102,19 +112,27 @@ export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, 
     onProblems: (codes) => driver.handle({ kind: 'preflight', codes }),
     log: log.write,
   })
-  opened.defer(preflight.stop)
-  base.problems.push(preflight.problems)
+  cleanup.defer(preflight.stop)
+  context.problems.push(preflight.problems)
   network.onOpen(preflight.join)
   return { driver, preflight }
 }
 
-function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
-  const { bugs, config, identity, log, network, report, redactor, token } = base
+function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
+  const { bugs, config, identity, log, network, report, redactor, token } = context
   const { stateDirectory } = config
-  const { mesh, names, sharedAddress, distribution, slots, commandWatch, guardedCommandOrders } = parts
+  const {
+    mesh,
+    names,
+    sharedAddress,
+    distribution,
+    slots,
+    commandWatch,
+    guardedCommandOrders: guardedCommandRunner,
+  } = parts
   const { send, dial, publish, lookup, shun } = network
 
-  const problemsOfPart = (problems: CoreHost['problems']) =>
+  const readProblemsSafely = (problems: CoreHost['problems']) =>
     guarded(bugs.note, 'status.problems.machine', problems, [])
 
   return {
@@ -124,43 +142,44 @@ function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     publish,
     lookup,
     shun,
-    save: base.store.save,
+    save: context.store.save,
     saveBootstrapLevels: (levels) => BOOTSTRAP_LEVELS_FILE.save(stateDirectory, levels),
-    orderMesh: (order) => {
-      mesh.apply(order)
-      names.update(config.names ? meshNames(order) : [])
+    orderMesh: (spec) => {
+      mesh.apply(spec)
+      names.update(config.names ? meshNames(spec) : [])
     },
-    orderDistribution: (order) => distribution.apply(order),
-    orderManifests: (order) => parts.manifests.apply(order),
+    orderDistribution: (spec) => distribution.apply(spec),
+    orderManifests: (spec) => parts.manifests.apply(spec),
     orderAddress: sharedAddress.apply,
     orderFailover: parts.failover.apply,
     isKubeletUnreachable,
     shortApps: () =>
-      observe(controlPlaneOf(base, distribution), ({ api }) =>
-        lackingIn(api, base.core.driver.status().nodes, replicatedVolumesOf(base.features)),
+      observe(controlPlaneOf(context, distribution), ({ api }) =>
+        lackingIn(api, context.core.driver.status().nodes, replicatedVolumesOf(context.features)),
       ),
-    orderOs: (order) => void slots.then((part) => part.apply(order)),
+    orderOs: (spec) => void slots.then((osUpdater) => osUpdater.apply(spec)),
     orderServing: parts.serving.apply,
-    orderGuardedCommand: guardedCommandOrders.apply,
+    orderGuardedCommand: guardedCommandRunner.apply,
     watchGuardedCommand: commandWatch.watch,
     renewNetwork: (rotation) => {
       token.rotate(rotation)
       if (rotation.secret !== null) redactor.setSecrets(ownSecrets(identity, token.all(), config))
     },
     // Ignore errors when saving these auxiliary files. A failing disk is reported when the main state file is saved.
-    keepSigns: (signs) => void HARDWARE_IDS_FILE.save(stateDirectory, signs).catch(() => undefined),
-    saveReachedMembers: (reached) =>
-      void REACHED_MEMBERS_FILE.save(stateDirectory, reached).catch(() => undefined),
+    keepSigns: (hardwareIds) =>
+      void HARDWARE_IDS_FILE.save(stateDirectory, hardwareIds).catch(() => undefined),
+    saveReachedMembers: (reachedMembers) =>
+      void REACHED_MEMBERS_FILE.save(stateDirectory, reachedMembers).catch(() => undefined),
     saveDowntime: (downtime) => void DOWNTIME_FILE.save(stateDirectory, downtime).catch(() => undefined),
     problems: () => [
       ...config.warnings,
-      ...redactor.problems(base.problems.flatMap(problemsOfPart)),
-      ...problemsOfPart(() => token.problems()),
+      ...redactor.problems(context.problems.flatMap(readProblemsSafely)),
+      ...readProblemsSafely(() => token.problems()),
     ],
     bugs,
     failed: (error) => {
       log.write('error', 'core.failed', { message: stackOf(error) })
-      base.end('failed')
+      context.end('failed')
     },
   }
 }

@@ -11,7 +11,7 @@ import { refusalToLeave, sendThroughFeatures } from './vetoes.ts'
 
 export interface Departures {
   /** Submits any cluster command. */
-  order(command: Command, by: ApiIssuer): Promise<CommandAnswer>
+  order(command: Command, issuer: ApiIssuer): Promise<CommandAnswer>
   reset(options: DepartureOptions, execute: () => Promise<CommandAnswer>): Promise<CommandAnswer>
 }
 
@@ -29,16 +29,23 @@ export function departuresOf(
   }
 
   return {
-    order(command, { drain = 'wait', ...by }) {
-      const execute = (): Promise<CommandAnswer> => sendThroughFeatures(features, driver, command, by)
+    order(command, { drain = 'wait', ...issuer }) {
+      const execute = (): Promise<CommandAnswer> => sendThroughFeatures(features, driver, command, issuer)
       if (!servesClients()) return execute()
-      const kind = departureKindOf(command, by.why)
+
+      const kind = departureKindOf(command, issuer.why)
       const [node] = driver.targetsOf(command)
       return drainFirst(cluster, {
-        ...driver.previewDeparture({ command, origin: identity.id, operator: by.operator, basis: by.basis }),
+        ...driver.previewDeparture({
+          command,
+          origin: identity.id,
+          operator: issuer.operator,
+          basis: issuer.basis,
+        }),
         mode: drain,
-        signed: signedRequest(command, by.operator),
-        veto: async () => (kind && node ? refusalToLeave(features, { kind, node }, by.allowUnchecked) : null),
+        signed: signedRequest(command, issuer.operator),
+        veto: async () =>
+          kind && node ? refusalToLeave(features, { kind, node }, issuer.allowUnchecked) : null,
         execute,
       })
     },

@@ -10,17 +10,17 @@ import { KUBERNETES_END_GRACE_MS } from '../distribution/timing.ts'
 export type DaemonExit = 'terminated' | 'interrupted' | 'reset' | 'failed' | 'state-replaced'
 
 /** Whether the datastore and the mesh stop too. They must not outlive the state with which they were started. */
-export const stopsServices = (ending: DaemonExit): boolean =>
-  ending === 'interrupted' || ending === 'state-replaced'
+export const stopsServices = (exit: DaemonExit): boolean =>
+  exit === 'interrupted' || exit === 'state-replaced'
 
 export interface Daemon {
-  stop(ending: DaemonExit): Promise<void>
+  stop(exit: DaemonExit): Promise<void>
 }
 
 /** The daemon's stop timeout. It allows for handing the virtual IP to another server and finishing a disk write. */
 export const STOP_MS = 6_000
 /** The stop timeout is longer if the datastore stops too. */
-const INTERRUPTED_MS = KUBERNETES_END_GRACE_MS + STOP_MS
+const FULL_STOP_TIMEOUT_MS = KUBERNETES_END_GRACE_MS + STOP_MS
 
 /**
  * Waits for a stop request, stops the daemon, and returns the exit code.
@@ -28,35 +28,39 @@ const INTERRUPTED_MS = KUBERNETES_END_GRACE_MS + STOP_MS
  */
 export async function runUntilEnded(
   starting: Promise<Daemon>,
-  ended: Promise<DaemonExit>,
+  exitRequested: Promise<DaemonExit>,
   log: Log,
   onStarted: () => unknown,
 ): Promise<number> {
-  const started = starting.then(() => {
+  const exitAfterStart = starting.then(() => {
     onStarted()
-    return ended
+    return exitRequested
   })
-  const ending = await Promise.race([ended, started])
-  log.write('info', 'daemon.ending', { how: ending })
-  const limitMs = stopsServices(ending) ? INTERRUPTED_MS : STOP_MS
-  const isClosed = await closeWithin(limitMs, log, async () => (await starting).stop(ending))
+  const exit = await Promise.race([exitRequested, exitAfterStart])
+  log.write('info', 'daemon.ending', { how: exit })
+
+  const timeoutMs = stopsServices(exit) ? FULL_STOP_TIMEOUT_MS : STOP_MS
+  const isClosed = await closeWithin(timeoutMs, log, async () => (await starting).stop(exit))
+
   // Exit with code 1 if the daemon must restart, or did not stop cleanly after Ctrl-C. Other exits use code 0 even
   // after an unclean stop, because systemd would otherwise restart the daemon after `muster reset`.
-  return ending === 'failed' || ending === 'state-replaced' || (ending === 'interrupted' && !isClosed) ? 1 : 0
+  return exit === 'failed' || exit === 'state-replaced' || (exit === 'interrupted' && !isClosed) ? 1 : 0
 }
 
 /** Runs `close` with a timeout, and returns whether it succeeded. Errors are logged instead of thrown. */
-export async function closeWithin(limitMs: number, log: Log, close: () => Promise<void>): Promise<boolean> {
-  const late = Promise.withResolvers<never>()
+export async function closeWithin(timeoutMs: number, log: Log, close: () => Promise<void>): Promise<boolean> {
+  const timeout = Promise.withResolvers<never>()
   const timer = setTimeout(
-    () => late.reject(`a component has not stopped after ${limitMs / 1_000} s`),
-    limitMs,
+    () => timeout.reject(`a component has not stopped after ${timeoutMs / 1_000} s`),
+    timeoutMs,
   )
+
   try {
-    await Promise.race([close(), late.promise])
+    await Promise.race([close(), timeout.promise])
     return true
   } catch (error) {
-    for (const cause of causesOf(error)) log.write('error', 'daemon.not-closed', { message: stackOf(cause) })
+    for (const cause of flattenErrors(error))
+      log.write('error', 'daemon.not-closed', { message: stackOf(cause) })
     return false
   } finally {
     clearTimeout(timer)
@@ -64,5 +68,7 @@ export async function closeWithin(limitMs: number, log: Log, close: () => Promis
 }
 
 /** Flattens the nested SuppressedError that an AsyncDisposableStack throws when several components fail to stop. */
-const causesOf = (error: unknown): unknown[] =>
-  error instanceof SuppressedError ? [...causesOf(error.suppressed), ...causesOf(error.error)] : [error]
+const flattenErrors = (error: unknown): unknown[] =>
+  error instanceof SuppressedError
+    ? [...flattenErrors(error.suppressed), ...flattenErrors(error.error)]
+    : [error]

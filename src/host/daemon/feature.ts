@@ -39,6 +39,7 @@ export interface FeatureContext extends LocalControlPlane, PeerClient {
   readonly token: TokenHistory
   /** The network token as written in the configuration files. It is outdated if the cluster has rotated its token. */
   readonly configuredToken: Token
+  /** Set if the machine has booted a fallback system, such as the recovery image, instead of its regular OS. */
   readonly standIn: StandIn | null
   /** The record of the last `muster shutdown`, as read when the daemon started. */
   readonly shutdown: ShutdownRecord | null
@@ -89,7 +90,7 @@ interface FeatureHooks {
   /** Middleware for commands that change the cluster. It passes a command on by calling `send`. */
   aroundCommand?(
     command: Command,
-    by: CommandIssuer & { readonly allowUnchecked?: boolean | undefined },
+    issuer: CommandIssuer & { readonly allowUnchecked?: boolean | undefined },
     send: (command: Command) => Promise<CommandAnswer>,
   ): Promise<CommandAnswer>
   /** Returns warnings to show before the user confirms that these members leave. */
@@ -116,4 +117,4 @@ interface FeatureHooks {
 export const replicatedVolumesOf =
   (features: readonly Feature[]): ReadReplicatedVolumes =>
   async (api) =>
-    (await Promise.all(features.map((each) => each.replicatedVolumes?.(api) ?? []))).flat()
+    (await Promise.all(features.map((feature) => feature.replicatedVolumes?.(api) ?? []))).flat()

@@ -10,13 +10,14 @@ import type { Core } from './core.ts'
 import type { MeshParts } from './parts.ts'
 
 export async function openNetwork(
-  base: DaemonContext,
+  context: DaemonContext,
   parts: MeshParts,
   { driver, preflight }: Core,
 ): Promise<void> {
-  const { config, identity, crypto, report, token, isInside, opened } = base
-  const { mesh, observed } = parts
+  const { config, identity, crypto, report, token, isInside, opened: cleanup } = context
+  const { mesh, observed: observedAddress } = parts
   const privateKey = identity.privateKeyProtobuf.reveal()
+
   const network = await startNetwork({
     ...report,
     ...config.discovery,
@@ -34,7 +35,7 @@ export async function openNetwork(
     members: () => driver.members().length,
     knownWhileForming: driver.knownWhileForming,
     isWhole: () => driver.members().length > 0 && driver.members().every(({ alive }) => alive),
-    isOutside: observed.isAt,
+    isOutside: observedAddress.isAt,
     leader: () => driver.status().cluster.leader,
     pathTo: (peer) => mesh.facts().peers.find(({ id }) => id === peer) ?? null,
     onMessage: driver.receive,
@@ -45,13 +46,15 @@ export async function openNetwork(
     onDisconnected: (peer) => driver.handle({ kind: 'disconnected', peer }),
     onDistances: (peers) => driver.handle({ kind: 'latencies', peers }),
     onCloneDetected: (address) => driver.handle({ kind: 'clone', address }),
-    onAddresses: observed.moved,
+    onAddresses: observedAddress.moved,
   })
-  opened.defer(network.stop)
-  base.problems.push(network.problems)
-  await base.network.open(network)
-  const remembering = keepPeersFile(config.stateDirectory, network.known)
-  opened.defer(remembering.stop)
+  cleanup.defer(network.stop)
+  context.problems.push(network.problems)
+  await context.network.open(network)
+
+  const peersFile = keepPeersFile(config.stateDirectory, network.known)
+  cleanup.defer(peersFile.stop)
+
   const rendezvous = await startRendezvousIfConfigured({
     ...report,
     ...config.discovery,
@@ -62,9 +65,9 @@ export async function openNetwork(
     network,
     status: driver.status,
     mesh,
-    outside: observed,
+    outside: observedAddress,
   })
   if (rendezvous === null) return
-  opened.defer(() => rendezvous.stop())
-  base.problems.push(() => rendezvous.problems())
+  cleanup.defer(() => rendezvous.stop())
+  context.problems.push(() => rendezvous.problems())
 }

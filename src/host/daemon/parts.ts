@@ -67,9 +67,10 @@ export function startMeshParts({
   report,
   core,
   network,
-  ...base
+  ...context
 }: DaemonContext): MeshParts {
-  const { opened, keep, redactor, isInside } = base
+  const { opened: cleanup, keep: keepServices, redactor, isInside } = context
+
   const mesh = startMesh({
     ...report,
     interfaceName: config.interfaceName,
@@ -79,27 +80,32 @@ export function startMeshParts({
     isInside,
     services: () => clusterCidrs(core.settings())['service-cidr'],
     podsBypassMesh: () => core.settings().distribution === 'k0s',
-    onFacts: (facts) => core.report({ kind: 'mesh', facts: redactor.facts(facts) }),
+    onFacts: (observed) => core.report({ kind: 'mesh', facts: redactor.facts(observed) }),
   })
-  opened.defer(() => mesh.stop(keep.isOn))
+  cleanup.defer(() => mesh.stop(keepServices.isOn))
+
   const names = startMachineNames({ interfaceName: config.interfaceName, log: report.log })
-  opened.defer(() => names.stop(keep.isOn))
+  cleanup.defer(() => names.stop(keepServices.isOn))
+
   const sharedAddress = startSharedAddress({
     stateDirectory: config.stateDirectory,
     bundledTools: join(config.k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s, 'data/current/bin'),
-    expected: base.cluster.address ?? null,
+    expected: context.cluster.address ?? null,
     log: report.log,
-    onFacts: (facts) => core.report({ kind: 'address', facts }),
+    onFacts: (observed) => core.report({ kind: 'address', facts: observed }),
   })
-  opened.defer(() => sharedAddress.stop(keep.isOn))
-  const observed = watchObservedAddress(mesh, config.meshPort, core.report)
-  opened.defer(observed.stop)
-  network.onOpen(async (joined) => {
-    await mesh.join(joined, observed.natOf)
-    await observed.join(joined)
+  cleanup.defer(() => sharedAddress.stop(keepServices.isOn))
+
+  const observedAddress = watchObservedAddress(mesh, config.meshPort, core.report)
+  cleanup.defer(observedAddress.stop)
+
+  network.onOpen(async (openedNetwork) => {
+    await mesh.join(openedNetwork, observedAddress.natOf)
+    await observedAddress.join(openedNetwork)
   })
-  base.problems.push(names.problems)
-  return { mesh, names, sharedAddress, observed }
+
+  context.problems.push(names.problems)
+  return { mesh, names, sharedAddress, observed: observedAddress }
 }
 
 export interface FileParts {
@@ -107,27 +113,29 @@ export interface FileParts {
   readonly manifests: ManifestReconciler
 }
 
-export async function startFileParts(base: DaemonContext): Promise<FileParts> {
-  const { config, report, core, network, opened } = base
+export async function startFileParts(context: DaemonContext): Promise<FileParts> {
+  const { config, report, core, network, opened: cleanup } = context
   const content = await startContent({
     ...report,
     directory: join(config.stateDirectory, 'content'),
     bytesPerSecond: config.contentRate,
     origin: originOptionsOf(config),
   })
-  opened.defer(() => content.stop())
-  network.onOpen((joined) => {
-    const { members, isMember, mayHaveManifests } = core.driver
-    return content.join({ ...joined, members, isMember, mayHaveManifests })
+  cleanup.defer(() => content.stop())
+  network.onOpen((openedNetwork) => {
+    const { members: members, isMember, mayHaveManifests } = core.driver
+    return content.join({ ...openedNetwork, members: members, isMember, mayHaveManifests })
   })
+
   const manifests = new ManifestReconciler({
     content,
     log: report.log,
-    expected: base.cluster.distribution,
+    expected: context.cluster.distribution,
     dataDirectory: config.k3s.dataDirectory,
   })
-  opened.defer(() => manifests.stop())
-  base.problems.push(() => manifests.problems())
+  cleanup.defer(() => manifests.stop())
+  context.problems.push(() => manifests.problems())
+
   // Add the locally configured manifests to the files that this machine serves, so that the servers can fetch them.
   for (const { name, text } of config.manifests) {
     await content.adoptText(name, text).catch((error: unknown) => {
@@ -137,17 +145,18 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
   return { content, manifests }
 }
 
-export function startDatastore(base: DaemonContext, { content }: FileParts): Distribution {
-  const { config, report, core, network, members, redactor } = base
-  const { kubernetes, ...places } = distributionPaths(config)
-  const elsewhere = new ServersElsewhere()
-  const cluster: ClusterCaller = { status: () => core.driver.status(), ask: askOnceStarted(members) }
+export function startDatastore(context: DaemonContext, { content }: FileParts): Distribution {
+  const { config, report, core, network, members: peerClient, redactor } = context
+  const { kubernetes, ...paths } = distributionPaths(config)
+  const remoteServers = new ServersElsewhere()
+  const cluster: ClusterCaller = { status: () => core.driver.status(), ask: askOnceStarted(peerClient) }
+
   const distribution = startDistribution({
     ...report,
-    ...places,
-    expected: base.cluster.distribution,
+    ...paths,
+    expected: context.cluster.distribution,
     etcd: config.etcd,
-    onBug: base.bugs.note,
+    onBug: context.bugs.note,
     kubernetes: {
       ...kubernetes,
       content,
@@ -157,71 +166,71 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
         show: (note) => core.report({ kind: 'serving.drain', note }),
       },
       clusterName: config.settings.network,
-      isStandIn: base.standIn !== null,
+      isStandIn: context.standIn !== null,
       ask: async (request, signal) =>
-        members.ask && askServers({ status: core.driver.status(), ask: members.ask }, request, signal),
+        peerClient.ask && askServers({ status: core.driver.status(), ask: peerClient.ask }, request, signal),
       outbound: originOptionsOf(config).env,
       releases: {
         source: config.origin.k3s.reveal(),
         origin: originOptionsOf(config),
         queryVersions: k3sVersionQuerier(cluster),
-        bundled: () => base.features.flatMap((each) => each.bundledK3s?.() ?? []),
+        bundled: () => context.features.flatMap((feature) => feature.bundledK3s?.() ?? []),
       },
-      memberAddresses: () => core.driver.advertisedAddresses(base.identity.id),
+      memberAddresses: () => core.driver.advertisedAddresses(context.identity.id),
       skewContext: () => core.driver.skewContext(),
-      isAway: () => network.now !== null && elsewhere.allServersRemote(network.now, core.driver.status()),
+      isAway: () => network.now !== null && remoteServers.allServersRemote(network.now, core.driver.status()),
       backUp: async (rollout) => {
-        for (const feature of base.features) await feature.beforeRollout?.(rollout)
+        for (const feature of context.features) await feature.beforeRollout?.(rollout)
       },
     },
-    onFacts: (facts) => {
+    onFacts: (observed) => {
       const noexec = () => noexecProblems({ ...config, cluster: core.settings() })
-      const problems = facts.problems.map((problem) => withNoexecCause(problem, noexec))
-      core.report({ kind: 'distribution', facts: redactor.facts({ ...facts, problems }) })
+      const problems = observed.problems.map((problem) => withNoexecCause(problem, noexec))
+      core.report({ kind: 'distribution', facts: redactor.facts({ ...observed, problems }) })
     },
   })
-  base.opened.defer(() => distribution.stop(base.keep.isOn))
+  context.opened.defer(() => distribution.stop(context.keep.isOn))
   return distribution
 }
 
 /** Returns accessors for the local Kubernetes control plane. They work only once muster's state machine has started. */
 export const controlPlaneOf = ({ core }: DaemonContext, distribution: Distribution): LocalControlPlane => ({
   distribution: () => {
-    const known = core.planned()
-    return known && { kind: known.settings.distribution, index: known.index }
+    const planned = core.planned()
+    return planned && { kind: planned.settings.distribution, index: planned.index }
   },
   status: () => core.driver.status(),
   kubeconfig: () => distribution.kubeconfig('mesh'),
 })
 
-export function startFailoverPart(base: DaemonContext, distribution: Distribution): Failover {
+export function startFailoverPart(context: DaemonContext, distribution: Distribution): Failover {
   const failover = startFailover({
-    ...controlPlaneOf(base, distribution),
-    replicatedVolumes: replicatedVolumesOf(base.features),
-    log: base.report.log,
+    ...controlPlaneOf(context, distribution),
+    replicatedVolumes: replicatedVolumesOf(context.features),
+    log: context.report.log,
   })
-  base.opened.defer(failover.stop)
-  base.problems.push(failover.problems)
+  context.opened.defer(failover.stop)
+  context.problems.push(failover.problems)
   return failover
 }
 
 export const notesOf = ({ socketPath }: DaemonContext['config']): string =>
   socketPath.replace(/\.sock$/, '.notes')
 
-export function startServingPart(base: DaemonContext, distribution: Distribution): Serving {
-  const { config, core, members, redactor } = base
+export function startServingPart(context: DaemonContext, distribution: Distribution): Serving {
+  const { config, core, members: peerClient, redactor } = context
   const serving = startServing({
-    ...controlPlaneOf(base, distribution),
+    ...controlPlaneOf(context, distribution),
     stateDirectory: config.stateDirectory,
     dataDirectory: config.k3s.dataDirectory,
     settings: () => core.settings(),
-    ask: askOnceStarted(members),
+    ask: askOnceStarted(peerClient),
     uncordon: () => distribution.drainer.uncordon(),
     withoutSecrets: (text) => redactor.text(text),
     report: core.report,
-    log: base.report.log,
+    log: context.report.log,
   })
-  base.opened.defer(serving.stop)
+  context.opened.defer(serving.stop)
   return serving
 }
 
@@ -243,11 +252,11 @@ export function startSystemParts(
     durable,
     damaged,
     redactor,
-    opened,
+    opened: cleanup,
     problems,
     features,
     identity,
-    members,
+    members: peerClient,
   }: DaemonContext,
   { content }: FileParts,
   distribution: Distribution,
@@ -264,10 +273,11 @@ export function startSystemParts(
     },
     uncordon: () => distribution.drainer.uncordon(),
   }
+
   const { env } = originOptionsOf(config)
   // Users' commands get no proxy from /etc/environment, which would divert their requests to local services.
-  const inherited = outboundVariables(process.env)
-  const notes = notesOf(config)
+  const inheritedEnv = outboundVariables(process.env)
+  const notesPath = notesOf(config)
   const slots = startOsUpdater({
     directory: join(config.stateDirectory, 'os'),
     carried: {
@@ -290,56 +300,68 @@ export function startSystemParts(
     root: '/',
     env,
     os: config.os,
-    notes,
+    notes: notesPath,
     drainer,
     content,
     peers: imagePeers(
       { plan: () => core.driver.plan(), status: () => core.driver.status() },
-      askOnceStarted(members),
+      askOnceStarted(peerClient),
       content,
     ),
     bundled: async (name) =>
-      (await Promise.all(features.map((each) => each.bundledSystem?.(name)))).find(Boolean) ?? null,
+      (await Promise.all(features.map((feature) => feature.bundledSystem?.(name)))).find(Boolean) ?? null,
     isBroken: serving.wasBroken,
     isNew: durable === null && damaged === null,
     level: () => levelOf(core.driver.status().cluster),
     log: report.log,
-    onFacts: (facts) => core.report({ kind: 'os', facts: facts && redactor.osFacts(facts) }),
+    onFacts: (observed) => core.report({ kind: 'os', facts: observed && redactor.osFacts(observed) }),
   })
-  opened.defer(async () => (await slots).stop())
+  cleanup.defer(async () => (await slots).stop())
+
   const rebooters = watchRebooters({
-    shell: systemShell({ env: process.env, notes }),
+    shell: systemShell({ env: process.env, notes: notesPath }),
     isAllowed: config.os.onlyMusterReboots,
     log: report.log,
   })
-  opened.defer(() => rebooters.stop())
+  cleanup.defer(() => rebooters.stop())
   problems.push(rebooters.problems)
+
   const commandWatch = startGuardedCommandWatch({
     onOver: (process, code) => core.report({ kind: 'errand.over', process, code }),
   })
-  opened.defer(() => commandWatch.stop())
+  cleanup.defer(() => commandWatch.stop())
+
   const guardedCommandDrain = startGuardedCommandDrain({
     mark: join(config.stateDirectory, 'errand.emptied'),
     drainer,
     heldLock: () => {
-      const { act, self } = core.driver.status()
-      return act?.kind === 'run' && act.node === self.name ? act.attempt : null
+      const { act: lock, self } = core.driver.status()
+      return lock?.kind === 'run' && lock.node === self.name ? lock.attempt : null
     },
   })
-  opened.defer(guardedCommandDrain.stop)
-  const guardedCommandOrders = startGuardedCommandRunner({
+  cleanup.defer(guardedCommandDrain.stop)
+
+  const guardedCommandRunner = startGuardedCommandRunner({
     directory: guardedCommandDirectory(config.stateDirectory),
-    env: { ...inherited, PATH: process.env.PATH },
+    env: { ...inheritedEnv, PATH: process.env.PATH },
     takesSignedOnly: config.os.keys.length > 0,
-    begin: (errand) => core.driver.beginGuardedCommand(errand),
-    onVerdict: (attempt, fault) => core.report({ kind: 'errand.verdict', attempt, fault }),
+    begin: (guardedCommand) => core.driver.beginGuardedCommand(guardedCommand),
+    onVerdict: (lockId, error) => core.report({ kind: 'errand.verdict', attempt: lockId, fault: error }),
     withoutSecrets: (text) => redactor.text(text),
     drain: guardedCommandDrain.drain,
     beforeReboot,
-    watchHealth: () => startHealthChecks({ ...config.os.health, env: inherited }),
+    watchHealth: () => startHealthChecks({ ...config.os.health, env: inheritedEnv }),
   })
-  opened.defer(() => guardedCommandOrders.stop())
-  return { serving, slots, rebooters, commandWatch, guardedCommandDrain, guardedCommandOrders }
+  cleanup.defer(() => guardedCommandRunner.stop())
+
+  return {
+    serving,
+    slots,
+    rebooters,
+    commandWatch,
+    guardedCommandDrain,
+    guardedCommandOrders: guardedCommandRunner,
+  }
 }
 
 export interface Parts extends MeshParts, FileParts, SystemParts {
@@ -348,20 +370,24 @@ export interface Parts extends MeshParts, FileParts, SystemParts {
 }
 
 /** Starts the built-in controllers that need the core state machine to be running. */
-export function startControllers(base: DaemonContext, { distribution, rebooters, names }: Parts): void {
-  const { config, core, opened, log } = base
-  const own = controlPlaneOf(base, distribution)
-  rebooters.join(own)
+export function startControllers(context: DaemonContext, { distribution, rebooters, names }: Parts): void {
+  const { config, core, opened: cleanup, log } = context
+  const controlPlane = controlPlaneOf(context, distribution)
+  rebooters.join(controlPlane)
+
   // Start the controller that publishes machine names in CoreDNS even if that feature is disabled (`config.names`),
   // because the controller must then remove the DNS entries that it published earlier.
-  opened.defer(startPodNames({ ...own, isOn: config.names, names: names.current, log: log.write }).stop)
-  const forgetting = shortenConntrackTimeout(
+  cleanup.defer(
+    startPodNames({ ...controlPlane, isOn: config.names, names: names.current, log: log.write }).stop,
+  )
+
+  const conntrackTuner = shortenConntrackTimeout(
     () => distribution.facts().running && (core.planned()?.settings.failoverAfterMs ?? 0) > 0,
   )
-  opened.defer(() => forgetting.stop())
+  cleanup.defer(() => conntrackTuner.stop())
 }
 
 const askOnceStarted =
-  (members: DaemonContext['members']): AskPeer =>
+  (peerClient: DaemonContext['members']): AskPeer =>
   (...call) =>
-    members.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting'))
+    peerClient.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting'))

@@ -49,7 +49,7 @@ import { replicatedVolumesOf } from './feature.ts'
 import type { Parts } from './parts.ts'
 import { controlPlaneOf } from './parts.ts'
 
-export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
+export function startPeerCalls(context: DaemonContext, parts: Parts): Peers {
   const { driver, content, distribution } = parts
 
   const isServerInPlan = (id: NodeId): boolean => {
@@ -57,23 +57,25 @@ export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
     return plan !== null && isServer(plan, id)
   }
 
-  const failedImages = trackFailedImages(base.config.stateDirectory, driver, (error) =>
-    base.log.write('warn', 'os.failure-not-remembered', { message: stackOf(error) }),
+  const failedImages = trackFailedImages(context.config.stateDirectory, driver, (error) =>
+    context.log.write('warn', 'os.failure-not-remembered', { message: stackOf(error) }),
   )
-  base.opened.defer(failedImages.stop)
-  const departure = new OwnDrain({
-    self: base.identity.id,
+  context.opened.defer(failedImages.stop)
+
+  const selfDrain = new OwnDrain({
+    self: context.identity.id,
     driver,
     drainer: distribution.drainer,
-    drainTimeoutMs: base.config.os.drainTimeoutMs,
-    mark: join(base.config.stateDirectory, 'departure.drained'),
+    drainTimeoutMs: context.config.os.drainTimeoutMs,
+    mark: join(context.config.stateDirectory, 'departure.drained'),
     kubernetes: () => distribution.facts(),
-    log: base.report.log,
+    log: context.report.log,
   })
-  base.opened.defer(() => departure.stop())
-  const own = [
-    departure.peerCall,
-    ...diagnosticCalls(base, parts),
+  context.opened.defer(() => selfDrain.stop())
+
+  const builtinHandlers = [
+    selfDrain.peerCall,
+    ...createDiagnosticHandlers(context, parts),
     ...parts.serving.peerCalls,
     // Tells a peer which k3s or k0s binary it can download from this machine.
     handleCall(PROGRAM_CALL, async (request) => [(await distribution.offerProgram(request)) ?? []].flat()),
@@ -87,17 +89,18 @@ export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
     handleCall(FAILED_IMAGES_CALL, failedImages.known),
     handleCall(CONVERSIONS_CALL, async () => (await parts.slots).conversions()),
   ]
+
   const peers = startPeers({
-    self: base.identity.id,
+    self: context.identity.id,
     nodes: () => driver.status().nodes,
     isMember: driver.isMember,
     isServer: isServerInPlan,
-    handlers: () => [...own, ...base.features.flatMap(({ peerCalls = [] }) => peerCalls)],
-    log: base.log.write,
+    handlers: () => [...builtinHandlers, ...context.features.flatMap(({ peerCalls = [] }) => peerCalls)],
+    log: context.log.write,
   })
-  base.opened.defer(peers.stop)
-  base.members.ask = peers.ask
-  base.network.onOpen(peers.join)
+  context.opened.defer(peers.stop)
+  context.members.ask = peers.ask
+  context.network.onOpen(peers.join)
   return peers
 }
 
@@ -109,62 +112,73 @@ export const knownSecrets = async ({
 }: DaemonContext): Promise<string[]> => [
   ...ownSecrets(identity, token.all(), config),
   ...passwordsInFiles(config),
-  ...features.flatMap((each) => each.secrets?.() ?? []).flatMap(encodingsOfText),
+  ...features.flatMap((feature) => feature.secrets?.() ?? []).flatMap(encodingsOfText),
   ...(await secretsIn(secretPathsOf(config))),
 ]
 
 /** Returns the peer RPC handlers for logs, health and support archives. Secrets are removed from the responses. */
-function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Parts): PeerCallHandler[] {
-  const { config, core, features } = base
-  const secrets = (): Promise<string[]> => knownSecrets(base)
+function createDiagnosticHandlers(
+  context: DaemonContext,
+  { driver, distribution, mesh }: Parts,
+): PeerCallHandler[] {
+  const { config, core, features } = context
+  const secrets = (): Promise<string[]> => knownSecrets(context)
   const journal = startJournal({
-    log: base.log,
+    log: context.log,
     unit: ownSystemdUnit(process.env),
     program: () => core.planned() && programLogOf(core.settings().distribution, config),
     secrets,
   })
-  base.opened.defer(() => journal.stop())
+  context.opened.defer(() => journal.stop())
+
   const health = localHealth({
-    ...controlPlaneOf(base, distribution),
+    ...controlPlaneOf(context, distribution),
     directory: config.stateDirectory,
     imageDirectory() {
       const kind = core.settings().distribution
       if (!isKubernetes(kind)) return null
       return join(config.k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind], IMAGE_FOLDER[kind])
     },
-    newestBackup: () => features.flatMap((each) => each.newestBackup?.() ?? [])[0] ?? null,
-    volumeAges: async () => (await Promise.all(features.map((each) => each.volumeAges?.() ?? []))).flat(),
+    newestBackup: () => features.flatMap((feature) => feature.newestBackup?.() ?? [])[0] ?? null,
+    volumeAges: async () =>
+      (await Promise.all(features.map((feature) => feature.volumeAges?.() ?? []))).flat(),
     replicatedVolumes: replicatedVolumesOf(features),
     settings: () => core.planned()?.settings.k3s ?? null,
   })
+
   /** The last brief and full answers. Redacting an answer reads every credential file of k3s or k0s. */
-  const answers = new Map<boolean, Record<'apps' | 'redacted', readonly AppHealth[]>>()
+  const appsCache = new Map<boolean, Record<'apps' | 'redacted', readonly AppHealth[]>>()
 
   const redactedApps = async (isBrief: boolean): Promise<readonly AppHealth[]> => {
     const apps = await health.apps(isBrief)
-    const last = answers.get(isBrief)
-    if (last !== undefined && isDeepStrictEqual(last.apps, apps)) return last.redacted
+    const cached = appsCache.get(isBrief)
+    if (cached !== undefined && isDeepStrictEqual(cached.apps, apps)) return cached.redacted
+
     const redacted = new Redactor(await secrets()).redactAll(apps)
-    answers.set(isBrief, { apps, redacted })
+    appsCache.set(isBrief, { apps, redacted })
     return redacted
   }
 
-  const checks = async (): Promise<CheckResult[]> => {
+  const runSupportChecks = async (): Promise<CheckResult[]> => {
     const { cluster } = config.settings
-    const names = CHECKS_WHILE_RUNNING.map((name) =>
+    const pendingChecks = CHECKS_WHILE_RUNNING.map((name) =>
       reportCheck(name, { ...config, cluster, mayServe: true }),
     )
-    return [...(await Promise.all(names)), ...(await checkEnvironment({ cluster, peers: [] }))]
+    return [...(await Promise.all(pendingChecks)), ...(await checkEnvironment({ cluster, peers: [] }))]
   }
 
   return [
     handleCall(LOGS_CALL, (query, signal) => journal.read(query, signal)),
     handleCall(HEALTH_CALL, async () => {
       const { problems } = driver.status()
-      const own = problems.filter(isOfMachine).slice(0, MACHINE_PROBLEMS_MAX)
-      const atRisk = problems.filter(({ code }) => DATA_AT_RISK.test(code))
+      const machineProblems = problems.filter(isOfMachine).slice(0, MACHINE_PROBLEMS_MAX)
+      const backupProblems = problems.filter(({ code }) => DATA_AT_RISK.test(code))
       return [
-        { ...(await health.machine()), problems: own, backupProblems: atRisk.slice(0, BACKUP_PROBLEMS_MAX) },
+        {
+          ...(await health.machine()),
+          problems: machineProblems,
+          backupProblems: backupProblems.slice(0, BACKUP_PROBLEMS_MAX),
+        },
       ]
     }),
     handleCall(APPS_CALL, ({ brief }) => redactedApps(brief)),
@@ -178,15 +192,15 @@ function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Pa
     }),
     handleCall(SUPPORT_CALL, async function* (_, signal) {
       const sources = {
-        version: base.version,
+        version: context.version,
         censor: new Redactor(await secrets()),
         status: driver.status(),
         history: driver.history(),
-        events: features.flatMap((each) => each.recentEvents?.() ?? []),
+        events: features.flatMap((feature) => feature.recentEvents?.() ?? []),
         paths: () => Object.fromEntries(mesh.routes()),
         settings: () => settingsAsFiles(config, core.planned()?.settings ?? null),
       }
-      yield* supportFiles({ ...sources, checks, journal }, signal)
+      yield* supportFiles({ ...sources, checks: runSupportChecks, journal }, signal)
     }),
   ]
 }

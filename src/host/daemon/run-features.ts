@@ -11,36 +11,37 @@ import type { Feature, FeatureContext } from './feature.ts'
 import { controlPlaneOf, type Parts } from './parts.ts'
 
 export function runFeatures(
-  base: DaemonContext,
+  daemon: DaemonContext,
   parts: Parts,
   view: DaemonView,
   { ask, send }: PeerClient,
-  start: (context: FeatureContext) => readonly Feature[],
+  startFeatures: (context: FeatureContext) => readonly Feature[],
 ): void {
-  const { config } = base
-  const features = start({
-    ...base,
-    ...base.report,
+  const { config } = daemon
+  const features = startFeatures({
+    ...daemon,
+    ...daemon.report,
     ...parts,
-    ...controlPlaneOf(base, parts.distribution),
-    self: base.identity.id,
-    isNew: base.damaged === null && (base.durable?.genesis ?? null) === null,
+    ...controlPlaneOf(daemon, parts.distribution),
+    self: daemon.identity.id,
+    isNew: daemon.damaged === null && (daemon.durable?.genesis ?? null) === null,
     datastore: parts.distribution,
     view,
     clock: SYSTEM_CLOCK,
     members: parts.driver.clusterMembers,
     ask,
     send,
-    onBug: base.bugs.note,
+    onBug: daemon.bugs.note,
     origin: originOptionsOf(config),
-    settings: () => base.core.settings(),
-    credentials: () => credentialsOf(signingKeyOf(base.identity)),
-    withoutSecrets: (text) => base.redactor.text(text),
+    settings: () => daemon.core.settings(),
+    credentials: () => credentialsOf(signingKeyOf(daemon.identity)),
+    withoutSecrets: (text) => daemon.redactor.text(text),
   })
+
   for (const feature of features) {
-    base.features.push(feature)
-    base.opened.defer(async () => void (await feature.stop?.()))
-    base.problems.push(() => feature.problems?.() ?? [])
-    base.network.onOpen(async (network) => await feature.join?.(network))
+    daemon.features.push(feature)
+    daemon.opened.defer(async () => void (await feature.stop?.()))
+    daemon.problems.push(() => feature.problems?.() ?? [])
+    daemon.network.onOpen(async (network) => await feature.join?.(network))
   }
 }

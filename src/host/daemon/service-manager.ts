@@ -19,6 +19,7 @@ export function nameProcess(): void {
 export function takeNotifySocket(environment: NodeJS.ProcessEnv, log: Log): () => Promise<void> {
   const { NOTIFY_SOCKET: socket, PATH } = environment
   delete environment.NOTIFY_SOCKET
+
   return async () => {
     if (socket === undefined) return
     // Use systemd-notify, because Node does not support Unix datagram sockets.

@@ -12,7 +12,7 @@ import type { CoreDriver } from '../state/core-driver.ts'
 import type { Feature } from './feature.ts'
 
 /** The timeout for checking whether a machine may leave the cluster. It is half of the API client's command timeout. */
-const DEPARTURE_CHECK_MS = 60_000
+const DEPARTURE_CHECK_TIMEOUT_MS = 60_000
 
 /**
  * Asks each feature whether it vetoes a machine's removal or reboot. If a feature's check throws or times out, the
@@ -24,10 +24,10 @@ async function collectVetoes(
   signal: AbortSignal,
 ): Promise<Veto[]> {
   // `aborted` resolves to the abort event, which must not be mistaken for a veto.
-  const ended = aborted(signal, signal).then(() => null)
+  const whenAborted = aborted(signal, signal).then(() => null)
   const vetoes = features.map(async (feature): Promise<Veto | []> => {
     try {
-      const veto = await Promise.race([feature.veto?.(disruption, signal), ended])
+      const veto = await Promise.race([feature.veto?.(disruption, signal), whenAborted])
       if (!veto) signal.throwIfAborted()
       return veto || []
     } catch (error) {
@@ -48,7 +48,7 @@ export const refusalToLeave = async (
   allowUnchecked = false,
 ): Promise<CommandAnswer | null> =>
   departureRefusal(
-    await collectVetoes(features, departure, AbortSignal.timeout(DEPARTURE_CHECK_MS)),
+    await collectVetoes(features, departure, AbortSignal.timeout(DEPARTURE_CHECK_TIMEOUT_MS)),
     allowUnchecked,
   )
 
@@ -71,15 +71,16 @@ export async function sendThroughFeatures(
   features: readonly Feature[],
   driver: Pick<CoreDriver, 'targetsOf' | 'command'>,
   command: Command,
-  { allowUnchecked, ...by }: ApiIssuer,
+  { allowUnchecked, ...issuer }: ApiIssuer,
 ): Promise<CommandAnswer> {
-  const kind = departureKindOf(command, by.why)
+  const kind = departureKindOf(command, issuer.why)
   const [node] = driver.targetsOf(command)
   const refusal = kind && node && (await refusalToLeave(features, { kind, node }, allowUnchecked))
+
   const send = features.reduceRight(
-    (next, feature) => (given: Command) =>
-      feature.aroundCommand?.(given, { ...by, allowUnchecked }, next) ?? next(given),
-    (given: Command) => driver.command(given, by),
+    (next, feature) => (nextCommand: Command) =>
+      feature.aroundCommand?.(nextCommand, { ...issuer, allowUnchecked }, next) ?? next(nextCommand),
+    (nextCommand: Command) => driver.command(nextCommand, issuer),
   )
   return refusal || (await send(command))
 }

@@ -10,19 +10,19 @@ import { noexecProblems, usedDisks } from '../observe/preflight/storage.ts'
 import { stoppedDaemonProblems } from '../observe/stopped-daemons.ts'
 import type { DaemonContext } from './context.ts'
 
-const POLL_MS = 10_000
-const SLOW_POLL_MS = 30_000
-const REST_MAX_MS = 5 * 60_000
+const POLL_INTERVAL_MS = 10_000
+const SLOW_POLL_INTERVAL_MS = 30_000
+const CHECK_INTERVAL_MAX_MS = 5 * 60_000
 
 type Problems = readonly HostProblem[]
-type Check = (before: Problems) => Promise<Problems>
+type Check = (previous: Problems) => Promise<Problems>
 
-export function startWatches(base: DaemonContext): void {
-  const { config, core, redactor, identity, token } = base
+export function startWatches(context: DaemonContext): void {
+  const { config, core, redactor, identity, token } = context
   const { optionalFiles, listen } = config
-  const machine = () => ({ ...config, cluster: core.settings() })
+  const machineConfig = () => ({ ...config, cluster: core.settings() })
 
-  const symptoms = (): string =>
+  const readSymptoms = (): string =>
     core.driver
       .status()
       .problems.filter(isNetworkSymptom)
@@ -30,39 +30,51 @@ export function startWatches(base: DaemonContext): void {
       .join()
 
   if (!optionalFiles.isEmpty) {
-    base.problems.push(() => optionalFiles.problems())
-    base.opened.defer(
-      pollEvery(POLL_MS, () => {
+    context.problems.push(() => optionalFiles.problems())
+    context.opened.defer(
+      pollEvery(POLL_INTERVAL_MS, () => {
         optionalFiles.reread()
         redactor.setSecrets(ownSecrets(identity, token.all(), config))
       }),
     )
   }
 
-  const disks: Check = async (before) =>
-    fillingDiskProblems(await usedDisks(machine()), core.settings().distribution, before)
+  const checkDisks: Check = async (previous) =>
+    fillingDiskProblems(await usedDisks(machineConfig()), core.settings().distribution, previous)
 
-  const addresses: Check = async () => firstProblem(await checkOwnAddresses(listen))
+  const checkAddresses: Check = async () => firstProblem(await checkOwnAddresses(listen))
 
-  const firewalls: Check = async () => {
+  const checkFirewallRules: Check = async () => {
     const { cluster, nodes, self } = core.driver.status()
     if (cluster.id !== null && nodes.length === 1) return []
-    const checks = await checkFirewalls({ ...machine(), ...(cluster.id !== null && { nodeName: self.name }) })
+
+    const checks = await checkFirewalls({
+      ...machineConfig(),
+      ...(cluster.id !== null && { nodeName: self.name }),
+    })
     const problems = checks.flatMap((check) => check.problems)
     // A machine that only opens connections itself can partly work, so the cluster is not marked as degraded.
-    const certain = problems.find(({ severity }) => severity === 'error')
-    return certain === undefined ? [] : [{ ...certain, severity: 'warning' }]
+    const certainBlockage = problems.find(({ severity }) => severity === 'error')
+    return certainBlockage === undefined ? [] : [{ ...certainBlockage, severity: 'warning' }]
   }
 
-  base.problems.push(
-    watch(base, POLL_MS, disks),
-    watch(base, SLOW_POLL_MS, async () => noexecProblems(machine())),
-    watch(base, SLOW_POLL_MS, async () => firstProblem(await checkRoutes(listen))),
+  context.problems.push(
+    repeatCheck(context, POLL_INTERVAL_MS, checkDisks),
+    repeatCheck(context, SLOW_POLL_INTERVAL_MS, async () => noexecProblems(machineConfig())),
+    repeatCheck(context, SLOW_POLL_INTERVAL_MS, async () => firstProblem(await checkRoutes(listen))),
     // RFC 5227 forbids routine ARP probes.
-    watch(base, SLOW_POLL_MS, onSymptoms(symptoms, addresses, Number.POSITIVE_INFINITY)),
+    repeatCheck(
+      context,
+      SLOW_POLL_INTERVAL_MS,
+      checkOnSymptoms(readSymptoms, checkAddresses, Number.POSITIVE_INFINITY),
+    ),
     // Reading a firewall can take seconds, but an agent that cannot forward has no symptom.
-    watch(base, SLOW_POLL_MS, onSymptoms(symptoms, firewalls, REST_MAX_MS)),
-    watchStoppedDaemons(base),
+    repeatCheck(
+      context,
+      SLOW_POLL_INTERVAL_MS,
+      checkOnSymptoms(readSymptoms, checkFirewallRules, CHECK_INTERVAL_MAX_MS),
+    ),
+    watchStoppedDaemons(context),
   )
 }
 
@@ -70,7 +82,11 @@ const firstProblem = (checks: readonly { readonly problems: Problems }[]): Probl
   checks.flatMap(({ problems }) => problems).slice(0, 1)
 
 /** Repeats a check, and returns a function that gives its last result. A hanging check delays nothing else. */
-function watch({ opened, bugs }: DaemonContext, everyMs: number, check: Check): () => Problems {
+function repeatCheck(
+  { opened: cleanup, bugs }: DaemonContext,
+  intervalMs: number,
+  check: Check,
+): () => Problems {
   let problems: Problems = []
   let isRunning = false
 
@@ -85,7 +101,7 @@ function watch({ opened, bugs }: DaemonContext, everyMs: number, check: Check): 
     isRunning = false
   }
 
-  opened.defer(pollEvery(everyMs, () => void run()))
+  cleanup.defer(pollEvery(intervalMs, () => void run()))
   return () => problems
 }
 
@@ -93,36 +109,39 @@ function watch({ opened, bugs }: DaemonContext, everyMs: number, check: Check): 
  * Runs a check once, and again when the symptoms change. While symptoms or findings last, it repeats ever more rarely.
  * @param routineIntervalMs how often the check runs without symptoms and findings
  */
-function onSymptoms(symptoms: () => string, check: Check, routineIntervalMs: number): Check {
-  let known: string | null = null
+function checkOnSymptoms(readSymptoms: () => string, check: Check, routineIntervalMs: number): Check {
+  let lastSymptoms: string | null = null
   let changedAt = 0
   let checkedAt = 0
-  return async (before) => {
-    const current = symptoms()
+  return async (previous) => {
+    const currentSymptoms = readSymptoms()
     const now = performance.now()
-    const isQuiet = current === '' && before.length === 0
-    const intervalMs = isQuiet ? routineIntervalMs : Math.min(REST_MAX_MS, (checkedAt - changedAt) / 10)
-    if (current === known && now < checkedAt + intervalMs) return before
+    const isQuiet = currentSymptoms === '' && previous.length === 0
+    const intervalMs = isQuiet
+      ? routineIntervalMs
+      : Math.min(CHECK_INTERVAL_MAX_MS, (checkedAt - changedAt) / 10)
+    if (currentSymptoms === lastSymptoms && now < checkedAt + intervalMs) return previous
 
-    if (current !== known || isQuiet) changedAt = now
-    known = current
+    if (currentSymptoms !== lastSymptoms || isQuiet) changedAt = now
+    lastSymptoms = currentSymptoms
     checkedAt = now
-    return await check(before)
+    return await check(previous)
   }
 }
 
 /** Reports a stopped daemon from the second probe on, which ignores a restart, and only until the daemon is back. */
-function watchStoppedDaemons(base: DaemonContext): () => Problems {
-  const { driver } = base.core
+function watchStoppedDaemons(context: DaemonContext): () => Problems {
+  const { driver } = context.core
   let suspected: Problems = []
-  const confirmed = watch(base, POLL_MS, async () => {
-    const before = suspected.map(({ code }) => code)
+  const confirmedProblems = repeatCheck(context, POLL_INTERVAL_MS, async () => {
+    const previousCodes = suspected.map(({ code }) => code)
     const isAnyUnreachable = driver.clusterMembers().some(({ alive }) => !alive)
     suspected = isAnyUnreachable ? await stoppedDaemonProblems(driver.status()) : []
-    return suspected.filter(({ code }) => before.includes(code))
+    return suspected.filter(({ code }) => previousCodes.includes(code))
   })
+
   return () =>
-    confirmed().filter(({ code }) =>
+    confirmedProblems().filter(({ code }) =>
       driver.clusterMembers().some(({ name, alive }) => !alive && code === `node.no-daemon.${name}`),
     )
 }

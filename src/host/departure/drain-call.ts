@@ -19,13 +19,13 @@ const requestSchema = z.object({
 export type DrainRequest = z.infer<typeof requestSchema>
 
 export const REPORT_TEXT_MAX = 1_024
-const text = z.string().max(REPORT_TEXT_MAX)
+const reportTextSchema = z.string().max(REPORT_TEXT_MAX)
 
 const reportSchema = z.discriminatedUnion('state', [
   z.object({ state: z.literal('idle') }),
-  z.object({ state: z.literal('running'), waiting: text }),
+  z.object({ state: z.literal('running'), waiting: reportTextSchema }),
   /** Each warning completes a sentence that starts with the machine's name. */
-  z.object({ state: z.literal('ended'), warnings: z.array(text).max(4) }),
+  z.object({ state: z.literal('ended'), warnings: z.array(reportTextSchema).max(4) }),
 ])
 export type DrainReport = z.infer<typeof reportSchema>
 

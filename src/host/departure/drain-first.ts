@@ -30,93 +30,95 @@ export interface DrainCaller extends ClusterCaller {
 }
 
 /** How long a request waits for the drain. Clients that do not poll give up after two minutes. */
-const WAIT_MS: Readonly<Record<DrainMode, number>> = { poll: 4_000, wait: 60_000, skip: 60_000 }
+const DRAIN_WAIT_TIMEOUT_MS: Readonly<Record<DrainMode, number>> = { poll: 4_000, wait: 60_000, skip: 60_000 }
 /** How long to keep asking a machine that the cluster considers reachable, but that does not answer. */
-const SILENCE_MS = 15_000
-const CALL_MS = 8_000
-const RETRY_MS = 1_000
-const KEEP_MS = 4_000
+const NO_ANSWER_TIMEOUT_MS = 15_000
+const CALL_TIMEOUT_MS = 8_000
+const RETRY_DELAY_MS = 1_000
+const LEASE_RENEWAL_INTERVAL_MS = 4_000
 
 export const signedRequest = (command: Command, operator: SignedCommand | null): DrainRequest['signed'] =>
   operator && { ...operator, command, signature: Buffer.from(operator.signature).toString('base64') }
 
 export async function drainFirst(cluster: DrainCaller, departure: PlannedDeparture): Promise<CommandAnswer> {
-  const { machines, busy, mode, signed } = departure
+  const { machines, busy: busyAnswer, mode, signed } = departure
   if (machines.length === 0) return await departure.execute()
 
-  const until = performance.now() + WAIT_MS[mode]
+  const deadline = performance.now() + DRAIN_WAIT_TIMEOUT_MS[mode]
 
-  const keep = (): Promise<(DrainReport | null)[]> =>
+  const renewLeases = (): Promise<(DrainReport | null)[]> =>
     Promise.all(machines.map((machine) => keepDrained(cluster, machine, signed).catch(() => null)))
 
-  const earlier = await keep()
-  if (busy !== null) return busy
-  if (earlier.some((report) => report?.state !== 'running')) {
+  const earlierReports = await renewLeases()
+  if (busyAnswer !== null) return busyAnswer
+  if (earlierReports.some((report) => report?.state !== 'running')) {
     const veto = await departure.veto()
     if (veto !== null) return veto
   }
 
   // One machine must stay drained while another is still draining, and while the command is under way.
-  const keeping = setInterval(keep, KEEP_MS)
+  const renewalTimer = setInterval(renewLeases, LEASE_RENEWAL_INTERVAL_MS)
   try {
     const request = { action: mode === 'skip' ? 'hand-over' : 'drain', signed } as const
-    const reports = await Promise.all(machines.map((machine) => follow(cluster, machine, request, until)))
-    const running = reports.filter((report) => report.waiting !== null)
-    if (mode === 'poll' && running.length > 0) return progressOf(running)
+    const reports = await Promise.all(
+      machines.map((machine) => followDrain(cluster, machine, request, deadline)),
+    )
+    const unfinished = reports.filter((report) => report.waiting !== null)
+    if (mode === 'poll' && unfinished.length > 0) return progressAnswer(unfinished)
 
     const answer = await departure.execute()
-    const warnings = reports.flatMap(warningsOf)
+    const warnings = reports.flatMap(drainWarnings)
     return answer.ok ? { ...answer, message: [answer.message, ...warnings].join('; ') } : answer
   } finally {
-    clearInterval(keeping)
+    clearInterval(renewalTimer)
   }
 }
 
-interface Progress {
+interface DrainProgress {
   readonly name: string
   /** What the drain waits for, or null if it has ended. */
   readonly waiting: string | null
   readonly warnings: readonly string[]
 }
 
-function progressOf(running: readonly Progress[]): CommandAnswer {
-  const names = joinNames(running.map(({ name }) => name))
-  const reasons = running.map(({ waiting }) => waiting).join(', and ')
+function progressAnswer(unfinished: readonly DrainProgress[]): CommandAnswer {
+  const names = joinNames(unfinished.map(({ name }) => name))
+  const reasons = unfinished.map(({ waiting }) => waiting).join(', and ')
   return { ...no(`the drain of ${names} ${reasons}`, 'repeat the request', true), draining: true }
 }
 
-function warningsOf({ name, waiting, warnings }: Progress): string[] {
+function drainWarnings({ name, waiting, warnings }: DrainProgress): string[] {
   if (waiting !== null) {
     return [`${name} was not fully drained: the request’s time ran out, and the drain still ${waiting}`]
   }
   return warnings.map((warning) => `${name} ${warning}`)
 }
 
-/** Asks a machine until its drain has ended, or until it reports progress after the time `until`. */
-async function follow(
+/** Polls a machine until its drain has ended, or until it reports progress after the deadline. */
+async function followDrain(
   cluster: DrainCaller,
   machine: Member,
   request: DrainRequest,
-  until: number,
-): Promise<Progress> {
+  deadline: number,
+): Promise<DrainProgress> {
   const { id, name } = machine
   let answeredAt = performance.now()
   for (;;) {
     try {
-      const report = await ask(cluster, machine, request)
+      const report = await sendDrainRequest(cluster, machine, request)
       answeredAt = performance.now()
       if (report.state === 'ended') return { name, waiting: null, warnings: report.warnings }
-      if (report.state === 'running' && answeredAt >= until) {
+      if (report.state === 'running' && answeredAt >= deadline) {
         return { name, waiting: report.waiting, warnings: [] }
       }
     } catch (error) {
-      const isOlder = error instanceof PeerCallError && error.code === 'MUSTER_E_OLDER'
+      const isOlderRelease = error instanceof PeerCallError && error.code === 'MUSTER_E_OLDER'
       const isAlive = cluster.status().nodes.some((node) => node.id === id && node.alive)
-      if (isOlder || !isAlive || performance.now() - answeredAt >= SILENCE_MS) {
-        const why = isOlder ? 'its muster is too old for that' : errorText(error)
-        return { name, waiting: null, warnings: [`was not drained: ${why}`] }
+      if (isOlderRelease || !isAlive || performance.now() - answeredAt >= NO_ANSWER_TIMEOUT_MS) {
+        const reason = isOlderRelease ? 'its muster is too old for that' : errorText(error)
+        return { name, waiting: null, warnings: [`was not drained: ${reason}`] }
       }
-      await sleep(RETRY_MS)
+      await sleep(RETRY_DELAY_MS)
     }
   }
 }
@@ -127,19 +129,19 @@ function keepDrained(
   machine: Member,
   signed: DrainRequest['signed'],
 ): Promise<DrainReport> {
-  const last = cluster.lastRequests.get(machine.id)
-  const isRecent = last !== undefined && performance.now() - last.at < KEEP_MS
-  return isRecent ? last.report : ask(cluster, machine, { action: 'keep', signed })
+  const lastRequest = cluster.lastRequests.get(machine.id)
+  const isRecent = lastRequest !== undefined && performance.now() - lastRequest.at < LEASE_RENEWAL_INTERVAL_MS
+  return isRecent ? lastRequest.report : sendDrainRequest(cluster, machine, { action: 'keep', signed })
 }
 
-function ask(cluster: DrainCaller, { id }: Member, request: DrainRequest): Promise<DrainReport> {
+function sendDrainRequest(cluster: DrainCaller, { id }: Member, request: DrainRequest): Promise<DrainReport> {
   const report = readReport(cluster, id, request)
   cluster.lastRequests.set(id, { at: performance.now(), report })
   return report
 }
 
 async function readReport(cluster: ClusterCaller, id: NodeId, request: DrainRequest): Promise<DrainReport> {
-  for await (const item of await cluster.ask(id, DRAIN_CALL, request, AbortSignal.timeout(CALL_MS))) {
+  for await (const item of await cluster.ask(id, DRAIN_CALL, request, AbortSignal.timeout(CALL_TIMEOUT_MS))) {
     return DRAIN_CALL.item.parse(item)
   }
   throw new Error('it does not answer')

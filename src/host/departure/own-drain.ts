@@ -32,13 +32,13 @@ export interface OwnDrainOptions {
 }
 
 /** How long a request waits for the drain to end. This keeps the caller within the RPC rate limit. */
-const ANSWER_MS = 2_000
-const CHECK_MS = 1_000
+const ANSWER_TIMEOUT_MS = 2_000
+const CHECK_INTERVAL_MS = 1_000
 /** Voters grant no new lease for ADDRESS_PROMISE_MS after a restart or a change of the servers. */
-const HANDOVER_MS = 2 * ADDRESS_PROMISE_MS
-const HANDOVER_POLL_MS = 100
+const HANDOVER_TIMEOUT_MS = 2 * ADDRESS_PROMISE_MS
+const HANDOVER_POLL_INTERVAL_MS = 100
 /** How long a drain waits for a k3s or k0s that is not ready. Its kubelet could not stop the evicted pods. */
-const UNREADY_MS = 30_000
+const UNREADY_TIMEOUT_MS = 30_000
 
 interface Departure {
   readonly member: Member
@@ -63,16 +63,17 @@ export class OwnDrain {
 
   constructor(options: OwnDrainOptions) {
     this.#options = options
-    const { mark, drainer } = options
+    const { mark: markerPath, drainer } = options
     const heldLock = (): number | null => (this.#staysCordoned() ? 0 : null)
-    this.#drain = startGuardedCommandDrain({ mark, drainer, heldLock, pollMs: CHECK_MS })
+    this.#drain = startGuardedCommandDrain({ mark: markerPath, drainer, heldLock, pollMs: CHECK_INTERVAL_MS })
   }
 
   async answer({ action, signed }: DrainRequest, from: NodeId): Promise<DrainReport> {
-    this.#check()
+    this.#endIfExpired()
     if (action === 'keep' && this.#departure === null) return { state: 'idle' }
+
     const member = this.#authorise(from, signed, action)
-    const departure = this.#departure ?? this.#begin(member)
+    const departure = this.#departure ?? this.#beginDeparture(member)
     departure.requestedAt = performance.now()
     if (action === 'keep') return { state: 'running', waiting: departure.waiting }
 
@@ -81,7 +82,8 @@ export class OwnDrain {
       departure.eviction ??= departure.handover.then(() => this.#evict(departure))
       steps.push(departure.eviction)
     }
-    const results = await Promise.race([Promise.all(steps), sleep(ANSWER_MS, null, { ref: false })])
+
+    const results = await Promise.race([Promise.all(steps), sleep(ANSWER_TIMEOUT_MS, null, { ref: false })])
     if (results === null) return { state: 'running', waiting: departure.waiting.slice(0, REPORT_TEXT_MAX) }
     return { state: 'ended', warnings: results.flatMap((text) => text?.slice(0, REPORT_TEXT_MAX) ?? []) }
   }
@@ -103,8 +105,8 @@ export class OwnDrain {
     if (from === self || isServer(plan, from)) return member
 
     if (signed !== null) {
-      const { command, signature, ...rest } = signed
-      const operator = { ...rest, signature: new Uint8Array(Buffer.from(signature, 'base64')) }
+      const { command, signature, ...operatorFields } = signed
+      const operator = { ...operatorFields, signature: new Uint8Array(Buffer.from(signature, 'base64')) }
       const { machines, busy } = driver.previewDeparture({ command, origin: from, operator })
       if (machines.some(({ id }) => id === self) && (busy === null || action === 'keep')) return member
     }
@@ -115,17 +117,18 @@ export class OwnDrain {
     )
   }
 
-  #begin(member: Member): Departure {
+  #beginDeparture(member: Member): Departure {
     const { driver, log } = this.#options
     log('info', 'departure.begun', {})
     driver.handle({ kind: 'address.drain', isDraining: true })
-    const ending = new AbortController()
+
+    const abortController = new AbortController()
     const now = performance.now()
     this.#departure = {
       member,
-      ending,
-      timer: setInterval(() => this.#check(), CHECK_MS).unref(),
-      handover: this.#awaitHandover(member, ending.signal),
+      ending: abortController,
+      timer: setInterval(() => this.#endIfExpired(), CHECK_INTERVAL_MS).unref(),
+      handover: this.#awaitHandover(member, abortController.signal),
       eviction: null,
       waiting: 'waits for another server to take the shared address',
       begunAt: now,
@@ -135,9 +138,10 @@ export class OwnDrain {
     return this.#departure
   }
 
-  #check(): void {
+  #endIfExpired(): void {
     const departure = this.#departure
     if (departure === null) return
+
     const { driver, log } = this.#options
     const now = performance.now()
     this.#enforceLimits(departure, now)
@@ -153,14 +157,17 @@ export class OwnDrain {
 
   #enforceLimits(departure: Departure, now: number): void {
     const { drainTimeoutMs, kubernetes } = this.#options
-    const { ending, waiting, begunAt } = departure
+    const { ending: abortController, waiting, begunAt } = departure
     if (kubernetes().ready) departure.readyAt = now
-    if (now - departure.readyAt >= UNREADY_MS) ending.abort(new Error('Kubernetes is not ready on it'))
+    if (now - departure.readyAt >= UNREADY_TIMEOUT_MS)
+      abortController.abort(new Error('Kubernetes is not ready on it'))
 
     // The drain's own limits apply to each pod. This one also ends a drain whose pods keep returning to the machine.
-    const limitMs = Math.max(APPS_OVERDUE_MS, drainTimeoutMs) + Math.max(drainTimeoutMs, UNREADY_MS)
+    const limitMs = Math.max(APPS_OVERDUE_MS, drainTimeoutMs) + Math.max(drainTimeoutMs, UNREADY_TIMEOUT_MS)
     if (now - begunAt >= limitMs) {
-      ending.abort(new Error(`after ${Math.round(limitMs / 60_000)} min, the drain still ${waiting}`))
+      abortController.abort(
+        new Error(`after ${Math.round(limitMs / 60_000)} min, the drain still ${waiting}`),
+      )
     }
   }
 
@@ -172,15 +179,15 @@ export class OwnDrain {
     return (stage !== 'ready' && stage !== 'blocked') || machinesInMaintenance(status).includes(name)
   }
 
-  async #awaitHandover({ name }: Member, ending: AbortSignal): Promise<string | null> {
+  async #awaitHandover({ name }: Member, signal: AbortSignal): Promise<string | null> {
     const { driver } = this.#options
     const holder = (): string | null => driver.status().cluster.address?.holder ?? null
     if (holder() !== name || driver.plan()?.voters.length === 1) return null
 
-    const until = performance.now() + HANDOVER_MS
-    while (!ending.aborted && performance.now() < until) {
+    const deadline = performance.now() + HANDOVER_TIMEOUT_MS
+    while (!signal.aborted && performance.now() < deadline) {
       if (holder() !== name && holder() !== null) return null
-      await sleep(HANDOVER_POLL_MS)
+      await sleep(HANDOVER_POLL_INTERVAL_MS)
     }
     return 'found no other server that takes the shared address'
   }

@@ -5,13 +5,21 @@ import { peerCall } from '../net/rpc/call.ts'
 import { type ClusterCaller, itemsFromAnyServer } from '../net/rpc/collect.ts'
 import { LOG_LINES_MAX } from './journal/log-line.ts'
 
-const FORWARDED = { request: z.object({}), item: z.unknown() }
+const FORWARDED_CALL_SCHEMAS = { request: z.object({}), item: z.unknown() }
 
-export const SUPPORT_CALL = peerCall({ ...FORWARDED, about: 'support' })
-export const MACHINE_FILE_CALL = peerCall({ ...FORWARDED, about: 'machine-file', isForServers: true })
-export const COMMAND_OUTPUT_CALL = peerCall({ ...FORWARDED, about: 'errand-output', isForServers: true })
+export const SUPPORT_CALL = peerCall({ ...FORWARDED_CALL_SCHEMAS, about: 'support' })
+export const MACHINE_FILE_CALL = peerCall({
+  ...FORWARDED_CALL_SCHEMAS,
+  about: 'machine-file',
+  isForServers: true,
+})
+export const COMMAND_OUTPUT_CALL = peerCall({
+  ...FORWARDED_CALL_SCHEMAS,
+  about: 'errand-output',
+  isForServers: true,
+})
 export const LOGS_CALL = peerCall({
-  ...FORWARDED,
+  ...FORWARDED_CALL_SCHEMAS,
   about: 'logs',
   request: z.object({
     of: z.enum(['muster', 'program', 'all']),
@@ -22,15 +30,15 @@ export const LOGS_CALL = peerCall({
 })
 
 /** The total timeout for asking the servers for the volume list. It must be below the CLI's timeout of ten seconds. */
-const VOLUMES_MS = 8_000
+const VOLUMES_TIMEOUT_MS = 8_000
 export const VOLUMES_CALL = peerCall<object, Volume>({
   about: 'volumes',
   request: z.object({}),
   item: volumeSchema,
   itemsMax: VOLUMES_MAX,
-  timeoutMs: VOLUMES_MS / 2,
+  timeoutMs: VOLUMES_TIMEOUT_MS / 2,
 })
 
 /** Lists the cluster's local volumes. Returns null if no server can read them. */
 export const askVolumes = (caller: ClusterCaller): Promise<Volume[] | null> =>
-  itemsFromAnyServer(caller, VOLUMES_CALL, {}, AbortSignal.timeout(VOLUMES_MS))
+  itemsFromAnyServer(caller, VOLUMES_CALL, {}, AbortSignal.timeout(VOLUMES_TIMEOUT_MS))

@@ -63,14 +63,14 @@ export async function stopLeftRunning(paths: DaemonPaths): Promise<string[]> {
   const stopped: string[] = []
   for (const kind of ['etcd', 'k3s', 'k0s'] as const) {
     if (!existsSync(join(paths.stateDirectory, kind))) continue
-    const { kubernetes, ...own } = distributionPaths(paths)
+    const { kubernetes, ...etcdPaths } = distributionPaths(paths)
 
     const log = (_level: string, event: string, _fields: LogFields): void => {
       if (event === 'datastore.ending') stopped.push(kind)
     }
 
     const distribution = startDistribution({
-      ...own,
+      ...etcdPaths,
       expected: kind,
       kubernetes: { ...kubernetes, content: null, drainTimeoutMs: 0, clusterName: '' },
       onFacts: () => undefined,
@@ -79,22 +79,26 @@ export async function stopLeftRunning(paths: DaemonPaths): Promise<string[]> {
     })
     await distribution.stop()
   }
+
   const address = await removeKeptAddress(paths.stateDirectory)
   if (address !== null) stopped.push(address)
+
   const { interfaceName } = paths
   const dump = await readDump(interfaceName).catch(() => null)
-  const isOurs = dump !== null && (await isOurMesh(paths, dump))
-  if (isOurs) {
+  const isMusterInterface = dump !== null && (await isMusterMesh(paths, dump))
+  if (isMusterInterface) {
     await removeInterface(interfaceName)
     stopped.push(interfaceName)
   }
+
   // After a reboot the interface is gone, but its /etc/hosts entries remain. Ignore errors: the file may be read-only.
-  if (isOurs || dump === null) await writeHostNames(HOSTS_FILE, interfaceName, []).catch(() => undefined)
+  if (isMusterInterface || dump === null)
+    await writeHostNames(HOSTS_FILE, interfaceName, []).catch(() => undefined)
   return stopped
 }
 
 /** Identifies muster's WireGuard interface by its public key, because another program may use the same name. */
-async function isOurMesh({ stateDirectory }: DaemonPaths, dump: WireguardDump): Promise<boolean> {
+async function isMusterMesh({ stateDirectory }: DaemonPaths, dump: WireguardDump): Promise<boolean> {
   const identity = await loadIdentity(stateDirectory).catch(() => null)
   return identity !== null && dump.publicKey === keyText(identity.wireguard.publicKey)
 }

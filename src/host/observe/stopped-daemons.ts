@@ -1,11 +1,11 @@
-/** Tells a member that is off from one on which only muster has stopped. */
+/** Distinguishes a member that is powered off from a member on which only muster has stopped. */
 import { olderMusterHint } from '../../core/base/older-muster-hint.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { ETCD_PEER_PORT, KUBELET_PORT } from '../distribution/kubernetes/paths.ts'
 import { probeTcp } from '../net/reachability.ts'
 
-const PROBED_MAX = 32
+const PROBED_MEMBERS_MAX = 32
 
 /** Probes the members that the status reports as unreachable, servers first. */
 export async function stoppedDaemonProblems({
@@ -15,6 +15,7 @@ export async function stoppedDaemonProblems({
   distribution,
 }: StatusDocument): Promise<HostProblem[]> {
   if (distribution.kind === 'none') return []
+
   const codes = new Set(problems.map(({ code }) => code))
   const unreachable = nodes
     .filter(
@@ -22,18 +23,23 @@ export async function stoppedDaemonProblems({
         codes.has(`node.silent.${name}`) || (codes.has('leader.none') && role === 'server' && !alive),
     )
     .sort((a, b) => Number(b.role === 'server') - Number(a.role === 'server'))
-  const found = unreachable.slice(0, PROBED_MAX).map(async ({ name, address }): Promise<HostProblem[]> => {
-    if (address === null) return []
-    const answers = await Promise.all([ETCD_PEER_PORT, KUBELET_PORT].map((port) => probeTcp(address, port)))
-    if (!answers.includes('open')) return []
-    return [
-      {
-        code: `node.no-daemon.${name}`,
-        severity: 'warning',
-        message: `${name} is on and its ${answers[0] === 'open' ? 'etcd' : 'kubelet'} answers, but muster there is stopped or unreachable`,
-        hint: `run \`systemctl start muster\` on ${name}. If muster already runs or does not start, run \`muster doctor\` there${olderMusterHint(cluster)}`,
-      },
-    ]
-  })
-  return (await Promise.all(found)).flat()
+
+  const probes = unreachable
+    .slice(0, PROBED_MEMBERS_MAX)
+    .map(async ({ name, address }): Promise<HostProblem[]> => {
+      if (address === null) return []
+      const portStates = await Promise.all(
+        [ETCD_PEER_PORT, KUBELET_PORT].map((port) => probeTcp(address, port)),
+      )
+      if (!portStates.includes('open')) return []
+      return [
+        {
+          code: `node.no-daemon.${name}`,
+          severity: 'warning',
+          message: `${name} is on and its ${portStates[0] === 'open' ? 'etcd' : 'kubelet'} answers, but muster there is stopped or unreachable`,
+          hint: `run \`systemctl start muster\` on ${name}. If muster already runs or does not start, run \`muster doctor\` there${olderMusterHint(cluster)}`,
+        },
+      ]
+    })
+  return (await Promise.all(probes)).flat()
 }

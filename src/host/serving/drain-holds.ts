@@ -21,17 +21,18 @@ const HOLDS_CALL = peerCall({
   isRoutine: true,
 })
 /** The time for asking all servers. The rest of an answer's lifetime is left for the evictions. */
-const ASK_MS = DRAIN_ANSWER_MS - 3_000
+const QUERY_TIMEOUT_MS = DRAIN_ANSWER_MS - 3_000
 
-export const answerDrainHolds = (own: LocalControlPlane): PeerCallHandler =>
+export const answerDrainHolds = (controlPlane: LocalControlPlane): PeerCallHandler =>
   handleCall(HOLDS_CALL, async (_request, _signal, from) => {
-    const read = await readForPeer(own, ({ api }) => readWorkloads(api, false))
-    const status = own.status()
+    const workloads = await readForPeer(controlPlane, ({ api }) => readWorkloads(api, false))
+    const status = controlPlane.status()
     const caller = status.nodes.find(({ id }) => id === from)
     if (caller === undefined) throw new Error('the caller is not a member')
+
     return holdsOn(
       caller.name,
-      new WorkloadIndex(read, status.nodes, Date.now()),
+      new WorkloadIndex(workloads, status.nodes, Date.now()),
       machinesInMaintenance(status),
     )
   })
@@ -40,18 +41,20 @@ export async function askDrainHolds(
   { status, ask }: ClusterCaller,
   signal: AbortSignal,
 ): Promise<Observation<readonly Hold[]>> {
-  let older = 0
+  let outdatedServers = 0
 
-  const counting: AskPeer = (...call) =>
+  const askAndCountOutdated: AskPeer = (...call) =>
     ask(...call).catch((error: unknown) => {
-      if (error instanceof PeerCallError && error.code === 'MUSTER_E_OLDER') older += 1
+      if (error instanceof PeerCallError && error.code === 'MUSTER_E_OLDER') outdatedServers += 1
       throw error
     })
 
-  const ending = AbortSignal.any([signal, AbortSignal.timeout(ASK_MS)])
-  const holds = await itemsFromAnyServer({ status, ask: counting }, HOLDS_CALL, {}, ending)
+  const querySignal = AbortSignal.any([signal, AbortSignal.timeout(QUERY_TIMEOUT_MS)])
+  const holds = await itemsFromAnyServer({ status, ask: askAndCountOutdated }, HOLDS_CALL, {}, querySignal)
   if (holds !== null) return { state: 'known', value: holds }
+
   // @until 17: servers with muster 0.6.0 lack this RPC, so waiting would only delay the upgrade that adds it.
-  if (older > 0 && older === liveServers(status().nodes, {}).length) return { state: 'known', value: [] }
+  if (outdatedServers > 0 && outdatedServers === liveServers(status().nodes, {}).length)
+    return { state: 'known', value: [] }
   return { state: 'unknown', reason: 'no server has answered' }
 }

@@ -9,37 +9,41 @@ export interface EntryPointWatchOptions {
   onChange(failure: string | null): void
 }
 
-const ROUND_MS = 5_000
-const CONFIRM_MS = 1_000
-const REFRESH_MS = 30_000
+const PROBE_INTERVAL_MS = 5_000
+const CONFIRM_INTERVAL_MS = 1_000
+const REFRESH_INTERVAL_MS = 30_000
 /** The consecutive probe results needed to mark the Ingress as up or down, so that the virtual IP does not flap. */
-const ROUNDS = 3
+const CONFIRMING_PROBES = 3
 /**
  * How many consecutive failed probes mark the Ingress as down while its load balancer pod is not ready yet. The number
  * is higher than usual, to give the pod time to pull its image and start.
  */
-const STARTING_ROUNDS = 12
+const CONFIRMING_PROBES_WHILE_STARTING = 12
 
 /** Returns a function that probes the Ingress once, and returns the delay before the next probe in milliseconds. */
 export function watchEntryPoint({ find, probe, onChange }: EntryPointWatchOptions): () => Promise<number> {
   let entryPoint: EntryPoint | null = null
   let refreshAt = 0
   let isDown = false
-  let disagreeing = 0
+  let contraryResults = 0
+
   return async () => {
-    if (isDown || disagreeing > 0 || performance.now() >= refreshAt) {
+    if (isDown || contraryResults > 0 || performance.now() >= refreshAt) {
       entryPoint = await find()
-      refreshAt = performance.now() + REFRESH_MS
+      refreshAt = performance.now() + REFRESH_INTERVAL_MS
     }
+
     const outcome = entryPoint && (await probe(entryPoint))
     const failure = outcome?.state === 'failed' ? outcome.reason : null
-    disagreeing = (failure !== null) === isDown ? 0 : disagreeing + 1
+    contraryResults = (failure !== null) === isDown ? 0 : contraryResults + 1
+
     const isStarting = entryPoint?.balancer?.host === null
-    if (disagreeing >= (isStarting ? STARTING_ROUNDS : ROUNDS)) {
+    if (contraryResults >= (isStarting ? CONFIRMING_PROBES_WHILE_STARTING : CONFIRMING_PROBES)) {
       isDown = !isDown
-      disagreeing = 0
+      contraryResults = 0
       onChange(failure)
     }
-    return disagreeing === 0 || isStarting ? ROUND_MS : CONFIRM_MS
+
+    return contraryResults === 0 || isStarting ? PROBE_INTERVAL_MS : CONFIRM_INTERVAL_MS
   }
 }

@@ -21,7 +21,7 @@ const PADDED_QUERY = '000101000001000000000001096c6f63616c686f737400000100010000
  * DNS is tested with a reverse lookup, which works with any cluster domain and is never forwarded to an upstream
  * server. Full-size packets are tested with a padded request for CoreDNS' metrics, whose answer is large too.
  */
-const SCRIPT = `
+const PROBE_SCRIPT = `
 const { service, dns, peers, metrics, router, neighbour } = JSON.parse(process.argv[1])
 const { connect } = require('net')
 const tcp = (target) => new Promise((resolve, reject) => connect(target, resolve).on('error', reject))
@@ -55,8 +55,8 @@ const probes = {
 Promise.all(Object.entries(probes).map(async ([name, probe]) => [name, await probe]))
   .then((errors) => process.stdout.write(JSON.stringify(Object.fromEntries(errors)), () => process.exit()))`
 
-const errorsSchema = z.record(z.string(), z.string().nullable())
-type Errors = z.infer<typeof errorsSchema>
+const probeErrorsSchema = z.record(z.string(), z.string().nullable())
+type ProbeErrors = z.infer<typeof probeErrorsSchema>
 
 export type PodNetwork = Pick<
   Outcomes,
@@ -76,16 +76,17 @@ export const wholePodNetwork = (outcome: Outcome): PodNetwork => ({
  * A pod gets the same answers from the router as its machine only if its traffic is forwarded and masqueraded. A
  * refusal counts as an answer.
  */
-function judgeEgress(router: string | null, ofMachine: Errors, ofPod: Errors): Outcome {
-  const answered = ['TCP', 'UDP'].filter(
-    (each) => ofMachine[each] === null || ofMachine[each] === 'ECONNREFUSED',
+function judgeEgress(router: string | null, machineErrors: ProbeErrors, podErrors: ProbeErrors): Outcome {
+  const answeredProtocols = ['TCP', 'UDP'].filter(
+    (protocol) => machineErrors[protocol] === null || machineErrors[protocol] === 'ECONNREFUSED',
   )
-  if (answered.length === 0) return unknown('no router answers this machine')
-  const lost = answered.find((each) => ofPod[each] !== ofMachine[each])
-  return lost === undefined
+  if (answeredProtocols.length === 0) return unknown('no router answers this machine')
+
+  const lostProtocol = answeredProtocols.find((protocol) => podErrors[protocol] !== machineErrors[protocol])
+  return lostProtocol === undefined
     ? PASSED
     : failed(
-        `a new pod cannot reach the router ${router} over ${lost}, although its machine can (${ofPod[lost]})`,
+        `a new pod cannot reach the router ${router} over ${lostProtocol}, although its machine can (${podErrors[lostProtocol]})`,
       )
 }
 
@@ -100,42 +101,55 @@ export async function probeFromPod(
     : null
   const router = defaultGateway()
   // Prefer DNS pods on other machines, because the mesh has the smallest MTU.
-  const remote = peers.filter(({ port }) => port === DNS_PORT).map(({ host }) => host)
-  const targets = { service, dns, peers, metrics: remote.length > 0 ? remote : [dns], router, neighbour }
-  const [node = '', ...args] = [...ownCommandLine().slice(0, -1 - process.execArgv.length), '-e', SCRIPT]
-  const limit = { timeoutMs: 20_000 }
-  const [inPod, onMachine] = await Promise.all([
-    runProgram('nsenter', ['-t', pid, '-n', '--', node, ...args, JSON.stringify(targets)], limit),
-    router === null ? null : runProgram(node, [...args, JSON.stringify({ router })], limit),
-  ])
-  if (inPod.errno === 'ENOENT') return wholePodNetwork(unknown('nsenter is not installed'))
-  const [errors, ofMachine = {}] = [inPod, onMachine].map(
-    (run) => errorsSchema.safeParse(jsonOrNull(run?.stdout ?? '')).data,
-  )
-  if (errors === undefined) {
-    return wholePodNetwork(failed(`the probe did not run: ${inPod.why.slice(0, 100)}`))
+  const remoteDnsHosts = peers.filter(({ port }) => port === DNS_PORT).map(({ host }) => host)
+  const targets = {
+    service,
+    dns,
+    peers,
+    metrics: remoteDnsHosts.length > 0 ? remoteDnsHosts : [dns],
+    router,
+    neighbour,
   }
 
-  const outcome = (probe: string, what: string): Outcome => {
+  const [nodeBinary = '', ...args] = [
+    ...ownCommandLine().slice(0, -1 - process.execArgv.length),
+    '-e',
+    PROBE_SCRIPT,
+  ]
+  const runOptions = { timeoutMs: 20_000 }
+  const [podRun, machineRun] = await Promise.all([
+    runProgram('nsenter', ['-t', pid, '-n', '--', nodeBinary, ...args, JSON.stringify(targets)], runOptions),
+    router === null ? null : runProgram(nodeBinary, [...args, JSON.stringify({ router })], runOptions),
+  ])
+  if (podRun.errno === 'ENOENT') return wholePodNetwork(unknown('nsenter is not installed'))
+
+  const [errors, machineErrors = {}] = [podRun, machineRun].map(
+    (run) => probeErrorsSchema.safeParse(jsonOrNull(run?.stdout ?? '')).data,
+  )
+  if (errors === undefined) {
+    return wholePodNetwork(failed(`the probe did not run: ${podRun.why.slice(0, 100)}`))
+  }
+
+  const outcomeOf = (probe: string, failureText: string): Outcome => {
     if (errors[probe] === NO_METRICS) return skipped(NO_METRICS)
-    return errors[probe] === null ? PASSED : failed(`a new pod ${what} (${errors[probe]})`)
+    return errors[probe] === null ? PASSED : failed(`a new pod ${failureText} (${errors[probe]})`)
   }
 
   const noDns = skipped('no ready DNS pod')
   return {
     service: service
-      ? outcome('service', `cannot reach the Service kubernetes at ${service}`)
+      ? outcomeOf('service', `cannot reach the Service kubernetes at ${service}`)
       : skipped('no Service'),
     'cross-node': peers[0]
-      ? outcome('peers', `cannot reach pods on other machines, such as ${peers[0].host}`)
+      ? outcomeOf('peers', `cannot reach pods on other machines, such as ${peers[0].host}`)
       : skipped('no add-on runs on another machine'),
-    dns: dns ? outcome('dns', `gets no answer from the cluster DNS at ${dns}`) : noDns,
+    dns: dns ? outcomeOf('dns', `gets no answer from the cluster DNS at ${dns}`) : noDns,
     'packet-size': dns
-      ? outcome('metrics', 'can connect but loses full-size packets, as with a wrong MTU')
+      ? outcomeOf('metrics', 'can connect but loses full-size packets, as with a wrong MTU')
       : noDns,
     'same-node': neighbour
-      ? outcome('neighbour', `cannot reach the pod ${neighbour.host} on its own machine`)
+      ? outcomeOf('neighbour', `cannot reach the pod ${neighbour.host} on its own machine`)
       : skipped('no ready load balancer pod'),
-    egress: judgeEgress(router, ofMachine, errors),
+    egress: judgeEgress(router, machineErrors, errors),
   }
 }

@@ -11,7 +11,7 @@ import { SYSTEM_BUNDLES } from '../base/outbound/trusted-cas.ts'
 import { defaultGateway } from '../net/mesh/pod-routes.ts'
 import { lanAddresses } from '../net/p2p/addresses/interfaces.ts'
 
-const contains = (path: string, pattern: RegExp): boolean => pattern.test(readTextOrNull(path) ?? '')
+const fileMatches = (path: string, pattern: RegExp): boolean => pattern.test(readTextOrNull(path) ?? '')
 
 export async function readPrerequisites(
   dataDirectory: string,
@@ -20,9 +20,9 @@ export async function readPrerequisites(
   return {
     address: lanAddresses().some(({ address }) => !address.startsWith('169.254.')),
     gateway: defaultGateway() !== null,
-    nameServer: contains('/etc/resolv.conf', /^nameserver\s/m),
-    certificates: SYSTEM_BUNDLES.some((path) => contains(path, /BEGIN CERTIFICATE/)),
-    bridgeFilter: hasKubernetes && contains('/proc/sys/net/bridge/bridge-nf-call-iptables', /^1/),
+    nameServer: fileMatches('/etc/resolv.conf', /^nameserver\s/m),
+    certificates: SYSTEM_BUNDLES.some((path) => fileMatches(path, /BEGIN CERTIFICATE/)),
+    bridgeFilter: hasKubernetes && fileMatches('/proc/sys/net/bridge/bridge-nf-call-iptables', /^1/),
     // k3s creates this directory with the machine's first volume.
     storage: await access(`${join(dataDirectory, 'storage')}/`, constants.W_OK).then(
       () => true,

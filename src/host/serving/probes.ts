@@ -11,7 +11,7 @@ import type { EntryPoint, Survey, Target } from './survey.ts'
 
 export const TIMEOUT_MS = 2_000
 /** How often a failed network probe is retried, because a Service may route it to a pod on another, broken machine. */
-const RETRIES = 6
+const PROBE_RETRIES = 6
 
 async function connectOnce({ host, port }: Target): Promise<void> {
   const socket = connect({ host, port })
@@ -43,10 +43,10 @@ export async function probeTcp(target: Target, attempt = connectOnce): Promise<O
     await attempt(target)
     return PASSED
   } catch (error) {
-    const cause = errorCode(error) === 'ABORT_ERR' ? 'timeout' : errorCode(error)
-    return await Promise.any(Array.from({ length: RETRIES }, () => attempt(target))).then(
+    const reason = errorCode(error) === 'ABORT_ERR' ? 'timeout' : errorCode(error)
+    return await Promise.any(Array.from({ length: PROBE_RETRIES }, () => attempt(target))).then(
       () => PASSED,
-      () => failed(`cannot connect to ${target.host} port ${target.port} (${cause})`),
+      () => failed(`cannot connect to ${target.host} port ${target.port} (${reason})`),
     )
   }
 }
@@ -61,20 +61,22 @@ export async function probeEntryPoint(
 ): Promise<Outcome> {
   if (balancer === null) return await probeTcp({ host, port })
   if (balancer.host === null) return failed('the load balancer pod (svclb) is not ready')
+
   const outcomes = await Promise.all(
-    [lan ?? host, balancer.host].map((each) => probeTcp({ host: each, port })),
+    [lan ?? host, balancer.host].map((probedHost) => probeTcp({ host: probedHost, port })),
   )
   return outcomes.find(({ state }) => state === 'failed') ?? PASSED
 }
 
-/** Returns this machine's IPv4 address in the same subnet as `other`, or null if it has no such address. */
-export function addressInSubnetOf(other: string | undefined): string | null {
-  if (other === undefined || !ipaddr.IPv4.isValid(other)) return null
-  const found = Object.values(networkInterfaces())
+/** Returns this machine's IPv4 address in the same subnet as `otherAddress`, or null if it has no such address. */
+export function addressInSubnetOf(otherAddress: string | undefined): string | null {
+  if (otherAddress === undefined || !ipaddr.IPv4.isValid(otherAddress)) return null
+
+  const match = Object.values(networkInterfaces())
     .flatMap((addresses) => addresses ?? [])
-    .filter(({ family, internal, address }) => family === 'IPv4' && !internal && address !== other)
-    .find(({ cidr }) => cidr !== null && ipaddr.IPv4.parse(other).match(ipaddr.IPv4.parseCIDR(cidr)))
-  return found?.address ?? null
+    .filter(({ family, internal, address }) => family === 'IPv4' && !internal && address !== otherAddress)
+    .find(({ cidr }) => cidr !== null && ipaddr.IPv4.parse(otherAddress).match(ipaddr.IPv4.parseCIDR(cidr)))
+  return match?.address ?? null
 }
 
 /** Maps each running container's ID to one of its PIDs. The container IDs are read from /proc/PID/cgroup. */
@@ -91,8 +93,8 @@ export async function runningContainers(): Promise<Map<string, string>> {
 export async function probeVolumes(paths: Survey['volumes']): Promise<Outcome> {
   if (paths === undefined) return skipped('the server runs muster 0.4.0')
   for (const path of paths) {
-    const cause = await access(path, constants.W_OK).then(() => null, errorText)
-    if (cause !== null) return failed(`a volume is not writable: ${cause}`)
+    const reason = await access(path, constants.W_OK).then(() => null, errorText)
+    if (reason !== null) return failed(`a volume is not writable: ${reason}`)
   }
   return PASSED
 }

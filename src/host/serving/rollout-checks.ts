@@ -50,7 +50,7 @@ export interface CheckedMachine {
    */
   survey(pod: TestPodRequest): Promise<Survey | null>
   runningContainers(): Promise<ReadonlyMap<string, string>>
-  probeFromPod(pid: string, survey: Survey): Promise<PodNetwork>
+  probeFromPod(pid: string, scan: Survey): Promise<PodNetwork>
   probeEntryPoint(entryPoint: EntryPoint): Promise<Outcome>
   probeFromLan(port: number): Promise<Outcome>
   probeVolumes(paths: Survey['volumes']): Promise<Outcome>
@@ -64,7 +64,7 @@ export interface CheckedMachine {
 }
 
 /** The progress of the pod and network checks that run on this machine before or after a rollout changes it. */
-interface Run {
+interface CheckRun {
   readonly order: ServingOrder
   /** A random ID for the test pod, so that a pod from before the machine's upgrade is not mistaken for a new one. */
   readonly podId: string
@@ -81,19 +81,19 @@ interface Run {
   isDone: boolean
 }
 
-const ROUND_MS = 1_000
-const SLOW_ROUND_MS = 10_000
-const IDLE_MS = 3_600_000
+const ROUND_INTERVAL_MS = 1_000
+const OVERDUE_ROUND_INTERVAL_MS = 10_000
+const IDLE_INTERVAL_MS = 3_600_000
 /**
  * How long failing health checks are retried before a rollout changes this machine. Retries are needed, because a new
  * test pod's network takes time to come up.
  */
-const BASELINE_RETRY_MS = 15_000
+const BASELINE_RETRY_WINDOW_MS = 15_000
 /** The retry time if only checks fail that an owner may block on purpose, which would delay every rollout. */
-const POLICY_RETRY_MS = 5_000
+const POLICY_RETRY_WINDOW_MS = 5_000
 
-const newRun = (order: ServingOrder): Run => ({
-  order,
+const newRun = (spec: ServingOrder): CheckRun => ({
+  order: spec,
   podId: randomBytes(6).toString('hex'),
   startedAt: performance.now(),
   settledAt: null,
@@ -106,25 +106,25 @@ const newRun = (order: ServingOrder): Run => ({
   isDone: false,
 })
 
-const hasRetried = ({ settledAt }: Run, ms: number): boolean =>
-  performance.now() >= (settledAt ?? Infinity) + ms
+const hasRetried = ({ settledAt }: CheckRun, windowMs: number): boolean =>
+  performance.now() >= (settledAt ?? Infinity) + windowMs
 
 export class RolloutChecks {
   readonly #machine: CheckedMachine
-  #stored: Baseline | null
-  #run: Run | null = null
-  #requested: Run | null = null
+  #storedBaseline: Baseline | null
+  #rolloutRun: CheckRun | null = null
+  #requestedRun: CheckRun | null = null
   /** Whether a health check pod may still exist and need deleting, for example after an OS rollback or a power cut. */
   #mayHavePod: boolean
 
-  constructor(machine: CheckedMachine, stored: Baseline | null) {
+  constructor(machine: CheckedMachine, storedBaseline: Baseline | null) {
     this.#machine = machine
-    this.#stored = stored
-    this.#mayHavePod = stored?.image != null
+    this.#storedBaseline = storedBaseline
+    this.#mayHavePod = storedBaseline?.image != null
   }
 
-  apply(order: ServingOrder | null): void {
-    this.#run = order && newRun(order)
+  apply(spec: ServingOrder | null): void {
+    this.#rolloutRun = spec && newRun(spec)
   }
 
   /**
@@ -134,11 +134,12 @@ export class RolloutChecks {
    */
   async checkNow(id: string): Promise<string | null> {
     // Do not run health checks on request while a rollout runs its own, as each would delete the other's test pod.
-    if (this.#run?.isDone === false) return 'a rollout is checking this machine'
+    if (this.#rolloutRun?.isDone === false) return 'a rollout is checking this machine'
+
     const image = this.#machine.sandboxImage()
     if (image === null) return null
-    if (this.#requested?.order.change !== id) {
-      this.#requested = newRun({
+    if (this.#requestedRun?.order.change !== id) {
+      this.#requestedRun = newRun({
         change: id,
         phase: 'after',
         isTrial: false,
@@ -147,58 +148,63 @@ export class RolloutChecks {
         deadlineMs: 0,
       })
     }
-    const outcomes = await this.#round(this.#requested, image, null)
+
+    const outcomes = await this.#runRound(this.#requestedRun, image, null)
     const check = CHECKS.find(
-      (each) => !POLICY_CHECKS.includes(each) && ['failed', 'unknown'].includes(outcomes[each].state),
+      (candidate) =>
+        !POLICY_CHECKS.includes(candidate) && ['failed', 'unknown'].includes(outcomes[candidate].state),
     )
     return check === undefined ? null : `${failurePrefix(check)}: ${outcomes[check].reason}`
   }
 
   get awaitsBaseline(): boolean {
-    return this.#run?.order.phase === 'before' && !this.#run.isDone
+    return this.#rolloutRun?.order.phase === 'before' && !this.#rolloutRun.isDone
   }
 
   get isVerifying(): boolean {
-    return this.#run?.order.phase === 'after' && !this.#run.isDone
+    return this.#rolloutRun?.order.phase === 'after' && !this.#rolloutRun.isDone
   }
 
   /** Whether the pod, Service or Ingress check failed, or had no result, before the current rollout step. */
   get wasBroken(): boolean {
-    const outcomes = this.#run && this.#baselineOf(this.#run)?.outcomes
+    const outcomes = this.#rolloutRun && this.#baselineOf(this.#rolloutRun)?.outcomes
     const states = ['pod', 'service', 'ingress'].map((check) => outcomes?.[check]?.state)
     return states.includes('failed') || states.includes('unknown')
   }
 
-  #baselineOf({ order }: Run): Baseline | null {
-    return this.#stored?.change === order.change ? this.#stored : null
+  #baselineOf({ order: spec }: CheckRun): Baseline | null {
+    return this.#storedBaseline?.change === spec.change ? this.#storedBaseline : null
   }
 
   /** Runs this machine's pending pod and network checks, and returns the milliseconds to wait before the next call. */
   async reconcile(): Promise<number> {
-    const run = this.#run
+    const run = this.#rolloutRun
     if (run?.isDone === false) {
       await (run.order.phase === 'before' ? this.#recordBaseline(run) : this.#verify(run))
-      if (!run.isDone) return isOverdue(run) ? SLOW_ROUND_MS : ROUND_MS
+      if (!run.isDone) return isOverdue(run) ? OVERDUE_ROUND_INTERVAL_MS : ROUND_INTERVAL_MS
     }
+
     if (this.#mayHavePod) await this.#machine.survey(null)
     this.#mayHavePod = false
-    return IDLE_MS
+    return IDLE_INTERVAL_MS
   }
 
-  async #recordBaseline(run: Run): Promise<void> {
+  async #recordBaseline(run: CheckRun): Promise<void> {
     const { sandboxImage, report, log } = this.#machine
     const { change, baselineMs, deadlineMs } = run.order
     if (this.#baselineOf(run) === null) {
       const image = sandboxImage()
-      const outcomes = await this.#round(run, image, [])
+      const outcomes = await this.#runRound(run, image, [])
+
       const states = CHECKS.map((check) => outcomes[check].state)
       const mayBeIntended = CHECKS.every(
         (check) => outcomes[check].state !== 'failed' || POLICY_CHECKS.includes(check),
       )
-      const retryMs = mayBeIntended ? POLICY_RETRY_MS : BASELINE_RETRY_MS
+      const retryMs = mayBeIntended ? POLICY_RETRY_WINDOW_MS : BASELINE_RETRY_WINDOW_MS
       const mayImprove =
         states.includes('unknown') || (states.includes('failed') && !hasRetried(run, retryMs))
       if (mayImprove && elapsedMs(run) < baselineMs) return
+
       const workloads = readyWorkloads(run.pods, deadlineMs)
       const baseline = {
         change,
@@ -207,8 +213,9 @@ export class RolloutChecks {
         workloads,
         prerequisites: await this.#machine.prerequisites(),
       }
-      if (!(await this.#save(run, baseline))) return
-      this.#stored = baseline
+
+      if (!(await this.#saveBaseline(run, baseline))) return
+      this.#storedBaseline = baseline
       log('info', 'serving.baseline', { ...summarize(outcomes), tookMs: elapsedMs(run) })
     }
     run.isDone = true
@@ -218,7 +225,7 @@ export class RolloutChecks {
   /**
    * Saves the health check results from before a rollout changes this machine. Returns whether the change may begin.
    */
-  async #save(run: Run, baseline: Baseline): Promise<boolean> {
+  async #saveBaseline(run: CheckRun, baseline: Baseline): Promise<boolean> {
     const { saveBaseline, report, log } = this.#machine
     try {
       await saveBaseline(baseline)
@@ -239,31 +246,38 @@ export class RolloutChecks {
     }
   }
 
-  async #verify(run: Run): Promise<void> {
+  async #verify(run: CheckRun): Promise<void> {
     const { hasKubernetes, sandboxImage, isReady, uncordon, report, log } = this.#machine
     const baseline = this.#baselineOf(run)
     // Wait for k3s or k0s to start, because the pause image is read from the containerd configuration it generates.
     if (baseline === null && !isReady()) return
+
     const image = baseline?.image === null ? null : (sandboxImage() ?? baseline?.image ?? null)
-    const isKnown = baseline !== null && outcomeBefore(baseline, 'workloads').state !== 'unknown'
-    const workloads = isKnown ? baseline.workloads : null
-    const current = await this.#round(run, image, workloads)
-    const outcomes = compare(baseline, current, optionalIfUnknown(run, baseline))
+    const areWorkloadsKnown = baseline !== null && outcomeBefore(baseline, 'workloads').state !== 'unknown'
+    const workloads = areWorkloadsKnown ? baseline.workloads : null
+    const currentOutcomes = await this.#runRound(run, image, workloads)
+    const outcomes = compare(baseline, currentOutcomes, optionalIfUnknown(run, baseline))
+
     // Without Kubernetes, the checks of pods are not missing, so the status does not list them.
     const summary = { ...summarize(outcomes), ...(!hasKubernetes() && { skipped: null }) }
     run.isDone = summary.failure === null
     if (run.isDone) log('info', 'serving.passed', { skipped: summary.skipped, tookMs: elapsedMs(run) })
     report({ kind: 'serving.result', order: run.order, result: { ...summary, isOverdue: isOverdue(run) } })
+
     // Uncordon the node if the only remaining failure is that its earlier workloads are not ready. A pod with a local
     // volume cannot run elsewhere, and stays pending while the node is cordoned.
     const onlyWorkloadsFail = CHECKS.find((check) => outcomes[check].state === 'failed') === 'workloads'
     const isPodWaiting = awaitedPods(workloads, run.pods).some((pod) => !pod.isScheduled)
     // Also uncordon the node if muster's test pod is rejected while an evicted pod is pending. The pending pod may be
     // an admission webhook that can run only here, and no pod can be created until it is back.
-    if ((onlyWorkloadsFail || run.isPodRefused) && isPodWaiting && run === this.#run) await uncordon()
+    if ((onlyWorkloadsFail || run.isPodRefused) && isPodWaiting && run === this.#rolloutRun) await uncordon()
   }
 
-  async #round(run: Run, image: string | null, workloads: Baseline['workloads'] | null): Promise<Outcomes> {
+  async #runRound(
+    run: CheckRun,
+    image: string | null,
+    workloads: Baseline['workloads'] | null,
+  ): Promise<Outcomes> {
     let outcomes: Outcomes
     try {
       outcomes = await this.#measure(run, image, workloads)
@@ -272,15 +286,17 @@ export class RolloutChecks {
       // Keep each check's previous failure reason in its message, so that a transient API error does not hide the
       // cause.
       outcomes = mapChecks((check) => {
-        const last = run.lastMeasured?.[check]
-        const known = last?.state === 'failed' ? `${last.reason}; now ` : ''
-        return unknown(`${known}Kubernetes does not answer: ${errorText(error)}`)
+        const lastOutcome = run.lastMeasured?.[check]
+        const previousReason = lastOutcome?.state === 'failed' ? `${lastOutcome.reason}; now ` : ''
+        return unknown(`${previousReason}Kubernetes does not answer: ${errorText(error)}`)
       })
     }
+
     for (const check of CHECKS) if (outcomes[check].state === 'passed') run.passed.add(check)
     // After a rollout step, check the apps in every round, even if they were ready earlier. Containers that survived a
     // k3s restart may still stop later.
     if (run.order.phase === 'after') run.passed.delete('workloads')
+
     return mapChecks((check) =>
       run.passed.has(check)
         ? PASSED
@@ -288,7 +304,11 @@ export class RolloutChecks {
     )
   }
 
-  async #measure(run: Run, image: string | null, workloads: Baseline['workloads'] | null): Promise<Outcomes> {
+  async #measure(
+    run: CheckRun,
+    image: string | null,
+    workloads: Baseline['workloads'] | null,
+  ): Promise<Outcomes> {
     const machine = this.#machine
     const system = comparePrerequisites(this.#baselineOf(run)?.prerequisites, await machine.prerequisites())
 
@@ -307,33 +327,38 @@ export class RolloutChecks {
 
     const needsPod = POD_CHECKS.some((check) => isRequired(check) && !run.passed.has(check))
     this.#mayHavePod = true
-    const survey = await machine.survey(needsPod ? { id: run.podId, image } : null)
-    if (survey === null) return await withoutPods('the machine has no Node')
-    const running = await machine.runningContainers()
-    run.pods = survey.pods.map((pod) => withoutStaleStatus(pod, running))
-    const [awaited] = awaitedPods(workloads, run.pods)
-    const { entryPoint } = survey
+    const scan = await machine.survey(needsPod ? { id: run.podId, image } : null)
+    if (scan === null) return await withoutPods('the machine has no Node')
+
+    const containerPids = await machine.runningContainers()
+    run.pods = scan.pods.map((pod) => withoutStaleStatus(pod, containerPids))
+    const [awaitedPod] = awaitedPods(workloads, run.pods)
+
+    const { entryPoint } = scan
     const noIngress = skipped('no ready Ingress controller')
-    const [ofPod, ingress, lan] = await Promise.all([
-      this.#checkPod(run, survey, running),
+    const [podOutcomes, ingress, lan] = await Promise.all([
+      this.#checkPod(run, scan, containerPids),
       entryPoint === null ? noIngress : machine.probeEntryPoint(entryPoint),
       entryPoint === null || run.passed.has('lan') ? noIngress : machine.probeFromLan(entryPoint.nodePort),
     ])
     const outcomes: Outcomes = {
-      ...ofPod,
+      ...podOutcomes,
       ingress,
       lan,
-      volumes: await machine.probeVolumes(survey.volumes),
+      volumes: await machine.probeVolumes(scan.volumes),
       system,
       workloads:
-        awaited === undefined ? PASSED : failed(`${awaited.owner} is not ready again: ${awaited.reason}`),
+        awaitedPod === undefined
+          ? PASSED
+          : failed(`${awaitedPod.owner} is not ready again: ${awaitedPod.reason}`),
     }
+
     const mayRepeat =
       run.order.phase === 'before' &&
-      !hasRetried(run, POLICY_RETRY_MS) &&
+      !hasRetried(run, POLICY_RETRY_WINDOW_MS) &&
       elapsedMs(run) < run.order.baselineMs / 2
     return mapChecks((check) => {
-      if (isWaived(survey.skipAnnotation, check)) return skipped(`the Node has ${SKIP_ANNOTATION}`)
+      if (isWaived(scan.skipAnnotation, check)) return skipped(`the Node has ${SKIP_ANNOTATION}`)
       const { state, reason } = outcomes[check]
       // A probe without a result is repeated first, because a check that the baseline skips stays off for the step.
       if (state !== 'unknown' || mayRepeat) return outcomes[check]
@@ -345,20 +370,21 @@ export class RolloutChecks {
   async #skipsSystemCheck(): Promise<boolean> {
     if (!this.#machine.hasKubernetes()) return false
     // Ignore an error, which a lost network would cause, so that the failed check is reported instead.
-    const survey = await this.#machine.survey(null).catch(() => null)
-    return isWaived(survey?.skipAnnotation ?? '', 'system')
+    const scan = await this.#machine.survey(null).catch(() => null)
+    return isWaived(scan?.skipAnnotation ?? '', 'system')
   }
 
   async #checkPod(
-    run: Run,
-    survey: Survey,
-    running: ReadonlyMap<string, string>,
+    run: CheckRun,
+    scan: Survey,
+    containerPids: ReadonlyMap<string, string>,
   ): Promise<PodNetwork & Pick<Outcomes, 'pod' | 'inbound'>> {
-    const { state, container = '', reason } = survey.testPod
+    const { state, container = '', reason } = scan.testPod
     run.isPodRefused = state === 'refused'
     if (state !== 'starting') run.settledAt ??= performance.now()
     // Remember why the test pod failed, because its replacement will at first only report that it is starting.
     if (state === 'failing') run.podFailure = reason
+
     if (state !== 'running') {
       const pod =
         state === 'full'
@@ -366,11 +392,12 @@ export class RolloutChecks {
           : failed(`a new pod does not start: ${run.podFailure ?? reason}`)
       return { pod, inbound: pod, ...wholePodNetwork(pod) }
     }
-    const pid = running.get(container)
+
+    const pid = containerPids.get(container)
     const [network, inbound] = await Promise.all([
       pid === undefined
         ? wholePodNetwork(unknown('the process of the test pod is not visible'))
-        : this.#machine.probeFromPod(pid, survey),
+        : this.#machine.probeFromPod(pid, scan),
       run.passed.has('inbound') ? PASSED : this.#machine.probeInbound(),
     ])
     return { pod: PASSED, inbound, ...network }
@@ -378,7 +405,7 @@ export class RolloutChecks {
 }
 
 /** Returns the health checks that may fail after a rollout step if it is unknown whether they passed before it. */
-function optionalIfUnknown(run: Run, baseline: Baseline | null): readonly Check[] {
+function optionalIfUnknown(run: CheckRun, baseline: Baseline | null): readonly Check[] {
   // The Kubernetes API was already down before this rollout step. Tolerate all failed checks, because the rollout may
   // be the fix and may have to reach every machine first. Only a newly booted OS image must still pass them.
   if (baseline !== null) return run.order.isTrial ? [] : CHECKS
@@ -387,5 +414,5 @@ function optionalIfUnknown(run: Run, baseline: Baseline | null): readonly Check[
   return elapsedMs(run) >= run.order.deadlineMs / 2 ? [...POLICY_CHECKS, 'workloads'] : []
 }
 
-const elapsedMs = ({ startedAt }: Run): number => Math.round(performance.now() - startedAt)
-const isOverdue = (run: Run): boolean => elapsedMs(run) >= run.order.deadlineMs
+const elapsedMs = ({ startedAt }: CheckRun): number => Math.round(performance.now() - startedAt)
+const isOverdue = (run: CheckRun): boolean => elapsedMs(run) >= run.order.deadlineMs

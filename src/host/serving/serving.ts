@@ -55,7 +55,7 @@ export interface ServingOptions
 }
 
 export interface Serving {
-  apply(order: ServingOrder | null): void
+  apply(spec: ServingOrder | null): void
   /** Waits until the node's ready pods have been recorded. Call this before a drain evicts those pods. */
   untilBaseline(signal: AbortSignal): Promise<void>
   wasBroken(): boolean
@@ -79,7 +79,7 @@ const INBOUND_CALL = peerCall({
   isRoutine: true,
 })
 /** The RPC by which an agent gets its probe targets and pods. Each pod is sent separately, to limit message size. */
-const SURVEY_CALL = peerCall({
+const NODE_SCAN_CALL = peerCall({
   about: 'serving-survey',
   request: z.object({ pod: testPodRequestSchema }),
   item: z.unknown(),
@@ -99,14 +99,14 @@ export const CHECK_NOW_CALL = peerCall({
  * Health checks that a server requests outside a rollout create a test pod. The pod is deleted this long after the last
  * request.
  */
-const CLEAN_UP_MS = 60_000
-const WRONG_IMAGE = {
+const TEST_POD_CLEANUP_DELAY_MS = 60_000
+const WRONG_IMAGE_REFUSAL = {
   state: 'refused',
   reason: 'the server does not allow this sandbox image for the test pod',
 } as const
 
 export function startServing(options: ServingOptions): Serving {
-  const path = join(options.stateDirectory, 'serving-baseline.json')
+  const baselinePath = join(options.stateDirectory, 'serving-baseline.json')
 
   const probe = (entryPoint: EntryPoint): Promise<Outcome> =>
     probeEntryPoint(entryPoint, addressInSubnetOf(options.settings().address))
@@ -116,10 +116,10 @@ export function startServing(options: ServingOptions): Serving {
     {
       ...options,
       hasKubernetes,
-      sandboxImage: () => (hasKubernetes() ? sandboxImage(options) : null),
+      sandboxImage: () => (hasKubernetes() ? readSandboxImage(options) : null),
       isReady: () => options.status().self.stage === 'ready',
       canSurvey: () => options.status().self.role === 'server' || otherServers(options).length > 0,
-      survey: (pod) => survey(options, pod),
+      survey: (pod) => scanLocalNode(options, pod),
       runningContainers,
       probeFromPod,
       probeVolumes,
@@ -128,13 +128,14 @@ export function startServing(options: ServingOptions): Serving {
       probeInbound: () => probeInbound(options),
       prerequisites: () =>
         readPrerequisites(options.dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s, hasKubernetes()),
-      saveBaseline: (baseline) => writeDurably(path, JSON.stringify(baseline)),
+      saveBaseline: (baseline) => writeDurably(baselinePath, JSON.stringify(baseline)),
     },
-    readJsonFile(path, baselineSchema),
+    readJsonFile(baselinePath, baselineSchema),
   )
+
   const onError = (_: unknown, failures: number): number => backOffMs(failures, 2_000, 15_000)
-  const checking = new ControllerLoop({ reconcile: () => checks.reconcile(), onError })
-  const watching = new ControllerLoop({
+  const checkLoop = new ControllerLoop({ reconcile: () => checks.reconcile(), onError })
+  const ingressLoop = new ControllerLoop({
     isCoalesced: true,
     onError,
     reconcile: watchEntryPoint({
@@ -145,29 +146,31 @@ export function startServing(options: ServingOptions): Serving {
       onChange: (failure) => options.report({ kind: 'serving.entry-point', failure }),
     }),
   })
-  let cleanUp: NodeJS.Timeout | undefined
-  const checkNow = handleCall(CHECK_NOW_CALL, async ({ run }) => {
-    clearTimeout(cleanUp)
-    cleanUp = setTimeout(() => checking.wake(), CLEAN_UP_MS).unref()
+
+  let cleanupTimer: NodeJS.Timeout | undefined
+  const checkNowHandler = handleCall(CHECK_NOW_CALL, async ({ run }) => {
+    clearTimeout(cleanupTimer)
+    cleanupTimer = setTimeout(() => checkLoop.wake(), TEST_POD_CLEANUP_DELAY_MS).unref()
     return [{ failure: await checks.checkNow(run) }]
   })
+
   return {
-    apply(order) {
-      checks.apply(order)
-      checking.wake()
+    apply(spec) {
+      checks.apply(spec)
+      checkLoop.wake()
     },
     async untilBaseline(signal) {
       while (checks.awaitsBaseline) await sleep(100, null, { signal })
     },
     wasBroken: () => checks.wasBroken,
-    peerCalls: [...peerCalls(options), checkNow, answerDrainHolds(options)],
+    peerCalls: [...createProbeHandlers(options), checkNowHandler, answerDrainHolds(options)],
     // Do not wait for the health check loops to stop, because a slow Kubernetes request would delay the daemon's exit.
-    stop: () => void Promise.all([checking.stop(), watching.stop()]),
+    stop: () => void Promise.all([checkLoop.stop(), ingressLoop.stop()]),
   }
 }
 
 /** Reads the name of the pause image from the containerd configuration that k3s or k0s generates. */
-function sandboxImage({ settings, dataDirectory }: ServingOptions): string | null {
+function readSandboxImage({ settings, dataDirectory }: ServingOptions): string | null {
   const paths =
     settings().distribution === 'k0s'
       ? ['/run/k0s/containerd-cri.toml', '/etc/k0s/containerd.toml']
@@ -181,14 +184,15 @@ function sandboxImage({ settings, dataDirectory }: ServingOptions): string | nul
  * NodePorts are not monitored, because users may block them deliberately.
  */
 async function watchedEntryPoint(options: ServingOptions): Promise<EntryPoint | null> {
-  if (options.distribution()?.kind !== 'k3s' || sandboxImage(options) === null) return null
+  if (options.distribution()?.kind !== 'k3s' || readSandboxImage(options) === null) return null
   const { role, name } = options.status().self
   if (role !== 'server') return null
+
   return await withOwnApi(options, async (api) => {
     const node = await api.node(name)
     if (node === null || isWaived(node.annotations[SKIP_ANNOTATION] ?? '', 'ingress')) return null
-    const found = await findEntryPoint(api, node)
-    return found?.balancer ? found : null
+    const entryPoint = await findEntryPoint(api, node)
+    return entryPoint?.balancer ? entryPoint : null
   })
 }
 
@@ -201,15 +205,16 @@ function otherServers(options: ServingOptions): StatusNode[] {
 }
 
 /** Manages this Node's test pod and reads its probe targets. Agents cannot create pods, so they ask a server. */
-async function survey(options: ServingOptions, pod: TestPodRequest): Promise<Survey | null> {
+async function scanLocalNode(options: ServingOptions, pod: TestPodRequest): Promise<Survey | null> {
   const { role, name } = options.status().self
   if (role === 'server') return await withOwnApi(options, (api) => surveyNode(api, name, pod))
-  const items = await itemsFromAnyServer(options, SURVEY_CALL, { pod })
+
+  const items = await itemsFromAnyServer(options, NODE_SCAN_CALL, { pod })
   if (items === null) throw new Error('no server has answered')
-  const [head, ...pods] = items
-  return head === undefined
+  const [summary, ...pods] = items
+  return summary === undefined
     ? null
-    : { ...surveySchema.parse(head), pods: z.array(workloadPodSchema).parse(pods) }
+    : { ...surveySchema.parse(summary), pods: z.array(workloadPodSchema).parse(pods) }
 }
 
 /** Asks the other servers to connect to this machine's LAN address, which tests the firewall as a client would. */
@@ -217,10 +222,12 @@ async function probeFromLan(options: ServingOptions, port: number): Promise<Outc
   const status = options.status()
   const host = addressInSubnetOf(options.settings().address)
   if (host === null || status.self.role !== 'server') return skipped('cannot hold a shared address')
-  const others = otherServers(options)
+
+  const servers = otherServers(options)
   const answers = (
-    await Promise.all(others.map(({ id }) => itemsFrom(options.ask, id, PROBE_CALL, { host, port })))
+    await Promise.all(servers.map(({ id }) => itemsFrom(options.ask, id, PROBE_CALL, { host, port })))
   ).flat()
+
   if (answers.includes(true)) return PASSED
   if (answers.length > 0 && !answers.includes(false)) return failed('no other server has answered')
   return answers.includes(false)
@@ -229,30 +236,34 @@ async function probeFromLan(options: ServingOptions, port: number): Promise<Outc
 }
 
 async function probeInbound(options: ServingOptions): Promise<Outcome> {
-  const asking = otherServers(options).map(({ id }) => itemsFrom(options.ask, id, INBOUND_CALL, {}))
-  const answers = (await Promise.all(asking)).flatMap((items) => items ?? [])
+  const requests = otherServers(options).map(({ id }) => itemsFrom(options.ask, id, INBOUND_CALL, {}))
+  const answers = (await Promise.all(requests)).flatMap((items) => items ?? [])
   if (answers.length === 0) return unknown('no other server can probe pods')
   return answers.includes(true) ? PASSED : failed('other servers cannot reach the pods on this machine')
 }
 
-function peerCalls(options: ServingOptions): PeerCallHandler[] {
+function createProbeHandlers(options: ServingOptions): PeerCallHandler[] {
   const memberOf = (from: NodeId): StatusNode | undefined =>
     options.status().nodes.find(({ id }) => id === from)
 
   return [
     handleCall(PROBE_CALL, async (request, _, from) => {
-      const own = addressInSubnetOf(options.settings().address)
+      const localAddress = addressInSubnetOf(options.settings().address)
       const isNeighbour =
-        memberOf(from)?.role === 'server' && own !== null && own === addressInSubnetOf(request.host)
+        memberOf(from)?.role === 'server' &&
+        localAddress !== null &&
+        localAddress === addressInSubnetOf(request.host)
       return isNeighbour ? [(await probeTcp(request, sendFullSize)).state === 'passed'] : []
     }),
     handleCall(INBOUND_CALL, async (_request, _signal, from) => {
       const name = memberOf(from)?.name
       // A server without a kubelet has no route to pods.
-      if (name === undefined || sandboxImage(options) === null) return []
+      if (name === undefined || readSandboxImage(options) === null) return []
+
       return await withOwnApi(options, async (api) => {
         const [host, node] = await Promise.all([testPodAddress(api, name), api.node(name)])
         if (host === null || node === null) return []
+
         // The test pod listens on no port, so its refusal is the answer. A firewall can refuse in the same way, so the
         // load balancer pod is the better target, if the machine has one.
         const entryPoint = await findEntryPoint(api, node)
@@ -262,14 +273,15 @@ function peerCalls(options: ServingOptions): PeerCallHandler[] {
       })
     }),
     // The Node name comes from the caller's identity, so a member can create a test pod only on its own Node.
-    handleCall(SURVEY_CALL, async ({ pod }, _, from) => {
+    handleCall(NODE_SCAN_CALL, async ({ pod }, _, from) => {
       const name = memberOf(from)?.name
       if (name === undefined) return []
+
       const isAllowed =
-        pod === null || isSandboxImage(pod.image, sandboxImage(options), options.settings().k3s)
-      const found = await withOwnApi(options, (api) => surveyNode(api, name, isAllowed ? pod : null))
-      if (found === null) return []
-      return [{ ...found, testPod: isAllowed ? found.testPod : WRONG_IMAGE, pods: [] }, ...found.pods]
+        pod === null || isSandboxImage(pod.image, readSandboxImage(options), options.settings().k3s)
+      const scan = await withOwnApi(options, (api) => surveyNode(api, name, isAllowed ? pod : null))
+      if (scan === null) return []
+      return [{ ...scan, testPod: isAllowed ? scan.testPod : WRONG_IMAGE_REFUSAL, pods: [] }, ...scan.pods]
     }),
   ]
 }
@@ -278,7 +290,7 @@ function peerCalls(options: ServingOptions): PeerCallHandler[] {
  * The default pause images of k3s and k0s, which agents may request for a test pod. They are hard-coded, because a
  * server that runs no kubelet has no containerd to ask for its pause image.
  */
-const DEFAULT_IMAGES = ['rancher/mirrored-pause', 'quay.io/k0sproject/pause', 'registry.k8s.io/pause']
+const DEFAULT_PAUSE_IMAGES = ['rancher/mirrored-pause', 'quay.io/k0sproject/pause', 'registry.k8s.io/pause']
 
 const repositoryOf = (image: string): string =>
   image.replace(/^docker\.io\//, '').replace(/(:[\w.-]+)?(@sha256:[0-9a-f]{64})?$/, '')
@@ -286,10 +298,18 @@ const repositoryOf = (image: string): string =>
 /**
  * Whether the image that an agent requests for its test pod is a known pause image. The tag is ignored, because the
  * agent and this server may run different Kubernetes releases during an upgrade.
- * @param own this server's pause image
+ * @param serverImage this server's pause image
  */
-export function isSandboxImage(image: string, own: string | null, k3s: ClusterSettings['k3s']): boolean {
+export function isSandboxImage(
+  image: string,
+  serverImage: string | null,
+  k3s: ClusterSettings['k3s'],
+): boolean {
   const configured = flagValues(k3s?.agent.args ?? [], 'pause-image')
-  const known = [...DEFAULT_IMAGES, ...configured, ...(own === null ? [] : [own])]
-  return known.map(repositoryOf).includes(repositoryOf(image))
+  const allowedImages = [
+    ...DEFAULT_PAUSE_IMAGES,
+    ...configured,
+    ...(serverImage === null ? [] : [serverImage]),
+  ]
+  return allowedImages.map(repositoryOf).includes(repositoryOf(image))
 }

@@ -56,48 +56,52 @@ const serviceSchema = z.object({
   }),
 })
 
-const activePods: typeof listPods = async (api, options) =>
+const listActivePods: typeof listPods = async (api, options) =>
   (await listPods(api, options)).filter((pod) => !pod.isTerminating)
 
-const isDns = ({ metadata }: Pod): boolean => metadata.labels['k8s-app'] === 'kube-dns'
+const isDnsPod = ({ metadata }: Pod): boolean => metadata.labels['k8s-app'] === 'kube-dns'
 
 /** Creates or deletes the Node's test pod, and returns its pods and probe targets. Null if the Node does not exist. */
 export async function surveyNode(
   api: Pick<KubernetesApi, 'request' | 'node'>,
   name: string,
-  wanted: TestPodRequest,
+  testPodRequest: TestPodRequest,
 ): Promise<Survey | null> {
   const node = await api.node(name)
   if (node === null) return null
+
   // List unscheduled pods before this Node's pods, so that a pod that is scheduled between the two calls is not missed.
   // Unscheduled pods are irrelevant if a user cordoned the Node, because muster will not uncordon it.
   const staysCordoned = node.isCordoned && !(CORDONED in node.annotations)
-  const unscheduled = staysCordoned ? [] : await activePods(api, { fieldSelector: 'spec.nodeName=' })
-  const local = await activePods(api, { fieldSelector: `spec.nodeName=${name}` })
-  const [testPod, system, service, dns, entryPoint, volumes] = await Promise.all([
-    reconcileTestPod(api, name, local, wanted),
-    activePods(api, { namespace: 'kube-system' }).then((pods) => pods.filter((pod) => pod.isReady)),
+  const unscheduled = staysCordoned ? [] : await listActivePods(api, { fieldSelector: 'spec.nodeName=' })
+  const localPods = await listActivePods(api, { fieldSelector: `spec.nodeName=${name}` })
+
+  const [testPod, systemPods, service, dns, entryPoint, volumes] = await Promise.all([
+    reconcileTestPod(api, name, localPods, testPodRequest),
+    listActivePods(api, { namespace: 'kube-system' }).then((pods) => pods.filter((pod) => pod.isReady)),
     readObject(api, '/api/v1/namespaces/default/services/kubernetes', serviceSchema),
     readObject(api, '/api/v1/namespaces/kube-system/services/kube-dns', serviceSchema),
     findEntryPoint(api, node),
     readVolumes(api),
   ])
-  const peers = system
+
+  const peers = systemPods
     .filter(({ spec, status }) => spec.nodeName !== name && !spec.hostNetwork && isIP(status.podIP))
     // Prefer DNS pods as probe targets, because network policies usually allow traffic to them.
-    .sort((a, b) => Number(isDns(b)) - Number(isDns(a)))
+    .sort((a, b) => Number(isDnsPod(b)) - Number(isDnsPod(a)))
     .flatMap(({ spec, status }) => {
       const port = spec.containers.flatMap(({ ports }) => ports).find(({ protocol }) => protocol === 'TCP')
       return port === undefined ? [] : [{ host: status.podIP, port: port.containerPort }]
     })
-  const pods = [...local, ...unscheduled.filter(({ spec }) => spec.nodeName === '')]
+  const pods = [...localPods, ...unscheduled.filter(({ spec }) => spec.nodeName === '')]
     .filter((pod) => pod.spec.restartPolicy === 'Always' && !pod.isFinished)
     .map(toAppPod)
+
   return {
     skipAnnotation: (node.annotations[SKIP_ANNOTATION] ?? '').slice(0, 256),
     testPod,
     service: service?.spec.clusterIP ?? null,
-    dns: system.some(isDns) ? (dns?.spec.clusterIP ?? null) : null,
+    dns: systemPods.some(isDnsPod) ? (dns?.spec.clusterIP ?? null) : null,
     peers: peers.slice(0, PEERS_MAX),
     entryPoint,
     volumes: volumes
@@ -107,25 +111,28 @@ export async function surveyNode(
   }
 }
 
-const CONTROLLERS =
+const INGRESS_CONTROLLER_SELECTOR =
   'app.kubernetes.io/name in (traefik,ingress-nginx,nginx-ingress,haproxy-ingress,kubernetes-ingress)'
-const BALANCER = 'svccontroller.k3s.cattle.io/svc'
+const BALANCER_LABEL_PREFIX = 'svccontroller.k3s.cattle.io/svc'
 
 /**
  * Returns the address and ports of the Ingress on this Node, or null if no ready Ingress controller serves the Node.
  */
 export async function findEntryPoint(api: Requests, node: KubernetesNode): Promise<EntryPoint | null> {
   const host = node.addresses.find(({ type }) => type === 'InternalIP')?.address
-  const services = await listObjects(api, '/api/v1/services', serviceSchema, { labelSelector: CONTROLLERS })
+  const services = await listObjects(api, '/api/v1/services', serviceSchema, {
+    labelSelector: INGRESS_CONTROLLER_SELECTOR,
+  })
   for (const { metadata, spec } of services) {
-    const web = spec.ports.find(({ port }) => port === 80 || port === 443)
-    if (host === undefined || web?.nodePort === undefined || spec.loadBalancerSourceRanges.length > 0) {
+    const webPort = spec.ports.find(({ port }) => port === 80 || port === 443)
+    if (host === undefined || webPort?.nodePort === undefined || spec.loadBalancerSourceRanges.length > 0) {
       continue
     }
+
     const labelSelector = Object.entries(spec.selector)
       .map(([key, value]) => `${key}=${value}`)
       .join()
-    const controllers = (await activePods(api, { namespace: metadata.namespace, labelSelector })).filter(
+    const controllers = (await listActivePods(api, { namespace: metadata.namespace, labelSelector })).filter(
       (pod) => pod.isReady,
     )
     if (
@@ -133,13 +140,19 @@ export async function findEntryPoint(api: Requests, node: KubernetesNode): Promi
     ) {
       continue
     }
-    const [pod] = await activePods(api, {
-      labelSelector: `${BALANCER}name=${metadata.name},${BALANCER}namespace=${metadata.namespace}`,
+
+    const [balancerPod] = await listActivePods(api, {
+      labelSelector: `${BALANCER_LABEL_PREFIX}name=${metadata.name},${BALANCER_LABEL_PREFIX}namespace=${metadata.namespace}`,
       fieldSelector: `spec.nodeName=${node.name}`,
     })
-    const { port, nodePort } = web
-    if (pod === undefined) return { host, port: nodePort, nodePort, balancer: null }
-    return { host, port, nodePort, balancer: { host: (pod.isReady && pod.status.podIP) || null } }
+    const { port, nodePort } = webPort
+    if (balancerPod === undefined) return { host, port: nodePort, nodePort, balancer: null }
+    return {
+      host,
+      port,
+      nodePort,
+      balancer: { host: (balancerPod.isReady && balancerPod.status.podIP) || null },
+    }
   }
   return null
 }

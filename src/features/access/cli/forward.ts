@@ -11,7 +11,7 @@ import { joinSockets } from '../../../host/api/tunnel.ts'
 import { ACCESS_ROUTES, type ForwardTarget, targetSchema } from '../api.ts'
 import { remoteClusterName, requestAccess, withRemoteCluster } from './remote.ts'
 
-interface Options {
+interface ForwardOptions {
   readonly port?: string
   readonly namespace: string
 }
@@ -37,29 +37,34 @@ export function addForward(program: Command, context: Context): void {
     .option('--port <number>', 'the TCP port to listen on at 127.0.0.1 (default: any free port)')
     .option('-n, --namespace <name>', 'the namespace of the Service', 'default')
     .addHelpText('after', HELP)
-    .action((target: string, options: Options) => forward(target, options, context))
+    .action((target: string, options: ForwardOptions) => runForward(target, options, context))
 }
 
-function parseTarget(text: string, namespace: string): ForwardTarget {
-  const [, prefix, name, port] = /^(svc\/|service\/)?([^/:]+):(\d+)$/.exec(text) ?? []
+function parseTarget(targetArgument: string, namespace: string): ForwardTarget {
+  const [, prefix, name, port] = /^(svc\/|service\/)?([^/:]+):(\d+)$/.exec(targetArgument) ?? []
   const { data, success } = targetSchema.safeParse(
     prefix ? { service: name, namespace, port } : { machine: name, port },
   )
   if (success) return data
+
   throw new UsageError(
-    `${text}${prefix ? ` in the namespace ${namespace}` : ''} is not a valid target`,
+    `${targetArgument}${prefix ? ` in the namespace ${namespace}` : ''} is not a valid target`,
     'write MACHINE:PORT or svc/NAME:PORT, with a port from 1 to 65535. Use --namespace for the namespace, and --port for the local port',
   )
 }
 
-async function forward(text: string, { port = '0', namespace }: Options, context: Context): Promise<void> {
-  const target = parseTarget(text, namespace)
+async function runForward(
+  targetArgument: string,
+  { port = '0', namespace }: ForwardOptions,
+  context: Context,
+): Promise<void> {
+  const target = parseTarget(targetArgument, namespace)
   if (!/^\d{1,5}$/.test(port) || Number(port) > 65_535) {
     throw new UsageError(`--port ${port} is not a port number`, 'specify a number up to 65535')
   }
   const cluster = remoteClusterName(context)
 
-  const open = (signal?: AbortSignal): Promise<Socket> =>
+  const openTunnel = (signal?: AbortSignal): Promise<Socket> =>
     requestAccess(() =>
       context
         .connect({})
@@ -68,20 +73,21 @@ async function forward(text: string, { port = '0', namespace }: Options, context
     )
 
   // Try the target once, so that a wrong name or a missing permission fails the command.
-  const trial = await open()
-  trial.destroy()
+  const trialSocket = await openTunnel()
+  trialSocket.destroy()
 
-  const leaving = context.io.leaving()
+  const interruptSignal = context.io.leaving()
   const sockets = new Set<Socket>()
-  const server = createServer({ allowHalfOpen: true }, async (local) => {
-    sockets.add(local.on('error', () => undefined).once('close', () => sockets.delete(local)))
+  const server = createServer({ allowHalfOpen: true }, async (localSocket) => {
+    sockets.add(localSocket.on('error', () => undefined).once('close', () => sockets.delete(localSocket)))
     try {
-      joinSockets(local, await open(leaving))
+      joinSockets(localSocket, await openTunnel(interruptSignal))
     } catch (error) {
-      local.destroy()
-      if (!leaving.aborted) context.printNote(`cannot forward a connection: ${errorText(error)}`)
+      localSocket.destroy()
+      if (!interruptSignal.aborted) context.printNote(`cannot forward a connection: ${errorText(error)}`)
     }
   })
+
   await once(server.listen(Number(port), '127.0.0.1'), 'listening').catch((error: unknown) => {
     throw new CliError(
       'MUSTER_E_REFUSED',
@@ -89,9 +95,11 @@ async function forward(text: string, { port = '0', namespace }: Options, context
       'choose a different port with --port',
     )
   })
+
   context.print(`127.0.0.1:${(server.address() as AddressInfo).port}`)
-  context.printNote(`forwarding to ${text} in ${cluster}; Ctrl-C stops`)
-  if (!leaving.aborted) await once(leaving, 'abort')
+  context.printNote(`forwarding to ${targetArgument} in ${cluster}; Ctrl-C stops`)
+
+  if (!interruptSignal.aborted) await once(interruptSignal, 'abort')
   server.close()
   for (const socket of sockets) socket.destroy()
 }

@@ -12,7 +12,7 @@ import { CliError } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { execKubeconfig } from './plugin.ts'
 
-interface Options extends JsonOption, SocketOption {
+interface KubeconfigOptions extends JsonOption, SocketOption {
   readonly address?: string
   readonly exec?: true
 }
@@ -45,18 +45,18 @@ export function addKubeconfig(program: CliCommand, context: Context): void {
     .option('--exec', 'call muster for short-lived credentials instead of embedding a secret')
     .option('--address <where>', 'lan, mesh, vip, or a name or address that reaches a server')
     .addHelpText('after', HELP)
-    .action((options: Options) => kubeconfig(options, context))
+    .action((options: KubeconfigOptions) => printKubeconfig(options, context))
 }
 
-async function kubeconfig(options: Options, context: Context): Promise<void> {
+async function printKubeconfig(options: KubeconfigOptions, context: Context): Promise<void> {
   const text = await (options.exec
     ? execKubeconfig(context, options.address ?? null)
-    : adminKubeconfig(options, context))
+    : fetchAdminKubeconfig(options, context))
   if (options.json) context.printJson({ kubeconfig: text })
   else context.print(text.trimEnd())
 }
 
-async function adminKubeconfig(options: Options, context: Context): Promise<string> {
+async function fetchAdminKubeconfig(options: KubeconfigOptions, context: Context): Promise<string> {
   const answer = await context.connect(options).kubeconfig({ address: options.address ?? 'lan' })
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   return answer.kubeconfig

@@ -30,26 +30,28 @@ export function addKubectl(program: Command, context: Context): void {
     .description('Runs kubectl through the remote API, with a short-lived certificate for your key.')
     .argument('[args...]', 'the arguments for kubectl')
     .addHelpText('after', HELP)
-    .action((args: string[]) => kubectl(args, context))
+    .action((args: string[]) => runKubectl(args, context))
 }
 
-const cannotKeep = (): CliError =>
+const kubeconfigChangeError = (): CliError =>
   new CliError(
     'MUSTER_E_REFUSED',
     'changes to the kubeconfig, such as the default namespace, are not kept, because each command gets a new kubeconfig',
     'pass --namespace to each command, or save the output of `muster kubeconfig --exec` and run kubectl with that file',
   )
 
-async function kubectl(args: readonly string[], context: Context): Promise<void> {
+async function runKubectl(args: readonly string[], context: Context): Promise<void> {
   if (/^config (set|unset|rename|delete)\b(?!.* (--kubeconfig|--help|-h)\b)/.test(args.join(' '))) {
-    throw cannotKeep()
+    throw kubeconfigChangeError()
   }
-  const [node = '', ...words] = ownCommandLine()
-  const kubeconfig = await execKubeconfig(context, null, [resolve(node), ...words])
+
+  const [musterBinary = '', ...musterArgs] = ownCommandLine()
+  const kubeconfig = await execKubeconfig(context, null, [resolve(musterBinary), ...musterArgs])
   const { path: directory } = await temporaryDirectory('muster-kubectl-')
   try {
     const env = { ...context.io.env, KUBECONFIG: join(directory, 'config') }
     await inTemporaryDirectory(writeFile(env.KUBECONFIG, kubeconfig))
+
     const child = startProgram('kubectl', args, { env, stdio: ['inherit', 'inherit', 'inherit'] })
     const { exitCode, startError } = await child.ended.finally(context.io.onSignal(child.kill))
     if (startError !== null) {
@@ -59,8 +61,9 @@ async function kubectl(args: readonly string[], context: Context): Promise<void>
         'install kubectl in a directory on the PATH',
       )
     }
+
     // Plugins such as `kubectl ns` write to the kubeconfig too.
-    if ((await readFile(env.KUBECONFIG, 'utf8')) !== kubeconfig) throw cannotKeep()
+    if ((await readFile(env.KUBECONFIG, 'utf8')) !== kubeconfig) throw kubeconfigChangeError()
     context.end(exitCode ?? EXIT.failed)
   } finally {
     await rm(directory, { recursive: true, force: true })

@@ -24,15 +24,16 @@ export async function execKubeconfig(
   address: string | null,
   [command, ...args]: readonly string[] = ['muster'],
 ): Promise<string> {
-  const name = remoteClusterName(context)
+  const clusterName = remoteClusterName(context)
   const { server, ca } = await requestAccess(() =>
     context
       .connect({})
       .routes(ACCESS_ROUTES)
       .endpoint({ address: address ?? 'mesh' }),
   )
-  const contexts = resolve(contextsPath(context.io))
-  const host = proxyHost(contexts, name)
+
+  const contextsFile = resolve(contextsPath(context.io))
+  const host = proxyHost(contextsFile, clusterName)
   const cluster = {
     server: address === null ? `https://${host}:${PROXY_PORT}` : server,
     'certificate-authority-data': Buffer.from(ca).toString('base64'),
@@ -41,25 +42,26 @@ export async function execKubeconfig(
   const exec = {
     apiVersion,
     command,
-    args: [...args, '--cluster', name, 'exec-credential', ...(address === null ? [host] : [])],
-    env: [{ name: 'MUSTER_CONTEXTS', value: contexts }],
+    args: [...args, '--cluster', clusterName, 'exec-credential', ...(address === null ? [host] : [])],
+    env: [{ name: 'MUSTER_CONTEXTS', value: contextsFile }],
     interactiveMode: 'Never',
     installHint: 'This kubeconfig needs muster on the PATH.',
   }
-  const user = `muster@${name}`
+
+  const user = `muster@${clusterName}`
   const kubeconfig = {
     apiVersion: 'v1',
     kind: 'Config',
-    clusters: [{ name, cluster }],
+    clusters: [{ name: clusterName, cluster }],
     users: [{ name: user, user: { exec } }],
-    contexts: [{ name, context: { cluster: name, user } }],
-    'current-context': name,
+    contexts: [{ name: clusterName, context: { cluster: clusterName, user } }],
+    'current-context': clusterName,
   }
   // kubectl parses YAML 1.1, in which a cluster name such as `no` needs quotes.
   return stringify(kubeconfig, { lineWidth: 0, version: '1.1' })
 }
 
-function loopbackHost(host: string): string {
+function requireLoopbackHost(host: string): string {
   if (isIPv4(host) && host.startsWith('127.')) return host
   throw new UsageError(
     `the kubeconfig sets the local proxy’s address to ${host}, which is not a loopback address`,
@@ -69,14 +71,15 @@ function loopbackHost(host: string): string {
 
 export function addCredential(program: Command, context: Context): void {
   withRemoteCluster(program.command('exec-credential', { hidden: true }))
-    .argument('[host]', 'the address of the local proxy', loopbackHost)
+    .argument('[host]', 'the address of the local proxy', requireLoopbackHost)
     .action(async (host: string | undefined) => {
-      const name = remoteClusterName(context)
+      const clusterName = remoteClusterName(context)
       const [{ cert, key, warning }] = await Promise.all([
         requestAccess(() => context.connect({}).routes(ACCESS_ROUTES).credential({ by: whoAmI() })),
-        host && ensureProxy(host, name),
+        host && ensureProxy(host, clusterName),
       ])
       if (warning !== null) context.printNote(`muster: warning: ${warning}`)
+
       // Compute the expiry from this computer's clock, which kubectl compares it with. The dates in the certificate
       // come from the server's clock, which may differ.
       const expiry = new Date(context.io.now().getTime() + CERTIFICATE_LIFETIME_MS - CLOCK_SKEW_MS)
@@ -91,12 +94,12 @@ export function addCredential(program: Command, context: Context): void {
 
 export function addProxy(program: Command, context: Context): void {
   withRemoteCluster(program.command('api-proxy', { hidden: true }))
-    .argument('<host>', 'the address to listen on', loopbackHost)
+    .argument('<host>', 'the address to listen on', requireLoopbackHost)
     .action((host: string, _: unknown, command: Command) => {
-      const name = remoteClusterName(context)
+      const clusterName = remoteClusterName(context)
       return runProxy(host, async () => {
         // Reload the cluster's contexts.yaml entry, because its key and members can change while the proxy runs.
-        await chooseCluster(command, name, context)
+        await chooseCluster(command, clusterName, context)
         return context.connect({}).routes(ACCESS_ROUTES).kubernetesTunnel({ by: whoAmI() })
       })
     })

@@ -15,9 +15,9 @@ import { startProgram } from '../../../host/base/start-program.ts'
 
 export const PROXY_PORT = 17_948
 /** How long the local Kubernetes API proxy stays up when idle, so that consecutive kubectl commands can reuse it. */
-const LINGER_SECONDS = 20
-const REGISTER_MS = 5_000
-const POLL_MS = 50
+const IDLE_TIMEOUT_SECONDS = 20
+const REGISTER_TIMEOUT_MS = 5_000
+const POLL_INTERVAL_MS = 50
 
 /**
  * Returns the loopback IP of a cluster's local proxy, derived from a hash of the cluster's name. Proxies differ by IP
@@ -32,64 +32,70 @@ export function proxyHost(contextsFile: string, cluster: string): string {
  * Runs the proxy until no connection is open and the Kubernetes tools that use it (such as k9s) have exited. An idle
  * tool could not restart the proxy, because it calls muster again only when its certificate expires.
  */
-export async function runProxy(host: string, open: () => Promise<Socket>): Promise<void> {
-  const tools = new Set<string>()
-  let connections = 0
+export async function runProxy(host: string, openTunnel: () => Promise<Socket>): Promise<void> {
+  const toolPids = new Set<string>()
+  let connectionCount = 0
   let idleSeconds = 0
-  const server = createServer((local) => {
-    connections += 1
+
+  const server = createServer((localSocket) => {
+    connectionCount += 1
     idleSeconds = 0
-    local
+    localSocket
       .on('error', () => undefined)
       .once('close', () => {
-        connections -= 1
+        connectionCount -= 1
       })
-    local.once('data', (first) => {
-      const pid = /^register (\d{1,10})\n$/.exec(first.toString())?.[1]
+
+    localSocket.once('data', (firstChunk) => {
+      const pid = /^register (\d{1,10})\n$/.exec(firstChunk.toString())?.[1]
       if (pid === undefined) {
-        local.pause().unshift(first)
-        open().then(
-          (remote) => joinSockets(local, remote),
-          () => local.destroy(),
+        localSocket.pause().unshift(firstChunk)
+        openTunnel().then(
+          (remoteSocket) => joinSockets(localSocket, remoteSocket),
+          () => localSocket.destroy(),
         )
       } else {
-        tools.add(pid)
-        local.end(`muster ${process.pid}\n`)
+        toolPids.add(pid)
+        localSocket.end(`muster ${process.pid}\n`)
       }
     })
   })
   await once(server.listen(PROXY_PORT, host), 'listening')
-  while (idleSeconds < LINGER_SECONDS) {
+
+  while (idleSeconds < IDLE_TIMEOUT_SECONDS) {
     await sleep(1_000)
-    for (const pid of tools) if (!existsSync(`/proc/${pid}`)) tools.delete(pid)
-    idleSeconds = connections + tools.size > 0 ? 0 : idleSeconds + 1
+    for (const pid of toolPids) if (!existsSync(`/proc/${pid}`)) toolPids.delete(pid)
+    idleSeconds = connectionCount + toolPids.size > 0 ? 0 : idleSeconds + 1
   }
   server.close()
 }
 
 /**
- * Asks the local Kubernetes API proxy to stay up until the process with the PID `tool` (such as kubectl) exits.
+ * Asks the local Kubernetes API proxy to stay up until the process `toolPid` (such as kubectl) exits.
  * @returns the proxy's PID, or null if no proxy responds
  */
-export async function registerWithProxy(host: string, tool: number): Promise<number | null> {
-  const socket = connect({ host, port: PROXY_PORT, signal: AbortSignal.timeout(REGISTER_MS) })
-  socket.write(`register ${tool}\n`)
+export async function registerWithProxy(host: string, toolPid: number): Promise<number | null> {
+  const socket = connect({ host, port: PROXY_PORT, signal: AbortSignal.timeout(REGISTER_TIMEOUT_MS) })
+  socket.write(`register ${toolPid}\n`)
   return Number(/^muster (\d+)\n$/.exec(await text(socket).catch(() => ''))?.[1]) || null
 }
 
 /** Starts the proxy unless it is running, and registers the tool that called the credential plugin. */
 export async function ensureProxy(host: string, cluster: string): Promise<void> {
-  const tool = process.ppid
-  if ((await registerWithProxy(host, tool)) !== null) return
-  const [program = '', ...args] = [...ownCommandLine(), '--cluster', cluster, 'api-proxy', host]
-  const child = startProgram(program, args, { detached: true, stdio: ['ignore', 'ignore', 'ignore'] })
+  const toolPid = process.ppid
+  if ((await registerWithProxy(host, toolPid)) !== null) return
+
+  const [binary = '', ...args] = [...ownCommandLine(), '--cluster', cluster, 'api-proxy', host]
+  const child = startProgram(binary, args, { detached: true, stdio: ['ignore', 'ignore', 'ignore'] })
   child.unref()
+
   // Poll until a proxy answers. If our proxy process exits, poll once more: it may have lost the port to a proxy that
   // another command started at the same time.
-  for (let isRunning = true; isRunning; await sleep(POLL_MS)) {
+  for (let isRunning = true; isRunning; await sleep(POLL_INTERVAL_MS)) {
     isRunning = child.exit() === null
-    if ((await registerWithProxy(host, tool)) !== null) return
+    if ((await registerWithProxy(host, toolPid)) !== null) return
   }
+
   throw new CliError(
     'MUSTER_E_REFUSED',
     `cannot start the local proxy at ${host}:${PROXY_PORT}`,

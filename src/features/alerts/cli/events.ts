@@ -36,7 +36,7 @@ Examples:
   muster events --all --follow
   muster events test`
 
-interface Options extends JsonOption, SocketOption {
+interface EventsOptions extends JsonOption, SocketOption {
   readonly node?: string
   readonly all?: true
   readonly follow?: true
@@ -52,8 +52,9 @@ export function addEvents(program: Command, context: Context): void {
     .option('--all', 'show the events of all machines, without duplicates')
     .option('-f, --follow', 'keep printing new events, until Ctrl-C')
     .addHelpText('after', HELP)
-    .action((options: Options) => events(options, context))
-  addTest(command, context)
+    .action((options: EventsOptions) => showEvents(options, context))
+
+  addTestCommand(command, context)
   addEventsWebhook(command, context)
   addEventsHeartbeat(command, context)
 }
@@ -63,7 +64,7 @@ The test event comes from this machine. To test the cluster's webhook remotely, 
 
 Exit codes: 0 the receiver accepted the event, 1 delivery failed, 2 usage error, 3 daemon unreachable.`
 
-function addTest(events: Command, context: Context): void {
+function addTestCommand(events: Command, context: Context): void {
   withSocket(withJson(events.command('test')))
     .summary('send a test event')
     .description('Sends a test event to the webhook that this machine uses, and shows the response.')
@@ -77,61 +78,67 @@ function addTest(events: Command, context: Context): void {
     })
 }
 
-async function events(options: Options, context: Context): Promise<void> {
+async function showEvents(options: EventsOptions, context: Context): Promise<void> {
   const { io, terminal, print, printJson } = context
   const { node, all, follow, json } = options
   if (node !== undefined && all) {
     throw new UsageError('--node and --all cannot be used together', 'use either --node or --all')
   }
-  const client = context.connect(options)
-  const leaving = io.leaving()
-  const show = (event: ClusterEvent): void => print(json ? jsonText(event, 0) : textOf(event, terminal))
-  const known = new Map<string, ClusterEvent>()
 
-  const take = (event: ClusterEvent): void => {
-    if (idsOfSame(event.id).some((id) => known.has(id))) return
-    known.set(event.id, event)
-    if (follow) show(event)
+  const client = context.connect(options)
+  const interruptSignal = io.leaving()
+  const printEvent = (event: ClusterEvent): void =>
+    print(json ? jsonText(event, 0) : formatEvent(event, terminal))
+  const eventsById = new Map<string, ClusterEvent>()
+
+  const collectEvent = (event: ClusterEvent): void => {
+    if (idsOfSame(event.id).some((id) => eventsById.has(id))) return
+    eventsById.set(event.id, event)
+    if (follow) printEvent(event)
   }
 
-  if (all) await eventsOfAllMachines(client, follow === true, leaving, take, context)
-  else for await (const event of clusterEventsOf(client, node, follow === true, leaving)) take(event)
+  if (all) await collectEventsOfAllMachines(client, follow === true, interruptSignal, collectEvent, context)
+  else
+    for await (const event of streamClusterEvents(client, node, follow === true, interruptSignal))
+      collectEvent(event)
   if (follow) return
-  const kept = [...known.values()].sort((a, b) => (a.at < b.at ? -1 : 1))
-  if (json) printJson({ apiVersion: 'muster/v1', events: kept })
-  else if (kept.length === 0) print('no events')
-  else kept.forEach(show)
+
+  const sortedEvents = [...eventsById.values()].sort((a, b) => (a.at < b.at ? -1 : 1))
+  if (json) printJson({ apiVersion: 'muster/v1', events: sortedEvents })
+  else if (sortedEvents.length === 0) print('no events')
+  else sortedEvents.forEach(printEvent)
 }
 
-function clusterEventsOf(
+function streamClusterEvents(
   client: DaemonClient,
   node: string | undefined,
   follow: boolean,
-  leaving: AbortSignal,
+  interruptSignal: AbortSignal,
 ): AsyncGenerator<ClusterEvent> {
   return client
     .routes(EVENT_ROUTES)
-    .clusterEvents({ node, follow: follow ? '1' : undefined, apps: '1' }, leaving)
+    .clusterEvents({ node, follow: follow ? '1' : undefined, apps: '1' }, interruptSignal)
 }
 
 /** Collects the events of all machines, and reports unreachable machines on stderr. */
-async function eventsOfAllMachines(
+async function collectEventsOfAllMachines(
   client: DaemonClient,
   follow: boolean,
-  leaving: AbortSignal,
-  take: (event: ClusterEvent) => void,
+  interruptSignal: AbortSignal,
+  onEvent: (event: ClusterEvent) => void,
   { printNote, cluster }: Context,
 ): Promise<void> {
   // With remote access, each machine's events are requested over a separate connection. If one connection fails, the
   // command can therefore print a warning and continue with the other machines.
   const isRemote = cluster() !== null
   const { nodes } = await client.status()
+
   await Promise.all(
     nodes
       .filter(({ role, path }) => role !== 'pending' || path === 'self')
       .map(async ({ id }) => {
         try {
-          for await (const event of clusterEventsOf(client, id, follow, leaving)) take(event)
+          for await (const event of streamClusterEvents(client, id, follow, interruptSignal)) onEvent(event)
         } catch (error) {
           if (!(error instanceof DaemonApiError || (isRemote && error instanceof NoDaemonError))) throw error
           printNote(`${error.message}; ${error.hint}`)
@@ -140,11 +147,11 @@ async function eventsOfAllMachines(
   )
 }
 
-function textOf({ at, severity, message, hint }: ClusterEvent, terminal: Terminal): string {
-  const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.good }[severity]
-  const when = terminal.faint(at.replace('T', ' ').replace(/\.\d+Z$/, 'Z'))
+function formatEvent({ at, severity, message, hint }: ClusterEvent, terminal: Terminal): string {
+  const colorize = { error: terminal.bad, warning: terminal.warn, info: terminal.good }[severity]
+  const timestamp = terminal.faint(at.replace('T', ' ').replace(/\.\d+Z$/, 'Z'))
   return [
-    ...wrapped(`${when} ${paint(severity)}: `, plain(message), terminal.width),
+    ...wrapped(`${timestamp} ${colorize(severity)}: `, plain(message), terminal.width),
     ...(hint === '' ? [] : wrapped('  hint: ', plain(hint), terminal.width)),
   ].join('\n')
 }

@@ -25,19 +25,22 @@ export function addEventsHeartbeat(events: Command, context: Context): void {
     .helpCommand(false)
     .summary('ping a monitoring service, which notices an offline site')
     .description('Manages the URL that the cluster pings while it has a leader.')
+
   withUrlOption('heartbeat', withYesOption(withCommandOptions(heartbeat.command('set'))))
     .summary('test a heartbeat URL, and ping it regularly')
     .description('Sets or changes the cluster’s heartbeat URL.')
     .addHelpText('after', SET_HELP)
     .action(async (_: unknown, command: Command) => {
-      const value = heartbeatAt(await readOrAskUrl('heartbeat', command, context))
+      const value = parseHeartbeatUrl(await readOrAskUrl('heartbeat', command, context))
       await changeSetting({ name: 'heartbeat', value }, command.optsWithGlobals(), context)
     })
+
   withSocket(withJson(heartbeat.command('show')))
     .summary('show the host of the heartbeat URL')
     .description('Shows the host that each server pings while it is the leader.')
     .addHelpText('after', SHOW_HELP)
     .action((_: unknown, command: Command) => showSetting('heartbeat', command.optsWithGlobals(), context))
+
   withYesOption(withCommandOptions(heartbeat.command('remove')))
     .summary('stop the pings')
     .description('Removes the cluster’s heartbeat URL from all servers.')
@@ -50,11 +53,12 @@ export function addEventsHeartbeat(events: Command, context: Context): void {
 export const readHeartbeat = async (
   urlFile: string | undefined,
   context: Context,
-): Promise<HeartbeatSetting> => heartbeatAt(await readUrl('heartbeat', urlFile, context))
+): Promise<HeartbeatSetting> => parseHeartbeatUrl(await readUrl('heartbeat', urlFile, context))
 
-function heartbeatAt(url: string): HeartbeatSetting {
+function parseHeartbeatUrl(url: string): HeartbeatSetting {
   const error = webhookError(url)
   if (error === null) return { url }
+
   throw new UsageError(
     `the heartbeat’s URL ${error}`,
     'copy the ping URL from the monitoring service, such as https://hc-ping.com/UUID',

@@ -6,50 +6,59 @@ import { ask } from '../../../cli/terminal/confirm.ts'
 import { bareValue, secretOf } from '../../../config/reading/pasted-text.ts'
 import { readSecretFile } from '../../sealed-settings/cli/secret-file.ts'
 
-const SOURCES = {
+const URL_SOURCES = {
   webhook: { variable: 'MUSTER_WEBHOOK_URL', prompt: 'Webhook URL:' },
   heartbeat: { variable: 'MUSTER_HEARTBEAT_URL', prompt: 'Heartbeat URL:' },
 } as const
-type Name = keyof typeof SOURCES
+type SettingName = keyof typeof URL_SOURCES
 
 /** The command accepts arguments only to refuse them without repeating them. */
-export const withUrlOption = (name: Name, command: Command): Command =>
+export const withUrlOption = (name: SettingName, command: Command): Command =>
   command
     .option(
       '--url-file <file>',
-      `a file with the URL, or - for standard input (default: $${SOURCES[name].variable})`,
+      `a file with the URL, or - for standard input (default: $${URL_SOURCES[name].variable})`,
     )
     .allowExcessArguments()
 
-export async function readOrAskUrl(name: Name, command: Command, context: Context): Promise<string> {
-  const { variable, prompt } = SOURCES[name]
+export async function readOrAskUrl(name: SettingName, command: Command, context: Context): Promise<string> {
+  const { variable, prompt } = URL_SOURCES[name]
   if (command.args.length > 0) {
     throw new UsageError(
       `the ${name}’s URL cannot be an argument, because other users can see arguments`,
       `run the command without the URL, and paste it when asked. In a script, use --url-file or ${variable}`,
     )
   }
+
   const { urlFile } = command.opts<{ urlFile?: string }>()
   const { stdin, env } = context.io
-  const isAsked = urlFile === undefined && !env[variable] && stdin.isTTY === true
-  return isAsked ? await ask(prompt, context.io) : await readUrl(name, urlFile, context)
+  const shouldPrompt = urlFile === undefined && !env[variable] && stdin.isTTY === true
+  return shouldPrompt ? await ask(prompt, context.io) : await readUrl(name, urlFile, context)
 }
 
-export async function readUrl(name: Name, file: string | undefined, context: Context): Promise<string> {
+export async function readUrl(
+  name: SettingName,
+  file: string | undefined,
+  context: Context,
+): Promise<string> {
   if (file !== undefined) return bareValue(await lineIn(file, `the ${name}’s URL`, context))
-  const { variable } = SOURCES[name]
+
+  const { variable } = URL_SOURCES[name]
   const url = context.io.env[variable]?.trim()
   if (url) return url
+
   throw new UsageError(
     `the ${name} has no URL: no file is given, and ${variable} is not set`,
     `name a file that contains the URL, or set ${variable}`,
   )
 }
 
-export async function lineIn(file: string, what: string, context: Context): Promise<string> {
-  const { label, text, wasEncrypted } = await readSecretFile(file, what, context)
+/** Reads a secret from a file that must contain a single line. `description` names the secret in error messages. */
+export async function lineIn(file: string, description: string, context: Context): Promise<string> {
+  const { label, text, wasEncrypted } = await readSecretFile(file, description, context)
   const line = secretOf(text)
-  if (line === null) throw new UsageError(`${label} has several lines`, `keep only ${what} in the file`)
+  if (line === null)
+    throw new UsageError(`${label} has several lines`, `keep only ${description} in the file`)
   // SOPS encrypts values that have a name, such as `key: …`.
   return wasEncrypted && /^[\w-]+(: |=[^=])/.test(line) ? bareValue(line) : line
 }

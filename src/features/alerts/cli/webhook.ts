@@ -23,7 +23,7 @@ import { lineIn, readOrAskUrl, readUrl, withUrlOption } from './secret-url.ts'
 
 export type { WebhookSetting }
 
-interface GivenWebhook {
+interface WebhookInput {
   /** Without a file, the URL or the key comes from the environment. */
   readonly urlFile?: string | undefined
   readonly keyFile?: string | undefined
@@ -48,6 +48,7 @@ export function addEventsWebhook(events: Command, context: Context): void {
     .helpCommand(false)
     .summary('set where the cluster sends its alerts')
     .description('Manages the webhook to which all machines send their events.')
+
   // `muster events` has --json and --socket too, and receives them wherever they stand in the command line.
   withUrlOption('webhook', withYesOption(withCommandOptions(webhook.command('set'))))
     .summary('test a webhook, and use it for the whole cluster')
@@ -60,14 +61,15 @@ export function addEventsWebhook(events: Command, context: Context): void {
     )
     .addHelpText('after', SET_HELP)
     .action(async (_: unknown, command: Command) => {
-      const options: CommandOptions & GivenWebhook = command.optsWithGlobals()
+      const options: CommandOptions & WebhookInput = command.optsWithGlobals()
       const url = await readOrAskUrl('webhook', command, context)
       await changeSetting(
-        { name: 'webhook', value: await webhookAt(url, options, context) },
+        { name: 'webhook', value: await buildWebhookSetting(url, options, context) },
         options,
         context,
       )
     })
+
   withSocket(withJson(webhook.command('show')))
     .summary('show the webhook that each machine uses')
     .description(
@@ -75,6 +77,7 @@ export function addEventsWebhook(events: Command, context: Context): void {
     )
     .addHelpText('after', SHOW_HELP)
     .action((_: unknown, command: Command) => showSetting('webhook', command.optsWithGlobals(), context))
+
   withYesOption(withCommandOptions(webhook.command('remove')))
     .summary('stop sending alerts')
     .description('Removes the cluster’s webhook from all machines.')
@@ -84,13 +87,15 @@ export function addEventsWebhook(events: Command, context: Context): void {
     )
 }
 
-export const readWebhook = async (given: GivenWebhook, context: Context): Promise<WebhookSetting> =>
-  webhookAt(await readUrl('webhook', given.urlFile, context), given, context)
+export const readWebhook = async (input: WebhookInput, context: Context): Promise<WebhookSetting> =>
+  buildWebhookSetting(await readUrl('webhook', input.urlFile, context), input, context)
 
 /** Moves the user name and password of an ntfy URL into `?auth=`, which is the Authorization header in base64url. */
-function withNtfyAuth(pasted: string, format: EventFormat | undefined): string {
-  const url = URL.parse(pasted)
-  if (url === null || url.password === '' || (format ?? formatAt(pasted, false)) !== 'ntfy') return pasted
+function withNtfyAuth(pastedUrl: string, format: EventFormat | undefined): string {
+  const url = URL.parse(pastedUrl)
+  if (url === null || url.password === '' || (format ?? formatAt(pastedUrl, false)) !== 'ntfy')
+    return pastedUrl
+
   const login = Buffer.from(`${percentDecoded(url.username)}:${percentDecoded(url.password)}`)
   url.searchParams.set('auth', Buffer.from(`Basic ${login.toString('base64')}`).toString('base64url'))
   url.username = ''
@@ -98,8 +103,12 @@ function withNtfyAuth(pasted: string, format: EventFormat | undefined): string {
   return url.href
 }
 
-async function webhookAt(pasted: string, given: GivenWebhook, context: Context): Promise<WebhookSetting> {
-  const url = withNtfyAuth(pasted, given.format)
+async function buildWebhookSetting(
+  pastedUrl: string,
+  input: WebhookInput,
+  context: Context,
+): Promise<WebhookSetting> {
+  const url = withNtfyAuth(pastedUrl, input.format)
   const error = webhookError(url)
   if (error !== null) {
     throw new UsageError(
@@ -107,22 +116,24 @@ async function webhookAt(pasted: string, given: GivenWebhook, context: Context):
       'copy the URL from the receiver, such as https://ntfy.sh/TOPIC',
     )
   }
+
   const key =
-    given.keyFile === undefined
+    input.keyFile === undefined
       ? context.io.env.MUSTER_WEBHOOK_KEY?.trim() || null
-      : await lineIn(given.keyFile, 'the webhook’s key', context)
-  const format = given.format ?? formatAt(url, key !== null)
+      : await lineIn(input.keyFile, 'the webhook’s key', context)
+  const format = input.format ?? formatAt(url, key !== null)
   if (lacksTopic(url, format)) {
     throw new UsageError(
       'the webhook’s URL has no ntfy topic after the host name',
       'write the URL as in the ntfy app on your phone: https://ntfy.sh/TOPIC',
     )
   }
-  const unsupported = unsupportedAt(url)
+
+  const unsupportedReason = unsupportedAt(url)
   if (key === null && format === 'json') {
     throw new UsageError(
       'a webhook in the format json needs a key that signs the events',
-      unsupported ??
+      unsupportedReason ??
         'for a self-hosted ntfy or a Slack-compatible receiver, add `--format ntfy` or `--format slack` (`format` in a fleet folder). Otherwise generate a key with `openssl rand -hex 32`, and name its file or set MUSTER_WEBHOOK_KEY',
     )
   }
@@ -132,6 +143,7 @@ async function webhookAt(pasted: string, given: GivenWebhook, context: Context):
       '`openssl rand -hex 32` generates a suitable key',
     )
   }
-  if (unsupported !== null) context.printNote(`warning: ${unsupported}`)
+
+  if (unsupportedReason !== null) context.printNote(`warning: ${unsupportedReason}`)
   return { url: endpointAt(url, format), key, format }
 }

@@ -20,7 +20,7 @@ const RISK_DELAY_MS = 10 * 60_000
  * The maximum number of open warnings that an app runs on only one machine. These warnings are stored in the list of
  * outages and can last for years, so they must leave room for real outages.
  */
-const RISKS_MAX = OUTAGES_MAX / 2
+const OPEN_RISKS_MAX = OUTAGES_MAX / 2
 
 export interface RiskState {
   readonly outages: readonly Outage[]
@@ -29,57 +29,63 @@ export interface RiskState {
 }
 
 export function watchRisks(
-  before: RiskState,
+  previous: RiskState,
   { apps, isWhole }: { readonly apps: readonly AppHealth[]; readonly isWhole: boolean },
   status: StatusDocument,
   wallMs: number,
 ): RiskState {
-  const at = new Date(wallMs).toISOString()
-  const byKey = new Map(apps.map((app) => [keyOf(app), app]))
+  const timestamp = new Date(wallMs).toISOString()
+  const appsByKey = new Map(apps.map((app) => [keyOf(app), app]))
 
   // Whether to clear the warning that an app runs on only one machine: the app is now spread, scaled to zero or
   // deleted. The warning stays while the app's placement is unknown, for example while the app is down.
-  const isOver = (key: string): boolean => {
-    const app = byKey.get(key)
+  const isRiskOver = (key: string): boolean => {
+    const app = appsByKey.get(key)
     return app === undefined ? isWhole : app.risk === null || app.wanted === 0
   }
 
-  const isOpen = ({ isRisk, up }: Outage): boolean => isRisk === true && up === null
-  const outages = before.outages.map((one) =>
-    isOpen(one) && one.apps.every(isOver) ? { ...one, up: endClusterEvent(one, at) } : one,
+  const isOpenRisk = ({ isRisk, up }: Outage): boolean => isRisk === true && up === null
+  const outages = previous.outages.map((outage) =>
+    isOpenRisk(outage) && outage.apps.every(isRiskOver)
+      ? { ...outage, up: buildRiskEndedEvent(outage, timestamp) }
+      : outage,
   )
-  const reported = new Set(outages.filter(isOpen).flatMap((one) => one.apps))
-  const risky =
+
+  const reportedKeys = new Set(outages.filter(isOpenRisk).flatMap((outage) => outage.apps))
+  const riskyApps =
     machinesInMaintenance(status).length > 0
       ? []
-      : apps.filter((app) => app.risk != null && !reported.has(keyOf(app)))
-  const sinceOf = (app: AppHealth): number => before.untold.get(keyOf(app)) ?? wallMs
-  const due = risky.filter((app) => wallMs - sinceOf(app) >= RISK_DELAY_MS)
-  for (const [hint, alike] of groupBy(due, ({ risk }) => [risk?.hint ?? ''])) {
-    if (outages.length >= RISKS_MAX) break
-    const together = alike.slice(0, TOGETHER_MAX)
-    const names = together.map((app) => `${fullName(app)} on ${app.risk?.machine}`)
+      : apps.filter((app) => app.risk != null && !reportedKeys.has(keyOf(app)))
+  const riskySince = (app: AppHealth): number => previous.untold.get(keyOf(app)) ?? wallMs
+  const dueApps = riskyApps.filter((app) => wallMs - riskySince(app) >= RISK_DELAY_MS)
+
+  for (const [hint, appsWithSameHint] of groupBy(dueApps, ({ risk }) => [risk?.hint ?? ''])) {
+    if (outages.length >= OPEN_RISKS_MAX) break
+
+    const groupedApps = appsWithSameHint.slice(0, TOGETHER_MAX)
+    const names = groupedApps.map((app) => `${fullName(app)} on ${app.risk?.machine}`)
     const message = `at risk, with only one machine: ${joinNames(names)}`.slice(0, MESSAGE_MAX)
-    const id = `${status.cluster.era}:risk:${at}:${outages.length}`
-    const down: ClusterEvent = {
+    const id = `${status.cluster.era}:risk:${timestamp}:${outages.length}`
+    const riskEvent: ClusterEvent = {
       id,
-      at,
+      at: timestamp,
       event: 'problem.appeared',
       severity: 'warning',
       message,
       hint,
       isShared: true,
     }
-    outages.push({ apps: together.map(keyOf), down, up: null, isRisk: true })
+    outages.push({ apps: groupedApps.map(keyOf), down: riskEvent, up: null, isRisk: true })
   }
-  return { outages, untold: new Map(risky.map((app) => [keyOf(app), sinceOf(app)])) }
+
+  return { outages, untold: new Map(riskyApps.map((app) => [keyOf(app), riskySince(app)])) }
 }
 
-function endClusterEvent({ apps, down }: Outage, at: string): ClusterEvent {
+function buildRiskEndedEvent({ apps, down }: Outage, timestamp: string): ClusterEvent {
   const message = `${subjectOf(apps.map(nameIn))} no longer at risk`.slice(0, MESSAGE_MAX)
   return {
     id: endOf(down.id),
-    at,
+    at: timestamp,
     event: 'problem.gone',
     severity: 'info',
     message,

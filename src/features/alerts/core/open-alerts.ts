@@ -8,13 +8,14 @@ export function openAlerts(
   events: readonly ClusterEvent[],
   { standing }: DeliveredEvents,
   outages: readonly Outage[],
-  { rollout, beside }: StatusDocument,
+  { rollout, beside: siblingRollout }: StatusDocument,
 ): string[] {
-  const haltedCount = [rollout, beside].filter((each) => each?.state === 'halted').length
-  const halts = events
+  const haltedCount = [rollout, siblingRollout].filter((candidate) => candidate?.state === 'halted').length
+  const haltEvents = events
     .filter(({ event }) => event === 'rollout.halted')
     .toReversed()
     .slice(0, haltedCount)
-  const downApps = outages.filter(({ up }) => up === null).map(({ down }) => down)
-  return [...standing, ...downApps, ...halts].map(({ id }) => id)
+
+  const outageEvents = outages.filter(({ up }) => up === null).map(({ down }) => down)
+  return [...standing, ...outageEvents, ...haltEvents].map(({ id }) => id)
 }

@@ -24,11 +24,11 @@ export const DOWN_PATIENCE_MS = 60_000
  * When muster first sees that an app is down, it estimates the downtime so far from pod timestamps, up to this limit.
  * The limit is below the alert delay, so that a wrong clock cannot trigger an alert immediately.
  */
-const UNSEEN_MAX_MS = 50_000
+const ESTIMATED_DOWNTIME_MAX_MS = 50_000
 /** How long an app must stay up to end its outage, because an app in a crash loop is briefly ready. */
 export const UP_PATIENCE_MS = 60_000
 /** How long a resolved outage stays in the list, so that the other servers learn that it is resolved. */
-const ENDED_KEPT_MS = 10 * 60_000
+const ENDED_OUTAGE_TTL_MS = 10 * 60_000
 /** If more apps than this go down at once, they share one event: probably a machine or the Ingress has failed. */
 const SEPARATE_EVENTS_MAX = 3
 /** The maximum number of apps in one outage, which must fit into one peer RPC frame. */
@@ -64,58 +64,74 @@ export const outageStateOf = (outages: readonly Outage[]): OutageState => ({
 
 /** Starts and ends outages based on the apps' current health. `isWhole` is false if `apps` omits some healthy apps. */
 export function watchApps(
-  before: OutageState,
+  previous: OutageState,
   { apps, isWhole }: { readonly apps: readonly AppHealth[]; readonly isWhole: boolean },
   status: StatusDocument,
   wallMs: number,
 ): OutageState {
-  const at = new Date(wallMs).toISOString()
-  const down = new Map(apps.filter(isDown).map((app) => [keyOf(app), app]))
-  const wanted = new Set(apps.filter((app) => app.wanted > 0).map(keyOf))
+  const timestamp = new Date(wallMs).toISOString()
+  const downApps = new Map(apps.filter(isDown).map((app) => [keyOf(app), app]))
+  const keysWithReplicas = new Set(apps.filter((app) => app.wanted > 0).map(keyOf))
   // Each replica of a StatefulSet has its own data, so its outage lasts until all replicas are ready.
-  const incomplete = new Set(
+  const incompleteKeys = new Set(
     apps.filter((app) => app.isCrashing || (app.kind === 'StatefulSet' && app.ready < app.wanted)).map(keyOf),
   )
+
+  // End the outages whose apps have stayed up for long enough.
   const recovering = new Map<string, number>()
-  const outages = before.outages
-    .filter(({ up }) => up === null || wallMs - new Date(up.at).getTime() < ENDED_KEPT_MS)
+  const outages = previous.outages
+    .filter(({ up }) => up === null || wallMs - new Date(up.at).getTime() < ENDED_OUTAGE_TTL_MS)
     .map((outage) => {
       if (
         outage.up !== null ||
         outage.isRisk ||
-        outage.apps.some((key) => down.has(key) || incomplete.has(key))
+        outage.apps.some((key) => downApps.has(key) || incompleteKeys.has(key))
       ) {
         return outage
       }
-      const since = before.recovering.get(outage.down.id) ?? wallMs
+      const since = previous.recovering.get(outage.down.id) ?? wallMs
       recovering.set(outage.down.id, since)
-      const back = outage.apps.filter((key) => !isWhole || wanted.has(key))
-      return wallMs - since < UP_PATIENCE_MS ? outage : { ...outage, up: upClusterEvent(outage, back, at) }
+      const recoveredKeys = outage.apps.filter((key) => !isWhole || keysWithReplicas.has(key))
+      return wallMs - since < UP_PATIENCE_MS
+        ? outage
+        : { ...outage, up: buildUpEvent(outage, recoveredKeys, timestamp) }
     })
 
-  const reported = new Set(
+  // Track the apps that are down and not part of an outage yet.
+  const reportedKeys = new Set(
     outages.flatMap((outage) => (outage.up === null && !outage.isRisk ? outage.apps : [])),
   )
-  const isPlanned = machinesInMaintenance(status).length > 0 || status.restore !== undefined
-  const suspects = [...down]
-    .filter(([key]) => !reported.has(key))
+  const isDowntimePlanned = machinesInMaintenance(status).length > 0 || status.restore !== undefined
+  const suspects = [...downApps]
+    .filter(([key]) => !reportedKeys.has(key))
     .map(([key, app]) => {
-      const began = wallMs - Math.min(app.downMs ?? 0, UNSEEN_MAX_MS)
-      const { since, unexcusedSince } = before.suspects.get(key) ?? { since: began, unexcusedSince: began }
-      return { key, app, since, unexcusedSince: isPlanned || app.isStarting ? wallMs : unexcusedSince }
+      const downSince = wallMs - Math.min(app.downMs ?? 0, ESTIMATED_DOWNTIME_MAX_MS)
+      const { since, unexcusedSince } = previous.suspects.get(key) ?? {
+        since: downSince,
+        unexcusedSince: downSince,
+      }
+      return {
+        key,
+        app,
+        since,
+        unexcusedSince: isDowntimePlanned || app.isStarting ? wallMs : unexcusedSince,
+      }
     })
-  const due = suspects
+
+  // Start an outage for the apps that have been down for long enough.
+  const dueApps = suspects
     .filter(
       ({ since, unexcusedSince }) =>
         wallMs - unexcusedSince >= DOWN_PATIENCE_MS || wallMs - since >= START_MS,
     )
     .map(({ app }) => app)
-  const size = due.length > SEPARATE_EVENTS_MAX ? TOGETHER_MAX : 1
-  for (let from = 0; from < due.length && outages.length < OUTAGES_MAX; from += size) {
-    const together = due.slice(from, from + size)
-    const id = `${status.cluster.era}:app:${at}:${from}`
-    outages.push({ apps: together.map(keyOf), down: downClusterEvent(together, id, at), up: null })
+  const appsPerEvent = dueApps.length > SEPARATE_EVENTS_MAX ? TOGETHER_MAX : 1
+  for (let offset = 0; offset < dueApps.length && outages.length < OUTAGES_MAX; offset += appsPerEvent) {
+    const groupedApps = dueApps.slice(offset, offset + appsPerEvent)
+    const id = `${status.cluster.era}:app:${timestamp}:${offset}`
+    outages.push({ apps: groupedApps.map(keyOf), down: buildDownEvent(groupedApps, id, timestamp), up: null })
   }
+
   return {
     outages,
     suspects: new Map(suspects.map(({ key, since, unexcusedSince }) => [key, { since, unexcusedSince }])),
@@ -123,24 +139,29 @@ export function watchApps(
   }
 }
 
-function downClusterEvent(apps: readonly AppHealth[], id: string, at: string): ClusterEvent {
+function buildDownEvent(apps: readonly AppHealth[], id: string, timestamp: string): ClusterEvent {
   // One alert can cover several apps, but shows only one error. Prefer an app's pod failure to an Ingress failure.
-  const cause = apps.find(({ isUnreachable }) => isUnreachable !== true) ?? apps[0]
-  const whose = cause === undefined || apps.length === 1 ? ':' : `. ${fullName(cause)}:`
-  const why = cause?.why == null ? '' : `${whose} ${cause.why}`
-  const message = `${subjectOf(apps.map(fullName))} down${why}`.slice(0, MESSAGE_MAX)
+  const explainedApp = apps.find(({ isUnreachable }) => isUnreachable !== true) ?? apps[0]
+  const reasonPrefix = explainedApp === undefined || apps.length === 1 ? ':' : `. ${fullName(explainedApp)}:`
+  const reasonText = explainedApp?.why == null ? '' : `${reasonPrefix} ${explainedApp.why}`
+
+  const message = `${subjectOf(apps.map(fullName))} down${reasonText}`.slice(0, MESSAGE_MAX)
   const hint = '`muster status` shows each app that is not up, and why'
-  return { id, at, event: 'app.down', severity: 'error', message, hint, isShared: true }
+  return { id, at: timestamp, event: 'app.down', severity: 'error', message, hint, isShared: true }
 }
 
-function upClusterEvent({ apps, down }: Outage, back: readonly string[], at: string): ClusterEvent {
-  const subject = subjectOf((back.length > 0 ? back : apps).map(nameIn))
-  const message = `${subject} ${back.length > 0 ? 'up again' : 'deleted, or scaled to 0'}`.slice(
+function buildUpEvent(
+  { apps, down }: Outage,
+  recoveredKeys: readonly string[],
+  timestamp: string,
+): ClusterEvent {
+  const subject = subjectOf((recoveredKeys.length > 0 ? recoveredKeys : apps).map(nameIn))
+  const message = `${subject} ${recoveredKeys.length > 0 ? 'up again' : 'deleted, or scaled to 0'}`.slice(
     0,
     MESSAGE_MAX,
   )
-  const event = back.length > 0 ? 'app.up' : 'problem.gone'
-  return { id: endOf(down.id), at, event, severity: 'info', message, hint: '', isShared: true }
+  const event = recoveredKeys.length > 0 ? 'app.up' : 'problem.gone'
+  return { id: endOf(down.id), at: timestamp, event, severity: 'info', message, hint: '', isShared: true }
 }
 
 export const nameIn = (key: string): string => key.replace(/ .*/, '')
@@ -149,9 +170,9 @@ export const subjectOf = (names: readonly string[]): string =>
   `${joinNames(names)} ${names.length === 1 ? 'is' : 'are'}`
 
 /** Merges the outage lists of several servers. An ended copy of an outage wins over an open copy. */
-export function mergeOutages(all: readonly Outage[]): Outage[] {
+export function mergeOutages(outages: readonly Outage[]): Outage[] {
   const merged = new Map<string, Outage>()
-  for (const outage of all) if (merged.get(outage.down.id)?.up == null) merged.set(outage.down.id, outage)
+  for (const outage of outages) if (merged.get(outage.down.id)?.up == null) merged.set(outage.down.id, outage)
   return [...merged.values()].slice(0, OUTAGES_MAX)
 }
 
@@ -159,6 +180,6 @@ export function newClusterEventsOf(before: readonly Outage[], after: readonly Ou
   const clusterEventsIn = (outages: readonly Outage[]): ClusterEvent[] =>
     outages.flatMap(({ down, up }) => (up === null ? [down] : [down, up]))
 
-  const known = new Set(clusterEventsIn(before).map(({ id }) => id))
-  return clusterEventsIn(after).filter(({ id }) => !known.has(id))
+  const previousIds = new Set(clusterEventsIn(before).map(({ id }) => id))
+  return clusterEventsIn(after).filter(({ id }) => !previousIds.has(id))
 }

@@ -32,7 +32,7 @@ export interface DashboardAction {
   /** The checkboxes on the confirmation form, as a map from flag name to label. */
   readonly flags: Readonly<Record<string, string>>
   readonly takesReason: boolean
-  prepare(given: URLSearchParams, options: CommandOptions, context: Context): Promise<PreparedAction>
+  prepare(formValues: URLSearchParams, options: CommandOptions, context: Context): Promise<PreparedAction>
 }
 
 export interface ActionField {
@@ -55,7 +55,7 @@ const field = (name: string, label: string, kind: ActionField['kind'], isOptiona
   isOptional,
 })
 
-const actionOf = ({
+const buildAction = ({
   summary,
   description,
   args,
@@ -70,25 +70,25 @@ const actionOf = ({
   fields: Object.entries(args).map(([name, label]) => field(name, label, 'machine', false)),
   flags,
   takesReason: true,
-  async prepare(given, options, context) {
-    const words = Object.keys(args).map((name) => given.get(name) ?? '')
-    const chosen = new Set(Object.keys(flags).filter((flag) => given.has(flag)))
+  async prepare(formValues, options, context) {
+    const argValues = Object.keys(args).map((name) => formValues.get(name) ?? '')
+    const chosenFlags = new Set(Object.keys(flags).filter((flag) => formValues.has(flag)))
     return {
       question: [
-        question?.(...words) ?? (await warningOf(warning, words, options, context)) ?? [],
+        question?.(...argValues) ?? (await warningOf(warning, argValues, options, context)) ?? [],
         // Describe the effects of removing the machine. `allowUnchecked` keeps an inconclusive data loss check from
         // throwing here, so that the user reaches the confirmation form and can choose to override the check.
-        await departureEffects(departure, words, { ...options, allowUnchecked: true }, context),
+        await departureEffects(departure, argValues, { ...options, allowUnchecked: true }, context),
       ].flat(),
-      execute: (by, status) =>
+      execute: (executeOptions, status) =>
         confirmAndSend(
-          command(words, chosen),
+          command(argValues, chosenFlags),
           null,
           {
-            ...by,
-            basis: basisIn(status, command(words, chosen)),
-            allowUnchecked: chosen.has('allow-unchecked'),
-            skipDrain: chosen.has('skip-drain'),
+            ...executeOptions,
+            basis: basisIn(status, command(argValues, chosenFlags)),
+            allowUnchecked: chosenFlags.has('allow-unchecked'),
+            skipDrain: chosenFlags.has('skip-drain'),
           },
           context,
         ),
@@ -97,55 +97,59 @@ const actionOf = ({
 })
 
 /** Extends the dashboard's rollback action to revert a settings change, if that is newer than the last OS upgrade. */
-const rollback = (action: DashboardAction): DashboardAction => ({
+const withSettingsRollback = (action: DashboardAction): DashboardAction => ({
   ...action,
-  async prepare(given, options, context) {
-    const flags = new Set(Object.keys(action.flags).filter((flag) => given.has(flag)))
-    const back = await settingsToRollBack(context.connect(options), flags)
-    if (back === null) return await action.prepare(given, options, context)
-    const { current, wanted } = back
-    const effects = await effectLines(current, wanted, { ...options, ...ROLLBACK }, context)
+  async prepare(formValues, options, context) {
+    const flags = new Set(Object.keys(action.flags).filter((flag) => formValues.has(flag)))
+    const settingsRollback = await settingsToRollBack(context.connect(options), flags)
+    if (settingsRollback === null) return await action.prepare(formValues, options, context)
+
+    const { current, wanted: desired } = settingsRollback
+    const effects = await effectLines(current, desired, { ...options, ...ROLLBACK }, context)
     return {
-      question: [...diffLines(changesBetween(current, wanted)), ...effects],
-      execute: (by) =>
+      question: [...diffLines(changesBetween(current, desired)), ...effects],
+      execute: (executeOptions) =>
         sendSettings(
           current,
-          wanted,
-          { ...by, ...ROLLBACK, ...(flags.has('accept-downtime') && { acceptDowntime: true }) },
+          desired,
+          { ...executeOptions, ...ROLLBACK, ...(flags.has('accept-downtime') && { acceptDowntime: true }) },
           context,
         ),
     }
   },
 })
 
-const lockBreak: DashboardAction = {
+const lockBreakAction: DashboardAction = {
   title: 'force the release of a disruption lock',
   description: LOCK_BREAK_DESCRIPTION,
   fields: [field('number', 'the lock’s number, from `muster lock list`', 'text', false)],
   flags: {},
   takesReason: true,
-  async prepare(given, options, context) {
+  async prepare(formValues, options, context) {
     const { command, question } = lockBreakCommand(
-      given.get('number') ?? undefined,
+      formValues.get('number') ?? undefined,
       await context.connect(options).status(),
     )
-    return { question: [question], execute: (by) => confirmAndSend(command, null, by, context) }
+    return {
+      question: [question],
+      execute: (executeOptions) => confirmAndSend(command, null, executeOptions, context),
+    }
   },
 }
 
-const snapshotSave: DashboardAction = {
+const snapshotSaveAction: DashboardAction = {
   title: 'back up the datastore now',
   description: 'Makes a backup of the datastore.',
   fields: [field('name', 'the backup’s name (default: the network’s name and the time)', 'text')],
   flags: {},
   takesReason: false,
-  prepare: async (given, _, context) => ({
+  prepare: async (formValues, _, context) => ({
     question: [],
-    execute: async (options) => savedText(await saveBackup(given.get('name') || null, options, context)),
+    execute: async (options) => savedText(await saveBackup(formValues.get('name') || null, options, context)),
   }),
 }
 
-const upgrade: DashboardAction = {
+const upgradeAction: DashboardAction = {
   title: 'upgrade the OS image of every machine in a rolling update',
   description:
     'Specify the image as URL@sha256:DIGEST or docker://REGISTRY/NAME:TAG. `muster upgrade --help` lists the other formats.',
@@ -160,50 +164,57 @@ const upgrade: DashboardAction = {
   ],
   flags: {},
   takesReason: true,
-  async prepare(given, options, context) {
-    const named = given.get('named')?.trim()
-    const window = given.get('window')?.trim()
-    const wanted: UpgradeOptions = {
+  async prepare(formValues, options, context) {
+    const named = formValues.get('named')?.trim()
+    const window = formValues.get('window')?.trim()
+    const upgradeOptions: UpgradeOptions = {
       ...options,
       ...(named && { named }),
       ...(window && { window }),
-      ...(given.has('snapshot') && { snapshot: true }),
-      ...(given.has('retry') && { retry: true }),
-      ...(given.has('accept-downtime') && { acceptDowntime: true }),
-      canary: Number(given.get('canary') || DEFAULT_POLICY.canary),
+      ...(formValues.has('snapshot') && { snapshot: true }),
+      ...(formValues.has('retry') && { retry: true }),
+      ...(formValues.has('accept-downtime') && { acceptDowntime: true }),
+      canary: Number(formValues.get('canary') || DEFAULT_POLICY.canary),
       maxUnavailable: DEFAULT_POLICY.maxUnavailable,
       healthDeadline: '10m',
     }
-    const words = (given.get('image') ?? '').split(/\s+/).filter((word) => word !== '')
-    const planned = await planUpgrade(words, wanted, context)
-    const { message } = await dryRun(planned, wanted, context)
+
+    const imageSources = (formValues.get('image') ?? '').split(/\s+/).filter((source) => source !== '')
+    const upgradePlan = await planUpgrade(imageSources, upgradeOptions, context)
+    const { message } = await dryRun(upgradePlan, upgradeOptions, context)
     // The form cannot wait for a download or a conversion, so it lists what any image could drop.
-    const atRisk = await imageWarningLines(PLACEHOLDER_IMAGE, wanted, context)
+    const riskWarnings = await imageWarningLines(PLACEHOLDER_IMAGE, upgradeOptions, context)
+
     return {
-      question: [...upgradeOrderLines(planned), ...atRisk, message],
-      async execute(by) {
-        const target = await prepareTarget(planned, wanted, context)
-        const warnings = await imageWarningLines(target, wanted, context)
-        const started = await startUpgrade({ ...planned, target }, null, { ...wanted, ...by }, context)
+      question: [...upgradeOrderLines(upgradePlan), ...riskWarnings, message],
+      async execute(executeOptions) {
+        const target = await prepareTarget(upgradePlan, upgradeOptions, context)
+        const warnings = await imageWarningLines(target, upgradeOptions, context)
+        const started = await startUpgrade(
+          { ...upgradePlan, target },
+          null,
+          { ...upgradeOptions, ...executeOptions },
+          context,
+        )
         return [started.message, ...warnings].join('\n')
       },
     }
   },
 }
 
-const actionsOf = (
+const buildActions = (
   group: string,
   specs: Readonly<Record<string, CommandSpec>>,
 ): [string, DashboardAction][] =>
-  Object.entries(specs).map(([name, action]) => [`${group} ${name}`, actionOf(action)])
+  Object.entries(specs).map(([name, action]) => [`${group} ${name}`, buildAction(action)])
 
 export const DASHBOARD_ACTIONS: ReadonlyMap<string, DashboardAction> = new Map([
-  ...actionsOf('node', NODE_COMMANDS),
-  ...actionsOf('rollout', ROLLOUT_COMMANDS).map(([path, action]): [string, DashboardAction] => [
+  ...buildActions('node', NODE_COMMANDS),
+  ...buildActions('rollout', ROLLOUT_COMMANDS).map(([path, action]): [string, DashboardAction] => [
     path,
-    path === 'rollout rollback' ? rollback(action) : action,
+    path === 'rollout rollback' ? withSettingsRollback(action) : action,
   ]),
-  ['lock break', lockBreak],
-  ['snapshot save', snapshotSave],
-  ['upgrade', upgrade],
+  ['lock break', lockBreakAction],
+  ['snapshot save', snapshotSaveAction],
+  ['upgrade', upgradeAction],
 ])

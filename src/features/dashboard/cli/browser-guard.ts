@@ -24,64 +24,73 @@ export interface BrowserGuard {
   address(port: number): string
 }
 
-const COOKIE = 'muster'
+const SESSION_COOKIE = 'muster'
 const LOOPBACK_HOSTS = ['127.0.0.1', 'localhost', '[::1]']
-const BODY_MAX = 64 * 1024
+const BODY_BYTES_MAX = 64 * 1024
 
-const random = (): string => randomBytes(24).toString('base64url')
+const randomSecret = (): string => randomBytes(24).toString('base64url')
 
-const isSame = (a: string, b: string): boolean =>
+const isSameSecret = (a: string, b: string): boolean =>
   timingSafeEqual(createHash('sha256').update(a).digest(), createHash('sha256').update(b).digest())
 
 export function guardForOneBrowser(onOpened: () => void): BrowserGuard {
-  let secret = random()
-  const session = random()
-  const token = random()
-  const path = `/${random()}`
+  let secret = randomSecret()
+  const session = randomSecret()
+  const token = randomSecret()
+  const path = `/${randomSecret()}`
   const routes = new Hono()
-  const refuse = (title: string, hint: string) => smallPage(title, null, html`<p>${hint}</p>`)
+  const refusalPage = (title: string, hint: string) => smallPage(title, null, html`<p>${hint}</p>`)
 
   addErrorPages(routes, path)
-  routes.use(headers)
+  routes.use(addSecurityHeaders)
+
   routes.use(async (context, next) => {
     if (LOOPBACK_HOSTS.includes(new URL(context.req.url).hostname)) return await next()
-    return context.html(refuse('Wrong host name', 'The dashboard is only available at 127.0.0.1.'), 421)
+    return context.html(refusalPage('Wrong host name', 'The dashboard is only available at 127.0.0.1.'), 421)
   })
+
   routes.get('/open/:secret', (context) => {
-    if (!isSame(context.req.param('secret'), secret)) {
-      return context.html(refuse('This URL was already used', 'The terminal shows a new URL.'), 403)
+    if (!isSameSecret(context.req.param('secret'), secret)) {
+      return context.html(refusalPage('This URL was already used', 'The terminal shows a new URL.'), 403)
     }
-    secret = random()
-    setCookie(context, COOKIE, session, { path, httpOnly: true, sameSite: 'Strict' })
+
+    secret = randomSecret()
+    setCookie(context, SESSION_COOKIE, session, { path, httpOnly: true, sameSite: 'Strict' })
     onOpened()
     // Use a meta refresh, because a redirect can count as cross-site and would then omit the SameSite=Strict cookie.
     return context.html(
       html`<!doctype html><meta http-equiv="refresh" content="0;url=${path}/"><a href="${path}/">Continue</a>`,
     )
   })
+
   routes.use(async (context, next) => {
-    if (isSame(getCookie(context, COOKIE) ?? '', session)) return await next()
+    if (isSameSecret(getCookie(context, SESSION_COOKIE) ?? '', session)) return await next()
     return context.html(
-      refuse('Not signed in', 'Open the URL that `muster dashboard` shows in its terminal.'),
+      refusalPage('Not signed in', 'Open the URL that `muster dashboard` shows in its terminal.'),
       403,
     )
   })
+
   routes.use(csrf())
-  routes.post('*', bodyLimit({ maxSize: BODY_MAX }), async (context, next) => {
+  routes.post('*', bodyLimit({ maxSize: BODY_BYTES_MAX }), async (context, next) => {
     // Clone the request, because the route handler also reads the body.
-    const given = new URLSearchParams(await context.req.raw.clone().text()).get('token')
-    if (isSame(given ?? '', token)) return await next()
-    return context.html(refuse('Nothing was done', 'The form’s CSRF token is invalid. Reload the form.'), 403)
+    const submittedToken = new URLSearchParams(await context.req.raw.clone().text()).get('token')
+    if (isSameSecret(submittedToken ?? '', token)) return await next()
+    return context.html(
+      refusalPage('Nothing was done', 'The form’s CSRF token is invalid. Reload the form.'),
+      403,
+    )
   })
+
   return { routes, path, token, address: (port) => `http://127.0.0.1:${port}/open/${secret}` }
 }
 
-const headers: MiddlewareHandler = async (context, next) => {
+const addSecurityHeaders: MiddlewareHandler = async (context, next) => {
   await next()
-  for (const [name, value] of Object.entries(HEADERS)) context.res.headers.set(name, value)
+  for (const [name, value] of Object.entries(SECURITY_HEADERS)) context.res.headers.set(name, value)
 }
 
-const HEADERS = {
+const SECURITY_HEADERS = {
   'cache-control': 'no-store',
   'content-security-policy': contentSecurityPolicy('self'),
   'cross-origin-opener-policy': 'same-origin',

@@ -7,31 +7,47 @@ import { htmlDocument } from './layout.ts'
 
 export const CLUSTER_PATH = 'in'
 
-export const clustersPage = (seen: readonly SiteSummary[], base: string, now: Date): Html =>
+export const clustersPage = (sites: readonly SiteSummary[], base: string, now: Date): Html =>
   htmlDocument(
     'Clusters',
     base,
     html`<section><table id="clusters"><thead><tr><th>cluster</th><th>state</th><th>alive</th><th>rollout</th><th>worst problem</th></tr></thead>
-<tbody>${seen.map((site) => row(site, base, now))}</tbody></table></section>`,
+<tbody>${sites.map((site) => renderClusterRow(site, base, now))}</tbody></table></section>`,
     15,
   )
 
-function row(site: SiteSummary, base: string, now: Date): Html {
-  const { name, answers, state, alive, machines, rollout, problem, problems, seenAt, fault } = site
+function renderClusterRow(site: SiteSummary, base: string, now: Date): Html {
+  const {
+    name,
+    answers: isReachable,
+    state,
+    alive,
+    machines,
+    rollout,
+    problem,
+    problems: problemCount,
+    seenAt,
+    fault: errorMessage,
+  } = site
   const tone =
-    !answers || state === 'degraded' || state === 'conflict' ? 'bad' : state === 'formed' ? 'good' : 'warn'
+    !isReachable || state === 'degraded' || state === 'conflict'
+      ? 'bad'
+      : state === 'formed'
+        ? 'good'
+        : 'warn'
   // An error from the rendezvous has a more recent time than this computer's last contact.
   const unreachableText =
     site.offlineMs !== undefined
-      ? fault
-      : `${fault ?? ''}; last seen ${seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`}`
-  const worst =
+      ? errorMessage
+      : `${errorMessage ?? ''}; last seen ${seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`}`
+  const worstProblem =
     problem === null
       ? ''
-      : html`<span class="${problem.severity === 'error' ? 'bad' : 'warn'}">${problem.message}</span>${problems > 1 ? ` (and ${problems - 1} more)` : ''}`
+      : html`<span class="${problem.severity === 'error' ? 'bad' : 'warn'}">${problem.message}</span>${problemCount > 1 ? ` (and ${problemCount - 1} more)` : ''}`
+
   return html`<tr><th scope="row"><a href="${base}/${CLUSTER_PATH}/${name}/">${name}</a></th>
-<td data-name="state"><span class="${tone}">${answers ? state : noAnswerText(site)}</span></td>
-<td data-name="alive">${answers ? `${alive} of ${machines}` : ''}</td>
+<td data-name="state"><span class="${tone}">${isReachable ? state : noAnswerText(site)}</span></td>
+<td data-name="alive">${isReachable ? `${alive} of ${machines}` : ''}</td>
 <td data-name="rollout">${rollout ?? ''}</td>
-<td data-name="problem">${answers ? worst : unreachableText}</td></tr>`
+<td data-name="problem">${isReachable ? worstProblem : unreachableText}</td></tr>`
 }

@@ -29,8 +29,8 @@ import { addAssets, addErrorPages, errorHtml, smallPage } from './layout.ts'
 
 const RESULTS_MAX = 64
 /** How long a POST waits for its action to finish before it redirects to a progress page. */
-const RESULT_WAIT_MS = 2_000
-const ID = /^[0-9a-f-]{36}$/
+const RESULT_WAIT_TIMEOUT_MS = 2_000
+const FORM_ID_PATTERN = /^[0-9a-f-]{36}$/
 
 interface ActionResult {
   title: string
@@ -51,7 +51,7 @@ export interface ClusterPage {
 }
 
 /** How long the volume list is cached, so that Kubernetes is not queried on every 2 s refresh of the dashboard. */
-const VOLUMES_CACHE_MS = 10_000
+const VOLUMES_CACHE_TTL_MS = 10_000
 /** The timeout for listing volumes. Keep it below 5 s, because a slower refresh shows the daemon as unreachable. */
 const VOLUMES_TIMEOUT_MS = 4_000
 const volumesByCluster = new Map<string, Promise<Listing | null>>()
@@ -60,6 +60,7 @@ const volumesByCluster = new Map<string, Promise<Listing | null>>()
 function listVolumes(client: DaemonClient, base: string): Promise<Listing | null> {
   const cached = volumesByCluster.get(base)
   if (cached !== undefined) return cached
+
   const listing = client
     .routes(VOLUME_ROUTES)
     .localVolumes({ brief: '1' }, AbortSignal.timeout(VOLUMES_TIMEOUT_MS))
@@ -68,19 +69,26 @@ function listVolumes(client: DaemonClient, base: string): Promise<Listing | null
       () => null,
     )
   volumesByCluster.set(base, listing)
-  setTimeout(() => volumesByCluster.delete(base), VOLUMES_CACHE_MS).unref()
+  setTimeout(() => volumesByCluster.delete(base), VOLUMES_CACHE_TTL_MS).unref()
   return listing
 }
 
-export function clusterRoutes({ base, token, options, answers, leaving, ...site }: ClusterPage): Hono {
+export function clusterRoutes({
+  base,
+  token,
+  options,
+  answers: results,
+  leaving: interruptSignal,
+  ...page
+}: ClusterPage): Hono {
   const routes = new Hono()
-  const context = abortedBy(site.context, leaving)
+  const context = withAbortSignal(page.context, interruptSignal)
   const client = context.connect(options)
 
-  const frame = (title: string, body: Html, isRunning = false): Html =>
+  const renderPage = (title: string, body: Html, isRunning = false): Html =>
     smallPage(title, base, body, isRunning)
 
-  const formFor = (path: string, status: StatusDocument): FormTarget => ({
+  const buildFormTarget = (path: string, status: StatusDocument): FormTarget => ({
     path,
     token,
     status,
@@ -101,33 +109,38 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
     )
   })
 
-  for (const [words, action] of DASHBOARD_ACTIONS) {
-    const path = `${base}/${formPath(words)}`
+  for (const [command, action] of DASHBOARD_ACTIONS) {
+    const path = `${base}/${formPath(command)}`
     routes.get(path, async (request) => {
-      const given = new URL(request.req.url).searchParams
+      const formValues = new URL(request.req.url).searchParams
       const isIncomplete = action.fields.some(
-        ({ name, isOptional }) => !isOptional && !given.get(name)?.trim(),
+        ({ name, isOptional }) => !isOptional && !formValues.get(name)?.trim(),
       )
       if (isIncomplete) {
         return request.html(
-          frame(action.title, entryForm(action, given, path, (await client.status()).nodes)),
+          renderPage(action.title, renderEntryForm(action, formValues, path, (await client.status()).nodes)),
         )
       }
+
       const status = await client.status()
-      const prepared = await action.prepare(given, options, context)
+      const prepared = await action.prepare(formValues, options, context)
       return request.html(
-        frame(action.title, confirmationForm(action, prepared, given, formFor(path, status))),
+        renderPage(
+          action.title,
+          renderConfirmationForm(action, prepared, formValues, buildFormTarget(path, status)),
+        ),
       )
     })
+
     routes.post(path, async (request) => {
-      const given = new URLSearchParams(await request.req.text())
-      const asked = given.get('answer') ?? ''
-      const id = ID.test(asked) ? asked : randomUUID()
-      if (!answers.has(id)) {
-        const answer: ActionResult = { title: action.title, result: null }
-        answers.set(id, answer)
-        for (const old of [...answers.keys()].slice(0, -RESULTS_MAX)) answers.delete(old)
-        await Promise.race([execute(action, given, path, answer), sleep(RESULT_WAIT_MS)])
+      const formValues = new URLSearchParams(await request.req.text())
+      const submittedId = formValues.get('answer') ?? ''
+      const id = FORM_ID_PATTERN.test(submittedId) ? submittedId : randomUUID()
+      if (!results.has(id)) {
+        const actionResult: ActionResult = { title: action.title, result: null }
+        results.set(id, actionResult)
+        for (const oldId of [...results.keys()].slice(0, -RESULTS_MAX)) results.delete(oldId)
+        await Promise.race([execute(action, formValues, path, actionResult), sleep(RESULT_WAIT_TIMEOUT_MS)])
       }
       return request.redirect(`${base}/answers/${id}`, 303)
     })
@@ -135,62 +148,67 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
 
   async function execute(
     action: DashboardAction,
-    given: URLSearchParams,
+    formValues: URLSearchParams,
     path: string,
-    answer: ActionResult,
+    actionResult: ActionResult,
   ): Promise<void> {
-    const why = given.get('why')?.trim()
+    const reason = formValues.get('why')?.trim()
     let prepared: PreparedAction | null = null
     try {
-      prepared = await action.prepare(given, options, context)
+      prepared = await action.prepare(formValues, options, context)
       const status = await client.status()
-      if (given.has('subject') && given.get('subject') !== subjectOf(action, given, status)) {
-        answer.result = html`<p role="alert" class="warn">Nothing was done, because the machine or rollout has changed since you opened the form. Check and confirm again.</p>
-${confirmationForm(action, prepared, given, formFor(path, status))}`
+      if (
+        formValues.has('subject') &&
+        formValues.get('subject') !== formSubject(action, formValues, status)
+      ) {
+        actionResult.result = html`<p role="alert" class="warn">Nothing was done, because the machine or rollout has changed since you opened the form. Check and confirm again.</p>
+${renderConfirmationForm(action, prepared, formValues, buildFormTarget(path, status))}`
         return
       }
-      const message = await prepared.execute({ ...options, ...(why && { why }) }, status)
-      answer.result = html`<p role="status">${withClusterOption(plain(message), context.cluster())}</p>`
+
+      const message = await prepared.execute({ ...options, ...(reason && { why: reason }) }, status)
+      actionResult.result = html`<p role="status">${withClusterOption(plain(message), context.cluster())}</p>`
     } catch (error) {
-      if (prepared === null) answer.title = 'Nothing was done'
-      answer.result = errorHtml(error, context.cluster())
+      if (prepared === null) actionResult.title = 'Nothing was done'
+      actionResult.result = errorHtml(error, context.cluster())
     }
   }
 
   routes.get(`${base}/answers/:id`, (request) => {
-    const answer = answers.get(request.req.param('id'))
-    if (answer === undefined) {
+    const actionResult = results.get(request.req.param('id'))
+    if (actionResult === undefined) {
       return request.html(
-        frame('This result is no longer available', html`<p>The history shows what was done.</p>`),
+        renderPage('This result is no longer available', html`<p>The history shows what was done.</p>`),
         404,
       )
     }
-    if (answer.result !== null) return request.html(frame(answer.title, answer.result))
-    return request.html(frame(answer.title, html`<p role="status">In progress.</p>`, true))
+    if (actionResult.result !== null) return request.html(renderPage(actionResult.title, actionResult.result))
+    return request.html(renderPage(actionResult.title, html`<p role="status">In progress.</p>`, true))
   })
+
   addErrorPages(routes, base, context.cluster())
   return routes
 }
 
-const entryForm = (
+const renderEntryForm = (
   { description, fields }: DashboardAction,
-  given: URLSearchParams,
+  formValues: URLSearchParams,
   path: string,
   nodes: readonly StatusNode[],
 ): Html => html`<section><p>${withCode(description)}</p>
 <form action="${path}">
-${fields.map((field) => inputOf(field, given.get(field.name)))}
+${fields.map((field) => renderInput(field, formValues.get(field.name)))}
 <datalist id="machines">${nodes.map(({ name, role }) => html`<option value="${name}">${role}</option>`)}</datalist>
 <button>Next</button></form></section>`
 
-function inputOf({ name, label, kind, isOptional }: ActionField, value: string | null): Html {
-  if (kind === 'flag') return checkbox(name, label, value !== null)
-  const list = kind === 'machine' ? html` list="machines"` : ''
-  const need = isOptional ? '' : html` required`
-  return html`<label>${name} <small>${withCode(label)}</small><input name="${name}" value="${value ?? ''}" autocomplete="off"${list}${need}></label>`
+function renderInput({ name, label, kind, isOptional }: ActionField, value: string | null): Html {
+  if (kind === 'flag') return renderCheckbox(name, label, value !== null)
+  const listAttribute = kind === 'machine' ? html` list="machines"` : ''
+  const requiredAttribute = isOptional ? '' : html` required`
+  return html`<label>${name} <small>${withCode(label)}</small><input name="${name}" value="${value ?? ''}" autocomplete="off"${listAttribute}${requiredAttribute}></label>`
 }
 
-const checkbox = (name: string, label: string, isChosen: boolean): Html =>
+const renderCheckbox = (name: string, label: string, isChosen: boolean): Html =>
   html`<label><input type="checkbox" name="${name}" value="on"${isChosen ? html` checked` : ''}> ${name} <small>${withCode(label)}</small></label>`
 
 interface FormTarget {
@@ -201,53 +219,56 @@ interface FormTarget {
 }
 
 /** Identifies the cluster and the machines or rollouts that a form is about, which can change while the form is open. */
-function subjectOf(
+function formSubject(
   { fields }: DashboardAction,
-  given: URLSearchParams,
-  { cluster, nodes, rollout, beside }: StatusDocument,
+  formValues: URLSearchParams,
+  { cluster, nodes, rollout, beside: siblingRollout }: StatusDocument,
 ): string {
   const machines = fields.flatMap(({ name, kind }) =>
-    kind === 'machine' ? machinesNamed(given.get(name) ?? '', nodes).map(({ id }) => id) : [],
+    kind === 'machine' ? machinesNamed(formValues.get(name) ?? '', nodes).map(({ id }) => id) : [],
   )
-  const rollouts = [rollout, beside].flatMap((each) => (each === null ? [] : `${each.kind}-${each.number}`))
+  const rollouts = [rollout, siblingRollout].flatMap((candidate) =>
+    candidate === null ? [] : `${candidate.kind}-${candidate.number}`,
+  )
   return [cluster.id, ...(machines.length > 0 ? machines : rollouts)].join()
 }
 
 /** Renders the form that confirms a dashboard action. It has input fields only if all arguments are optional. */
-const confirmationForm = (
+const renderConfirmationForm = (
   action: DashboardAction,
   { question }: PreparedAction,
-  given: URLSearchParams,
+  formValues: URLSearchParams,
   { path, token, cluster, status }: FormTarget,
 ): Html => {
   const { description, fields, flags, takesReason } = action
-  const known = fields.some(({ isOptional }) => !isOptional) ? fields : []
-  const open = known.length === 0 ? fields : []
+  const fixedFields = fields.some(({ isOptional }) => !isOptional) ? fields : []
+  const editableFields = fixedFields.length === 0 ? fields : []
+
   return html`<section><p>${withCode(description)}</p>
-<dl><dt><small>cluster</small></dt><dd>${cluster}</dd>${known.flatMap(({ name }) => (given.get(name) ? [html`<dt><small>${name}</small></dt><dd>${given.get(name)}</dd>`] : []))}</dl>
+<dl><dt><small>cluster</small></dt><dd>${cluster}</dd>${fixedFields.flatMap(({ name }) => (formValues.get(name) ? [html`<dt><small>${name}</small></dt><dd>${formValues.get(name)}</dd>`] : []))}</dl>
 ${question.length === 0 ? '' : html`<pre id="question">${question.join('\n')}</pre>`}
 <form method="post" action="${path}">
 <input type="hidden" name="token" value="${token}">
 <input type="hidden" name="answer" value="${randomUUID()}">
-<input type="hidden" name="subject" value="${subjectOf(action, given, status)}">
-${open.map((field) => inputOf(field, given.get(field.name)))}
-${known.flatMap(({ name }) => (given.get(name) ? [html`<input type="hidden" name="${name}" value="${given.get(name)}">`] : []))}
-${Object.entries(flags).map(([flag, label]) => checkbox(flag, label, given.has(flag)))}
+<input type="hidden" name="subject" value="${formSubject(action, formValues, status)}">
+${editableFields.map((field) => renderInput(field, formValues.get(field.name)))}
+${fixedFields.flatMap(({ name }) => (formValues.get(name) ? [html`<input type="hidden" name="${name}" value="${formValues.get(name)}">`] : []))}
+${Object.entries(flags).map(([flag, label]) => renderCheckbox(flag, label, formValues.has(flag)))}
 ${takesReason ? html`<label>reason <small>optional; recorded in the cluster’s history</small><input name="why" maxlength="${WHY_MAX}" autocomplete="off"></label>` : ''}
 <button>Continue</button></form></section>`
 }
 
 /** Cancels running dashboard actions on Ctrl-C, so that an image that is still being prepared is not rolled out. */
-const abortedBy = (context: Context, signal: AbortSignal): Context => ({
+const withAbortSignal = (context: Context, signal: AbortSignal): Context => ({
   ...context,
   connect(options) {
     const client = context.connect(options)
     return {
       ...client,
-      image: (wanted) => client.image(wanted, signal),
-      async order(command, by) {
+      image: (imageRequest) => client.image(imageRequest, signal),
+      async order(command, issuer) {
         signal.throwIfAborted()
-        return await client.order(command, by)
+        return await client.order(command, issuer)
       },
     }
   },

@@ -25,7 +25,7 @@ import { CLUSTER_PATH, clustersPage } from './cluster-list.ts'
 import { type ActionResults, clusterRoutes } from './cluster-page.ts'
 import { addAssets } from './layout.ts'
 
-interface Options extends SocketOption, KeyOption {
+interface DashboardCommandOptions extends SocketOption, KeyOption {
   readonly port?: string
 }
 
@@ -48,37 +48,42 @@ export function addDashboard(program: Command, context: Context): void {
     .option('--port <number>', 'the TCP port to listen on at 127.0.0.1 (default: any free port)')
     .option('--key <file>', "an operator's private key, to sign commands with")
     .addHelpText('after', HELP)
-    .action((options: Options, command: Command) =>
+    .action((options: DashboardCommandOptions, command: Command) =>
       serveDashboard(options, command.optsWithGlobals(), context),
     )
 }
 
 async function serveDashboard(
-  options: Options,
+  options: DashboardCommandOptions,
   { cluster }: { readonly cluster?: string },
   context: Context,
 ): Promise<void> {
   const { io, print, printNote } = context
-  const port = portOf(options)
-  const leaving = io.leaving()
-  const isNamed =
+  const port = parsePort(options)
+  const interruptSignal = io.leaving()
+  const isClusterNamed =
     (cluster ?? options.socket ?? (io.env.MUSTER_CLUSTER || io.env.MUSTER_SOCKET || undefined)) !== undefined
-  const known = isNamed ? 0 : readContexts(contextsPath(io)).all.size
-  const isList = await showsClusterList(known, context.cluster(), () => context.connect(options))
+  const contextCount = isClusterNamed ? 0 : readContexts(contextsPath(io)).all.size
+  const showsList = await showsClusterList(contextCount, context.cluster(), () => context.connect(options))
+
   // Check the key and the daemon now, so that errors are reported before the user opens a browser.
   context.keyFor(options)
-  if (!isList) await context.connect(options).status()
+  if (!showsList) await context.connect(options).status()
 
   const guard = guardForOneBrowser(() =>
-    printNote(`to sign in from another browser: ${guard.address(opened)}`),
+    printNote(`to sign in from another browser: ${guard.address(boundPort)}`),
   )
-  if (isList) {
-    addClusters(guard, options, leaving, context)
+  if (showsList) {
+    addClusterListRoutes(guard, options, interruptSignal, context)
   } else {
     const { path: base, token } = guard
-    const answers: ActionResults = new Map()
-    guard.routes.route('/', clusterRoutes({ base, token, context, options, answers, leaving }))
+    const results: ActionResults = new Map()
+    guard.routes.route(
+      '/',
+      clusterRoutes({ base, token, context, options, answers: results, leaving: interruptSignal }),
+    )
   }
+
   const server = httpServer(guard.routes)
   server.listen({ host: '127.0.0.1', port })
   try {
@@ -91,55 +96,65 @@ async function serveDashboard(
       'choose a different port with --port',
     )
   }
-  const opened = (server.address() as AddressInfo).port
-  print(guard.address(opened))
+
+  const boundPort = (server.address() as AddressInfo).port
+  print(guard.address(boundPort))
   printNote('open this URL in a browser on this machine; Ctrl-C stops the dashboard')
-  if (!leaving.aborted) await once(leaving, 'abort')
+
+  if (!interruptSignal.aborted) await once(interruptSignal, 'abort')
   await closeGently(server)
 }
 
-function portOf({ port = '0' }: Options): number {
+function parsePort({ port = '0' }: DashboardCommandOptions): number {
   if (/^\d{1,5}$/.test(port) && Number(port) < 65_536) return Number(port)
   throw new UsageError(`--port ${port} is not a port number`, 'specify a number up to 65535')
 }
 
-function addClusters(
+function addClusterListRoutes(
   { routes, path, token }: BrowserGuard,
-  options: Options,
-  leaving: AbortSignal,
+  options: DashboardCommandOptions,
+  interruptSignal: AbortSignal,
   context: Context,
 ): void {
-  const file = contextsPath(context.io)
-  const answers: ActionResults = new Map()
+  const contextsFile = contextsPath(context.io)
+  const results: ActionResults = new Map()
 
   /** Builds a cluster's HTTP routes. contexts.yaml is read on every request, because it can change at any time. */
-  const clusterOf = (name: string): Hono | null => {
-    const site = readContexts(file).all.get(name)
+  const buildClusterRoutes = (name: string): Hono | null => {
+    const site = readContexts(contextsFile).all.get(name)
     if (site === undefined) return null
-    const { client, key } = remoteClusterOf(name, site, file, context.printNote, context.io.env)
-    const own: Context = {
+
+    const { client, key } = remoteClusterOf(name, site, contextsFile, context.printNote, context.io.env)
+    const clusterContext: Context = {
       ...context,
       connect: () => client,
       connectForStatus: () => client,
-      keyFor: (given) => (given.key === undefined ? key : context.keyFor(given)),
+      keyFor: (keyOptions) => (keyOptions.key === undefined ? key : context.keyFor(keyOptions)),
       cluster: () => name,
     }
     const base = `${path}/${CLUSTER_PATH}/${name}`
-    return clusterRoutes({ base, token, context: own, options, answers, leaving })
+    return clusterRoutes({
+      base,
+      token,
+      context: clusterContext,
+      options,
+      answers: results,
+      leaving: interruptSignal,
+    })
   }
 
   addAssets(routes, path, STYLE)
   routes.get(`${path}/`, async (request) =>
     request.html(
       clustersPage(
-        await summarizeSites(file, leaving, context.printNote, context.io.env),
+        await summarizeSites(contextsFile, interruptSignal, context.printNote, context.io.env),
         path,
         context.io.now(),
       ),
     ),
   )
   routes.all(`${path}/${CLUSTER_PATH}/:name/*`, async (request) => {
-    const cluster = clusterOf(request.req.param('name'))
+    const cluster = buildClusterRoutes(request.req.param('name'))
     return cluster === null ? request.notFound() : await cluster.fetch(request.req.raw, request.env)
   })
 }

@@ -23,14 +23,14 @@ export const htmlDocument = (
   title: string,
   base: string | null,
   body: Html,
-  refreshS: number | null,
+  refreshSeconds: number | null,
 ): Html => html`<!doctype html>
 <html lang="en">
 <head>
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width, initial-scale=1">
 <meta name="color-scheme" content="light dark">
-${refreshS === null ? '' : html`<meta http-equiv="refresh" content="${refreshS}">`}
+${refreshSeconds === null ? '' : html`<meta http-equiv="refresh" content="${refreshSeconds}">`}
 <title>${title}</title>
 <link rel="icon" href="data:,">
 ${base === null ? '' : html`<link rel="stylesheet" href="${base}/page.css">`}
@@ -59,9 +59,9 @@ export function addErrorPages(routes: Hono, base: string, cluster: string | null
 }
 
 export function errorHtml(error: unknown, cluster: string | null = null): Html {
-  const known = failureOf(error)?.explanations
-  const all = known ?? [{ message: errorText(error), hint: '' }]
-  return html`<div role="alert">${all.map(
+  const knownExplanations = failureOf(error)?.explanations
+  const explanations = knownExplanations ?? [{ message: errorText(error), hint: '' }]
+  return html`<div role="alert">${explanations.map(
     ({ message, hint }) =>
       html`<p><strong class="bad">${plain(message)}</strong></p><p>${withClusterOption(plain(hint), cluster)}</p>`,
   )}</div>`

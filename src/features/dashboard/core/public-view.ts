@@ -19,8 +19,8 @@ import type {
   StatusRollout,
 } from '../../../core/status/status.ts'
 
-const A_COMMAND = 'a command'
-const SEE_STATUS = '`muster status` shows the details'
+const COMMAND_PLACEHOLDER = 'a command'
+const SEE_STATUS_HINT = '`muster status` shows the details'
 
 const pick = <T, Key extends keyof T>(value: T, keys: readonly Key[]): Pick<T, Key> =>
   Object.fromEntries(keys.map((key) => [key, value[key]])) as Pick<T, Key>
@@ -50,9 +50,9 @@ const publicNode = (node: StatusNode): StatusNode => ({
   os: pick(node.os, ['slot', 'version', 'digest', 'levels']),
   serving: node.serving && {
     isEntryPointDown: node.serving.isEntryPointDown,
-    waiting: node.serving.waiting && SEE_STATUS,
-    failed: node.serving.failed && SEE_STATUS,
-    skipped: node.serving.skipped && SEE_STATUS,
+    waiting: node.serving.waiting && SEE_STATUS_HINT,
+    failed: node.serving.failed && SEE_STATUS_HINT,
+    skipped: node.serving.skipped && SEE_STATUS_HINT,
   },
 })
 
@@ -63,7 +63,9 @@ const publicLock = (lock: StatusLock): StatusLock => ({
 
 const publicRollout = (rollout: StatusRollout): StatusRollout => ({
   ...pick(rollout, ['kind', 'number', 'state', 'digests', 'isBack', 'isDeferred']),
-  ...(rollout.command === undefined ? { target: rollout.target } : { target: A_COMMAND, command: A_COMMAND }),
+  ...(rollout.command === undefined
+    ? { target: rollout.target }
+    : { target: COMMAND_PLACEHOLDER, command: COMMAND_PLACEHOLDER }),
   reason: null,
   nodes: rollout.nodes.map((node) => ({
     ...pick(node, ['name', 'role', 'state', 'isScheduled']),
@@ -74,18 +76,21 @@ const publicRollout = (rollout: StatusRollout): StatusRollout => ({
 /** The code can name a manifest, a claim or a bucket. It stays, because users' alerting rules match on it. */
 const publicProblem = (problem: StatusProblem): StatusProblem => ({
   ...pick(problem, ['code', 'severity', 'since', 'machines', 'isSpaceAlarm']),
-  message: descriptionOf(problem.code),
-  hint: SEE_STATUS,
+  message: describeProblemCode(problem.code),
+  hint: SEE_STATUS_HINT,
 })
 
-const DESCRIPTIONS: ReadonlyMap<string, string> = new Map(Object.entries(PROBLEMS))
+const PROBLEM_DESCRIPTIONS: ReadonlyMap<string, string> = new Map(Object.entries(PROBLEMS))
 
 /** Returns the fixed text that the problem table has for a code. */
-function descriptionOf(code: string): string {
+function describeProblemCode(code: string): string {
   const [area, topic, ...name] = code.split('.')
-  const rows = [code, `${area}.${topic}.NAME`, `${area}.${topic}`, `${area}.PART`]
-  if (area === 'k3s' || area === 'k0s') rows.push(`KIND.${topic}`)
-  const [description = 'Something needs attention.'] = rows.flatMap((row) => DESCRIPTIONS.get(row) ?? [])
+  const candidateCodes = [code, `${area}.${topic}.NAME`, `${area}.${topic}`, `${area}.PART`]
+  if (area === 'k3s' || area === 'k0s') candidateCodes.push(`KIND.${topic}`)
+
+  const [description = 'Something needs attention.'] = candidateCodes.flatMap(
+    (candidate) => PROBLEM_DESCRIPTIONS.get(candidate) ?? [],
+  )
   return description.replace('NAME', () => name.join('.'))
 }
 
@@ -104,9 +109,9 @@ const publicApp = (app: AppHealth): AppHealth => ({
 })
 
 const publicWarnings = (warnings: AppWarnings): AppWarnings => ({
-  unanswered: warnings.unanswered.map(() => SEE_STATUS),
-  risks: warnings.risks.map(() => SEE_STATUS),
-  pressures: warnings.pressures?.map(() => SEE_STATUS),
+  unanswered: warnings.unanswered.map(() => SEE_STATUS_HINT),
+  risks: warnings.risks.map(() => SEE_STATUS_HINT),
+  pressures: warnings.pressures?.map(() => SEE_STATUS_HINT),
   volumes: warnings.volumes,
   saved: warnings.saved && {
     count: warnings.saved.count,
@@ -118,9 +123,10 @@ const publicWarnings = (warnings: AppWarnings): AppWarnings => ({
   },
 })
 
-export const publicHistory = (history: readonly HistoryEntry[]): HistoryEntry[] => history.map(publicEntry)
+export const publicHistory = (history: readonly HistoryEntry[]): HistoryEntry[] =>
+  history.map(publicHistoryEntry)
 
-function publicEntry(entry: HistoryEntry): HistoryEntry {
+function publicHistoryEntry(entry: HistoryEntry): HistoryEntry {
   const { name = 'the cluster', cause, by } = entry
   return {
     ...pick(entry, ['index', 'term', 'at', 'cause', 'node', 'name']),

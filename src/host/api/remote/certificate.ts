@@ -12,6 +12,7 @@ export async function credentialsOf(key: KeyObject): Promise<KeyCredentials> {
   // Load the X.509 library on demand, because commands for the local daemon need no certificate.
   await import('reflect-metadata')
   const { X509CertificateGenerator } = await import('@peculiar/x509')
+
   const pkcs8 = key.export({ type: 'pkcs8', format: 'der' })
   const spki = createPublicKey(key).export({ type: 'spki', format: 'der' })
   const certificate = await X509CertificateGenerator.createSelfSigned(

@@ -6,12 +6,12 @@ import type { Socket } from 'node:net'
 import { MultiMap } from '../../base/multi-map.ts'
 
 export class Handshakes {
-  readonly #max: number
-  readonly #all = new Map<string, { readonly socket: Socket; readonly network: string }>()
+  readonly #maxConnections: number
+  readonly #connections = new Map<string, { readonly socket: Socket; readonly network: string }>()
   readonly #byNetwork = new MultiMap<string>()
 
-  constructor(max: number) {
-    this.#max = max
+  constructor(maxConnections: number) {
+    this.#maxConnections = maxConnections
   }
 
   countOf(network: string): number {
@@ -21,27 +21,28 @@ export class Handshakes {
   add(socket: Socket, network: string): void {
     const endpoints = endpointsOf(socket)
     this.#remove(endpoints)?.destroy()
-    if (this.#all.size >= this.#max) {
+    if (this.#connections.size >= this.#maxConnections) {
       const [oldest = ''] = this.#byNetwork.largest()
       this.#remove(oldest)?.destroy()
     }
-    this.#all.set(endpoints, { socket, network })
+
+    this.#connections.set(endpoints, { socket, network })
     this.#byNetwork.add(network, endpoints)
-    socket.once('close', () => this.#all.get(endpoints)?.socket === socket && this.#remove(endpoints))
+    socket.once('close', () => this.#connections.get(endpoints)?.socket === socket && this.#remove(endpoints))
   }
 
-  /** Stops counting a connection. `secured` is the TLS socket that wraps the socket passed to `add`. */
-  finish(secured: Socket): void {
-    this.#remove(endpointsOf(secured))
+  /** Stops counting a connection. `tlsSocket` wraps the socket that was passed to `add`. */
+  finish(tlsSocket: Socket): void {
+    this.#remove(endpointsOf(tlsSocket))
   }
 
   destroyAll(): void {
-    for (const { socket } of this.#all.values()) socket.destroy()
+    for (const { socket } of this.#connections.values()) socket.destroy()
   }
 
   #remove(endpoints: string): Socket | undefined {
-    const { socket, network = '' } = this.#all.get(endpoints) ?? {}
-    this.#all.delete(endpoints)
+    const { socket, network = '' } = this.#connections.get(endpoints) ?? {}
+    this.#connections.delete(endpoints)
     this.#byNetwork.delete(network, endpoints)
     return socket
   }

@@ -43,21 +43,21 @@ export interface ClusterAccess {
 }
 
 /** The TCP connect timeout, for addresses that drop packets without responding. */
-const CONNECT_MS = 5_000
+const CONNECT_TIMEOUT_MS = 5_000
 /** The TLS handshake timeout. It equals the server's timeout, and allows for a member that is busy starting up. */
-const HANDSHAKE_MS = 15_000
-const STAGGER_MS = 400
+const HANDSHAKE_TIMEOUT_MS = 15_000
+const STAGGER_DELAY_MS = 400
 /** How long the client waits for one server to connect through the rendezvous before it tries the other servers. */
-const RELAYED_STAGGER_MS = 700
+const RELAYED_STAGGER_DELAY_MS = 700
 /**
  * How long the client tries to reach a cluster directly if relaying through the rendezvous has failed. Giving up before
  * the request times out lets the client show the relay's error instead of a generic timeout.
  */
-const DIRECT_BESIDE_RELAY_MS = 5_000
+const DIRECT_AFTER_RELAY_FAILURE_TIMEOUT_MS = 5_000
 /** The HTTP status with which a member rejects a client key that it does not know. */
-const UNKNOWN_KEY = 401
+const STATUS_UNKNOWN_KEY = 401
 /** The HTTP status of a server whose Kubernetes is not ready. Another server may be able to answer. */
-const NOT_READY = 503
+const STATUS_NOT_READY = 503
 /** The limit on concurrent handshakes, which stays below the server's limit per client IP. */
 const CONNECTING_MAX = 16
 /** The client's rate limit for new connections to the remote API. It is just below the server's limit per client IP. */
@@ -76,12 +76,12 @@ interface BoundMember {
   readonly address: string
 }
 
-export function overHttps(site: ClusterAccess): DaemonTransport {
+export function overHttps(cluster: ClusterAccess): DaemonTransport {
   let bound: BoundMember | null = null
   /** Whether reads may go to any server, because the usual member has stopped answering, for example to reboot. */
   let hasFailedOver = false
-  const limited = limitConcurrency(CONNECTING_MAX)
-  const pace = new RateLimit(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST, performance.now())
+  const withConnectionSlot = limitConcurrency(CONNECTING_MAX)
+  const connectionRate = new RateLimit(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST, performance.now())
 
   async function send(
     request: ApiRequest,
@@ -89,67 +89,78 @@ export function overHttps(site: ClusterAccess): DaemonTransport {
     candidates: readonly MemberAddress[],
     signal: AbortSignal,
   ): Promise<IncomingMessage> {
-    const wanted: WantedMember = {
+    const criteria: MemberCriteria = {
       bound: member,
       whyNot: (id) =>
-        request.route.needsServer && !site.isServer(id)
+        request.route.needsServer && !cluster.isServer(id)
           ? 'is an agent, and only servers can answer this'
           : null,
     }
-    let left = candidates.filter(({ relayTo }) => !relayTo || !member || relayTo.id === member.id)
-    let refused: IncomingMessage | null = null
+    let remaining = candidates.filter(({ relayTo }) => !relayTo || !member || relayTo.id === member.id)
+    let lastRefusal: IncomingMessage | null = null
+
     for (;;) {
       let reached: ReachedMember
       try {
-        const addresses = left
-        reached = await limited(async () => {
-          const early = pace.spend(1, performance.now())
-          if (early > 0) await sleep(early, undefined, { signal })
-          return await reach(site, addresses, wanted, signal)
+        const addresses = remaining
+        reached = await withConnectionSlot(async () => {
+          const delayMs = connectionRate.spend(1, performance.now())
+          if (delayMs > 0) await sleep(delayMs, undefined, { signal })
+          return await connectToAnyMember(cluster, addresses, criteria, signal)
         })
       } catch (error) {
-        if (refused === null) throw error
-        return refused
+        if (lastRefusal === null) throw error
+        return lastRefusal
       }
+
       const { address, id, socket } = reached
-      const response = await ask(socket, `${site.name} at ${memberAddressText(address)}`, request, signal)
-      if (request.route.isFirstStep && response.statusCode !== UNKNOWN_KEY) {
+      const response = await sendHttpRequest(
+        socket,
+        `${cluster.name} at ${memberAddressText(address)}`,
+        request,
+        signal,
+      )
+      if (request.route.isFirstStep && response.statusCode !== STATUS_UNKNOWN_KEY) {
         bound = { id, address: memberAddressText(address) }
       }
-      refused?.destroy()
-      left = left.filter((other) => other !== address)
-      const isNotReady = request.route.method === 'GET' && response.statusCode === NOT_READY
-      if ((response.statusCode !== UNKNOWN_KEY && !isNotReady) || left.length === 0) return response
-      refused = response
+
+      lastRefusal?.destroy()
+      remaining = remaining.filter((other) => other !== address)
+      const isNotReady = request.route.method === 'GET' && response.statusCode === STATUS_NOT_READY
+      if ((response.statusCode !== STATUS_UNKNOWN_KEY && !isNotReady) || remaining.length === 0)
+        return response
+      lastRefusal = response
     }
   }
 
   return {
     async open(request, signal) {
-      const usual = site.addresses()
-      const fallback = site.fallbackAddresses?.() ?? usual
-      const mayFailOver = request.route.method === 'GET' && (bound !== null || fallback.length > usual.length)
+      const usualAddresses = cluster.addresses()
+      const fallbackAddresses = cluster.fallbackAddresses?.() ?? usualAddresses
+      const mayFailOver =
+        request.route.method === 'GET' && (bound !== null || fallbackAddresses.length > usualAddresses.length)
       if (request.route.isFirstStep) hasFailedOver = false
-      if (mayFailOver && hasFailedOver) return await send(request, null, fallback, signal)
+
+      if (mayFailOver && hasFailedOver) return await send(request, null, fallbackAddresses, signal)
       try {
-        return await send(request, bound, usual, signal)
+        return await send(request, bound, usualAddresses, signal)
       } catch (error) {
         if (!mayFailOver || error instanceof DaemonApiError) throw error
         hasFailedOver = true
-        return await send(request, null, fallback, signal)
+        return await send(request, null, fallbackAddresses, signal)
       }
     },
   }
 }
 
-function ask(
+function sendHttpRequest(
   socket: TLSSocket,
-  whom: string,
-  { route: { method }, path, body, ...asked }: ApiRequest,
+  peerDescription: string,
+  { route: { method }, path, body, ...apiRequest }: ApiRequest,
   signal: AbortSignal,
 ): Promise<IncomingMessage> {
   return new Promise((resolve, reject) => {
-    const headers = { host: 'muster', ...asked.headers }
+    const headers = { host: 'muster', ...apiRequest.headers }
     const request = httpRequest({ createConnection: () => socket, method, path, headers, signal }, resolve)
     request.once('upgrade', (response, _, head) => {
       socket.unshift(head)
@@ -159,13 +170,13 @@ function ask(
       if (error.name === 'AbortError') return reject(error)
       const hint =
         'try again; before you repeat a change, check in `muster history` whether it was already applied'
-      reject(new NoDaemonError(`${whom} closed the connection`, hint, { cause: error }))
+      reject(new NoDaemonError(`${peerDescription} closed the connection`, hint, { cause: error }))
     })
     request.end(body)
   })
 }
 
-interface WantedMember {
+interface MemberCriteria {
   readonly bound: BoundMember | null
   whyNot(id: NodeId): string | null
 }
@@ -176,28 +187,32 @@ interface ReachedMember {
   readonly socket: TLSSocket
 }
 
-async function reach(
-  site: ClusterAccess,
+/** Races connections to all addresses, and returns the first that reaches an acceptable member. */
+async function connectToAnyMember(
+  cluster: ClusterAccess,
   addresses: readonly MemberAddress[],
-  wanted: WantedMember,
+  criteria: MemberCriteria,
   signal: AbortSignal,
 ): Promise<ReachedMember> {
-  const found = new AbortController()
-  const cancel = AbortSignal.any([signal, found.signal])
-  setMaxListeners(0, cancel)
+  const finished = new AbortController()
+  const cancelSignal = AbortSignal.any([signal, finished.signal])
+  setMaxListeners(0, cancelSignal)
 
   /** Starts staggered connection attempts. Each starts after its delay, or as soon as the previous attempt fails. */
-  const staggered = (
+  const startStaggered = (
     group: readonly MemberAddress[],
-    first: Promise<unknown>,
+    firstTrigger: Promise<unknown>,
     delayMs: (index: number) => number,
   ) => {
-    let before = first
+    let previousAttempt = firstTrigger
     return group.map((address, index) => {
-      const attempt = Promise.race([before, sleep(delayMs(index), undefined, { signal: cancel })])
+      const attempt = Promise.race([
+        previousAttempt,
+        sleep(delayMs(index), undefined, { signal: cancelSignal }),
+      ])
         .catch(() => undefined)
-        .then(() => connectWithRetry(site, address, wanted, cancel))
-      before = attempt
+        .then(() => connectWithRetry(cluster, address, criteria, cancelSignal))
+      previousAttempt = attempt
       return attempt
     })
   }
@@ -205,49 +220,52 @@ async function reach(
   const { direct = [], relayed = [] } = Object.groupBy(addresses, ({ relayTo }) =>
     relayTo ? 'relayed' : 'direct',
   )
+
   // Give direct connections a head start over connections relayed by the rendezvous, unless the last successful
   // connection was relayed. A working direct connection wins even then, because it needs fewer round trips.
-  const stepMs = addresses[0]?.relayTo ? 0 : STAGGER_MS
-  const directTries = staggered(direct, Promise.resolve(), (index) => index * stepMs)
-  const relayedTries = staggered(
+  const stepMs = addresses[0]?.relayTo ? 0 : STAGGER_DELAY_MS
+  const directAttempts = startStaggered(direct, Promise.resolve(), (index) => index * stepMs)
+  const relayedAttempts = startStaggered(
     relayed,
-    Promise.allSettled(directTries),
-    (index) => stepMs + (index === 0 ? 0 : RELAYED_STAGGER_MS),
+    Promise.allSettled(directAttempts),
+    (index) => stepMs + (index === 0 ? 0 : RELAYED_STAGGER_DELAY_MS),
   )
+
   if (relayed.length > 0) {
-    const overdue = sleep(DIRECT_BESIDE_RELAY_MS, undefined, { signal: cancel })
-    void Promise.allSettled([...relayedTries, overdue]).then((all) => {
-      if (all.slice(0, -1).every(({ status }) => status === 'rejected')) found.abort()
+    const overdue = sleep(DIRECT_AFTER_RELAY_FAILURE_TIMEOUT_MS, undefined, { signal: cancelSignal })
+    void Promise.allSettled([...relayedAttempts, overdue]).then((results) => {
+      if (results.slice(0, -1).every(({ status }) => status === 'rejected')) finished.abort()
     })
   }
+
   try {
-    const reached = await Promise.any([...directTries, ...relayedTries])
-    site.reached(reached.address, reached.id)
+    const reached = await Promise.any([...directAttempts, ...relayedAttempts])
+    cluster.reached(reached.address, reached.id)
     return reached
   } catch (error) {
     signal.throwIfAborted()
-    throw unreachableError(site, wanted, error instanceof AggregateError ? error.errors : [error])
+    throw unreachableError(cluster, criteria, error instanceof AggregateError ? error.errors : [error])
   } finally {
-    found.abort()
+    finished.abort()
   }
 }
 
 /** Connects to an address, and retries if a load balancer routes the connection to the wrong member. */
 async function connectWithRetry(
-  site: ClusterAccess,
+  cluster: ClusterAccess,
   address: MemberAddress,
-  wanted: WantedMember,
-  cancel: AbortSignal,
+  criteria: MemberCriteria,
+  cancelSignal: AbortSignal,
 ): Promise<ReachedMember> {
   for (
-    let left = wanted.bound?.address === memberAddressText(address) ? SAME_MEMBER_ATTEMPTS : 1;
+    let attemptsLeft = criteria.bound?.address === memberAddressText(address) ? SAME_MEMBER_ATTEMPTS : 1;
     ;
-    left -= 1
+    attemptsLeft -= 1
   ) {
     try {
-      return await connectTls(site, await site.credentials, address, wanted, cancel)
+      return await connectTls(cluster, await cluster.credentials, address, criteria, cancelSignal)
     } catch (error) {
-      if (left <= 1 || !(error instanceof AddressError && error.who === 'another')) throw error
+      if (attemptsLeft <= 1 || !(error instanceof AddressError && error.who === 'another')) throw error
     }
   }
 }
@@ -256,47 +274,51 @@ async function connectTls(
   { isMember, outbound = {} }: ClusterAccess,
   credentials: KeyCredentials,
   address: MemberAddress,
-  { bound, whyNot }: WantedMember,
-  cancel: AbortSignal,
+  { bound, whyNot }: MemberCriteria,
+  cancelSignal: AbortSignal,
 ): Promise<ReachedMember> {
   const { host, port, relayTo } = address
-  const relayed = relayTo && (await connectRelayed({ host, port, outbound }, credentials, relayTo.id, cancel))
-  if (cancel.aborted) relayed?.destroy()
+  const relayedSocket =
+    relayTo && (await connectRelayed({ host, port, outbound }, credentials, relayTo.id, cancelSignal))
+  if (cancelSignal.aborted) relayedSocket?.destroy()
   return await new Promise((resolve, reject) => {
-    if (cancel.aborted) return reject(new AddressError(address, 'does not answer in time'))
+    if (cancelSignal.aborted) return reject(new AddressError(address, 'does not answer in time'))
+
     // The certificates are self-signed, so the `secureConnect` handler checks the public key instead.
     const options = { secureContext: contextOf(credentials), rejectUnauthorized: false } as const
     const socket = connect({
       ...options,
       servername: '',
-      ...(relayed ? { socket: relayed } : { host, port, ...BY_NAME }),
+      ...(relayedSocket ? { socket: relayedSocket } : { host, port, ...BY_NAME }),
     })
 
-    const fail = (why: string, who: AddressError['who'] = null): void => {
-      cancel.removeEventListener('abort', leave)
+    const fail = (reason: string, who: AddressError['who'] = null): void => {
+      cancelSignal.removeEventListener('abort', onAbort)
       socket.destroy()
-      reject(new AddressError(address, why, who))
+      reject(new AddressError(address, reason, who))
     }
 
-    const leave = (): void => fail('does not answer in time')
-    cancel.addEventListener('abort', leave)
+    const onAbort = (): void => fail('does not answer in time')
+    cancelSignal.addEventListener('abort', onAbort)
     let timer: NodeJS.Timeout | undefined
 
-    const wait = (ms: number): void => {
+    const restartTimeout = (timeoutMs: number): void => {
       clearTimeout(timer)
-      timer = setTimeout(() => fail(`does not answer within ${ms / 1_000} s`), ms)
+      timer = setTimeout(() => fail(`does not answer within ${timeoutMs / 1_000} s`), timeoutMs)
     }
 
     // Start the timeout after the DNS lookup, which can be queued behind the lookups for many other clusters.
-    if (!relayed && isIP(host) === 0) socket.once('lookup', () => wait(CONNECT_MS))
-    else wait(relayed ? HANDSHAKE_MS : CONNECT_MS)
-    socket.once('connect', () => wait(HANDSHAKE_MS))
+    if (!relayedSocket && isIP(host) === 0) socket.once('lookup', () => restartTimeout(CONNECT_TIMEOUT_MS))
+    else restartTimeout(relayedSocket ? HANDSHAKE_TIMEOUT_MS : CONNECT_TIMEOUT_MS)
+    socket.once('connect', () => restartTimeout(HANDSHAKE_TIMEOUT_MS))
     socket.once('close', () => clearTimeout(timer))
     socket.on('error', (error: NodeJS.ErrnoException) => fail(describeSocketError(error)))
+
     socket.once('secureConnect', () => {
       const key = socket.getPeerX509Certificate()?.publicKey
       const id = key === undefined ? null : peerIdOf(key)
       if (id === null) return fail('is not muster: its TLS certificate has an unexpected key type')
+
       // Reject a server whose TLS key belongs to no cluster member. The user is warned of a possible attack, except
       // when the cluster has reported the address: another site's cluster may simply use the same private IP.
       if (!isMember(id)) {
@@ -308,10 +330,11 @@ async function connectTls(
       if (bound !== null && id !== bound.id) {
         return fail('is not the member that handled the previous request', 'another')
       }
-      const unwanted = whyNot(id)
-      if (unwanted !== null) return fail(unwanted)
+      const rejection = whyNot(id)
+      if (rejection !== null) return fail(rejection)
+
       clearTimeout(timer)
-      cancel.removeEventListener('abort', leave)
+      cancelSignal.removeEventListener('abort', onAbort)
       socket.setTimeout(0)
       socket.setKeepAlive(true, KEEP_ALIVE_MS)
       resolve({ address, id, socket })
@@ -324,8 +347,8 @@ class AddressError extends Error {
   readonly isRelayed: boolean
   readonly who: 'stranger' | 'another' | null
 
-  constructor(address: MemberAddress, why: string, who: AddressError['who'] = null) {
-    super(`${memberAddressText(address)} ${why}`)
+  constructor(address: MemberAddress, reason: string, who: AddressError['who'] = null) {
+    super(`${memberAddressText(address)} ${reason}`)
     this.name = 'AddressError'
     this.address = memberAddressText(address)
     this.isRelayed = address.relayTo !== undefined
@@ -335,7 +358,7 @@ class AddressError extends Error {
 
 function unreachableError(
   { name }: ClusterAccess,
-  { bound }: WantedMember,
+  { bound }: MemberCriteria,
   errors: readonly unknown[],
 ): Error {
   // If relaying through the rendezvous failed, report that error and ignore the direct attempts. Their errors can
@@ -344,26 +367,33 @@ function unreachableError(
   if (!wasRelayed && errors.some((error) => error instanceof RelayError)) {
     return relayFailure(bound === null ? name : `the server of ${name} that began this command`, errors)
   }
-  const texts = errors.filter((error) => !(error instanceof RelayError && error.answer)).map(errorText)
+
+  const errorMessages = errors
+    .filter((error) => !(error instanceof RelayError && error.answer))
+    .map(errorText)
   const isStranger = errors.some((error) => error instanceof AddressError && error.who === 'stranger')
   if (isStranger) {
     return new DaemonApiError(
       'MUSTER_E_STRANGER',
-      `the request was not sent to ${name}: ${texts.join('; ')}`,
+      `the request was not sent to ${name}: ${errorMessages.join('; ')}`,
       'the site was reinstalled, or somebody may be intercepting the connection. Compare the ID with the output of `muster node list --json` on a server; if the ID is correct, run `muster context add` again, with --replace after a reinstallation',
     )
   }
-  const shared = errors.find(
+
+  const sharedAddressError = errors.find(
     (error) => error instanceof AddressError && error.who === 'another' && error.address === bound?.address,
   )
-  if (shared !== undefined) {
+  if (sharedAddressError !== undefined) {
     return new NoDaemonError(
-      `cannot reconnect to the member of ${name} that handled the first step of this command: ${texts.join('; ')}`,
+      `cannot reconnect to the member of ${name} that handled the first step of this command: ${errorMessages.join('; ')}`,
       'several machines share one address, and this command needs the same machine for all its steps: run `muster context add` with the address of a single server',
     )
   }
+
   return new NoDaemonError(
-    texts.length === 0 ? `${name} has no address` : `no member of ${name} answers: ${texts.join('; ')}`,
+    errorMessages.length === 0
+      ? `${name} has no address`
+      : `no member of ${name} answers: ${errorMessages.join('; ')}`,
     'check the network path (VPN, firewall), and `muster.remote` in the members’ configuration. If the addresses have changed, run `muster context add` again',
   )
 }

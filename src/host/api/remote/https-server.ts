@@ -37,7 +37,7 @@ export interface RemoteApi {
   close(): Promise<void>
 }
 
-const RETRY_MS = 2_000
+const LISTEN_RETRY_DELAY_MS = 2_000
 /** The connection rate limit per client IP. It is generous, because many users may share a NAT or proxy. */
 const CONNECTIONS_PER_SECOND = 32
 const CONNECTIONS_BURST = 256
@@ -47,16 +47,16 @@ const HANDSHAKES_MAX = 256
 /** The connection limit per client key. It is high because `muster events --all --follow` connects once per machine. */
 const CONNECTIONS_PER_KEY = 256
 /** The TLS handshake timeout, which matches the client's timeout in https-client.ts. */
-const HANDSHAKE_MS = 15_000
-const FIRST_REQUEST_MS = 10_000
+const HANDSHAKE_TIMEOUT_MS = 15_000
+const FIRST_REQUEST_TIMEOUT_MS = 10_000
 /** How long a rejected connection stays open, so that the client can receive the error response. */
-const REJECTION_MS = 1_000
+const REJECTION_GRACE_MS = 1_000
 /** How often to check whether a connected client's key was removed, or the cluster's virtual IP has moved. */
-const RECHECK_MS = 500
+const RECHECK_INTERVAL_MS = 500
 
 export function startRemoteApi(options: RemoteOptions): RemoteApi {
   const { port, listen, view, credentials, log } = options
-  const { handshakeMs = HANDSHAKE_MS, firstRequestMs = FIRST_REQUEST_MS } = options
+  const { handshakeMs = HANDSHAKE_TIMEOUT_MS, firstRequestMs = FIRST_REQUEST_TIMEOUT_MS } = options
 
   const roleOf = (id: NodeId): RemoteCaller | null => {
     const planned = view.settings()
@@ -78,11 +78,11 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
     const id = key === undefined ? null : peerIdOf(key)
     const role = id === null ? null : roleOf(id)
     if (id === null || role === null) {
-      reject(socket, view.settings() === null ? NO_PLAN : UNKNOWN_KEY)
+      rejectClient(socket, view.settings() === null ? NO_PLAN_ERROR : UNKNOWN_KEY_ERROR)
       return
     }
     if ([...clients.values()].filter((client) => client.id === id).length >= CONNECTIONS_PER_KEY) {
-      reject(socket, TOO_MANY)
+      rejectClient(socket, TOO_MANY_CONNECTIONS_ERROR)
       return
     }
     handshakes.finish(socket)
@@ -108,11 +108,11 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
   const recheck = setInterval(() => {
     for (const [socket, { id, role }] of clients) {
       if (roleOf(id) === role) continue
-      if (configuring.has(socket)) setTimeout(() => socket.destroy(), REJECTION_MS).unref()
+      if (configuring.has(socket)) setTimeout(() => socket.destroy(), REJECTION_GRACE_MS).unref()
       else socket.destroy()
     }
     followShared()
-  }, RECHECK_MS).unref()
+  }, RECHECK_INTERVAL_MS).unref()
 
   const secure = createTlsServer(
     {
@@ -162,7 +162,7 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
       const timer = setTimeout(() => {
         timers.delete(timer)
         if (servers.get(address) === server) listenAt(address)
-      }, RETRY_MS).unref()
+      }, LISTEN_RETRY_DELAY_MS).unref()
       timers.add(timer)
     })
     server.listen({ host: address, port, ipv6Only: address.includes(':') })
@@ -174,7 +174,7 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
 
   const followShared = (): void => {
     const address = sharedAddress()
-    const isServed = address !== null && isBesideOneOf(listen, address)
+    const isServed = address !== null && sharesInterfaceWith(listen, address)
     const next = isServed ? address : null
     if (next === followed) return
     if (followed !== null) {
@@ -203,41 +203,46 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
 }
 
 /**
- * Whether `address` shares a network interface with one of the listen addresses in `others`. Returns false if `others`
- * already includes `address` or its wildcard address, because no extra listener is needed then.
+ * Whether `address` shares a network interface with one of `listenAddresses`. Returns false if that list already
+ * includes `address` or its wildcard address, because no extra listener is needed then.
  */
-function isBesideOneOf(others: readonly string[], address: string): boolean {
-  if (others.includes(address) || others.includes(isIPv6(address) ? '::' : '0.0.0.0')) return false
+function sharesInterfaceWith(listenAddresses: readonly string[], address: string): boolean {
+  if (listenAddresses.includes(address) || listenAddresses.includes(isIPv6(address) ? '::' : '0.0.0.0'))
+    return false
   return Object.values(networkInterfaces()).some((addresses = []) => {
-    const own = addresses.map((each) => each.address)
-    return own.includes(address) && own.some((each) => others.includes(each))
+    const interfaceAddresses = addresses.map((entry) => entry.address)
+    return (
+      interfaceAddresses.includes(address) &&
+      interfaceAddresses.some((candidate) => listenAddresses.includes(candidate))
+    )
   })
 }
 
-function reject(socket: TLSSocket, error: AccessDenied): void {
+function rejectClient(socket: TLSSocket, error: AccessDenied): void {
   const body = JSON.stringify({ error } satisfies ErrorDocument)
   // On status 401 the client tries another cluster member. That helps if the client's key was added so recently that
   // this member has not learned of it yet.
   const head = ['HTTP/1.1 401 Unauthorized', 'content-type: application/json', 'connection: close']
   socket.end([...head, `content-length: ${Buffer.byteLength(body)}`, '', body].join('\r\n'))
+
   // Read and discard the rejected client's request. Closing a socket with unread data sends a TCP reset, and the client
   // could then lose the error response.
   socket.resume()
-  const timer = setTimeout(() => socket.destroy(), REJECTION_MS)
+  const timer = setTimeout(() => socket.destroy(), REJECTION_GRACE_MS)
   socket.once('close', () => clearTimeout(timer))
 }
 
-const UNKNOWN_KEY: AccessDenied = {
+const UNKNOWN_KEY_ERROR: AccessDenied = {
   code: 'MUSTER_E_API_KEY',
   message: 'this key is not authorized for the cluster: it was never added, or was removed',
   hint: '`muster operator list` on a server shows the allowed keys, and `muster operator add` there adds one',
 }
-const TOO_MANY: AccessDenied = {
+const TOO_MANY_CONNECTIONS_ERROR: AccessDenied = {
   code: 'MUSTER_E_API_TOO_OFTEN',
   message: `this key already has the maximum of ${CONNECTIONS_PER_KEY} open connections`,
   hint: 'stop some of the running commands that use this key',
 }
-const NO_PLAN: AccessDenied = {
+const NO_PLAN_ERROR: AccessDenied = {
   code: 'MUSTER_E_API_NO_PLAN',
   message: 'this machine is not in a cluster yet, so it cannot verify operator keys',
   hint: 'try another machine, or wait until this machine has joined; `muster status` there shows the progress',

@@ -28,9 +28,14 @@ export class RelayError extends Error {
   /** The response with which the rendezvous server refused the request, or null if it sent no valid response. */
   readonly answer: RelayAnswer | null
 
-  constructor(at: HostPort, answer: RelayAnswer | null, why = 'sent an unexpected answer', cause?: unknown) {
-    super(`${hostPortText(at)} ${why}`, { cause })
-    this.rendezvous = `the rendezvous ${hostPortText(at)}`
+  constructor(
+    address: HostPort,
+    answer: RelayAnswer | null,
+    reason = 'sent an unexpected answer',
+    cause?: unknown,
+  ) {
+    super(`${hostPortText(address)} ${reason}`, { cause })
+    this.rendezvous = `the rendezvous ${hostPortText(address)}`
     this.answer = answer
   }
 }
@@ -38,22 +43,22 @@ export class RelayError extends Error {
 /** The rendezvous accepted the connection, but gave no answer. It does that when it loses the site at that moment. */
 class UnansweredError extends RelayError {}
 
-async function ask(
-  at: RendezvousAddress,
+async function requestFromRendezvous(
+  address: RendezvousAddress,
   credentials: KeyCredentials,
   request: RelayRequest,
   signal: AbortSignal,
 ) {
   let isConnected = false
   try {
-    const socket = await dialRendezvous(at, credentials, request, signal)
+    const socket = await dialRendezvous(address, credentials, request, signal)
     isConnected = true
     using _cancel = addAbortListener(signal, () => socket.destroy())
     return { socket, answer: await readMessage(socket, answerSchema, ANSWER_MS) }
   } catch (error) {
     const answer = error instanceof LimitError ? ({ kind: 'limit', limit: error.limit } as const) : null
-    const Failure = isConnected && request.kind === 'connect' ? UnansweredError : RelayError
-    throw new Failure(at, answer, errorText(error), error)
+    const ErrorClass = isConnected && request.kind === 'connect' ? UnansweredError : RelayError
+    throw new ErrorClass(address, answer, errorText(error), error)
   }
 }
 
@@ -62,15 +67,20 @@ async function ask(
  * caller must start its own TLS session over the returned socket and verify the cluster server's key.
  */
 export async function connectRelayed(
-  at: RendezvousAddress,
+  address: RendezvousAddress,
   credentials: KeyCredentials,
   server: NodeId,
   signal: AbortSignal,
 ): Promise<TLSSocket> {
-  const { socket, answer } = await ask(at, credentials, { kind: 'connect', server }, signal)
+  const { socket, answer } = await requestFromRendezvous(
+    address,
+    credentials,
+    { kind: 'connect', server },
+    signal,
+  )
   if (answer.kind === 'ok') return socket
   socket.destroy()
-  throw new RelayError(at, answer)
+  throw new RelayError(address, answer)
 }
 
 /** Asks each rendezvous for a cluster's servers, and verifies that they have the token that `site` is derived from. */
@@ -81,43 +91,54 @@ export async function lookUpSite(
   credentials: KeyCredentials,
 ): Promise<NodeId[]> {
   const { isSiteProof } = await import('./site-key.ts')
-  const found = new AbortController()
-  const lookups = rendezvous.map(async (at) => {
-    const { socket, answer } = await ask(at, credentials, { kind: 'lookup', site }, found.signal)
+  const finished = new AbortController()
+  const lookups = rendezvous.map(async (address) => {
+    const { socket, answer } = await requestFromRendezvous(
+      address,
+      credentials,
+      { kind: 'lookup', site },
+      finished.signal,
+    )
     socket.destroy()
-    if (answer.kind !== 'servers') throw new RelayError(at, answer)
-    if (answer.servers.length === 0) throw new RelayError(at, { kind: 'offline', forMs: null })
+    if (answer.kind !== 'servers') throw new RelayError(address, answer)
+    if (answer.servers.length === 0) throw new RelayError(address, { kind: 'offline', forMs: null })
     if (!answer.servers.every(({ id, proof }) => isSiteProof(site, id, proof))) {
-      throw new RelayError(at, null, 'lists a machine that does not have the token of this site')
+      throw new RelayError(address, null, 'lists a machine that does not have the token of this site')
     }
     return answer.servers.map(({ id }) => id)
   })
+
   try {
     return await Promise.any(lookups)
   } catch (error) {
     throw relayFailure(name, error instanceof AggregateError ? error.errors : [error])
   } finally {
-    found.abort()
+    finished.abort()
   }
 }
 
 /** Combines the errors of all attempts to reach a cluster into one error that leads with the most specific cause. */
 export function relayFailure(name: string, errors: readonly unknown[]): Error {
-  const relayed = errors.filter((error) => error instanceof RelayError)
+  const relayErrors = errors.filter((error) => error instanceof RelayError)
   // Among offline servers, the one that was seen last tells how long the site has been offline.
-  relayed.sort((a, b) => offlineMs(a) - offlineMs(b))
-  const first = (kind: RelayAnswer['kind']) => relayed.find(({ answer }) => answer?.kind === kind)
-  const refusal =
-    first('limit') ?? first('unknown-key') ?? first('no-answer') ?? first('no-cluster') ?? first('offline')
-  const others = errors.filter((error) => !(refusal && error instanceof RelayError && error.answer))
+  relayErrors.sort((a, b) => offlineMs(a) - offlineMs(b))
 
-  const failure = (message: string, hint: string): Error =>
-    new NoDaemonError([message, ...new Set(others.map(errorText))].join('; '), hint, { cause: refusal })
+  const findByKind = (kind: RelayAnswer['kind']) => relayErrors.find(({ answer }) => answer?.kind === kind)
+  const refusal =
+    findByKind('limit') ??
+    findByKind('unknown-key') ??
+    findByKind('no-answer') ??
+    findByKind('no-cluster') ??
+    findByKind('offline')
+  const otherErrors = errors.filter((error) => !(refusal && error instanceof RelayError && error.answer))
+
+  const buildError = (message: string, hint: string): Error =>
+    new NoDaemonError([message, ...new Set(otherErrors.map(errorText))].join('; '), hint, { cause: refusal })
 
   const { answer, rendezvous } = refusal ?? {}
   switch (answer?.kind) {
     case 'limit':
-      return failure(
+      return buildError(
         `${rendezvous} has reached its limit (${answer.limit})`,
         'try again in ten seconds. If the error persists, close some connections, or raise this option of `muster rendezvous`',
       )
@@ -128,32 +149,32 @@ export function relayFailure(name: string, errors: readonly unknown[]): Error {
         '`muster operator list` on a server shows the allowed keys, and `muster operator add` there adds one',
       )
     case 'no-answer':
-      return failure(`${name} has stopped answering ${rendezvous}`, SITE_HINT)
+      return buildError(`${name} has stopped answering ${rendezvous}`, SITE_HINT)
     case 'no-cluster':
-      return failure(
+      return buildError(
         `${name} is online, but its machines have not formed a cluster yet`,
         'wait, and check that all machines are powered on; their screens show the progress',
       )
     case 'offline': {
-      const ages = relayed.flatMap((each) =>
-        each.answer?.kind === 'offline' ? (each.answer.forMs ?? []) : [],
+      const offlineDurationsMs = relayErrors.flatMap((relayError) =>
+        relayError.answer?.kind === 'offline' ? (relayError.answer.forMs ?? []) : [],
       )
-      const age = ages.length === 0 ? null : durationText(Math.min(...ages))
-      const seen =
+      const age = offlineDurationsMs.length === 0 ? null : durationText(Math.min(...offlineDurationsMs))
+      const lastSeenText =
         age === null ? `are not connected to ${rendezvous}` : `were last seen ${age} ago by ${rendezvous}`
-      return failure(
-        `${name} is offline or was reinstalled: its known servers ${seen}`,
+      return buildError(
+        `${name} is offline or was reinstalled: its known servers ${lastSeenText}`,
         `${SITE_HINT}${age === null ? ', and `remote.rendezvous` in the servers’ configuration' : ''}. If all servers were reinstalled or replaced, run \`muster context add --replace\` with a new server’s ID`,
       )
     }
     default:
-      if (relayed.some((error) => error instanceof UnansweredError)) {
-        return failure(
+      if (relayErrors.some((error) => error instanceof UnansweredError)) {
+        return buildError(
           `${name} has just lost its connection, or the rendezvous is overloaded or restarting`,
           `try again in half a minute; if only this site is affected, ${SITE_HINT}`,
         )
       }
-      return failure(
+      return buildError(
         `the rendezvous is unavailable, so the state of ${name} is unknown`,
         `check this computer’s ${errors.some(isCausedByProxy) ? 'proxy, which must allow CONNECT to the port' : 'network'}, and that \`muster rendezvous\` 0.4.0 or later runs there with its --remote-port (default ${REMOTE_RELAY_PORT}/tcp) open`,
       )

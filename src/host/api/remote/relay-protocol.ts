@@ -20,10 +20,10 @@ export const HEARTBEAT_TIMEOUT_MS = 25_000
 /** The maximum number of a cluster's servers that a client tries to reach through a rendezvous server. */
 export const SERVERS_MAX = 8
 /** Timeouts for the rendezvous. They expire before the API request does, so that the error names the rendezvous. */
-const CONNECT_MS = 4_000
+const CONNECT_TIMEOUT_MS = 4_000
 export const ANSWER_MS = 8_000
 /** How long a direct connection is tried before the proxy. It is short, because each API request waits for it. */
-const HEAD_START_MS = 400
+const DIRECT_HEAD_START_MS = 400
 const LINE_BYTES_MAX = 8 * 1024
 
 /**
@@ -43,13 +43,13 @@ export class LimitError extends Error {
   }
 }
 
-const proof = z.base64().length(88)
-const ticket = z.uuid()
+const proofSchema = z.base64().length(88)
+const ticketSchema = z.uuid()
 
 export const announcementSchema = z.object({
   /** The cluster's operator keys and read-only keys. Null if the machine is not in a cluster yet. */
   keys: z.array(nodeIdSchema).max(32).nullable(),
-  sites: z.array(z.object({ site: nodeIdSchema, proof })).max(10),
+  sites: z.array(z.object({ site: nodeIdSchema, proof: proofSchema })).max(10),
 })
 export type Announcement = z.infer<typeof announcementSchema>
 
@@ -58,7 +58,7 @@ export const requestSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('register'), announcement: announcementSchema }),
   z.object({ kind: z.literal('lookup'), site: nodeIdSchema }),
   z.object({ kind: z.literal('connect'), server: nodeIdSchema }),
-  z.object({ kind: z.literal('accept'), ticket }),
+  z.object({ kind: z.literal('accept'), ticket: ticketSchema }),
 ])
 export type RelayRequest = z.infer<typeof requestSchema>
 
@@ -70,9 +70,9 @@ export const answerSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('limit'), limit: z.string().regex(/^[\w -]{1,80}$/) }),
   z.object({
     kind: z.literal('servers'),
-    servers: z.array(z.object({ id: nodeIdSchema, proof })).max(SERVERS_MAX),
+    servers: z.array(z.object({ id: nodeIdSchema, proof: proofSchema })).max(SERVERS_MAX),
   }),
-  z.object({ kind: z.literal('incoming'), ticket, key: nodeIdSchema }),
+  z.object({ kind: z.literal('incoming'), ticket: ticketSchema, key: nodeIdSchema }),
 ])
 export type RelayAnswer = z.infer<typeof answerSchema>
 
@@ -93,20 +93,21 @@ export function readMessage<T>(socket: Socket, schema: z.ZodType<T>, timeoutMs: 
 
     const onClose = (): void => {
       clearTimeout(timer)
-      reject(failureOf(socket))
+      reject(socketCloseError(socket))
     }
 
     const onReadable = (): void => {
       for (let chunk = socket.read(); chunk !== null; chunk = socket.read()) {
         bytes = Buffer.concat([bytes, chunk])
       }
-      const end = bytes.subarray(0, LINE_BYTES_MAX).indexOf('\n')
-      if (end < 0 && bytes.length < LINE_BYTES_MAX) return
+      const lineEnd = bytes.subarray(0, LINE_BYTES_MAX).indexOf('\n')
+      if (lineEnd < 0 && bytes.length < LINE_BYTES_MAX) return
+
       try {
-        resolve(schema.parse(JSON.parse(bytes.toString('utf8', 0, end))))
+        resolve(schema.parse(JSON.parse(bytes.toString('utf8', 0, lineEnd))))
         clearTimeout(timer)
         socket.off('readable', onReadable).off('close', onClose)
-        if (end + 1 < bytes.length) socket.unshift(bytes.subarray(end + 1))
+        if (lineEnd + 1 < bytes.length) socket.unshift(bytes.subarray(lineEnd + 1))
       } catch {
         socket.destroy(new Error('sent an invalid message'))
       }
@@ -125,30 +126,31 @@ export interface RendezvousAddress extends HostPort {
 
 /** Connects to a rendezvous and sends the first message. After that, `signal` no longer closes the socket. */
 export async function dialRendezvous(
-  at: RendezvousAddress,
+  address: RendezvousAddress,
   credentials: KeyCredentials,
   request: RelayRequest,
   signal: AbortSignal,
 ): Promise<TLSSocket> {
   const socket = await connectWithProxyFallback<TLSSocket | LimitError>({
-    target: at,
-    env: at.outbound ?? {},
+    target: address,
+    env: address.outbound ?? {},
     signal,
-    headStartMs: HEAD_START_MS,
+    headStartMs: DIRECT_HEAD_START_MS,
     // A rendezvous that reports its rate limit has been reached, so no other route is tried.
     connect: (tunnel, cancel) =>
-      handshake(at, tunnel, credentials, cancel).catch((error: unknown) =>
+      handshake(address, tunnel, credentials, cancel).catch((error: unknown) =>
         error instanceof LimitError ? error : Promise.reject(error),
       ),
-    discard: (slower) => slower instanceof LimitError || slower.destroy(),
+    discard: (slowerResult) => slowerResult instanceof LimitError || slowerResult.destroy(),
   }).catch((cause: unknown) => {
     throw cause instanceof ProxyError
       ? new Error(`is not reachable directly; ${cause.message}`, { cause })
       : cause
   })
   if (socket instanceof LimitError) throw socket
+
   await new Promise((written) => socket.write(`${JSON.stringify(request)}\n`, written))
-  if (socket.destroyed) throw failureOf(socket)
+  if (socket.destroyed) throw socketCloseError(socket)
   return socket
 }
 
@@ -161,48 +163,53 @@ function handshake(
   return new Promise((resolve, reject) => {
     if (signal.aborted) tunnel?.destroy()
     signal.throwIfAborted()
-    const tls = {
+
+    const tlsOptions = {
       secureContext: contextOf(credentials),
       rejectUnauthorized: false,
       ALPNProtocols: [RELAY_ALPN],
     }
-    const socket = connect({ ...tls, ...(tunnel === null ? { host, port, ...BY_NAME } : { socket: tunnel }) })
+    const socket = connect({
+      ...tlsOptions,
+      ...(tunnel === null ? { host, port, ...BY_NAME } : { socket: tunnel }),
+    })
     const cancel = (): void => void socket.destroy()
     let timer: NodeJS.Timeout | undefined
 
-    const wait = (ms: number): void => {
+    const restartTimeout = (timeoutMs: number): void => {
       clearTimeout(timer)
-      timer = destroyAfter(socket, ms)
+      timer = destroyAfter(socket, timeoutMs)
     }
 
-    const settle = (): void => {
+    const finishHandshake = (): void => {
       clearTimeout(timer)
       signal.removeEventListener('abort', cancel)
-      if (socket.destroyed) reject(failureOf(socket))
+      if (socket.destroyed) reject(socketCloseError(socket))
       else resolve(socket)
     }
 
     signal.addEventListener('abort', cancel)
-    if (tunnel !== null) wait(ANSWER_MS)
-    else if (isIP(host) === 0) socket.once('lookup', () => wait(CONNECT_MS))
-    else wait(CONNECT_MS)
-    socket.on('error', () => undefined).once('close', settle)
-    socket.once('connect', () => wait(ANSWER_MS))
+    if (tunnel !== null) restartTimeout(ANSWER_MS)
+    else if (isIP(host) === 0) socket.once('lookup', () => restartTimeout(CONNECT_TIMEOUT_MS))
+    else restartTimeout(CONNECT_TIMEOUT_MS)
+
+    socket.on('error', () => undefined).once('close', finishHandshake)
+    socket.once('connect', () => restartTimeout(ANSWER_MS))
     socket.once('secureConnect', () => {
       socket.setNoDelay().setKeepAlive(true, KEEP_ALIVE_MS)
-      settle()
+      finishHandshake()
     })
   })
 }
 
-const destroyAfter = (socket: Socket, ms: number): NodeJS.Timeout =>
-  setTimeout(() => socket.destroy(new Error(`does not answer within ${ms / 1_000} s`)), ms)
+const destroyAfter = (socket: Socket, timeoutMs: number): NodeJS.Timeout =>
+  setTimeout(() => socket.destroy(new Error(`does not answer within ${timeoutMs / 1_000} s`)), timeoutMs)
 
 /**
  * Returns why a socket closed. The message has no subject ("ended the connection"), because callers put the rendezvous
  * server's address in front of it.
  */
-function failureOf({ errored }: Socket): Error {
+function socketCloseError({ errored }: Socket): Error {
   if (errored === null) return new Error('ended the connection')
   if (errored.message.includes(`alert number ${RATE_ALERT}`)) return new LimitError('--max-connection-rate')
   return 'code' in errored ? new Error(describeSocketError(errored as NodeJS.ErrnoException)) : errored

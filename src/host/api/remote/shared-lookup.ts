@@ -12,7 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
  * If a DNS lookup takes longer than this, the result of the previous lookup is used. An outdated IP address is safe to
  * try, because the client verifies the server's TLS key before it sends a request.
  */
-const CACHE_FALLBACK_MS = 1_000
+const CACHE_FALLBACK_AFTER_MS = 1_000
 
 type Resolve = (name: string, hints: number) => Promise<LookupAddress[]>
 
@@ -20,19 +20,26 @@ type Resolve = (name: string, hints: number) => Promise<LookupAddress[]>
 export function sharedLookup(
   resolve: Resolve = (name, hints) => lookup(name, { all: true, hints }),
 ): LookupFunction {
-  const running = new Map<string, Promise<LookupAddress[]>>()
-  const last = new Map<string, LookupAddress[]>()
-  return (name, { hints = 0 }, done) => {
-    const answer = running.get(name) ?? resolve(name, hints).finally(() => running.delete(name))
-    running.set(name, answer)
-    const known = last.get(name)
-    answer.then(
-      (addresses) => last.set(name, addresses),
+  const pendingLookups = new Map<string, Promise<LookupAddress[]>>()
+  const lastResults = new Map<string, LookupAddress[]>()
+
+  return (name, { hints = 0 }, callback) => {
+    const pendingLookup =
+      pendingLookups.get(name) ?? resolve(name, hints).finally(() => pendingLookups.delete(name))
+    pendingLookups.set(name, pendingLookup)
+
+    const cachedAddresses = lastResults.get(name)
+    pendingLookup.then(
+      (addresses) => lastResults.set(name, addresses),
       () => null,
     )
-    Promise.race([answer, ...(known ? [sleep(CACHE_FALLBACK_MS, known, { ref: false })] : [])]).then(
-      (addresses) => done(null, addresses),
-      (error) => done(error, []),
+
+    Promise.race([
+      pendingLookup,
+      ...(cachedAddresses ? [sleep(CACHE_FALLBACK_AFTER_MS, cachedAddresses, { ref: false })] : []),
+    ]).then(
+      (addresses) => callback(null, addresses),
+      (error) => callback(error, []),
     )
   }
 }

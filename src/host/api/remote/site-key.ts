@@ -11,17 +11,17 @@ import { peerIdOf, publicKeyOf } from '../../state/identity/peer-id.ts'
  * Derives the signing key with which servers prove that they know the network token. The input is the token's
  * pre-shared key, because machines keep that key even after the token is rotated.
  */
-const siteKeyOf = (psk: Uint8Array): KeyObject =>
+const deriveSiteKey = (psk: Uint8Array): KeyObject =>
   ed25519PrivateKey(new Uint8Array(hkdfSync('sha256', psk, '', 'muster site key', 32)))
 
-const statementOf = (server: NodeId): Buffer => Buffer.from(`muster site server ${server}`)
+const signedStatement = (server: NodeId): Buffer => Buffer.from(`muster site server ${server}`)
 
-export const siteIdOf = (psk: Uint8Array): NodeId => peerIdOf(siteKeyOf(psk)) as NodeId
+export const siteIdOf = (psk: Uint8Array): NodeId => peerIdOf(deriveSiteKey(psk)) as NodeId
 
 export const siteProofOf = (psk: Uint8Array, server: NodeId): string =>
-  sign(null, statementOf(server), siteKeyOf(psk)).toString('base64')
+  sign(null, signedStatement(server), deriveSiteKey(psk)).toString('base64')
 
 export function isSiteProof(site: NodeId, server: NodeId, proof: string): boolean {
   const key = publicKeyOf(site)
-  return key !== null && verify(null, statementOf(server), key, Buffer.from(proof, 'base64'))
+  return key !== null && verify(null, signedStatement(server), key, Buffer.from(proof, 'base64'))
 }

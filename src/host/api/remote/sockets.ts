@@ -7,13 +7,14 @@ import { sharedLookup } from './shared-lookup.ts'
 export const KEEP_ALIVE_MS = 15_000
 
 export const BY_NAME = { lookup: sharedLookup(), autoSelectFamily: true }
-const contexts = new WeakMap<KeyCredentials, SecureContext>()
+const secureContexts = new WeakMap<KeyCredentials, SecureContext>()
 
 /** Returns the TLS context for a key and certificate. It is cached, so that OpenSSL parses each key only once. */
 export function contextOf(credentials: KeyCredentials): SecureContext {
-  const known = contexts.get(credentials) ?? createSecureContext({ ...credentials, minVersion: 'TLSv1.3' })
-  contexts.set(credentials, known)
-  return known
+  const secureContext =
+    secureContexts.get(credentials) ?? createSecureContext({ ...credentials, minVersion: 'TLSv1.3' })
+  secureContexts.set(credentials, secureContext)
+  return secureContext
 }
 
 export function describeSocketError({ code, message }: NodeJS.ErrnoException): string {

@@ -24,32 +24,32 @@ export interface HealthPoller {
 }
 
 /** How long results are reused before members are polled again. The dashboard itself refreshes every 2 s. */
-const FRESH_MS = 10_000
-const WAIT_MS = 700
+const RESULT_TTL_MS = 10_000
+const POLL_WAIT_TIMEOUT_MS = 700
 /** How long a request waits for app health when no recent result is cached. */
-const FIRST_WAIT_MS = 3_000
+const FIRST_POLL_WAIT_TIMEOUT_MS = 3_000
 /** The timeout for app health, which takes seconds to compute in a cluster with thousands of pods. */
-const APPS_MS = 20_000
+const APPS_TIMEOUT_MS = 20_000
 export const APPS_MAX = 1_000
 /** How many machines are asked for a health report in one poll. Those with the oldest reports are asked first. */
-const ASKED_MAX = 32
+const MACHINES_PER_POLL_MAX = 32
 /**
  * How long a machine's health report stays valid. A large cluster is polled in batches, and this time is then
  * multiplied by the number of batches.
  */
-const OLD_MS = 60_000
+const REPORT_TTL_MS = 60_000
 
-const share = z.number().min(0).max(1)
+const fractionSchema = z.number().min(0).max(1)
 
 /** A machine's health report. The schema is not strict, because later releases may add fields. */
 export const machineHealthSchema = z.object({
   load: z.number().min(0),
-  memory: share,
+  memory: fractionSchema,
   disks: z
-    .array(z.object({ path: z.string().max(4_096), used: share }))
+    .array(z.object({ path: z.string().max(4_096), used: fractionSchema }))
     .max(64)
     .readonly(),
-  imageDiskUsed: share.optional(),
+  imageDiskUsed: fractionSchema.optional(),
   heavyPods: heavyPodsSchema.optional(),
   problems: machineProblemsSchema,
   /** The time of the latest datastore backup in Unix milliseconds. Null on agents; `at` is null if none exists. */
@@ -66,7 +66,7 @@ const appHealthSchema = appSchema.extend({
   why: z.string().max(1_024).nullable(),
 })
 
-interface Dated<T> {
+interface Timestamped<T> {
   readonly value: T | null
   readonly atMs: number
 }
@@ -76,14 +76,14 @@ export const APPS_CALL = peerCall<{ brief: boolean }, AppHealth>({
   request: z.object({ brief: z.boolean().default(false) }),
   item: appHealthSchema,
   itemsMax: APPS_MAX,
-  timeoutMs: APPS_MS,
+  timeoutMs: APPS_TIMEOUT_MS,
   isRoutine: true,
 })
 export const APP_WARNINGS_CALL = peerCall<object, AppWarnings>({
   about: 'app-remarks',
   request: z.object({}),
   item: appWarningsSchema,
-  timeoutMs: APPS_MS,
+  timeoutMs: APPS_TIMEOUT_MS,
   isRoutine: true,
 })
 export const HEALTH_CALL = peerCall({
@@ -99,78 +99,94 @@ const unreachableIds = ({ nodes }: StatusDocument): string =>
     .map(({ id }) => id)
     .join()
 
-export function startHealthPoller(members: ClusterCaller): HealthPoller {
-  const { status } = members
-  const machines = new Map<string, Dated<MachineHealthReport>>()
-  let apps: Dated<Pick<ClusterHealth, 'apps' | 'remarks'>> = { value: null, atMs: Number.NEGATIVE_INFINITY }
-  let began = { atMs: Number.NEGATIVE_INFINITY, unreachable: '' }
-  let asking: Promise<unknown> = Promise.resolve()
-  let askingApps: Promise<unknown> = Promise.resolve()
+export function startHealthPoller(cluster: ClusterCaller): HealthPoller {
+  const { status } = cluster
+  const machineReports = new Map<string, Timestamped<MachineHealthReport>>()
+  let apps: Timestamped<Pick<ClusterHealth, 'apps' | 'remarks'>> = {
+    value: null,
+    atMs: Number.NEGATIVE_INFINITY,
+  }
+  let lastPoll = { atMs: Number.NEGATIVE_INFINITY, unreachable: '' }
+  let machinesPoll: Promise<unknown> = Promise.resolve()
+  let appsPoll: Promise<unknown> = Promise.resolve()
 
-  const askMachine = async ({ id }: StatusNode): Promise<void> => {
-    const value = await itemFrom(members.ask, id, HEALTH_CALL, {})
-    machines.set(id, { value, atMs: performance.now() })
+  const pollMachine = async ({ id }: StatusNode): Promise<void> => {
+    const value = await itemFrom(cluster.ask, id, HEALTH_CALL, {})
+    machineReports.set(id, { value, atMs: performance.now() })
   }
 
-  const askApps = async (): Promise<void> => {
-    const round = began
-    const [value, remarks] = await Promise.all([
-      itemsFromAnyServer(members, APPS_CALL, { brief: false }),
-      itemsFromAnyServer(members, APP_WARNINGS_CALL, {}),
+  const pollApps = async (): Promise<void> => {
+    const startingPoll = lastPoll
+    const [value, warnings] = await Promise.all([
+      itemsFromAnyServer(cluster, APPS_CALL, { brief: false }),
+      itemsFromAnyServer(cluster, APP_WARNINGS_CALL, {}),
     ])
-    if (round.unreachable !== began.unreachable) return
-    apps = { value: { apps: value, ...(remarks?.[0] && { remarks: remarks[0] }) }, atMs: performance.now() }
+    if (startingPoll.unreachable !== lastPoll.unreachable) return
+    apps = { value: { apps: value, ...(warnings?.[0] && { remarks: warnings[0] }) }, atMs: performance.now() }
   }
 
-  const askMachines = async ({ nodes }: StatusDocument): Promise<void> => {
+  const pollMachines = async ({ nodes }: StatusDocument): Promise<void> => {
     const admitted = nodes.filter(({ role }) => role !== 'pending')
-    const known = new Set(admitted.map(({ id }) => id))
-    for (const id of machines.keys()) if (!known.has(id)) machines.delete(id)
-    const age = ({ id }: StatusNode): number => machines.get(id)?.atMs ?? Number.NEGATIVE_INFINITY
-    const next = admitted.filter(({ alive }) => alive).sort((a, b) => (age(a) < age(b) ? -1 : 1))
-    await Promise.all(next.slice(0, ASKED_MAX).map(askMachine))
+    const admittedIds = new Set(admitted.map(({ id }) => id))
+    for (const id of machineReports.keys()) if (!admittedIds.has(id)) machineReports.delete(id)
+
+    const reportedAt = ({ id }: StatusNode): number =>
+      machineReports.get(id)?.atMs ?? Number.NEGATIVE_INFINITY
+    const oldestFirst = admitted
+      .filter(({ alive }) => alive)
+      .sort((a, b) => (reportedAt(a) < reportedAt(b) ? -1 : 1))
+    await Promise.all(oldestFirst.slice(0, MACHINES_PER_POLL_MAX).map(pollMachine))
   }
 
-  const known = (): ClusterHealth => {
+  const buildHealth = (): ClusterHealth => {
     const now = performance.now()
-    const rounds = Math.max(1, Math.ceil(machines.size / ASKED_MAX))
-    const fresh = <T>({ value, atMs }: Dated<T>): T | null => (now - atMs < rounds * OLD_MS ? value : null)
-    const heard = [...machines].flatMap(([id, one]) => {
-      const value = fresh(one)
+    const batchCount = Math.max(1, Math.ceil(machineReports.size / MACHINES_PER_POLL_MAX))
+    const valueIfFresh = <T>({ value, atMs }: Timestamped<T>): T | null =>
+      now - atMs < batchCount * REPORT_TTL_MS ? value : null
+    const reports = [...machineReports].flatMap(([id, report]) => {
+      const value = valueIfFresh(report)
       return value === null ? [] : [{ id, ...value }]
     })
-    const backups = heard.flatMap(({ backup }) => backup ?? [])
-    const backupProblems = heard.flatMap((machine) => machine.backupProblems ?? [])
-    const newest = Math.max(...backups.map(({ at }) => at ?? 0))
+
+    const backups = reports.flatMap(({ backup }) => backup ?? [])
+    const backupProblems = reports.flatMap((machine) => machine.backupProblems ?? [])
+    const newestBackupAt = Math.max(...backups.map(({ at }) => at ?? 0))
+
     return {
       apiVersion: 'muster/v1',
-      machines: heard.map(({ backup, backupProblems: _, ...machine }) => machine),
+      machines: reports.map(({ backup, backupProblems: _, ...machine }) => machine),
       ...(backupProblems.length > 0 && { backupProblems }),
       apps: null,
-      ...fresh(apps),
-      backup: backups.length === 0 ? null : { at: newest === 0 ? null : new Date(newest).toISOString() },
+      ...valueIfFresh(apps),
+      backup:
+        backups.length === 0
+          ? null
+          : { at: newestBackupAt === 0 ? null : new Date(newestBackupAt).toISOString() },
     }
   }
 
   return {
     async poll() {
-      const seen = status()
-      const now = { atMs: performance.now(), unreachable: unreachableIds(seen) }
-      const isChanged = now.unreachable !== began.unreachable
+      const currentStatus = status()
+      const thisPoll = { atMs: performance.now(), unreachable: unreachableIds(currentStatus) }
+      const hasReachabilityChanged = thisPoll.unreachable !== lastPoll.unreachable
+
       // Cached app health becomes invalid when a machine turns unreachable or comes back.
-      if (isChanged) apps = { value: null, atMs: Number.NEGATIVE_INFINITY }
-      if (isChanged || now.atMs - began.atMs >= FRESH_MS) {
-        began = now
-        asking = askMachines(seen)
-        if (hasKubernetes(seen)) askingApps = askApps()
+      if (hasReachabilityChanged) apps = { value: null, atMs: Number.NEGATIVE_INFINITY }
+      if (hasReachabilityChanged || thisPoll.atMs - lastPoll.atMs >= RESULT_TTL_MS) {
+        lastPoll = thisPoll
+        machinesPoll = pollMachines(currentStatus)
+        if (hasKubernetes(currentStatus)) appsPoll = pollApps()
       }
-      const appsWaitMs = now.atMs - apps.atMs < 2 * FRESH_MS ? WAIT_MS : FIRST_WAIT_MS
 
-      const atMost = (ms: number, work: Promise<unknown>) =>
-        Promise.race([work, sleep(ms, null, { ref: false })])
+      const appsWaitMs =
+        thisPoll.atMs - apps.atMs < 2 * RESULT_TTL_MS ? POLL_WAIT_TIMEOUT_MS : FIRST_POLL_WAIT_TIMEOUT_MS
 
-      await Promise.all([atMost(WAIT_MS, asking), atMost(appsWaitMs, askingApps)])
-      return withFullImageDisks(known(), seen)
+      const waitAtMost = (timeoutMs: number, work: Promise<unknown>) =>
+        Promise.race([work, sleep(timeoutMs, null, { ref: false })])
+
+      await Promise.all([waitAtMost(POLL_WAIT_TIMEOUT_MS, machinesPoll), waitAtMost(appsWaitMs, appsPoll)])
+      return withFullImageDisks(buildHealth(), currentStatus)
     },
   }
 }

@@ -11,21 +11,21 @@ import { cgroupCounter, cgroupRoot, podCgroups, podUidOf, unreclaimableBytes } f
 import { readDirectoryOrEmpty } from '../../base/files/read.ts'
 
 /** The load per core, or the fraction of memory in use, from which a machine is short of that resource. */
-const SHORT = 0.9
+const PRESSURE_THRESHOLD = 0.9
 /** A pod is heavy if it has this fraction of the CPU time that the machine uses. */
 const HEAVY_CPU_SHARE = 0.25
 /** A pod is heavy if it has this fraction of the memory. A leak must take that much to exhaust a healthy machine. */
-const HEAVY_MEMORY_SHARE = 1 - SHORT
+const HEAVY_MEMORY_SHARE = 1 - PRESSURE_THRESHOLD
 /** The load also counts processes that wait for the disk, so the CPUs of a loaded machine can be idle. */
 const CORES_MIN = 0.1
-const CPU_SAMPLE_MS = 200
+const CPU_SAMPLE_DURATION_MS = 200
 const HEAVY_LOG_BYTES_PER_S = 2 ** 20
 /** The size at which the kubelet rotates a log. A shorter burst is not a flood. */
 const LOG_BYTES_MIN = 10 * 2 ** 20
-const LOG_RECENT_MS = 30_000
+const LOG_RECENT_WINDOW_MS = 30_000
 
 /** An amount that a pod uses, by the pod's UID. */
-type Measured = readonly [uid: string | undefined, amount: number]
+type PodMeasurement = readonly [uid: string | undefined, amount: number]
 
 export async function findHeavyPods(
   machine: Pick<MachineHealth, 'load' | 'memory'>,
@@ -38,55 +38,57 @@ export async function findHeavyPods(
   })
   if (pods.length === 0) return {}
 
-  const heaviest = (measured: readonly Measured[]): PodUsage | undefined => {
-    const [uid, amount = 0] = measured.toSorted(([, a], [, b]) => b - a)[0] ?? []
-    const pod = pods.find((each) => each.uid === uid)
+  const findHeaviest = (measurements: readonly PodMeasurement[]): PodUsage | undefined => {
+    const [uid, amount = 0] = measurements.toSorted(([, a], [, b]) => b - a)[0] ?? []
+    const pod = pods.find((candidate) => candidate.uid === uid)
     return pod && { pod: pod.name, amount }
   }
 
-  const measured = await Promise.all([
-    machine.load >= SHORT ? heavyOnCpu(cgroupRoot('cpuacct', root)) : [],
-    machine.memory >= SHORT ? heavyOnMemory(cgroupRoot('memory', root)) : [],
-    Promise.all(pods.map(async ({ uid, logs }): Promise<Measured> => [uid, await logRate(logs)])).then(
-      (rates) => rates.filter(([, rate]) => rate >= HEAVY_LOG_BYTES_PER_S),
-    ),
+  const measurements = await Promise.all([
+    machine.load >= PRESSURE_THRESHOLD ? findCpuHeavyPods(cgroupRoot('cpuacct', root)) : [],
+    machine.memory >= PRESSURE_THRESHOLD ? findMemoryHeavyPods(cgroupRoot('memory', root)) : [],
+    Promise.all(
+      pods.map(async ({ uid, logs }): Promise<PodMeasurement> => [uid, await measureLogRate(logs)]),
+    ).then((rates) => rates.filter(([, rate]) => rate >= HEAVY_LOG_BYTES_PER_S)),
   ])
-  const [cpu, memory, logs] = measured.map(heaviest)
+  const [cpu, memory, logs] = measurements.map(findHeaviest)
   return { ...(cpu && { cpu }), ...(memory && { memory }), ...(logs && { logs }) }
 }
 
-const cpuMs = (group: string): number =>
-  cgroupCounter(group, 'cpu.stat', /^usage_usec (\d+)/m) / 1e3 ||
-  cgroupCounter(group, 'cpuacct.usage', /(\d+)/) / 1e6
+const cpuTimeMs = (cgroup: string): number =>
+  cgroupCounter(cgroup, 'cpu.stat', /^usage_usec (\d+)/m) / 1e3 ||
+  cgroupCounter(cgroup, 'cpuacct.usage', /(\d+)/) / 1e6
 
-async function heavyOnCpu(hierarchy: string): Promise<Measured[]> {
-  const coresOf = async (group: string): Promise<Measured> => {
-    const before = cpuMs(group)
-    const began = performance.now()
-    await sleep(CPU_SAMPLE_MS)
-    return [podUidOf(group), (cpuMs(group) - before) / (performance.now() - began)]
+async function findCpuHeavyPods(hierarchy: string): Promise<PodMeasurement[]> {
+  const measureCores = async (cgroup: string): Promise<PodMeasurement> => {
+    const cpuBeforeMs = cpuTimeMs(cgroup)
+    const startedAt = performance.now()
+    await sleep(CPU_SAMPLE_DURATION_MS)
+    return [podUidOf(cgroup), (cpuTimeMs(cgroup) - cpuBeforeMs) / (performance.now() - startedAt)]
   }
 
-  const groups = await podCgroups(hierarchy)
-  const [[, total], ...pods] = await Promise.all([coresOf(hierarchy), ...groups.map(coresOf)])
+  const cgroups = await podCgroups(hierarchy)
+  const [[, total], ...pods] = await Promise.all([measureCores(hierarchy), ...cgroups.map(measureCores)])
   return pods.filter(([, cores]) => cores >= Math.max(CORES_MIN, HEAVY_CPU_SHARE * total))
 }
 
-async function heavyOnMemory(hierarchy: string): Promise<Measured[]> {
+async function findMemoryHeavyPods(hierarchy: string): Promise<PodMeasurement[]> {
   return (await podCgroups(hierarchy))
-    .map((group): Measured => [podUidOf(group), unreclaimableBytes(group)])
+    .map((cgroup): PodMeasurement => [podUidOf(cgroup), unreclaimableBytes(cgroup)])
     .filter(([, bytes]) => bytes >= HEAVY_MEMORY_SHARE * totalmem())
 }
 
 /** Returns the highest rate, in bytes per second, at which one of a pod's recent log files was written. */
-async function logRate(directory: string): Promise<number> {
+async function measureLogRate(directory: string): Promise<number> {
   const pathsIn = (parent: string): string[] => readDirectoryOrEmpty(parent).map((name) => join(parent, name))
   const uncompressed = pathsIn(directory)
     .flatMap(pathsIn)
     .filter((path) => /\.log[\d.-]*$/.test(path))
+
   const rates = uncompressed.map(async (path) => {
     const file = await stat(path).catch(() => null)
-    if (file === null || file.size < LOG_BYTES_MIN || Date.now() - file.mtimeMs > LOG_RECENT_MS) return 0
+    if (file === null || file.size < LOG_BYTES_MIN || Date.now() - file.mtimeMs > LOG_RECENT_WINDOW_MS)
+      return 0
     const seconds = (file.mtimeMs - file.birthtimeMs) / 1_000
     return seconds < 1 ? 0 : file.size / seconds
   })

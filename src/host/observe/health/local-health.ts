@@ -46,9 +46,9 @@ export interface LocalHealthOptions extends LocalControlPlane {
 }
 
 /** The minimum time that workloads are cached, so that concurrent callers share one read of the API. */
-const CACHE_MIN_MS = 2_000
+const CACHE_TTL_MIN_MS = 2_000
 /** The cache lifetime is the duration of the last API read times this factor, to limit the load on large clusters. */
-const CACHE_FACTOR = 5
+const CACHE_TTL_FACTOR = 5
 
 export function localHealth({
   directory,
@@ -57,76 +57,87 @@ export function localHealth({
   replicatedVolumes,
   settings,
   volumeAges,
-  ...own
+  ...controlPlane
 }: LocalHealthOptions): LocalHealth {
   let cache: { readonly read: Promise<Workloads>; until: number } | null = null
 
-  const areAllReachable = (): boolean => !own.status().nodes.some(isUnreachableMember)
+  const areAllReachable = (): boolean => !controlPlane.status().nodes.some(isUnreachableMember)
 
   const readNow = (isBrief: boolean): Promise<Workloads> =>
-    readForPeer(own, ({ api, watchedList }) =>
+    readForPeer(controlPlane, ({ api, watchedList }) =>
       readWorkloads(api, isBrief, areAllReachable() ? watchedList : undefined),
     )
 
-  const readAll = (): Promise<Workloads> => {
-    const began = performance.now()
-    if (cache !== null && began < cache.until) return cache.read
-    const reading = {
+  const readCached = (): Promise<Workloads> => {
+    const startedAt = performance.now()
+    if (cache !== null && startedAt < cache.until) return cache.read
+
+    const cacheEntry = {
       read: readNow(false),
       until: Number.POSITIVE_INFINITY,
     }
 
-    const ended = (): void => {
+    const setExpiry = (): void => {
       const now = performance.now()
-      reading.until = now + Math.max(CACHE_MIN_MS, CACHE_FACTOR * (now - began))
+      cacheEntry.until = now + Math.max(CACHE_TTL_MIN_MS, CACHE_TTL_FACTOR * (now - startedAt))
     }
 
-    reading.read.then(ended, ended)
-    cache = reading
-    return reading.read
+    cacheEntry.read.then(setExpiry, setExpiry)
+    cache = cacheEntry
+    return cacheEntry.read
   }
 
-  const indexOf = (read: Workloads): WorkloadIndex => new WorkloadIndex(read, own.status().nodes, Date.now())
+  const buildIndex = (workloads: Workloads): WorkloadIndex =>
+    new WorkloadIndex(workloads, controlPlane.status().nodes, Date.now())
 
   return {
     machine: async () => ({ ...(await machineHealth(directory, imageDirectory())), backup: newestBackup() }),
     async apps(isBrief) {
-      const read = await (isBrief && areAllReachable() ? readNow(true) : readAll())
-      const index = indexOf(read)
+      const workloads = await (isBrief && areAllReachable() ? readNow(true) : readCached())
+      const index = buildIndex(workloads)
       const apps = judgeApps(index, Date.now()).slice(0, APPS_MAX)
       if (isBrief) return apps
-      const endpoints = endpointsOf(index, own.status().cluster.address?.address)
+
+      const endpoints = endpointsOf(index, controlPlane.status().cluster.address?.address)
       return apps.map((app) => ({ ...app, endpoints: endpoints.get(keyOf(app)) }))
     },
     async appWarnings() {
-      const [workloads, jobs] = await Promise.all([readAll(), readForPeer(own, ({ api }) => readJobs(api))])
-      const index = indexOf(workloads)
+      const [workloads, jobs] = await Promise.all([
+        readCached(),
+        readForPeer(controlPlane, ({ api }) => readJobs(api)),
+      ])
+      const index = buildIndex(workloads)
       const interruptedJobs = interruptedJobsOf(jobs, workloads.placement?.pods ?? [])
       const pressures = pressuresOf(index)
       const oomKills = oomKillsOf(index)
-      const lackingImages = machinesLackingImages(index).slice(0, LACKING_IMAGES_MAX)
+      const machinesMissingImages = machinesLackingImages(index).slice(0, LACKING_IMAGES_MAX)
+
       return {
         ...(pressures.length > 0 && { pressures }),
         ...(oomKills.length > 0 && { oomKills }),
         ...(interruptedJobs.length > 0 && { interruptedJobs }),
-        unanswered: unansweredOf(index, own.status(), settings(), Date.now()),
+        unanswered: unansweredOf(index, controlPlane.status(), settings(), Date.now()),
         risks: risksOf(index),
-        ...(lackingImages.length > 0 && { lackingImages }),
+        ...(machinesMissingImages.length > 0 && { lackingImages: machinesMissingImages }),
         volumes: index.read.placement?.volumes.length ?? 0,
         ...savedVolumesOf((await volumeAges?.()) ?? []),
       }
     },
     async volumes() {
-      const [volumes, replicated, ages] = await readForPeer(own, ({ api }) =>
+      const [volumes, replicated, ages] = await readForPeer(controlPlane, ({ api }) =>
         Promise.all([readVolumes(api), replicatedVolumes(api), volumeAges?.()]),
       )
-      const saved = new Map(ages?.map(({ claim, at }) => [claim, at]))
-      const good = new Map(replicated.map((volume) => [volume.name, volume.good]))
+      const backupTimes = new Map(ages?.map(({ claim, at: backupAt }) => [claim, backupAt]))
+      const goodReplicas = new Map(replicated.map((volume) => [volume.name, volume.good]))
+
       return volumes.map((volume) => {
-        const [at = null, replicas] = [saved.get(volume.claim ?? ''), good.get(volume.name)]
+        const [backupAt = null, replicas] = [
+          backupTimes.get(volume.claim ?? ''),
+          goodReplicas.get(volume.name),
+        ]
         return {
           ...volume,
-          ...(at !== null && { backupAgeMs: Date.now() - at }),
+          ...(backupAt !== null && { backupAgeMs: Date.now() - backupAt }),
           ...(replicas && { replicas }),
         }
       })
@@ -136,16 +147,16 @@ export function localHealth({
 
 /** Reads from Kubernetes to answer a peer RPC. If the result is unknown, it throws, and the peer asks the next server. */
 export async function readForPeer<T>(
-  own: LocalControlPlane,
+  controlPlane: LocalControlPlane,
   read: (client: OwnClient) => Promise<T>,
 ): Promise<T> {
-  if (!runsControlPlane(own)) throw noKubernetes('the machine does not run the Kubernetes API')
-  const observed = await observe(own, read)
-  if (observed.state === 'unknown') throw noKubernetes(observed.reason)
+  if (!runsControlPlane(controlPlane)) throw noKubernetesError('the machine does not run the Kubernetes API')
+  const observed = await observe(controlPlane, read)
+  if (observed.state === 'unknown') throw noKubernetesError(observed.reason)
   return observed.value
 }
 
-const noKubernetes = (message: string): PeerCallError =>
+const noKubernetesError = (message: string): PeerCallError =>
   new PeerCallError(
     'MUSTER_E_NO_KUBERNETES',
     message.slice(0, 1_000),

@@ -14,11 +14,13 @@ export async function machineHealth(
   imageDirectory: string | null,
 ): Promise<MachineHealth> {
   const mounts = parseMountInfo(await readFile('/proc/self/mountinfo', 'utf8').catch(() => ''))
-  const points = disksOf(mounts, directory)
-  const disks = await Promise.all(points.map(async (path) => ({ path, used: await usedOf(path) })))
+  const mountPoints = disksOf(mounts, directory)
+  const disks = await Promise.all(mountPoints.map(async (path) => ({ path, used: await usedOf(path) })))
+
   const usage = { load: (loadavg()[0] ?? 0) / availableParallelism(), memory: await memoryInUse() }
   const heavyPods = await findHeavyPods(usage).catch(() => ({}))
   const imageDiskUsed = imageDirectory === null ? null : await usedOf(imageDirectory)
+
   return {
     ...usage,
     ...(imageDiskUsed !== null && { imageDiskUsed }),
@@ -29,9 +31,9 @@ export async function machineHealth(
 
 /** Returns the fraction of the memory that pods cannot get. It includes the cache that is reserved for the system. */
 async function memoryInUse(): Promise<number> {
-  const reserved = await withheldCacheBytes('/')
-  const available = Math.max(0, freemem() - reserved)
-  return 1 - available / totalmem()
+  const reservedBytes = await withheldCacheBytes('/')
+  const availableBytes = Math.max(0, freemem() - reservedBytes)
+  return 1 - availableBytes / totalmem()
 }
 
 /**
@@ -39,13 +41,14 @@ async function memoryInUse(): Promise<number> {
  * file systems, where statfs hangs while the server is down.
  */
 export function disksOf(mounts: readonly Mount[], directory: string): string[] {
-  const needed = new Set([mountOf(mounts, '/'), mountOf(mounts, directory)])
+  const neededMounts = new Set([mountOf(mounts, '/'), mountOf(mounts, directory)])
   const disks = new Map<string, string>()
+
   for (const mount of mounts.toSorted(byDepth)) {
     const isDisk = mount.source.startsWith('/dev/') && (mount.root === '/' || mount.type === 'btrfs')
     const { isReadOnly, source, point } = mount
     // Skip read-only mounts, non-disk mounts that muster does not need, and mounts hidden by another mount.
-    if (isReadOnly || !(isDisk || needed.has(mount)) || mountOf(mounts, point) !== mount) continue
+    if (isReadOnly || !(isDisk || neededMounts.has(mount)) || mountOf(mounts, point) !== mount) continue
     if (!disks.has(source)) disks.set(source, point)
   }
   return [...disks.values()].slice(0, DISKS_MAX)
@@ -60,7 +63,7 @@ export async function usedOf(path: string): Promise<number | null> {
   const stats = await statfs(path).catch(() => null)
   if (stats === null || stats.blocks === 0) return null
   const { blocks, bfree, bavail, files, ffree } = stats
-  const used = blocks - bfree
+  const usedBlocks = blocks - bfree
   // Ignore inode usage if the file system reports a total of 0 inodes, as btrfs does.
-  return Math.max(used / Math.max(1, used + bavail), files === 0 ? 0 : 1 - ffree / files)
+  return Math.max(usedBlocks / Math.max(1, usedBlocks + bavail), files === 0 ? 0 : 1 - ffree / files)
 }

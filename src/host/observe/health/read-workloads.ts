@@ -28,16 +28,16 @@ const deploymentSchema = workloadSchema('Deployment')
 const statefulSetSchema = workloadSchema('StatefulSet')
 const daemonSetSchema = workloadSchema('DaemonSet')
 const appPodSchema = podSchema.transform(toAppPod)
-const VOLUMES = '/api/v1/persistentvolumes'
-const CAUSE_MAX = 240
+const VOLUMES_PATH = '/api/v1/persistentvolumes'
+const ROOT_CAUSE_LENGTH_MAX = 240
 
 /** Reads from this server's Kubernetes API. After any failure, the whole result is unknown. */
 export async function observe<T>(
-  own: Pick<LocalControlPlane, 'kubeconfig'>,
+  controlPlane: Pick<LocalControlPlane, 'kubeconfig'>,
   read: (client: OwnClient) => Promise<T>,
 ): Promise<Observation<T>> {
   try {
-    return { state: 'known', value: await read(await ownClient(own)) }
+    return { state: 'known', value: await read(await ownClient(controlPlane)) }
   } catch (error) {
     return { state: 'unknown', reason: errorText(error) }
   }
@@ -50,7 +50,7 @@ export async function observe<T>(
 export async function readWorkloads(
   api: Requests,
   isBrief: boolean,
-  list: ListCollection = (path, item) => listObjects(api, path, item),
+  list: ListCollection = (path, schema) => listObjects(api, path, schema),
 ): Promise<Workloads> {
   const readAt = Date.now()
   const [deployments, statefulSets, daemonSets, services, ingresses, classes] = await Promise.all([
@@ -62,15 +62,17 @@ export async function readWorkloads(
     // Always ask the API server for this short list, so that the read fails if the server hangs or has no quorum.
     listObjects(api, '/apis/networking.k8s.io/v1/ingressclasses', ingressClassSchema),
   ])
+
   const workloads = [...deployments, ...statefulSets, ...daemonSets]
-  const isEnough = isBrief && workloads.every(({ ready, wanted }) => ready > 0 || wanted === 0)
+  const skipsPlacement =
+    isBrief && workloads.every(({ ready, wanted: desired }) => ready > 0 || desired === 0)
   return {
     readAt,
     workloads,
     services,
     ingresses,
     classes,
-    placement: isEnough ? null : await readPlacement(api, list),
+    placement: skipsPlacement ? null : await readPlacement(api, list),
   }
 }
 
@@ -78,7 +80,7 @@ export const readPods = async (api: Requests, options: PodListOptions): Promise<
   await withStartErrors(api, await mapPods(api, options, toAppPod))
 
 export const readVolumes = (api: Requests): Promise<Volume[]> =>
-  listObjects(api, VOLUMES, persistentVolumeSchema)
+  listObjects(api, VOLUMES_PATH, persistentVolumeSchema)
 
 export const readJobs = (api: Requests): Promise<AppJob[]> =>
   listObjects(api, '/apis/batch/v1/jobs', jobSchema)
@@ -88,12 +90,12 @@ async function readPlacement(api: Requests, list: ListCollection): Promise<Place
     list('/api/v1/pods', appPodSchema),
     list('/api/v1/nodes', appNodeSchema),
     listObjects(api, '/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases', leaseSchema),
-    list(VOLUMES, persistentVolumeSchema),
+    list(VOLUMES_PATH, persistentVolumeSchema),
   ])
-  const renewed = new Map(leases.map(({ metadata, spec }) => [metadata.name, spec.renewTime]))
+  const leaseRenewals = new Map(leases.map(({ metadata, spec }) => [metadata.name, spec.renewTime]))
   return {
     pods: await withStartErrors(api, pods),
-    nodes: nodes.map((node) => ({ ...node, renewedAt: renewed.get(node.name) ?? null })),
+    nodes: nodes.map((node) => ({ ...node, renewedAt: leaseRenewals.get(node.name) ?? null })),
     volumes,
     evictions: nodes.some(({ pressures }) => pressures.length > 0) ? await readEvictions(api) : [],
   }
@@ -119,23 +121,24 @@ const readEvictions = async (api: Requests): Promise<Placement['evictions']> =>
 export async function withStartErrors(api: Requests, pods: readonly AppPod[]): Promise<readonly AppPod[]> {
   if (!pods.some((pod) => pod.awaitsSandbox || (pod.machine !== null && !pod.isRunning))) return pods
 
-  const byPod = (events: readonly z.infer<typeof eventSchema>[]): Map<string, string> =>
+  const messagesByPod = (events: readonly z.infer<typeof eventSchema>[]): Map<string, string> =>
     new Map(events.map(({ involvedObject, message }) => [involvedObject.uid, message]))
 
-  const sandboxes = byPod(await readEvents(api, 'FailedCreatePodSandBox'))
+  const sandboxErrors = messagesByPod(await readEvents(api, 'FailedCreatePodSandBox'))
   // Keep only MountVolume errors, which name the cause. Older kubelets follow them with generic timeout events.
-  const mounts = byPod(
+  const mountErrors = messagesByPod(
     (await readEvents(api, 'FailedMount')).filter(({ message }) => message.startsWith('MountVolume')),
   )
+
   return pods.map((pod) => {
-    const sandbox = pod.awaitsSandbox ? sandboxes.get(pod.uid) : undefined
+    const sandbox = pod.awaitsSandbox ? sandboxErrors.get(pod.uid) : undefined
     const sandboxError = sandbox && `its sandbox cannot be created on ${pod.machine}: ${rootCauseOf(sandbox)}`
-    return { ...pod, sandboxError, mountError: mounts.get(pod.uid) }
+    return { ...pod, sandboxError, mountError: mountErrors.get(pod.uid) }
   })
 }
 
 /** Shortens a kubelet's chain of errors from the front, because the root cause is at the end. */
 export function rootCauseOf(message: string): string {
   const text = message.replace(/rpc error: code = \w+ desc = |"?[0-9a-f]{64}"?/g, '')
-  return text.length > CAUSE_MAX ? text.slice(-CAUSE_MAX).replace(/^.*?: /, '') : text
+  return text.length > ROOT_CAUSE_LENGTH_MAX ? text.slice(-ROOT_CAUSE_LENGTH_MAX).replace(/^.*?: /, '') : text
 }

@@ -10,14 +10,14 @@ import type { ReadReplicatedVolumes } from '../../distribution/kubernetes/replic
 import { metadataSchema, section } from '../../distribution/kubernetes/schemas.ts'
 import { readWorkloads } from './read-workloads.ts'
 
-const count = z.number().default(0)
+const countSchema = z.number().default(0)
 const budgetSchema = z.object({
   metadata: metadataSchema,
-  status: section({ currentHealthy: count, desiredHealthy: count, expectedPods: count }),
+  status: section({ currentHealthy: countSchema, desiredHealthy: countSchema, expectedPods: countSchema }),
 })
 
 /** Lists PodDisruptionBudgets that lack healthy pods. This covers operator-managed pods, which have no Deployment. */
-const shortBudgets = async (api: Requests): Promise<string[]> =>
+const listUnmetBudgets = async (api: Requests): Promise<string[]> =>
   (await listObjects(api, '/apis/policy/v1/poddisruptionbudgets', budgetSchema))
     .filter(({ status }) => status.currentHealthy < Math.max(status.desiredHealthy, status.expectedPods))
     .map(({ metadata }) => fullName(metadata))
@@ -27,20 +27,26 @@ export async function lackingIn(
   members: readonly StatusNode[],
   readVolumes: ReadReplicatedVolumes,
 ): Promise<Lacking> {
-  const [read, budgets, volumes] = await Promise.all([
+  const [workloads, budgets, volumes] = await Promise.all([
     readWorkloads(api, false),
-    shortBudgets(api),
+    listUnmetBudgets(api),
     readVolumes(api),
   ])
-  const apps = shortWorkloads(new WorkloadIndex(read, members, Date.now()))
+
+  const apps = shortWorkloads(new WorkloadIndex(workloads, members, Date.now()))
   const degraded = volumes.filter(({ isInUse, isHealthy }) => isInUse && !isHealthy)
   // List each failed replica as well as its volume. A rollout waits only for entries that are new since it began, so it
   // would otherwise miss a replica that fails on a volume that was already degraded.
-  const short = degraded.flatMap(({ claim, failed }) =>
-    ['', ...failed.map((machine) => ` on ${machine}`)].map((where) => `the volume ${claim}${where}`),
+  const degradedNames = degraded.flatMap(({ claim, failed }) =>
+    ['', ...failed.map((machine) => ` on ${machine}`)].map((suffix) => `the volume ${claim}${suffix}`),
   )
   const rebuilding = degraded.flatMap(({ claim, rebuilding }) =>
     rebuilding.map((machine) => `the volume ${claim} (rebuilding on ${machine})`),
   )
-  return { short: [...new Set([...apps.short, ...budgets, ...short])], starting: apps.starting, rebuilding }
+
+  return {
+    short: [...new Set([...apps.short, ...budgets, ...degradedNames])],
+    starting: apps.starting,
+    rebuilding,
+  }
 }

@@ -37,16 +37,16 @@ import {
 
 export const NOT_SPREAD_NOTE = 'muster.dev/not-spread'
 
-const text = z.string().nullish()
-const count = z.number().int().min(0).nullish()
-const tally = count.transform((value) => value ?? 0)
-const nodeSelection = section({ nodeSelectorTerms: nodeSelectorTermsSchema })
+const optionalText = z.string().nullish()
+const optionalCount = z.number().int().min(0).nullish()
+const countOrZero = optionalCount.transform((value) => value ?? 0)
+const nodeSelectionSchema = section({ nodeSelectorTerms: nodeSelectorTermsSchema })
 const affinitySchema = section({
-  nodeAffinity: section({ requiredDuringSchedulingIgnoredDuringExecution: nodeSelection }),
+  nodeAffinity: section({ requiredDuringSchedulingIgnoredDuringExecution: nodeSelectionSchema }),
 }).transform(({ nodeAffinity }) => nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution)
 
-const readinessChange = (all: Conditions): number | null =>
-  time.parse(conditionOf(all, 'Ready')?.lastTransitionTime)
+const readinessChangedAt = (allConditions: Conditions): number | null =>
+  time.parse(conditionOf(allConditions, 'Ready')?.lastTransitionTime)
 
 const identityOf = ({ name, namespace, creationTimestamp }: Metadata) => ({
   namespace,
@@ -57,14 +57,14 @@ const identityOf = ({ name, namespace, creationTimestamp }: Metadata) => ({
 export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
   z
     .object({
-      metadata: metadataSchema.extend({ generation: tally }),
+      metadata: metadataSchema.extend({ generation: countOrZero }),
       spec: section({
-        replicas: count,
-        updateStrategy: section({ type: text, rollingUpdate: section({ partition: tally }) }),
+        replicas: optionalCount,
+        updateStrategy: section({ type: optionalText, rollingUpdate: section({ partition: countOrZero }) }),
         template: section({
           metadata: section({ labels: stringMap }),
           spec: section({
-            containers: listOf(z.object({ image: text })),
+            containers: listOf(z.object({ image: optionalText })),
             nodeSelector: stringMap,
             affinity: affinitySchema,
             tolerations: tolerationsSchema,
@@ -72,26 +72,26 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
         }),
       }),
       status: section({
-        observedGeneration: tally,
-        replicas: tally,
-        readyReplicas: tally,
-        updatedReplicas: tally,
-        numberReady: tally,
-        desiredNumberScheduled: tally,
-        updatedNumberScheduled: tally,
+        observedGeneration: countOrZero,
+        replicas: countOrZero,
+        readyReplicas: countOrZero,
+        updatedReplicas: countOrZero,
+        numberReady: countOrZero,
+        desiredNumberScheduled: countOrZero,
+        updatedNumberScheduled: countOrZero,
         conditions,
       }),
     })
     .transform(({ metadata, spec, status }) => {
       const { type, rollingUpdate } = spec.updateStrategy
-      const wanted = kind === 'DaemonSet' ? status.desiredNumberScheduled : (spec.replicas ?? 1)
+      const desired = kind === 'DaemonSet' ? status.desiredNumberScheduled : (spec.replicas ?? 1)
       const updated = status.updatedReplicas + status.updatedNumberScheduled + rollingUpdate.partition
-      const hasOldPods = type !== 'OnDelete' && updated < Math.max(wanted, status.replicas)
+      const hasOldPods = type !== 'OnDelete' && updated < Math.max(desired, status.replicas)
       return {
         kind,
         ...identityOf(metadata),
         ready: kind === 'DaemonSet' ? status.numberReady : status.readyReplicas,
-        wanted,
+        wanted: desired,
         isProcessed: status.observedGeneration > 0,
         isUpdating: status.observedGeneration < metadata.generation || hasOldPods,
         labels: spec.template.metadata.labels,
@@ -106,8 +106,8 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
 export const jobSchema: z.ZodType<AppJob> = z
   .object({
     metadata: metadataSchema,
-    spec: section({ template: section({ spec: section({ restartPolicy: text }) }) }),
-    status: section({ failed: tally, conditions }),
+    spec: section({ template: section({ spec: section({ restartPolicy: optionalText }) }) }),
+    status: section({ failed: countOrZero, conditions }),
   })
   .transform(({ metadata, spec, status }) => ({
     ...identityOf(metadata),
@@ -128,7 +128,7 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
     null,
   machine: spec.nodeName || null,
   isReady: pod.isReady,
-  changedAt: readinessChange(status.conditions) ?? metadata.creationTimestamp ?? 0,
+  changedAt: readinessChangedAt(status.conditions) ?? metadata.creationTimestamp ?? 0,
   isMovable: mayRunElsewhere(spec),
   notSpread: NOT_SPREAD.find((reason) => reason === metadata.annotations[NOT_SPREAD_NOTE]) ?? null,
   isLeaving: pod.isTerminating,
@@ -176,10 +176,12 @@ const ownerKeyOf = (namespace: string, { kind, name }: ReturnType<typeof formerC
     : keyOf({ kind, namespace, name })
 
 function containerStartOf(status: Pod['status']): Pick<AppPod, 'container' | 'startedAt' | 'startupMs'> {
-  const startOf = (each?: ContainerStatus): number => Date.parse(each?.state.running?.startedAt ?? '')
+  const startOf = (container?: ContainerStatus): number =>
+    Date.parse(container?.state.running?.startedAt ?? '')
   const running = status.containerStatuses.find(({ state }) => state.running)
   const sidecars = status.initContainerStatuses.filter(({ state }) => state.running)
   const readyAt = Date.parse(conditionOf(status.conditions, 'ContainersReady')?.lastTransitionTime ?? '')
+
   return {
     container: running?.containerID.replace(/^.*\/\//, '') ?? null,
     startedAt: Math.max(0, ...[...status.containerStatuses, ...sidecars].map(startOf)) || null,
@@ -199,10 +201,12 @@ function containerErrorOf({
       const cause = state.waiting.message.replace(/^Back-off .*?ErrImagePull: /, '')
       return { reason: `cannot pull the image ${image}: ${cause}` }
     }
+
     const exit = state.terminated ?? lastState.terminated
     // A container that a reboot has stopped has not crashed. The kubelet gives such an exit the reason `Unknown`.
     if (exit == null || exit.reason === 'Unknown') continue
     if (exit.exitCode === 0 && spec.restartPolicy !== 'Always') continue
+
     // Only the message of a StartError comes from the container runtime. Other messages are output of the app.
     const detail = exit.reason === 'StartError' ? exit.message : exit.reason
     const previous = state.running != null
@@ -215,49 +219,55 @@ function containerErrorOf({
 }
 
 function podError(status: Pod['status']): string | null {
-  const unplaced = conditionOf(status.conditions, 'PodScheduled', 'False')
-  if (unplaced !== undefined) return `no machine can run it: ${unplaced.message ?? 'no reason given'}`
+  const unschedulable = conditionOf(status.conditions, 'PodScheduled', 'False')
+  if (unschedulable !== undefined)
+    return `no machine can run it: ${unschedulable.message ?? 'no reason given'}`
+
   const containers = [...status.initContainerStatuses, ...status.containerStatuses]
-  const [stuck] = containers.flatMap((container) => waitingReason(container) ?? [])
-  return stuck ?? (status.reason === '' ? null : [status.reason, status.message || []].flat().join(': '))
+  const [stuckReason] = containers.flatMap((container) => waitingReason(container) ?? [])
+  return (
+    stuckReason ?? (status.reason === '' ? null : [status.reason, status.message || []].flat().join(': '))
+  )
 }
 
 type ContainerStatus = Pod['status']['containerStatuses'][0]
 
-const STARTING = ['ContainerCreating', 'PodInitializing']
+const STARTING_REASONS = ['ContainerCreating', 'PodInitializing']
 
 function waitingReason({ image, state, lastState }: ContainerStatus): string | null {
   // The kubelet reports the reason `Unknown` after a reboot, until it has recreated the pod's sandbox.
   if (state.terminated?.reason === 'Unknown') return 'it has not started since its machine booted'
+
   const { reason, message } = state.waiting ?? {}
-  if (!reason || STARTING.includes(reason)) return null
+  if (!reason || STARTING_REASONS.includes(reason)) return null
   if (/Image/.test(reason)) return `cannot get its image ${image} (${reason})`
-  const last = lastState.terminated
-  if (reason !== 'CrashLoopBackOff' || last == null) return [reason, message || []].flat().join(': ')
-  return crashText(last)
+
+  const lastExit = lastState.terminated
+  if (reason !== 'CrashLoopBackOff' || lastExit == null) return [reason, message || []].flat().join(': ')
+  return crashText(lastExit)
 }
 
 function lastCrashOf({
   state,
-  lastState: { terminated: last },
+  lastState: { terminated: lastExit },
   restartCount,
 }: ContainerStatus): Crash | null {
-  if (last == null || last.reason === 'Unknown' || state.running == null) return null
+  if (lastExit == null || lastExit.reason === 'Unknown' || state.running == null) return null
   return {
     count: restartCount ?? 0,
-    ranMs: Date.parse(last.finishedAt) - Date.parse(last.startedAt),
+    ranMs: Date.parse(lastExit.finishedAt) - Date.parse(lastExit.startedAt),
     restartedAt: Date.parse(state.running.startedAt),
-    text: crashText(last),
+    text: crashText(lastExit),
   }
 }
 
-function crashText(last: NonNullable<ContainerStatus['state']['terminated']>): string {
-  return last.reason === 'OOMKilled'
+function crashText(lastExit: NonNullable<ContainerStatus['state']['terminated']>): string {
+  return lastExit.reason === 'OOMKilled'
     ? 'it keeps getting killed: it needs more memory than it may use'
-    : `it keeps exiting with code ${last.exitCode}: see \`kubectl logs --previous\``
+    : `it keeps exiting with code ${lastExit.exitCode}: see \`kubectl logs --previous\``
 }
 
-const EVICTING = ['node.kubernetes.io/unreachable', 'node.kubernetes.io/not-ready']
+const EVICTING_TAINTS = ['node.kubernetes.io/unreachable', 'node.kubernetes.io/not-ready']
 
 function cordonOf({ annotations }: Metadata): AppNode['cordon'] {
   if (CORDONED in annotations) return 'drain'
@@ -266,12 +276,14 @@ function cordonOf({ annotations }: Metadata): AppNode['cordon'] {
 
 export const appNodeSchema = nodeSchema.transform(
   ({ metadata, spec, status }): Omit<AppNode, 'renewedAt'> => {
-    const taint = spec.taints.find(({ key, effect }) => effect === 'NoExecute' && EVICTING.includes(key))
+    const taint = spec.taints.find(
+      ({ key, effect }) => effect === 'NoExecute' && EVICTING_TAINTS.includes(key),
+    )
     const addedAt = time.parse(taint?.timeAdded)
     return {
       name: metadata.name,
       isReady: conditionOf(status.conditions, 'Ready', 'True') !== undefined,
-      changedAt: readinessChange(status.conditions) ?? 0,
+      changedAt: readinessChangedAt(status.conditions) ?? 0,
       labels: metadata.labels,
       images: status.images.map(({ names }) => names),
       taints: spec.taints,
@@ -283,22 +295,28 @@ export const appNodeSchema = nodeSchema.transform(
 )
 
 /** Parses the status of a Service or Ingress into the IPs or host names that its load balancer has assigned. */
-const assignedAddresses = section({
-  loadBalancer: section({ ingress: listOf(z.object({ ip: text, hostname: text })) }),
+const assignedAddressesSchema = section({
+  loadBalancer: section({ ingress: listOf(z.object({ ip: optionalText, hostname: optionalText })) }),
 }).transform(({ loadBalancer }) => loadBalancer.ingress.map(({ ip, hostname }) => ip || hostname || ''))
 
 export const serviceSchema: z.ZodType<AppService> = z
   .object({
     metadata: metadataSchema,
     spec: section({
-      type: text,
+      type: optionalText,
       selector: stringMap,
-      externalTrafficPolicy: text,
+      externalTrafficPolicy: optionalText,
       ports: listOf(
-        z.object({ port: z.number(), nodePort: count, protocol: text, name: text, appProtocol: text }),
+        z.object({
+          port: z.number(),
+          nodePort: optionalCount,
+          protocol: optionalText,
+          name: optionalText,
+          appProtocol: optionalText,
+        }),
       ),
     }),
-    status: assignedAddresses,
+    status: assignedAddressesSchema,
   })
   .transform(({ metadata, spec, status }) => ({
     ...identityOf(metadata),
@@ -314,20 +332,23 @@ export const serviceSchema: z.ZodType<AppService> = z
     })),
   }))
 
-const backend = section({ service: section({ name: text }) })
+const backendSchema = section({ service: section({ name: optionalText }) })
 
 export const ingressSchema: z.ZodType<AppIngress> = z
   .object({
     metadata: metadataSchema,
     spec: section({
-      ingressClassName: text,
-      defaultBackend: backend,
+      ingressClassName: optionalText,
+      defaultBackend: backendSchema,
       tls: listOf(z.object({ hosts: listOf(z.string()) })),
       rules: listOf(
-        z.object({ host: text, http: section({ paths: listOf(z.object({ path: text, backend })) }) }),
+        z.object({
+          host: optionalText,
+          http: section({ paths: listOf(z.object({ path: optionalText, backend: backendSchema })) }),
+        }),
       ),
     }),
-    status: assignedAddresses,
+    status: assignedAddressesSchema,
   })
   .transform(({ metadata, spec, status }) => {
     const hasTls = (host: string): boolean =>
@@ -352,7 +373,7 @@ export const ingressSchema: z.ZodType<AppIngress> = z
   })
 
 export const ingressClassSchema: z.ZodType<IngressClass> = z
-  .object({ metadata: metadataSchema, spec: section({ controller: text }) })
+  .object({ metadata: metadataSchema, spec: section({ controller: optionalText }) })
   .transform(({ metadata, spec }) => ({
     name: metadata.name,
     controller: spec.controller ?? '',
@@ -360,30 +381,32 @@ export const ingressClassSchema: z.ZodType<IngressClass> = z
   }))
 
 /** Matches node affinity keys that identify a node: its name, its hostname label, or a TopoLVM or OpenEBS label. */
-const NAMES_A_NODE = /^metadata\.name$|\/(hostname|node|nodename|nodeid)$/
+const NODE_IDENTITY_KEY = /^metadata\.name$|\/(hostname|node|nodename|nodeid)$/
 
 export const persistentVolumeSchema: z.ZodType<Volume> = z
   .object({
     metadata: metadataSchema,
     spec: section({
       claimRef: z.object({ namespace: z.string(), name: z.string() }).nullish(),
-      local: section({ path: text }),
-      hostPath: section({ path: text }),
-      nodeAffinity: section({ required: nodeSelection }),
+      local: section({ path: optionalText }),
+      hostPath: section({ path: optionalText }),
+      nodeAffinity: section({ required: nodeSelectionSchema }),
     }),
-    status: section({ phase: text }),
+    status: section({ phase: optionalText }),
   })
   .transform(({ metadata, spec, status }) => {
-    const [machine = null, ...others] = new Set(
+    const [machine = null, ...otherMachines] = new Set(
       spec.nodeAffinity.required.nodeSelectorTerms
         .flatMap(({ matchExpressions, matchFields }) => [...matchExpressions, ...matchFields])
-        .flatMap(({ key, operator, values }) => (operator === 'In' && NAMES_A_NODE.test(key) ? values : [])),
+        .flatMap(({ key, operator, values }) =>
+          operator === 'In' && NODE_IDENTITY_KEY.test(key) ? values : [],
+        ),
     )
     return {
       name: metadata.name,
       // Ignore the claimRef of a Released volume, because that claim was deleted and a new claim may have its name.
       claim: spec.claimRef == null || status.phase === 'Released' ? null : fullName(spec.claimRef),
-      machine: others.length === 0 ? machine : null,
+      machine: otherMachines.length === 0 ? machine : null,
       path: spec.local.path ?? spec.hostPath.path ?? null,
       createdAt: metadata.creationTimestamp ?? 0,
     }

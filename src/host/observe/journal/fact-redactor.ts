@@ -7,12 +7,12 @@ import { Redactor } from './redactor.ts'
 export class FactRedactor {
   #redactor = new Redactor([])
 
-  constructor(known: readonly string[]) {
-    this.setSecrets(known)
+  constructor(secrets: readonly string[]) {
+    this.setSecrets(secrets)
   }
 
-  setSecrets(known: readonly string[]): void {
-    this.#redactor = new Redactor(known.flatMap(withHalves))
+  setSecrets(secrets: readonly string[]): void {
+    this.#redactor = new Redactor(secrets.flatMap(withHalves))
   }
 
   text(text: string): string {
@@ -27,14 +27,14 @@ export class FactRedactor {
     }))
   }
 
-  facts<T extends { readonly problems: readonly HostProblem[] }>(facts: T): T {
-    return { ...facts, problems: this.problems(facts.problems) }
+  facts<T extends { readonly problems: readonly HostProblem[] }>(observed: T): T {
+    return { ...observed, problems: this.problems(observed.problems) }
   }
 
-  osFacts(facts: OsFacts): OsFacts {
-    const { failedCheck, fallback, problem } = facts
+  osFacts(observed: OsFacts): OsFacts {
+    const { failedCheck, fallback, problem } = observed
     return {
-      ...facts,
+      ...observed,
       failedCheck: failedCheck && this.#redactor.redact(failedCheck),
       fallback: fallback && { ...fallback, reason: this.#redactor.redact(fallback.reason) },
       problem: problem && this.#redactor.redact(problem),
@@ -43,9 +43,9 @@ export class FactRedactor {
 }
 
 /** Returns a secret and its two halves, so that the secret is also redacted when truncated output has only one half. */
-function withHalves(text: string): string[] {
+function withHalves(secret: string): string[] {
   // Do not split a secret URL into halves, because redacting its scheme and host would also hide harmless URLs.
-  if (text.includes('://')) return [text]
-  const half = Math.ceil(text.length / 2)
-  return [text, text.slice(0, half), text.slice(-half)]
+  if (secret.includes('://')) return [secret]
+  const half = Math.ceil(secret.length / 2)
+  return [secret, secret.slice(0, half), secret.slice(-half)]
 }

@@ -10,7 +10,7 @@ import { outputReader } from './output-reader.ts'
 import { Redactor } from './redactor.ts'
 
 /** How many lines are buffered for a slow client that follows a log. The client is told how many more were dropped. */
-const WAITING_MAX = 2_000
+const BUFFERED_LINES_MAX = 2_000
 
 export interface ProgramLog {
   readonly source: ProgramLogSource
@@ -40,27 +40,30 @@ export interface Journal {
 }
 
 export function startJournal({ log, unit, program, secrets }: JournalOptions): Journal {
-  const ring = startLogRingBuffer(log)
+  const ringBuffer = startLogRingBuffer(log)
   /** Serialises log queries to limit their CPU and memory use. */
-  const reads = new SerialQueue()
+  const readQueue = new SerialQueue()
 
-  const readersFor = (of: JournalQuery['of']): LogReader[] => {
-    const running = of === 'muster' ? null : program()
-    const own = of === 'program' ? [] : [ring.reader(unit === null ? null : journalReader('muster', [unit]))]
-    if (running === null) return own
-    const { source, file, units } = running
-    return [...own, units.length === 0 ? outputReader(source, file) : journalReader(source, units)]
+  const readersFor = (selection: JournalQuery['of']): LogReader[] => {
+    const programLog = selection === 'muster' ? null : program()
+    const musterReaders =
+      selection === 'program'
+        ? []
+        : [ringBuffer.reader(unit === null ? null : journalReader('muster', [unit]))]
+    if (programLog === null) return musterReaders
+    const { source, file, units } = programLog
+    return [...musterReaders, units.length === 0 ? outputReader(source, file) : journalReader(source, units)]
   }
 
   return {
-    stop: ring.stop,
-    async *read({ of, ageMs, lines, follow }, signal) {
+    stop: ringBuffer.stop,
+    async *read({ of: selection, ageMs, lines, follow }, signal) {
       const redactor = new Redactor(await secrets())
-      let count = 0
+      let lineCount = 0
 
       const redact = async (line: LogLine): Promise<LogLine> => {
-        count += 1
-        if (count % SLICE === 0) await breathe()
+        lineCount += 1
+        if (lineCount % SLICE === 0) await breathe()
         return {
           ...line,
           text: clipped(redactor.redactLine(line.source, line.text)),
@@ -69,63 +72,68 @@ export function startJournal({ log, unit, program, secrets }: JournalOptions): J
       }
 
       const since = ageMs === null ? null : Date.now() - ageMs
-      const readers = readersFor(of)
-      const recent = reads.run(async () => {
+      const readers = readersFor(selection)
+      const recent = readQueue.run(async () => {
         if (signal.aborted) return []
-        const all = await Promise.all(readers.map((reader) => reader.recent({ since, lines })))
-        return lastOf(mergeByTime(all, since), lines)
+        const logs = await Promise.all(readers.map((reader) => reader.recent({ since, lines })))
+        return lastOf(mergeByTime(logs, since), lines)
       })
+
       for (const line of await recent) yield await redact(line)
-      if (follow) for await (const line of followed(readers, signal)) yield await redact(line)
+      if (follow) for await (const line of followLogs(readers, signal)) yield await redact(line)
     },
   }
 }
 
 /** Merges logs by timestamp. A line without a timestamp stays after the line that precedes it. */
-function mergeByTime(all: readonly (readonly LogLine[])[], since: number | null): LogLine[] {
-  const from = since === null ? '' : new Date(since).toISOString()
-  return all
+function mergeByTime(logs: readonly (readonly LogLine[])[], since: number | null): LogLine[] {
+  const earliest = since === null ? '' : new Date(since).toISOString()
+  return logs
     .flatMap((lines) => {
-      let last = ''
+      let lastTimestamp = ''
       return lines.map((line) => {
-        last = line.at ?? last
-        return { at: last, line }
+        lastTimestamp = line.at ?? lastTimestamp
+        return { at: lastTimestamp, line }
       })
     })
-    .filter(({ at }) => at >= from)
+    .filter(({ at }) => at >= earliest)
     .sort((a, b) => (a.at < b.at ? -1 : a.at > b.at ? 1 : 0))
     .map(({ line }) => line)
 }
 
-async function* followed(readers: readonly LogReader[], signal: AbortSignal): AsyncGenerator<LogLine> {
-  const waiting: LogLine[] = []
-  let missed = 0
+async function* followLogs(readers: readonly LogReader[], signal: AbortSignal): AsyncGenerator<LogLine> {
+  const buffered: LogLine[] = []
+  let droppedCount = 0
   let wake = (): void => undefined
-  const ends = readers.map((reader) =>
+
+  const unsubscribes = readers.map((reader) =>
     reader.follow((line) => {
-      if (waiting.length < WAITING_MAX) waiting.push(line)
-      else missed += 1
+      if (buffered.length < BUFFERED_LINES_MAX) buffered.push(line)
+      else droppedCount += 1
       wake()
     }),
   )
-  const leave = (): void => wake()
-  signal.addEventListener('abort', leave)
+
+  const onAbort = (): void => wake()
+  signal.addEventListener('abort', onAbort)
+
   try {
     while (!signal.aborted) {
-      yield* waiting.splice(0)
-      if (missed > 0) {
+      yield* buffered.splice(0)
+      if (droppedCount > 0) {
         // Reset the count first, because more lines may be dropped while the client reads this one.
-        const fields = { lines: missed }
-        missed = 0
+        const fields = { lines: droppedCount }
+        droppedCount = 0
         yield { at: null, source: 'muster', level: 'warn', text: 'log.missed', fields }
       }
-      if (waiting.length > 0 || signal.aborted) continue
+
+      if (buffered.length > 0 || signal.aborted) continue
       await new Promise<void>((resolve) => {
         wake = resolve
       })
     }
   } finally {
-    signal.removeEventListener('abort', leave)
-    for (const end of ends) end()
+    signal.removeEventListener('abort', onAbort)
+    for (const unsubscribe of unsubscribes) unsubscribe()
   }
 }

@@ -9,9 +9,9 @@ import { type LogLine, type LogSource, lineOfEvent, lineOfProgram } from './log-
 import { type LogReader, linesOf } from './log-reader.ts'
 
 /** The timeout for journalctl, long enough for slow SD cards. On a timeout, the partial output is used. */
-const READ_MS = 15_000
+const READ_TIMEOUT_MS = 15_000
 /** The maximum size of journalctl's output in bytes. Each entry takes about 1 KiB. */
-const READ_MAX = 16 * 1024 * 1024
+const READ_BYTES_MAX = 16 * 1024 * 1024
 
 const entrySchema = z.object({
   /** journalctl prints a message that is not valid UTF-8 as an array of bytes. */
@@ -32,14 +32,14 @@ export function ownSystemdUnit(env: Readonly<Record<string, string | undefined>>
 export function journalReader(source: LogSource, units: readonly string[]): LogReader {
   let cursor: string | null = null
 
-  const argumentsFor = (more: readonly string[]): string[] => [
+  const argumentsFor = (extraArgs: readonly string[]): string[] => [
     ...units.map((unit) => `--unit=${unit}`),
     // Without --all, journalctl prints null for messages longer than 4 KiB.
     ...['--output=json', '--output-fields=MESSAGE', '--all', '--no-pager', '--quiet'],
-    ...more,
+    ...extraArgs,
   ]
 
-  const lineOf = (text: string): LogLine | null => {
+  const parseLine = (text: string): LogLine | null => {
     const entry = entrySchema.safeParse(jsonOrNull(text))
     if (!entry.success) return null
     cursor = entry.data.__CURSOR
@@ -48,28 +48,28 @@ export function journalReader(source: LogSource, units: readonly string[]): LogR
 
   return {
     async recent({ since, lines }) {
-      const from = since === null ? [] : [`--since=@${Math.floor(since / 1_000)}`]
+      const sinceArgs = since === null ? [] : [`--since=@${Math.floor(since / 1_000)}`]
       // Read the journal in reverse. With --since, journalctl 252 otherwise returns the oldest lines, not the newest.
       const { stdout } = await runProgram(
         'journalctl',
-        argumentsFor(['--reverse', `--lines=${lines}`, ...from]),
+        argumentsFor(['--reverse', `--lines=${lines}`, ...sinceArgs]),
         {
-          timeoutMs: READ_MS,
-          outputMax: READ_MAX,
+          timeoutMs: READ_TIMEOUT_MS,
+          outputMax: READ_BYTES_MAX,
         },
       )
-      return await linesOf(stdout.split('\n').reverse(), lineOf)
+      return await linesOf(stdout.split('\n').reverse(), parseLine)
     },
     follow(onLine) {
-      const from = cursor === null ? '--lines=0' : `--after-cursor=${cursor}`
-      const reading = streamProgram('journalctl', argumentsFor(['--follow', from]))
+      const startArg = cursor === null ? '--lines=0' : `--after-cursor=${cursor}`
+      const journalctl = streamProgram('journalctl', argumentsFor(['--follow', startArg]))
       void (async () => {
-        for await (const text of textLines(reading.output)) {
-          const line = lineOf(text)
+        for await (const text of textLines(journalctl.output)) {
+          const line = parseLine(text)
           if (line !== null) onLine(line)
         }
       })().catch(() => undefined)
-      return reading.stop
+      return journalctl.stop
     },
   }
 }
@@ -77,15 +77,15 @@ export function journalReader(source: LogSource, units: readonly string[]): LogR
 function lineOfEntry(source: LogSource, entry: z.infer<typeof entrySchema>): LogLine {
   const { MESSAGE: raw, __REALTIME_TIMESTAMP: microseconds } = entry
   const message = typeof raw === 'string' ? raw : Buffer.from(raw).toString('utf8')
-  const event = source === 'muster' ? eventIn(message) : null
+  const event = source === 'muster' ? parseLogEvent(message) : null
   if (event !== null) return lineOfEvent(event)
   return lineOfProgram(source, message, new Date(Number(microseconds) / 1_000).toISOString())
 }
 
 /** Parses one of muster's JSON log events. Returns null for other lines, such as a child process's output. */
-function eventIn(message: string): LogEvent | null {
-  const found = eventSchema.safeParse(message.startsWith('{') ? jsonOrNull(message) : null)
-  if (!found.success) return null
-  const { at, level, event, ...fields } = found.data
+function parseLogEvent(message: string): LogEvent | null {
+  const parsed = eventSchema.safeParse(message.startsWith('{') ? jsonOrNull(message) : null)
+  if (!parsed.success) return null
+  const { at, level, event, ...fields } = parsed.data
   return { at, level, event, fields }
 }

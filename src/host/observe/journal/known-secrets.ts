@@ -4,18 +4,18 @@ import { join } from 'node:path'
 import { base58btc } from 'multiformats/bases/base58'
 
 /** Larger files are not scanned for secrets, because keys, tokens and kubeconfigs are smaller than this. */
-const FILE_MAX = 256 * 1024
+const FILE_BYTES_MAX = 256 * 1024
 /** The maximum number of files scanned for secrets. A server has about fifty. */
 const FILES_MAX = 1_000
 /** Words in credential files are redacted from logs only from this length, because shorter ones occur by chance. */
-const WORD_MIN = 16
+const WORD_LENGTH_MIN = 16
 
 export function encodingsOfBytes(bytes: Uint8Array): string[] {
   const buffer = Buffer.from(bytes)
-  const coded = (['hex', 'base64', 'base64url'] as const).map((form) =>
-    buffer.toString(form).replace(/=+$/, ''),
+  const encoded = (['hex', 'base64', 'base64url'] as const).map((encoding) =>
+    buffer.toString(encoding).replace(/=+$/, ''),
   )
-  return [...coded, base58btc.baseEncode(buffer), buffer.join(','), buffer.join(' ')]
+  return [...encoded, base58btc.baseEncode(buffer), buffer.join(','), buffer.join(' ')]
 }
 
 export const encodingsOfText = (text: string): string[] => [
@@ -25,22 +25,22 @@ export const encodingsOfText = (text: string): string[] => [
   Buffer.from(text).toString('base64').replace(/=+$/, ''),
 ]
 
-export async function secretsIn(places: readonly string[]): Promise<string[]> {
+export async function secretsIn(locations: readonly string[]): Promise<string[]> {
   const words = new Set<string>()
-  let files = 0
+  let fileCount = 0
 
-  const read = async (path: string): Promise<void> => {
-    const found = await stat(path).catch(() => null)
-    if (found?.isDirectory()) {
-      for (const name of await readdir(path).catch(() => [])) await read(join(path, name))
-    } else if (found?.isFile() && found.size <= FILE_MAX && files < FILES_MAX) {
-      files += 1
+  const scanPath = async (path: string): Promise<void> => {
+    const stats = await stat(path).catch(() => null)
+    if (stats?.isDirectory()) {
+      for (const name of await readdir(path).catch(() => [])) await scanPath(join(path, name))
+    } else if (stats?.isFile() && stats.size <= FILE_BYTES_MAX && fileCount < FILES_MAX) {
+      fileCount += 1
       const text = await readFile(path, 'utf8').catch(() => '')
       for (const word of secretWords(text)) words.add(word)
     }
   }
 
-  for (const place of places) await read(place)
+  for (const location of locations) await scanPath(location)
   return [...words]
 }
 
@@ -51,19 +51,23 @@ const PUBLIC_FIELDS = /^[\s-]*(?:certificate-authority-data|client-certificate-d
 
 export function secretWords(text: string): string[] {
   const keys = [...text.matchAll(PRIVATE_KEY)].map(([, body = '']) => body)
-  const rest = text.replace(CERTIFICATE, '').replace(PRIVATE_KEY, '').replace(PUBLIC_FIELDS, '')
-  const plain = rest.split(/[\s"',:=(){}[\]]+/).filter((word) => word.length >= WORD_MIN && !isName(word))
+  const otherText = text.replace(CERTIFICATE, '').replace(PRIVATE_KEY, '').replace(PUBLIC_FIELDS, '')
+  const plainWords = otherText
+    .split(/[\s"',:=(){}[\]]+/)
+    .filter((word) => word.length >= WORD_LENGTH_MIN && !looksLikeName(word))
+
   // Kubeconfigs hold keys as base64-encoded PEM, which starts with `LS0t`. Redact the decoded keys from logs too.
-  const coded = plain
+  const decodedKeys = plainWords
     .filter((word) => word.startsWith('LS0t'))
     .map((word) => Buffer.from(word, 'base64').toString('utf8'))
+
   return [
-    ...keys.flatMap((body) => body.split('\n').filter((line) => line.length >= WORD_MIN)),
-    ...plain.flatMap((word) => [word, Buffer.from(word).toString('base64').replace(/=+$/, '')]),
-    ...coded.flatMap(secretWords),
+    ...keys.flatMap((body) => body.split('\n').filter((line) => line.length >= WORD_LENGTH_MIN)),
+    ...plainWords.flatMap((word) => [word, Buffer.from(word).toString('base64').replace(/=+$/, '')]),
+    ...decodedKeys.flatMap(secretWords),
   ]
 }
 
 /** Whether a word from a credential file looks like a name or a path, and so should not be redacted from logs. */
-const isName = (word: string): boolean =>
+const looksLikeName = (word: string): boolean =>
   /^[a-z._-]+$/i.test(word) || /^[a-z0-9]+(?:[.-][a-z0-9]+)+$/.test(word) || /^(?:\/[\w.-]+){2,}$/.test(word)

@@ -10,7 +10,7 @@ export interface LogRange {
 
 export interface LogReader {
   /** Returns the latest lines, oldest first. The result may include lines from before `since`. */
-  recent(wanted: LogRange): Promise<readonly LogLine[]>
+  recent(range: LogRange): Promise<readonly LogLine[]>
   follow(onLine: (line: LogLine) => void): () => void
 }
 
@@ -22,12 +22,12 @@ export const SLICE = 32
 
 export async function linesOf(
   texts: readonly string[],
-  lineOf: (text: string) => LogLine | null,
+  parseLine: (text: string) => LogLine | null,
 ): Promise<LogLine[]> {
   const lines: LogLine[] = []
-  for (const [n, text] of texts.entries()) {
-    if (n % SLICE === 0) await breathe()
-    const line = lineOf(text)
+  for (const [index, text] of texts.entries()) {
+    if (index % SLICE === 0) await breathe()
+    const line = parseLine(text)
     if (line !== null) lines.push(line)
   }
   return lines

@@ -12,35 +12,41 @@ export interface LogRingBuffer {
   stop(): void
 }
 
-export function startLogRingBuffer(log: Pick<Log, 'subscribe'>, max = EVENTS_MAX): LogRingBuffer {
+export function startLogRingBuffer(log: Pick<Log, 'subscribe'>, capacity = EVENTS_MAX): LogRingBuffer {
   const events: LogEvent[] = []
-  let count = 0
+  let totalCount = 0
   const stop = log.subscribe((event) => {
-    events[count % max] = event
-    count += 1
+    events[totalCount % capacity] = event
+    totalCount += 1
   })
 
-  const since = (first: number): LogLine[] =>
-    Array.from({ length: Math.min(count - first, max) }, (_, n) => events[(count - 1 - n) % max])
+  const linesSince = (firstIndex: number): LogLine[] =>
+    Array.from(
+      { length: Math.min(totalCount - firstIndex, capacity) },
+      (_, offset) => events[(totalCount - 1 - offset) % capacity],
+    )
       .reverse()
       .flatMap((event) => (event === undefined ? [] : [lineOfEvent(event)]))
 
   return {
     stop,
     reader: (earlier) => {
-      let read = count
+      let readCount = totalCount
       return {
-        async recent({ lines, ...wanted }) {
-          const isEnough = earlier === null || Math.min(count, max) >= lines
-          const before = isEnough ? [] : await earlier.recent({ lines, ...wanted })
-          read = count
-          const kept = since(0)
-          const begin = kept[0]?.at ?? null
-          const older = before.filter(({ at }) => at !== null && (begin === null || at < begin))
-          return lastOf([...older, ...kept], lines)
+        async recent({ lines, ...range }) {
+          const isBufferEnough = earlier === null || Math.min(totalCount, capacity) >= lines
+          const earlierLines = isBufferEnough ? [] : await earlier.recent({ lines, ...range })
+
+          readCount = totalCount
+          const bufferedLines = linesSince(0)
+          const bufferStart = bufferedLines[0]?.at ?? null
+          const older = earlierLines.filter(
+            ({ at }) => at !== null && (bufferStart === null || at < bufferStart),
+          )
+          return lastOf([...older, ...bufferedLines], lines)
         },
         follow(onLine) {
-          for (const line of since(read)) onLine(line)
+          for (const line of linesSince(readCount)) onLine(line)
           return log.subscribe((event) => onLine(lineOfEvent(event)))
         },
       }

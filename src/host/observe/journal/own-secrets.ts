@@ -55,17 +55,22 @@ export function passwordsInFiles({ backups }: Pick<SettingsWithPasswords, 'backu
 }
 
 export const passwordEncodings = (settings: SettingsWithPasswords): string[] =>
-  passwordsIn(settings).flatMap(encodingsOfText)
+  configuredPasswords(settings).flatMap(encodingsOfText)
 
-function passwordsIn({ k3s, os, origin, events }: SettingsWithPasswords): string[] {
-  const addresses = [k3s.externalDb?.current?.reveal() ?? '', ...Object.values(origin.proxies.reveal())]
-  const inAddresses = addresses
+function configuredPasswords({ k3s, os, origin, events }: SettingsWithPasswords): string[] {
+  const urls = [k3s.externalDb?.current?.reveal() ?? '', ...Object.values(origin.proxies.reveal())]
+  const urlPasswords = urls
     .join(',')
     .split(',')
-    .flatMap((address) => /(?:^|:\/\/)[^\s/@:]*:(?!\/\/)([^\s/]+)@/.exec(address)?.[1] ?? [])
-  const ofRegistries = [...os.registries.values()].flatMap(({ passwords }) =>
+    .flatMap((url) => /(?:^|:\/\/)[^\s/@:]*:(?!\/\/)([^\s/]+)@/.exec(url)?.[1] ?? [])
+
+  const registryPasswords = [...os.registries.values()].flatMap(({ passwords }) =>
     Array.from(passwords?.current?.values() ?? [], (password) => password.reveal()),
   )
-  const ofEvents = [events?.url, events?.key?.current].flatMap((secret) => secret?.reveal() ?? [])
-  return [...inAddresses.flatMap((text) => [text, percentDecoded(text)]), ...ofRegistries, ...ofEvents]
+  const webhookSecrets = [events?.url, events?.key?.current].flatMap((secret) => secret?.reveal() ?? [])
+  return [
+    ...urlPasswords.flatMap((text) => [text, percentDecoded(text)]),
+    ...registryPasswords,
+    ...webhookSecrets,
+  ]
 }

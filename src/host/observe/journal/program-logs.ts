@@ -13,12 +13,13 @@ const PROGRAMS: Readonly<Record<KubernetesKind, ProgramInfo>> = { k3s: K3S, k0s:
 
 export function programLogOf(
   kind: DistributionKind,
-  where: DaemonPaths,
+  paths: DaemonPaths,
   manager: ServiceManager = serviceManager(),
 ): ProgramLog | null {
   if (kind === 'none') return null
-  const { directory, kubernetes } = distributionPaths(where)
+  const { directory, kubernetes } = distributionPaths(paths)
   if (kind === 'etcd') return { source: 'etcd', file: join(directory, 'etcd.log'), units: [] }
+
   const { server, agent } = PROGRAMS[kind].services
   return {
     source: kind,
@@ -28,23 +29,24 @@ export function programLogOf(
 }
 
 /** Lists the files and directories that hold the keys, tokens and passwords to redact from logs. */
-export function secretPathsOf(where: DaemonPaths): string[] {
-  const { runDirectory, kubernetes } = distributionPaths(where)
+export function secretPathsOf(paths: DaemonPaths): string[] {
+  const { runDirectory, kubernetes } = distributionPaths(paths)
   const { directories, dataDirectory } = kubernetes
-  const k3s = dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s
-  const k0s = dataDirectory ?? DEFAULT_DATA_DIRECTORY.k0s
+  const k3sDataDirectory = dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s
+  const k0sDataDirectory = dataDirectory ?? DEFAULT_DATA_DIRECTORY.k0s
+
   return [
     join(runDirectory, 'etcd'),
     ...['server-token', 'agent-token', 'node-password'].map((name) => join(directories.k3s, name)),
-    ...['token', 'agent-token', 'cred', 'tls'].map((name) => join(k3s, 'server', name)),
+    ...['token', 'agent-token', 'cred', 'tls'].map((name) => join(k3sDataDirectory, 'server', name)),
     ...[
       'client-kubelet.key',
       'client-kube-proxy.key',
       'client-k3s-controller.key',
       'serving-kubelet.key',
-    ].map((name) => join(k3s, 'agent', name)),
+    ].map((name) => join(k3sDataDirectory, 'agent', name)),
     ...['/etc/rancher/k3s/k3s.yaml', '/etc/rancher/node/password'],
     join(directories.k0s, 'join-token'),
-    ...['pki', 'kubelet/pki', 'kubelet.conf'].map((name) => join(k0s, name)),
+    ...['pki', 'kubelet/pki', 'kubelet.conf'].map((name) => join(k0sDataDirectory, name)),
   ]
 }

@@ -9,29 +9,37 @@ export function expose(
   onBug: OnBug,
 ): Promise<string> {
   const registry = new Registry()
-  const part = (name: string, add: () => void): void => guarded(onBug, `metrics.${name}`, add, undefined)
-  for (const [name, all] of counters) part('counters', () => exposeCounter(registry, name, [...all.values()]))
-  part('process', () => exposeProcess(registry))
+  const addSafely = (name: string, add: () => void): void => guarded(onBug, `metrics.${name}`, add, undefined)
+
+  for (const [name, allSeries] of counters)
+    addSafely('counters', () => exposeCounter(registry, name, [...allSeries.values()]))
+  addSafely('process', () => exposeProcess(registry))
   if (state !== null) {
-    for (const [name, add] of Object.entries(STATE_METRICS)) part(name, () => add(registry, state))
+    for (const [name, add] of Object.entries(STATE_METRICS)) addSafely(name, () => add(registry, state))
   }
   return registry.metrics()
 }
 
-const metricName = (name: string): string => name.replaceAll(/[^a-zA-Z0-9]+/g, '_').toLowerCase()
+const toMetricName = (name: string): string => name.replaceAll(/[^a-zA-Z0-9]+/g, '_').toLowerCase()
 
-function exposeCounter(registry: Registry, name: string, all: readonly CounterSeries[]): void {
-  const labelNames = [...new Set(all.flatMap((series) => Object.keys(series.labels)))].sort()
-  const full = `muster_${metricName(name)}_total`
-  if (registry.getSingleMetric(full) !== undefined) return
-  const counter = new Counter({ name: full, help: `How often: ${name}`, labelNames, registers: [registry] })
-  for (const series of all) counter.inc(series.labels, series.count)
+function exposeCounter(registry: Registry, name: string, allSeries: readonly CounterSeries[]): void {
+  const labelNames = [...new Set(allSeries.flatMap((series) => Object.keys(series.labels)))].sort()
+  const fullName = `muster_${toMetricName(name)}_total`
+  if (registry.getSingleMetric(fullName) !== undefined) return
+
+  const counter = new Counter({
+    name: fullName,
+    help: `How often: ${name}`,
+    labelNames,
+    registers: [registry],
+  })
+  for (const series of allSeries) counter.inc(series.labels, series.count)
 }
 
 function exposeProcess(registry: Registry): void {
   const { user, system } = process.cpuUsage()
-  const cpu = 'process_cpu_seconds_total'
-  new Counter({ name: cpu, help: 'CPU time of this daemon', registers: [registry] }).inc(
+  const cpuMetricName = 'process_cpu_seconds_total'
+  new Counter({ name: cpuMetricName, help: 'CPU time of this daemon', registers: [registry] }).inc(
     (user + system) / 1e6,
   )
   gauge(

@@ -20,21 +20,25 @@ const COUNTERS_MAX = 512
 export function createMetrics(): Metrics {
   const counters = new Map<string, Map<string, CounterSeries>>()
 
-  const seriesOf = (name: string, labels: MetricLabels): CounterSeries => {
-    const counter = counters.has(name) || counters.size < COUNTERS_MAX ? name : 'other'
-    const all = counters.get(counter) ?? new Map<string, CounterSeries>()
-    counters.set(counter, all)
-    const kept = all.has(keyOf(labels)) || all.size < SERIES_MAX ? labels : overflowLabels(labels)
-    const series = all.get(keyOf(kept)) ?? { labels: kept, count: 0 }
-    all.set(keyOf(kept), series)
+  const getOrCreateSeries = (name: string, labels: MetricLabels): CounterSeries => {
+    const counterName = counters.has(name) || counters.size < COUNTERS_MAX ? name : 'other'
+    const seriesByLabels = counters.get(counterName) ?? new Map<string, CounterSeries>()
+    counters.set(counterName, seriesByLabels)
+
+    const effectiveLabels =
+      seriesByLabels.has(labelsKey(labels)) || seriesByLabels.size < SERIES_MAX
+        ? labels
+        : overflowLabels(labels)
+    const series = seriesByLabels.get(labelsKey(effectiveLabels)) ?? { labels: effectiveLabels, count: 0 }
+    seriesByLabels.set(labelsKey(effectiveLabels), series)
     return series
   }
 
   return {
     count(name, labels = {}) {
-      seriesOf(name, labels).count += 1
+      getOrCreateSeries(name, labels).count += 1
     },
-    value: (name, labels = {}) => counters.get(name)?.get(keyOf(labels))?.count ?? 0,
+    value: (name, labels = {}) => counters.get(name)?.get(labelsKey(labels))?.count ?? 0,
     async text(state, onBug = rethrow) {
       // Load prom-client on the first scrape, to save memory on machines that are never scraped.
       const { expose } = await import('./exposition.ts')
@@ -43,7 +47,7 @@ export function createMetrics(): Metrics {
   }
 }
 
-const keyOf = (labels: MetricLabels): string => JSON.stringify(Object.entries(labels).sort())
+const labelsKey = (labels: MetricLabels): string => JSON.stringify(Object.entries(labels).sort())
 
 const overflowLabels = (labels: MetricLabels): MetricLabels =>
   Object.fromEntries(Object.keys(labels).map((name) => [name, 'other']))

@@ -31,7 +31,7 @@ export const STATE_METRICS: Readonly<Record<string, (registry: Registry, state: 
   rollouts: (registry, { status }) => exposeRollouts(registry, status),
   nodes: (registry, { status, traffic }) => exposeNodes(registry, status, traffic),
   features(registry, { gauges }) {
-    for (const each of gauges?.() ?? []) gauge(registry, ...each)
+    for (const featureGauge of gauges?.() ?? []) gauge(registry, ...featureGauge)
   },
 }
 
@@ -46,30 +46,36 @@ function exposeCluster(registry: Registry, { version, status }: StateMetrics): v
     { node: self.name, network: cluster.network, role: self.role },
     1,
   )
+
   gauge(registry, 'muster_ready', 'Whether this node is ready', Number(self.stage === 'ready'))
   gauge(registry, 'muster_leader', 'Whether this node is the leader', Number(cluster.leader === self.id))
   gauge(registry, 'muster_has_leader', 'Whether this node knows a leader', Number(cluster.leader !== null))
   gauge(registry, 'muster_expect', 'Machines expected at bootstrap', cluster.expect)
   gauge(registry, 'muster_term', 'Term of the leader', cluster.term)
   if (cluster.planIndex !== null) gauge(registry, 'muster_plan_index', 'Index of the plan', cluster.planIndex)
-  const state = labelledGauge('muster_cluster_state', '1 for the state of the cluster, 0 for all others', [
-    'state',
-  ])
-  for (const name of CLUSTER_STATES) state.set({ state: name }, Number(cluster.state === name))
+
+  const stateGauge = labelledGauge(
+    'muster_cluster_state',
+    '1 for the state of the cluster, 0 for all others',
+    ['state'],
+  )
+  for (const name of CLUSTER_STATES) stateGauge.set({ state: name }, Number(cluster.state === name))
+
   gauge(
     registry,
     'muster_distribution_healthy',
     'Whether the datastore is healthy',
     Number(distribution.healthy),
   )
-  const member = labelledGauge(
+  const memberHealth = labelledGauge(
     'muster_datastore_member_healthy',
     'Whether a member of the datastore is healthy',
     ['node', 'voter'],
   )
   for (const { name, voter, healthy } of distribution.members) {
-    member.set({ node: name, voter: String(voter) }, Number(healthy))
+    memberHealth.set({ node: name, voter: String(voter) }, Number(healthy))
   }
+
   gauge(registry, 'muster_act', 'Whether a disruption lock is held', Number(status.act !== null))
   gauge(
     registry,
@@ -81,44 +87,53 @@ function exposeCluster(registry: Registry, { version, status }: StateMetrics): v
 }
 
 function exposeProblems(registry: Registry, { problems }: StatusDocument): void {
-  const counted = new Gauge({
+  const problemCounts = new Gauge({
     name: 'muster_problems',
     help: 'Problems that status shows',
     labelNames: ['severity'],
     registers: [registry],
   })
   for (const severity of SEVERITIES) {
-    counted.set({ severity }, problems.filter((problem) => problem.severity === severity).length)
+    problemCounts.set({ severity }, problems.filter((problem) => problem.severity === severity).length)
   }
-  const each = new Gauge({
+
+  const problemGauge = new Gauge({
     name: 'muster_problem',
     help: '1 for each problem that status shows, with its code in the status document',
     labelNames: ['code', 'severity'],
     registers: [registry],
   })
-  for (const { code, severity } of problems) each.set({ code, severity }, 1)
+  for (const { code, severity } of problems) problemGauge.set({ code, severity }, 1)
 }
 
-function exposeRollouts(registry: Registry, { rollout, beside, otherRollouts = [] }: StatusDocument): void {
-  const state = new Gauge({
+function exposeRollouts(
+  registry: Registry,
+  { rollout, beside: siblingRollout, otherRollouts = [] }: StatusDocument,
+): void {
+  const stateGauge = new Gauge({
     name: 'muster_rollout_state',
     help: '1 for the state of the last rollout of its kind, 0 for all others',
     labelNames: ['kind', 'state'],
     registers: [registry],
   })
-  const machines = new Gauge({
+  const machineCounts = new Gauge({
     name: 'muster_rollout_machines',
     help: 'Machines of the last rollout of its kind, by their state',
     labelNames: ['kind', 'state'],
     registers: [registry],
   })
+
   // The active command overwrites the queued ones, because it is listed before them.
-  for (const shown of [rollout, beside, ...otherRollouts].toReversed()) {
-    if (shown === null) continue
-    const kind = rolloutKind(shown)
-    for (const name of ROLLOUT_STATES) state.set({ kind, state: name }, Number(shown.state === name))
+  for (const displayedRollout of [rollout, siblingRollout, ...otherRollouts].toReversed()) {
+    if (displayedRollout === null) continue
+    const kind = rolloutKind(displayedRollout)
+    for (const name of ROLLOUT_STATES)
+      stateGauge.set({ kind, state: name }, Number(displayedRollout.state === name))
     for (const name of MACHINE_STATES) {
-      machines.set({ kind, state: name }, shown.nodes.filter((node) => node.state === name).length)
+      machineCounts.set(
+        { kind, state: name },
+        displayedRollout.nodes.filter((node) => node.state === name).length,
+      )
     }
   }
 }
@@ -137,51 +152,52 @@ function exposeNodes(
   { nodes, self }: StatusDocument,
   traffic: readonly PeerTraffic[],
 ): void {
-  const known = new Gauge({
+  const nodeCounts = new Gauge({
     name: 'muster_nodes',
     help: 'Known nodes',
     labelNames: ['role', 'alive'],
     registers: [registry],
   })
-  for (const node of nodes) known.inc({ role: node.role, alive: String(node.alive) })
+  for (const node of nodes) nodeCounts.inc({ role: node.role, alive: String(node.alive) })
 
-  const peer = { labelNames: ['node'], registers: [registry] }
+  const peerOptions = { labelNames: ['node'], registers: [registry] }
   const alive = new Gauge({
-    ...peer,
+    ...peerOptions,
     name: 'muster_peer_alive',
     help: 'Whether another machine is alive',
     labelNames: ['node', 'role'],
   })
   const direct = new Gauge({
-    ...peer,
+    ...peerOptions,
     name: 'muster_peer_direct',
     help: 'Whether the mesh has a direct path to the peer, not a relayed one',
   })
   const handshake = new Gauge({
-    ...peer,
+    ...peerOptions,
     name: 'muster_peer_last_handshake_timestamp_seconds',
     help: 'Time of the last WireGuard handshake with the peer',
   })
   const received = new Counter({
-    ...peer,
+    ...peerOptions,
     name: 'muster_peer_received_bytes_total',
     help: 'Bytes received from the peer through the mesh',
   })
   const sent = new Counter({
-    ...peer,
+    ...peerOptions,
     name: 'muster_peer_sent_bytes_total',
     help: 'Bytes sent to the peer through the mesh',
   })
-  const counted = new Map(traffic.map((item) => [String(item.id), item]))
+
+  const trafficById = new Map(traffic.map((peerTraffic) => [String(peerTraffic.id), peerTraffic]))
   for (const { id, name: node, role, alive: isAlive, path } of nodes) {
     if (id === self.id) continue
     alive.set({ node, role }, Number(isAlive))
     direct.set({ node }, Number(path === 'direct'))
-    const item = counted.get(id)
-    if (item === undefined) continue
-    if (item.handshakeS !== null) handshake.set({ node }, item.handshakeS)
-    received.inc({ node }, item.receivedBytes)
-    sent.inc({ node }, item.sentBytes)
+    const peerTraffic = trafficById.get(id)
+    if (peerTraffic === undefined) continue
+    if (peerTraffic.handshakeS !== null) handshake.set({ node }, peerTraffic.handshakeS)
+    received.inc({ node }, peerTraffic.receivedBytes)
+    sent.inc({ node }, peerTraffic.sentBytes)
   }
 }
 

@@ -29,13 +29,13 @@ type Check = (config: PreflightConfig) => Promise<readonly HostProblem[]>
 
 const CHECKS = {
   programs: async (config) => [
-    ...(await meshPrograms(config)),
-    ...podNetwork(config),
-    ...(await etcdProgram(config)),
+    ...(await checkMeshBinaries(config)),
+    ...checkPodNetwork(config),
+    ...(await checkEtcdBinary(config)),
   ],
   ranges: newClusterRangeProblems,
-  ports: async (config) => [...(await meshPort(config)), ...(await datastorePorts(config))],
-  disk: diskSpace,
+  ports: async (config) => [...(await checkMeshPort(config)), ...(await checkDatastorePorts(config))],
+  disk: checkDiskSpace,
 } satisfies Readonly<Record<string, Check>>
 export type CheckName = keyof typeof CHECKS
 export const CHECK_NAMES = Object.keys(CHECKS) as readonly CheckName[]
@@ -47,6 +47,7 @@ export const CHECKS_WHILE_RUNNING: readonly CheckName[] = ['programs', 'disk']
 
 export interface PreflightResult {
   readonly problems: readonly HostProblem[]
+  /** The fingerprint of the routes and name servers at the time of the checks. */
   readonly routes: string
 }
 
@@ -60,29 +61,31 @@ export async function runChecks(config: PreflightConfig): Promise<PreflightResul
  * component (such as the mesh or etcd) reports its own errors when it starts.
  */
 export const runCheck = (name: CheckName, config: PreflightConfig): Promise<readonly HostProblem[]> =>
-  CHECKS[name](config).catch(asProblem)
+  CHECKS[name](config).catch(expectedProblems)
 
 /** Runs one check for a report, in which an unexpected exception must not look like a pass. */
 export async function reportCheck(name: CheckName, config: PreflightConfig): Promise<CheckResult> {
   try {
     return { name, about: '', problems: await CHECKS[name](config) }
   } catch (error) {
-    const problems = asProblem(error)
+    const problems = expectedProblems(error)
     return problems.length > 0
       ? { name, about: '', problems }
       : notChecked(name, `of an error: ${errorText(error)}`)
   }
 }
 
-const asProblem = (error: unknown): HostProblem[] =>
+const expectedProblems = (error: unknown): HostProblem[] =>
   error instanceof MeshError || error instanceof DatastoreError ? [error.problem] : []
 
-async function meshPrograms({ cluster }: PreflightConfig): Promise<HostProblem[]> {
+async function checkMeshBinaries({ cluster }: PreflightConfig): Promise<HostProblem[]> {
   if (cluster.vpnMode === 'none') return []
+
   const missing: HostProblem[] = []
   for (const tool of ['ip', 'wg'] as const) {
     if (!(await isInPath(tool)) || (await isBusyBox(tool))) missing.push(toolMissing(tool).problem)
   }
+
   const hasUserspace = await isInPath('wireguard-go')
   if ((!hasUserspace || !existsSync('/dev/net/tun')) && (await lacksKernelWireguard())) {
     missing.push((hasUserspace ? noTun('ENOENT') : noWireguard()).problem)
@@ -90,24 +93,24 @@ async function meshPrograms({ cluster }: PreflightConfig): Promise<HostProblem[]
   return missing
 }
 
-function podNetwork({ cluster: { distribution, k3s } }: PreflightConfig): HostProblem[] {
+function checkPodNetwork({ cluster: { distribution, k3s } }: PreflightConfig): HostProblem[] {
   const needsVxlan = distribution === 'k3s' && k3s?.flannel === 'vxlan'
   return needsVxlan && lacksKernelModule('vxlan') ? [noVxlan(modulesHint())] : []
 }
 
-async function isInPath(program: string): Promise<boolean> {
+async function isInPath(binary: string): Promise<boolean> {
   const directories = (process.env.PATH ?? '').split(delimiter).filter((directory) => directory !== '')
-  for (const directory of directories) if (await isExecutable(join(directory, program))) return true
+  for (const directory of directories) if (await isExecutable(join(directory, binary))) return true
   return false
 }
 
-async function etcdProgram({ cluster, etcd, mayServe }: PreflightConfig): Promise<HostProblem[]> {
+async function checkEtcdBinary({ cluster, etcd, mayServe }: PreflightConfig): Promise<HostProblem[]> {
   if (etcd.some(({ arch }) => arch === ownArchitecture())) return []
   if (cluster.distribution === 'etcd' && mayServe) await etcdVersion('/usr/bin/etcd')
   return []
 }
 
-async function meshPort({ cluster, meshPort: port }: PreflightConfig): Promise<HostProblem[]> {
+async function checkMeshPort({ cluster, meshPort: port }: PreflightConfig): Promise<HostProblem[]> {
   if (cluster.vpnMode === 'none') return []
   const socket = createSocket('udp4')
   try {
@@ -127,18 +130,20 @@ async function meshPort({ cluster, meshPort: port }: PreflightConfig): Promise<H
  */
 const PROBE_ADDRESS = '127.0.0.86'
 
-async function datastorePorts({
+async function checkDatastorePorts({
   cluster,
   mayServe,
   k3s: { dataDirectory },
   root = '/',
 }: PreflightConfig): Promise<HostProblem[]> {
   const { distribution: kind, k3s } = cluster
-  const before = isKubernetes(kind) ? existingKubernetes(kind, dataDirectory, root) : null
-  if (before !== null) return [before.problem]
+  const existingCluster = isKubernetes(kind) ? existingKubernetes(kind, dataDirectory, root) : null
+  if (existingCluster !== null) return [existingCluster.problem]
+
   if (kind === 'none' || !mayServe) return []
   if (isKubernetes(kind)) await checkPortFree('0.0.0.0', API_PORT)
   if (k3s?.external === true) return []
+
   const address = kind === 'k3s' ? '127.0.0.1' : PROBE_ADDRESS
   for (const port of [ETCD_CLIENT_PORT, ETCD_PEER_PORT]) await checkPortFree(address, port)
   return []
@@ -148,19 +153,21 @@ const GIB = 2 ** 30
 /** The free disk space required by each distribution. Kubernetes also stores images, and etcd is capped at 2 GiB. */
 const NEEDED_BYTES = { kubernetes: 4 * GIB, etcd: GIB, none: GIB / 8 }
 
-async function diskSpace({ cluster, stateDirectory }: PreflightConfig): Promise<HostProblem[]> {
+async function checkDiskSpace({ cluster, stateDirectory }: PreflightConfig): Promise<HostProblem[]> {
   const { distribution: kind } = cluster
-  const needed = NEEDED_BYTES[isKubernetes(kind) ? 'kubernetes' : kind]
-  let place = stateDirectory
-  while (!existsSync(place)) place = dirname(place)
-  const free = await freeBytes(place)
-  if (free >= needed) return []
-  const amount = (bytes: number): string => `${Math.floor(bytes / 2 ** 20)} MiB`
+  const neededBytes = NEEDED_BYTES[isKubernetes(kind) ? 'kubernetes' : kind]
+
+  let directory = stateDirectory
+  while (!existsSync(directory)) directory = dirname(directory)
+  const availableBytes = await freeBytes(directory)
+  if (availableBytes >= neededBytes) return []
+
+  const formatMebibytes = (bytes: number): string => `${Math.floor(bytes / 2 ** 20)} MiB`
   return [
     {
       code: 'disk.small',
       severity: 'warning',
-      message: `${place} has only ${amount(free)} free, and distribution.kind ${kind} needs ${amount(needed)}`,
+      message: `${directory} has only ${formatMebibytes(availableBytes)} free, and distribution.kind ${kind} needs ${formatMebibytes(neededBytes)}`,
       hint: 'free some space on that file system, or set muster.state to a directory on a larger file system',
     },
   ]

@@ -41,19 +41,20 @@ export interface KernelFiles {
   readonly now: () => number
 }
 
-const REAL: KernelFiles = { root: '/', now: Date.now }
+const HOST_KERNEL_FILES: KernelFiles = { root: '/', now: Date.now }
 
 export async function checkEnvironment(
   { cluster, peers }: EnvironmentOptions,
-  { root, now }: KernelFiles = REAL,
+  { root, now }: KernelFiles = HOST_KERNEL_FILES,
 ): Promise<CheckResult[]> {
-  const modules = isKubernetes(cluster.distribution) ? await kubernetesModuleProblems(root) : []
+  const moduleProblems = isKubernetes(cluster.distribution) ? await kubernetesModuleProblems(root) : []
   const kernel = {
     name: 'kernel',
     about: release(),
-    problems: [...kernelProblems(cluster, root), ...modules],
+    problems: [...kernelProblems(cluster, root), ...moduleProblems],
   }
-  const isKernelUnknown = isKubernetes(cluster.distribution) && controllersIn(root) === null
+  const isKernelUnknown = isKubernetes(cluster.distribution) && readCgroupControllers(root) === null
+
   return [
     isKernelUnknown ? { ...kernel, untested: true } : kernel,
     { name: 'clock', about: new Date(now()).toISOString(), problems: clockProblems(root, now()) },
@@ -66,38 +67,44 @@ export async function checkEnvironment(
 }
 
 /** The cgroup controllers without which the kubelet exits at startup. */
-const CONTROLLERS = ['cpu', 'cpuset', 'memory', 'pids']
+const REQUIRED_CGROUP_CONTROLLERS = ['cpu', 'cpuset', 'memory', 'pids']
 
 function kernelProblems({ distribution: kind }: PreflightConfig['cluster'], root: string): HostProblem[] {
   if (!isKubernetes(kind)) return []
-  const offered = controllersIn(root)
-  const missing = offered === null ? [] : CONTROLLERS.filter((name) => !offered.includes(name))
+  const enabledControllers = readCgroupControllers(root)
+  const missing =
+    enabledControllers === null
+      ? []
+      : REQUIRED_CGROUP_CONTROLLERS.filter((name) => !enabledControllers.includes(name))
   return missing.length === 0
     ? []
     : [noCgroups(kind, `the kubelet needs cgroup controllers that are not enabled: ${missing.join(', ')}`)]
 }
 
-function controllersIn(root: string): readonly string[] | null {
+function readCgroupControllers(root: string): readonly string[] | null {
   const unified = readTextOrNull(join(root, 'sys/fs/cgroup/cgroup.controllers'))
   if (unified !== null) return unified.trim().split(/\s+/)
+
   // Fall back to cgroup v1. The columns of /proc/cgroups are name, hierarchy, num_cgroups and enabled.
   const lines = readTextOrNull(join(root, 'proc/cgroups'))?.split('\n') ?? null
   return (
-    lines?.map((line) => line.split('\t')).flatMap(([name, , , on]) => (on === '1' && name ? [name] : [])) ??
-    null
+    lines
+      ?.map((line) => line.split('\t'))
+      .flatMap(([name, , , enabled]) => (enabled === '1' && name ? [name] : [])) ?? null
   )
 }
 
 /** A system clock before this date is certainly wrong, as on a machine without an RTC battery that boots in 1970. */
-const RELEASED = Date.UTC(2026, 0, 1)
+const EARLIEST_PLAUSIBLE_TIME = Date.UTC(2026, 0, 1)
 
 function clockProblems(root: string, now: number): HostProblem[] {
   const hint =
     'certificates cannot be validated while the clock is wrong: run `timedatectl set-ntp true`, and allow outgoing 123/udp'
-  if (now < RELEASED) {
+  if (now < EARLIEST_PLAUSIBLE_TIME) {
     const message = `the clock says ${new Date(now).toISOString()}, which is far in the past`
     return [{ code: 'clock.past', severity: 'error', message, hint }]
   }
+
   // systemd-timesyncd creates this directory at startup, and the file `synchronized` after the first NTP sync.
   const timesync = join(root, 'run/systemd/timesync')
   if (!existsSync(timesync) || existsSync(join(timesync, 'synchronized'))) return []
@@ -107,6 +114,7 @@ function clockProblems(root: string, now: number): HostProblem[] {
 
 function checkSelinux({ distribution: kind, k3s }: ClusterSettings, root: string): CheckResult[] {
   if (readTextOrNull(join(root, 'sys/fs/selinux/enforce'))?.trim() !== '1') return []
+
   const isEnabled = k3s !== null && [k3s.server, k3s.agent].every(({ args }) => isFlagSet(args, 'selinux'))
   const problem: HostProblem = {
     code: 'selinux.unconfined',
@@ -120,61 +128,68 @@ function checkSelinux({ distribution: kind, k3s }: ClusterSettings, root: string
   return [{ name: 'SELinux', about: 'enforcing', problems: isEnabled ? [] : [problem] }]
 }
 
-/** The programs that volume backups need in full, by package. */
-const FULL_PROGRAMS = {
+/** The binaries of which volume backups need the full version instead of BusyBox's, by package. */
+const REQUIRED_FULL_BINARIES = {
   coreutils: ['rm', 'du', 'sync'],
   findutils: ['find', 'xargs'],
   'util-linux': ['setpriv', 'ionice', 'unshare'],
 }
 
 async function checkBusyBox(root: string): Promise<CheckResult[]> {
-  const packageOf = new Map<string, string>()
-  for (const [name, programs] of Object.entries(FULL_PROGRAMS)) {
-    for (const program of programs) if (await isBusyBox(program)) packageOf.set(program, name)
+  const packageByBinary = new Map<string, string>()
+  for (const [packageName, binaries] of Object.entries(REQUIRED_FULL_BINARIES)) {
+    for (const binary of binaries) if (await isBusyBox(binary)) packageByBinary.set(binary, packageName)
   }
-  if (packageOf.size === 0) return []
+  if (packageByBinary.size === 0) return []
+
   const problem: HostProblem = {
     code: 'programs.busybox',
     severity: 'warning',
-    message: `volume backups do not work with BusyBox’s ${[...packageOf.keys()].join(', ')}`,
-    hint: installHint([...new Set(packageOf.values())], root),
+    message: `volume backups do not work with BusyBox’s ${[...packageByBinary.keys()].join(', ')}`,
+    hint: installHint([...new Set(packageByBinary.values())], root),
   }
   return [{ name: 'BusyBox', about: '', problems: [problem] }]
 }
 
 /** Matches devices that are not hardware watchdogs: softdog, and Intel AMT, which only raises an alert. */
-const NO_HARDWARE = /^(Software Watchdog|iamt_wdt)$/
+const NON_HARDWARE_WATCHDOG = /^(Software Watchdog|iamt_wdt)$/
 
 function checkWatchdog(root: string): CheckResult[] {
   if (!existsSync(join(root, 'sys/class'))) return []
-  const all = globSync(join(root, 'sys/class/watchdog/watchdog*')).map((directory) => {
-    const read = (name: string): string | null => readTextOrNull(join(directory, name))?.trim() ?? null
+
+  const watchdogs = globSync(join(root, 'sys/class/watchdog/watchdog*')).map((directory) => {
+    const readAttribute = (name: string): string | null =>
+      readTextOrNull(join(directory, name))?.trim() ?? null
     // Some kernels do not expose a watchdog's name and state in sysfs. Assume that such a watchdog is active.
-    return { name: read('identity') ?? 'unknown', isOn: read('state') !== 'inactive' }
+    return { name: readAttribute('identity') ?? 'unknown', isOn: readAttribute('state') !== 'inactive' }
   })
-  const real = all.filter(({ name }) => !NO_HARDWARE.test(name))
-  const used = [...real, ...all].find(({ isOn }) => isOn)
-  const none: HostProblem = {
+
+  const hardwareWatchdogs = watchdogs.filter(({ name }) => !NON_HARDWARE_WATCHDOG.test(name))
+  const activeWatchdog = [...hardwareWatchdogs, ...watchdogs].find(({ isOn }) => isOn)
+
+  const noWatchdogProblem: HostProblem = {
     code: 'watchdog.none',
     severity: 'info',
-    message: `this machine has no hardware watchdog: if ${used === undefined ? 'it hangs' : 'its kernel freezes'}, you must power-cycle it`,
+    message: `this machine has no hardware watchdog: if ${activeWatchdog === undefined ? 'it hangs' : 'its kernel freezes'}, you must power-cycle it`,
     hint: 'look for a watchdog in the firmware’s settings ("TCO", "WDAT"); on a virtual machine, add a watchdog device such as i6300esb',
   }
-  const off: HostProblem = {
+  const unusedWatchdogProblem: HostProblem = {
     code: 'watchdog.off',
     severity: 'info',
-    message: `nothing uses the watchdog ${real[0]?.name}, so you must power-cycle this machine if it hangs`,
+    message: `nothing uses the watchdog ${hardwareWatchdogs[0]?.name}, so you must power-cycle this machine if it hangs`,
     hint: 'set `RuntimeWatchdogSec=2min` in /etc/systemd/system.conf, then run `systemctl daemon-reexec`',
   }
-  const problem = real.length === 0 ? none : off
-  const problems = real.some(({ isOn }) => isOn) ? [] : [problem]
-  return [{ name: 'watchdog', about: used?.name ?? '', problems }]
+
+  const problem = hardwareWatchdogs.length === 0 ? noWatchdogProblem : unusedWatchdogProblem
+  const problems = hardwareWatchdogs.some(({ isOn }) => isOn) ? [] : [problem]
+  return [{ name: 'watchdog', about: activeWatchdog?.name ?? '', problems }]
 }
 
 /** Probes a peer's TCP port. The UDP port is not probed here, because that needs a muster daemon on both machines. */
 async function checkPeer(text: string): Promise<CheckResult> {
   const { host, port } = endpointOf(parseAddress(text))
   const name = `way to ${text}`
+
   const answer = await probeTcp(host, port)
   if (answer === 'open') return { name, about: `${port}/tcp answers`, problems: [] }
   if (answer === 'refused') {
@@ -184,6 +199,7 @@ async function checkPeer(text: string): Promise<CheckResult> {
       problems: [],
     }
   }
+
   const problem: HostProblem = {
     code: 'peer.unanswered',
     severity: 'warning',
@@ -193,18 +209,23 @@ async function checkPeer(text: string): Promise<CheckResult> {
   return { name, about: '', problems: [problem] }
 }
 
-export async function checkRendezvous(wanted: {
+export async function checkRendezvous(options: {
   readonly rendezvous: readonly string[]
   readonly rendezvousProtocol: string
   readonly env: Variables
 }): Promise<CheckResult[]> {
-  if (wanted.rendezvous.length === 0) return []
+  if (options.rendezvous.length === 0) return []
+
   const { testRendezvous } = await import('../../net/rendezvous/dht-visit.ts')
-  const statuses = await testRendezvous(wanted.rendezvous, wanted.rendezvousProtocol, wanted.env)
-  return statuses.map(({ address, failure, seen }) => {
+  const statuses = await testRendezvous(options.rendezvous, options.rendezvousProtocol, options.env)
+  return statuses.map(({ address, failure, seen: observedAddress }) => {
     const name = `way to ${address}`
     if (failure === null) {
-      return { name, about: `the rendezvous answers, and sees this machine at ${seen}`, problems: [] }
+      return {
+        name,
+        about: `the rendezvous answers, and sees this machine at ${observedAddress}`,
+        problems: [],
+      }
     }
     const problem: HostProblem = {
       code: 'rendezvous.shut',

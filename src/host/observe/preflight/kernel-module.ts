@@ -15,17 +15,25 @@ import { toolEnvironment } from '../../net/mesh/network-tools.ts'
  */
 export async function lacksKernelWireguard(): Promise<boolean> {
   if (existsSync('/sys/module/wireguard')) return false
-  const asRoot = process.getuid?.() === 0 ? [] : ['--map-root-user']
-  const add = ['ip', 'link', 'add', 'dev', 'probe', 'type', 'wireguard']
+
+  const rootMappingArgs = process.getuid?.() === 0 ? [] : ['--map-root-user']
+  const addInterfaceArgs = ['ip', 'link', 'add', 'dev', 'probe', 'type', 'wireguard']
   const options = {
     env: toolEnvironment(),
     isEnvWhole: true,
     timeoutMs: TOOL_TIMEOUT_MS,
   } as const
-  const { ok, stderr } = await runProgram('unshare', [...asRoot, '--net', ...add], options)
+  const { ok, stderr } = await runProgram(
+    'unshare',
+    [...rootMappingArgs, '--net', ...addInterfaceArgs],
+    options,
+  )
   if (ok) return false
-  const isUnknown = /Unknown device type|RTNETLINK answers: (?:Operation n|N)ot supported/.test(stderr)
-  return isUnknown || lacksKernelModule('wireguard')
+
+  const isUnknownDeviceType = /Unknown device type|RTNETLINK answers: (?:Operation n|N)ot supported/.test(
+    stderr,
+  )
+  return isUnknownDeviceType || lacksKernelModule('wireguard')
 }
 
 /** The modules for containers, the pod network, and the iptables rules of Services and network policies. */
@@ -39,6 +47,7 @@ export async function kubernetesModuleProblems(root: string): Promise<HostProble
   const backEnds = iptablesBackEnds(root)
   if (backEnds.length === 0) missing.push('nft_compat')
   if (missing.length === 0) return backEnds.includes('legacy') ? [] : await legacyIptablesProblems(root)
+
   const message = `this kernel lacks modules that Kubernetes needs: ${missing.join(', ')}`
   // Without ip_set, k3s runs but enforces no network policies.
   const severity = missing.join() === 'ip_set' ? 'warning' : 'error'

@@ -17,7 +17,7 @@ import { findProgram } from '../../distribution/kubernetes/program/program.ts'
 import { type DaemonPaths, distributionPaths } from '../left-running.ts'
 import type { CheckResult } from './environment.ts'
 
-const PATHS = { k3s: placesOfK3s, k0s: placesOfK0s }
+const PATHS_BY_KIND = { k3s: placesOfK3s, k0s: placesOfK0s }
 
 /** Returns an error if this machine has data of a Kubernetes cluster that muster did not create, and otherwise null. */
 export function existingKubernetes(
@@ -32,12 +32,13 @@ export function existingKubernetes(
     binDirectory: null,
     dataDirectory: dataDirectory ?? join(root, DEFAULT_DATA_DIRECTORY[kind]),
   }
+
   if (kind === 'k0s') {
-    const places = placesOfK0s(options)
-    return findExistingCluster(places, readDataOfK0s(places), root)
+    const paths = placesOfK0s(options)
+    return findExistingCluster(paths, readDataOfK0s(paths), root)
   }
-  const places = placesOfK3s(options)
-  return findExistingCluster(places, readDataOfK3s(places), root)
+  const paths = placesOfK3s(options)
+  return findExistingCluster(paths, readDataOfK3s(paths), root)
 }
 
 /**
@@ -52,9 +53,11 @@ export async function checkKubernetesProgram(
 ): Promise<CheckResult[]> {
   const { distribution: kind, k3s: settings } = config.settings.cluster
   if (!isKubernetes(kind) || settings === null || settings.artefacts.length > 0) return []
+
   const { kubernetes, runDirectory } = distributionPaths(config)
   if (existsSync(kubernetes.directories[kind])) return []
-  const paths = PATHS[kind]({
+
+  const paths = PATHS_BY_KIND[kind]({
     ...kubernetes,
     runDirectory,
     directory: kubernetes.directories[kind],
@@ -67,9 +70,10 @@ export async function checkKubernetesProgram(
     checksums: new ChecksumCache(),
     path: PATH,
   }
-  const getting = { signal: AbortSignal.timeout(60_000), onProblem: () => undefined }
+  const findOptions = { signal: AbortSignal.timeout(60_000), onProblem: () => undefined }
+
   try {
-    const { path, version } = await findProgram(settings, sources, getting)
+    const { path, version } = await findProgram(settings, sources, findOptions)
     return [{ name: kind, about: `${version} at ${path}`, problems: [] }]
   } catch (error) {
     const problem = problemOf(error, paths.state)
@@ -77,6 +81,7 @@ export async function checkKubernetesProgram(
     if (address === null || !mayDownload(problem, kubernetes.binary)) {
       return [{ name: kind, about: '', problems: [problem] }]
     }
+
     const about =
       settings.version === null
         ? `not installed: muster copies it from a server, or else downloads ${tested.version}`

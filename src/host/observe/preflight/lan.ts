@@ -17,6 +17,7 @@ function checkLans(
 ): Promise<CheckResult<HostProblem>[]> {
   const ips = listen.map((text) => ipOf(parseAddress(text)))
   const lans = lanAddresses().filter(({ address }) => ips.includes('0.0.0.0') || ips.includes(address))
+
   return Promise.all(
     lans.map(async (lan) => {
       const name = `${subject} of ${lan.device}`
@@ -31,8 +32,8 @@ function checkLans(
 
 export const checkRoutes = (listen: readonly string[]): Promise<CheckResult<HostProblem>[]> =>
   checkLans(listen, 'route', async ({ address, cidr }) => {
-    const own = lanAddresses().map((lan) => lan.address)
-    const neighbour = neighboursOf(address, [cidr]).find((ip) => !own.includes(ip))
+    const localAddresses = lanAddresses().map((lan) => lan.address)
+    const neighbour = neighboursOf(address, [cidr]).find((ip) => !localAddresses.includes(ip))
     const route = await divertingRoute(neighbour ?? address)
     return route === null ? [] : [{ code: 'network.policy-route', severity: 'warning', ...route }]
   })
@@ -40,28 +41,37 @@ export const checkRoutes = (listen: readonly string[]): Promise<CheckResult<Host
 export const checkOwnAddresses = (listen: readonly string[]): Promise<CheckResult<HostProblem>[]> =>
   checkLans(listen, 'address', duplicateProblems)
 
-const macsIn = (output: string): string[] => output.toLowerCase().match(/(?<=\[)[\da-f:]{17}(?=\])/g) ?? []
+const parseMacAddresses = (output: string): string[] =>
+  output.toLowerCase().match(/(?<=\[)[\da-f:]{17}(?=\])/g) ?? []
 
 /** Sends ARP probes (RFC 5227). The kernel's own requests would not do: Linux ignores a request from its own address. */
 async function duplicateProblems({ device, address }: LanAddress): Promise<HostProblem[]> {
-  const { stdout, errno, why } = await runTool('arping', ['-D', '-c', '2', '-I', device, address], 10_000)
+  const {
+    stdout,
+    errno,
+    why: reason,
+  } = await runTool('arping', ['-D', '-c', '2', '-I', device, address], 10_000)
   if (errno === 'ENOENT') throw new Error('the arping of iputils is not installed')
   if (/^Received 0 /m.test(stdout)) return []
-  if (macsIn(stdout).length === 0) throw new Error(`arping failed: ${why.slice(0, 200)}`)
+  if (parseMacAddresses(stdout).length === 0) throw new Error(`arping failed: ${reason.slice(0, 200)}`)
 
   // `-D` ends at the first answer, which may come from this machine. The same probe without it shows all answers.
-  const all = await runTool('arping', ['-b', '-s', '0.0.0.0', '-c', '2', '-I', device, address], 10_000)
+  const fullProbe = await runTool('arping', ['-b', '-s', '0.0.0.0', '-c', '2', '-I', device, address], 10_000)
   // Node lists only interfaces that have an address, but a spare port without one answers too.
   const links = await runTool('ip', ['link'], 10_000)
   if (!links.ok) throw new Error('`ip link` failed')
-  const mac = macsIn(stdout + all.stdout).find((each) => !links.stdout.includes(each))
+  const mac = parseMacAddresses(stdout + fullProbe.stdout).find(
+    (candidate) => !links.stdout.includes(candidate),
+  )
   if (mac === undefined) throw new Error('an interface of this machine answers the ARP probe')
+
   // The gateways of some clouds and Wi-Fi networks answer for every address.
   const neighbours = readTextOrNull('/proc/net/arp')?.split('\n') ?? []
   const gateway = defaultGateway()
   if (neighbours.some((line) => line.startsWith(`${gateway} `) && line.includes(mac))) {
     throw new Error('the gateway answers the ARP probe')
   }
+
   return [
     {
       code: 'network.duplicate-address',

@@ -13,13 +13,13 @@ export async function checkListenAddresses(listen: readonly string[]): Promise<C
   const problems: HostProblem[] = []
   // Test one address at a time, because on some systems binding `::` conflicts with binding `0.0.0.0`.
   for (const address of addresses) {
-    const problem = await problemAt(address)
+    const problem = await tryBinding(address)
     if (problem !== null) problems.push(problem)
   }
   return { name: 'listening', about: addresses.map(formatAddress).join(', '), problems }
 }
 
-async function problemAt(address: Multiaddr): Promise<HostProblem | null> {
+async function tryBinding(address: Multiaddr): Promise<HostProblem | null> {
   const ip = ipOf(address)
   const server = createServer()
   try {
@@ -27,11 +27,11 @@ async function problemAt(address: Multiaddr): Promise<HostProblem | null> {
     await once(server, 'listening')
     return null
   } catch (error) {
-    const isTaken = errorCode(error) === 'EADDRINUSE'
+    const isPortInUse = errorCode(error) === 'EADDRINUSE'
     // Failing to bind `::` on a machine without IPv6 is not a problem, because the daemon then listens only on IPv4.
-    if (ip === '::' && !isTaken) return null
+    if (ip === '::' && !isPortInUse) return null
     const { message, hint } = listenError(error, [address])
-    return { code: isTaken ? 'listen.port-taken' : 'listen.failed', severity: 'error', message, hint }
+    return { code: isPortInUse ? 'listen.port-taken' : 'listen.failed', severity: 'error', message, hint }
   } finally {
     server.close()
   }

@@ -20,23 +20,23 @@ interface Neighbour {
 }
 
 export class Neighbours {
-  readonly #heard = new Map<string, Neighbour>()
+  readonly #neighbours = new Map<string, Neighbour>()
   /** The times of the first and the latest failed probe, for each peer and network path. */
   readonly #failures = new Map<string, { readonly since: number; readonly at: number }>()
 
-  hear(peer: string, word: NeighbourReport, wallMs: number, now: number): void {
-    const aheadMs = word.now - wallMs
-    const isApart = Math.abs(aheadMs) > CLOCK_SKEW_MAX_MS
-    const apartSince = isApart ? (this.#heard.get(peer)?.apartSince ?? now) : null
-    this.#heard.set(peer, { word, aheadMs, apartSince, heardAt: now })
+  hear(peer: string, report: NeighbourReport, wallMs: number, now: number): void {
+    const aheadMs = report.now - wallMs
+    const isSkewed = Math.abs(aheadMs) > CLOCK_SKEW_MAX_MS
+    const skewedSince = isSkewed ? (this.#neighbours.get(peer)?.apartSince ?? now) : null
+    this.#neighbours.set(peer, { word: report, aheadMs, apartSince: skewedSince, heardAt: now })
   }
 
-  tried(peer: string, path: NeighbourPath, arrives: boolean, now: number): void {
+  tried(peer: string, path: NeighbourPath, hasArrived: boolean, now: number): void {
     const key = `${peer} ${path}`
-    const known = this.#failures.get(key)
-    const isOngoing = known !== undefined && now - known.at <= FORGET_MS
-    if (arrives) this.#failures.delete(key)
-    else this.#failures.set(key, { since: isOngoing ? known.since : now, at: now })
+    const failure = this.#failures.get(key)
+    const isOngoing = failure !== undefined && now - failure.at <= FORGET_MS
+    if (hasArrived) this.#failures.delete(key)
+    else this.#failures.set(key, { since: isOngoing ? failure.since : now, at: now })
   }
 
   /** Clears the probe failures of disconnected peers, which may reconnect over a different route. */
@@ -49,13 +49,14 @@ export class Neighbours {
   /** Clears a peer's probe failures after it reconnected or this machine's IP addresses changed. */
   changed(peer: string): void {
     for (const path of NEIGHBOUR_PATHS) this.#failures.delete(`${peer} ${path}`)
-    const known = this.#heard.get(peer)
-    if (known !== undefined) this.#heard.set(peer, { ...known, word: { ...known.word, lost: [] } })
+    const neighbour = this.#neighbours.get(peer)
+    if (neighbour !== undefined)
+      this.#neighbours.set(peer, { ...neighbour, word: { ...neighbour.word, lost: [] } })
   }
 
   isDoubted(peer: string): boolean {
-    const isApart = (this.#heard.get(peer)?.apartSince ?? null) !== null
-    return isApart || NEIGHBOUR_PATHS.some((path) => this.#failures.has(`${peer} ${path}`))
+    const isSkewed = (this.#neighbours.get(peer)?.apartSince ?? null) !== null
+    return isSkewed || NEIGHBOUR_PATHS.some((path) => this.#failures.has(`${peer} ${path}`))
   }
 
   lostTo(peer: string, now: number): NeighbourPath[] {
@@ -70,55 +71,65 @@ export class Neighbours {
   }
 
   problems(now: number, port: number, interfaceName: string): HostProblem[] {
-    for (const [peer, { heardAt }] of this.#heard) if (now - heardAt > FORGET_MS) this.#heard.delete(peer)
-    const known = [...this.#heard].sort(([, a], [, b]) => (a.word.name < b.word.name ? -1 : 1))
+    for (const [peer, { heardAt: lastSeenAt }] of this.#neighbours)
+      if (now - lastSeenAt > FORGET_MS) this.#neighbours.delete(peer)
+    const sortedNeighbours = [...this.#neighbours].sort(([, a], [, b]) =>
+      a.word.name < b.word.name ? -1 : 1,
+    )
 
-    const names = (test: (peer: string, neighbour: Neighbour) => boolean): string[] =>
-      known.filter(([peer, neighbour]) => test(peer, neighbour)).map(([, { word }]) => word.name)
+    const namesWhere = (test: (peer: string, neighbour: Neighbour) => boolean): string[] =>
+      sortedNeighbours
+        .filter(([peer, neighbour]) => test(peer, neighbour))
+        .map(([, { word: report }]) => report.name)
 
-    const rules = { udp: `allow ${port}/udp`, mesh: `allow in on ${interfaceName}` }
-    const what = { udp: `to ${port}/udp`, mesh: `through the mesh (${interfaceName})` }
+    const ufwRules = { udp: `allow ${port}/udp`, mesh: `allow in on ${interfaceName}` }
+    const pathTexts = { udp: `to ${port}/udp`, mesh: `through the mesh (${interfaceName})` }
     const problems: HostProblem[] = []
     for (const path of NEIGHBOUR_PATHS) {
-      const hint = (where: string): string =>
-        `allow this traffic ${where}: with ufw \`ufw ${rules[path]}\`; \`muster doctor\` there prints all commands for ufw or firewalld, including those for the pod range`
+      const hint = (location: string): string =>
+        `allow this traffic ${location}: with ufw \`ufw ${ufwRules[path]}\`; \`muster doctor\` there prints all commands for ufw or firewalld, including those for the pod range`
 
-      const there = names((peer) => this.lostTo(peer, now).includes(path))
-      if (there.length > 0) {
+      const unreachedNames = namesWhere((peer) => this.lostTo(peer, now).includes(path))
+      if (unreachedNames.length > 0) {
         problems.push({
           code: path === 'udp' ? 'firewall.udp' : 'firewall.mesh',
           severity: 'warning',
-          message: `packets that this machine sends ${what[path]} do not reach ${there.join(', ')}: most likely a firewall drops them`,
-          machines: there,
-          hint: hint(`on ${there.join(', ')}`),
+          message: `packets that this machine sends ${pathTexts[path]} do not reach ${unreachedNames.join(', ')}: most likely a firewall drops them`,
+          machines: unreachedNames,
+          hint: hint(`on ${unreachedNames.join(', ')}`),
         })
       }
-      const senders = names((_, { word }) => word.lost.includes(path))
+
+      const senders = namesWhere((_, { word: report }) => report.lost.includes(path))
       if (senders.length > 0) {
         problems.push({
           code: path === 'udp' ? 'firewall.udp-here' : 'firewall.mesh-here',
           severity: 'warning',
-          message: `packets sent by ${senders.join(', ')} ${what[path]} do not arrive here: most likely this machine's firewall drops them`,
+          message: `packets sent by ${senders.join(', ')} ${pathTexts[path]} do not arrive here: most likely this machine's firewall drops them`,
           machines: senders,
           hint: hint('on this machine'),
         })
       }
     }
-    for (const [, { word, aheadMs, apartSince, heardAt }] of known) {
-      if (apartSince !== null && heardAt - apartSince >= REPORT_AFTER_MS) {
+
+    for (const [
+      ,
+      { word: report, aheadMs, apartSince: skewedSince, heardAt: lastSeenAt },
+    ] of sortedNeighbours) {
+      if (skewedSince !== null && lastSeenAt - skewedSince >= REPORT_AFTER_MS) {
         problems.push({
-          code: `clock.differs.${word.name}`,
+          code: `clock.differs.${report.name}`,
           severity: 'warning',
-          message: `the clock of ${word.name} is ${Math.round(Math.abs(aheadMs) / 1_000)} s ${aheadMs > 0 ? 'ahead of' : 'behind'} this machine's`,
+          message: `the clock of ${report.name} is ${Math.round(Math.abs(aheadMs) / 1_000)} s ${aheadMs > 0 ? 'ahead of' : 'behind'} this machine's`,
           hint: 'certificates issued by one machine may not be valid on the other: synchronise both clocks, for example with `timedatectl set-ntp true`',
         })
       }
-      for (const { code, message, hint } of word.problems) {
+      for (const { code, message, hint } of report.problems) {
         problems.push({
-          code: codeOfNeighbour(code, word.name),
+          code: codeOfNeighbour(code, report.name),
           severity: 'warning',
-          message: `${word.name}: ${message}`,
-          hint: `on ${word.name}: ${hint}`,
+          message: `${report.name}: ${message}`,
+          hint: `on ${report.name}: ${hint}`,
         })
       }
     }

@@ -28,17 +28,17 @@ import {
 import { Neighbours } from './neighbours.ts'
 import { formedClusterRangeProblems, networkFingerprint } from './ranges.ts'
 
-const ROUND_MS = 10_000
-const EXCHANGE_MS = 5_000
+const ROUND_INTERVAL_MS = 10_000
+const EXCHANGE_TIMEOUT_MS = 5_000
 /**
  * The WireGuard tunnel to a peer counts as down if nothing was received for this long while we probe the peer. A
  * working tunnel is never silent for so long: WireGuard acknowledges data with a keepalive within 10 s, even if the
  * peer's firewall drops the decrypted probe.
  */
-const TUNNEL_IDLE_MS = 30_000
+const TUNNEL_IDLE_TIMEOUT_MS = 30_000
 /** How many peers each connectivity check covers, in rotation. Up to as many peers with known problems are added. */
-const PEERS_MAX = 8
-const PROBLEMS_MAX = 8
+const PEERS_PER_ROUND_MAX = 8
+const REPORTED_PROBLEMS_MAX = 8
 
 const stableAddresses = (meshInterface: string): string =>
   [...addressesOn((name) => name !== meshInterface && !isVirtualInterface(name))].sort().join()
@@ -53,7 +53,9 @@ const isRangeOverlap = ({ code }: Pick<HostProblem, 'code'>): boolean =>
 const POSSIBLE_OVERLAP = 'perhaps.range-overlap'
 
 export interface PreflightOptions {
+  /** The configuration of the cluster that this machine is about to form or join. */
   readonly prospect: PreflightConfig
+  /** The result of the checks at startup. */
   readonly first: PreflightResult
   readonly status: () => StatusDocument
   readonly planned: () => ClusterSettings | null
@@ -142,7 +144,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
       now: Date.now(),
       idlePort: cluster.id === null && hasMesh ? meshPort : null,
       lost: neighbours.lostTo(peer, performance.now()),
-      problems: problems.slice(0, PROBLEMS_MAX),
+      problems: problems.slice(0, REPORTED_PROBLEMS_MAX),
     }
   }
 
@@ -175,11 +177,11 @@ export function startPreflight(options: PreflightOptions): Preflight {
     const hasGrown = known !== undefined && bytes > known.bytes
     const grewAt = hasGrown ? now : (known?.grewAt ?? Number.NEGATIVE_INFINITY)
     received.set(peer, { bytes, grewAt })
-    return now - grewAt <= TUNNEL_IDLE_MS
+    return now - grewAt <= TUNNEL_IDLE_TIMEOUT_MS
   }
 
   const exchange = async (peer: NodeId, network: Pick<Network, 'streams'>): Promise<void> => {
-    const signal = AbortSignal.any([ending.signal, AbortSignal.timeout(EXCHANGE_MS)])
+    const signal = AbortSignal.any([ending.signal, AbortSignal.timeout(EXCHANGE_TIMEOUT_MS)])
     const stream = await network.streams.open(peer, NEIGHBOUR_PROTOCOL, STREAMS_MAX, signal)
     signal.addEventListener('abort', () => stream.abort(new Error('no answer in time')), { once: true })
     await sendReport(stream, reportFor(peer))
@@ -189,9 +191,9 @@ export function startPreflight(options: PreflightOptions): Preflight {
   }
 
   const nextPeers = (peers: readonly NodeId[]): NodeId[] => {
-    const first = peers.length === 0 ? 0 : (round * PEERS_MAX) % peers.length
+    const first = peers.length === 0 ? 0 : (round * PEERS_PER_ROUND_MAX) % peers.length
     round += 1
-    return [...peers.slice(first), ...peers.slice(0, first)].slice(0, PEERS_MAX)
+    return [...peers.slice(first), ...peers.slice(0, first)].slice(0, PEERS_PER_ROUND_MAX)
   }
 
   const runLoop = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
@@ -210,14 +212,14 @@ export function startPreflight(options: PreflightOptions): Preflight {
       for (const peer of received.keys()) if (!here.has(peer)) received.delete(peer)
       for (const peer of verified) if (!here.has(peer)) verified.delete(peer)
       // Keep probing peers with known problems, to notice when an operator has fixed them.
-      const suspects = peers.filter((peer) => neighbours.isDoubted(peer)).slice(0, PEERS_MAX)
+      const suspects = peers.filter((peer) => neighbours.isDoubted(peer)).slice(0, PEERS_PER_ROUND_MAX)
       // A machine without a datastore is ready before any traffic has crossed the mesh.
       const { self, nodes } = status()
       const direct = new Set(nodes.flatMap(({ id, path }) => (hasMesh && path === 'direct' ? id : [])))
       const due = peers.filter((peer) => self.stage !== 'ready' || (direct.has(peer) && !verified.has(peer)))
       const asked = new Set([...suspects, ...nextPeers(due)])
       await Promise.all([...asked].map((peer) => exchange(peer, network).catch(() => undefined)))
-      await coalescedSleep(ROUND_MS, ending.signal)
+      await coalescedSleep(ROUND_INTERVAL_MS, ending.signal)
     }
   }
 

@@ -23,12 +23,16 @@ import type { PreflightConfig } from './environment.ts'
 /** Returns a text that changes with the routes and the name servers, as after a new DHCP lease. */
 export const networkFingerprint = (): string => [readKernelRoutes(), ...nameServers('/')].join()
 
-const rangesOf = (cluster: ClusterSettings): ClusterRange[] => [
+const clusterRanges = (cluster: ClusterSettings): ClusterRange[] => [
   ...(cluster.vpnMode === 'none' ? [] : [{ purpose: 'mesh', cidr: cluster.vpnCidr } as const]),
   ...kubernetesRanges(cluster),
 ]
 
-async function readUses({ interfaceName, hosts = [], root = '/' }: PreflightConfig): Promise<AddressUse[]> {
+async function readAddressUses({
+  interfaceName,
+  hosts = [],
+  root = '/',
+}: PreflightConfig): Promise<AddressUse[]> {
   // A machine without a mesh does not need `ip`.
   const routes = await routesOfAllTables().catch(() => [])
   return [...localNetworks(routes, interfaceName), ...(await resolveHosts([...systemHosts(root), ...hosts]))]
@@ -37,19 +41,25 @@ async function readUses({ interfaceName, hosts = [], root = '/' }: PreflightConf
 /** Reports a conflict that would cut the machine off as an error, which delays the bootstrap. */
 export async function newClusterRangeProblems(config: PreflightConfig): Promise<HostProblem[]> {
   const { distribution: kind } = config.cluster
-  const ranges = rangesOf(config.cluster)
+  const ranges = clusterRanges(config.cluster)
   // Connections count only now, because the cluster makes its own within its ranges.
-  const uses = [...(await readUses(config)), ...(await resolveHosts(connectedHosts(config.root ?? '/')))]
+  const uses = [
+    ...(await readAddressUses(config)),
+    ...(await resolveHosts(connectedHosts(config.root ?? '/'))),
+  ]
+
   const problems = worstOfEachRange(findConflicts(ranges, uses, 'new')).map((conflict): HostProblem => {
     const { purpose } = conflict.range
     const hint =
       kind === 'k0s' && purpose !== 'mesh'
         ? 'k0s always uses this range: use k3s, or renumber the overlapping network'
         : `for a new cluster, set a different range on every machine, such as ${freeRangeSetting(purpose, ranges, uses)}, and restart muster. For an existing cluster, renumber the overlapping network instead`
-    if (!conflict.cutsOff) return warning(conflict, hint)
+    if (!conflict.cutsOff) return conflictWarning(conflict, hint)
+
     const owner = purpose !== 'mesh' && isKubernetes(kind) ? kind : 'mesh'
     return { code: `${owner}.range-overlap`, severity: 'error', message: conflictText(conflict), hint }
   })
+
   // The errors for the pod and Service ranges share a code.
   return problems.filter((problem) => problems.find(({ code }) => code === problem.code) === problem)
 }
@@ -60,11 +70,12 @@ export async function formedClusterRangeProblems(
   members: readonly string[],
 ): Promise<HostProblem[]> {
   const { cluster, interfaceName } = config
-  const conflicts = findConflicts(rangesOf(cluster), await readUses(config), 'formed')
+  const conflicts = findConflicts(clusterRanges(cluster), await readAddressUses(config), 'formed')
   const unintended = conflicts.filter((conflict) => !isIntended(conflict, cluster, members))
+
   return worstOfEachRange(unintended).flatMap((conflict) => {
     if (conflict.range.purpose !== 'mesh' || !conflict.cutsOff || conflict.use.kind === 'server') {
-      return warning(
+      return conflictWarning(
         conflict,
         'give that host or network another address, because a cluster’s ranges cannot change',
       )
@@ -90,7 +101,7 @@ function isIntended(
 
 const WARNING_CODES = { mesh: 'range.mesh', pod: 'range.pod', service: 'range.service' } as const
 
-const warning = (conflict: RangeConflict, hint: string): HostProblem => ({
+const conflictWarning = (conflict: RangeConflict, hint: string): HostProblem => ({
   code: WARNING_CODES[conflict.range.purpose],
   severity: 'warning',
   message: `${conflictText(conflict)}, which this machine or its pods may be unable to reach`,
@@ -99,11 +110,11 @@ const warning = (conflict: RangeConflict, hint: string): HostProblem => ({
 
 const worstOfEachRange = (conflicts: readonly RangeConflict[]): RangeConflict[] =>
   [...Map.groupBy(conflicts, ({ range }) => range.purpose).values()].flatMap(
-    (all) => all.find(({ cutsOff }) => cutsOff) ?? all.slice(0, 1),
+    (rangeConflicts) => rangeConflicts.find(({ cutsOff }) => cutsOff) ?? rangeConflicts.slice(0, 1),
   )
 
 /** The ranges that hints suggest. They differ by purpose, so that an operator can follow several hints at once. */
-const SUGGESTIONS = {
+const SUGGESTED_RANGES = {
   pod: ['172.20.0.0/16', '172.28.0.0/16', '10.142.0.0/16'],
   service: ['172.21.0.0/16', '172.29.0.0/16', '10.143.0.0/16'],
   mesh: ['172.22.0.0/16', '172.30.0.0/16', '10.186.0.0/16'],
@@ -117,7 +128,7 @@ function freeRangeSetting(
   const isFree = (cidr: string): boolean =>
     [...ranges, ...uses].every((other) => !contains(cidr, other.cidr) && !contains(other.cidr, cidr))
 
-  const cidr = SUGGESTIONS[purpose].find(isFree) ?? 'RANGE'
+  const cidr = SUGGESTED_RANGES[purpose].find(isFree) ?? 'RANGE'
   return purpose === 'mesh'
     ? `\`${cidr}\` for muster.vpn.cidr`
     : `\`args: [--${flagOf(purpose)}=${cidr}]\` under muster.distribution`

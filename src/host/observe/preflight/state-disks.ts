@@ -26,11 +26,11 @@ import { readStandIn } from '../../os/boots/stand-in.ts'
 import { whyEphemeral } from '../../state/ephemeral.ts'
 import { StoreError } from '../../state/store-errors.ts'
 
-/** Lists mount points, one per line. It lies beside the configuration, which is readable while those disks are missing. */
+/** Lists mount points, one per line. It is stored next to the configuration, which is readable without those disks. */
 const RECORD_FILE = '.muster-state-disk'
 /** After this time the daemon exits, so that the boot finishes or a new OS image falls back. Its service restarts it. */
-const WAIT_MS = 30_000
-const POLL_MS = 500
+const MOUNT_WAIT_TIMEOUT_MS = 30_000
+const POLL_INTERVAL_MS = 500
 
 export interface DiskConfig {
   readonly stateDirectory: string
@@ -43,12 +43,12 @@ export interface DiskConfig {
 const recordFiles = ({ sources }: DiskConfig): string[] =>
   sources.filter((file) => existsSync(file)).map((file) => join(withoutLinks(dirname(file)), RECORD_FILE))
 
-const recordedPoints = (file: string): string[] => readTextOrNull(file)?.match(/^\/.*/gm) ?? []
+const recordedMountPoints = (file: string): string[] => readTextOrNull(file)?.match(/^\/.*/gm) ?? []
 
 const knownDisks = (config: DiskConfig, root: string): KnownDisk[] => [
   ...declaredDisks(root),
   ...recordFiles(config).flatMap((file) =>
-    recordedPoints(file).map((point) => ({ point, removal: `run \`rm ${shellWord(file)}\`` })),
+    recordedMountPoints(file).map((point) => ({ point, removal: `run \`rm ${shellWord(file)}\`` })),
   ),
 ]
 
@@ -56,8 +56,12 @@ const knownDisks = (config: DiskConfig, root: string): KnownDisk[] => [
 function dataPaths({ stateDirectory, settings, k3s }: DiskConfig): string[] {
   const kind = settings.cluster.distribution
   if (!isKubernetes(kind)) return [stateDirectory, join(stateDirectory, 'etcd')]
-  const data = k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind]
-  return [stateDirectory, data, kind === 'k3s' ? serverPaths(data).etcd : join(data, 'etcd')]
+  const dataDirectory = k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind]
+  return [
+    stateDirectory,
+    dataDirectory,
+    kind === 'k3s' ? serverPaths(dataDirectory).etcd : join(dataDirectory, 'etcd'),
+  ]
 }
 
 export function missingDiskProblem(config: DiskConfig, root = '/'): HostProblem | null {
@@ -84,24 +88,26 @@ export async function waitForDisks(config: DiskConfig, log: WriteLog): Promise<v
   const problem = missingDiskProblem(config)
   // The recovery system mounts no data, and runs the daemon only to report its status.
   if (problem === null || readStandIn('/')?.code === 'boot.recovery') return
+
   log('warn', 'state.not-mounted', { message: problem.message })
-  const deadline = performance.now() + WAIT_MS
-  while (missingDiskProblem(config) !== null && performance.now() < deadline) await sleep(POLL_MS)
+  const deadline = performance.now() + MOUNT_WAIT_TIMEOUT_MS
+  while (missingDiskProblem(config) !== null && performance.now() < deadline) await sleep(POLL_INTERVAL_MS)
   requireMountedDisks(config)
 }
 
 /** Records the disks that nothing else declares, as when a script or an operator mounts them. */
 export async function rememberStateDisks(config: DiskConfig, log: WriteLog, root = '/'): Promise<void> {
   const mounts = readMounts(root)
-  const known = new Set(knownDisks(config, root).map(({ point }) => point))
+  const knownMountPoints = new Set(knownDisks(config, root).map(({ point }) => point))
   for (const path of dataPaths(config)) {
     const point = mountOf(mounts, withoutLinks(path))?.point ?? '/'
-    const file = recordFiles(config).find((each) => !isWithin(each, point))
-    if (file === undefined || known.has(point) || whyEphemeral(path, root) !== null) continue
-    known.add(point)
+    const file = recordFiles(config).find((recordFile) => !isWithin(recordFile, point))
+    if (file === undefined || knownMountPoints.has(point) || whyEphemeral(path, root) !== null) continue
+
+    knownMountPoints.add(point)
     // The configuration may be read-only, as in a container.
-    await writeDurably(file, `${[...recordedPoints(file), point].join('\n')}\n`).catch((error: unknown) =>
-      log('info', 'state.disk-not-recorded', { message: errorText(error) }),
+    await writeDurably(file, `${[...recordedMountPoints(file), point].join('\n')}\n`).catch(
+      (error: unknown) => log('info', 'state.disk-not-recorded', { message: errorText(error) }),
     )
   }
 }

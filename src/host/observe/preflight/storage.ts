@@ -42,21 +42,28 @@ export function noexecProblems(
       ? []
       : problemAt(join(stateDirectory, 'etcd'), 'On a new machine, you can instead set muster.state')
   }
-  const unpacked = join(k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind], kind === 'k3s' ? 'data' : 'bin')
-  const downloaded = k3s.binDirectory ?? join(stateDirectory, kind, 'bin')
-  const installed =
+
+  const unpackDirectory = join(
+    k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],
+    kind === 'k3s' ? 'data' : 'bin',
+  )
+  const downloadDirectory = k3s.binDirectory ?? join(stateDirectory, kind, 'bin')
+  const installedBinary =
     k3s.bin ??
     PATH.split(delimiter)
       .map((directory) => join(directory, kind))
       .find(existsSync)
   // A machine with its own binary needs a download only when the cluster changes to another version.
-  const needsDownload = installed === undefined || Boolean(cluster.k3s?.artefacts.length)
+  const needsDownload = installedBinary === undefined || Boolean(cluster.k3s?.artefacts.length)
+
   const problems = problemAt(
-    unpacked,
+    unpackDirectory,
     'On a new machine, you can instead set distribution.data_dir and distribution.bin_dir',
   )
-  if (!needsDownload) problems.push(...problemAt(installed, 'Or move the binary, set distribution.bin'))
-  problems.push(...problemAt(downloaded, 'Or set distribution.bin_dir', needsDownload ? 'error' : 'info'))
+  if (!needsDownload) problems.push(...problemAt(installedBinary, 'Or move the binary, set distribution.bin'))
+  problems.push(
+    ...problemAt(downloadDirectory, 'Or set distribution.bin_dir', needsDownload ? 'error' : 'info'),
+  )
   return problems.slice(0, 1)
 }
 
@@ -66,10 +73,10 @@ const K3S_ETC_DIRECTORIES = ['/etc/rancher/k3s', '/etc/rancher/node']
 export function readOnlyEtcProblems({ cluster }: Pick<StorageConfig, 'cluster'>, root = '/'): HostProblem[] {
   if (cluster.distribution !== 'k3s') return []
   const mounts = readMounts(root)
-  const readOnly = K3S_ETC_DIRECTORIES.map((path) => mountOf(mounts, withoutLinks(path))).find(
+  const readOnlyMount = K3S_ETC_DIRECTORIES.map((path) => mountOf(mounts, withoutLinks(path))).find(
     (mount) => mount?.isReadOnly,
   )
-  return readOnly ? [readOnlyEtc(`${readOnly.point} is mounted read-only`).problem] : []
+  return readOnlyMount ? [readOnlyEtc(`${readOnlyMount.point} is mounted read-only`).problem] : []
 }
 
 /** Measures the file systems that hold muster's state, the datastore, images, pods, local volumes and logs. */
@@ -77,9 +84,14 @@ export async function usedDisks({ cluster, stateDirectory, k3s }: StorageConfig)
   const kind = cluster.distribution
   const paths = [stateDirectory, join(stateDirectory, 'etcd')]
   if (isKubernetes(kind)) {
-    const data = k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind]
-    paths.push(...DATA_FOLDERS[kind].map((folder) => join(data, folder)), '/var/lib/kubelet', '/var/log/pods')
+    const dataDirectory = k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind]
+    paths.push(
+      ...DATA_FOLDERS[kind].map((folder) => join(dataDirectory, folder)),
+      '/var/lib/kubelet',
+      '/var/log/pods',
+    )
   }
+
   const mounts = readMounts('/')
   const disks = new Map<string, DiskHealth>()
   for (const path of paths) {

@@ -43,6 +43,7 @@ export async function* offlineSupportFiles(
     ...passwordsInFiles(config),
     ...(await secretsIn(secretPathsOf(config))),
   ]
+
   const kind = (['k3s', 'k0s', 'etcd'] as const).find((name) => existsSync(join(config.stateDirectory, name)))
   const journal = startJournal({
     log: { subscribe: () => () => undefined },
@@ -50,8 +51,9 @@ export async function* offlineSupportFiles(
     program: () => (kind === undefined ? null : programLogOf(kind, config)),
     secrets: async () => secrets,
   })
+
   const checkResults = CHECK_NAMES.map((name) => reportCheck(name, { ...config, cluster, mayServe: true }))
-  const parts = {
+  const sources = {
     version,
     status: null,
     history: [],
@@ -65,5 +67,5 @@ export async function* offlineSupportFiles(
     journal,
     censor: new Redactor(secrets),
   }
-  yield* supportFiles(parts, signal)
+  yield* supportFiles(sources, signal)
 }

@@ -10,14 +10,14 @@ import type { Redactor } from '../journal/redactor.ts'
 import type { CheckResult } from '../preflight/environment.ts'
 
 /** How many lines of each log go into a support archive. That covers several hours in a few hundred kilobytes. */
-const LINES = 5_000
+const LOG_LINES_PER_FILE = 5_000
 /** Support archive files are sent in chunks of this many characters, which fit an RPC frame even when JSON-escaped. */
-const PIECE_MAX = 8 * 1024
+const CHUNK_LENGTH_MAX = 8 * 1024
 
 /** A chunk of a file in the support archive. The chunks of one file are sent consecutively. */
 export const pieceSchema = z.object({
   file: z.string().regex(/^[a-z0-9-]{1,32}\.(json|yaml|log)$/),
-  text: z.string().max(PIECE_MAX),
+  text: z.string().max(CHUNK_LENGTH_MAX),
 })
 export type SupportFilePiece = z.infer<typeof pieceSchema>
 
@@ -34,36 +34,40 @@ export interface SupportFilesOptions {
 }
 
 export async function* supportFiles(
-  parts: SupportFilesOptions,
+  sources: SupportFilesOptions,
   signal: AbortSignal,
 ): AsyncGenerator<SupportFilePiece> {
-  const { censor, journal, status } = parts
-  const json = (value: unknown): string => `${JSON.stringify(censor.redactAll(value), null, 2)}\n`
-  yield* inPieces('versions.json', json(versionsOf(parts)))
-  if (status !== null) yield* inPieces('status.json', json(status))
-  yield* inPieces('history.json', json(parts.history))
-  yield* inPieces('events.json', json(parts.events))
-  yield* inPieces('paths.json', json(parts.paths()))
-  yield* inPieces('checks.json', json(await parts.checks()))
-  for (const [name, text] of Object.entries(parts.settings())) yield* inPieces(name, censor.redact(text))
-  for (const part of ['muster', 'program'] as const) {
-    const query: JournalQuery = { of: part, ageMs: null, lines: LINES, follow: false }
+  const { censor: redactor, journal, status } = sources
+  const toRedactedJson = (value: unknown): string => `${JSON.stringify(redactor.redactAll(value), null, 2)}\n`
+
+  yield* splitIntoChunks('versions.json', toRedactedJson(versionsOf(sources)))
+  if (status !== null) yield* splitIntoChunks('status.json', toRedactedJson(status))
+  yield* splitIntoChunks('history.json', toRedactedJson(sources.history))
+  yield* splitIntoChunks('events.json', toRedactedJson(sources.events))
+  yield* splitIntoChunks('paths.json', toRedactedJson(sources.paths()))
+  yield* splitIntoChunks('checks.json', toRedactedJson(await sources.checks()))
+  for (const [name, text] of Object.entries(sources.settings()))
+    yield* splitIntoChunks(name, redactor.redact(text))
+
+  for (const logName of ['muster', 'program'] as const) {
+    const query: JournalQuery = { of: logName, ageMs: null, lines: LOG_LINES_PER_FILE, follow: false }
     let text = ''
     for await (const line of journal.read(query, signal)) {
-      text += textOf(line)
-      if (text.length < PIECE_MAX) continue
-      yield* inPieces(`${part}.log`, text)
+      text += formatLogLine(line)
+      if (text.length < CHUNK_LENGTH_MAX) continue
+      yield* splitIntoChunks(`${logName}.log`, text)
       text = ''
     }
-    yield* inPieces(`${part}.log`, text)
+    yield* splitIntoChunks(`${logName}.log`, text)
   }
 }
 
-function* inPieces(file: string, text: string): Generator<SupportFilePiece> {
-  for (let at = 0; at < text.length; at += PIECE_MAX) yield { file, text: text.slice(at, at + PIECE_MAX) }
+function* splitIntoChunks(file: string, text: string): Generator<SupportFilePiece> {
+  for (let offset = 0; offset < text.length; offset += CHUNK_LENGTH_MAX)
+    yield { file, text: text.slice(offset, offset + CHUNK_LENGTH_MAX) }
 }
 
-function textOf({ at, source, level, text, fields }: LogLine): string {
+function formatLogLine({ at, source, level, text, fields }: LogLine): string {
   if (source !== 'muster') return `${text}\n`
   return `${JSON.stringify({ at, level, event: text, ...fields })}\n`
 }

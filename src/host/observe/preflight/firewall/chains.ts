@@ -36,46 +36,46 @@ export interface BaseChain {
   fix(traffic: Traffic, index: number): string
 }
 
-export const listRules = (program: string, ...args: string[]): Promise<ProgramOutcome> =>
-  runProgram(program, args, {
+export const listRules = (binary: string, ...args: string[]): Promise<ProgramOutcome> =>
+  runProgram(binary, args, {
     env: { LC_ALL: 'C', PATH: `${process.env.PATH}:/usr/sbin:/sbin` },
     timeoutMs: 30_000,
     outputMax: 2 ** 24,
   })
 
-const HOOKS = { in: ['prerouting', 'input'], out: ['output'], routed: ['forward'] }
+const HOOKS_BY_DIRECTION = { in: ['prerouting', 'input'], out: ['output'], routed: ['forward'] }
 /** etcd, the Kubernetes API, the kubelet and VXLAN stand for traffic that needs all ports. */
 const SAMPLE_PORTS = ['2380/tcp', '6443/tcp', '10250/tcp', '8472/udp']
 /** These chains implement Services and network policies, and are not part of the machine's firewall. */
 const KUBERNETES_CHAINS = /^(KUBE-|CNI-|CILIUM_|cali-)/
 
-function packetsOf({ direction, port, device = 'cni0', from, to, internal }: Traffic): Packet[] {
+function samplePackets({ direction, port, device = 'cni0', from, to, internal }: Traffic): Packet[] {
   const isIncoming = direction === 'in' || (direction === 'routed' && from !== undefined)
-  return (port === undefined ? SAMPLE_PORTS : [port]).map((each) => ({
+  return (port === undefined ? SAMPLE_PORTS : [port]).map((portWithProtocol) => ({
     family: 'ipv4',
     state: 'new',
-    protocol: each.split('/')[1],
-    port: each,
+    protocol: portWithProtocol.split('/')[1],
+    port: portWithProtocol,
     input: isIncoming ? device : undefined,
     output: isIncoming ? undefined : device,
     from,
-    to: each === '5353/udp' ? '224.0.0.251' : to,
+    to: portWithProtocol === '5353/udp' ? '224.0.0.251' : to,
     internal,
   }))
 }
 
 /** Returns null if the value matches only a part of the traffic, or if the packet's address is unknown. */
 function matchesValue(field: Field, value: string, packet: Packet): boolean | null {
-  const own = packet[field]
+  const packetValue = packet[field]
   if (field === 'from' || field === 'to') {
-    if (covers(value, own)) return true
-    return value.includes('-') || overlaps(value, own, packet.internal) ? null : false
+    if (covers(value, packetValue)) return true
+    return value.includes('-') || overlaps(value, packetValue, packet.internal) ? null : false
   }
-  if (field === 'port') return coversPort(`${value}/any`, own)
-  return /[+*]$/.test(value) ? own?.startsWith(value.slice(0, -1)) === true : own === value
+  if (field === 'port') return coversPort(`${value}/any`, packetValue)
+  return /[+*]$/.test(value) ? packetValue?.startsWith(value.slice(0, -1)) === true : packetValue === value
 }
 
-function holds({ field, values, isNegated }: Condition, packet: Packet): boolean | null {
+function evaluateCondition({ field, values, isNegated }: Condition, packet: Packet): boolean | null {
   if (field === undefined) return null
   const results = values.map((value) => matchesValue(field, value, packet))
   if (results.includes(true)) return !isNegated
@@ -83,21 +83,22 @@ function holds({ field, values, isNegated }: Condition, packet: Packet): boolean
 }
 
 /** Returns each possible outcome of a chain, with the index of the first rule that leads to it. The kernel forbids loops. */
-function outcomesOf(table: BaseChain['table'], name: string, packet: Packet): Map<Outcome, number> {
+function possibleOutcomes(table: BaseChain['table'], name: string, packet: Packet): Map<Outcome, number> {
   const rules = KUBERNETES_CHAINS.test(name) ? [] : (table.get(name) ?? [])
 
-  const resultsOf = ({ action }: ChainRule): (Outcome | 'continue')[] => {
+  const ruleResults = ({ action }: ChainRule): (Outcome | 'continue')[] => {
     if (action === 'unknown') return ['accept', 'drop']
     if (typeof action === 'string') return [action]
-    const inner = [...outcomesOf(table, action.chain, packet).keys()]
-    return inner.map((outcome) => (outcome === 'return' && !action.isGoto ? 'continue' : outcome))
+    const innerOutcomes = [...possibleOutcomes(table, action.chain, packet).keys()]
+    return innerOutcomes.map((outcome) => (outcome === 'return' && !action.isGoto ? 'continue' : outcome))
   }
 
   const outcomes = new Map<Outcome, number>()
   for (const [index, rule] of [...rules, END_OF_CHAIN].entries()) {
-    const matched = rule.conditions.map((condition) => holds(condition, packet))
+    const matched = rule.conditions.map((condition) => evaluateCondition(condition, packet))
     if (matched.includes(false)) continue
-    const results = resultsOf(rule)
+
+    const results = ruleResults(rule)
     for (const result of results) {
       if (result !== 'continue' && !outcomes.has(result)) outcomes.set(result, index)
     }
@@ -117,17 +118,19 @@ function mayTreatPodsDifferently({ action, conditions }: ChainRule): boolean {
   return conditions.some(({ field }) => field === 'input' || field === 'output')
 }
 
-export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, sent: Traffic): Verdict {
-  const isOfPods = (traffic.port ?? traffic.device) === undefined
+/** Decides whether the chains let the traffic pass. `lanTraffic` adds the interface and the addresses of one LAN. */
+export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, lanTraffic: Traffic): Verdict {
+  const isPodTraffic = (traffic.port ?? traffic.device) === undefined
   const commands: string[] = []
   const culprits: string[] = []
-  let isCertain = !isOfPods
+  let isCertain = !isPodTraffic
   let isUnknown = false
+
   for (const { table, name, dropsByDefault, awaitsKubernetes, describe, fix } of chains.filter(({ hook }) =>
-    HOOKS[sent.direction].includes(hook),
+    HOOKS_BY_DIRECTION[lanTraffic.direction].includes(hook),
   )) {
-    for (const packet of packetsOf(sent)) {
-      const outcomes = outcomesOf(table, name, packet)
+    for (const packet of samplePackets(lanTraffic)) {
+      const outcomes = possibleOutcomes(table, name, packet)
       const drops = [...outcomes.keys()].filter(
         (outcome) => outcome === 'drop' || (outcome === 'return' && dropsByDefault),
       )
@@ -145,6 +148,7 @@ export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, sent
           .some(mayTreatPodsDifferently)
     }
   }
+
   if (commands.length > 0) return { commands, isCertain, culprits }
   return isUnknown ? 'unknown' : 'passes'
 }

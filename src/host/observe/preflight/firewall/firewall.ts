@@ -30,25 +30,26 @@ interface Lan {
   readonly cidr: string
 }
 
-interface Judged {
+interface JudgedTraffic {
   readonly traffic: Traffic
   readonly verdict: Verdict
 }
 
-/** `sent` is the traffic with the interface and the addresses of one LAN. */
-type Judge = (traffic: Traffic, sent: Traffic) => Verdict
+/** `lanTraffic` is the traffic with the interface and the addresses of one LAN. */
+type Judge = (traffic: Traffic, lanTraffic: Traffic) => Verdict
 
-type Result = CheckResult<HostProblem>
+type FirewallResult = CheckResult<HostProblem>
 
-export async function checkFirewalls(config: FirewallConfig): Promise<Result[]> {
+export async function checkFirewalls(config: FirewallConfig): Promise<FirewallResult[]> {
   const { ranges, lanInterface } = readMachineNetwork('')
   const lans = ranges
     .filter((range) => range.interface !== config.interfaceName)
     .sort((a, b) => Number(b.interface === lanInterface) - Number(a.interface === lanInterface))
+
   const managed = (await Promise.all([readUfw(), readFirewalld()])).filter((firewall) => firewall !== null)
   return [
-    ...managed.map((firewall) => checkManaged(firewall, config, lans)),
-    ...(await checkPlain(config, lans)),
+    ...managed.map((firewall) => checkManagedFirewall(firewall, config, lans)),
+    ...(await checkUnmanagedRules(config, lans)),
   ]
 }
 
@@ -58,15 +59,18 @@ function* neededTraffic(
 ): Generator<Traffic> {
   const hasMesh = cluster.vpnMode !== 'none'
   // The Service range needs no rule, because its addresses are translated before a firewall's usual chains see them.
-  const pods = clusterCidrs(cluster)['cluster-cidr'].filter((cidr) => !cidr.includes(':'))
+  const podCidrs = clusterCidrs(cluster)['cluster-cidr'].filter((cidr) => !cidr.includes(':'))
+
   for (const direction of ['in', 'out'] as const) {
     const essential = { direction, isEssential: true }
     const optional = { direction, isEssential: false }
-    const remote = direction === 'in' ? 'from' : 'to'
+    const remoteSide = direction === 'in' ? 'from' : 'to'
+
     for (const port of new Set(listen.flatMap((address) => portOf(parseAddress(address)) || []))) {
       yield { ...essential, purpose: 'muster', port: `${port}/tcp` }
       if (hasMesh) yield { ...optional, purpose: 'relayed paths', port: `${port}/udp` }
     }
+
     if (discovery.mdns && discovery.peers.length === 0) {
       yield {
         direction,
@@ -75,6 +79,7 @@ function* neededTraffic(
         port: '5353/udp',
       }
     }
+
     if (hasMesh) {
       yield { ...essential, purpose: 'WireGuard', port: `${meshPort}/udp` }
       yield {
@@ -89,13 +94,15 @@ function* neededTraffic(
         ...optional,
         purpose: 'the cluster’s other ports on the LAN',
         device: lan.interface,
-        [remote]: lan.cidr,
+        [remoteSide]: lan.cidr,
       }
     }
-    for (const cidr of pods) yield { ...essential, purpose: 'pods', [remote]: cidr }
+
+    for (const cidr of podCidrs) yield { ...essential, purpose: 'pods', [remoteSide]: cidr }
   }
+
   const routed = { direction: 'routed', isEssential: true, purpose: 'forwarding for pods' } as const
-  for (const cidr of pods) {
+  for (const cidr of podCidrs) {
     yield* [
       { ...routed, from: cidr },
       { ...routed, to: cidr },
@@ -103,10 +110,16 @@ function* neededTraffic(
   }
 }
 
-function onLan(traffic: Traffic, lan: Lan | undefined, internal: string[], peers = lan?.cidr): Traffic {
+function withLanAddresses(
+  traffic: Traffic,
+  lan: Lan | undefined,
+  internal: string[],
+  peers = lan?.cidr,
+): Traffic {
   if (traffic.port === undefined || lan === undefined) return traffic
-  const own = lan.cidr.replace(/\/.*/, '')
-  const addresses = traffic.direction === 'in' ? { from: peers, to: own } : { from: own, to: peers }
+  const localAddress = lan.cidr.replace(/\/.*/, '')
+  const addresses =
+    traffic.direction === 'in' ? { from: peers, to: localAddress } : { from: localAddress, to: peers }
   return { ...traffic, device: lan.interface, internal, ...addresses }
 }
 
@@ -114,31 +127,31 @@ function onLan(traffic: Traffic, lan: Lan | undefined, internal: string[], peers
  * Judges the needed traffic on the first LAN. A blockage is certain only if it affects every LAN and every address,
  * because a machine at another site can connect without being named in this machine's configuration.
  */
-function judgeAll(judge: Judge, config: FirewallConfig, lans: readonly Lan[]): Judged[] {
+function judgeNeededTraffic(judge: Judge, config: FirewallConfig, lans: readonly Lan[]): JudgedTraffic[] {
   const internal = [
     '127.0.0.0/8',
     config.cluster.vpnCidr,
     ...Object.values(clusterCidrs(config.cluster)).flat(),
   ]
   return [...neededTraffic(config, lans[0])].map((traffic) => {
-    const verdict = judge(traffic, onLan(traffic, lans[0], internal))
+    const verdict = judge(traffic, withLanAddresses(traffic, lans[0], internal))
     if (typeof verdict === 'string') return { traffic, verdict }
 
     const isCertain =
       verdict.isCertain &&
       lans.every((lan) => {
-        const other = judge(traffic, onLan(traffic, lan, internal, '0.0.0.0/0'))
-        return typeof other !== 'string' && other.isCertain
+        const lanVerdict = judge(traffic, withLanAddresses(traffic, lan, internal, '0.0.0.0/0'))
+        return typeof lanVerdict !== 'string' && lanVerdict.isCertain
       })
     return { traffic, verdict: { ...verdict, isCertain } }
   })
 }
 
-function checkManaged(
+function checkManagedFirewall(
   { name, rules, reload }: Firewall,
   config: FirewallConfig,
   lans: readonly Lan[],
-): Result {
+): FirewallResult {
   if (rules === null) {
     const message = `${name} is active, but muster cannot read its rules`
     const hint = 'run `muster doctor` as root'
@@ -148,51 +161,67 @@ function checkManaged(
     }
   }
 
-  const judge: Judge = (traffic, sent) => {
-    const rule = rules.find((each) => matches(each, sent))
+  const judge: Judge = (traffic, lanTraffic) => {
+    const rule = rules.find((candidate) => matches(candidate, lanTraffic))
     if (rule === undefined || rule.allows) return 'passes'
+
     // A rule for certain addresses, or for the pods' bridge, may be all that the cluster needs.
     const isPartlyOpen = rules
       .slice(0, rules.indexOf(rule))
-      .some((each) => each.allows && matches(each, { device: 'cni0', ...sent }, overlaps))
+      .some(
+        (earlierRule) =>
+          earlierRule.allows && matches(earlierRule, { device: 'cni0', ...lanTraffic }, overlaps),
+      )
     // The pod network's own forwarding rules come before the default policy of ufw.
     return { commands: rule.fix(traffic), isCertain: !isPartlyOpen && traffic.direction !== 'routed' }
   }
 
-  const result = resultOf(name, judgeAll(judge, config, lans), { reload })
+  const result = buildResult(name, judgeNeededTraffic(judge, config, lans), { reload })
   return { ...result, name: 'firewall', about: result.about || name }
 }
 
 /** Checks the rules that neither ufw nor firewalld manages. */
-async function checkPlain(config: FirewallConfig, lans: readonly Lan[]): Promise<Result[]> {
-  const check = (name: string, listing: ProgramOutcome, parse: (text: string) => BaseChain[]): Result => {
+async function checkUnmanagedRules(config: FirewallConfig, lans: readonly Lan[]): Promise<FirewallResult[]> {
+  const checkListing = (
+    name: string,
+    listing: ProgramOutcome,
+    parse: (text: string) => BaseChain[],
+  ): FirewallResult => {
     if (listing.errno === 'ENOENT') return notChecked(name, `${name} is not installed`)
     if (process.getuid?.() !== 0) return notChecked(name, 'only root can read the rules')
     if (!listing.ok) return notChecked(name, `listing the rules failed: ${listing.why.slice(0, 200)}`)
+
     try {
       const chains = parse(listing.stdout)
-      const judged = judgeAll((traffic, sent) => judgeChains(chains, traffic, sent), config, lans)
+      const judged = judgeNeededTraffic(
+        (traffic, lanTraffic) => judgeChains(chains, traffic, lanTraffic),
+        config,
+        lans,
+      )
       const note = '; to survive a reboot, the fix must also be added to the saved rules'
-      return resultOf(name, judged, { note, nodeName: config.nodeName })
+      return buildResult(name, judged, { note, nodeName: config.nodeName })
     } catch {
       return notChecked(name, 'muster does not understand the list of rules')
     }
   }
 
-  const saved = await listRules('iptables-save')
-  const results = [check('iptables', saved, (text) => iptablesChains('iptables', text))]
+  const iptablesListing = await listRules('iptables-save')
+  const results = [checkListing('iptables', iptablesListing, (text) => iptablesChains('iptables', text))]
   const legacy = 'iptables-legacy'
-  if (saved.stderr.includes(`${legacy} tables present`)) {
-    results.push(check(legacy, await listRules(`${legacy}-save`), (text) => iptablesChains(legacy, text)))
+  if (iptablesListing.stderr.includes(`${legacy} tables present`)) {
+    results.push(
+      checkListing(legacy, await listRules(`${legacy}-save`), (text) => iptablesChains(legacy, text)),
+    )
   }
+
   // If iptables is the legacy variant, it has not listed the nftables tables of the same names.
   const usesNftables = (await listRules('iptables', '--version')).stdout.includes('nf_tables')
-  const tables = usesNftables ? saved.stdout.match(/(?<=^\*)\w+/gm) : null
+  const tables = usesNftables ? iptablesListing.stdout.match(/(?<=^\*)\w+/gm) : null
   const ruleset = await listRules('nft', '--json', 'list', 'ruleset')
-  return [...results, check('nftables', ruleset, (text) => nftablesChains(text, tables ?? []))]
+  return [...results, checkListing('nftables', ruleset, (text) => nftablesChains(text, tables ?? []))]
 }
 
-function trafficText(judged: readonly Pick<Judged, 'traffic'>[]): string {
+function formatTraffic(judged: readonly Pick<JudgedTraffic, 'traffic'>[]): string {
   const texts = judged.map(
     ({ traffic: { purpose, port, device, from, to } }) => `${purpose} (${port ?? device ?? from ?? to})`,
   )
@@ -209,39 +238,43 @@ interface HintDetails extends Pick<FirewallConfig, 'nodeName'> {
 const drainHint = (nodeName: string): string =>
   `. If the rule must stay for now, move the pods off this machine with \`kubectl drain ${nodeName} --ignore-daemonsets --delete-emptydir-data\``
 
-/** The check fails if essential traffic is certainly blocked, and passes if all traffic does. Otherwise it was not made. */
-function resultOf(
+/**
+ * The check fails if essential traffic is certainly blocked, and passes if all traffic passes. Otherwise it is reported
+ * as not checked.
+ */
+function buildResult(
   name: string,
-  judged: readonly Judged[],
+  judged: readonly JudgedTraffic[],
   { reload = [], note = '', nodeName }: HintDetails,
-): Result {
-  const doubted = judged.filter(({ verdict }) => verdict !== 'passes')
+): FirewallResult {
+  const doubtful = judged.filter(({ verdict }) => verdict !== 'passes')
   const blocked = judged.flatMap(({ traffic, verdict }) =>
     typeof verdict === 'string' ? [] : { traffic, ...verdict },
   )
   const isFailed = blocked.some(({ traffic, isCertain }) => traffic.isEssential && isCertain)
-  const check =
-    isFailed || doubted.length === 0
+  const baseResult =
+    isFailed || doubtful.length === 0
       ? { name, about: '', problems: [] }
       : notChecked(
           name,
-          `muster cannot tell whether the rules allow what the cluster needs for ${trafficText(doubted)}`,
+          `muster cannot tell whether the rules allow what the cluster needs for ${formatTraffic(doubtful)}`,
         )
-  if (blocked.length === 0) return check
+  if (blocked.length === 0) return baseResult
 
-  const commands = [...new Set(blocked.flatMap((each) => each.commands)), ...reload]
-  const culprits = [...new Set(blocked.flatMap((each) => each.culprits ?? []))]
+  const commands = [...new Set(blocked.flatMap((blockage) => blockage.commands)), ...reload]
+  const culprits = [...new Set(blocked.flatMap((blockage) => blockage.culprits ?? []))]
   const cause = culprits.length === 0 ? '' : ` with ${joinNames(culprits)}`
   const blocksForwarding = blocked.some(
     ({ traffic, isCertain }) => traffic.direction === 'routed' && isCertain,
   )
   const alternative = blocksForwarding && nodeName !== undefined ? drainHint(nodeName) : ''
+
   const problem: HostProblem = {
     code: 'firewall.blocks',
     severity: isFailed ? 'error' : 'info',
-    message: `${name} ${isFailed ? 'blocks' : 'may block'} ${trafficText(blocked)}${cause}${note}`,
+    message: `${name} ${isFailed ? 'blocks' : 'may block'} ${formatTraffic(blocked)}${cause}${note}`,
     hint: `run \`${commands.join(' && ')}\`${alternative}`,
     commands,
   }
-  return { ...check, problems: [problem] }
+  return { ...baseResult, problems: [problem] }
 }

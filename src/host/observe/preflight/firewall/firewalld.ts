@@ -4,73 +4,79 @@ import { shellQuoted } from '../../../../core/base/shell-quoted.ts'
 import { type ProgramOutcome, runProgram } from '../../../base/run-program.ts'
 import type { Firewall, Rule, Traffic } from './rules.ts'
 
-const NOT_RUNNING = 252
-const CHANGE = 'firewall-cmd --permanent'
+const EXIT_NOT_RUNNING = 252
+const PERMANENT_COMMAND = 'firewall-cmd --permanent'
 
-const query = (option: string): Promise<ProgramOutcome> =>
+const queryFirewalld = (option: string): Promise<ProgramOutcome> =>
   runProgram('firewall-cmd', [option], { env: { LC_ALL: 'C' }, timeoutMs: 30_000 })
 
 /** Returns the words of a line such as `  ports: 22/tcp 80/tcp`. */
-const field = (text: string, name: string): string[] =>
+const fieldValues = (text: string, name: string): string[] =>
   new RegExp(`^ +${name}:(.*)`, 'm').exec(text)?.[1]?.match(/\S+/g) ?? []
 
-const nameOf = (zone: string): string => zone.split(/\s/, 1).join()
+const zoneName = (zone: string): string => zone.split(/\s/, 1).join()
 
 /** Returns null if firewalld is not running. */
 export async function readFirewalld(): Promise<Firewall | null> {
-  const [standard, listing] = await Promise.all([query('--get-default-zone'), query('--list-all-zones')])
-  if (listing.exitCode === NOT_RUNNING || (!listing.ok && !existsSync('/run/firewalld'))) return null
+  const [defaultZone, listing] = await Promise.all([
+    queryFirewalld('--get-default-zone'),
+    queryFirewalld('--list-all-zones'),
+  ])
+  if (listing.exitCode === EXIT_NOT_RUNNING || (!listing.ok && !existsSync('/run/firewalld'))) return null
+
   const firewall = { name: 'firewalld', reload: ['firewall-cmd --reload'] } as const
-  if (!standard.ok || !listing.ok) return { ...firewall, rules: null }
+  if (!defaultZone.ok || !listing.ok) return { ...firewall, rules: null }
+
   const zones = listing.stdout.split(/^(?=\S)/m)
-  const bound = await Promise.all([
-    ...zones.flatMap((zone) => field(zone, 'sources').map((from) => zoneRules(zone, { from }))),
-    ...zones.flatMap((zone) => field(zone, 'interfaces').map((device) => zoneRules(zone, { device }))),
-    ...zones.filter((zone) => nameOf(zone) === standard.stdout).map((zone) => zoneRules(zone, {})),
+  const rulesByBinding = await Promise.all([
+    ...zones.flatMap((zone) => fieldValues(zone, 'sources').map((from) => zoneRules(zone, { from }))),
+    ...zones.flatMap((zone) => fieldValues(zone, 'interfaces').map((device) => zoneRules(zone, { device }))),
+    ...zones.filter((zone) => zoneName(zone) === defaultZone.stdout).map((zone) => zoneRules(zone, {})),
   ]).catch(() => null)
-  return { ...firewall, rules: bound?.flat() ?? null }
+  return { ...firewall, rules: rulesByBinding?.flat() ?? null }
 }
 
 /** Throws if the query fails, because the service's ports would otherwise look closed. */
-async function portsOf(service: string): Promise<string[]> {
-  const { ok, stdout, why } = await query(`--info-service=${service}`)
-  if (!ok) throw new Error(why)
-  return field(stdout, 'ports')
+async function servicePorts(service: string): Promise<string[]> {
+  const { ok, stdout, why: reason } = await queryFirewalld(`--info-service=${service}`)
+  if (!ok) throw new Error(reason)
+  return fieldValues(stdout, 'ports')
 }
 
 /** Returns only incoming rules, because a zone that accepts all traffic also forwards it. */
 async function zoneRules(zone: string, binding: Pick<Rule, 'from' | 'device'>): Promise<Rule[]> {
-  const change = `${CHANGE} --zone=${nameOf(zone)}`
+  const zoneCommand = `${PERMANENT_COMMAND} --zone=${zoneName(zone)}`
 
   const fix = ({ port, device, from }: Traffic): string[] => [
     port !== undefined
-      ? `${change} --add-port=${port}`
-      : `${CHANGE} --zone=trusted ${device === undefined ? `--change-source=${from}` : `--change-interface=${device}`}`,
+      ? `${zoneCommand} --add-port=${port}`
+      : `${PERMANENT_COMMAND} --zone=trusted ${device === undefined ? `--change-source=${from}` : `--change-interface=${device}`}`,
   ]
 
-  const base = { ...binding, direction: 'in', fix } as const
-  const rich: Rule[] = []
+  const baseRule = { ...binding, direction: 'in', fix } as const
+  const richRules: Rule[] = []
   for (const [text, action] of zone.matchAll(/(?<=^\s+)rule .* (accept|reject|drop)\b.*/gm)) {
     if (/"ipv6"| NOT |icmp-type|source-port|protocol value/.test(text)) continue
     const service = /service name="(.*?)"/.exec(text)?.[1]
     const port = /port port="(.*?)" protocol="(.*?)"/.exec(text)?.slice(1).join('/')
-    rich.push({
-      ...base,
+    richRules.push({
+      ...baseRule,
       allows: action === 'accept',
       from: /source \w+="(.*?)"/.exec(text)?.[1] ?? binding.from,
       to: /destination \w+="(.*?)"/.exec(text)?.[1],
-      ports: service !== undefined ? await portsOf(service) : port === undefined ? undefined : [port],
+      ports: service !== undefined ? await servicePorts(service) : port === undefined ? undefined : [port],
       fix: (traffic) => [
-        ...(traffic.port === undefined ? [] : [`${change} --remove-rich-rule=${shellQuoted(text)}`]),
+        ...(traffic.port === undefined ? [] : [`${zoneCommand} --remove-rich-rule=${shellQuoted(text)}`]),
         ...fix(traffic),
       ],
     })
   }
-  const services = await Promise.all(field(zone, 'services').map(portsOf))
-  const [target] = field(zone, 'target')
+
+  const services = await Promise.all(fieldValues(zone, 'services').map(servicePorts))
+  const [target] = fieldValues(zone, 'target')
   return [
-    ...rich.sort((a, b) => Number(a.allows) - Number(b.allows)),
-    { ...base, allows: true, ports: [...field(zone, 'ports'), ...services.flat()] },
-    { ...base, allows: target === 'ACCEPT' },
+    ...richRules.sort((a, b) => Number(a.allows) - Number(b.allows)),
+    { ...baseRule, allows: true, ports: [...fieldValues(zone, 'ports'), ...services.flat()] },
+    { ...baseRule, allows: target === 'ACCEPT' },
   ]
 }

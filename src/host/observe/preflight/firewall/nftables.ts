@@ -7,22 +7,29 @@ import type { Traffic } from './rules.ts'
 const statementSchema = z.record(z.string(), z.unknown())
 type Statement = z.infer<typeof statementSchema>
 
-const inTable = z.object({ family: z.string(), table: z.string() })
+const tableItemSchema = z.object({ family: z.string(), table: z.string() })
 const itemSchema = z.object({
-  chain: inTable.extend({ name: z.string(), hook: z.string().optional(), policy: z.string().optional() }),
-  rule: inTable.extend({ chain: z.string(), expr: z.array(statementSchema.catch({ unknown: null })) }),
-  set: inTable.extend({ name: z.string(), elem: z.array(z.unknown()).default([]) }),
+  chain: tableItemSchema.extend({
+    name: z.string(),
+    hook: z.string().optional(),
+    policy: z.string().optional(),
+  }),
+  rule: tableItemSchema.extend({
+    chain: z.string(),
+    expr: z.array(statementSchema.catch({ unknown: null })),
+  }),
+  set: tableItemSchema.extend({ name: z.string(), elem: z.array(z.unknown()).default([]) }),
 })
 const rulesetSchema = z.object({ nftables: z.array(itemSchema.partial()) })
 type Sets = readonly z.infer<typeof itemSchema>['set'][]
 
-const scalar = z.union([z.string(), z.number()]).transform(String)
+const scalarSchema = z.union([z.string(), z.number()]).transform(String)
 const valuesSchema = z.array(
   z.union([
-    scalar,
-    z.object({ range: z.array(scalar) }).transform(({ range }) => range.join('-')),
+    scalarSchema,
+    z.object({ range: z.array(scalarSchema) }).transform(({ range }) => range.join('-')),
     z
-      .object({ prefix: z.object({ addr: scalar, len: scalar }) })
+      .object({ prefix: z.object({ addr: scalarSchema, len: scalarSchema }) })
       .transform(({ prefix }) => `${prefix.addr}/${prefix.len}`),
   ]),
 )
@@ -70,10 +77,11 @@ const ACTIONS: Readonly<Record<string, ChainRule['action']>> = {
   unknown: 'unknown',
 }
 
-function conditionsOf(statement: Statement, sets: Sets): Condition[] {
+function parseConditions(statement: Statement, sets: Sets): Condition[] {
   if ('counter' in statement || 'log' in statement) return []
   const match = matchSchema.safeParse(statement.match).data
   if (match === undefined) return [UNKNOWN_MATCH]
+
   const { op, left, right } = match
   const elements = sets.find(({ name }) => right === `@${name}`)?.elem ?? setSchema.safeParse(right).data?.set
   const values = valuesSchema.safeParse([elements ?? right].flat()).data
@@ -81,6 +89,7 @@ function conditionsOf(statement: Statement, sets: Sets): Condition[] {
     ? HEADER_FIELDS[left.payload.field]
     : META_FIELDS[(left.meta ?? left.ct)?.key ?? '']
   const condition = values === undefined ? UNKNOWN_MATCH : { field, values, isNegated: op === '!=' }
+
   const header = left.payload?.protocol ?? 'ip'
   if (header === 'ip' || header === 'th') return [condition]
   if (header === 'ether' || header === 'vlan') return [UNKNOWN_MATCH]
@@ -89,21 +98,22 @@ function conditionsOf(statement: Statement, sets: Sets): Condition[] {
 }
 
 /** Converts one nftables rule. A verdict map becomes one rule for each of its entries. */
-function rulesOf(statements: readonly Statement[], sets: Sets): ChainRule[] {
+function parseRules(statements: readonly Statement[], sets: Sets): ChainRule[] {
   const matches = statements.slice(0, -1)
   const [kind = '', argument] = Object.entries(statements.at(-1) ?? {})[0] ?? []
-  const map = verdictMapSchema.safeParse(argument).data
-  if (map !== undefined) {
-    return map.data.set.flatMap(([right, verdict]) =>
-      rulesOf([...matches, { match: { op: '==', left: map.key, right } }, verdict], sets),
+  const verdictMap = verdictMapSchema.safeParse(argument).data
+  if (verdictMap !== undefined) {
+    return verdictMap.data.set.flatMap(([right, verdict]) =>
+      parseRules([...matches, { match: { op: '==', left: verdictMap.key, right } }, verdict], sets),
     )
   }
-  const conditions = matches.flatMap((statement) => conditionsOf(statement, sets))
+
+  const conditions = matches.flatMap((statement) => parseConditions(statement, sets))
   if (kind !== 'jump' && kind !== 'goto') return [{ conditions, action: ACTIONS[kind] ?? 'continue' }]
   return [{ conditions, action: { chain: jumpSchema.parse(argument).target, isGoto: kind === 'goto' } }]
 }
 
-function matchOf({ direction, port, device, from, to }: Traffic): string {
+function formatMatch({ direction, port, device, from, to }: Traffic): string {
   if (port !== undefined) return port.replace(/(\d+)\/(\w+)/, '$2 dport $1')
   if (device !== undefined) return `${direction === 'in' ? 'iifname' : 'oifname'} ${device}`
   return from === undefined ? `ip daddr ${to}` : `ip saddr ${from}`
@@ -119,30 +129,31 @@ export function nftablesChains(json: string, iptablesTables: readonly string[]):
   return items.flatMap(({ chain }): BaseChain | [] => {
     if (chain?.hook === undefined || !['ip', 'inet'].includes(chain.family)) return []
     const { family, name, hook, policy } = chain
-    const isOfIptables =
+    const isIptablesChain =
       family === 'ip' && name === hook.toUpperCase() && iptablesTables.includes(chain.table)
-    if (isOfIptables || ['firewalld', 'kube-proxy'].includes(chain.table)) return []
+    if (isIptablesChain || ['firewalld', 'kube-proxy'].includes(chain.table)) return []
 
-    const isInTable = (item: z.infer<typeof inTable>): boolean =>
+    const isInTable = (item: z.infer<typeof tableItemSchema>): boolean =>
       item.family === family && item.table === chain.table
 
     const sets = items.flatMap(({ set }) => set ?? []).filter(isInTable)
     const rules = items.flatMap(({ rule }) => rule ?? []).filter(isInTable)
     const table = new Map<string, ChainRule[]>()
-    for (const [each, own] of Map.groupBy(rules, (rule) => rule.chain)) {
+    for (const [chainName, chainRules] of Map.groupBy(rules, (rule) => rule.chain)) {
       table.set(
-        each,
-        own.flatMap(({ expr }) => rulesOf(expr, sets)),
+        chainName,
+        chainRules.flatMap(({ expr }) => parseRules(expr, sets)),
       )
     }
-    const insert = `nft insert rule ${family} ${shellWord(chain.table)} ${shellWord(name)}`
+
+    const insertCommand = `nft insert rule ${family} ${shellWord(chain.table)} ${shellWord(name)}`
     return {
       table,
       name,
       hook,
       dropsByDefault: policy === 'drop',
       describe: () => `the chain ${family} ${chain.table} ${name}`,
-      fix: (traffic) => `${insert} ${matchOf(traffic)} accept`,
+      fix: (traffic) => `${insertCommand} ${formatMatch(traffic)} accept`,
     }
   })
 }

@@ -53,19 +53,22 @@ export interface Firewall {
 /** Whether the first address or range includes the second. */
 export function covers(outer: string | undefined, inner = ''): boolean {
   if (outer === undefined) return true
-  const wide = outer.includes('/') ? outer : `${outer}/32`
-  const narrow = inner.includes('/') ? inner : `${inner}/32`
-  if (!ipaddr.IPv4.isValidCIDR(wide) || !ipaddr.IPv4.isValidCIDR(narrow)) return false
-  const [address, length] = ipaddr.IPv4.parseCIDR(narrow)
-  const range = ipaddr.IPv4.parseCIDR(wide)
-  return range[1] <= length && address.match(range)
+  const outerCidr = outer.includes('/') ? outer : `${outer}/32`
+  const innerCidr = inner.includes('/') ? inner : `${inner}/32`
+  if (!ipaddr.IPv4.isValidCIDR(outerCidr) || !ipaddr.IPv4.isValidCIDR(innerCidr)) return false
+
+  const [address, prefixLength] = ipaddr.IPv4.parseCIDR(innerCidr)
+  const range = ipaddr.IPv4.parseCIDR(outerCidr)
+  return range[1] <= prefixLength && address.match(range)
 }
 
 export function coversPort(range: string, port = ''): boolean {
   const [, first, last = first, protocol] = /^(\d+)(?:[-:](\d+))?\/(\w+)$/.exec(range) ?? []
-  const number = Number.parseInt(port, 10)
+  const portNumber = Number.parseInt(port, 10)
   return (
-    Number(first) <= number && number <= Number(last) && (protocol === 'any' || port.endsWith(`/${protocol}`))
+    Number(first) <= portNumber &&
+    portNumber <= Number(last) &&
+    (protocol === 'any' || port.endsWith(`/${protocol}`))
   )
 }
 
