@@ -23,7 +23,7 @@ export const CLI_FEATURES: readonly CliFeature[] = [
   { commands: { snapshot: async () => (await import('./recovery/cli/recover.ts')).addSnapshotRecover } },
   {
     commands: { volume: async () => (await import('./volumes/cli/volume.ts')).addVolume },
-    beforeDeparture: async (...given) => (await import('./volumes/cli/offer-move.ts')).offerMove(...given),
+    beforeDeparture: async (...args) => (await import('./volumes/cli/offer-move.ts')).offerMove(...args),
   },
   { commands: { events: async () => (await import('./alerts/cli/events.ts')).addEvents } },
   { commands: { disk: async () => (await import('./disk-encryption/cli/disk.ts')).addDisk } },

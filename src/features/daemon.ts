@@ -33,6 +33,7 @@ export function startFeatures(context: FeatureContext): Feature[] {
   )
   const shutdown = shutdownFeature(context, backups)
   const volumes = volumesFeature(context, backups)
+
   return [
     bundlesFeature(context),
     backups,

@@ -3,25 +3,26 @@ import * as z from 'zod'
 
 export const REASON_MAX = 600
 
-const word = z.string().max(253)
+const nameSchema = z.string().max(253)
 export const appObjectSchema = z.object({
   /** The API group, which is empty for the core group. */
-  group: word,
-  kind: word,
+  group: nameSchema,
+  kind: nameSchema,
   /** The object's namespace, or null if the manifest specifies none. */
-  namespace: word.nullable(),
-  name: word,
+  namespace: nameSchema.nullable(),
+  name: nameSchema,
 })
 export type AppObject = z.infer<typeof appObjectSchema>
 
 /** A kind of object that the Kubernetes API serves. */
 export const servedKindSchema = z.object({
   apiVersion: z.string().max(512),
-  kind: word,
+  kind: nameSchema,
   namespaced: z.boolean(),
 })
 export type ServedKind = z.infer<typeof servedKindSchema>
 
+/** An object that an applied manifest defines, but that the app no longer has in Kubernetes. */
 export const straySchema = z.object({
   object: appObjectSchema,
   /** What happened to the Kubernetes object. `taken` means that another app has since applied it, and now owns it. */
@@ -33,7 +34,7 @@ export type Stray = z.infer<typeof straySchema>
 export const ALL_APPS = '*'
 
 export const appStateSchema = z.object({
-  name: word,
+  name: nameSchema,
   sha256: z.string().max(64),
   state: z.enum(['applied', 'pending', 'refused']),
   /** Why Kubernetes refused the manifest, or what the manifest is waiting for. */
@@ -65,11 +66,11 @@ export const appsSchema = z.object({
 
 export const leftoversSchema = z.object({ hasLeftovers: z.boolean() })
 
-const label = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/)
+const dnsLabelSchema = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/)
 export const releaseRequestSchema = z.strictObject({
-  name: label,
+  name: dnsLabelSchema,
   /** The namespace in which to look for the Helm release if the app has no HelmChart object. */
-  namespace: label.optional(),
+  namespace: dnsLabelSchema.optional(),
   /** If true, annotates the release's volumes, claims, Namespaces and CRDs so that no Helm upgrade deletes them. */
   protect: z.boolean().optional(),
 })
@@ -83,9 +84,9 @@ export const releaseReportSchema = z.object({
   isNameTaken: z.boolean(),
   /** Whether a HelmChartConfig replaces the failure policy. */
   isPolicyOverridden: z.boolean(),
-  namespace: label,
+  namespace: dnsLabelSchema,
   /** The namespace in which the release still exists after a failed `helm uninstall`, or null. */
-  orphanNamespace: label.nullable(),
+  orphanNamespace: dnsLabelSchema.nullable(),
   attempt: z.string(),
   isDeployed: z.boolean(),
   error: z.string().nullable(),

@@ -58,29 +58,29 @@ export interface Apps {
 }
 
 /** One frame of the streamed app list. Each Kubernetes object has its own frame, because frame size is limited. */
-const itemSchema = z.union([
+const listFrameSchema = z.union([
   z.object({ app: appStateSchema, hasObjects: z.boolean() }),
   z.object({ object: appObjectSchema }),
   z.object({ stray: straySchema }),
 ])
-type AppsItem = z.infer<typeof itemSchema>
+type ListFrame = z.infer<typeof listFrameSchema>
 
-const POLL_MS = 5_000
-const ASK_MS = { open: 10_000, applied: 5 * 60_000 } as const
+const POLL_INTERVAL_MS = 5_000
+const QUERY_INTERVAL_MS = { open: 10_000, applied: 5 * 60_000 } as const
 /** The minimum delay between two peer RPCs to a server, which accepts one call per second from each member. */
-const ASK_AGAIN_MS = 1_500
+const PEER_CALL_DELAY_MS = 1_500
 /** Concurrent commands on one member share the server's rate limit, so a single call can fail. */
 const LEFTOVERS_ATTEMPTS = 3
 const OBJECTS_TIMEOUT_MS = 100_000
 /** How long a request for the app list waits for fresh data before it returns the cached list. */
-const LIST_WAIT_MS = 3_000
-const ITEMS_MAX = 50_000
+const LIST_REFRESH_TIMEOUT_MS = 3_000
+const LIST_FRAMES_MAX = 50_000
 
 const LIST_CALL = peerCall({
   about: 'manifests',
   request: z.object({ objects: z.boolean(), checked: z.string().max(253).optional() }),
-  item: itemSchema,
-  itemsMax: ITEMS_MAX + 1,
+  item: listFrameSchema,
+  itemsMax: LIST_FRAMES_MAX + 1,
   isRoutine: true,
 })
 const APPLY_AGAIN_CALL = peerCall({
@@ -115,15 +115,15 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
   const { self, driver, members, status, ask, clock } = options
   const manifests = (): readonly PlannedManifest[] => driver.settings()?.settings.k3s?.manifests ?? []
   const readBack = new ReadBack(options)
-  let known: readonly AppState[] = []
-  let askedAt = Number.NEGATIVE_INFINITY
+  let cachedStates: readonly AppState[] = []
+  let lastQueriedAt = Number.NEGATIVE_INFINITY
   let refreshing: Promise<void> | null = null
   let lastError = ''
 
-  const states = (): AppState[] =>
+  const currentStates = (): AppState[] =>
     manifests().map(
       ({ name, sha256 }) =>
-        known.find((each) => each.name === name && each.sha256 === sha256) ?? {
+        cachedStates.find((cached) => cached.name === name && cached.sha256 === sha256) ?? {
           name,
           sha256,
           state: 'pending',
@@ -137,60 +137,68 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
     return await withOwnApi(options, (api) => use(kind, api))
   }
 
-  const ownStates = (): AppState[] =>
+  const localStates = (): AppState[] =>
     readBack.states().map((app) => ({
       ...app,
       reason: app.reason && options.withoutSecrets(app.reason).slice(0, REASON_MAX),
     }))
 
-  const readHere = async (): Promise<void> => {
+  const refreshFromLocalApi = async (): Promise<void> => {
     try {
       await withApi((kind, api) =>
         readBack.check({ kind, api, node: status().self.name, isLeader: leadsControlPlane(options) }),
       )
     } finally {
-      known = ownStates()
+      cachedStates = localStates()
     }
   }
 
   const otherServers = (): string[] =>
     liveServers(members(), { first: status().cluster.leader, except: self })
 
-  const answerLeftovers = (name: string): Promise<boolean> =>
+  const readLocalLeftovers = (name: string): Promise<boolean> =>
     withApi((kind, api) => HAS_OBJECTS[kind](api, options.placeOf(kind, name).owner))
 
-  const askLeftovers = async (name: string): Promise<boolean | null> => {
+  const queryLeftovers = async (name: string): Promise<boolean | null> => {
     for (let attempt = 0; attempt < LEFTOVERS_ATTEMPTS; attempt++) {
       // Wait before calling a server. This member has probably just requested the app list, and a second call within
       // one second would exceed the server's rate limit.
-      await clock.sleep(ASK_AGAIN_MS)
-      const found = await firstResponse(otherServers(), (id) => itemFrom(ask, id, LEFTOVERS_CALL, { name }))
-      if (found !== null) return found.hasLeftovers
+      await clock.sleep(PEER_CALL_DELAY_MS)
+      const response = await firstResponse(otherServers(), (id) =>
+        itemFrom(ask, id, LEFTOVERS_CALL, { name }),
+      )
+      if (response !== null) return response.hasLeftovers
     }
     return null
   }
 
   /** Fetches the app reports from another server. Returns null if no server responds. */
-  const askServers = async (objects: boolean, checked?: string): Promise<AppReport[] | null> => {
+  const queryServers = async (objects: boolean, checked?: string): Promise<AppReport[] | null> => {
     const call =
       objects || checked !== undefined ? { ...LIST_CALL, timeoutMs: OBJECTS_TIMEOUT_MS } : LIST_CALL
-    const items = await firstResponse(otherServers(), (id) => itemsFrom(ask, id, call, { objects, checked }))
-    return items === null || items.length > ITEMS_MAX ? null : reportsOf(items)
+    const frames = await firstResponse(otherServers(), (id) => itemsFrom(ask, id, call, { objects, checked }))
+    return frames === null || frames.length > LIST_FRAMES_MAX ? null : reportsFromFrames(frames)
   }
 
-  const refreshOnce = async (isWanted: boolean): Promise<void> => {
+  const refreshOnce = async (isRequested: boolean): Promise<void> => {
     const isDue = readBack.follow(manifests())
     if (!isDue) return
-    if (runsControlPlane(options)) return await readHere()
-    const isOpen = states().some(({ state }) => state !== 'applied')
-    const everyMs = isWanted ? ASK_AGAIN_MS : isOpen ? ASK_MS.open : ASK_MS.applied
-    if (manifests().length === 0 || clock.monotonic() - askedAt < everyMs) return
-    askedAt = clock.monotonic()
-    known = (await askServers(false))?.map(({ objects: _, ...app }) => app) ?? known
+    if (runsControlPlane(options)) return await refreshFromLocalApi()
+
+    const hasUnappliedApp = currentStates().some(({ state }) => state !== 'applied')
+    const intervalMs = isRequested
+      ? PEER_CALL_DELAY_MS
+      : hasUnappliedApp
+        ? QUERY_INTERVAL_MS.open
+        : QUERY_INTERVAL_MS.applied
+    if (manifests().length === 0 || clock.monotonic() - lastQueriedAt < intervalMs) return
+
+    lastQueriedAt = clock.monotonic()
+    cachedStates = (await queryServers(false))?.map(({ objects: _, ...app }) => app) ?? cachedStates
   }
 
-  const refresh = (isWanted: boolean): Promise<void> => {
-    refreshing ??= refreshOnce(isWanted)
+  const refresh = (isRequested: boolean): Promise<void> => {
+    refreshing ??= refreshOnce(isRequested)
       .then(() => '', errorText)
       .then((message) => {
         if (message !== '' && message !== lastError) options.log('warn', 'apps.not-read', { message })
@@ -201,7 +209,7 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
   }
 
   const refreshBriefly = (): Promise<unknown> =>
-    Promise.race([refresh(true), sleep(LIST_WAIT_MS, null, { ref: false })])
+    Promise.race([refresh(true), sleep(LIST_REFRESH_TIMEOUT_MS, null, { ref: false })])
 
   /**
    * Whether this machine is a server, and so can query its own Kubernetes API. A server that is not ready also counts,
@@ -209,20 +217,22 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
    */
   const isServer = (): boolean => status().self.role === 'server'
 
-  const reportHere = async (app: AppState, withObjects: boolean, checked?: string): Promise<AppReport> => {
+  const localReport = async (app: AppState, withObjects: boolean, checked?: string): Promise<AppReport> => {
     const objects = withObjects ? await readBack.objectsOf(app.name) : null
     if (app.state !== 'applied' || (checked !== app.name && checked !== ALL_APPS)) return { ...app, objects }
+
     const kind = options.distribution()?.kind ?? 'none'
     if (!isKubernetes(kind) || !isServer()) return { ...app, objects }
-    const check = (api: Requests): Promise<Stray[]> => readBack.straysOf(app.name, kind, api)
-    const strays = await withOwnApi(options, check).catch(() => undefined)
+
+    const readStrays = (api: Requests): Promise<Stray[]> => readBack.straysOf(app.name, kind, api)
+    const strays = await withOwnApi(options, readStrays).catch(() => undefined)
     return { ...app, objects, strays }
   }
 
-  const applyAgainHere = (app: PlannedManifest): void => {
+  const reapplyLocally = (app: PlannedManifest): void => {
     readBack.follow(manifests())
     readBack.applyAgain(app)
-    known = ownStates()
+    cachedStates = localStates()
     void refresh(true)
   }
 
@@ -231,46 +241,53 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
       await refreshBriefly()
       // The plan may have changed during the refresh.
       readBack.follow(manifests())
+
       const apps: AppReport[] = []
-      for (const app of states()) apps.push(await reportHere(app, withObjects, checked))
-      const lacksObjects = withObjects && apps.some(({ objects }) => objects === null)
-      const lacksCheck = checked !== undefined && apps.length > 0 && !runsControlPlane(options)
-      if (!lacksObjects && !lacksCheck) return apps
-      const remote = (await askServers(withObjects, checked)) ?? []
+      for (const app of currentStates()) apps.push(await localReport(app, withObjects, checked))
+
+      const areObjectsMissing = withObjects && apps.some(({ objects }) => objects === null)
+      const isCheckMissing = checked !== undefined && apps.length > 0 && !runsControlPlane(options)
+      if (!areObjectsMissing && !isCheckMissing) return apps
+
+      const remoteReports = (await queryServers(withObjects, checked)) ?? []
       return apps.map((app) => {
-        const theirs = remote.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
+        const remoteReport = remoteReports.find(
+          ({ name, sha256 }) => name === app.name && sha256 === app.sha256,
+        )
         return {
           ...app,
-          objects: app.objects ?? theirs?.objects ?? null,
-          strays: app.strays ?? theirs?.strays,
+          objects: app.objects ?? remoteReport?.objects ?? null,
+          strays: app.strays ?? remoteReport?.strays,
         }
       })
     },
     peerCalls: [
-      handleCall(LIST_CALL, async function* ({ objects: withObjects, checked }): AsyncGenerator<AppsItem> {
+      handleCall(LIST_CALL, async function* ({ objects: withObjects, checked }): AsyncGenerator<ListFrame> {
         if (!withObjects && !runsControlPlane(options)) throw noApiHere()
         if (runsControlPlane(options)) await refreshBriefly()
         readBack.follow(manifests())
-        for (const app of states()) {
-          const { objects, strays = [] } = await reportHere(app, withObjects, checked)
+
+        for (const app of currentStates()) {
+          const { objects, strays = [] } = await localReport(app, withObjects, checked)
           yield { app, hasObjects: objects !== null }
           for (const object of objects ?? []) yield { object }
           for (const stray of strays) yield { stray }
         }
       }),
       handleCall(APPLY_AGAIN_CALL, (app) => {
-        applyAgainHere(app)
+        reapplyLocally(app)
         return []
       }),
-      handleCall(LEFTOVERS_CALL, async ({ name }) => [{ hasLeftovers: await answerLeftovers(name) }]),
+      handleCall(LEFTOVERS_CALL, async ({ name }) => [{ hasLeftovers: await readLocalLeftovers(name) }]),
     ],
     async applyAgain({ name, sha256 }) {
       if (!isServer()) return false
-      applyAgainHere({ name, sha256 })
+      reapplyLocally({ name, sha256 })
+
       // With k0s, forward the reapply request to all other servers, because only k0s' elected leader applies manifests.
       // With k3s, this server can apply the manifest itself.
-      const others = options.distribution()?.kind === 'k0s' ? otherServers() : []
-      await Promise.all(others.map((id) => itemsFrom(ask, id, APPLY_AGAIN_CALL, { name, sha256 })))
+      const otherServerIds = options.distribution()?.kind === 'k0s' ? otherServers() : []
+      await Promise.all(otherServerIds.map((id) => itemsFrom(ask, id, APPLY_AGAIN_CALL, { name, sha256 })))
       return true
     },
     async release(request) {
@@ -279,27 +296,28 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
         releaseReport(api, request, readBack.helmErrorOf(request.name)),
       ).catch(rethrowForClient)
     },
-    hasLeftovers: (name) => answerLeftovers(name).catch(() => askLeftovers(name)),
-    problems: () => states().flatMap((app) => (app.state === 'refused' ? [refusedApp(app)] : [])),
-    stop: pollEvery(POLL_MS, () => void refresh(false)),
+    hasLeftovers: (name) => readLocalLeftovers(name).catch(() => queryLeftovers(name)),
+    problems: () =>
+      currentStates().flatMap((app) => (app.state === 'refused' ? [refusedAppProblem(app)] : [])),
+    stop: pollEvery(POLL_INTERVAL_MS, () => void refresh(false)),
   }
 }
 
-function reportsOf(items: readonly AppsItem[]): AppReport[] {
+function reportsFromFrames(frames: readonly ListFrame[]): AppReport[] {
   const apps: (AppState & { objects: AppObject[] | null; strays?: Stray[] })[] = []
-  for (const item of items) {
-    if ('app' in item) apps.push({ ...item.app, objects: item.hasObjects ? [] : null })
+  for (const frame of frames) {
+    if ('app' in frame) apps.push({ ...frame.app, objects: frame.hasObjects ? [] : null })
     const app = apps.at(-1)
-    if ('object' in item) app?.objects?.push(item.object)
-    if ('stray' in item && app !== undefined) {
+    if ('object' in frame) app?.objects?.push(frame.object)
+    if ('stray' in frame && app !== undefined) {
       app.strays ??= []
-      app.strays.push(item.stray)
+      app.strays.push(frame.stray)
     }
   }
   return apps
 }
 
-const refusedApp = ({ name, reason, isStalled }: AppState): HostProblem => ({
+const refusedAppProblem = ({ name, reason, isStalled }: AppState): HostProblem => ({
   code: `app.refused.${name}`,
   severity: 'error',
   message: `the manifest ${name} is ${isStalled ? 'still not applied' : 'refused by Kubernetes'}: ${reason}`,

@@ -24,13 +24,13 @@ const groupsSchema = z.object({
     z.object({ preferredVersion: versionSchema, versions: z.array(versionSchema).default([]) }),
   ),
 })
-const storedSchema = z.object({ metadata: metadataSchema })
-export type StoredObject = z.infer<typeof storedSchema>
+const storedObjectSchema = z.object({ metadata: metadataSchema })
+export type StoredObject = z.infer<typeof storedObjectSchema>
 
 type ObjectName = Omit<WantedObject, 'value'>
 
 /** The object kinds to which Kubernetes copies a Service's labels. They look like part of an app, but are generated. */
-const COPIES = ['Endpoints', 'EndpointSlice']
+const GENERATED_SERVICE_KINDS = ['Endpoints', 'EndpointSlice']
 
 /** Reads objects of any kind. It caches API discovery, so create a new instance for each check. */
 export class ClusterObjects {
@@ -45,7 +45,7 @@ export class ClusterObjects {
   }
 
   async serves(apiVersion: string, kind: string): Promise<boolean> {
-    return (await this.#resourcesOf(apiVersion)).some((each) => each.kind === kind)
+    return (await this.#resourcesOf(apiVersion)).some((candidate) => candidate.kind === kind)
   }
 
   async servedKinds(): Promise<ServedKind[]> {
@@ -64,45 +64,52 @@ export class ClusterObjects {
 
   /** Returns the namespace in which the object is created, or null for a cluster-scoped kind. */
   async namespaceOf({ apiVersion, kind, namespace }: ObjectName): Promise<string | null> {
-    const resource = (await this.#resourcesOf(apiVersion)).find((each) => each.kind === kind)
+    const resource = (await this.#resourcesOf(apiVersion)).find((candidate) => candidate.kind === kind)
     return resource?.namespaced === false ? null : (namespace ?? this.#defaultNamespace)
   }
 
   async stored(object: ObjectName): Promise<StoredObject | null> {
-    const place = await this.#placeOf(object)
-    return 'reason' in place ? null : await readObject(this.#api, place.object, storedSchema)
+    const paths = await this.#apiPathsOf(object)
+    return 'reason' in paths ? null : await readObject(this.#api, paths.object, storedObjectSchema)
   }
 
   /** Like `stored`, but returns all fields of the object. */
   async live(object: ObjectName): Promise<Record<string, unknown> | null> {
-    const place = await this.#placeOf(object)
-    return 'reason' in place ? null : await readObject(this.#api, place.object, z.looseObject({}))
+    const paths = await this.#apiPathsOf(object)
+    return 'reason' in paths ? null : await readObject(this.#api, paths.object, z.looseObject({}))
   }
 
   /**
    * Applies an object as a server-side dry run. Returns Kubernetes' error, or null if the object would be accepted.
-   * @param last the previously applied version; fields that only this version has are removed
+   * @param previous the previously applied version; fields that only this version has are removed
    */
-  async refusalOf(object: WantedObject, last: unknown = null): Promise<Refusal | null> {
-    const about = objectText(object)
-    const place = await this.#placeOf(object)
-    if ('reason' in place) return { ...place, reason: `${about}: ${place.reason}` }
+  async refusalOf(object: WantedObject, previous: unknown = null): Promise<Refusal | null> {
+    const label = objectText(object)
+    const paths = await this.#apiPathsOf(object)
+    if ('reason' in paths) return { ...paths, reason: `${label}: ${paths.reason}` }
+
     const isNew = (await this.stored(object)) === null
     // Check for resourceVersion here, because the API server rejects it in a real create but not in a dry run.
     if (
       isNew &&
       (Reflect.get(Object(Reflect.get(object.value, 'metadata')), 'resourceVersion') ?? '') !== ''
     ) {
-      return { reason: `${about}: resourceVersion should not be set on objects to be created` }
+      return { reason: `${label}: resourceVersion should not be set on objects to be created` }
     }
+
     try {
-      if (isNew) await this.#api.request('POST', `${place.list}?dryRun=All`, object.value)
-      else await this.#api.request('PATCH', `${place.object}?dryRun=All`, Object(patchOf(last, object.value)))
+      if (isNew) await this.#api.request('POST', `${paths.list}?dryRun=All`, object.value)
+      else
+        await this.#api.request(
+          'PATCH',
+          `${paths.object}?dryRun=All`,
+          Object(buildMergePatch(previous, object.value)),
+        )
       return null
     } catch (error) {
       if (!(error instanceof KubernetesApiError) || error.status === null) throw error
       // A conflict on create is not an error, because it means that k3s or k0s has just created the object.
-      return error.status === 409 && isNew ? null : { reason: `${about}: ${error.message}` }
+      return error.status === 409 && isNew ? null : { reason: `${label}: ${error.message}` }
     }
   }
 
@@ -115,55 +122,62 @@ export class ClusterObjects {
         if (apiVersion !== 'v1' && hasStatus(error, 503)) return []
         throw error
       })
+
       for (const { name, kind, verbs } of resources) {
-        if (!verbs?.includes('delete') || !verbs.includes('list') || COPIES.includes(kind)) continue
+        if (!verbs?.includes('delete') || !verbs.includes('list') || GENERATED_SERVICE_KINDS.includes(kind))
+          continue
         const path = `${pathOf(apiVersion)}/${name}`
-        const items = await listObjects(this.#api, path, storedSchema, { labelSelector: label })
-        const left = items.find(({ metadata }) => metadata.ownerReferences.length === 0)?.metadata
-        if (left !== undefined) {
-          return objectText({ kind, namespace: left.namespace || null, name: left.name })
+        const items = await listObjects(this.#api, path, storedObjectSchema, { labelSelector: label })
+        const unowned = items.find(({ metadata }) => metadata.ownerReferences.length === 0)?.metadata
+        if (unowned !== undefined) {
+          return objectText({ kind, namespace: unowned.namespace || null, name: unowned.name })
         }
       }
     }
     return null
   }
 
-  async #placeOf({
+  async #apiPathsOf({
     apiVersion,
     kind,
     namespace,
     name,
   }: ObjectName): Promise<{ readonly list: string; readonly object: string } | Refusal> {
-    const resource = (await this.#resourcesOf(apiVersion)).find((each) => each.kind === kind)
+    const resource = (await this.#resourcesOf(apiVersion)).find((candidate) => candidate.kind === kind)
     if (resource === undefined) return { reason: `no matches for kind "${kind}" in version "${apiVersion}"` }
-    const inside = namespace ?? this.#defaultNamespace
-    if (resource.namespaced && inside === null) {
+
+    const effectiveNamespace = namespace ?? this.#defaultNamespace
+    if (resource.namespaced && effectiveNamespace === null) {
       return { reason: 'it names no namespace, and k0s needs one', omission: 'namespace' }
     }
     if (/^\.{0,2}$/.test(name)) return { reason: 'it has no name', omission: 'name' }
-    const scope = resource.namespaced ? `/namespaces/${encodeURIComponent(inside ?? '')}` : ''
-    const list = `${pathOf(apiVersion)}${scope}/${resource.name}`
-    return { list, object: `${list}/${encodeURIComponent(name)}` }
+
+    const scope = resource.namespaced ? `/namespaces/${encodeURIComponent(effectiveNamespace ?? '')}` : ''
+    const listPath = `${pathOf(apiVersion)}${scope}/${resource.name}`
+    return { list: listPath, object: `${listPath}/${encodeURIComponent(name)}` }
   }
 
   #resourcesOf(apiVersion: string): Promise<readonly Resource[]> {
     if (!/^(v1|[a-z0-9][a-z0-9.-]*\/[a-z0-9]+)$/.test(apiVersion)) return Promise.resolve([])
-    const known =
+    const cachedResources =
       this.#resources.get(apiVersion) ??
       readObject(this.#api, pathOf(apiVersion), resourcesSchema).then((list) =>
         (list?.resources ?? []).filter(({ name }) => !name.includes('/')),
       )
-    this.#resources.set(apiVersion, known)
-    return known
+    this.#resources.set(apiVersion, cachedResources)
+    return cachedResources
   }
 }
 
 const pathOf = (apiVersion: string): string => (apiVersion === 'v1' ? '/api/v1' : `/apis/${apiVersion}`)
 
-/** Builds a JSON merge patch that sets every field of `next`, and removes the fields that exist only in `last`. */
-function patchOf(last: unknown, next: unknown): unknown {
-  if (!isRecord(last) || !isRecord(next)) return next
-  const gone = Object.keys(last).map((key) => [key, null])
-  const set = Object.entries(next).map(([key, value]) => [key, patchOf(last[key], value)])
-  return Object.fromEntries([...gone, ...set])
+/** Builds a JSON merge patch that sets every field of `desired`, and removes those that exist only in `previous`. */
+function buildMergePatch(previous: unknown, desired: unknown): unknown {
+  if (!isRecord(previous) || !isRecord(desired)) return desired
+  const removedFields = Object.keys(previous).map((key) => [key, null])
+  const desiredFields = Object.entries(desired).map(([key, value]) => [
+    key,
+    buildMergePatch(previous[key], value),
+  ])
+  return Object.fromEntries([...removedFields, ...desiredFields])
 }

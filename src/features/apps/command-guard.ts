@@ -19,7 +19,7 @@ export interface ClaimProtection {
   holdClaimsOf(deleted: readonly DeletedObject[]): Promise<void>
 }
 
-interface Guarded {
+interface GuardDependencies {
   readonly context: Pick<FeatureContext, 'content' | 'log' | 'settings'>
   readonly apps: Pick<Apps, 'list' | 'hasLeftovers'>
   readonly history: Pick<HistoryRecorder, 'record' | 'recordOutcomes' | 'needed'>
@@ -35,46 +35,52 @@ interface ManifestChange {
   readonly after: readonly WantedObject[]
 }
 
-export function guardCommands(guarded: Guarded): Required<Feature>['aroundCommand'] {
-  const { context, history } = guarded
+export function guardCommands(dependencies: GuardDependencies): Required<Feature>['aroundCommand'] {
+  const { context, history } = dependencies
 
   // A gap in the history does not stop the command, which may be the one that repairs Kubernetes.
-  const logGap = (error: unknown): void =>
+  const logHistoryGap = (error: unknown): void =>
     context.log('warn', 'app.not-protected', { message: errorText(error) })
 
   return async (command, { allowUnchecked }, send) => {
     if ('dryRun' in command && command.dryRun) return await send(command)
     if (command.verb === 'archives') {
-      return (await answerIfImagesStay(guarded, command)) ?? (await send(command))
+      return (await answerIfImagesStay(dependencies, command)) ?? (await send(command))
     }
+
     const before = manifestsOf(context.settings().k3s)
     const after = manifestsAfter(command, before)
     if (after === null) return await send(command)
-    const changes = await changesBetween(guarded, before, after)
-    const breakage = await refusalOfBreakage(guarded, changes)
-    if (breakage !== null) return breakage
-    const [unprotected] = await Promise.all([
-      holdClaims(guarded, changes),
-      history.recordOutcomes().catch(logGap),
+
+    const changes = await changesBetween(dependencies, before, after)
+    const breakageRefusal = await refusalOfBreakage(dependencies, changes)
+    if (breakageRefusal !== null) return breakageRefusal
+
+    const [protectionRefusal] = await Promise.all([
+      holdClaims(dependencies, changes),
+      history.recordOutcomes().catch(logHistoryGap),
     ])
-    if (unprotected !== null && allowUnchecked !== true) return unprotected
+    if (protectionRefusal !== null && allowUnchecked !== true) return protectionRefusal
+
     const answer = await send(command)
-    if (answer.ok) await history.record().catch(logGap)
+    if (answer.ok) await history.record().catch(logHistoryGap)
     return answer
   }
 }
 
 /** Releases up to 0.4.0 drop an archive as soon as the newest manifest no longer names it. They expect success. */
 async function answerIfImagesStay(
-  { context, history }: Guarded,
+  { context, history }: GuardDependencies,
   { app, add, drop }: Extract<Command, { verb: 'archives' }>,
 ): Promise<CommandAnswer | null> {
   if (add !== null || drop.length === 0) return null
-  const needed = await history.needed().catch((error: unknown) => {
+
+  const neededChecksums = await history.needed().catch((error: unknown) => {
     context.log('warn', 'app.not-protected', { message: errorText(error) })
     return null
   })
-  const mayBeNeeded = needed === null || drop.some((sum) => needed.has(sum))
+
+  const mayBeNeeded = neededChecksums === null || drop.some((checksum) => neededChecksums.has(checksum))
   return mayBeNeeded ? yes(`the images of ${app} stay until no kept version and no pod needs them`) : null
 }
 
@@ -82,30 +88,31 @@ async function answerIfImagesStay(
 function manifestsAfter(command: Command, before: readonly Manifest[]): readonly Manifest[] | null {
   if (command.verb === 'manifest') {
     const { name, file } = command
-    return [...before.filter((each) => each.name !== name), ...(file ? [{ name, ...file }] : [])]
+    return [...before.filter((manifest) => manifest.name !== name), ...(file ? [{ name, ...file }] : [])]
   }
   const after = command.verb === 'config' && command.settings.k3s ? manifestsOf(command.settings.k3s) : before
   return sameManifests(after, before) ? null : after
 }
 
 async function changesBetween(
-  guarded: Guarded,
+  dependencies: GuardDependencies,
   before: readonly Manifest[],
   after: readonly Manifest[],
 ): Promise<ManifestChange[]> {
-  const { distribution } = guarded.context.settings()
+  const { distribution } = dependencies.context.settings()
   if (!isKubernetes(distribution)) return []
+
   const changes: ManifestChange[] = []
   for (const name of new Set([...before, ...after].map((manifest) => manifest.name))) {
-    const old = before.find((manifest) => manifest.name === name)
-    const next = after.find((manifest) => manifest.name === name)
-    if (old?.sha256 === next?.sha256) continue
+    const oldManifest = before.find((manifest) => manifest.name === name)
+    const newManifest = after.find((manifest) => manifest.name === name)
+    if (oldManifest?.sha256 === newManifest?.sha256) continue
     // k3s leaves the objects of a manifest that is no longer listed.
-    if (next === undefined && distribution === 'k3s') continue
+    if (newManifest === undefined && distribution === 'k3s') continue
     changes.push({
       name,
-      before: old === undefined ? null : await currentObjects(guarded, old),
-      after: (next && (await storedObjects(guarded, next))) ?? [],
+      before: oldManifest === undefined ? null : await currentObjects(dependencies, oldManifest),
+      after: (newManifest && (await storedObjects(dependencies, newManifest))) ?? [],
     })
   }
   return changes
@@ -113,7 +120,7 @@ async function changesBetween(
 
 /** Returns null if this machine lacks the manifest, or cannot parse it. */
 async function storedObjects(
-  { context }: Guarded,
+  { context }: GuardDependencies,
   { sha256 }: Manifest,
 ): Promise<readonly WantedObject[] | null> {
   const path = await context.content.find(sha256)
@@ -122,26 +129,31 @@ async function storedObjects(
   return parseError === null ? objects : null
 }
 
-async function currentObjects(guarded: Guarded, manifest: Manifest): Promise<readonly AppObject[]> {
-  const stored = await storedObjects(guarded, manifest)
+async function currentObjects(
+  dependencies: GuardDependencies,
+  manifest: Manifest,
+): Promise<readonly AppObject[]> {
+  const stored = await storedObjects(dependencies, manifest)
   if (stored !== null) return stored
-  const reports = await guarded.apps.list(true)
+  const reports = await dependencies.apps.list(true)
   const report = reports.find(({ name, sha256 }) => name === manifest.name && sha256 === manifest.sha256)
   return report?.objects ?? wholeApp(manifest.name)
 }
 
 /** Refuses a manifest that deletes what its own objects need. */
 async function refusalOfBreakage(
-  { apps }: Guarded,
+  { apps }: GuardDependencies,
   changes: readonly ManifestChange[],
 ): Promise<CommandAnswer | null> {
   for (const { name, before, after } of changes) {
-    const suspected = neededObjects(before ?? [], after)
-    if (suspected.length === 0) continue
+    const suspectedNeeds = neededObjects(before ?? [], after)
+    if (suspectedNeeds.length === 0) continue
+
     // The change deletes no object that is already gone, or that another app has taken over.
     const report = (await apps.list(false, name)).find((app) => app.name === name)
     const strays = new Set(report?.strays?.map(({ object }) => objectKey(object)))
-    const needs = suspected.filter(({ object }) => !strays.has(objectKey(object)))
+    const needs = suspectedNeeds.filter(({ object }) => !strays.has(objectKey(object)))
+
     if (needs.length === 0) continue
     const { message, hint } = explainNeeds(name, needs)
     return no(message, hint)
@@ -151,18 +163,18 @@ async function refusalOfBreakage(
 
 /** Protects the claims that the changes delete (rule 25 of docs/protocol.md). Returns a refusal if that fails. */
 async function holdClaims(
-  guarded: Guarded,
+  dependencies: GuardDependencies,
   changes: readonly ManifestChange[],
 ): Promise<CommandAnswer | null> {
-  if (!guarded.context.settings().volumeBackupsMs) return null
+  if (!dependencies.context.settings().volumeBackupsMs) return null
   try {
     for (const change of changes) {
-      const deleted = await deletedBy(guarded, change)
-      if (deleted.some(mayOwnClaims)) await guarded.volumes.holdClaimsOf(deleted)
+      const deleted = await objectsDeletedBy(dependencies, change)
+      if (deleted.some(mayOwnClaims)) await dependencies.volumes.holdClaimsOf(deleted)
     }
     return null
   } catch (error) {
-    guarded.context.log('warn', 'app.not-protected', { message: errorText(error) })
+    dependencies.context.log('warn', 'app.not-protected', { message: errorText(error) })
     return no(
       `cannot protect the volumes that this change may delete: ${errorText(error)}`,
       'nothing was changed. Run the command on a ready server, or pass --skip-volume-backup ("allowUnchecked" in the API) to continue without a backup',
@@ -170,8 +182,8 @@ async function holdClaims(
   }
 }
 
-async function deletedBy(
-  { apps }: Guarded,
+async function objectsDeletedBy(
+  { apps }: GuardDependencies,
   { name, before, after }: ManifestChange,
 ): Promise<readonly AppObject[]> {
   if (before === null) {

@@ -40,18 +40,20 @@ export interface CronJobRuns {
 export async function readCronJobRuns(api: Requests): Promise<CronJobRuns[]> {
   const cronJobs = await listObjects(api, '/apis/batch/v1/cronjobs', cronJobSchema)
   if (cronJobs.length === 0) return []
+
   const jobs = await listObjects(api, '/apis/batch/v1/jobs', jobSchema)
   jobs.sort((a, b) => (b.metadata.creationTimestamp ?? 0) - (a.metadata.creationTimestamp ?? 0))
+
   return cronJobs.map(({ metadata, spec }) => {
-    const current = jobs
+    const currentJobs = jobs
       .filter((job) => belongsTo(job, metadata))
       .filter((job) => isDeepStrictEqual(job.spec.template, spec.jobTemplate.spec.template))
-    const [newest] = current
-    const finished = current.find(isFinished)
+    const [newestJob] = currentJobs
+    const newestFinishedJob = currentJobs.find(isFinished)
     return {
       cronJob: metadata,
-      failure: finished === undefined ? null : failureOf(finished),
-      running: newest === undefined || isFinished(newest) ? null : newest.metadata,
+      failure: newestFinishedJob === undefined ? null : failureOf(newestFinishedJob),
+      running: newestJob === undefined || isFinished(newestJob) ? null : newestJob.metadata,
     }
   })
 }
@@ -64,8 +66,8 @@ const isFinished = ({ status }: Job): boolean =>
   ['Complete', 'Failed'].some((type) => conditionOf(status.conditions, type, 'True') !== undefined)
 
 function failureOf({ metadata, status }: Job): string | null {
-  const failed = conditionOf(status.conditions, 'Failed', 'True')
-  return failed === undefined
+  const failedCondition = conditionOf(status.conditions, 'Failed', 'True')
+  return failedCondition === undefined
     ? null
-    : `the Job ${metadata.name} has failed: ${failed.message ?? 'no reason given'}`
+    : `the Job ${metadata.name} has failed: ${failedCondition.message ?? 'no reason given'}`
 }

@@ -39,6 +39,7 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
       owner: ownerOf(name),
     }),
   })
+
   const images = new AppImages({
     ...context,
     architecture: platformArchitecture(),
@@ -52,11 +53,12 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
     containerd(stopped) {
       const kind = context.settings().distribution
       if (!isKubernetes(kind)) return null
-      const installed = join(binDirectory ?? join(config.stateDirectory, kind, 'bin'), kind)
+      const installedBinary = join(binDirectory ?? join(config.stateDirectory, kind, 'bin'), kind)
       const data = dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind]
-      return localContainerd({ kind, data, binaries: [installed, bin ?? []].flat() }, stopped)
+      return localContainerd({ kind, data, binaries: [installedBinary, bin ?? []].flat() }, stopped)
     },
   })
+
   const workloads = workloadRoutes(context, apps)
   const history = new HistoryRecorder(context, {
     states: () => apps.list(false),
@@ -68,7 +70,7 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
     return await withOwnApi(context, use).catch(rethrowForClient)
   }
 
-  const disks = [config.stateDirectory, dataDirectory ?? Object.values(DEFAULT_DATA_DIRECTORY)].flat()
+  const diskPaths = [config.stateDirectory, dataDirectory ?? Object.values(DEFAULT_DATA_DIRECTORY)].flat()
   return {
     aroundCommand: guardCommands({ context, apps, history, volumes }),
     stop: () => Promise.all([history.stop(), apps.stop(), images.stop(), workloads.stop()]),
@@ -85,7 +87,7 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
     peerCalls: [
       ...workloads.peerCalls,
       ...apps.peerCalls,
-      handleCall(IMAGES_CALL, async () => [{ ...images.report(), isDiskLow: await isDiskLow(disks) }]),
+      handleCall(IMAGES_CALL, async () => [{ ...images.report(), isDiskLow: await isDiskLow(diskPaths) }]),
     ],
   }
 }
@@ -101,8 +103,8 @@ export const appRoutes = (
     appImages,
     applyAgain: async (app) => ({ hasBegun: await apps.applyAgain(app) }),
     async hasLeftovers({ app }) {
-      const found = fileNameSchema.safeParse(app).success && (await apps.hasLeftovers(app))
-      return { apiVersion, hasLeftovers: found ?? true, isChecked: found !== null }
+      const hasLeftovers = fileNameSchema.safeParse(app).success && (await apps.hasLeftovers(app))
+      return { apiVersion, hasLeftovers: hasLeftovers ?? true, isChecked: hasLeftovers !== null }
     },
   })
 
@@ -112,7 +114,7 @@ const historyRoutes = (
 ): BoundRoute[] =>
   bindRoutes(HISTORY_ROUTES, {
     async appHistory({ app }) {
-      // If this fails, the stored history is still correct, and only lacks the newest facts.
+      // If this fails, the stored history is still correct, and only the newest outcomes are missing.
       await history.recordOutcomes().catch(() => undefined)
       const apps = (await withApi(readHistory)).apps.filter(({ versions }) => versions.length > 0)
       const { versions = [], rollback } = apps.find(({ name }) => name === app) ?? {}
@@ -126,7 +128,7 @@ const historyRoutes = (
       withApi(async (api) => {
         const version = (await readHistory(api)).apps
           .find(({ name }) => name === app)
-          ?.versions.find((each) => each.number === number)
+          ?.versions.find((keptVersion) => keptVersion.number === number)
         return { text: version === undefined ? null : await readVersion(api, app, version) }
       }),
   })

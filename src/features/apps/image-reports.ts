@@ -14,7 +14,7 @@ export const IMAGES_CALL = peerCall({
   isRoutine: true,
 })
 /** The maximum number of machines whose image import is monitored. The remaining machines still import the images. */
-const MACHINES_MAX = 32
+const MONITORED_MACHINES_MAX = 32
 
 /** Asks the reachable members which images they have imported. A member's report is null if it does not respond. */
 export function imageReports({
@@ -23,7 +23,7 @@ export function imageReports({
 }: FeatureContext): Promise<{ name: string; report: ImageReport | null }[]> {
   const reports = members()
     .filter(({ alive }) => alive)
-    .slice(0, MACHINES_MAX)
+    .slice(0, MONITORED_MACHINES_MAX)
     .map(async ({ id, name }) => ({ name, report: await itemFrom(ask, id, IMAGES_CALL, {}) }))
   return Promise.all(reports)
 }

@@ -12,38 +12,42 @@ import { objectKey } from './object-identity.ts'
 import type { Verdict } from './refusals.ts'
 
 export const STACK = 'k0s.k0sproject.io/stack'
-const LAST_APPLIED = 'k0s.k0sproject.io/last-applied-configuration'
+const LAST_APPLIED_ANNOTATION = 'k0s.k0sproject.io/last-applied-configuration'
 /**
  * The time without progress after which k0s counts as stalled. k0s normally takes 1 s per change and 5 s per new kind.
  */
-const STALL_MS = 8_000
+const STALLED_AFTER_MS = 8_000
 
 export async function readStack(check: ManifestCheck): Promise<Verdict> {
   const { objects, parseError } = await check.content()
   if (parseError !== null) return { kind: 'missing', reason: 'k0s cannot read it' }
+
   const cluster = new ClusterObjects(check.api, null)
   if (objects.length === 0) {
-    const left = await cluster.anyLabelled(`${STACK}=${check.owner}`)
-    if (left === null) return { kind: 'applied' }
-    if (check.stalledMs(left) >= STALL_MS) await check.touch()
+    const leftover = await cluster.anyLabelled(`${STACK}=${check.owner}`)
+    if (leftover === null) return { kind: 'applied' }
+    if (check.stalledMs(leftover) >= STALLED_AFTER_MS) await check.touch()
     return { kind: 'missing', reason: null }
   }
-  const missing: { readonly object: WantedObject; readonly last: unknown }[] = []
+
+  const unapplied: { readonly object: WantedObject; readonly last: unknown }[] = []
   // If the manifest lists an object twice, the last definition wins.
-  const distinct = new Map(objects.map((each) => [objectKey(each), each]))
-  for (const object of distinct.values()) {
-    const last = lastApplied(await cluster.stored(object))
-    if (!isDeepStrictEqual(withoutNamespace(last), withoutNamespace(object.value))) {
-      missing.push({ object, last })
+  const objectsByKey = new Map(objects.map((definition) => [objectKey(definition), definition]))
+  for (const object of objectsByKey.values()) {
+    const previous = lastApplied(await cluster.stored(object))
+    if (!isDeepStrictEqual(withoutNamespace(previous), withoutNamespace(object.value))) {
+      unapplied.push({ object, last: previous })
     }
   }
-  if (missing.length === 0) return { kind: 'applied' }
-  if (check.stalledMs(String(missing.length)) < STALL_MS) return { kind: 'missing', reason: null }
+
+  if (unapplied.length === 0) return { kind: 'applied' }
+  if (check.stalledMs(String(unapplied.length)) < STALLED_AFTER_MS) return { kind: 'missing', reason: null }
+
   const refusals = []
-  for (const { object, last } of missing.slice(0, DRY_RUNS_MAX)) {
-    refusals.push(await cluster.refusalOf(object, last))
+  for (const { object, last: previous } of unapplied.slice(0, DRY_RUNS_MAX)) {
+    refusals.push(await cluster.refusalOf(object, previous))
   }
-  if (refusals.includes(null) || missing.length > DRY_RUNS_MAX) await check.touch()
+  if (refusals.includes(null) || unapplied.length > DRY_RUNS_MAX) await check.touch()
   return { kind: 'missing', reason: null, ...refusals.find((refusal) => refusal !== null) }
 }
 
@@ -51,7 +55,7 @@ export const stackHasObjects = async (api: Requests, owner: string): Promise<boo
   (await new ClusterObjects(api, null).anyLabelled(`${STACK}=${owner}`)) !== null
 
 function lastApplied(stored: StoredObject | null): unknown {
-  return jsonOrNull(stored?.metadata.annotations[LAST_APPLIED] ?? 'null')
+  return jsonOrNull(stored?.metadata.annotations[LAST_APPLIED_ANNOTATION] ?? 'null')
 }
 
 /** Clears an object's namespace so that comparisons ignore it. k0s removes it from cluster-scoped objects. */

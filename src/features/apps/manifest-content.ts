@@ -15,25 +15,27 @@ export interface WantedObject extends AppObject {
 }
 
 export interface ManifestContent {
-  /** The manifest's Kubernetes objects. If parsing failed, the list is empty and `fault` holds the error. */
+  /** The manifest's Kubernetes objects. If parsing failed, the list is empty and `parseError` holds the error. */
   readonly objects: readonly WantedObject[]
   readonly parseError: string | null
 }
 
-const word = z.string().transform((text) => text.slice(0, 253))
-const headSchema = z.object({
-  apiVersion: word,
-  kind: word,
-  metadata: z.object({ name: word.catch(''), namespace: word.catch('') }).catch({ name: '', namespace: '' }),
+const truncatedName = z.string().transform((text) => text.slice(0, 253))
+const objectHeaderSchema = z.object({
+  apiVersion: truncatedName,
+  kind: truncatedName,
+  metadata: z
+    .object({ name: truncatedName.catch(''), namespace: truncatedName.catch('') })
+    .catch({ name: '', namespace: '' }),
 })
 
-export async function contentOf(bytes: Uint8Array, read: ReadObjects): Promise<ManifestContent> {
+export async function contentOf(bytes: Uint8Array, readObjects: ReadObjects): Promise<ManifestContent> {
   const objects: WantedObject[] = []
-  const values = read(bytes)
+  const values = readObjects(bytes)
   for (;;) {
     const { value, done } = await values.next()
     if (done === true) return { objects: value === null ? objects : [], parseError: value }
-    const { apiVersion, kind, metadata } = headSchema.parse(value)
+    const { apiVersion, kind, metadata } = objectHeaderSchema.parse(value)
     const { name, namespace } = metadata
     const group = groupOf(apiVersion)
     objects.push({ apiVersion, group, kind, name, namespace: namespace || null, value: Object(value) })

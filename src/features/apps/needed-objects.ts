@@ -13,18 +13,21 @@ export interface Need {
   readonly neededBy: AppObject
 }
 
-/** @param dropped the objects that the change deletes. Any that `wanted` still defines are ignored. */
-export function neededObjects(dropped: readonly AppObject[], wanted: readonly DefinedObject[]): Need[] {
-  const defined = new Set(wanted.map(objectKey))
-  const users = new Map<string, AppObject>()
-  for (const user of wanted) for (const reference of referencesOf(user)) users.set(objectKey(reference), user)
+/** @param dropped the objects that the change deletes. Any that `desired` still defines are ignored. */
+export function neededObjects(dropped: readonly AppObject[], desired: readonly DefinedObject[]): Need[] {
+  const definedKeys = new Set(desired.map(objectKey))
+  const usersByKey = new Map<string, AppObject>()
+  for (const user of desired)
+    for (const reference of referencesOf(user)) usersByKey.set(objectKey(reference), user)
+
   // An operator or a chart may take over a Secret or ConfigMap, as when a SealedSecret replaces a Secret.
-  const hasGenerator = wanted.some((object) => isCustomResource(object) || object.kind === 'HelmChart')
+  const hasGenerator = desired.some((object) => isCustomResource(object) || object.kind === 'HelmChart')
+
   const needs: Need[] = []
   for (const object of dropped) {
-    const neededBy = users.get(objectKey(object))
+    const neededBy = usersByKey.get(objectKey(object))
     const mayBeGenerated = hasGenerator && GENERATED_KINDS.includes(object.kind)
-    if (neededBy !== undefined && !defined.has(objectKey(object)) && !mayBeGenerated) {
+    if (neededBy !== undefined && !definedKeys.has(objectKey(object)) && !mayBeGenerated) {
       needs.push({ object, neededBy })
     }
   }
@@ -44,30 +47,31 @@ const GENERATED_KINDS = ['Secret', 'ConfigMap', 'ServiceAccount']
 function referencesOf({ group, kind, namespace, value }: DefinedObject): AppObject[] {
   const references: AppObject[] = []
 
-  const add = (target: string, name: unknown, targetGroup = ''): void => {
-    if (typeof name === 'string') references.push({ group: targetGroup, kind: target, namespace, name })
+  const addReference = (targetKind: string, name: unknown, targetGroup = ''): void => {
+    if (typeof name === 'string') references.push({ group: targetGroup, kind: targetKind, namespace, name })
   }
 
-  add('Namespace', namespace)
-  if (kind === 'HelmChart') add('Namespace', at(value, 'spec', 'targetNamespace'))
-  if (kind === 'PersistentVolumeClaim') add('PersistentVolume', at(value, 'spec', 'volumeName'))
+  addReference('Namespace', namespace)
+  if (kind === 'HelmChart') addReference('Namespace', at(value, 'spec', 'targetNamespace'))
+  if (kind === 'PersistentVolumeClaim') addReference('PersistentVolume', at(value, 'spec', 'volumeName'))
   for (const plural of pluralsOf(kind)) {
-    add('CustomResourceDefinition', `${plural}.${group}`, 'apiextensions.k8s.io')
+    addReference('CustomResourceDefinition', `${plural}.${group}`, 'apiextensions.k8s.io')
   }
+
   for (const path of POD_SPECS) {
     const spec = at(value, ...path)
     const account = at(spec, 'serviceAccountName')
     // Kubernetes recreates the account `default`.
-    if (account !== 'default') add('ServiceAccount', account)
-    for (const [target, name] of sourcesIn(spec)) add(target, name)
+    if (account !== 'default') addReference('ServiceAccount', account)
+    for (const [targetKind, name] of sourcesIn(spec)) addReference(targetKind, name)
   }
   return references
 }
 
 /** Guesses the resource names of a kind. The dropped CustomResourceDefinition is known only by its name. */
 function pluralsOf(kind: string): string[] {
-  const word = kind.toLowerCase()
-  return [word, `${word}s`, `${word}es`, word.replace(/y$/, 'ies')]
+  const singular = kind.toLowerCase()
+  return [singular, `${singular}s`, `${singular}es`, singular.replace(/y$/, 'ies')]
 }
 
 /** The fields of a pod's volumes and environment that name another object. */
@@ -82,15 +86,15 @@ const SOURCE_FIELDS: ReadonlyMap<string, string> = new Map([
 ])
 
 const listAt = (value: unknown, ...path: string[]): unknown[] => {
-  const found = at(value, ...path)
-  return Array.isArray(found) ? found : []
+  const field = at(value, ...path)
+  return Array.isArray(field) ? field : []
 }
 
 /** Yields the kind and name of each object without which the pod cannot start. */
 function* sourcesIn(spec: unknown): Generator<[kind: string, name: unknown]> {
   const volumes = listAt(spec, 'volumes')
   const containers = [...listAt(spec, 'initContainers'), ...listAt(spec, 'containers')]
-  const holders = [
+  const referrers = [
     ...volumes,
     ...volumes.flatMap((volume) => listAt(volume, 'projected', 'sources')),
     ...containers.flatMap((container) => listAt(container, 'envFrom')),
@@ -98,9 +102,9 @@ function* sourcesIn(spec: unknown): Generator<[kind: string, name: unknown]> {
       .flatMap((container) => listAt(container, 'env'))
       .map((variable) => at(variable, 'valueFrom')),
   ]
-  for (const holder of holders) {
+  for (const referrer of referrers) {
     for (const [field, kind] of SOURCE_FIELDS) {
-      const source = at(holder, field)
+      const source = at(referrer, field)
       if (source === undefined || at(source, 'optional') === true) continue
       yield [kind, at(source, 'claimName') ?? at(source, 'secretName') ?? at(source, 'name')]
     }

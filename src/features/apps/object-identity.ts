@@ -14,10 +14,10 @@ export function objectKey({ group, kind, namespace, name }: AppObject): string {
   return [group, kind, scope, name].join('/')
 }
 
-export function without(objects: readonly AppObject[], others: readonly AppObject[]): AppObject[] {
-  const keys = new Set(others.map(objectKey))
+export function without(objects: readonly AppObject[], otherObjects: readonly AppObject[]): AppObject[] {
+  const keys = new Set(otherObjects.map(objectKey))
   return objects.filter((object) => !keys.has(objectKey(object)))
 }
 
-export const inBoth = (objects: readonly AppObject[], others: readonly AppObject[]): AppObject[] =>
-  without(objects, without(objects, others))
+export const inBoth = (objects: readonly AppObject[], otherObjects: readonly AppObject[]): AppObject[] =>
+  without(objects, without(objects, otherObjects))

@@ -41,20 +41,20 @@ export interface ReadingServer {
 
 const APPLIERS: Readonly<Record<KubernetesKind, ReadApplier>> = { k3s: readAddon, k0s: readStack }
 /** How often a manifest is checked, by state. Unapplied manifests are checked often, because a user may be waiting. */
-const CHECK_MS = { pending: 900, refused: 4_000, applied: 60_000 } as const
+const CHECK_INTERVAL_MS = { pending: 900, refused: 4_000, applied: 60_000 } as const
 /** The delay after which an unapplied manifest is checked less often, because each check can take many API requests. */
 const SLOW_AFTER_MS = 2 * 60_000
-const SLOW_CHECK_MS = 15_000
+const SLOW_CHECK_INTERVAL_MS = 15_000
 /**
  * How long a manifest may stay pending before it is reported as refused. The timeout is long, because the manifest may
  * be waiting for an admission webhook that is still starting.
  */
-const PENDING_MAX_MS = 10 * 60_000
+const PENDING_TIMEOUT_MS = 10 * 60_000
 /**
  * The minimum interval between updates of a manifest file's mtime, which make k3s or k0s apply the file again. k0s
  * makes ten attempts after each update, and needs this time to finish them.
  */
-const TOUCH_MS = 60_000
+const TOUCH_INTERVAL_MS = 60_000
 
 type AppVerdict = Pick<AppState, 'state' | 'reason' | 'isStalled' | 'isHelmFailed' | 'omission'>
 
@@ -66,7 +66,7 @@ const HELM_FAILED: AppVerdict = {
   isHelmFailed: true,
 }
 
-interface Tracked extends PlannedManifest {
+interface TrackedApp extends PlannedManifest {
   verdict: AppVerdict
   dueAt: number
   /** When the manifest file was first seen in the manifest directory without having been applied. */
@@ -82,7 +82,7 @@ interface Tracked extends PlannedManifest {
   helmError: string | null
 }
 
-const startTracking = ({ name, sha256 }: PlannedManifest): Tracked => ({
+const startTracking = ({ name, sha256 }: PlannedManifest): TrackedApp => ({
   name,
   sha256,
   verdict: PENDING,
@@ -96,12 +96,12 @@ const startTracking = ({ name, sha256 }: PlannedManifest): Tracked => ({
   helmError: null,
 })
 
-function resetTimeouts(app: Tracked): void {
+function resetTimeouts(app: TrackedApp): void {
   app.missingSince = null
   app.stalled = null
 }
 
-function markApplied(app: Tracked): void {
+function markApplied(app: TrackedApp): void {
   app.verdict = APPLIED
   app.content = null
   resetTimeouts(app)
@@ -129,12 +129,13 @@ function verdictWithoutError(previous: AppVerdict, kind: KubernetesKind, isOverd
   return { state: 'refused', reason, isStalled: true }
 }
 
+/** Tracks the manifests of the plan, and whether k3s or k0s has applied each of them. */
 export class ReadBack {
   readonly #options: ReadBackOptions
   readonly #checksums = new ChecksumCache()
-  #tracked: readonly Tracked[] = []
+  #tracked: readonly TrackedApp[] = []
   /** The manifests that were removed from the plan since the last check. */
-  #gone: readonly PlannedManifest[] = []
+  #removed: readonly PlannedManifest[] = []
 
   constructor(options: ReadBackOptions) {
     this.#options = options
@@ -142,14 +143,15 @@ export class ReadBack {
 
   /** Updates the tracked manifests from the plan. Returns whether a check is due. */
   follow(manifests: readonly PlannedManifest[]): boolean {
-    const isGone = ({ name }: PlannedManifest): boolean => !manifests.some((each) => each.name === name)
-    this.#gone = [
-      ...this.#gone,
+    const isRemoved = ({ name }: PlannedManifest): boolean =>
+      !manifests.some((manifest) => manifest.name === name)
+    this.#removed = [
+      ...this.#removed,
       ...this.#tracked.filter(({ verdict }) => verdict.state === 'applied'),
-    ].filter(isGone)
+    ].filter(isRemoved)
     this.#tracked = manifests.map((manifest) => this.#find(manifest) ?? startTracking(manifest))
     return (
-      this.#gone.length > 0 || this.#tracked.some(({ dueAt }) => dueAt <= this.#options.clock.monotonic())
+      this.#removed.length > 0 || this.#tracked.some(({ dueAt }) => dueAt <= this.#options.clock.monotonic())
     )
   }
 
@@ -163,14 +165,18 @@ export class ReadBack {
   }
 
   async straysOf(name: string, kind: KubernetesKind, api: Requests): Promise<Stray[]> {
-    const known = (await this.#knownObjects(name)) ?? []
+    const manifestObjects = (await this.#knownObjects(name)) ?? []
     const chart = kind === 'k3s' ? await readHelmChart(api, name) : null
-    const ofRelease = chart?.digest === undefined ? [] : (await releaseObjects(api, chart)).map(knownObjectOf)
-    return await findStrays(api, kind, this.#options.placeOf(kind, name).owner, [...known, ...ofRelease])
+    const releasedObjects =
+      chart?.digest === undefined ? [] : (await releaseObjects(api, chart)).map(knownObjectOf)
+    return await findStrays(api, kind, this.#options.placeOf(kind, name).owner, [
+      ...manifestObjects,
+      ...releasedObjects,
+    ])
   }
 
   helmErrorOf(name: string): string | null {
-    return this.#tracked.find((each) => each.name === name)?.helmError ?? null
+    return this.#tracked.find((tracked) => tracked.name === name)?.helmError ?? null
   }
 
   /** Requests that an app's manifest is applied again. The app is pending until the new attempt has a result. */
@@ -182,13 +188,14 @@ export class ReadBack {
     app.dueAt = app.touchedAt = Number.NEGATIVE_INFINITY
   }
 
-  #find({ name, sha256 }: PlannedManifest): Tracked | undefined {
-    return this.#tracked.find((each) => each.name === name && each.sha256 === sha256)
+  #find({ name, sha256 }: PlannedManifest): TrackedApp | undefined {
+    return this.#tracked.find((tracked) => tracked.name === name && tracked.sha256 === sha256)
   }
 
   async #knownObjects(name: string): Promise<readonly KnownObject[] | null> {
-    const app = this.#tracked.find((each) => each.name === name)
+    const app = this.#tracked.find((tracked) => tracked.name === name)
     if (app === undefined || app.objects !== null) return app?.objects ?? null
+
     const path = await this.#options.find(app.sha256)
     if (path === null) return null
     const { objects, parseError } = await (app.content ?? this.#read(path))
@@ -198,76 +205,87 @@ export class ReadBack {
 
   /** Checks all due manifests, and then throws the first API error. A failed check keeps the previous state. */
   async check(server: ReadingServer): Promise<void> {
-    const { clock, placeOf } = this.#options
+    const { clock, placeOf: locationOf } = this.#options
     const errors: unknown[] = []
-    const failed = (error: unknown): void => void errors.push(error)
-    const gone = this.#gone
-    this.#gone = []
+    const recordError = (error: unknown): void => void errors.push(error)
+
+    const removedManifests = this.#removed
+    this.#removed = []
     if (server.kind === 'k3s') {
-      for (const { name, sha256 } of gone) {
-        await forgetAddon(server.api, placeOf('k3s', name).owner, sha256).catch(failed)
+      for (const { name, sha256 } of removedManifests) {
+        await forgetAddon(server.api, locationOf('k3s', name).owner, sha256).catch(recordError)
       }
     }
+
     for (const app of this.#tracked.filter(({ dueAt }) => dueAt <= clock.monotonic())) {
-      await this.#checkApp(app, server).catch(failed)
+      await this.#checkApp(app, server).catch(recordError)
       const isSlow = clock.monotonic() - (app.missingSince ?? clock.monotonic()) >= SLOW_AFTER_MS
-      app.dueAt = clock.monotonic() + (isSlow ? SLOW_CHECK_MS : CHECK_MS[app.verdict.state])
+      app.dueAt = clock.monotonic() + (isSlow ? SLOW_CHECK_INTERVAL_MS : CHECK_INTERVAL_MS[app.verdict.state])
     }
     if (errors.length > 0) throw errors[0]
   }
 
-  async #checkApp(app: Tracked, server: ReadingServer): Promise<void> {
+  async #checkApp(app: TrackedApp, server: ReadingServer): Promise<void> {
     const { kind } = server
     // Applied manifests are not rechecked on k0s, because that takes one request per object.
     if (kind === 'k0s' && app.verdict.state === 'applied') return
+
     // Read the manifest from muster's content store, because the copy in the k3s or k0s directory can
     // vanish at any time.
-    const stored = (await this.#isInPlace(app, kind)) ? await this.#options.find(app.sha256) : null
-    if (stored === null) return resetTimeouts(app)
+    const storedPath = (await this.#isInstalled(app, kind)) ? await this.#options.find(app.sha256) : null
+    if (storedPath === null) return resetTimeouts(app)
+
     if (app.isWantedAgain) await this.#triggerApply(app, server)
-    await this.#updateVerdict(app, kind, await this.#manifestCheck(app, stored, server))
+    await this.#updateVerdict(app, kind, await this.#manifestCheck(app, storedPath, server))
   }
 
-  async #updateVerdict(app: Tracked, kind: KubernetesKind, check: ManifestCheck): Promise<void> {
+  async #updateVerdict(app: TrackedApp, kind: KubernetesKind, check: ManifestCheck): Promise<void> {
     const { clock } = this.#options
-    const found = await APPLIERS[kind](check)
-    const ofChart = kind === 'k3s' && found.kind === 'applied' ? await this.#checkChart(app, check) : null
+    const applyVerdict = await APPLIERS[kind](check)
+    const chartVerdict =
+      kind === 'k3s' && applyVerdict.kind === 'applied' ? await this.#checkChart(app, check) : null
     // If a user asked to reapply the manifest while its state was being read, discard that state as outdated.
     if (app.isWantedAgain) return
-    if (found.kind === 'applied' && ofChart === null) return markApplied(app)
+    if (applyVerdict.kind === 'applied' && chartVerdict === null) return markApplied(app)
+
     app.missingSince ??= clock.monotonic()
-    const isOverdue = clock.monotonic() - app.missingSince >= PENDING_MAX_MS
-    if (ofChart !== null) {
-      app.verdict = verdictOfChart(ofChart, isOverdue)
-    } else if (found.kind === 'missing' && found.reason !== null) {
-      app.verdict = verdictOfError(found.reason, found.omission, await check.content(), isOverdue)
+    const isOverdue = clock.monotonic() - app.missingSince >= PENDING_TIMEOUT_MS
+    if (chartVerdict !== null) {
+      app.verdict = verdictOfChart(chartVerdict, isOverdue)
+    } else if (applyVerdict.kind === 'missing' && applyVerdict.reason !== null) {
+      app.verdict = verdictOfError(
+        applyVerdict.reason,
+        applyVerdict.omission,
+        await check.content(),
+        isOverdue,
+      )
     } else {
       app.verdict = verdictWithoutError(app.verdict, kind, isOverdue)
     }
   }
 
   /** Whether the directory of k3s or k0s has this version of the manifest. */
-  async #isInPlace({ name, sha256 }: Tracked, kind: KubernetesKind): Promise<boolean> {
+  async #isInstalled({ name, sha256 }: TrackedApp, kind: KubernetesKind): Promise<boolean> {
     return (await this.#checksums.sha256(this.#options.placeOf(kind, name).path)) === sha256
   }
 
-  async #triggerApply(app: Tracked, { kind, api }: ReadingServer): Promise<void> {
+  async #triggerApply(app: TrackedApp, { kind, api }: ReadingServer): Promise<void> {
     if (kind === 'k3s') await forgetAddon(api, this.#options.placeOf(kind, app.name).owner, app.sha256)
     await this.#touch(app, kind)
     app.isWantedAgain = false
     resetTimeouts(app)
   }
 
-  async #touch(app: Tracked, kind: KubernetesKind): Promise<void> {
-    const { clock, placeOf } = this.#options
-    if (clock.monotonic() - app.touchedAt < TOUCH_MS || !(await this.#isInPlace(app, kind))) return
+  async #touch(app: TrackedApp, kind: KubernetesKind): Promise<void> {
+    const { clock, placeOf: locationOf } = this.#options
+    if (clock.monotonic() - app.touchedAt < TOUCH_INTERVAL_MS || !(await this.#isInstalled(app, kind))) return
     app.touchedAt = clock.monotonic()
-    await lutimes(placeOf(kind, app.name).path, new Date(clock.now()), new Date(clock.now()))
+    await lutimes(locationOf(kind, app.name).path, new Date(clock.now()), new Date(clock.now()))
   }
 
   async #manifestCheck(
-    app: Tracked,
-    stored: string,
+    app: TrackedApp,
+    storedPath: string,
     { kind, ...server }: ReadingServer,
   ): Promise<ManifestCheck> {
     const { path, owner } = this.#options.placeOf(kind, app.name)
@@ -276,13 +294,13 @@ export class ReadBack {
       owner,
       sha256: app.sha256,
       writtenAt: (await stat(path)).mtimeMs,
-      content: () => this.#cachedContent(app, stored),
+      content: () => this.#cachedContent(app, storedPath),
       stalledMs: (stage) => this.#stalledMs(app, stage),
       touch: () => this.#touch(app, kind),
     }
   }
 
-  #cachedContent(app: Tracked, path: string): Promise<ManifestContent> {
+  #cachedContent(app: TrackedApp, path: string): Promise<ManifestContent> {
     app.content ??= this.#read(path)
     return app.content.catch((error: unknown) => {
       app.content = null
@@ -290,24 +308,26 @@ export class ReadBack {
     })
   }
 
-  #stalledMs(app: Tracked, stage: string): number {
+  #stalledMs(app: TrackedApp, stage: string): number {
     const now = this.#options.clock.monotonic()
     if (app.stalled?.stage !== stage) app.stalled = { stage, since: now }
     return now - app.stalled.since
   }
 
   /** Returns the state and reason of a chart app whose release is not deployed. Returns null for any other app. */
-  async #checkChart(app: Tracked, check: ManifestCheck): Promise<AppVerdict | null> {
+  async #checkChart(app: TrackedApp, check: ManifestCheck): Promise<AppVerdict | null> {
     const chart = await readHelmChart(check.api, app.name)
     if (chart?.digest === undefined) return null
-    const noArchive = chart.download && this.#options.supplyChart(chart.download)
+
+    const missingArchiveReason = chart.download && this.#options.supplyChart(chart.download)
     const progress = await chartProgress(chart, check)
     if (progress.kind === 'pending') {
-      // A hook may run for longer than PENDING_MAX_MS, so that timeout does not apply while Helm is running.
+      // A hook may run for longer than PENDING_TIMEOUT_MS, so that timeout does not apply while Helm is running.
       if (progress.isRunning) app.missingSince = null
       if (app.helmError !== null) return HELM_FAILED
-      return { state: 'pending', reason: printableText(noArchive ?? progress.reason) }
+      return { state: 'pending', reason: printableText(missingArchiveReason ?? progress.reason) }
     }
+
     const hasFailed = progress.kind === 'failed'
     const isNewResult = app.verdict.state !== (hasFailed ? 'refused' : 'applied')
     if (isNewResult) await dataObjects(check.api, chart, true)

@@ -35,7 +35,7 @@ import { readCronJobRuns } from './cron-jobs.ts'
 
 type Blocker = Readiness['blockers'][number]
 
-const COLLECTIONS = {
+const LIST_PATH_BY_KIND = {
   Deployment: '/apis/apps/v1/deployments',
   StatefulSet: '/apis/apps/v1/statefulsets',
   DaemonSet: '/apis/apps/v1/daemonsets',
@@ -72,10 +72,11 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
       return body
     },
   }
+
   const index = new WorkloadIndex(await readWorkloads(api, false), nodes, wallMs)
   const objects: LiveObject[] = []
   // List the objects of each kind. HelmCharts get a small page size, because each can embed a whole chart archive.
-  for (const [kind, path] of Object.entries(COLLECTIONS)) {
+  for (const [kind, path] of Object.entries(LIST_PATH_BY_KIND)) {
     for (const object of await listObjects(api, path, liveSchema, kind === 'HelmChart' ? { limit: 4 } : {})) {
       objects.push({ ...object, kind, key: keyOf(kind, object.metadata) })
     }
@@ -84,6 +85,7 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
     fieldSelector: 'involvedObject.kind=PersistentVolumeClaim',
   })
   const pods = index.read.placement?.pods.filter((pod) => !pod.isLeaving) ?? []
+
   return {
     index,
     objects,
@@ -107,40 +109,43 @@ const helmJobOf = ({ namespace, name }: LiveObject['metadata']): string =>
  * Finds the user-written HelmChart objects whose release is not deployed. HelmCharts that muster generated are skipped,
  * because charts/helm-job.ts checks their releases.
  */
-async function undeployedCharts(api: Requests, all: readonly LiveObject[]): Promise<Set<string>> {
-  const found = new Set<string>()
-  for (const { kind, key, metadata, spec } of all) {
+async function undeployedCharts(api: Requests, liveObjects: readonly LiveObject[]): Promise<Set<string>> {
+  const undeployedKeys = new Set<string>()
+  for (const { kind, key, metadata, spec } of liveObjects) {
     if (kind !== 'HelmChart' || CHART_DIGEST in metadata.annotations) continue
     const [newest] = await revisionsOf(api, {
       ...metadata,
       namespace: spec.targetNamespace || metadata.namespace,
     })
-    const job = all.find((each) => each.key === helmJobOf(metadata))
+
+    const job = liveObjects.find((object) => object.key === helmJobOf(metadata))
     // Check that the Helm release's newest revision came from the current install Job, by comparing the configuration
     // hash that k3s records on both. The check passes if the revision has no hash, as with older k3s versions.
     const isCurrent = job?.spec.template.metadata.annotations[CONFIG_HASH]?.includes(newest?.hash ?? '')
-    if (newest?.status !== 'deployed' || !isCurrent) found.add(key)
+    if (newest?.status !== 'deployed' || !isCurrent) undeployedKeys.add(key)
   }
-  return found
+  return undeployedKeys
 }
 
 /** Finds the chart apps without a workload whose release has custom resources or cannot be read. */
 async function uncheckableCharts(
   api: Requests,
-  all: readonly LiveObject[],
+  liveObjects: readonly LiveObject[],
 ): Promise<Map<string, 'custom' | 'unreadable'>> {
-  const found = new Map<string, 'custom' | 'unreadable'>()
-  for (const { kind, key, metadata, spec } of all) {
+  const reasonsByKey = new Map<string, 'custom' | 'unreadable'>()
+  for (const { kind, key, metadata, spec } of liveObjects) {
     if (kind !== 'HelmChart' || !(CHART_DIGEST in metadata.annotations)) continue
-    const own = objectsOf([{ ...metadata, kind, group: 'helm.cattle.io' }], all)
-    if (own.some((each) => workloadKindSchema.safeParse(each.kind).success)) continue
+
+    const appObjects = selectAppObjects([{ ...metadata, kind, group: 'helm.cattle.io' }], liveObjects)
+    if (appObjects.some((object) => workloadKindSchema.safeParse(object.kind).success)) continue
+
     const release = { name: metadata.name, namespace: spec.targetNamespace || metadata.namespace }
     // A release that cannot be read must not hide the readiness of the other apps.
     const objects = await releaseObjects(api, release).catch(() => null)
-    if (objects === null) found.set(key, 'unreadable')
-    else if (objects.some(isCustomResource)) found.set(key, 'custom')
+    if (objects === null) reasonsByKey.set(key, 'unreadable')
+    else if (objects.some(isCustomResource)) reasonsByKey.set(key, 'custom')
   }
-  return found
+  return reasonsByKey
 }
 
 export function readinessOf(
@@ -148,58 +153,65 @@ export function readinessOf(
   cluster: ClusterState,
   planAgeMs = 0,
 ): Omit<Readiness, 'name' | 'sha256'> {
-  const own = objectsOf(manifest, cluster.objects)
-  const pods = own.flatMap(({ key }) => cluster.pods.get(key) ?? [])
+  const appObjects = selectAppObjects(manifest, cluster.objects)
+  const pods = appObjects.flatMap(({ key }) => cluster.pods.get(key) ?? [])
+
   // Also check the PersistentVolumeClaims that the pods mount, because a StatefulSet's claims are not in the manifest.
-  const mounted = new Set(
+  const mountedClaimKeys = new Set(
     pods.flatMap(({ namespace, claims }) =>
       claims.map((name) => keyOf('PersistentVolumeClaim', { namespace, name })),
     ),
   )
-  const blockers = [...new Set([...own, ...cluster.objects.filter(({ key }) => mounted.has(key))])].flatMap(
-    (object) => {
-      const reason = whyNotReady(object, cluster)
-      if (reason === null) return []
-      const candidates = (cluster.pods.get(object.key) ?? []).filter(
-        (pod) => !pod.isOver || !cluster.health.has(object.key),
-      )
-      const place = ['Job', 'Pod'].includes(object.kind) ? placeOf(candidates) : ''
-      const [cause = { reason: reason + place }] = candidates.flatMap(podBlockers)
-      const isFinal = conditionOf(object.status.conditions, 'Failed', 'True') !== undefined
-      return {
-        ...cause,
-        isFinal,
-        object: { kind: object.kind, namespace: object.metadata.namespace, name: object.metadata.name },
-        reason: `${objectText({ ...object.metadata, kind: object.kind })}: ${cause.reason}`,
-      }
-    },
-  )
+
+  const blockers = [
+    ...new Set([...appObjects, ...cluster.objects.filter(({ key }) => mountedClaimKeys.has(key))]),
+  ].flatMap((object) => {
+    const reason = notReadyReason(object, cluster)
+    if (reason === null) return []
+    const candidates = (cluster.pods.get(object.key) ?? []).filter(
+      (pod) => !pod.isOver || !cluster.health.has(object.key),
+    )
+    const podLocation = ['Job', 'Pod'].includes(object.kind) ? placeOf(candidates) : ''
+    const [blocker = { reason: reason + podLocation }] = candidates.flatMap(podBlockers)
+    const isFinal = conditionOf(object.status.conditions, 'Failed', 'True') !== undefined
+    return {
+      ...blocker,
+      isFinal,
+      object: { kind: object.kind, namespace: object.metadata.namespace, name: object.metadata.name },
+      reason: `${objectText({ ...object.metadata, kind: object.kind })}: ${blocker.reason}`,
+    }
+  })
+
   const missing = manifest
     .filter(
-      (each) =>
-        each.group === 'apps' && each.kind in COLLECTIONS && !cluster.health.has(keyOf(each.kind, each)),
+      (object) =>
+        object.group === 'apps' &&
+        object.kind in LIST_PATH_BY_KIND &&
+        !cluster.health.has(keyOf(object.kind, object)),
     )
-    .map((each) => ({
-      reason: `${objectText(each)}: it does not exist`,
-      object: { kind: each.kind, namespace: each.namespace ?? 'default', name: each.name },
+    .map((object) => ({
+      reason: `${objectText(object)}: it does not exist`,
+      object: { kind: object.kind, namespace: object.namespace ?? 'default', name: object.name },
     }))
+
   const sinceRestarts = pods
     .filter((pod) => pod.restarts > 0 && !pod.isOver)
     .map((pod) => steadyMsOf(pod, cluster))
+
   return {
     isUnknown:
       (pods.length === 0 && manifest.some(isCustomResource)) ||
-      own.some(({ key }) => cluster.uncheckable.has(key)),
-    isUnreadable: own.some(({ key }) => cluster.uncheckable.get(key) === 'unreadable'),
+      appObjects.some(({ key }) => cluster.uncheckable.has(key)),
+    isUnreadable: appObjects.some(({ key }) => cluster.uncheckable.get(key) === 'unreadable'),
     blockers: [...missing, ...blockers],
-    failingCronJobs: failingCronJobs(own, cluster),
+    failingCronJobs: failingCronJobs(appObjects, cluster),
     steadyMs: Math.min(
       planAgeMs,
       ...pods.filter((pod) => !pod.isOver).map((pod) => steadyMsOf(pod, cluster)),
     ),
     ...(sinceRestarts.length > 0 && { sinceRestartMs: Math.min(...sinceRestarts) }),
     crashingRevision: crashingRevisionOf(pods, cluster),
-    urls: [...new Set(own.flatMap(({ key }) => cluster.endpoints.get(key) ?? []))],
+    urls: [...new Set(appObjects.flatMap(({ key }) => cluster.endpoints.get(key) ?? []))],
     restarts: pods.reduce((sum, { restarts }) => sum + restarts, 0),
   }
 }
@@ -207,16 +219,19 @@ export function readinessOf(
 function crashingRevisionOf(pods: readonly AppPod[], cluster: ClusterState): Readiness['crashingRevision'] {
   for (const pod of pods.filter(({ owner, isOver }) => cluster.workloads.has(owner) && !isOver)) {
     if (pod.containerError?.crashed === undefined && crashLoopOf(pod, cluster.index) === null) continue
-    const others = pods.filter(({ owner, parent }) => owner === pod.owner && parent !== pod.parent)
-    if (others.length === 0) return 'only'
-    if (!pod.isPending && others.every(({ isPending }) => isPending)) return 'previous'
+    const otherRevisionPods = pods.filter(({ owner, parent }) => owner === pod.owner && parent !== pod.parent)
+    if (otherRevisionPods.length === 0) return 'only'
+    if (!pod.isPending && otherRevisionPods.every(({ isPending }) => isPending)) return 'previous'
   }
   return undefined
 }
 
-function failingCronJobs(own: readonly LiveObject[], cluster: ClusterState): Readiness['failingCronJobs'] {
+function failingCronJobs(
+  appObjects: readonly LiveObject[],
+  cluster: ClusterState,
+): Readiness['failingCronJobs'] {
   return cluster.cronJobRuns.flatMap(({ cronJob, failure, running }) => {
-    if (!own.some(({ key }) => key === keyOf('CronJob', cronJob))) return []
+    if (!appObjects.some(({ key }) => key === keyOf('CronJob', cronJob))) return []
     const pods = running === null ? [] : (cluster.pods.get(keyOf('Job', running)) ?? [])
     const reason = failure ?? pods.flatMap(podBlockers)[0]?.reason
     return reason === undefined ? [] : [{ name: fullName(cronJob), reason, isFinal: failure !== null }]
@@ -230,26 +245,32 @@ function steadyMsOf({ machine, isReady, changedAt, startedAt }: AppPod, { index 
 }
 
 /** Selects the objects of a manifest, and for each HelmChart in it the installation Job and the release's objects. */
-function objectsOf(manifest: readonly AppObject[], all: readonly LiveObject[]): LiveObject[] {
+function selectAppObjects(manifest: readonly AppObject[], liveObjects: readonly LiveObject[]): LiveObject[] {
   const keys = new Set(manifest.map((object) => keyOf(object.kind, object)))
   const releases = new Set<string>()
-  for (const { metadata, spec } of all.filter(({ kind, key }) => kind === 'HelmChart' && keys.has(key))) {
+  for (const { metadata, spec } of liveObjects.filter(
+    ({ kind, key }) => kind === 'HelmChart' && keys.has(key),
+  )) {
     const namespace = spec.targetNamespace || metadata.namespace
     const job = helmJobOf(metadata)
     releases.add(`${namespace}/${metadata.name}`)
     keys.add(job)
-    if (all.some(({ key, status }) => key === job && conditionOf(status.conditions, 'Complete', 'True'))) {
+
+    if (
+      liveObjects.some(({ key, status }) => key === job && conditionOf(status.conditions, 'Complete', 'True'))
+    ) {
       continue
     }
     // Helm's hook objects have no annotation that names their release. While the Helm job runs, treat every install or
     // upgrade hook in the release's namespace as part of this app.
-    for (const { key, metadata: other } of all) {
+    for (const { key, metadata: other } of liveObjects) {
       if (other.namespace === namespace && /install|upgrade/.test(other.annotations['helm.sh/hook'] ?? '')) {
         keys.add(key)
       }
     }
   }
-  return all.filter(
+
+  return liveObjects.filter(
     ({ key, metadata: { annotations } }) =>
       keys.has(key) ||
       releases.has(
@@ -258,11 +279,11 @@ function objectsOf(manifest: readonly AppObject[], all: readonly LiveObject[]): 
   )
 }
 
-function whyNotReady(object: LiveObject, cluster: ClusterState): string | null {
+function notReadyReason(object: LiveObject, cluster: ClusterState): string | null {
   const { index, workloads, health, events, undeployed } = cluster
   const { kind, key, metadata, spec, status } = object
 
-  const isThis = (other: { namespace: string; name: string }): boolean =>
+  const isThisObject = (other: { namespace: string; name: string }): boolean =>
     fullName(other) === fullName(metadata)
 
   const condition = (type: string) => conditionOf(status.conditions, type, 'True')
@@ -278,16 +299,16 @@ function whyNotReady(object: LiveObject, cluster: ClusterState): string | null {
     case 'PersistentVolumeClaim': {
       const event = events.findLast(({ involvedObject }) => involvedObject.uid === metadata.uid)
       // A claim that waits for its first pod, such as the pod of a CronJob, does not delay the app.
-      const isFine = status.phase === 'Bound' || event?.reason === 'WaitForFirstConsumer'
-      return isFine ? null : (event?.message ?? 'it has no volume')
+      const isUsable = status.phase === 'Bound' || event?.reason === 'WaitForFirstConsumer'
+      return isUsable ? null : (event?.message ?? 'it has no volume')
     }
     case 'Service': {
-      const service = index.read.services.find(isThis)
+      const service = index.read.services.find(isThisObject)
       if (service?.type !== 'LoadBalancer' || service.addresses.length > 0) return null
       return 'the load balancer has assigned no address (with k3s, each port can serve one Service, and Traefik uses 80 and 443)'
     }
     case 'Ingress': {
-      const group = ingressGroupsOf(index).find(({ ingresses }) => ingresses.some(isThis))
+      const group = ingressGroupsOf(index).find(({ ingresses }) => ingresses.some(isThisObject))
       if (!group?.isKnown) return null
       if (group.controllers.length === 0) {
         return (
@@ -298,8 +319,9 @@ function whyNotReady(object: LiveObject, cluster: ClusterState): string | null {
       // Find the Ingress controller's LoadBalancer Services. The Ingress is unreachable until one of them has an
       // address.
       const balancers = index.read.services.filter(
-        (each) =>
-          each.type === 'LoadBalancer' && index.behind(each).some((one) => group.controllers.includes(one)),
+        (service) =>
+          service.type === 'LoadBalancer' &&
+          index.behind(service).some((workload) => group.controllers.includes(workload)),
       )
       return balancers.length > 0 && balancers.every(({ addresses }) => addresses.length === 0)
         ? 'the load balancer of its Ingress controller has no address yet'

@@ -15,9 +15,9 @@ import { driftedFields } from './core/drift.ts'
 import { contentOf, type WantedObject } from './manifest-content.ts'
 import { type Drift, RELEASE_ROUTES, type ReleaseRecord, recordEntrySchema } from './release-api.ts'
 
-const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps'
+const CONFIG_MAPS_PATH = '/api/v1/namespaces/kube-system/configmaps'
 const RECORD_NAME = 'muster-releases'
-const RECORD_PATH = `${CONFIG_MAPS}/${RECORD_NAME}`
+const RECORD_PATH = `${CONFIG_MAPS_PATH}/${RECORD_NAME}`
 
 export const releaseRoutes = (
   context: FeatureContext,
@@ -39,8 +39,9 @@ async function readDrift(
   const cluster = new ClusterObjects(api, 'default')
   const drift: Drift[] = []
   const unread: string[] = []
+
   for (const { name: app, sha256 } of manifestsOf(context.settings().k3s)) {
-    const objects = await wantedObjects(api, app, await context.content.find(sha256))
+    const objects = await readDesiredObjects(api, app, await context.content.find(sha256))
     if (objects === null) unread.push(app)
     for (const object of objects ?? []) {
       const live = await cluster.live(object)
@@ -53,13 +54,14 @@ async function readDrift(
 }
 
 /** Returns the objects of an app's manifest or Helm release, or null if this server cannot read the manifest. */
-async function wantedObjects(
+async function readDesiredObjects(
   api: Requests,
   app: string,
   path: string | null,
 ): Promise<readonly WantedObject[] | null> {
   const chart = await readHelmChart(api, app)
   if (chart?.digest !== undefined) return await releaseObjects(api, chart)
+
   if (path === null) return null
   const { objects, parseError } = await contentOf(await readFile(path), manifestObjects)
   return parseError === null ? objects : null
@@ -89,7 +91,8 @@ export async function readRecord(api: Requests): Promise<ReleaseRecord> {
 async function writeRecord(api: Requests, entries: Readonly<Record<string, object | null>>): Promise<void> {
   const texts = Object.entries(entries).map(([part, entry]) => [part, entry && JSON.stringify(entry)])
   const patch = { data: Object.fromEntries(texts) }
+
   if ((await nullOnStatus(404, api.request('PATCH', RECORD_PATH, patch))) !== null) return
-  await nullOnStatus(409, api.request('POST', CONFIG_MAPS, { metadata: { name: RECORD_NAME } }))
+  await nullOnStatus(409, api.request('POST', CONFIG_MAPS_PATH, { metadata: { name: RECORD_NAME } }))
   await api.request('PATCH', RECORD_PATH, patch)
 }

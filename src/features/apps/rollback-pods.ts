@@ -13,7 +13,7 @@ import {
 import { deletePod, listPods } from '../../host/distribution/kubernetes/pods.ts'
 import { section, text } from '../../host/distribution/kubernetes/schemas.ts'
 
-const POLL_MS = 500
+const POLL_INTERVAL_MS = 500
 const POLLS_MAX = 60
 
 const count = z.number().default(0)
@@ -33,29 +33,39 @@ export async function replaceStuckPods(
   owner: ObjectName,
   keepCurrent = false,
 ): Promise<string[]> {
-  const read = () => readObject(api, pathOf('/apis/apps/v1', 'statefulsets', owner), statefulSetSchema)
-  let set = await read()
-  for (let polls = 0; set !== null && set.status.observedGeneration < set.metadata.generation; polls++) {
+  const readStatefulSet = () =>
+    readObject(api, pathOf('/apis/apps/v1', 'statefulsets', owner), statefulSetSchema)
+  let statefulSet = await readStatefulSet()
+  for (
+    let polls = 0;
+    statefulSet !== null && statefulSet.status.observedGeneration < statefulSet.metadata.generation;
+    polls++
+  ) {
     if (polls === POLLS_MAX) throw new Error('Kubernetes has not processed the StatefulSet')
-    await clock.sleep(POLL_MS)
-    set = await read()
+    await clock.sleep(POLL_INTERVAL_MS)
+    statefulSet = await readStatefulSet()
   }
+
   // With these strategies, the user decides which pods are replaced.
   if (
-    set === null ||
-    set.spec.updateStrategy.type === 'OnDelete' ||
-    set.spec.updateStrategy.rollingUpdate.partition > 0
+    statefulSet === null ||
+    statefulSet.spec.updateStrategy.type === 'OnDelete' ||
+    statefulSet.spec.updateStrategy.rollingUpdate.partition > 0
   ) {
     return []
   }
-  const kept = [set.status.updateRevision, ...(keepCurrent ? [set.status.currentRevision] : [])]
-  const labelSelector = kept.map((hash) => `controller-revision-hash!=${hash}`).join()
-  const stuck = (await listPods(api, { namespace: owner.namespace, labelSelector })).filter(
+
+  const keptRevisions = [
+    statefulSet.status.updateRevision,
+    ...(keepCurrent ? [statefulSet.status.currentRevision] : []),
+  ]
+  const labelSelector = keptRevisions.map((hash) => `controller-revision-hash!=${hash}`).join()
+  const stuckPods = (await listPods(api, { namespace: owner.namespace, labelSelector })).filter(
     ({ controller, isReady, isTerminating }) =>
       controller?.kind === 'StatefulSet' && controller.name === owner.name && !isReady && !isTerminating,
   )
-  for (const { metadata } of stuck) await deletePod(api, metadata)
-  return stuck.map(({ metadata }) => metadata.name)
+  for (const { metadata } of stuckPods) await deletePod(api, metadata)
+  return stuckPods.map(({ metadata }) => metadata.name)
 }
 
 /** Restarts a workload like `kubectl rollout restart` if it uses one of the images, and returns whether it does. */
@@ -70,6 +80,7 @@ export async function restartIfUsing(
   if (!containers.some((container) => images.includes(fullImageName(String(at(container, 'image')))))) {
     return false
   }
+
   const annotations = { 'kubectl.kubernetes.io/restartedAt': new Date(clock.now()).toISOString() }
   await api.request('PATCH', path, { spec: { template: { metadata: { annotations } } } })
   return true

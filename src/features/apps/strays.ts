@@ -23,7 +23,7 @@ export const knownObjectOf = ({ apiVersion, value, ...object }: WantedObject): K
   isTransient: 'ttlSecondsAfterFinished' in Object(Reflect.get(value, 'spec')),
 })
 
-const OWNER: Readonly<Record<KubernetesKind, (stored: StoredObject) => string | undefined>> = {
+const READ_OWNER: Readonly<Record<KubernetesKind, (stored: StoredObject) => string | undefined>> = {
   k3s: ({ metadata }) => metadata.annotations['objectset.rio.cattle.io/owner-name'],
   k0s: ({ metadata }) => metadata.labels[STACK],
 }
@@ -32,15 +32,15 @@ export async function findStrays(
   api: Requests,
   kind: KubernetesKind,
   owner: string,
-  known: readonly KnownObject[],
+  knownObjects: readonly KnownObject[],
 ): Promise<Stray[]> {
   const cluster = new ClusterObjects(api, 'default')
   const strays: Stray[] = []
-  for (const { object, apiVersion, isTransient } of known) {
+  for (const { object, apiVersion, isTransient } of knownObjects) {
     const stored = await cluster.stored({ ...object, apiVersion })
     const isDeleted = stored === null || stored.metadata.deletionTimestamp != null
     if (isDeleted && !isTransient) strays.push({ object, fate: 'deleted' })
-    if (!isDeleted && (OWNER[kind](stored) ?? owner) !== owner) strays.push({ object, fate: 'taken' })
+    if (!isDeleted && (READ_OWNER[kind](stored) ?? owner) !== owner) strays.push({ object, fate: 'taken' })
   }
   return strays
 }

@@ -18,7 +18,7 @@ import { terminatingNamespaces } from './namespaces.ts'
 import { readCluster, readinessOf } from './readiness.ts'
 import { replaceStuckPods, restartIfUsing } from './rollback-pods.ts'
 
-const PLAN_POLL_MS = 10_000
+const PLAN_POLL_INTERVAL_MS = 10_000
 
 const READINESS_CALL = peerCall({
   about: 'app-readiness',
@@ -58,42 +58,44 @@ export function workloadRoutes(
     withOwnApi(context, use).catch(rethrowForClient)
 
   // A new ConfigMap or setting restarts no pod, so a change of the plan also ends an app's steady time.
-  let plan = { index: context.driver.settings()?.index, seenAt: context.clock.monotonic() }
+  let lastSeenPlan = { index: context.driver.settings()?.index, seenAt: context.clock.monotonic() }
 
   const planAgeMs = (): number => {
     const index = context.driver.settings()?.index
-    if (index !== plan.index) plan = { index, seenAt: context.clock.monotonic() }
-    return context.clock.monotonic() - plan.seenAt
+    if (index !== lastSeenPlan.index) lastSeenPlan = { index, seenAt: context.clock.monotonic() }
+    return context.clock.monotonic() - lastSeenPlan.seenAt
   }
 
-  const redacted = <T extends { readonly reason: string }>(each: T): T => ({
-    ...each,
-    reason: context.withoutSecrets(each.reason).slice(0, REASON_MAX),
+  const redactReason = <T extends { readonly reason: string }>(entry: T): T => ({
+    ...entry,
+    reason: context.withoutSecrets(entry.reason).slice(0, REASON_MAX),
   })
 
-  async function* readHere({ app }: { readonly app: string }): AsyncGenerator<Readiness> {
+  async function* readLocalReadiness({ app }: { readonly app: string }): AsyncGenerator<Readiness> {
     if (!runsControlPlane(context)) throw noApiHere()
+
     const reports = await apps.list(true)
     const cluster = await withApi((api) => readCluster(api, context.status(), context.clock.now()))
+
     for (const { name, sha256, objects } of reports) {
       if (objects === null || (app !== name && app !== ALL_APPS)) continue
-      const { blockers, failingCronJobs = [], urls, ...rest } = readinessOf(objects, cluster, planAgeMs())
+      const { blockers, failingCronJobs = [], urls, ...details } = readinessOf(objects, cluster, planAgeMs())
       yield {
         name,
         sha256,
-        ...rest,
+        ...details,
         urls: urls.slice(0, LISTED_MAX),
-        blockers: blockers.slice(0, LISTED_MAX).map(redacted),
-        failingCronJobs: failingCronJobs.slice(0, LISTED_MAX).map(redacted),
+        blockers: blockers.slice(0, LISTED_MAX).map(redactReason),
+        failingCronJobs: failingCronJobs.slice(0, LISTED_MAX).map(redactReason),
       }
     }
   }
 
   return {
-    readinessHere: () => Array.fromAsync(readHere({ app: ALL_APPS })),
-    stop: pollEvery(PLAN_POLL_MS, planAgeMs),
+    readinessHere: () => Array.fromAsync(readLocalReadiness({ app: ALL_APPS })),
+    stop: pollEvery(PLAN_POLL_INTERVAL_MS, planAgeMs),
     peerCalls: [
-      handleCall(READINESS_CALL, readHere),
+      handleCall(READINESS_CALL, readLocalReadiness),
       handleCall(KINDS_CALL, () => withApi((api) => new ClusterObjects(api, null).servedKinds())),
       handleCall(NAMESPACES_CALL, async ({ names }) => [
         { namespaces: await withApi((api) => terminatingNamespaces(api, names.split(','))) },

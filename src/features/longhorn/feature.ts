@@ -14,8 +14,8 @@ import { readLonghornVolumes } from './longhorn-volumes.ts'
 import { syncLonghornReplicas } from './synchronous-replicas.ts'
 
 /** Longhorn installs its engine here on every machine, whichever disks hold the replicas. */
-const INSTALLATION = '/var/lib/longhorn'
-const IS_INSTALLED = peerCall({
+const INSTALLATION_DIRECTORY = '/var/lib/longhorn'
+const IS_INSTALLED_CALL = peerCall({
   about: 'longhorn',
   request: z.object({}),
   item: z.boolean(),
@@ -25,30 +25,34 @@ const IS_INSTALLED = peerCall({
 export const longhornFeature = (context: FeatureContext): Feature => ({
   ...syncLonghornReplicas(() => context.datastore.facts().running),
   replicatedVolumes: readLonghornVolumes,
-  peerCalls: [handleCall(IS_INSTALLED, () => [existsSync(INSTALLATION)])],
+  peerCalls: [handleCall(IS_INSTALLED_CALL, () => [existsSync(INSTALLATION_DIRECTORY)])],
   async veto({ kind, node }) {
     // Never block a reboot here, because a rollout already waits for degraded volumes (core/rollouts/apps-wait.ts).
     if (kind === 'reboot' || !isKubernetes(context.settings().distribution)) return null
+
     const lock = context.driver.plan()?.act
-    const leaving = lock?.kind === 'remove' && lock.why !== 'demoted' ? lock.node : null
+    const leavingNode = lock?.kind === 'remove' && lock.why !== 'demoted' ? lock.node : null
     // List the machines whose Longhorn replicas count. An unreachable machine may be removed without a replica check,
     // because its replicas cannot be copied anyway. Erasing a machine is always checked.
-    const usable = context
+    const usableMembers = context
       .members()
-      .filter(({ id, alive }) => (id === node ? alive || kind === 'erase' : alive && id !== leaving))
-    const machine = usable.find(({ id }) => id === node)?.name
+      .filter(({ id, alive }) => (id === node ? alive || kind === 'erase' : alive && id !== leavingNode))
+    const machine = usableMembers.find(({ id }) => id === node)?.name
     if (machine === undefined) return null
+
     const volumes = await askVolumes(context)
     if (volumes !== null) {
       return lastReplicaVeto(
         volumes,
         machine,
-        usable.map(({ name }) => name),
+        usableMembers.map(({ name }) => name),
       )
     }
+
     // Longhorn's replicas could not be listed, so this machine might have a volume's last replica. Allow its removal
     // only if it has never run Longhorn and its disk will not be erased.
-    const isHarmless = kind !== 'erase' && (await itemFrom(context.ask, node, IS_INSTALLED, {})) === false
+    const isHarmless =
+      kind !== 'erase' && (await itemFrom(context.ask, node, IS_INSTALLED_CALL, {})) === false
     return isHarmless ? null : unknownVolumesVeto(machine)
   },
 })

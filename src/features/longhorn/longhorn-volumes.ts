@@ -5,7 +5,7 @@ import { listObjects, type Requests } from '../../host/distribution/kubernetes/o
 import type { ReplicatedVolume } from '../../host/distribution/kubernetes/replicated-volumes.ts'
 import { metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 
-const LONGHORN = '/apis/longhorn.io/v1beta2'
+const LONGHORN_API_PATH = '/apis/longhorn.io/v1beta2'
 
 const volumeSchema = z.object({
   metadata: metadataSchema,
@@ -22,17 +22,20 @@ const replicaSchema = z.object({
 type Replica = z.infer<typeof replicaSchema>['spec']
 
 export async function readLonghornVolumes(api: Requests): Promise<ReplicatedVolume[]> {
-  const volumes = await listObjects(api, `${LONGHORN}/volumes`, volumeSchema)
+  const volumes = await listObjects(api, `${LONGHORN_API_PATH}/volumes`, volumeSchema)
   if (volumes.length === 0) return []
-  const placed = (await listObjects(api, `${LONGHORN}/replicas`, replicaSchema)).filter(
+
+  const scheduledReplicas = (await listObjects(api, `${LONGHORN_API_PATH}/replicas`, replicaSchema)).filter(
     ({ metadata, spec }) => !metadata.deletionTimestamp && spec.nodeID !== '',
   )
-  const replicas = Map.groupBy(placed, ({ spec }) => spec.volumeName)
+  const replicasByVolume = Map.groupBy(scheduledReplicas, ({ spec }) => spec.volumeName)
   return volumes.map(({ metadata, spec, status }) => {
     const { pvName, namespace, pvcName, lastPVCRefAt } = status.kubernetesStatus
 
     const machinesWith = (test: (replica: Replica) => boolean): string[] =>
-      replicas.get(metadata.name)?.flatMap((one) => (test(one.spec) ? one.spec.nodeID : [])) ?? []
+      replicasByVolume
+        .get(metadata.name)
+        ?.flatMap((replica) => (test(replica.spec) ? replica.spec.nodeID : [])) ?? []
 
     return {
       name: pvName || metadata.name,

@@ -11,26 +11,27 @@ import { runProgram } from '../../host/base/run-program.ts'
  * The directory of Longhorn's replica files. Longhorn creates it at startup, which gives muster time to enable
  * synchronous writes on it before the first volume exists.
  */
-const REPLICAS = '/var/lib/longhorn/replicas'
-const POLL_MS = 10_000
+const REPLICAS_DIRECTORY = '/var/lib/longhorn/replicas'
+const POLL_INTERVAL_MS = 10_000
 
 export function syncLonghornReplicas(
-  isWanted: () => boolean,
-  directory = REPLICAS,
+  isEnabled: () => boolean,
+  directory = REPLICAS_DIRECTORY,
 ): { problems(): HostProblem[]; stop(): Promise<void> } {
-  let marked = ''
+  let markedIdentity = ''
   let error: string | null = null
   const loop = new ControllerLoop({
     async reconcile(signal) {
-      const found = isWanted() ? await stat(directory).catch(() => null) : null
+      const stats = isEnabled() ? await stat(directory).catch(() => null) : null
       // Detect a replaced directory: Longhorn may have been reinstalled, or a disk may have been mounted there.
-      const identity = `${found?.dev} ${found?.ino} ${found?.birthtimeMs}`
-      if (found === null) error = null
-      if (found === null || identity === marked) return POLL_MS
-      const { ok, why } = await runProgram('chattr', ['-R', '+S', `${directory}/`], { signal })
-      error = ok ? null : (why.split('\n')[0] ?? '')
-      if (ok) marked = identity
-      return POLL_MS
+      const identity = `${stats?.dev} ${stats?.ino} ${stats?.birthtimeMs}`
+      if (stats === null) error = null
+      if (stats === null || identity === markedIdentity) return POLL_INTERVAL_MS
+
+      const { ok, why: errorOutput } = await runProgram('chattr', ['-R', '+S', `${directory}/`], { signal })
+      error = ok ? null : (errorOutput.split('\n')[0] ?? '')
+      if (ok) markedIdentity = identity
+      return POLL_INTERVAL_MS
     },
     isCoalesced: true,
   })

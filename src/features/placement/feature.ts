@@ -5,9 +5,9 @@ import { startSpreading } from './spread-add-ons.ts'
 import { startSpreadingApps } from './spread-apps.ts'
 
 export function placementFeature(context: FeatureContext, shutdown: Pick<Shutdown, 'isQuiet'>): Feature {
-  const isWanted = (): boolean =>
+  const isEnabled = (): boolean =>
     (context.settings().failoverAfterMs ?? 0) > 0 && !shutdown.isQuiet('machines')
 
-  const loops = [startSpreading(context), startSpreadingApps(context, isWanted)]
+  const loops = [startSpreading(context), startSpreadingApps(context, isEnabled)]
   return { stop: () => Promise.all(loops.map((loop) => loop.stop())) }
 }

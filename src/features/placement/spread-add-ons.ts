@@ -21,56 +21,64 @@ import { API_PORT } from '../../host/distribution/kubernetes/paths.ts'
 import { type Metadata, metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 import { letBalancersTolerate, repellingKeys } from './tolerant-balancers.ts'
 
-const WRITTEN = 'muster.dev/written'
+const WRITTEN_ANNOTATION = 'muster.dev/written'
 
-const POLL_MS = 10_000
+const POLL_INTERVAL_MS = 10_000
 /** How often the scaling of Traefik and CoreDNS is rechecked while the plan does not change. */
-const AGAIN_MS = 5 * 60_000
+const RECHECK_INTERVAL_MS = 5 * 60_000
 /** How often to look for new LoadBalancer Services while servers are tainted. Each Service then needs tolerations. */
-const TAINTED_MS = 15_000
+const TAINTED_RECHECK_INTERVAL_MS = 15_000
 
 export function startSpreading(context: FeatureContext): ControllerLoop {
   const { clock } = context
-  let done = { index: -1, until: 0 }
+  let lastPass = { index: -1, until: 0 }
 
   const reconcile = async (): Promise<number> => {
     const { distribution, failoverAfterMs, address } = context.settings()
     const index = context.distribution()?.index ?? -1
-    const isDue = (failoverAfterMs || address) && (index !== done.index || clock.monotonic() >= done.until)
-    if (distribution !== 'k3s' || !isDue || !leadsControlPlane(context)) return POLL_MS
+    const isDue =
+      (failoverAfterMs || address) && (index !== lastPass.index || clock.monotonic() >= lastPass.until)
+    if (distribution !== 'k3s' || !isDue || !leadsControlPlane(context)) return POLL_INTERVAL_MS
     // Do not scale CoreDNS and Traefik during a datastore restore. Their replica counts depend on the Node list, which
     // at first still describes the machines from the time of the backup.
-    if (context.status().restore !== undefined) return POLL_MS
+    if (context.status().restore !== undefined) return POLL_INTERVAL_MS
+
     await withOwnApi(context, async (api) => {
-      const names = new Set(context.members().map(({ name }) => name))
-      const nodes = (await api.nodes()).filter(({ name }) => names.has(name))
+      const memberNames = new Set(context.members().map(({ name }) => name))
+      const nodes = (await api.nodes()).filter(({ name }) => memberNames.has(name))
       for (const spread of failoverAfterMs ? [spreadDns, spreadIngress] : []) {
         for (const fields of await spread(api, nodes)) context.log('info', 'add-on.spread', fields)
       }
-      const keys = address ? repellingKeys(serversOf(nodes)) : []
-      for (const service of await letBalancersTolerate(api, keys)) {
-        context.log('info', 'balancer.tolerates', { service, taints: keys.join() })
+
+      const taintKeys = address ? repellingKeys(serversOf(nodes)) : []
+      for (const service of await letBalancersTolerate(api, taintKeys)) {
+        context.log('info', 'balancer.tolerates', { service, taints: taintKeys.join() })
       }
+
       // Consider the add-ons up to date only once every member has a Kubernetes Node. A new member's Node appears with
       // a delay, and can change the number of replicas that the add-ons need.
       if (nodes.length >= context.members().length) {
-        done = { index, until: clock.monotonic() + (keys.length > 0 ? TAINTED_MS : AGAIN_MS) }
+        lastPass = {
+          index,
+          until:
+            clock.monotonic() + (taintKeys.length > 0 ? TAINTED_RECHECK_INTERVAL_MS : RECHECK_INTERVAL_MS),
+        }
       }
     })
-    return POLL_MS
+    return POLL_INTERVAL_MS
   }
 
   return new ControllerLoop({
     reconcile,
     onError: (error, failures) => {
       if (failures === 3) context.log('warn', 'add-on.not-spread', { message: errorText(error) })
-      return POLL_MS
+      return POLL_INTERVAL_MS
     },
     isCoalesced: true,
   })
 }
 
-type Changed = { readonly name: string; readonly replicas: number }[]
+type ScaledAddOns = { readonly name: string; readonly replicas: number }[]
 type Nodes = readonly Pick<KubernetesNode, 'isServer' | 'taints'>[]
 
 const serversOf = (nodes: Nodes): Nodes => nodes.filter(({ isServer }) => isServer)
@@ -80,34 +88,34 @@ const serversOf = (nodes: Nodes): Nodes => nodes.filter(({ isServer }) => isServ
  * the number of Nodes that accept the pod, because further replicas would stay Pending.
  */
 function replicasAmong(nodes: Nodes, tolerations: readonly Toleration[]): number {
-  const places = nodes.filter((node) => acceptsPod(node, tolerations)).length
-  return Math.min(places, Math.max(2, majorityOf(serversOf(nodes).length)))
+  const eligibleCount = nodes.filter((node) => acceptsPod(node, tolerations)).length
+  return Math.min(eligibleCount, Math.max(2, majorityOf(serversOf(nodes).length)))
 }
 
 /** Whether k3s installed the object as a built-in add-on, in which case its owning Addon has the object's own name. */
-const isOfK3s = ({ metadata }: { readonly metadata: Metadata }): boolean =>
+const isK3sAddOn = ({ metadata }: { readonly metadata: Metadata }): boolean =>
   metadata.annotations['objectset.rio.cattle.io/owner-name'] === metadata.name
 
 // --- Traefik ---------------------------------------------------------------------------------------------
 
-const HELM = '/apis/helm.cattle.io/v1/namespaces/kube-system'
+const HELM_API_PATH = '/apis/helm.cattle.io/v1/namespaces/kube-system'
 
 /**
  * The pod label that Traefik's anti-affinity rule selects. The original Traefik pod from k3s lacks the label, so it
  * does not keep the new replicas off its Node.
  */
-const SPREAD = { 'muster.dev/spread': 'traefik' }
+const SPREAD_LABEL = { 'muster.dev/spread': 'traefik' }
 
 /** Returns the Helm values that spread Traefik's replicas across servers. They work with k3s 1.21 and later. */
 const traefikValues = (replicas: number): string =>
   stringify({
-    deployment: { replicas, podLabels: { ...SPREAD } },
+    deployment: { replicas, podLabels: { ...SPREAD_LABEL } },
     nodeSelector: { 'node-role.kubernetes.io/control-plane': 'true' },
     affinity: {
       podAntiAffinity: {
         requiredDuringSchedulingIgnoredDuringExecution: [
           {
-            labelSelector: { matchLabels: SPREAD },
+            labelSelector: { matchLabels: SPREAD_LABEL },
             topologyKey: 'kubernetes.io/hostname',
           },
         ],
@@ -161,31 +169,39 @@ const valuesSchema = z.object({ tolerations: tolerationsSchema })
 
 const digestOf = (text: string): string => sha256Hex(text).slice(0, 16)
 
-export async function spreadIngress(api: Requests, nodes: Nodes): Promise<Changed> {
-  const chart = await readObject(api, `${HELM}/helmcharts/traefik`, helmSchema)
-  const path = `${HELM}/helmchartconfigs/traefik`
-  const found = await readObject(api, path, helmSchema)
-  if (found !== null && found.metadata.annotations[WRITTEN] !== digestOf(found.spec.valuesContent)) return []
-  if (chart === null || !isOfK3s(chart)) {
+export async function spreadIngress(api: Requests, nodes: Nodes): Promise<ScaledAddOns> {
+  const chart = await readObject(api, `${HELM_API_PATH}/helmcharts/traefik`, helmSchema)
+  const path = `${HELM_API_PATH}/helmchartconfigs/traefik`
+  const storedConfig = await readObject(api, path, helmSchema)
+  if (
+    storedConfig !== null &&
+    storedConfig.metadata.annotations[WRITTEN_ANNOTATION] !== digestOf(storedConfig.spec.valuesContent)
+  )
+    return []
+
+  if (chart === null || !isK3sAddOn(chart)) {
     // k3s' bundled Traefik chart is disabled, or the user has replaced it. Delete the HelmChartConfig that muster
     // created, because it would override the values of the user's own `traefik` chart.
-    if (found !== null) await api.request('DELETE', path)
+    if (storedConfig !== null) await api.request('DELETE', path)
     return []
   }
+
   const { tolerations } = valuesSchema.parse(parse(chart.spec.valuesContent) ?? {})
   const replicas = Math.max(1, replicasAmong(serversOf(nodes), tolerations))
-  const valuesContent = desiredValues(replicas, found?.spec.valuesContent)
+  const valuesContent = desiredValues(replicas, storedConfig?.spec.valuesContent)
   // Copy the failurePolicy from Traefik's HelmChart to its HelmChartConfig, unless a user has chosen `abort` there.
   // Left unset, the policy would default to `reinstall`, which uninstalls Traefik after a failed upgrade.
-  const { failurePolicy } = found?.spec.failurePolicy === 'abort' ? found.spec : chart.spec
-  if (found === null && valuesContent === '') return []
-  if (found?.spec.valuesContent === valuesContent && found.spec.failurePolicy === failurePolicy) return []
-  const metadata = { name: 'traefik', annotations: { [WRITTEN]: digestOf(valuesContent) } }
+  const { failurePolicy } = storedConfig?.spec.failurePolicy === 'abort' ? storedConfig.spec : chart.spec
+  if (storedConfig === null && valuesContent === '') return []
+  if (storedConfig?.spec.valuesContent === valuesContent && storedConfig.spec.failurePolicy === failurePolicy)
+    return []
+
+  const metadata = { name: 'traefik', annotations: { [WRITTEN_ANNOTATION]: digestOf(valuesContent) } }
   const config = { metadata, spec: { valuesContent, failurePolicy } }
-  if (found !== null) {
-    await patchObject(api, path, found, config)
+  if (storedConfig !== null) {
+    await patchObject(api, path, storedConfig, config)
   } else {
-    await api.request('POST', `${HELM}/helmchartconfigs`, {
+    await api.request('POST', `${HELM_API_PATH}/helmchartconfigs`, {
       apiVersion: 'helm.cattle.io/v1',
       kind: 'HelmChartConfig',
       ...config,
@@ -196,7 +212,7 @@ export async function spreadIngress(api: Requests, nodes: Nodes): Promise<Change
 
 // --- CoreDNS ---------------------------------------------------------------------------------------------
 
-const COREDNS = '/apis/apps/v1/namespaces/kube-system/deployments/coredns'
+const COREDNS_PATH = '/apis/apps/v1/namespaces/kube-system/deployments/coredns'
 
 const deploymentSchema = z.object({
   metadata: metadataSchema,
@@ -215,36 +231,39 @@ const deploymentSchema = z.object({
 /**
  * Environment variables that make CoreDNS detect a dead API server within seconds, instead of after the default 45 s.
  */
-const SHORT_PING = ['HTTP2_READ_IDLE_TIMEOUT_SECONDS', 'HTTP2_PING_TIMEOUT_SECONDS'].map((name) => ({
+const SHORT_PING_ENV = ['HTTP2_READ_IDLE_TIMEOUT_SECONDS', 'HTTP2_PING_TIMEOUT_SECONDS'].map((name) => ({
   name,
   value: '3',
 }))
 
-export async function spreadDns(api: Requests, nodes: Nodes): Promise<Changed> {
-  const found = await readObject(api, COREDNS, deploymentSchema)
-  if (found === null || !isOfK3s(found)) return []
-  if (found.spec.replicas !== Number(found.metadata.annotations[WRITTEN] ?? 1)) return []
-  const pod = found.spec.template.spec
-  const replicas = Math.max(1, replicasAmong(nodes, pod.tolerations))
+export async function spreadDns(api: Requests, nodes: Nodes): Promise<ScaledAddOns> {
+  const deployment = await readObject(api, COREDNS_PATH, deploymentSchema)
+  if (deployment === null || !isK3sAddOn(deployment)) return []
+  if (deployment.spec.replicas !== Number(deployment.metadata.annotations[WRITTEN_ANNOTATION] ?? 1)) return []
+
+  const podSpec = deployment.spec.template.spec
+  const replicas = Math.max(1, replicasAmong(nodes, podSpec.tolerations))
   const isKeptApart =
-    replicas === 1 || pod.topologySpreadConstraints.every((rule) => 'matchLabelKeys' in rule)
-  if (replicas === found.spec.replicas && isKeptApart) return []
+    replicas === 1 || podSpec.topologySpreadConstraints.every((rule) => 'matchLabelKeys' in rule)
+  if (replicas === deployment.spec.replicas && isKeptApart) return []
+
   // Apply CoreDNS' topology spread constraints to each Deployment revision separately. Otherwise the scheduler also
   // counts the old pods during a rolling update, and could put all new pods on one Node.
-  const topologySpreadConstraints = pod.topologySpreadConstraints.map((rule) => ({
+  const topologySpreadConstraints = podSpec.topologySpreadConstraints.map((rule) => ({
     matchLabelKeys: ['pod-template-hash'],
     ...rule,
   }))
-  const containers = pod.containers.map((container) => ({
+  const containers = podSpec.containers.map((container) => ({
     ...container,
     env: [
       ...container.env,
-      ...SHORT_PING.filter(({ name }) => container.env.every((own) => own.name !== name)),
+      ...SHORT_PING_ENV.filter(({ name }) => container.env.every((existing) => existing.name !== name)),
     ],
   }))
-  await patchObject(api, COREDNS, found, {
-    metadata: { annotations: { [WRITTEN]: String(replicas) } },
+
+  await patchObject(api, COREDNS_PATH, deployment, {
+    metadata: { annotations: { [WRITTEN_ANNOTATION]: String(replicas) } },
     spec: { replicas, template: { spec: { containers, topologySpreadConstraints } } },
   })
-  return replicas === found.spec.replicas ? [] : [{ name: 'coredns', replicas }]
+  return replicas === deployment.spec.replicas ? [] : [{ name: 'coredns', replicas }]
 }

@@ -15,25 +15,25 @@ import { nextPull, postponePull, type TriedPulls } from './core/image-pulls.ts'
 import { isSpreading, mayRebalance, NOT_SPREADING, type SpreadAction, spreadApps } from './core/spreading.ts'
 import { beginPull, endPull, obstacleOn } from './pull-images.ts'
 
-const POLL_MS = { idle: 30_000, spreading: 3_000 } as const
+const POLL_INTERVAL_MS = { idle: 30_000, spreading: 3_000 } as const
 /** The minimum delay between pod rebalancing checks, as a multiple of a check's duration. It limits the API load. */
-const REST_TIMES = 5
+const IDLE_TIME_FACTOR = 5
 
-export function startSpreadingApps(context: FeatureContext, isWanted: () => boolean): ControllerLoop {
+export function startSpreadingApps(context: FeatureContext, isEnabled: () => boolean): ControllerLoop {
   const { status, members, clock, log } = context
   let state = NOT_SPREADING
-  let tried: TriedPulls = new Map()
+  let triedPulls: TriedPulls = new Map()
   let isPulling = false
   /** The result of each machine's last check, so that a lasting obstacle is logged only once. */
   const obstacles = new Map<string, string | null>()
-  const mayAct = (): boolean => isWanted() && leadsControlPlane(context) && mayRebalance(status())
+  const mayAct = (): boolean => isEnabled() && leadsControlPlane(context) && mayRebalance(status())
 
   /** Uses watched lists only to find that there is nothing to do. Every action follows from a fresh read. */
   const readIndex = async ({ api, watchedList }: OwnClient): Promise<WorkloadIndex> => {
     if (!isPulling && state.crowded.size === 0) {
       const index = new WorkloadIndex(await readWorkloads(api, false, watchedList), members(), clock.now())
       const now = clock.monotonic()
-      const hasPull = nextPull(tried, index, true, now).action.kind !== 'none'
+      const hasPull = nextPull(triedPulls, index, true, now).action.kind !== 'none'
       if (!hasPull && spreadApps(state, index, now).actions.length === 0) return index
     }
     return new WorkloadIndex(await readWorkloads(api, false), members(), clock.now())
@@ -45,9 +45,11 @@ export function startSpreadingApps(context: FeatureContext, isWanted: () => bool
     // Stop tracking an image pre-pull after losing leadership. The next leader finds the pre-pull pod and deletes it.
     isPulling &&= leadsControlPlane(context)
     if (!leadsControlPlane(context)) return
-    const pull = nextPull(tried, index, mayAct(), clock.monotonic())
-    tried = pull.tried
+
+    const pull = nextPull(triedPulls, index, mayAct(), clock.monotonic())
+    triedPulls = pull.tried
     isPulling = pull.action.kind !== 'none'
+
     if (mayAct()) await spread(api, index)
     if (pull.action.kind === 'end') await endPull(api, pull.action.pod, log)
     if (pull.action.kind === 'begin') await pullOrPostpone(api, pull.action.missing)
@@ -60,48 +62,54 @@ export function startSpreadingApps(context: FeatureContext, isWanted: () => bool
     obstacles.set(machine, obstacle)
     if (obstacle === null) return await beginPull(api, missing, log)
 
-    tried = postponePull(tried, missing, clock.monotonic())
+    triedPulls = postponePull(triedPulls, missing, clock.monotonic())
     if (obstacle !== previous) {
       log('warn', 'image.not-pulled', { machine, image: image.name, message: obstacle })
     }
   }
 
   const spread = async (api: KubernetesApi, index: WorkloadIndex): Promise<void> => {
-    const next = spreadApps(state, index, clock.monotonic())
-    state = next.state
-    for (const action of next.actions) await carryOut(api, action, log)
+    const decision = spreadApps(state, index, clock.monotonic())
+    state = decision.state
+    for (const action of decision.actions) await performSpreadAction(api, action, log)
   }
 
   return new ControllerLoop({
     isCoalesced: true,
     async reconcile() {
-      const began = clock.monotonic()
+      const startedAt = clock.monotonic()
       if (mayAct() || isPulling) await runPass(await ownClient(context))
       else state = { ...state, crowded: new Map() }
+
       const now = clock.monotonic()
       return Math.max(
-        POLL_MS[isPulling || isSpreading(state, now) ? 'spreading' : 'idle'],
-        REST_TIMES * (now - began),
+        POLL_INTERVAL_MS[isPulling || isSpreading(state, now) ? 'spreading' : 'idle'],
+        IDLE_TIME_FACTOR * (now - startedAt),
       )
     },
     onError(error, failures) {
       if (failures === 3) log('warn', 'app.not-spread', { message: errorText(error) })
-      return POLL_MS.idle
+      return POLL_INTERVAL_MS.idle
     },
   })
 }
 
-async function carryOut(api: KubernetesApi, { kind, pod }: SpreadAction, log: WriteLog): Promise<void> {
-  const note = async (why: NotSpread, message: string): Promise<void> => {
-    if (pod.notSpread === why) return
+async function performSpreadAction(
+  api: KubernetesApi,
+  { kind, pod }: SpreadAction,
+  log: WriteLog,
+): Promise<void> {
+  const annotateNotSpread = async (reason: NotSpread, message: string): Promise<void> => {
+    if (pod.notSpread === reason) return
     await api.request('PATCH', podPath(pod), {
-      metadata: { annotations: { [NOT_SPREAD_NOTE]: why } },
+      metadata: { annotations: { [NOT_SPREAD_NOTE]: reason } },
     })
     log('warn', 'app.not-spread', { pod: fullName(pod), message })
   }
 
-  if (kind === 'give-up') return await note('came-back', `the new pod was scheduled on ${pod.machine} again`)
+  if (kind === 'give-up')
+    return await annotateNotSpread('came-back', `the new pod was scheduled on ${pod.machine} again`)
   const refusal = await api.evict(pod)
   if (refusal === null) log('info', 'app.spreading', { pod: fullName(pod), from: pod.machine ?? '' })
-  else await note('refused', refusal)
+  else await annotateNotSpread('refused', refusal)
 }

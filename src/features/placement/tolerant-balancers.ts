@@ -12,14 +12,14 @@ import {
 } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 
-const TOLERATIONS = 'svccontroller.k3s.cattle.io/tolerations'
+const TOLERATIONS_ANNOTATION = 'svccontroller.k3s.cattle.io/tolerations'
 /**
  * The Service annotation that records the tolerations that muster last set. If the Service's current tolerations
  * differ, a user has edited them, and muster does not overwrite them.
  */
-const WRITTEN = 'muster.dev/tolerations'
+const WRITTEN_ANNOTATION = 'muster.dev/tolerations'
 
-const OF_K3S = tolerationsSchema.parse([
+const K3S_TOLERATIONS = tolerationsSchema.parse([
   { key: 'node-role.kubernetes.io/control-plane', operator: 'Exists', effect: 'NoSchedule' },
   { key: 'CriticalAddonsOnly', operator: 'Exists' },
 ])
@@ -31,10 +31,10 @@ const serviceSchema = z.object({
 
 /** Returns the keys of the servers' taints that the pods of k3s' load balancer (ServiceLB) do not tolerate. */
 export function repellingKeys(servers: readonly { readonly taints: readonly Taint[] }[]): string[] {
-  const repelling = servers
+  const untolerated = servers
     .flatMap(({ taints }) => taints)
-    .filter((one) => !acceptsPod({ taints: [one] }, OF_K3S))
-  return [...new Set(repelling.map(({ key }) => key))].sort()
+    .filter((taint) => !acceptsPod({ taints: [taint] }, K3S_TOLERATIONS))
+  return [...new Set(untolerated.map(({ key }) => key))].sort()
 }
 
 /**
@@ -43,17 +43,19 @@ export function repellingKeys(servers: readonly { readonly taints: readonly Tain
  */
 export async function letBalancersTolerate(api: Requests, keys: readonly string[]): Promise<string[]> {
   if (keys.length === 0) return []
-  const wanted = JSON.stringify(keys.map((key) => ({ key, operator: 'Exists' })))
-  const due = (await listObjects(api, '/api/v1/services', serviceSchema)).filter(
+
+  const desired = JSON.stringify(keys.map((key) => ({ key, operator: 'Exists' })))
+  const outdatedServices = (await listObjects(api, '/api/v1/services', serviceSchema)).filter(
     ({ metadata: { annotations }, spec }) =>
       spec.type === 'LoadBalancer' &&
-      annotations[TOLERATIONS] !== wanted &&
-      [undefined, annotations[WRITTEN]].includes(annotations[TOLERATIONS]),
+      annotations[TOLERATIONS_ANNOTATION] !== desired &&
+      [undefined, annotations[WRITTEN_ANNOTATION]].includes(annotations[TOLERATIONS_ANNOTATION]),
   )
-  for (const service of due) {
+
+  for (const service of outdatedServices) {
     await patchObject(api, pathOf('/api/v1', 'services', service.metadata), service, {
-      metadata: { annotations: { [TOLERATIONS]: wanted, [WRITTEN]: wanted } },
+      metadata: { annotations: { [TOLERATIONS_ANNOTATION]: desired, [WRITTEN_ANNOTATION]: desired } },
     })
   }
-  return due.map(({ metadata }) => `${metadata.namespace}/${metadata.name}`)
+  return outdatedServices.map(({ metadata }) => `${metadata.namespace}/${metadata.name}`)
 }

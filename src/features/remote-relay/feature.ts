@@ -5,19 +5,21 @@ import type { Registration } from './registration.ts'
 export function remoteRelayFeature(context: FeatureContext): Feature {
   const { rendezvous } = context.config.remote
   if (rendezvous.length === 0) return {}
+
   let registrations: readonly Registration[] = []
   // Load the code on demand, because most daemons do not use it.
   const started = import('./registration.ts').then(async ({ Registration }) => {
     const credentials = await context.credentials()
     registrations = rendezvous.map(
-      (at) => new Registration({ ...at, outbound: context.origin.env }, credentials, context),
+      (address) => new Registration({ ...address, outbound: context.origin.env }, credentials, context),
     )
   })
+
   return {
-    problems: () => registrations.flatMap((each) => each.problems()),
+    problems: () => registrations.flatMap((registration) => registration.problems()),
     async stop() {
       await started
-      await Promise.all(registrations.map((each) => each.stop()))
+      await Promise.all(registrations.map((registration) => registration.stop()))
     },
   }
 }

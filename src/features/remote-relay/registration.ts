@@ -24,34 +24,35 @@ import { KeyedRateLimits, limitsOfPeer } from '../../host/base/rate-limit.ts'
 import { coalescedSleep, pollEvery } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 
-const POLL_MS = 1_000
-const RETRY_MIN_MS = 500
-const RETRY_MAX_MS = 8_000
+const POLL_INTERVAL_MS = 1_000
+const RETRY_BACKOFF_MIN_MS = 500
+const RETRY_BACKOFF_MAX_MS = 8_000
 /** The grace period before a failure is reported, to ignore restarts and brief uplink outages. */
 const REPORT_AFTER_MS = 15_000
 /** The limits on the connections that a rendezvous can make this server open: per key, and in progress. */
 const DIALS_PER_SECOND = 32
 const DIALS_BURST = 256
-const DIALS_MAX = 128
+const CONCURRENT_DIALS_MAX = 128
 
 type Context = Pick<FeatureContext, 'self' | 'view' | 'token' | 'members' | 'clock' | 'log'>
 
 export class Registration {
-  readonly #at: RendezvousAddress
+  readonly #address: RendezvousAddress
   readonly #credentials: KeyCredentials
   readonly #context: Context
   /** A separate HTTPS server for this rendezvous, so that a flood through it cannot block other connections. */
   readonly #api: RemoteApi
   readonly #stopping = new AbortController()
   readonly #dialRates = new KeyedRateLimits(DIALS_PER_SECOND, DIALS_BURST)
-  #dials = 0
+  #activeDials = 0
   #failure: { readonly since: number; readonly why: string } | null = null
 
-  constructor(at: RendezvousAddress, credentials: KeyCredentials, context: Context) {
+  constructor(address: RendezvousAddress, credentials: KeyCredentials, context: Context) {
     const { view, log } = context
-    this.#at = at
+    this.#address = address
     this.#credentials = credentials
     this.#context = context
+
     const onFailure = (error: unknown): void => log('error', 'api.failed', { message: stackOf(error) })
     this.#api = startRemoteApi({ view, log, onFailure, credentials, port: 0, listen: [] })
     setMaxListeners(0, this.#stopping.signal)
@@ -66,7 +67,7 @@ export class Registration {
       {
         code: 'remote.rendezvous',
         severity: 'warning',
-        message: `operators cannot reach this machine through the rendezvous: ${hostPortText(this.#at)} ${this.#failure.why}`,
+        message: `operators cannot reach this machine through the rendezvous: ${hostPortText(this.#address)} ${this.#failure.why}`,
         hint: 'check that `muster rendezvous` 0.4.0 or later runs there, and that this machine may connect to its port. If the message names a limit, raise that option of the rendezvous',
       },
     ]
@@ -85,7 +86,7 @@ export class Registration {
     )
   }
 
-  #keys(): NodeId[] | null {
+  #authorizedKeys(): NodeId[] | null {
     const settings = this.#context.view.settings()?.settings
     return settings === undefined ? null : [...settings.operators, ...(settings.readers ?? [])]
   }
@@ -95,7 +96,7 @@ export class Registration {
     const { psk, former = [] } = token.keys()
     const sites = new Map([psk, ...former.map((key) => key.psk)].map((key) => [siteIdOf(key), key]))
     return {
-      keys: this.#keys(),
+      keys: this.#authorizedKeys(),
       sites: [...sites].map(([site, key]) => ({ site, proof: siteProofOf(key, self) })),
     }
   }
@@ -105,30 +106,35 @@ export class Registration {
     while (!signal.aborted) {
       if (!this.#shouldRegister()) {
         this.#failure = null
-        await coalescedSleep(POLL_MS, signal)
+        await coalescedSleep(POLL_INTERVAL_MS, signal)
         continue
       }
-      const why = await this.#stayRegistered(signal).catch(errorText)
+
+      const reason = await this.#stayRegistered(signal).catch(errorText)
       if (signal.aborted || !this.#shouldRegister()) continue
       if (this.#failure === null) {
-        log('warn', 'remote.unregistered', { rendezvous: hostPortText(this.#at), why })
+        log('warn', 'remote.unregistered', { rendezvous: hostPortText(this.#address), why: reason })
       }
-      this.#failure = { since: this.#failure?.since ?? clock.monotonic(), why }
-      const pauseMs = Math.min(RETRY_MIN_MS + clock.monotonic() - this.#failure.since, RETRY_MAX_MS)
+
+      this.#failure = { since: this.#failure?.since ?? clock.monotonic(), why: reason }
+      const pauseMs = Math.min(
+        RETRY_BACKOFF_MIN_MS + clock.monotonic() - this.#failure.since,
+        RETRY_BACKOFF_MAX_MS,
+      )
       await clock.sleep(pauseMs * (0.5 + Math.random() / 2), signal).catch(() => undefined)
     }
   }
 
   async #stayRegistered(signal: AbortSignal): Promise<never> {
     const request = { kind: 'register', announcement: this.#announcement() } as const
-    let announced = this.#state()
-    const socket = await dialRendezvous(this.#at, this.#credentials, request, signal)
+    let announced = this.#announcedState()
+    const socket = await dialRendezvous(this.#address, this.#credentials, request, signal)
     using cleanup = new DisposableStack()
     cleanup.defer(() => socket.destroy())
     cleanup.use(addAbortListener(signal, () => socket.destroy()))
 
     const update = (): void => {
-      const state = this.#state()
+      const state = this.#announcedState()
       if (!this.#shouldRegister()) {
         socket.end()
       } else if (state.token !== announced.token || !isDeepStrictEqual(state.keys, announced.keys)) {
@@ -137,18 +143,19 @@ export class Registration {
       announced = state
     }
 
-    cleanup.defer(pollEvery(POLL_MS, update))
+    cleanup.defer(pollEvery(POLL_INTERVAL_MS, update))
     // Also update the rendezvous whenever the plan changes, so that a newly authorized key works immediately.
     cleanup.defer(
       this.#context.view.subscribe(({ event }) => event === 'plan.certified' && setImmediate(update)),
     )
     cleanup.defer(pollEvery(HEARTBEAT_MS, () => sendMessage(socket, {})))
+
     const { clock } = this.#context
     const { messages } = limitsOfPeer(clock.monotonic())
     for (let isFirst = true; messages.take(1, clock.monotonic()); isFirst = false) {
       const message = await readMessage(socket, answerSchema, HEARTBEAT_TIMEOUT_MS)
       if (message.kind === 'limit') throw new LimitError(message.limit)
-      if (isFirst) this.#context.log('info', 'remote.registered', { rendezvous: hostPortText(this.#at) })
+      if (isFirst) this.#context.log('info', 'remote.registered', { rendezvous: hostPortText(this.#address) })
       this.#failure = null
       if (message.kind === 'incoming') void this.#accept(message.ticket, message.key)
     }
@@ -156,8 +163,8 @@ export class Registration {
   }
 
   /** Returns the keys and token that this server announces, so that changes can be detected without signing. */
-  #state() {
-    return { keys: this.#keys(), token: this.#context.token.known() }
+  #announcedState() {
+    return { keys: this.#authorizedKeys(), token: this.#context.token.known() }
   }
 
   /**
@@ -165,14 +172,22 @@ export class Registration {
    * `key`, so that value is used only for rate limiting. The client is authenticated later, in its TLS handshake.
    */
   async #accept(ticket: string, key: NodeId): Promise<void> {
-    const from = this.#keys()?.includes(key) ? key : 'unknown'
-    if (this.#dials >= DIALS_MAX || !this.#dialRates.take(from, this.#context.clock.monotonic())) return
-    this.#dials += 1
-    const request = { kind: 'accept', ticket } as const
-    const socket = await dialRendezvous(this.#at, this.#credentials, request, this.#stopping.signal).catch(
-      () => null,
+    const rateLimitKey = this.#authorizedKeys()?.includes(key) ? key : 'unknown'
+    if (
+      this.#activeDials >= CONCURRENT_DIALS_MAX ||
+      !this.#dialRates.take(rateLimitKey, this.#context.clock.monotonic())
     )
-    this.#dials -= 1
-    if (socket !== null) this.#api.accept(socket, from)
+      return
+
+    this.#activeDials += 1
+    const request = { kind: 'accept', ticket } as const
+    const socket = await dialRendezvous(
+      this.#address,
+      this.#credentials,
+      request,
+      this.#stopping.signal,
+    ).catch(() => null)
+    this.#activeDials -= 1
+    if (socket !== null) this.#api.accept(socket, rateLimitKey)
   }
 }

@@ -40,41 +40,41 @@ import {
 export interface RolloutControllerOptions extends LocalControlPlane, Pick<FeatureContext, 'clock' | 'log'> {
   history(): readonly HistoryEntry[]
   failedImages(): Promise<readonly FailedImage[]>
-  order(command: Command, by: CommandIssuer): Promise<CommandAnswer>
-  image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
+  order(command: Command, issuer: CommandIssuer): Promise<CommandAnswer>
+  image(request: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
   imageWarnings(target: OsRelease): Promise<readonly string[]>
 }
 
 /** The reconcile interval. `kubectl get -w` lags by up to this time. */
-const POLL_MS = 2_000
+const POLL_INTERVAL_MS = 2_000
 /** The maximum number of reconcile steps for one Rollout in one pass. A new Rollout needs four. */
 const STEPS_MAX = 6
 /** The maximum number of Rollout objects to track. Finished ones accumulate, and every pass checks each of them. */
 const RESOURCES_MAX = 1_000
 
 export function startRolloutController(options: RolloutControllerOptions): { stop(): Promise<void> } {
-  let last = ''
+  let lastError = ''
   const loop = new ControllerLoop({
     isCoalesced: true,
     async reconcile(stopping) {
       // It is safe if two servers briefly both act as leader, because their commands are idempotent (see reconcile.ts).
       if (leadsControlPlane(options)) {
         await new LeaderTerm(options, stopping).serve()
-        last = ''
+        lastError = ''
       }
-      return POLL_MS
+      return POLL_INTERVAL_MS
     },
     onError(error) {
       const message = errorText(error)
-      if (message !== last) options.log('warn', 'rollouts.unserved', { message })
-      last = message
-      return POLL_MS
+      if (message !== lastError) options.log('warn', 'rollouts.unserved', { message })
+      lastError = message
+      return POLL_INTERVAL_MS
     },
   })
   return { stop: () => loop.stop() }
 }
 
-interface Work extends StepOutcomes {
+interface ReconcileProgress extends StepOutcomes {
   readonly uid: string
   readonly generation: number
   readonly isMaking: boolean
@@ -86,7 +86,7 @@ class LeaderTerm {
   readonly #stop = new AbortController()
   readonly #signal: AbortSignal
   readonly #resources = new Map<string, RolloutResource>()
-  readonly #work = new Map<string, Work>()
+  readonly #progress = new Map<string, ReconcileProgress>()
   readonly #lastErrors = new Map<string, string>()
 
   constructor(options: RolloutControllerOptions, stopping: AbortSignal) {
@@ -98,7 +98,7 @@ class LeaderTerm {
     const { server, credentials } = parseKubeconfig(await this.#options.kubeconfig())
     const api = connectKubernetes(server, credentials)
     try {
-      await define(api, this.#options.clock)
+      await ensureDefinition(api, this.#options.clock)
       const watching = this.#watch(api)
       await Promise.race([this.#reconcileWhileLeading(api), watching])
     } finally {
@@ -108,7 +108,7 @@ class LeaderTerm {
   }
 
   async #watch(api: KubernetesApi): Promise<void> {
-    for (; !this.#signal.aborted; await this.#options.clock.sleep(POLL_MS, this.#signal)) {
+    for (; !this.#signal.aborted; await this.#options.clock.sleep(POLL_INTERVAL_MS, this.#signal)) {
       const { items, metadata } = listSchema.parse(JSON.parse(await api.request('GET', ROLLOUTS_PATH)))
       this.#resources.clear()
       for (const item of items) this.#updateCache('ADDED', item)
@@ -119,13 +119,14 @@ class LeaderTerm {
   }
 
   #updateCache(type: string, object: unknown): void {
-    const read = resourceSchema.safeParse(object)
-    if (!read.success) return
-    const { name } = read.data.metadata
+    const parsed = resourceSchema.safeParse(object)
+    if (!parsed.success) return
+
+    const { name } = parsed.data.metadata
     if (type === 'DELETED') {
       this.#resources.delete(name)
     } else if (this.#resources.has(name) || this.#resources.size < RESOURCES_MAX) {
-      this.#resources.set(name, read.data)
+      this.#resources.set(name, parsed.data)
     }
   }
 
@@ -133,21 +134,26 @@ class LeaderTerm {
     while (!this.#signal.aborted && leadsControlPlane(this.#options)) {
       // Share one snapshot of the cluster state among all Rollout objects. Most of them are finished and change
       // nothing, so reading the state again for each object would be wasteful.
-      const seen = this.#clusterState()
-      for (const name of [...this.#resources.keys()].sort()) await this.#settle(api, name, seen)
-      await this.#options.clock.sleep(POLL_MS, this.#signal).catch(() => undefined)
+      const clusterState = this.#clusterState()
+      for (const name of [...this.#resources.keys()].sort())
+        await this.#reconcileResource(api, name, clusterState)
+      await this.#options.clock.sleep(POLL_INTERVAL_MS, this.#signal).catch(() => undefined)
     }
   }
 
   #clusterState(): RolloutClusterState | null {
     const index = this.#options.distribution()?.index
     if (index === undefined) return null
-    const { rollout: shown, beside, problems } = this.#options.status()
+    const { rollout: displayedRollout, beside: siblingRollout, problems } = this.#options.status()
     // This problem code means that an internal error left the rollout out of muster's status. Treat the state as
     // unknown, because a running rollout would otherwise be reported as finished.
     if (problems.some(({ code }) => code === 'bug.status.rollout')) return null
+
     // Find the OS rollout. The status moves it from `rollout` to `beside` during `muster run --all` and deferred rollouts.
-    const rollout = shown?.command === undefined && shown?.isDeferred !== true ? shown : beside
+    const rollout =
+      displayedRollout?.command === undefined && displayedRollout?.isDeferred !== true
+        ? displayedRollout
+        : siblingRollout
     return {
       index,
       rollout,
@@ -156,33 +162,41 @@ class LeaderTerm {
     }
   }
 
-  async #settle(api: KubernetesApi, name: string, first: RolloutClusterState | null): Promise<void> {
+  async #reconcileResource(
+    api: KubernetesApi,
+    name: string,
+    initialState: RolloutClusterState | null,
+  ): Promise<void> {
     for (let steps = 0; steps < STEPS_MAX && !this.#signal.aborted; steps++) {
       const resource = this.#resources.get(name)
-      const seen = steps === 0 ? first : this.#clusterState()
-      if (resource === undefined || seen === null) return
-      const work = this.#workOn(resource)
-      const { status: reconciled, next } = reconcileRollout(resource, seen, work)
+      const clusterState = steps === 0 ? initialState : this.#clusterState()
+      if (resource === undefined || clusterState === null) return
+
+      const progress = this.#progressOf(resource)
+      const { status: reconciled, next: nextStep } = reconcileRollout(resource, clusterState, progress)
       // The status gets the image's warnings before the upgrade starts.
-      if (next?.kind === 'order' && next.command.verb === 'upgrade') {
-        work.warnings ??= [...(await this.#options.imageWarnings(next.command.target))]
+      if (nextStep?.kind === 'order' && nextStep.command.verb === 'upgrade') {
+        progress.warnings ??= [...(await this.#options.imageWarnings(nextStep.command.target))]
       }
-      const status = work.warnings === undefined ? reconciled : { ...reconciled, warnings: work.warnings }
+
+      const status =
+        progress.warnings === undefined ? reconciled : { ...reconciled, warnings: progress.warnings }
       const isWritten = isDeepStrictEqual(status, resource.status)
-      if (!isWritten && !(await this.#write(api, resource, status))) return
-      if (next?.kind === 'order') {
-        const { command, once, why } = next
-        const by = { who: orderedBy(resource), why, operator: null, once }
+      if (!isWritten && !(await this.#writeStatus(api, resource, status))) return
+
+      if (nextStep?.kind === 'order') {
+        const { command, once, why: reason } = nextStep
+        const issuer = { who: orderedBy(resource), why: reason, operator: null, once }
         const refusal =
-          command.verb === 'upgrade' && !next.isRetry
+          command.verb === 'upgrade' && !nextStep.isRetry
             ? failedImageError(await this.#options.failedImages(), command.target, 'raise `resume`')
             : null
-        const answer = refusal ?? (await this.#options.order(command, by))
+        const answer = refusal ?? (await this.#options.order(command, issuer))
         this.#options.log('info', 'rollouts.ordered', { name, verb: command.verb, ok: answer.ok })
-        this.#work.set(name, { ...work, answer })
+        this.#progress.set(name, { ...progress, answer })
         if (!answer.ok && answer.later) return
-      } else if (next?.kind === 'image') {
-        if (!work.isMaking) this.#prepareImage(name, work, next.wanted)
+      } else if (nextStep?.kind === 'image') {
+        if (!progress.isMaking) this.#prepareImage(name, progress, nextStep.wanted)
         return
       } else if (isWritten) {
         return
@@ -190,29 +204,29 @@ class LeaderTerm {
     }
   }
 
-  #workOn({ metadata: { name, uid, generation } }: RolloutResource): Work {
-    const known = this.#work.get(name)
-    if (known?.uid === uid && known.generation === generation) return known
-    const work: Work = { uid, generation, image: null, answer: null, isMaking: false }
-    this.#work.set(name, work)
-    return work
+  #progressOf({ metadata: { name, uid, generation } }: RolloutResource): ReconcileProgress {
+    const existing = this.#progress.get(name)
+    if (existing?.uid === uid && existing.generation === generation) return existing
+    const progress: ReconcileProgress = { uid, generation, image: null, answer: null, isMaking: false }
+    this.#progress.set(name, progress)
+    return progress
   }
 
-  #prepareImage(name: string, work: Work, wanted: ImageRequest): void {
-    this.#work.set(name, { ...work, isMaking: true })
+  #prepareImage(name: string, progress: ReconcileProgress, request: ImageRequest): void {
+    this.#progress.set(name, { ...progress, isMaking: true })
 
     const prepareImage = async (): Promise<ImageAnswer> => {
       try {
-        return await this.#options.image(wanted, this.#signal)
+        return await this.#options.image(request, this.#signal)
       } catch (error) {
         return { ok: false, message: errorText(error), hint: 'see the log' }
       }
     }
 
     void prepareImage().then((image) => {
-      const now = this.#work.get(name)
-      if (now?.uid === work.uid && now.generation === work.generation) {
-        this.#work.set(name, { ...now, image, isMaking: false })
+      const current = this.#progress.get(name)
+      if (current?.uid === progress.uid && current.generation === progress.generation) {
+        this.#progress.set(name, { ...current, image, isMaking: false })
       }
     })
   }
@@ -228,7 +242,7 @@ class LeaderTerm {
    * Writes a Rollout's status, and returns false if Kubernetes rejects it. After a conflict, the controller receives
    * the newer object through its watch.
    */
-  async #write(api: KubernetesApi, resource: RolloutResource, status: RolloutStatus): Promise<boolean> {
+  async #writeStatus(api: KubernetesApi, resource: RolloutResource, status: RolloutStatus): Promise<boolean> {
     const { name, resourceVersion } = resource.metadata
     const body = {
       apiVersion: API_VERSION,
@@ -257,17 +271,18 @@ const listSchema = z.object({
 })
 
 /** The API server needs a moment before it serves a new CustomResourceDefinition. */
-const ESTABLISHED_MS = 1_000
+const CRD_ESTABLISHED_DELAY_MS = 1_000
 
-async function define(api: KubernetesApi, clock: Clock): Promise<void> {
+async function ensureDefinition(api: KubernetesApi, clock: Clock): Promise<void> {
   const { name, annotations } = DEFINITION.metadata
   const path = `${DEFINITIONS_PATH}/${name}`
   const stored = await readObject(api, path, z.object({ metadata: metadataSchema }))
   if (stored === null) {
     await api.request('POST', DEFINITIONS_PATH, DEFINITION)
-    await clock.sleep(ESTABLISHED_MS)
+    await clock.sleep(CRD_ESTABLISHED_DELAY_MS)
     return
   }
+
   const { metadata } = stored
   if (Number(metadata.annotations[REVISION_KEY] ?? 0) >= Number(annotations[REVISION_KEY])) return
   const { resourceVersion } = metadata

@@ -65,71 +65,86 @@ interface Refused {
 
 export function reconcileRollout(
   resource: RolloutResource,
-  seen: RolloutClusterState,
-  known: StepOutcomes,
+  clusterState: RolloutClusterState,
+  outcomes: StepOutcomes,
 ): ReconcileStep {
   const { metadata, status } = resource
   const { generation, uid } = metadata
-  if (status.observedGeneration === generation) return observed(status, seen)
+  if (status.observedGeneration === generation) return observeOnly(status, clusterState)
 
   const refuse = (message: string): ReconcileStep =>
-    observed({ ...status, observedGeneration: generation, phase: 'Refused', message }, seen)
+    observeOnly({ ...status, observedGeneration: generation, phase: 'Refused', message }, clusterState)
 
-  const wait = (message: string, more: Partial<RolloutStatus> = {}): RolloutStatus =>
-    withConditions({ ...status, ...more, phase: 'Pending', message }, seen.at)
+  const pendingStatus = (message: string, extraFields: Partial<RolloutStatus> = {}): RolloutStatus =>
+    withConditions({ ...status, ...extraFields, phase: 'Pending', message }, clusterState.at)
 
-  const read = specSchema.safeParse(resource.spec)
-  if (!read.success) return refuse(z.prettifyError(read.error))
-  const spec = read.data
-  const { answer } = known
-  const noted = status.order?.generation === generation ? status.order : null
-  if (noted !== null && (answer?.ok === true || isCarriedOut(resource, seen, noted.index))) {
-    return observed(begun(resource, spec, seen), seen)
+  const parsed = specSchema.safeParse(resource.spec)
+  if (!parsed.success) return refuse(z.prettifyError(parsed.error))
+  const spec = parsed.data
+
+  const { answer } = outcomes
+  const recordedRequest = status.order?.generation === generation ? status.order : null
+  if (
+    recordedRequest !== null &&
+    (answer?.ok === true || isCarriedOut(resource, clusterState, recordedRequest.index))
+  ) {
+    return observeOnly(statusAfterCommand(resource, spec, clusterState), clusterState)
   }
-  if (answer !== null && !answer.ok && !answer.later) return refuse(textOf(answer))
+  if (answer !== null && !answer.ok && !answer.later) return refuse(formatAnswer(answer))
 
-  const action = wantedAction(status, spec, seen)
+  const action = desiredAction(status, spec, clusterState)
   // Wait while a Kubernetes rollout is running, because muster's status does not report the OS rollout meanwhile.
-  if (action === null && status.rollout !== undefined && isDistributionBusy(seen)) {
-    return { status: wait(DISTRIBUTION_BUSY), next: null }
+  if (action === null && status.rollout !== undefined && isDistributionBusy(clusterState)) {
+    return { status: pendingStatus(DISTRIBUTION_BUSY), next: null }
   }
   if (action === null) {
-    return observed(
+    return observeOnly(
       withoutPhase({ ...status, ...observedFields(spec), observedGeneration: generation }),
-      seen,
+      clusterState,
     )
   }
-  const command = commandOf(action, spec, known.image)
+
+  const command = commandOf(action, spec, outcomes.image)
   if ('refused' in command) return refuse(command.refused)
   const isRetry = action === 'upgrade' && spec.resume > (status.resume ?? 0)
   if ('source' in command) {
     return {
-      status: wait(`preparing ${command.source}`),
+      status: pendingStatus(`preparing ${command.source}`),
       next: { kind: 'image', wanted: isRetry ? { ...command, retry: true } : command },
     }
   }
-  if (noted === null) {
-    const busy = busyText(action, seen)
-    if (busy !== null) return { status: wait(busy), next: null }
-    return { status: wait('about to start', { order: { generation, index: seen.index } }), next: null }
+
+  if (recordedRequest === null) {
+    const busy = busyReason(action, clusterState)
+    if (busy !== null) return { status: pendingStatus(busy), next: null }
+    return {
+      status: pendingStatus('about to start', { order: { generation, index: clusterState.index } }),
+      next: null,
+    }
   }
-  const once = { name: `${uid} ${generation}`, index: noted.index }
-  const message = answer === null ? 'about to start' : textOf(answer)
+
+  const once = { name: `${uid} ${generation}`, index: recordedRequest.index }
+  const message = answer === null ? 'about to start' : formatAnswer(answer)
   return {
-    status: wait(message),
+    status: pendingStatus(message),
     next: { kind: 'order', command, once, why: spec.why ?? null, ...(isRetry && { isRetry }) },
   }
 }
 
-const textOf = ({ message, hint }: { readonly message: string; readonly hint: string | null }): string =>
-  hint === null ? message : `${message}: ${hint}`
+const formatAnswer = ({
+  message,
+  hint,
+}: {
+  readonly message: string
+  readonly hint: string | null
+}): string => (hint === null ? message : `${message}: ${hint}`)
 
-const WHO_MAX = 64
+const ISSUER_LENGTH_MAX = 64
 
 export function orderedBy({ metadata: { name, generation } }: RolloutResource): string {
-  const before = 'Kubernetes, Rollout '
-  const after = ` (${generation})`
-  return `${before}${name.slice(0, WHO_MAX - before.length - after.length)}${after}`
+  const prefix = 'Kubernetes, Rollout '
+  const suffix = ` (${generation})`
+  return `${prefix}${name.slice(0, ISSUER_LENGTH_MAX - prefix.length - suffix.length)}${suffix}`
 }
 
 const isCarriedOut = (resource: RolloutResource, { history }: RolloutClusterState, since: number): boolean =>
@@ -137,51 +152,52 @@ const isCarriedOut = (resource: RolloutResource, { history }: RolloutClusterStat
 
 // --- spec --------------------------------------------------------------------------------------------------
 
-type WantedAction = 'upgrade' | 'pause' | 'resume' | 'abort' | 'rollback' | 'limit'
+type DesiredAction = 'upgrade' | 'pause' | 'resume' | 'abort' | 'rollback' | 'limit'
 
 /**
  * Returns the action that a Rollout's spec calls for, such as an upgrade. Returns null if there is nothing to do, or if
  * a newer rollout has replaced the one that this resource started.
  */
-function wantedAction(
+function desiredAction(
   status: RolloutStatus,
   spec: RolloutSpec,
-  seen: RolloutClusterState,
-): WantedAction | null {
-  const own = ownOf(status, seen)
+  clusterState: RolloutClusterState,
+): DesiredAction | null {
+  const startedRollout = startedRolloutOf(status, clusterState)
   switch (spec.state) {
     case 'Running': {
-      if (status.began !== imagesOf(spec)) return 'upgrade'
-      if (own === null) return null
+      if (status.began !== imagesHash(spec)) return 'upgrade'
+      if (startedRollout === null) return null
       if (status.isBack === true) return 'upgrade'
-      if (isResumed(status, spec, own)) return own.state === 'aborted' ? 'upgrade' : 'resume'
-      const isOver = own.state === 'aborted' || own.state === 'done'
-      return !isOver && status.limits !== limitsIn(spec) ? 'limit' : null
+      if (isResumed(status, spec, startedRollout))
+        return startedRollout.state === 'aborted' ? 'upgrade' : 'resume'
+      const isOver = startedRollout.state === 'aborted' || startedRollout.state === 'done'
+      return !isOver && status.limits !== limitsHash(spec) ? 'limit' : null
     }
     case 'Paused':
-      return own?.state === 'running' ? 'pause' : null
+      return startedRollout?.state === 'running' ? 'pause' : null
     case 'Aborted':
-      return own === null || own.state === 'aborted' ? null : 'abort'
+      return startedRollout === null || startedRollout.state === 'aborted' ? null : 'abort'
     case 'RolledBack':
-      if (own === null) return null
+      if (startedRollout === null) return null
       if (status.isBack !== true) return 'rollback'
-      if (!isResumed(status, spec, own)) return null
-      return own.state === 'aborted' ? 'rollback' : 'resume'
+      if (!isResumed(status, spec, startedRollout)) return null
+      return startedRollout.state === 'aborted' ? 'rollback' : 'resume'
     default:
       return assertNever(spec.state)
   }
 }
 
 /** Whether the spec asks to continue a stopped rollout. Only a change to `spec.resume` or `spec.state` can do that. */
-function isResumed(before: RolloutStatus, { resume }: RolloutSpec, { state }: StatusRollout): boolean {
-  const isRaised = resume > (before.resume ?? 0)
+function isResumed(status: RolloutStatus, { resume }: RolloutSpec, { state }: StatusRollout): boolean {
+  const isRaised = resume > (status.resume ?? 0)
   switch (state) {
     case 'halted':
       return isRaised
     case 'paused':
-      return isRaised || before.state === 'Paused'
+      return isRaised || status.state === 'Paused'
     case 'aborted':
-      return before.state === 'Aborted'
+      return status.state === 'Aborted'
     case 'running':
     case 'done':
       return false
@@ -198,8 +214,10 @@ const observedFields = ({ state, resume }: RolloutSpec): Pick<RolloutStatus, 'st
   state === 'Paused' ? { state } : { state, resume }
 
 /** Returns the cluster's current rollout if this Rollout resource started it, and otherwise null. */
-const ownOf = ({ rollout: number }: RolloutStatus, { rollout }: RolloutClusterState): StatusRollout | null =>
-  rollout?.kind === 'os' && rollout.number === number ? rollout : null
+const startedRolloutOf = (
+  { rollout: number }: RolloutStatus,
+  { rollout }: RolloutClusterState,
+): StatusRollout | null => (rollout?.kind === 'os' && rollout.number === number ? rollout : null)
 
 const shortHash = (...parts: readonly unknown[]): string => sha256Hex(JSON.stringify(parts)).slice(0, 16)
 
@@ -207,18 +225,19 @@ const shortHash = (...parts: readonly unknown[]): string => sha256Hex(JSON.strin
  * Hashes the spec fields that define which OS image to install. A new rollout starts when this hash changes, so fields
  * such as `maxUnavailable` are left out.
  */
-const imagesOf = ({ images, version, architectures, signatures }: RolloutSpec): string =>
+const imagesHash = ({ images, version, architectures, signatures }: RolloutSpec): string =>
   shortHash(images, version, architectures, signatures)
 
-const limitsIn = ({ maxUnavailable, healthDeadline, acceptDowntime, window }: RolloutSpec): string =>
+const limitsHash = ({ maxUnavailable, healthDeadline, acceptDowntime, window }: RolloutSpec): string =>
   shortHash(maxUnavailable, healthDeadline, acceptDowntime, window)
 
 function commandOf(
-  action: WantedAction,
+  action: DesiredAction,
   spec: RolloutSpec,
   image: ImageAnswer | null,
 ): Command | ImageRequest | Refused {
   if (action === 'pause' || action === 'abort') return { verb: 'rollout', to: action, kind: 'os' }
+
   const { canary, maxUnavailable, snapshot, acceptDowntime, window = null } = spec
   const healthDeadlineMs = millisecondsOf(spec.healthDeadline)
   const limits = { maxUnavailable, acceptDowntime, window, healthDeadlineMs }
@@ -229,8 +248,8 @@ function commandOf(
   return 'images' in target ? { verb: 'upgrade', target, policy: policy.data } : target
 }
 
-const UNITS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000 }
-const millisecondsOf = (text: string): number => Number(text.slice(0, -1)) * (UNITS[text.slice(-1)] ?? 0)
+const UNIT_MS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000 }
+const millisecondsOf = (text: string): number => Number(text.slice(0, -1)) * (UNIT_MS[text.slice(-1)] ?? 0)
 
 function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | ImageRequest | Refused {
   const { images: references, signatures, architectures, version = null } = spec
@@ -239,9 +258,10 @@ function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | Ima
       refused: `the spec has ${references.length} images but ${signatures.length} signatures: specify one signature per image`,
     }
   }
-  const source = references.find((word) => /^(?:docker|ref):/.test(word))
+
+  const source = references.find((reference) => /^(?:docker|ref):/.test(reference))
   if (source === undefined) {
-    const images = references.flatMap((word, i) => imageOf(word, signatures[i] ?? null) ?? [])
+    const images = references.flatMap((reference, i) => imageOf(reference, signatures[i] ?? null) ?? [])
     if (images.length < references.length) {
       return { refused: 'one of the images is not valid: write [ARCH=]URL@sha256:DIGEST' }
     }
@@ -250,15 +270,17 @@ function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | Ima
     }
     return { version, images }
   }
+
   if (references.length > 1) {
     return {
       refused:
         'an image with docker: or ref: must be the only one; for several architectures, set `architectures`',
     }
   }
+
   if (image === null) return { source, architectures, signature: signatures[0] ?? null }
   if (!image.ok && image.needsRetry) return { refused: `${image.message}: ${retryHint('raise `resume`')}` }
-  if (!image.ok) return { refused: `${textOf(image)}; then raise \`resume\`` }
+  if (!image.ok) return { refused: `${formatAnswer(image)}; then raise \`resume\`` }
   return { version: version ?? image.version, images: image.images }
 }
 
@@ -267,9 +289,9 @@ const DISTRIBUTION_BUSY = 'waiting for the Kubernetes rollout to finish'
 const isDistributionBusy = ({ rollout }: RolloutClusterState): boolean =>
   rollout?.kind === 'distribution' && rollout.state !== 'done'
 
-function busyText(action: WantedAction, seen: RolloutClusterState): string | null {
-  if (isDistributionBusy(seen)) return DISTRIBUTION_BUSY
-  const { rollout } = seen
+function busyReason(action: DesiredAction, clusterState: RolloutClusterState): string | null {
+  if (isDistributionBusy(clusterState)) return DISTRIBUTION_BUSY
+  const { rollout } = clusterState
   if (rollout?.kind !== 'os' || (action !== 'upgrade' && action !== 'rollback')) return null
   const names = rollout.nodes.filter(({ state }) => state === 'changing').map(({ name }) => name)
   return names.length === 0
@@ -279,14 +301,14 @@ function busyText(action: WantedAction, seen: RolloutClusterState): string | nul
 
 // --- status ------------------------------------------------------------------------------------------------
 
-function begun(
+function statusAfterCommand(
   { metadata, status }: RolloutResource,
   spec: RolloutSpec,
   { rollout }: RolloutClusterState,
 ): RolloutStatus {
   const number = rollout?.kind === 'os' ? { rollout: rollout.number } : {}
   const images =
-    spec.state === 'Running' ? { began: imagesOf(spec), limits: limitsIn(spec), isBack: false } : {}
+    spec.state === 'Running' ? { began: imagesHash(spec), limits: limitsHash(spec), isBack: false } : {}
   const back = spec.state === 'RolledBack' ? { isBack: true } : {}
   return withoutPhase({
     ...status,
@@ -311,14 +333,14 @@ const PHASES = {
   done: 'Done',
 } as const
 
-const observed = (status: RolloutStatus, seen: RolloutClusterState): ReconcileStep => ({
-  status: withConditions(followed(status, seen), seen.at),
+const observeOnly = (status: RolloutStatus, clusterState: RolloutClusterState): ReconcileStep => ({
+  status: withConditions(withRolloutProgress(status, clusterState), clusterState.at),
   next: null,
 })
 
-function followed(status: RolloutStatus, seen: RolloutClusterState): RolloutStatus {
-  const own = ownOf(status, seen)
-  if (own === null) {
+function withRolloutProgress(status: RolloutStatus, clusterState: RolloutClusterState): RolloutStatus {
+  const startedRollout = startedRolloutOf(status, clusterState)
+  if (startedRollout === null) {
     if (status.phase === 'Refused') return status
     if (status.rollout === undefined) {
       return {
@@ -328,30 +350,37 @@ function followed(status: RolloutStatus, seen: RolloutClusterState): RolloutStat
       }
     }
     const isOver = status.phase === 'Done' || status.phase === 'Aborted'
-    if (isOver || seen.rollout?.kind !== 'os' || seen.rollout.number <= status.rollout) return status
+    if (isOver || clusterState.rollout?.kind !== 'os' || clusterState.rollout.number <= status.rollout)
+      return status
     return {
       ...status,
       phase: 'Superseded',
-      message: `this Rollout resource was superseded by rollout ${seen.rollout.number}, a later OS upgrade; to deploy this resource’s images again, create a new Rollout`,
+      message: `this Rollout resource was superseded by rollout ${clusterState.rollout.number}, a later OS upgrade; to deploy this resource’s images again, create a new Rollout`,
       nodes: [],
     }
   }
-  const { nodes, target } = own
-  const { done, all } = countDone(own)
-  const left = nodes.filter(({ state }) => state !== 'done')
-  const shown = [...left, ...nodes.filter(({ state }) => state === 'done')].slice(0, NODES_MAX)
+
+  const { nodes, target } = startedRollout
+  const { done, all } = countDone(startedRollout)
+  const unfinishedNodes = nodes.filter(({ state }) => state !== 'done')
+  const displayedNodes = [...unfinishedNodes, ...nodes.filter(({ state }) => state === 'done')].slice(
+    0,
+    NODES_MAX,
+  )
   return {
     ...status,
     // If the latest edit of the spec was rejected, keep showing the phase Refused until the next edit, even though the
     // rollout of the previous spec continues.
-    ...(status.phase === 'Refused' ? {} : { phase: PHASES[own.state], message: messageOf(own, status) }),
+    ...(status.phase === 'Refused'
+      ? {}
+      : { phase: PHASES[startedRollout.state], message: messageOf(startedRollout, status) }),
     ...(target === null ? {} : { target }),
     done: `${done}/${all}`,
-    nodes: shown.map(({ detail, ...node }) => (detail === null ? node : { ...node, detail })),
+    nodes: displayedNodes.map(({ detail, ...node }) => (detail === null ? node : { ...node, detail })),
   }
 }
 
-function messageOf({ state, reason }: StatusRollout, { state: asked }: RolloutStatus): string {
+function messageOf({ state, reason }: StatusRollout, { state: requestedState }: RolloutStatus): string {
   switch (state) {
     case 'running':
       return 'upgrading one machine after another'
@@ -360,7 +389,7 @@ function messageOf({ state, reason }: StatusRollout, { state: asked }: RolloutSt
     case 'aborted':
       return 'no more machines get the image'
     case 'paused':
-      return `${reason ?? 'somebody paused it'}: ${asked === 'Paused' ? 'set `state: Running`' : 'raise `resume`'} to continue`
+      return `${reason ?? 'somebody paused it'}: ${requestedState === 'Paused' ? 'set `state: Running`' : 'raise `resume`'} to continue`
     case 'halted':
       return `${reason ?? 'a machine failed'}: fix that and raise \`resume\`, or set \`state: RolledBack\``
     default:
@@ -373,10 +402,10 @@ function withConditions(status: RolloutStatus, at: string): RolloutStatus {
   const { phase = 'Pending', message = '' } = status
 
   const condition = (type: string, holds: boolean): NonNullable<RolloutStatus['conditions']>[number] => {
-    const now = holds ? 'True' : 'False'
-    const before = status.conditions?.find((each) => each.type === type)
-    const lastTransitionTime = before?.status === now ? before.lastTransitionTime : at
-    return { type, status: now, reason: phase, message, lastTransitionTime }
+    const conditionStatus = holds ? 'True' : 'False'
+    const previous = status.conditions?.find((existing) => existing.type === type)
+    const lastTransitionTime = previous?.status === conditionStatus ? previous.lastTransitionTime : at
+    return { type, status: conditionStatus, reason: phase, message, lastTransitionTime }
   }
 
   const isStalled = phase === 'Halted' || phase === 'Refused' || phase === 'Paused'

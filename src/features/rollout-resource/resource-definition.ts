@@ -34,7 +34,10 @@ export const DEFINITION = {
             type: 'object',
             description: 'A rollout of the operating system, as `muster upgrade` starts it.',
             required: ['spec'],
-            properties: { spec: structureOf(specSchema), status: structureOf(rolloutStatusSchema) },
+            properties: {
+              spec: structuralSchemaOf(specSchema),
+              status: structuralSchemaOf(rolloutStatusSchema),
+            },
           },
         },
         additionalPrinterColumns: [
@@ -50,7 +53,7 @@ export const DEFINITION = {
 } as const
 
 /** Converts a schema into the structural form that the API server requires, without `additionalProperties`. */
-function structureOf(schema: z.ZodType): object {
+function structuralSchemaOf(schema: z.ZodType): object {
   const { $schema: _, ...structure } = z.toJSONSchema(schema, {
     io: 'input',
     target: 'openapi-3.0',

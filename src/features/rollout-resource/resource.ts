@@ -4,7 +4,7 @@ import { DEFAULT_POLICY } from '../../core/plan/os.ts'
 import { VERSION_MAX, windowSchema } from '../../core/plan/os-schema.ts'
 
 /** Matches an OS image reference: a URL with a digest, a container image, or a `ref:` for the OS's own upgrade tool. */
-const IMAGE =
+const IMAGE_REFERENCE =
   /^((([a-z0-9_]{1,32})=)?(https?|file):\/\/[^\s@]{1,900}@sha256:[0-9a-f]{64}|docker:\/\/[^\s]{1,1000}|ref:[!-~]{1,200})$/
 
 const STATES = ['Running', 'Paused', 'Aborted', 'RolledBack'] as const
@@ -13,7 +13,7 @@ const STATES = ['Running', 'Paused', 'Aborted', 'RolledBack'] as const
 export const specSchema = z
   .object({
     images: z
-      .array(z.string().regex(IMAGE))
+      .array(z.string().regex(IMAGE_REFERENCE))
       .min(1)
       .max(8)
       .describe(

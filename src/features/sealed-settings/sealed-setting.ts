@@ -26,7 +26,7 @@ export class SealedSetting<Value> {
   readonly name: SealedName
   readonly schema: z.ZodType<Value>
   readonly #context: SealingContext
-  #opened: { readonly id: Digest; readonly value: Value | null } | null = null
+  #decrypted: { readonly id: Digest; readonly value: Value | null } | null = null
 
   constructor(name: SealedName, schema: z.ZodType<Value>, context: SealingContext) {
     this.name = name
@@ -42,21 +42,22 @@ export class SealedSetting<Value> {
 
   /** Returns the cluster's value, as the same object until it changes. Null if it is not set, and on agents. */
   value(): Value | null {
-    const copy = this.#ownCopy()
-    if (copy === undefined) this.#opened = null
-    else if (copy.id !== this.#opened?.id) this.#opened = { id: copy.id, value: this.open(copy) }
-    return this.#opened?.value ?? null
+    const copy = this.#localCopy()
+    if (copy === undefined) this.#decrypted = null
+    else if (copy.id !== this.#decrypted?.id) this.#decrypted = { id: copy.id, value: this.open(copy) }
+    return this.#decrypted?.value ?? null
   }
 
   /** Whether this server has a copy that is not a valid value. Only a faulty API client can store such a copy. */
   isUnreadable(): boolean {
-    return this.#ownCopy() !== undefined && this.value() === null
+    return this.#localCopy() !== undefined && this.value() === null
   }
 
   /** Builds the change that replaces the cluster's value. A null value removes the setting. */
   changeTo(value: Value | null): SealedChange {
     const { name } = this
     if (value === null) return { name, replaces: this.id(), value: null }
+
     const id = digest(randomBytes(32).toString('hex'))
     const members = this.#context.driver.plan()?.members ?? []
     const copies = members
@@ -80,7 +81,7 @@ export class SealedSetting<Value> {
     return this.schema.safeParse(jsonOrNull(Buffer.from(bytes).toString())).data ?? null
   }
 
-  #ownCopy(): Copy | undefined {
+  #localCopy(): Copy | undefined {
     const { driver, self } = this.#context
     return driver.plan()?.secrets.find(({ node }) => node === self)?.copies?.[this.name]
   }

@@ -49,7 +49,7 @@ export function serveSetting<Value>(
 ): Required<Pick<Feature, 'routes' | 'peerCalls'>> {
   const { setting } = served
   const { name } = setting
-  const call = peerCall({ about: `${name}-in-effect`, request: z.object({}), item: inEffectSchema })
+  const inEffectCall = peerCall({ about: `${name}-in-effect`, request: z.object({}), item: inEffectSchema })
   const summaryOf = (value: Value | null): Summary | null => (value === null ? null : served.summaryOf(value))
   const servers = () => context.members().filter(({ role }) => role === 'server')
 
@@ -63,23 +63,23 @@ export function serveSetting<Value>(
     if (servers().some(({ id }) => id === context.self)) return null
     return {
       message: `only servers manage the cluster’s ${name}, and this machine is an agent`,
-      hint: `run the command with --cluster, or on a server: ${joinNames(servers().map((each) => each.name))}`,
+      hint: `run the command with --cluster, or on a server: ${joinNames(servers().map((machine) => machine.name))}`,
     }
   }
 
-  const machines = (): Promise<(InEffect & { name: string })[]> =>
+  const queryMachines = (): Promise<(InEffect & { name: string })[]> =>
     Promise.all(
       (served.isForAgents ? context.members() : servers()).map(async (member) => {
-        const answer = member.alive ? await itemFrom(context.ask, member.id, call, {}) : null
+        const answer = member.alive ? await itemFrom(context.ask, member.id, inEffectCall, {}) : null
         return { name: member.name, ...(answer ?? UNKNOWN) }
       }),
     )
 
   const overrideNotes = async (): Promise<string[]> => {
-    const own = (await machines()).filter(({ source }) => source === 'machine')
-    if (own.length === 0) return []
+    const overriding = (await queryMachines()).filter(({ source }) => source === 'machine')
+    if (overriding.length === 0) return []
     return [
-      `The cluster’s ${name} has no effect on ${joinNames(own.map((each) => each.name))}, where \`${served.ownKey}\` in the machine’s own configuration takes precedence.`,
+      `The cluster’s ${name} has no effect on ${joinNames(overriding.map((machine) => machine.name))}, where \`${served.ownKey}\` in the machine’s own configuration takes precedence.`,
     ]
   }
 
@@ -95,18 +95,20 @@ export function serveSetting<Value>(
   }
 
   return {
-    peerCalls: [handleCall(call, () => [served.inEffect()])],
+    peerCalls: [handleCall(inEffectCall, () => [served.inEffect()])],
     routes: bindRoutes(sealedRoutes(name), {
       async show() {
         const error = serverError()
         if (error !== null) return refused(error)
-        return { ok: true as const, cluster: summaryOf(setting.value()), machines: await machines() }
+        return { ok: true as const, cluster: summaryOf(setting.value()), machines: await queryMachines() }
       },
       async prepare({ value, test }, signal) {
         const parsed = setting.schema.nullable().safeParse(value)
-        if (!parsed.success) return refused(invalid(name, parsed.error))
+        if (!parsed.success) return refused(invalidValueError(name, parsed.error))
+
         const error = serverError() ?? sizeError(name, parsed.data)
         if (error !== null) return refused(error)
+
         return await prepare(parsed.data, test, signal).catch((failure: unknown) => {
           if (!(failure instanceof HintedError)) throw failure
           const refusal = refused({
@@ -120,7 +122,7 @@ export function serveSetting<Value>(
   }
 }
 
-const invalid = (name: string, { issues: [issue] }: z.ZodError): Explanation => ({
+const invalidValueError = (name: string, { issues: [issue] }: z.ZodError): Explanation => ({
   message: `the ${name} is invalid: ${[...(issue?.path ?? []), issue?.message].join(' ')}`,
   hint: 'correct that value, and try again',
 })

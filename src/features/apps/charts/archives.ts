@@ -11,7 +11,7 @@ import type { Clock } from '../../../host/base/clock.ts'
 import { replaceFile } from '../../../host/distribution/kubernetes/program/program.ts'
 import type { Content } from '../../../host/downloads/content.ts'
 
-const RETRY_MS = 60_000
+const RETRY_DELAY_MS = 60_000
 
 /** Fetches a chart archive in the background. Returns why this server does not have it yet, or null if it does. */
 export type SupplyChart = (download: ChartDownload) => string | null
@@ -24,13 +24,14 @@ export function chartSupplier(
   const directory = join(dataDirectory, 'server', STATIC_CHARTS)
   const attempts = new Map<string, { dueAt: number; reason: string }>()
 
-  const place = async (download: ChartDownload, path: string): Promise<void> => {
+  const installArchive = async (download: ChartDownload, path: string): Promise<void> => {
     // Cancel the download at its first error. Otherwise it would be retried forever, even after the app is removed.
     const abort = new AbortController()
     const source = await content.ensure(
       { ...download, name: 'the chart archive', size: null },
       { signal: abort.signal, progress: ({ problem }) => problem && abort.abort(problem) },
     )
+
     // k3s serves this directory without authentication. An index page keeps k3s from listing the archives.
     await mkdir(directory, { recursive: true })
     await writeFile(join(directory, 'index.html'), '')
@@ -39,23 +40,26 @@ export function chartSupplier(
 
   return (download) => {
     const path = join(directory, `${download.sha256}.tgz`)
-    const isPlaced = existsSync(path)
-    const key = `${isPlaced} ${path} ${download.url}`
+    const isInstalled = existsSync(path)
+
+    const key = `${isInstalled} ${path} ${download.url}`
     const attempt = attempts.get(key) ?? {
       dueAt: clock.monotonic(),
       reason: 'muster is fetching the chart archive',
     }
     attempts.set(key, attempt)
+
     if (attempt.dueAt <= clock.monotonic()) {
       attempt.dueAt = Number.POSITIVE_INFINITY
       // Keep a placed archive in the content store, so that servers that join later can fetch it from this one.
-      const work = isPlaced
+      const work = isInstalled
         ? content.adoptLocal(path)
-        : place(download, path).then(() => attempts.delete(key))
+        : installArchive(download, path).then(() => attempts.delete(key))
       work.catch((error: unknown) =>
-        attempts.set(key, { dueAt: clock.monotonic() + RETRY_MS, reason: errorText(error) }),
+        attempts.set(key, { dueAt: clock.monotonic() + RETRY_DELAY_MS, reason: errorText(error) }),
       )
     }
-    return isPlaced ? null : attempt.reason
+
+    return isInstalled ? null : attempt.reason
   }
 }

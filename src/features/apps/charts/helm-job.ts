@@ -36,13 +36,13 @@ export type ChartProgress =
   /** `message` is Helm's error, which may quote the values. */
   | { readonly kind: 'failed'; readonly message: string }
 
-const PAUSED = 'muster.dev/paused'
+const PAUSED_ANNOTATION = 'muster.dev/paused'
 const PAUSE_AFTER_FAILURES = 3
-const REPEAT_MS = 60_000
-const PAUSE_MS = 10 * 60_000
+const RETRY_DELAY_MS = 60_000
+const PAUSE_DURATION_MS = 10 * 60_000
 /** The descriptions of a revision that was marked as failed after an interruption. The Helm job then repeats it. */
-const INTERRUPTED = /^(status forced|Preparing upgrade$|Initial install underway$)/
-const NO_ARCHIVE = new RegExp(`${STATIC_CHARTS}/\\S+ : 404`)
+const INTERRUPTED_DESCRIPTION = /^(status forced|Preparing upgrade$|Initial install underway$)/
+const MISSING_ARCHIVE_ERROR = new RegExp(`${STATIC_CHARTS}/\\S+ : 404`)
 
 const NOT_STARTED: ChartProgress = { kind: 'pending', reason: 'k3s has not started the Helm job' }
 
@@ -55,70 +55,86 @@ const jobSchema = z.object({
   }),
 })
 type Job = z.infer<typeof jobSchema>
-type Check = Pick<ManifestCheck, 'api' | 'isLeader' | 'stalledMs'>
+type ChartCheck = Pick<ManifestCheck, 'api' | 'isLeader' | 'stalledMs'>
 
 const isComplete = ({ status }: Job): boolean =>
   conditionOf(status.conditions, 'Complete', 'True') !== undefined
 
 const jobPath = (name: string): string => pathOf('/apis/batch/v1', 'jobs', { namespace: 'kube-system', name })
 
-export async function chartProgress(chart: HelmChart, check: Check): Promise<ChartProgress> {
+export async function chartProgress(chart: HelmChart, check: ChartCheck): Promise<ChartProgress> {
   const name = `helm-${chart.isDeleted ? 'delete' : 'install'}-${chart.name}`
   const job = await readObject(check.api, jobPath(name), jobSchema)
+
   if (chart.isDeleted) {
-    const place = job === null ? '' : placeOf(await podsOf(check.api, job))
-    return { kind: 'pending', reason: `Helm is uninstalling the release${place}` }
+    const podLocation = job === null ? '' : placeOf(await podsOf(check.api, job))
+    return { kind: 'pending', reason: `Helm is uninstalling the release${podLocation}` }
   }
   if (job === null) return NOT_STARTED
+
   // Ignore a Job from an earlier version of the app. The current Job mounts values files that are named after the
   // current chart digest.
   if (!JSON.stringify(job.spec.template).includes(`"${chart.digest}-`)) {
-    const place = placeOf(await podsOf(check.api, job))
-    return place === ''
+    const podLocation = placeOf(await podsOf(check.api, job))
+    return podLocation === ''
       ? NOT_STARTED
-      : { kind: 'pending', reason: `the previous Helm job has not finished${place}` }
+      : { kind: 'pending', reason: `the previous Helm job has not finished${podLocation}` }
   }
-  const hash = job.spec.template.metadata.annotations[CONFIG_HASH]?.replace('SHA256=', '').slice(0, 63) ?? ''
+
+  const configHash =
+    job.spec.template.metadata.annotations[CONFIG_HASH]?.replace('SHA256=', '').slice(0, 63) ?? ''
   const revisions = await revisionsOf(check.api, chart)
-  const older = revisions.findIndex((revision) => revision.hash !== hash)
-  const own = older < 0 ? revisions : revisions.slice(0, older)
-  if (own[0]?.status === 'deployed') {
-    const skipped = await skippedInstallHooks(check.api, chart, own[0])
-    if (skipped.length === 0) return { kind: 'deployed' }
+  const firstOlderIndex = revisions.findIndex((revision) => revision.hash !== configHash)
+  const currentRevisions = firstOlderIndex < 0 ? revisions : revisions.slice(0, firstOlderIndex)
+
+  if (currentRevisions[0]?.status === 'deployed') {
+    const skippedHooks = await skippedInstallHooks(check.api, chart, currentRevisions[0])
+    if (skippedHooks.length === 0) return { kind: 'deployed' }
     return {
       kind: 'failed',
-      message: `the first installation failed, and Helm does not repeat its hooks (${skipped.join(', ')}). To run them, remove the app and apply it again. To keep the release without them, delete the Secret ${chart.namespace}/${firstRevisionName(chart.name)}`,
+      message: `the first installation failed, and Helm does not repeat its hooks (${skippedHooks.join(', ')}). To run them, remove the app and apply it again. To keep the release without them, delete the Secret ${chart.namespace}/${firstRevisionName(chart.name)}`,
     }
   }
-  const failed = own.filter(({ status }) => status === 'failed')
+
+  const failedRevisions = currentRevisions.filter(({ status }) => status === 'failed')
   if (check.isLeader) {
-    await paceRetries(job, own[0]?.status === 'failed' && failed.length >= PAUSE_AFTER_FAILURES, check)
+    await throttleRetries(
+      job,
+      currentRevisions[0]?.status === 'failed' && failedRevisions.length >= PAUSE_AFTER_FAILURES,
+      check,
+    )
   }
-  const message = failed[0]?.content().info.description
-  if (message !== undefined && !INTERRUPTED.test(message)) return { kind: 'failed', message }
-  return await podProgress(check.api, job, own[0]?.status?.startsWith('pending') === true)
+
+  const message = failedRevisions[0]?.content().info.description
+  if (message !== undefined && !INTERRUPTED_DESCRIPTION.test(message)) return { kind: 'failed', message }
+  return await podProgress(check.api, job, currentRevisions[0]?.status?.startsWith('pending') === true)
 }
 
 /**
  * Controls how often k3s retries a failing chart. After a failure that created a release revision, k3s starts a new Job
- * at once, which runs the hooks again, so muster suspends each new Job for PAUSE_MS. After a failure that created no
- * revision, k3s never retries a completed Job, so muster deletes the Job after REPEAT_MS, and k3s recreates it.
+ * at once, which runs the hooks again, so muster suspends each new Job for PAUSE_DURATION_MS. After a failure that
+ * created no revision, k3s never retries a completed Job, so muster deletes the Job after RETRY_DELAY_MS, and k3s
+ * recreates it.
  */
-async function paceRetries(job: Job, isFailing: boolean, { api, stalledMs }: Check): Promise<void> {
+async function throttleRetries(job: Job, isFailing: boolean, { api, stalledMs }: ChartCheck): Promise<void> {
   const { metadata, spec } = job
   if (isComplete(job)) {
     const path = `${jobPath(metadata.name)}?propagationPolicy=Background`
-    if (stalledMs(`${metadata.uid} complete`) >= REPEAT_MS) {
+    if (stalledMs(`${metadata.uid} complete`) >= RETRY_DELAY_MS) {
       await nullOnStatus(404, api.request('DELETE', path))
     }
     return
   }
-  const isDue =
-    PAUSED in metadata.annotations
-      ? spec.suspend && stalledMs(metadata.uid) >= PAUSE_MS
+
+  const shouldToggleSuspend =
+    PAUSED_ANNOTATION in metadata.annotations
+      ? spec.suspend && stalledMs(metadata.uid) >= PAUSE_DURATION_MS
       : isFailing && !spec.suspend
-  const patch = { metadata: { annotations: { [PAUSED]: 'true' } }, spec: { suspend: !spec.suspend } }
-  if (isDue) await nullOnStatus(409, patchObject(api, jobPath(metadata.name), job, patch))
+  const patch = {
+    metadata: { annotations: { [PAUSED_ANNOTATION]: 'true' } },
+    spec: { suspend: !spec.suspend },
+  }
+  if (shouldToggleSuspend) await nullOnStatus(409, patchObject(api, jobPath(metadata.name), job, patch))
 }
 
 const podsOf = (api: Requests, { metadata }: Job): Promise<readonly AppPod[]> =>
@@ -138,10 +154,11 @@ async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promi
   const pods = await podsOf(api, job)
   for (const pod of pods) {
     if (pod.isPending) {
-      const why = pod.sandboxError ?? pod.containerError?.reason ?? pod.failure
-      if (why) return { kind: 'pending', reason: `the Helm job cannot start${placeOf(pods)}: ${why}` }
+      const reason = pod.sandboxError ?? pod.containerError?.reason ?? pod.failure
+      if (reason) return { kind: 'pending', reason: `the Helm job cannot start${placeOf(pods)}: ${reason}` }
       continue
     }
+
     const log = await api
       .request('GET', `${pathOf('/api/v1', 'pods', pod)}/log?tailLines=200`)
       .catch(() => '')
@@ -150,13 +167,15 @@ async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promi
       .split(/^\++ /m)
       .filter((command) => /^helm (install|upgrade|repo add) /.test(command))
       .flatMap((command) => /^Error: (.*)/ms.exec(command)?.[1] ?? [])[0]
-    if (NO_ARCHIVE.test(message ?? '')) {
+
+    if (MISSING_ARCHIVE_ERROR.test(message ?? '')) {
       return { kind: 'pending', reason: 'a server does not have the chart archive yet' }
     }
     if (message !== undefined && !/cluster unreachable/i.test(message)) {
       return { kind: 'failed', message: message.trim() }
     }
   }
+
   // The container of a pod on a dead machine keeps the state "running".
   const isRunning = isDeploying && pods.some(({ container, isReady }) => container !== null && isReady)
   return { kind: 'pending', reason: `the Helm job has not finished${placeOf(pods)}`, isRunning }

@@ -18,8 +18,9 @@ import {
   revisionsOf,
 } from './release.ts'
 
-const CONFIGS = '/apis/helm.cattle.io/v1/namespaces/kube-system/helmchartconfigs'
-const CRD = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions/helmcharts.helm.cattle.io'
+const CHART_CONFIGS_PATH = '/apis/helm.cattle.io/v1/namespaces/kube-system/helmchartconfigs'
+const HELM_CHART_CRD_PATH =
+  '/apis/apiextensions.k8s.io/v1/customresourcedefinitions/helmcharts.helm.cattle.io'
 
 export async function releaseReport(
   api: Requests,
@@ -29,37 +30,41 @@ export async function releaseReport(
   const chart = await readHelmChart(api, name)
   const release = chart ?? { name, namespace }
   const revisions = await revisionsOf(api, release)
-  const current = (revisions.find(({ status }) => status === 'deployed') ?? revisions[0])?.content()
+  const currentRevision = (revisions.find(({ status }) => status === 'deployed') ?? revisions[0])?.content()
   const progress = chart && (await chartProgress(chart, { api, isLeader: false, stalledMs: () => 0 }))
   const objects = await releaseObjects(api, release)
-  const secret = await readObject(
+
+  const valuesSecret = await readObject(
     api,
     secretPath('kube-system', `${name}-chart-values`),
     z.object({ data: stringMap }),
   )
-  const files = Object.entries(secret?.data ?? {})
+  const valuesFiles = Object.entries(valuesSecret?.data ?? {})
     .sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }))
     .map(([, file]) => Buffer.from(file, 'base64').toString())
-  const config = await readObject(
+
+  const chartConfig = await readObject(
     api,
-    `${CONFIGS}/${name}`,
+    `${CHART_CONFIGS_PATH}/${name}`,
     z.object({ spec: section({ failurePolicy: text }) }),
   )
+
   return {
-    isSupported: (await nullOnStatus(404, api.request('GET', CRD)))?.includes('"retry"') ?? false,
+    isSupported:
+      (await nullOnStatus(404, api.request('GET', HELM_CHART_CRD_PATH)))?.includes('"retry"') ?? false,
     isNameTaken: chart !== null && chart.owner !== ownerOf(name),
-    isPolicyOverridden: (config?.spec.failurePolicy || 'retry') !== 'retry',
+    isPolicyOverridden: (chartConfig?.spec.failurePolicy || 'retry') !== 'retry',
     namespace: release.namespace,
     orphanNamespace: chart === null ? await orphanNamespace(api, name) : null,
     attempt: chart?.attempt ?? '',
     isDeployed: progress?.kind === 'deployed',
     error: progress?.kind === 'failed' ? progress.message : lastError,
-    objects: objects.map((each) => appObjectSchema.parse(each)),
-    keptOnUninstall: objects.filter(isKeptOnUninstall).map((each) => appObjectSchema.parse(each)),
+    objects: objects.map((object) => appObjectSchema.parse(object)),
+    keptOnUninstall: objects.filter(isKeptOnUninstall).map((object) => appObjectSchema.parse(object)),
     withData: await dataObjects(api, release, protect),
-    rendered: current === undefined ? null : renderedOf(current),
-    chartName: current?.chart.metadata.name,
-    hasValues: Object.keys(current?.config ?? {}).length > 0,
-    values: files.length > 0 ? files : [JSON.stringify(current?.config ?? {})],
+    rendered: currentRevision === undefined ? null : renderedOf(currentRevision),
+    chartName: currentRevision?.chart.metadata.name,
+    hasValues: Object.keys(currentRevision?.config ?? {}).length > 0,
+    values: valuesFiles.length > 0 ? valuesFiles : [JSON.stringify(currentRevision?.config ?? {})],
   }
 }

@@ -93,15 +93,19 @@ export async function skippedInstallHooks(
   deployed: Revision,
 ): Promise<string[]> {
   if (deployed.number === 1) return []
-  const first = (
+
+  const firstRevision = (
     await readObject(api, secretPath(namespace, firstRevisionName(name)), revisionSchema)
   )?.content()
-  if (first === undefined || first.info.description === 'Install complete') return []
-  const succeeded = first.hooks.filter((hook) => hook.last_run.phase === 'Succeeded').map((hook) => hook.name)
+  if (firstRevision === undefined || firstRevision.info.description === 'Install complete') return []
+
+  const succeededHooks = firstRevision.hooks
+    .filter((hook) => hook.last_run.phase === 'Succeeded')
+    .map((hook) => hook.name)
   return deployed
     .content()
     .hooks.filter(({ events }) => events.join().includes('install') && !events.join().includes('upgrade'))
-    .flatMap((hook) => (succeeded.includes(hook.name) ? [] : hook.name))
+    .flatMap((hook) => (succeededHooks.includes(hook.name) ? [] : hook.name))
 }
 
 export const firstRevisionName = (release: string): string => `sh.helm.release.v1.${release}.v1`
@@ -115,28 +119,30 @@ export async function releaseObjects(api: Requests, release: ObjectName): Promis
   const { objects, parseError } = await contentOf(Buffer.from(yaml), manifestObjects)
   // An empty list would hide the release's claims. The parser's error is left out, because it can quote a Secret.
   if (parseError !== null) throw new Error(`muster cannot parse the manifest of the release ${release.name}`)
+
   const cluster = new ClusterObjects(api, release.namespace)
-  const distinct = new Map<string, WantedObject>()
+  const objectsByKey = new Map<string, WantedObject>()
   for (const object of objects.toReversed()) {
-    const placed = { ...object, namespace: await cluster.namespaceOf(object) }
-    distinct.set(objectKey(placed), placed)
+    const namespacedObject = { ...object, namespace: await cluster.namespaceOf(object) }
+    objectsByKey.set(objectKey(namespacedObject), namespacedObject)
   }
-  return [...distinct.values()]
+  return [...objectsByKey.values()]
 }
 
 export const isKeptOnUninstall = ({ value }: WantedObject): boolean =>
-  storedSchema.safeParse(value).data?.metadata.annotations[RESOURCE_POLICY] === 'keep'
+  storedObjectSchema.safeParse(value).data?.metadata.annotations[RESOURCE_POLICY] === 'keep'
 
-const storedSchema = z.object({ metadata: metadataSchema })
+const storedObjectSchema = z.object({ metadata: metadataSchema })
 
 /** Returns the namespace of a release that k3s installed and whose HelmChart is gone, or null if there is none. */
 export async function orphanNamespace(api: Requests, name: string): Promise<string | null> {
   const fieldSelector = `metadata.name=${name}`
   const charts = await listObjects(api, '/apis/helm.cattle.io/v1/helmcharts', chartSchema, { fieldSelector })
+
   const labelSelector = `owner=helm,name=${name},status!=superseded,${CONFIG_HASH}`
-  const revisions = await listObjects(api, '/api/v1/secrets', storedSchema, { labelSelector })
+  const revisions = await listObjects(api, '/api/v1/secrets', storedObjectSchema, { labelSelector })
   const namespaces = revisions.map(({ metadata }) => metadata.namespace)
-  return namespaces.find((each) => !charts.some(({ namespace }) => namespace === each)) ?? null
+  return namespaces.find((candidate) => !charts.some(({ namespace }) => namespace === candidate)) ?? null
 }
 
 /** The kinds whose deletion destroys data, with their API groups. */
@@ -157,20 +163,21 @@ export async function dataObjects(
   release: ObjectName,
   protect: boolean,
 ): Promise<AppObject[]> {
-  const found: AppObject[] = []
+  const objects: AppObject[] = []
   for (const [kind, group] of Object.entries(DATA_KINDS)) {
-    const base = group === '' ? '/api/v1' : `/apis/${group}/v1`
+    const apiPath = group === '' ? '/api/v1' : `/apis/${group}/v1`
     const plural = `${kind.toLowerCase()}s`
     const query = { labelSelector: 'app.kubernetes.io/managed-by=Helm', limit: 10 }
-    for (const { metadata } of await listObjects(api, `${base}/${plural}`, storedSchema, query)) {
+    for (const { metadata } of await listObjects(api, `${apiPath}/${plural}`, storedObjectSchema, query)) {
       const { name, namespace, annotations } = metadata
       if (annotations['meta.helm.sh/release-name'] !== release.name) continue
       if (annotations['meta.helm.sh/release-namespace'] !== release.namespace) continue
-      found.push({ group, kind, namespace: namespace || null, name })
+      objects.push({ group, kind, namespace: namespace || null, name })
+
       if (!protect || annotations[RESOURCE_POLICY] === 'keep') continue
-      const path = namespace === '' ? `${base}/${plural}/${name}` : pathOf(base, plural, metadata)
+      const path = namespace === '' ? `${apiPath}/${plural}/${name}` : pathOf(apiPath, plural, metadata)
       await api.request('PATCH', path, { metadata: { annotations: { [RESOURCE_POLICY]: 'keep' } } })
     }
   }
-  return found
+  return objects
 }

@@ -30,9 +30,9 @@ import { checkImages } from './image-checks.ts'
 import { changedMeanwhile, readArchives } from './manifest-requests.ts'
 
 /** The polling interval. Each machine answers at most one request per second. */
-const POLL_MS = 1_500
+const POLL_INTERVAL_MS = 1_500
 
-const change = (
+const archivesCommand = (
   app: string,
   add: Archive | null,
   drop: string[] = [],
@@ -55,32 +55,38 @@ export async function archivesFor(
   context: Context,
 ): Promise<GivenArchive[]> {
   if (paths.length === 0) return []
-  const named = imagesNamedIn(manifest ?? '')
+
+  const manifestImages = imagesNamedIn(manifest ?? '')
   const reply = await askDaemon(() =>
     context.connect(options).routes(APP_ROUTES).appImages({ machines: '1' }),
   )
   if (reply.kind === 'cannot-tell') throw reply.error
+
   // A daemon that is too old refuses the upload later, with the format level that it needs.
-  const known = reply.kind === 'too-old' ? null : reply.value
-  const architectures = [...new Set(known?.machines.flatMap(({ report }) => report?.architecture ?? []))]
-  const all = await Promise.all(paths.map(openArchive))
-  const text = manifest ?? `# ${all.flatMap(({ archive }) => archive.images).join(' ')}`
-  for (const warning of checkImages(all, text, { architectures, isUpdate })) {
+  const clusterImages = reply.kind === 'too-old' ? null : reply.value
+  const architectures = [
+    ...new Set(clusterImages?.machines.flatMap(({ report }) => report?.architecture ?? [])),
+  ]
+
+  const openedArchives = await Promise.all(paths.map(openArchive))
+  const text = manifest ?? `# ${openedArchives.flatMap(({ archive }) => archive.images).join(' ')}`
+  for (const warning of checkImages(openedArchives, text, { architectures, isUpdate })) {
     context.printNote(`warning: ${warning}`)
   }
-  for (const { archive } of all) {
-    const used = archive.images.filter((name) => named.has(name))
 
-    const isOther = ({ sha256, images }: Archive) =>
-      sha256 !== archive.sha256 && images.some((one) => used.includes(one))
+  for (const { archive } of openedArchives) {
+    const usedImages = archive.images.filter((name) => manifestImages.has(name))
 
-    if (known?.archives.some(isOther)) {
+    const isConflictingArchive = ({ sha256, images }: Archive) =>
+      sha256 !== archive.sha256 && images.some((image) => usedImages.includes(image))
+
+    if (clusterImages?.archives.some(isConflictingArchive)) {
       context.printNote(
-        `The cluster already has ${joinNames(used)} from a different archive. Running pods keep the old image until they restart.`,
+        `The cluster already has ${joinNames(usedImages)} from a different archive. Running pods keep the old image until they restart.`,
       )
     }
   }
-  return all
+  return openedArchives
 }
 
 export const archiveLine = ({ archive: { images, size } }: GivenArchive): string =>
@@ -91,19 +97,21 @@ export async function requireUploadsAccepted(
   options: AppOptions,
   context: Context,
 ): Promise<void> {
-  for (const { archive } of uploads) await requireAccepted(change(name, archive), options, context)
+  for (const { archive } of uploads) await requireAccepted(archivesCommand(name, archive), options, context)
 }
 
 export async function bringImages(
-  { name: app, uploads: given, reinstated }: AppChange,
+  { name: app, uploads, reinstated }: AppChange,
   options: AppOptions,
   context: Context,
 ): Promise<void> {
-  if (given.length + reinstated.length === 0) return
+  if (uploads.length + reinstated.length === 0) return
+
   if (options.yes !== true) {
-    await warnAndAsk(await levelLines(change(app, null), options, context), options, context)
-    await raiseFor(change(app, null), options, context)
+    await warnAndAsk(await levelLines(archivesCommand(app, null), options, context), options, context)
+    await raiseFor(archivesCommand(app, null), options, context)
   }
+
   const client = context.connect(options)
   const history = await askDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app }))
   if (history.kind === 'too-old') {
@@ -111,48 +119,58 @@ export async function bringImages(
       `warning: earlier uploads of ${app} stay on the machines’ disks until you update muster on the servers`,
     )
   }
-  for (const { file, archive } of given) {
+
+  for (const { file, archive } of uploads) {
     // Do a dry run first, so that a rejection comes before an upload of several gigabytes.
-    await confirmAndSend({ ...change(app, archive), dryRun: true }, null, options, context)
+    await confirmAndSend({ ...archivesCommand(app, archive), dryRun: true }, null, options, context)
     await sendFile(file, { isSigned: false }, client, context, archive)
-    await confirmAndSend(change(app, archive), null, options, context)
+    await confirmAndSend(archivesCommand(app, archive), null, options, context)
   }
   for (const archive of reinstated) {
-    await confirmAndSend(change(app, archive), null, options, context)
+    await confirmAndSend(archivesCommand(app, archive), null, options, context)
     context.printNote(`The earlier build of ${joinNames(archive.images)} is back.`)
   }
-  await untilOnMachines(
-    [...given.map(({ archive }) => archive), ...reinstated].map(({ sha256 }) => sha256),
+
+  await waitForImagesOnMachines(
+    [...uploads.map(({ archive }) => archive), ...reinstated].map(({ sha256 }) => sha256),
     options,
     context,
   )
 }
 
 /** Waits until all reachable machines have the archives. Other machines fetch them when they return. */
-async function untilOnMachines(
-  sums: readonly string[],
+async function waitForImagesOnMachines(
+  checksums: readonly string[],
   options: AppOptions,
   context: Context,
 ): Promise<void> {
   const routes = context.connect(options).routes(APP_ROUTES)
-  const polling = { intervalMs: POLL_MS, until: context.io.timeout(parseDuration(options.timeout)) }
+  const polling = { intervalMs: POLL_INTERVAL_MS, until: context.io.timeout(parseDuration(options.timeout)) }
   let lastLine = ''
   let lastError: RequestError | null = null
+
   for await (const reply of pollDaemon(() => routes.appImages({ machines: '1' }), polling)) {
     if (reply.kind === 'too-old') throw tooOldError('distribute images')
     if (reply.kind === 'cannot-tell') {
       lastError = reply.error
       continue
     }
+
     lastError = null
     const { machines } = reply.value
-    const lacking = machines.filter(({ report }) => !sums.every((sum) => report?.ready.includes(sum)))
-    if (lacking.length === 0) return
-    const [failure] = lacking.flatMap(({ report }) => sums.flatMap((sum) => report?.faults[sum] ?? []))
-    const line = `${joinNames(lacking.map(({ name }) => name))}${failure === undefined ? '' : `: ${failure}`}`
+    const pendingMachines = machines.filter(
+      ({ report }) => !checksums.every((checksum) => report?.ready.includes(checksum)),
+    )
+    if (pendingMachines.length === 0) return
+
+    const [failure] = pendingMachines.flatMap(({ report }) =>
+      checksums.flatMap((checksum) => report?.faults[checksum] ?? []),
+    )
+    const line = `${joinNames(pendingMachines.map(({ name }) => name))}${failure === undefined ? '' : `: ${failure}`}`
     if (line !== lastLine) context.printNote(`Waiting for the images on ${line}`)
     lastLine = line
   }
+
   if (lastError !== null) throw cannotTellError('the container images have reached the machines', lastError)
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
@@ -168,6 +186,7 @@ export async function requireImagesKept(
   context: Context,
 ): Promise<void> {
   if (uploads.length === 0) return
+
   const { archives } = await context.connect(options).routes(APP_ROUTES).appImages({})
   if (!uploads.every(({ archive }) => archives.some(({ sha256 }) => sha256 === archive.sha256))) {
     throw changedMeanwhile(name)
@@ -181,20 +200,30 @@ export async function dropAbandonedImages(
   context: Context,
 ): Promise<string | null> {
   const client = context.connect(options)
-  const own = (await readArchives(client)).filter((archive) => archive.app === app)
-  if (own.length === 0) return null
+  const appArchives = (await readArchives(client)).filter((archive) => archive.app === app)
+  if (appArchives.length === 0) return null
+
   const history = await askDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app }))
   if (history.kind === 'cannot-tell') {
     throw cannotTellError(`a kept version needs the images of ${app}`, history.error)
   }
+
   const versions = history.kind === 'too-old' ? [] : history.value.versions
-  const kept = versions.flatMap(({ archives }) => archives.map(({ sha256 }) => sha256))
-  const drop = own.map(({ sha256 }) => sha256).filter((sum) => !kept.includes(sum))
-  if (drop.length === 0) return null
+  const neededChecksums = versions.flatMap(({ archives }) => archives.map(({ sha256 }) => sha256))
+  const unneededChecksums = appArchives
+    .map(({ sha256 }) => sha256)
+    .filter((checksum) => !neededChecksums.includes(checksum))
+  if (unneededChecksums.length === 0) return null
   if (options.dryRun) return `the images of ${app} would be removed`
+
   const basis = { app: { name: app, sha256: null } }
-  const answer = await confirmAndSend(change(app, null, drop), null, { ...options, basis }, context)
+  const answer = await confirmAndSend(
+    archivesCommand(app, null, unneededChecksums),
+    null,
+    { ...options, basis },
+    context,
+  )
   // The daemon accepts the command but keeps the images if a pod still needs them.
-  const areKept = (await readArchives(client)).some(({ sha256 }) => drop.includes(sha256))
+  const areKept = (await readArchives(client)).some(({ sha256 }) => unneededChecksums.includes(sha256))
   return areKept ? answer : `the images of ${app} are removed`
 }

@@ -9,37 +9,42 @@ import { inBoth, without } from '../object-identity.ts'
 import { objectsText, unknownDeletions } from './deletions.ts'
 import type { Present, Target } from './types.ts'
 
-const VERSION = /[-_.]v?\d+(\.\d+)+([-+.][\w.+-]*)?$/i
+const VERSION_SUFFIX = /[-_.]v?\d+(\.\d+)+([-+.][\w.+-]*)?$/i
 
 export function appNameOf(
   fileName: string | null,
-  given: string | undefined,
-  present: readonly string[],
+  providedName: string | undefined,
+  installedNames: readonly string[],
 ): string {
-  if (given !== undefined) {
-    if (given !== '' && manifestName(given) === given) return given
+  if (providedName !== undefined) {
+    if (providedName !== '' && manifestName(providedName) === providedName) return providedName
     throw new UsageError(
-      `an app cannot be named ${JSON.stringify(given)}`,
-      `use up to 40 lowercase letters, digits and dashes, such as ${manifestName(given) || 'shop'}`,
+      `an app cannot be named ${JSON.stringify(providedName)}`,
+      `use up to 40 lowercase letters, digits and dashes, such as ${manifestName(providedName) || 'shop'}`,
     )
   }
-  const whole = manifestName(fileName ?? '')
+
+  const fullName = manifestName(fileName ?? '')
   // Require --name if the file name makes no sense as an app name, as with /dev/stdin or /dev/fd/63 from `<(…)`.
-  if (/^(\d*|stdin)$/.test(whole)) {
+  if (/^(\d*|stdin)$/.test(fullName)) {
     throw new UsageError('the app needs a name', 'add --name, such as --name shop')
   }
-  if (present.includes(whole)) return whole
-  const withoutVersion = (fileName ?? '').replace(/\.(ya?ml|json)$/i, '').replace(VERSION, '')
-  const stem = manifestName(withoutVersion) || whole
-  if (present.includes(stem)) return stem
+  if (installedNames.includes(fullName)) return fullName
+
+  const withoutVersion = (fileName ?? '').replace(/\.(ya?ml|json)$/i, '').replace(VERSION_SUFFIX, '')
+  const stem = manifestName(withoutVersion) || fullName
+  if (installedNames.includes(stem)) return stem
+
   // If exactly one installed app has this name plus a version suffix (shop-1-4 for shop), update that app. Apps that
   // were added through a configuration file can have such names.
-  const [versioned, ...others] = present.filter((name) => new RegExp(`^${stem}-v?\\d+-\\d+(-|$)`).test(name))
-  return versioned !== undefined && others.length === 0 ? versioned : stem
+  const [versionedName, ...otherVersionedNames] = installedNames.filter((name) =>
+    new RegExp(`^${stem}-v?\\d+-\\d+(-|$)`).test(name),
+  )
+  return versionedName !== undefined && otherVersionedNames.length === 0 ? versionedName : stem
 }
 
 /** The kinds that unrelated apps often both define, for example through a common kustomize base. */
-const OFTEN_SHARED =
+const COMMONLY_SHARED_KINDS =
   /^(Namespace|ConfigMap|\w*Secret|ServiceAccount|\w*Role(Binding)?|NetworkPolicy|ResourceQuota|LimitRange|\w+Class|CustomResourceDefinition|\w*Issuer|Certificate|Middleware)$/
 const isClaim = ({ kind }: AppObject): boolean => kind === 'PersistentVolumeClaim'
 
@@ -47,7 +52,7 @@ const isWorkload = ({ kind }: AppObject): boolean =>
   /^(Deployment|StatefulSet|DaemonSet|CronJob|Pod|HelmChart)$/.test(kind)
 
 const isService = ({ kind }: AppObject): boolean => kind === 'Service'
-const isDistinctive = ({ kind }: AppObject): boolean => !OFTEN_SHARED.test(kind)
+const isDistinctive = ({ kind }: AppObject): boolean => !COMMONLY_SHARED_KINDS.test(kind)
 
 /** What a manifest would do to the objects of the installed app. */
 interface ObjectChanges {
@@ -57,39 +62,45 @@ interface ObjectChanges {
 }
 
 /** Returns why two lists of objects are evidently different apps, or null if one may be an update of the other. */
-function difference(stored: readonly AppObject[], wanted: readonly AppObject[]): string | null {
-  const common = inBoth(stored, wanted)
-  const dropped = without(stored, wanted)
-  const added = without(wanted, stored)
+function differentAppReason(
+  installedObjects: readonly AppObject[],
+  desiredObjects: readonly AppObject[],
+): string | null {
+  const common = inBoth(installedObjects, desiredObjects)
+  const dropped = without(installedObjects, desiredObjects)
+  const added = without(desiredObjects, installedObjects)
   const changes = { common, dropped, added }
+
   if (dropped.length === 0) return null
   if (common.length === 0) return 'has no objects in common with this manifest'
   if (sharesOnlyGenericObjects(changes)) return `has only ${objectsText(common)} in common with this manifest`
   if (replacesData(changes)) {
     return `has ${objectsText(dropped.filter(isDistinctive))}, which this manifest lacks`
   }
-  if (swaps(changes, isWorkload) && !mayBeRenamedWorkload(changes)) {
+  if (replacesObject(changes, isWorkload) && !mayBeRenamedWorkload(changes)) {
     return `has ${objectsText(dropped.filter(isWorkload))} instead of ${objectsText(added.filter(isWorkload))}`
   }
   return null
 }
 
 /** Whether the manifest drops an object of some sort, and adds another object of that sort. */
-const swaps = ({ dropped, added }: ObjectChanges, isOfSort: (object: AppObject) => boolean): boolean =>
-  dropped.some(isOfSort) && added.some(isOfSort)
+const replacesObject = (
+  { dropped, added }: ObjectChanges,
+  isOfSort: (object: AppObject) => boolean,
+): boolean => dropped.some(isOfSort) && added.some(isOfSort)
 
 function sharesOnlyGenericObjects(changes: ObjectChanges): boolean {
   const { common } = changes
   if (common.every(({ kind }) => kind === 'Namespace')) return true
-  return swaps(changes, isDistinctive) && !common.some(isDistinctive)
+  return replacesObject(changes, isDistinctive) && !common.some(isDistinctive)
 }
 
 /** Whether the manifest swaps a claim, or drops a workload with its storage and keeps nothing that identifies the app. */
 function replacesData(changes: ObjectChanges): boolean {
   const { common, dropped } = changes
-  if (swaps(changes, isClaim)) return true
+  if (replacesObject(changes, isClaim)) return true
   if (common.some(isDistinctive)) return false
-  const dropsStorage = dropped.some((each) => isClaim(each) || each.kind === 'StatefulSet')
+  const dropsStorage = dropped.some((object) => isClaim(object) || object.kind === 'StatefulSet')
   return dropsStorage && dropped.some(isWorkload)
 }
 
@@ -98,11 +109,11 @@ function mayBeRenamedWorkload(changes: ObjectChanges): boolean {
   const { common, dropped } = changes
   if (dropped.some(isClaim)) return false
   if (common.some(isWorkload)) return true
-  return common.some(isService) && !swaps(changes, isService)
+  return common.some(isService) && !replacesObject(changes, isService)
 }
 
 /** Kubernetes' errors for an object with a wrong name, namespace or kind. */
-const MISNAMED = /namespaces "[^"]*" not found|metadata\.name|no matches for kind|could not find/
+const MISNAMED_OBJECT_ERROR = /namespaces "[^"]*" not found|metadata\.name|no matches for kind|could not find/
 
 /** Whether none of an app's objects has ever existed, so that correcting their names replaces nothing. */
 function wasNeverCreated({
@@ -112,25 +123,26 @@ function wasNeverCreated({
   omission = omissionInOldReason(reason),
 }: AppReport): boolean {
   if (state !== 'refused' || objects === null || reason === null) return false
-  if (omission === undefined && !MISNAMED.test(reason)) return false
+  if (omission === undefined && !MISNAMED_OBJECT_ERROR.test(reason)) return false
   if (objects.length === 1) return true
 
-  const lacksNamespace = ({ namespace }: AppObject): boolean =>
+  const isNamespaceMissing = ({ namespace }: AppObject): boolean =>
     namespace === null ? omission === 'namespace' : reason.includes(`"${namespace}" not found`)
 
-  return objects.every(lacksNamespace)
+  return objects.every(isNamespaceMissing)
 }
 
-function whyAnotherApp(old: AppReport, { objects, chart }: Target): string | null {
-  const stored = old.objects
-  if (stored?.length === 0) return null
+function mistakenAppReason(installedApp: AppReport, { objects, chart }: Target): string | null {
+  const installedObjects = installedApp.objects
+  if (installedObjects?.length === 0) return null
   if (chart?.release.chartName && chart.release.chartName !== chart.name) {
     return `is a release of the chart ${chart.release.chartName}`
   }
-  if (wasNeverCreated(old)) return null
-  const inManifest = difference(stored ?? [], objects)
-  if (inManifest !== null) return inManifest
-  return chart?.wanted ? difference(chart.release.objects, chart.wanted) : null
+  if (wasNeverCreated(installedApp)) return null
+
+  const manifestReason = differentAppReason(installedObjects ?? [], objects)
+  if (manifestReason !== null) return manifestReason
+  return chart?.wanted ? differentAppReason(chart.release.objects, chart.wanted) : null
 }
 
 /** Throws if a derived name would replace a different app, or make a second app of an existing one. */
@@ -141,13 +153,15 @@ export function refuseMistakenName({ name, old, others }: Present, target: Targe
       `if this manifest is an update of that app, pass \`--name ${name}\``,
     )
   }
-  const why = old && whyAnotherApp(old, target)
-  if (why) {
+
+  const reason = old && mistakenAppReason(old, target)
+  if (reason) {
     throw new UsageError(
-      `an app named ${name} already exists, and ${why}`,
+      `an app named ${name} already exists, and ${reason}`,
       `to update the app, pass the same --namespace as before; to add a separate app, choose a different --name. Passing \`--name ${name}\` replaces the existing app, and deletes its objects`,
     )
   }
+
   const owner = old === undefined ? others.find((app) => sharedWith(app, target.objects) !== null) : undefined
   if (owner !== undefined) {
     throw new UsageError(
@@ -160,10 +174,12 @@ export function refuseMistakenName({ name, old, others }: Present, target: Targe
 /** Warns if another app defines the same objects. Namespace objects do not count, because apps often share them. */
 export function sharedWith(
   { name, objects }: Pick<AppReport, 'name' | 'objects'>,
-  wanted: readonly AppObject[],
+  desiredObjects: readonly AppObject[],
 ): string | null {
-  const [first, ...rest] = inBoth(wanted, objects ?? []).filter(({ kind }) => kind !== 'Namespace')
-  if (first === undefined) return null
-  const more = rest.length === 0 ? '' : ` and ${rest.length} more of these objects`
-  return `the app ${name} already has ${objectText(first)}${more}: two apps would overwrite each other`
+  const [firstShared, ...otherShared] = inBoth(desiredObjects, objects ?? []).filter(
+    ({ kind }) => kind !== 'Namespace',
+  )
+  if (firstShared === undefined) return null
+  const suffix = otherShared.length === 0 ? '' : ` and ${otherShared.length} more of these objects`
+  return `the app ${name} already has ${objectText(firstShared)}${suffix}: two apps would overwrite each other`
 }

@@ -22,6 +22,7 @@ export const withAppOptions = (command: CliCommand): CliCommand =>
     .option('--dry-run', 'show and validate the changes without applying them')
     .option('--timeout <duration>', 'how long to wait for Kubernetes', '5m')
 
+/** Makes a line safe to print in a terminal, and keeps its indentation. */
 export const shown = (line: string): string => `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`
 
 /** Shows the warnings and asks for confirmation. The warnings are printed even with --yes or without a terminal. */

@@ -1,4 +1,4 @@
-/** Decides the form of an app's source. Later steps use this decision, and never interpret the user's word again. */
+/** Decides the form of an app's source. Later steps use this decision, and never interpret the argument again. */
 import { existsSync, statSync } from 'node:fs'
 import { dirname, isAbsolute, join } from 'node:path'
 import { UsageError } from '../../../cli/framework/errors.ts'
@@ -44,42 +44,44 @@ export interface SourceOptions {
 const URL_SCHEME = /^[a-z][a-z0-9+.-]*:\/\//i
 const REPOSITORY_AND_CHART = /^\w[\w.-]*\/[\w-]+$/
 
-/** Whether a repository can have a chart of this name. Such a word is also a valid path, so only `repo` tells which. */
-export const isChartName = (word: string): boolean =>
-  /^\w[\w.+-]*$/.test(word) && !/\.(ya?ml|json|tgz|tar\.gz)$/.test(word)
+/** Whether a repository can have a chart of this name. Such a name is also a valid path, so only `repo` tells which. */
+export const isChartName = (arg: string): boolean =>
+  /^\w[\w.+-]*$/.test(arg) && !/\.(ya?ml|json|tgz|tar\.gz)$/.test(arg)
 
 /** Spells an option as the user wrote it: as a flag, or as the key of a file. */
 export const optionName = (name: string, { directory }: SourceOptions): string =>
   directory === undefined ? `--${name}` : `\`${name}\``
 
-export function fileSourceOf(word: string, directory?: string): FileSource {
-  if (URL_SCHEME.test(word)) return { form: 'url', url: word }
-  if (directory === undefined) return word === '-' ? { form: 'stdin' } : { form: 'file', path: word }
-  return { form: 'file', path: isAbsolute(word) ? word : join(directory, word) }
+export function fileSourceOf(arg: string, directory?: string): FileSource {
+  if (URL_SCHEME.test(arg)) return { form: 'url', url: arg }
+  if (directory === undefined) return arg === '-' ? { form: 'stdin' } : { form: 'file', path: arg }
+  return { form: 'file', path: isAbsolute(arg) ? arg : join(directory, arg) }
 }
 
-export function appSourceOf(word: string, options: SourceOptions): AppSource {
+export function appSourceOf(arg: string, options: SourceOptions): AppSource {
   const { repo, directory } = options
-  if (repo !== undefined && !isChartName(word)) {
+  if (repo !== undefined && !isChartName(arg)) {
     throw new UsageError(
       `with ${optionName('repo', options)}, the source must be the name of a chart, not a path or URL`,
       `write only the chart’s name, or omit ${optionName('repo', options)}`,
     )
   }
-  const inRepository = { form: 'repository', chart: word, repo, isChart: true } as const
-  if (repo !== undefined || word.startsWith('oci://')) return inRepository
-  const file = fileSourceOf(word, directory)
+
+  const repositorySource = { form: 'repository', chart: arg, repo, isChart: true } as const
+  if (repo !== undefined || arg.startsWith('oci://')) return repositorySource
+
+  const file = fileSourceOf(arg, directory)
   if (file.form === 'file' && isFolder(file.path)) {
     return { form: 'folder', path: file.path, isChart: existsSync(join(file.path, 'Chart.yaml')) }
   }
-  return isAddedRepository(word, options) ? inRepository : { ...file, isChart: CHART_ARCHIVE.test(word) }
+  return isAddedRepository(arg, options) ? repositorySource : { ...file, isChart: CHART_ARCHIVE.test(arg) }
 }
 
 const isFolder = (path: string): boolean => existsSync(path) && statSync(path).isDirectory()
 
 /** Tells REPOSITORY/CHART from a path. A file cannot name such a repository, because each computer has its own list. */
-function isAddedRepository(word: string, { directory, version, values }: SourceOptions): boolean {
-  if (directory !== undefined || !REPOSITORY_AND_CHART.test(word) || existsSync(word)) return false
+function isAddedRepository(arg: string, { directory, version, values }: SourceOptions): boolean {
+  if (directory !== undefined || !REPOSITORY_AND_CHART.test(arg) || existsSync(arg)) return false
   const hasChartOption = version !== undefined || values !== undefined
-  return hasChartOption || !existsSync(dirname(word))
+  return hasChartOption || !existsSync(dirname(arg))
 }

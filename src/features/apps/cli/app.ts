@@ -19,6 +19,7 @@ export function addApp(program: Command, context: Context): Command {
     .description(
       'Manages apps. An app is a Kubernetes manifest that the cluster keeps applied. These commands change no other settings, and do not restart Kubernetes.',
     )
+
   addAppApply(app, context)
   addAppList(app, context)
   addAppHistory(app, context)

@@ -20,7 +20,7 @@ interface ApplyOptions extends DeployOptions, SourceOptions {
 }
 
 /** Helm's options that this command lacks, with what to do instead. */
-const HELM_OPTIONS: Readonly<Record<string, string>> = {
+const UNSUPPORTED_HELM_OPTIONS: Readonly<Record<string, string>> = {
   'set set-string set-json set-file set-literal':
     'write the values into a file, such as `image: {tag: "1.5"}` for image.tag=1.5, and pass `--values FILE`',
   'install create-namespace': 'omit it: muster installs a missing release, and creates its namespace',
@@ -54,13 +54,14 @@ Examples:
 
 export function addAppApply(app: CliCommand, context: Context): void {
   const command = withAppOptions(app.command('apply'))
-  for (const [names, hint] of Object.entries(HELM_OPTIONS)) {
+  for (const [names, hint] of Object.entries(UNSUPPORTED_HELM_OPTIONS)) {
     for (const name of names.split(' ')) {
       command.addOption(new Option(`--${name} [value]`).hideHelp()).on(`option:${name}`, () => {
         throw new UsageError(`muster does not have Helm’s option --${name}`, hint)
       })
     }
   }
+
   command
     .argument('<source...>', 'files, folders, URLs, - for stdin, or one Helm chart')
     .option(
@@ -75,12 +76,12 @@ export function addAppApply(app: CliCommand, context: Context): void {
     .option(
       '--image <file>',
       'a file from `docker save` to distribute to all machines; can be repeated',
-      (path, before: string[] = []) => [...before, path],
+      (path, earlierPaths: string[] = []) => [...earlierPaths, path],
     )
     .option(
       '-f, --values <file>',
       'the values of a Helm chart; can be repeated',
-      (path, before: string[] = []) => [...before, path],
+      (path, earlierPaths: string[] = []) => [...earlierPaths, path],
     )
     .option('--repo <url>', 'the Helm repository that has the chart')
     .option('--version <version>', 'the version of a chart in a repository or registry (default: the latest)')
@@ -92,9 +93,10 @@ export function addAppApply(app: CliCommand, context: Context): void {
     .action((sources: string[], options: ApplyOptions) => apply(sources, options, context))
 }
 
-async function apply(words: readonly string[], options: ApplyOptions, context: Context): Promise<void> {
-  const sources = words.map((word) => appSourceOf(word, options))
+async function apply(args: readonly string[], options: ApplyOptions, context: Context): Promise<void> {
+  const sources = args.map((arg) => appSourceOf(arg, options))
   const source = await readApp(sources, options, context)
+
   await retryIfOutdated(context, async () => {
     const apps = await presentApps(options, context)
     const name =

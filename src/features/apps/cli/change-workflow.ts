@@ -48,10 +48,11 @@ export async function deploy(
     // A concurrent command makes the cluster's answers disagree, which the checks would report as another mistake.
     if (isDaemonAway(error)) throw error
     const { name, apps } = deployment
-    const app = { name, sha256: apps.find((each) => each.name === name)?.sha256 ?? null }
-    const outdated = settingsBasisError((await context.connect(options).settings()).settings, { app })
-    throw outdated === null ? error : refusedError(outdated)
+    const app = { name, sha256: apps.find((candidate) => candidate.name === name)?.sha256 ?? null }
+    const outdatedError = settingsBasisError((await context.connect(options).settings()).settings, { app })
+    throw outdatedError === null ? error : refusedError(outdatedError)
   })
+
   const { name, sha256, isSameManifest, hasNewImages, missing, added, deleted } = change
   const claims = await claimsToBackUp(change.atRisk, options, context)
   const warnings = [...change.warnings, ...backupLines(claims, options)]
@@ -59,22 +60,24 @@ export async function deploy(
   const changed = !isSameManifest || hasNewImages || missing.length > 0
   const message = `${name} ${resultText(change, options.dryRun === true)}`
 
-  const print = (more: readonly string[], urls?: readonly string[]): void =>
+  const printResult = (extraLines: readonly string[], urls?: readonly string[]): void =>
     options.json
       ? context.printJson({ ok: true, message, name, sha256, changed, added, deleted, urls })
-      : context.print([message, ...more].map(shown).join('\n'))
+      : context.print([message, ...extraLines].map(shown).join('\n'))
 
   if (options.dryRun) {
     if (!isSameManifest) await requireManifestAccepted(name, sha256, options, context)
     await requireUploadsAccepted(change, options, context)
-    return print([...warnings, ...change.uploads.map(archiveLine), ...hints])
+    return printResult([...warnings, ...change.uploads.map(archiveLine), ...hints])
   }
+
   if (change.warnings.length > 0) await warnAndAsk(warnings, options, context)
   for (const hint of hints) context.printNote(hint)
+
   await deployment.beforeChange?.(change)
   const objects = await executeChange(change, claims, options, context)
   const urls = options.wait && (await untilReady(change, options, context))
-  print(urls ? readyLines(name, urls, objects) : [], urls)
+  printResult(urls ? readyLines(name, urls, objects) : [], urls)
 }
 
 /** Says how to get the earlier data of the claims that this change creates again. */
@@ -86,6 +89,7 @@ function volumeHints(
   const client = context.connect(options)
   const namespace = chart?.release.namespace ?? 'default'
   if (chart && added === null && options.isRollback) return possibleRestoreHints(namespace, client)
+
   const claims = (added ?? []).filter(({ kind }) => kind === 'PersistentVolumeClaim')
   return restoreHints(
     claims.map((claim) => `${claim.namespace ?? namespace}/${claim.name}`),
@@ -101,40 +105,44 @@ export async function readChange(
 ): Promise<AppChange> {
   const client = context.connect(options)
   const kinds = await servedKinds(client)
-  const listed = apps.find((app) => app.name === name)
-  const old = listed && scopedApp(await checked(listed, options, context), kinds)
+  const listedApp = apps.find((app) => app.name === name)
+  const old = listedApp && scopedApp(await checked(listedApp, options, context), kinds)
+
   const present = {
     name,
     old,
-    others: apps.filter((app) => app !== listed).map((app) => scopedApp(app, kinds)),
+    others: apps.filter((app) => app !== listedApp).map((app) => scopedApp(app, kinds)),
     hasLeftovers: old === undefined && (await readLeftovers(name, client)),
     archives: await readArchives(client),
   }
-  const given =
+
+  const requestedTarget =
     'text' in source
       ? manifestTarget(source, options, kinds)
       : await chartTarget(source, present, kinds, options, context)
-  if (isNameDerived) refuseMistakenName(present, given)
+  if (isNameDerived) refuseMistakenName(present, requestedTarget)
 
   // A rollback also undoes the labels that the newer version has given a Namespace.
   const readCurrent = async () =>
     old === undefined || options.isRollback ? '' : await currentManifest(old, client)
 
-  const target = await keepNeeded(present, given, readCurrent)
+  const target = await keepNeeded(present, requestedTarget, readCurrent)
   const rendered = target.chart ? target.chart.rendered : target.text
   const uploads = await archivesFor(options.image ?? [], rendered, old !== undefined, options, context)
   return computeChange(present, target, { uploads, stored })
 }
 
 function manifestTarget(
-  given: Pick<GivenManifest, 'text' | 'objects'>,
+  manifest: Pick<GivenManifest, 'text' | 'objects'>,
   { namespace }: DeployOptions,
   kinds: readonly ServedKind[],
 ): Target {
-  const placed = namespace === undefined ? null : inNamespace(given.text, namespace, kinds)
-  const objects = (placed?.objects.map(appObjectOf) ?? given.objects).map((object) => scoped(object, kinds))
+  const namespaced = namespace === undefined ? null : inNamespace(manifest.text, namespace, kinds)
+  const objects = (namespaced?.objects.map(appObjectOf) ?? manifest.objects).map((object) =>
+    scoped(object, kinds),
+  )
   return {
-    text: (placed ?? given).text,
+    text: (namespaced ?? manifest).text,
     objects,
     summary: `${objects.length} object${objects.length === 1 ? '' : 's'}`,
     namespace: objects.some((object) => object.namespace === namespace) ? namespace : undefined,
@@ -148,6 +156,7 @@ export function resultText(
   const isChanged = !isSameManifest || hasNewImages
   if (isChanged && isPreview) return `would be ${old ? 'updated' : 'added'}: ${target.summary}`
   if (isChanged) return `is applied: ${target.summary}`
+
   if (missing.length > 0 && isPreview) {
     return `is unchanged, and applying it would recreate ${objectsText(missing)}`
   }

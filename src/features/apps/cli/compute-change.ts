@@ -1,4 +1,4 @@
-/** Computes an app's change as a value. The preview prints it, the prompt asks about it, and execute-change.ts performs it. */
+/** Computes an app's change as a value. The preview and the prompt show it, and execute-change.ts performs it. */
 import { type Archive, archivesInUse } from '../../../core/kubernetes/app-archives.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import type { AppObject } from '../app-report.ts'
@@ -34,17 +34,18 @@ export interface AppChange extends Pick<Present, 'name' | 'old'>, Pick<Images, '
 }
 
 export function computeChange(present: Present, target: Target, images: Images): AppChange {
-  const { name, old } = present
+  const { name, old: installedApp } = present
   const sha256 = sha256Hex(target.text)
-  const isSameManifest = old?.sha256 === sha256
-  const before = objectsBefore(present, target, isSameManifest)
-  const missing = straysOf(old, 'deleted')
-  const deletions = withChartDeletions(manifestDeletions(present, before, target), target)
+  const isSameManifest = installedApp?.sha256 === sha256
+  const existingObjects = objectsBefore(present, target, isSameManifest)
+  const missing = straysOf(installedApp, 'deleted')
+  const deletions = withChartDeletions(manifestDeletions(present, existingObjects, target), target)
   const reinstated = archivesToReinstate(present, images.stored)
   const uploaded = images.uploads.map(({ archive }) => archive)
+
   return {
     name,
-    old,
+    old: installedApp,
     target,
     sha256,
     isSameManifest,
@@ -52,7 +53,7 @@ export function computeChange(present: Present, target: Target, images: Images):
     reinstated,
     missing,
     hasNewImages: reinstated.length > 0 || !areInEffect(uploaded, present),
-    added: addedObjects(before, missing, target),
+    added: addedObjects(existingObjects, missing, target),
     deleted: deletions.deleted,
     atRisk: deletions.atRisk,
     warnings: [
@@ -67,24 +68,24 @@ export function computeChange(present: Present, target: Target, images: Images):
 
 /** Returns the objects that Kubernetes has under the app's name, or null if they are unknown. */
 function objectsBefore(
-  { old, hasLeftovers }: Present,
+  { old: installedApp, hasLeftovers }: Present,
   target: Target,
   isSameManifest: boolean,
 ): readonly AppObject[] | null {
   if (hasLeftovers !== false) return null
-  if (old === undefined) return []
+  if (installedApp === undefined) return []
   if (isSameManifest) return target.objects
-  return old.objects
+  return installedApp.objects
 }
 
 function addedObjects(
-  before: readonly AppObject[] | null,
+  existingObjects: readonly AppObject[] | null,
   missing: readonly AppObject[],
   { chart, objects }: Target,
 ): readonly AppObject[] | null {
   if (chart !== undefined) return chart.added
-  if (before === null) return null
-  const existing = without(before, missing)
+  if (existingObjects === null) return null
+  const existing = without(existingObjects, missing)
   return without(objects, existing)
 }
 
@@ -94,17 +95,18 @@ interface Deletions extends Pick<AppChange, 'deleted' | 'atRisk'> {
 
 /** Determines what Kubernetes deletes because the new manifest lacks it. */
 function manifestDeletions(
-  { name, old, others, hasLeftovers }: Present,
-  before: readonly AppObject[] | null,
+  { name, old: installedApp, others, hasLeftovers }: Present,
+  existingObjects: readonly AppObject[] | null,
   target: Target,
 ): Deletions {
-  if (before === null) {
+  if (existingObjects === null) {
     const line =
       hasLeftovers === false ? unknownDeletions(name) : leftoverDeletions(name, hasLeftovers === true)
     return { deleted: null, atRisk: wholeApp(name), lines: [line] }
   }
-  const dropped = without(before, target.objects)
-  const { deleted, lines } = fateOf(dropped, old, others, lacksHeading(name))
+
+  const dropped = without(existingObjects, target.objects)
+  const { deleted, lines } = fateOf(dropped, installedApp, others, lacksHeading(name))
   return { deleted, atRisk: deleted, lines }
 }
 
@@ -119,37 +121,41 @@ function withChartDeletions(deletions: Deletions, { chart }: Target): Deletions 
 const sharingWarnings = ({ others }: Present, { objects }: Target): string[] =>
   others.flatMap((app) => sharedWith(app, objects) ?? [])
 
-function chartWarnings({ name, old }: Present, { chart }: Target): readonly string[] {
+function chartWarnings({ name, old: installedApp }: Present, { chart }: Target): readonly string[] {
   if (chart === undefined) return []
-  const isTakeover = old === undefined && chart.release.rendered !== null
+  const isTakeover = installedApp === undefined && chart.release.rendered !== null
   if (!isTakeover) return chart.lines
   return [`muster takes over the existing Helm release ${chart.release.namespace}/${name}.`, ...chart.lines]
 }
 
 function lostImageWarnings({ archives }: Present, stored: readonly Archive[]): string[] {
-  const lost = stored.filter((archive) => !hasArchive(archives, archive))
-  return lost.map(({ images }) => `The cluster no longer has this version’s upload of ${images.join(', ')}.`)
+  const lostArchives = stored.filter((archive) => !hasArchive(archives, archive))
+  return lostArchives.map(
+    ({ images }) => `The cluster no longer has this version’s upload of ${images.join(', ')}.`,
+  )
 }
 
-const hasArchive = (all: readonly Archive[], wanted: Archive): boolean =>
-  all.some(({ sha256 }) => sha256 === wanted.sha256)
+const hasArchive = (archives: readonly Archive[], archive: Archive): boolean =>
+  archives.some(({ sha256 }) => sha256 === archive.sha256)
 
-const ownArchives = ({ name, archives }: Present): Archive[] => archives.filter(({ app }) => app === name)
+const archivesOfApp = ({ name, archives }: Present): Archive[] => archives.filter(({ app }) => app === name)
 
 function archivesToReinstate(present: Present, stored: readonly Archive[]): Archive[] {
-  const own = ownArchives(present)
-  const available = stored.filter((archive) => hasArchive(own, archive))
+  const appArchives = archivesOfApp(present)
+  const available = stored.filter((archive) => hasArchive(appArchives, archive))
   return areInEffect(available, present) ? [] : available
 }
 
 /** Whether the app already has these archives, and no other archive has taken one of their tags. */
-function areInEffect(wanted: readonly Archive[], present: Present): boolean {
-  const own = ownArchives(present)
-  for (const archive of wanted) {
-    if (!hasArchive(own, archive)) return false
+function areInEffect(desiredArchives: readonly Archive[], present: Present): boolean {
+  const appArchives = archivesOfApp(present)
+  for (const archive of desiredArchives) {
+    if (!hasArchive(appArchives, archive)) return false
     for (const provider of archivesInUse(present.archives, new Set(archive.images))) {
-      const isSameArchitecture = provider.architectures.some((each) => archive.architectures.includes(each))
-      if (isSameArchitecture && !hasArchive(wanted, provider)) return false
+      const isSameArchitecture = provider.architectures.some((architecture) =>
+        archive.architectures.includes(architecture),
+      )
+      if (isSameArchitecture && !hasArchive(desiredArchives, provider)) return false
     }
   }
   return true

@@ -17,21 +17,25 @@ export const objectsText = (objects: readonly AppObject[]): string => joinNames(
 export function fateOf(
   dropped: readonly AppObject[],
   app: AppReport | undefined,
-  others: readonly AppReport[],
+  otherApps: readonly AppReport[],
   heading: string,
 ): { readonly deleted: AppObject[]; readonly lines: string[] } {
-  const kept = inBoth(dropped, straysOf(app, 'taken'))
-  const spaces = new Set(
-    without(dropped, kept).flatMap(({ kind, name }) => (kind === 'Namespace' ? name : [])),
+  const takenOver = inBoth(dropped, straysOf(app, 'taken'))
+  const deletedNamespaces = new Set(
+    without(dropped, takenOver).flatMap(({ kind, name }) => (kind === 'Namespace' ? name : [])),
   )
+
   // Objects in a deleted Namespace are deleted with it, even if another app owns them.
-  const staying = kept.filter(({ namespace }) => namespace === null || !spaces.has(namespace))
-  const deleted = without(dropped, staying)
+  const keptObjects = takenOver.filter(
+    ({ namespace }) => namespace === null || !deletedNamespaces.has(namespace),
+  )
+  const deleted = without(dropped, keptObjects)
+
   const lines = [
-    ...(deleted.length === 0 ? [] : [heading, ...deletionLines(deleted, others)]),
-    ...(staying.length === 0
+    ...(deleted.length === 0 ? [] : [heading, ...deletionLines(deleted, otherApps)]),
+    ...(keptObjects.length === 0
       ? []
-      : [`Kubernetes keeps what another app has taken over: ${plain(objectsText(staying))}.`]),
+      : [`Kubernetes keeps what another app has taken over: ${plain(objectsText(keptObjects))}.`]),
   ]
   return { deleted, lines }
 }
@@ -43,32 +47,40 @@ export const lacksHeading = (name: string): string =>
  * The Kubernetes kinds whose deletion also destroys other data. The prompt lists all such
  * objects, and lists them first.
  */
-const LOSSES: ReadonlyMap<string, string> = new Map([
+const DATA_LOSS_BY_KIND: ReadonlyMap<string, string> = new Map([
   ['Namespace', 'with everything in it, volumes too'],
   ['PersistentVolumeClaim', 'with the data on its volume'],
   ['PersistentVolume', 'perhaps with its data'],
   ['CustomResourceDefinition', 'with all objects of that kind'],
   ['HelmChart', 'with everything that the chart installed, volumes too'],
 ])
-const OTHERS_SHOWN = 20
+const HARMLESS_OBJECTS_LISTED_MAX = 20
 
-/** Lists the objects to delete, and notes which of the remaining apps (`others`) still use them. */
-export function deletionLines(deleted: readonly AppObject[], others: readonly AppReport[]): string[] {
-  const isHit = (object: AppObject, { objects }: AppReport): boolean =>
+/** Lists the objects to delete, and notes which of the remaining apps still use them. */
+export function deletionLines(deleted: readonly AppObject[], otherApps: readonly AppReport[]): string[] {
+  const isUsedBy = (object: AppObject, { objects }: AppReport): boolean =>
     inBoth([object], objects ?? []).length > 0 ||
     (object.kind === 'Namespace' && (objects ?? []).some(({ namespace }) => namespace === object.name))
 
-  const lineOf = (object: AppObject): string => {
-    const hit = others.filter((app) => isHit(object, app)).map(({ name }) => name)
-    const needed =
-      hit.length === 0 ? [] : [`although ${hit.join(' and ')} ${hit.length === 1 ? 'uses' : 'use'} it`]
-    return `  ${plain([objectText(object), LOSSES.get(object.kind) ?? [], needed].flat().join(', '))}`
+  const formatDeletion = (object: AppObject): string => {
+    const userNames = otherApps.filter((app) => isUsedBy(object, app)).map(({ name }) => name)
+    const usageNote =
+      userNames.length === 0
+        ? []
+        : [`although ${userNames.join(' and ')} ${userNames.length === 1 ? 'uses' : 'use'} it`]
+    return `  ${plain([objectText(object), DATA_LOSS_BY_KIND.get(object.kind) ?? [], usageNote].flat().join(', '))}`
   }
 
-  const grave = deleted.filter(({ kind }) => LOSSES.has(kind))
-  const rest = without(deleted, grave)
-  const more = rest.length > OTHERS_SHOWN ? [`  and ${rest.length - OTHERS_SHOWN} more`] : []
-  return [...[...grave, ...rest.slice(0, OTHERS_SHOWN)].map(lineOf), ...more]
+  const destructive = deleted.filter(({ kind }) => DATA_LOSS_BY_KIND.has(kind))
+  const harmless = without(deleted, destructive)
+  const overflowLines =
+    harmless.length > HARMLESS_OBJECTS_LISTED_MAX
+      ? [`  and ${harmless.length - HARMLESS_OBJECTS_LISTED_MAX} more`]
+      : []
+  return [
+    ...[...destructive, ...harmless.slice(0, HARMLESS_OBJECTS_LISTED_MAX)].map(formatDeletion),
+    ...overflowLines,
+  ]
 }
 
 export const unknownDeletions = (name: string): string =>

@@ -21,7 +21,7 @@ import { settled } from './wait-applied.ts'
 import { explainFailure } from './wait-ready.ts'
 
 /** How much longer than Helm's timeout the command waits, so that it can show Helm's error about a hook that hangs. */
-const HELM_MARGIN_MS = 3 * 60_000
+const HELM_TIMEOUT_MARGIN_MS = 3 * 60_000
 
 /** Returns the objects that the app has afterwards. `claims` are backed up before they are deleted. */
 export async function executeChange(
@@ -31,11 +31,13 @@ export async function executeChange(
   context: Context,
 ): Promise<readonly AppObject[]> {
   const { chart } = change.target
-  await prepare(change, options, context)
-  await send(change, claims, options, context)
+  await prepareChange(change, options, context)
+  await sendChange(change, claims, options, context)
+
   const objects = chart
-    ? await untilChartDeployed(change, chart, options, context)
-    : await untilManifestApplied(change, options, context)
+    ? await waitUntilChartDeployed(change, chart, options, context)
+    : await waitUntilManifestApplied(change, options, context)
+
   if (options.isRollback) await finishRollback(change, objects, options, context)
   await requireImagesKept(change, options, context)
   await untilClaimsDeleted(claims, parseDuration(options.timeout), options, context)
@@ -43,16 +45,17 @@ export async function executeChange(
 }
 
 /** The checksum of the version that the user has seen, which the change must still find. */
-const seenBy = ({ old }: AppChange): string | null => old?.sha256 ?? null
-const basisOf = (change: AppChange) => ({ app: { name: change.name, sha256: seenBy(change) } })
+const reviewedChecksum = ({ old: installedApp }: AppChange): string | null => installedApp?.sha256 ?? null
+const basisOf = (change: AppChange) => ({ app: { name: change.name, sha256: reviewedChecksum(change) } })
 
 const addsClaim = ({ added }: AppChange): boolean =>
   (added ?? []).some(({ kind }) => kind === 'PersistentVolumeClaim')
 
 /** Provides the images and namespaces that the new version needs, and protects a Helm release's data. */
-async function prepare(change: AppChange, options: DeployOptions, context: Context): Promise<void> {
+async function prepareChange(change: AppChange, options: DeployOptions, context: Context): Promise<void> {
   const { name, target, isSameManifest } = change
   await bringImages(change, { ...options, basis: basisOf(change) }, context)
+
   for (const namespace of namespacesToCreate(target, options)) {
     await createNamespace(namespace, options, context)
   }
@@ -64,7 +67,7 @@ async function prepare(change: AppChange, options: DeployOptions, context: Conte
   }
 }
 
-async function send(
+async function sendChange(
   change: AppChange,
   claims: readonly string[],
   options: DeployOptions,
@@ -75,24 +78,30 @@ async function send(
   const hasImages = uploads.length + reinstated.length > 0
   if (isSameManifest && !hasImages) return await requireCurrent(basisOf(change), options, context)
   await withClaimBackups(claims, options, context, () =>
-    sendManifest(name, target.text, seenBy(change), options, context),
+    sendManifest(name, target.text, reviewedChecksum(change), options, context),
   )
 }
 
-async function untilManifestApplied(
+async function waitUntilManifestApplied(
   change: AppChange,
   options: DeployOptions,
   context: Context,
 ): Promise<readonly AppObject[]> {
-  const { name, sha256, old, target, isSameManifest, missing } = change
+  const { name, sha256, old: installedApp, target, isSameManifest, missing } = change
   if (!isSameManifest) context.printNote(`Waiting for Kubernetes to apply ${name}.`)
-  else if (old) await applyAgain(old, options, context)
-  const app = await settled({ name, sha256, seen: seenBy(change) }, `applied ${name}`, options, context)
-  await requireWhole(app, addsClaim(change) || missing.length > 0, options, context)
+  else if (installedApp) await applyAgain(installedApp, options, context)
+
+  const app = await settled(
+    { name, sha256, seen: reviewedChecksum(change) },
+    `applied ${name}`,
+    options,
+    context,
+  )
+  await requireAppliedAndComplete(app, addsClaim(change) || missing.length > 0, options, context)
   return target.objects
 }
 
-async function untilChartDeployed(
+async function waitUntilChartDeployed(
   change: AppChange,
   chart: Required<Target>['chart'],
   options: DeployOptions,
@@ -101,17 +110,19 @@ async function untilChartDeployed(
   const { name, sha256, isSameManifest } = change
   const action = chart.release.rendered === null ? 'install' : 'upgrade'
   if (!isSameManifest) context.printNote(`Waiting for Helm to ${action} ${name}.`)
-  const marginMs = parseDuration(options.timeout) >= HELM_TIMEOUT_MS ? HELM_MARGIN_MS : 0
-  const sent = { name, sha256, seen: seenBy(change) }
-  const app = await settled(sent, `applied ${name}`, options, context, marginMs).catch(
+
+  const marginMs = parseDuration(options.timeout) >= HELM_TIMEOUT_MS ? HELM_TIMEOUT_MARGIN_MS : 0
+  const sentManifest = { name, sha256, seen: reviewedChecksum(change) }
+  const app = await settled(sentManifest, `applied ${name}`, options, context, marginMs).catch(
     async (error: unknown) => {
       if (options.wait) await explainFailure(name, options, context)
       throw error
     },
   )
+
   if (options.wait && app.state === 'refused') await explainFailure(name, options, context)
   const objects = await deployedObjects(app, chart, options, context)
-  await requireWhole(app, addsClaim(change), options, context)
+  await requireAppliedAndComplete(app, addsClaim(change), options, context)
   return objects
 }
 
@@ -127,6 +138,7 @@ async function finishRollback(
   for (const { group, namespace, name, ...object } of objects) {
     const kind = workloadKindSchema.safeParse(object.kind).data
     if (group !== 'apps' || kind === undefined || (kind !== 'StatefulSet' && images.length === 0)) continue
+
     try {
       const { isRestarted, pods } = await routes.finishRollback({
         kind,
@@ -156,17 +168,23 @@ async function deployedObjects(
   options: DeployOptions,
   context: Context,
 ): Promise<AppObject[]> {
-  const after = await releaseOf({ name: app.name, namespace: release.namespace }, context.connect(options))
-  requireDeployed(app, after)
+  const deployedRelease = await releaseOf(
+    { name: app.name, namespace: release.namespace },
+    context.connect(options),
+  )
+  requireDeployed(app, deployedRelease)
+
   // If the chart could not be rendered locally, check the --image archives against the objects that Helm deployed.
-  if (rendered === null) await archivesFor(options.image ?? [], after.rendered, false, options, context)
-  const unused = without(after.withData, after.objects)
-  if (unused.length > 0) {
+  if (rendered === null)
+    await archivesFor(options.image ?? [], deployedRelease.rendered, false, options, context)
+
+  const unusedDataObjects = without(deployedRelease.withData, deployedRelease.objects)
+  if (unusedDataObjects.length > 0) {
     context.printNote(
-      `The chart no longer has ${objectsText(unused)}. muster keeps the data until you delete it with kubectl.`,
+      `The chart no longer has ${objectsText(unusedDataObjects)}. muster keeps the data until you delete it with kubectl.`,
     )
   }
-  return after.objects
+  return deployedRelease.objects
 }
 
 /**
@@ -175,8 +193,8 @@ async function deployedObjects(
  */
 function requireDeployed({ name, state, reason }: AppReport, { isDeployed, error }: ReleaseReport): void {
   if (state === 'applied' && isDeployed) return
-  const why = error ?? reason
-  if (why === null) {
+  const failure = error ?? reason
+  if (failure === null) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `Helm has not deployed ${name} yet`,
@@ -185,9 +203,9 @@ function requireDeployed({ name, state, reason }: AppReport, { isDeployed, error
   }
   throw new CliError(
     'MUSTER_E_REFUSED',
-    `Helm cannot deploy ${name}: ${why}`,
+    `Helm cannot deploy ${name}: ${failure}`,
     `correct the chart or its values, and apply it again; the release is neither rolled back nor uninstalled. \`muster app rollback ${name}\` undoes an upgrade`,
-    { name, reason: why },
+    { name, reason: failure },
   )
 }
 
@@ -197,9 +215,9 @@ function namespacesToCreate(
   { isRollback }: DeployOptions,
 ): Set<string> {
   if (!isRollback || chart !== undefined) return new Set(namespace === undefined ? [] : [namespace])
-  const used = new Set(objects.flatMap((object) => object.namespace ?? []))
-  const defined = objects.filter(({ kind }) => kind === 'Namespace').map(({ name }) => name)
-  return used.difference(new Set([...defined, 'default']))
+  const usedNamespaces = new Set(objects.flatMap((object) => object.namespace ?? []))
+  const definedNamespaces = objects.filter(({ kind }) => kind === 'Namespace').map(({ name }) => name)
+  return usedNamespaces.difference(new Set([...definedNamespaces, 'default']))
 }
 
 /** Creates a namespace unless it exists. A failure is only a warning, because agents have no Kubernetes API. */
@@ -211,8 +229,9 @@ async function createNamespace(name: string, options: AppOptions, context: Conte
     if (reply.value.isNew) context.printNote(`Created the namespace ${name}.`)
     return
   }
-  const why = reply.kind === 'too-old' ? 'the daemon is too old' : reply.error.message
-  context.printNote(`warning: cannot ensure that the namespace ${name} exists: ${why}`)
+
+  const failure = reply.kind === 'too-old' ? 'the daemon is too old' : reply.error.message
+  context.printNote(`warning: cannot ensure that the namespace ${name} exists: ${failure}`)
 }
 
 async function applyAgain(app: AppReport, options: AppOptions, context: Context): Promise<void> {
@@ -223,6 +242,7 @@ async function applyAgain(app: AppReport, options: AppOptions, context: Context)
   if (reply.kind === 'answered' && reply.value.hasBegun) {
     return context.printNote(`Waiting for Kubernetes to apply ${name} again.`)
   }
+
   const missing = straysOf(app, 'deleted')
   if (missing.length === 0) return
   const cause = reply.kind === 'cannot-tell' ? reply.error : undefined
@@ -239,14 +259,14 @@ async function applyAgain(app: AppReport, options: AppOptions, context: Context)
  * Throws unless the app is applied and all its objects exist. An object that was terminating during the apply can be
  * missing even though the apply succeeded.
  */
-async function requireWhole(
+async function requireAppliedAndComplete(
   app: AppReport,
-  mayLack: boolean,
+  mayMissObjects: boolean,
   options: DeployOptions,
   context: Context,
 ): Promise<void> {
   const { name, state, reason } = app
-  const missing = mayLack ? straysOf(await checked(app, options, context), 'deleted') : []
+  const missing = mayMissObjects ? straysOf(await checked(app, options, context), 'deleted') : []
   if (missing.length > 0) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
@@ -254,8 +274,9 @@ async function requireWhole(
       'run the command again after the deletion has finished; Kubernetes deletes a PersistentVolumeClaim only when no pod uses it, so delete that pod. `muster volume restore` then brings the data back',
     )
   }
+
   if (state === 'applied') return
-  const fix = options.isRollback ? 'choose another version with --to' : fixOfRefusal(name, reason)
+  const fix = options.isRollback ? 'choose another version with --to' : refusalHint(name, reason)
   throw new CliError(
     'MUSTER_E_REFUSED',
     `Kubernetes refuses ${name}: ${reason}`,
@@ -264,10 +285,10 @@ async function requireWhole(
   )
 }
 
-function fixOfRefusal(name: string, kubernetesError: string | null): string {
-  const absent = /namespaces "([a-z0-9-]+)" not found/.exec(kubernetesError ?? '')?.[1]
-  const fix = absent
-    ? `add that Namespace to the manifest or pass \`--namespace ${absent}\``
+function refusalHint(name: string, kubernetesError: string | null): string {
+  const missingNamespace = /namespaces "([a-z0-9-]+)" not found/.exec(kubernetesError ?? '')?.[1]
+  const fix = missingNamespace
+    ? `add that Namespace to the manifest or pass \`--namespace ${missingNamespace}\``
     : 'correct and reapply the manifest'
   return `${fix}, undo an update with \`muster app rollback ${name}\`, or remove it with \`muster app remove ${name}\``
 }

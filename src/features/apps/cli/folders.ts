@@ -17,7 +17,7 @@ export type ManifestPart =
 const KUSTOMIZATION_FILE = /^(kustomization\.ya?ml|Kustomization)$/
 const MANIFEST_FILE = /\.(ya?ml|json)$/
 /** The rules by which sops encrypts the folder's files. */
-const SOPS_RULES = /^\.sops\.ya?ml$/
+const SOPS_RULES_FILE = /^\.sops\.ya?ml$/
 const RENAMED_BY_ENCRYPTION = /\.(ya?ml|json)\.(enc|encrypted|sops|age|gpg|asc|secret|vault)$/
 
 /** Expands a folder into the manifests that it contains. Other sources are passed on without being validated. */
@@ -30,30 +30,33 @@ export async function expand(
     return [{ form: 'kustomization', path: dirname(source.path) }]
   }
   if (source.form !== 'folder') return [source]
+
   const { path } = source
   const recursive = options.recursive === true
-  const top = await entriesOf(path, false)
-  if (top.some(({ name }) => KUSTOMIZATION_FILE.test(name))) return [{ form: 'kustomization', path }]
-  const files = (recursive ? await entriesOf(path, true) : top)
-    .filter((entry) => !entry.isDirectory() && !SOPS_RULES.test(entry.name))
+  const topEntries = await readEntries(path, false)
+  if (topEntries.some(({ name }) => KUSTOMIZATION_FILE.test(name))) return [{ form: 'kustomization', path }]
+
+  const files = (recursive ? await readEntries(path, true) : topEntries)
+    .filter((entry) => !entry.isDirectory() && !SOPS_RULES_FILE.test(entry.name))
     .map(({ parentPath, name }) => join(parentPath, name))
     .sort()
-  for (const file of files.filter((each) => RENAMED_BY_ENCRYPTION.test(each))) {
+  for (const file of files.filter((candidate) => RENAMED_BY_ENCRYPTION.test(candidate))) {
     if (!files.includes(file.replace(/\.\w+$/, ''))) {
       context.printNote(`warning: ${file} is skipped, because its name does not end in .yaml, .yml or .json`)
     }
   }
+
   const manifests = files.filter((file) => MANIFEST_FILE.test(file))
-  const toInclude =
+  const subfolderHint =
     options.directory === undefined ? 'add --recursive' : 'list their files in a kustomization.yaml'
   if (manifests.length === 0) {
     throw new UsageError(
       `${path} contains no .yaml, .yml or .json files`,
-      `specify the folder that has the manifests. To include subfolders, ${toInclude}`,
+      `specify the folder that has the manifests. To include subfolders, ${subfolderHint}`,
     )
   }
-  if (!recursive && top.some((entry) => entry.isDirectory() && !entry.name.startsWith('.'))) {
-    context.printNote(`The subfolders of ${path} are skipped. To include them, ${toInclude}.`)
+  if (!recursive && topEntries.some((entry) => entry.isDirectory() && !entry.name.startsWith('.'))) {
+    context.printNote(`The subfolders of ${path} are skipped. To include them, ${subfolderHint}.`)
   }
   return manifests.map((file) => ({ form: 'file', path: file, isInFolder: true }))
 }
@@ -64,7 +67,7 @@ async function isForKustomize(path: string): Promise<boolean> {
   return bytes !== null && readManifest(bytes, path).kind === 'error'
 }
 
-const entriesOf = (path: string, recursive: boolean): Promise<Dirent[]> =>
+const readEntries = (path: string, recursive: boolean): Promise<Dirent[]> =>
   readdir(path, { withFileTypes: true, recursive }).catch((error: unknown) => {
     throw new UsageError(`${path} cannot be read: ${errorText(error)}`, 'check the folder’s permissions')
   })

@@ -32,9 +32,9 @@ first. "outcome", "at", "who" and "why" are null if unknown.
 
 ${EXIT_CODES}`
 
-export function versionNumber(word: string): number {
-  if (/^\d{1,9}$/.test(word)) return Number(word)
-  throw new UsageError(`${JSON.stringify(word)} is not a version number`, 'see `muster app history NAME`')
+export function versionNumber(arg: string): number {
+  if (/^\d{1,9}$/.test(arg)) return Number(arg)
+  throw new UsageError(`${JSON.stringify(arg)} is not a version number`, 'see `muster app history NAME`')
 }
 
 export function addAppHistory(app: CliCommand, context: Context): void {
@@ -43,7 +43,8 @@ export function addAppHistory(app: CliCommand, context: Context): void {
     .summary('list the kept versions of an app')
     .description(`Lists up to ${VERSIONS_MAX} versions of an app, always including the last one that worked.`)
     .addHelpText('after', HISTORY_HELP)
-    .action((name: string, options: JsonOption & SocketOption) => list(name, options, context))
+    .action((name: string, options: JsonOption & SocketOption) => printHistory(name, options, context))
+
   withSocket(withJson(app.command('show')))
     .argument('<name>', NAME_HELP)
     .option('--revision <number>', 'a version from `muster app history` (default: the newest)', versionNumber)
@@ -61,6 +62,7 @@ export function addAppHistory(app: CliCommand, context: Context): void {
         options.revision ?? versions.at(-1)?.number,
         client,
       )
+
       if (options.json) context.printJson({ name, version: number, manifest: text })
       else context.io.stdout.write(text)
     })
@@ -81,8 +83,9 @@ export async function historyOf(
   const reply = await askDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app: name }))
   if (reply.kind === 'too-old') throw tooOldError('keep app versions')
   if (reply.kind === 'cannot-tell') throw reply.error
+
   const { versions, names, rollback } = reply.value
-  const app = apps.find((each) => each.name === name && each.sha256 !== NO_OBJECTS_SHA256)
+  const app = apps.find((report) => report.name === name && report.sha256 !== NO_OBJECTS_SHA256)
   if (app !== undefined && app.sha256 !== versions.at(-1)?.sha256) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
@@ -90,6 +93,7 @@ export async function historyOf(
       'try again in a moment; `muster status` shows whether they can get its manifest',
     )
   }
+
   if (versions.length > 0) return { versions, current: app && versions.at(-1), rollback }
   throw new CliError(
     'MUSTER_E_REFUSED',
@@ -104,7 +108,7 @@ export async function storedVersion(
   number: number | undefined,
   client: DaemonClient,
 ): Promise<Version & { readonly text: string }> {
-  const version = versions.find((each) => each.number === number)
+  const version = versions.find((keptVersion) => keptVersion.number === number)
   const text =
     version && (await client.routes(HISTORY_ROUTES).appManifest({ app: name, number: version.number })).text
   if (version && text) return { ...version, text }
@@ -125,7 +129,7 @@ export async function currentManifest(
   const routes = client.routes(HISTORY_ROUTES)
   const reply = await askDaemon(async () => {
     const { versions } = await routes.appHistory({ app: name })
-    const version = versions.findLast((each) => each.sha256 === sha256)
+    const version = versions.findLast((keptVersion) => keptVersion.sha256 === sha256)
     return version === undefined
       ? null
       : (await routes.appManifest({ app: name, number: version.number })).text
@@ -133,24 +137,29 @@ export async function currentManifest(
   return reply.kind === 'answered' ? reply.value : null
 }
 
-const outcomeWord = (outcome: Outcome | undefined): string | null =>
+const outcomeLabel = (outcome: Outcome | undefined): string | null =>
   outcome === 'steady' ? 'ready' : (outcome ?? null)
 
-async function list(name: string, options: JsonOption & SocketOption, context: Context): Promise<void> {
+async function printHistory(
+  name: string,
+  options: JsonOption & SocketOption,
+  context: Context,
+): Promise<void> {
   const client = context.connect(options)
   const history = await historyOf(name, await client.routes(APP_ROUTES).apps({}), client)
-  const versions = history.versions.map(({ number, outcome, sha256, at, who, why, archives }) => ({
+  const versions = history.versions.map(({ number, outcome, sha256, at, who, why: reason, archives }) => ({
     version: number,
     current: number === history.current?.number,
-    outcome: outcomeWord(outcome),
+    outcome: outcomeLabel(outcome),
     sha256,
     at: at === null ? null : timeText(at),
     who,
-    why,
+    why: reason,
     images: [...new Set(archives.flatMap(({ images }) => images))],
   }))
   if (options.json) return context.printJson({ name, versions })
-  const rows = versions.map(({ version, current, outcome, sha256, at, who, why, images }) =>
+
+  const rows = versions.map(({ version, current, outcome, sha256, at, who, why: reason, images }) =>
     [
       `${version}${current ? ' (current)' : ''}`,
       outcome ?? 'unknown',
@@ -158,7 +167,7 @@ async function list(name: string, options: JsonOption & SocketOption, context: C
       who ?? '-',
       sha256.slice(0, 12),
       images.join(',') || '-',
-      why ?? '',
+      reason ?? '',
     ].map(plain),
   )
   context.print(

@@ -26,42 +26,46 @@ const DOCUMENT_BYTES_MAX = 1024 ** 2
  * The hint for creating an image archive. It advises against `>`, because PowerShell's
  * redirection corrupts binary data.
  */
-const HOW_TO_SAVE = 'make it with `docker save --output FILE NAME:TAG`, not with `docker export` or `>`'
+const SAVE_HINT = 'make it with `docker save --output FILE NAME:TAG`, not with `docker export` or `>`'
 
 const configSchema = z.object({ architecture: z.string(), os: z.string() })
 
 export async function openArchive(name: string): Promise<GivenArchive> {
-  const unfit = (why: string, hint = HOW_TO_SAVE): UsageError => new UsageError(`${name} ${why}`, hint)
-  const { read, images } = await contentOf(name).catch((error: unknown) => {
-    throw unfit(
+  const archiveError = (reason: string, hint = SAVE_HINT): UsageError =>
+    new UsageError(`${name} ${reason}`, hint)
+  const { read, images } = await readArchiveContent(name).catch((error: unknown) => {
+    throw archiveError(
       errorCode(error) === 'ENOENT' ? 'does not exist' : `is not an image archive: ${errorText(error)}`,
     )
   })
+
   const platforms = new Map<string, string[]>()
   // Keep only fully qualified image names, because Kubernetes cannot find an image imported under a short name.
-  const named = images.filter(({ image }) => image === fullImageName(image))
-  for (const { image, configs } of named) {
-    const complete = configs.flatMap((config) => configSchema.safeParse(config).data ?? [])
+  const fullyNamedImages = images.filter(({ image }) => image === fullImageName(image))
+  for (const { image, configs } of fullyNamedImages) {
+    const validConfigs = configs.flatMap((config) => configSchema.safeParse(config).data ?? [])
     // An image needs at least one real platform. Entries with the OS `unknown` are only buildx attestations.
-    if (complete.every(({ os }) => os === 'unknown')) {
-      throw unfit(
+    if (validConfigs.every(({ os }) => os === 'unknown')) {
+      throw archiveError(
         `is incomplete: it lacks the configuration or the layers of ${image}`,
         'pull or build the image again, and then save it again',
       )
     }
-    for (const { architecture } of complete.filter(({ os }) => os === 'linux')) {
+    for (const { architecture } of validConfigs.filter(({ os }) => os === 'linux')) {
       platforms.set(image, [...(platforms.get(image) ?? []), architecture])
     }
   }
-  const unnamed = named.length === 0 ? images[0]?.image : undefined
-  if (unnamed === '') throw unfit('has an image without a name')
-  if (unnamed !== undefined) {
-    throw unfit(
-      `names its image ${unnamed}, but Kubernetes needs the full name`,
+
+  const shortName = fullyNamedImages.length === 0 ? images[0]?.image : undefined
+  if (shortName === '') throw archiveError('has an image without a name')
+  if (shortName !== undefined) {
+    throw archiveError(
+      `names its image ${shortName}, but Kubernetes needs the full name`,
       'save the image with its registry and tag, such as docker.io/library/shop:1.5',
     )
   }
-  if (platforms.size === 0) throw unfit('has no image for Linux')
+  if (platforms.size === 0) throw archiveError('has no image for Linux')
+
   const file: ImageFile = { name, form: 'app', isInDisk: false, read }
   const content = {
     images: [...platforms.keys()],
@@ -69,16 +73,17 @@ export async function openArchive(name: string): Promise<GivenArchive> {
   }
   const archive = archiveSchema.safeParse({ ...content, ...(await measure(file)) }).data
   if (archive === undefined) {
-    throw unfit(`has more than ${ARCHIVE_IMAGES_MAX} images, or a name that is not valid`)
+    throw archiveError(`has more than ${ARCHIVE_IMAGES_MAX} images, or a name that is not valid`)
   }
   return { file, archive, platforms }
 }
 
-async function contentOf(path: string) {
+async function readArchiveContent(path: string) {
   // Require a regular file, because the archive is read several times, which is impossible with a pipe.
   if (!(await stat(path)).isFile()) throw new Error('it is not a file')
-  const tool = otherEncryption(await buffer(createReadStream(path, { end: 255 })))
-  if (tool !== null) throw new Error(`it is encrypted with ${tool.name}`)
+  const encryptionTool = otherEncryption(await buffer(createReadStream(path, { end: 255 })))
+  if (encryptionTool !== null) throw new Error(`it is encrypted with ${encryptionTool.name}`)
+
   const read = await unpackedReader(path)
   const files = await readImageArchive(Readable.from(read()), async ({ header, body }) =>
     header.size > DOCUMENT_BYTES_MAX ? null : jsonOrNull(await text(body)),

@@ -7,11 +7,11 @@ import { fullImageName } from '../../../core/status/apps/images.ts'
 import type { GivenArchive } from './image-archive.ts'
 
 const repositoryOf = (image: string): string => image.replace(/@.*|:[^:/]*$/, '')
-const SET_POLICY = 'set `imagePullPolicy: IfNotPresent` in that container'
+const PULL_POLICY_HINT = 'set `imagePullPolicy: IfNotPresent` in that container'
 
 /** Throws if a container cannot use its uploaded image, and returns warnings. `architectures` are those of the machines. */
 export function checkImages(
-  given: readonly GivenArchive[],
+  archives: readonly GivenArchive[],
   manifest: string,
   { architectures, isUpdate }: { readonly architectures: readonly string[]; readonly isUpdate: boolean },
 ): string[] {
@@ -22,59 +22,74 @@ export function checkImages(
       policy: at(container, 'imagePullPolicy') || null,
     })),
   )
-  const uploaded = given.flatMap(({ archive }) => archive.images)
-  const supplied = containers.filter(({ image }) => uploaded.includes(image))
+
+  const uploadedImages = archives.flatMap(({ archive }) => archive.images)
+  const suppliedContainers = containers.filter(({ image }) => uploadedImages.includes(image))
+
   // Image names can also appear outside container specs, for example in custom resources. Such a word counts as an
   // image only if it has a tag or a slash. Otherwise `name: shop` would match the image shop:latest.
-  const mentioned = (manifest.match(/\w[\w./:@-]{0,383}/g) ?? []).filter((word) => /[:/]\w/.test(word))
-  const used = new Set([...supplied.map(({ image }) => image), ...mentioned.map(fullImageName)])
+  const mentionedImages = (manifest.match(/\w[\w./:@-]{0,383}/g) ?? []).filter((token) =>
+    /[:/]\w/.test(token),
+  )
+  const usedImages = new Set([
+    ...suppliedContainers.map(({ image }) => image),
+    ...mentionedImages.map(fullImageName),
+  ])
+
   const warnings: string[] = []
-  for (const { file, archive, platforms } of given) {
+  for (const { file, archive, platforms } of archives) {
     const mismatches = containers
-      .filter((each) => !supplied.includes(each))
+      .filter((container) => !suppliedContainers.includes(container))
       .flatMap(({ label, image }) => {
-        const similar = archive.images.find((each) => repositoryOf(each) === repositoryOf(image))
-        return similar === undefined ? [] : `${file.name} has ${similar}, but ${label} uses ${image}`
+        const similarImage = archive.images.find(
+          (archiveImage) => repositoryOf(archiveImage) === repositoryOf(image),
+        )
+        return similarImage === undefined
+          ? []
+          : `${file.name} has ${similarImage}, but ${label} uses ${image}`
       })
-    if (mismatches[0] !== undefined && !archive.images.some((image) => used.has(image))) {
+    if (mismatches[0] !== undefined && !archive.images.some((image) => usedImages.has(image))) {
       throw new UsageError(mismatches[0], 'use the same tag in the manifest and in `docker save`')
     }
     warnings.push(...mismatches)
-    for (const [image, built] of platforms) {
-      if (!used.has(image) || architectures.length === 0) continue
-      if (!architectures.some((each) => built.includes(each))) {
+
+    for (const [image, builtArchitectures] of platforms) {
+      if (!usedImages.has(image) || architectures.length === 0) continue
+      if (!architectures.some((architecture) => builtArchitectures.includes(architecture))) {
         throw new UsageError(
-          `${image} in ${file.name} is built for ${joinNames(built)}, but the cluster’s machines are ${joinNames(architectures)}`,
+          `${image} in ${file.name} is built for ${joinNames(builtArchitectures)}, but the cluster’s machines are ${joinNames(architectures)}`,
           `build the image with \`docker build --platform linux/${architectures[0]}\``,
         )
       }
-      const missing = architectures.filter(
-        (each) => !given.some((one) => one.platforms.get(image)?.includes(each)),
+      const missingArchitectures = architectures.filter(
+        (architecture) => !archives.some((opened) => opened.platforms.get(image)?.includes(architecture)),
       )
-      if (missing.length > 0) {
-        warnings.push(`these archives lack ${image} for the ${joinNames(missing)} machines`)
+      if (missingArchitectures.length > 0) {
+        warnings.push(`these archives lack ${image} for the ${joinNames(missingArchitectures)} machines`)
       }
     }
-    if (!archive.images.some((image) => used.has(image))) {
+
+    if (!archive.images.some((image) => usedImages.has(image))) {
       throw new UsageError(
         `${file.name} contains ${joinNames(archive.images)}, which the manifest does not reference`,
         'correct the image name or tag. If an operator generates the image name, add the name and tag to the manifest as a comment',
       )
     }
   }
-  for (const { label, image, policy } of supplied) {
-    if (policy === 'Always') warnings.push(`${label} cannot start without its registry: ${SET_POLICY}`)
+
+  for (const { label, image, policy } of suppliedContainers) {
+    if (policy === 'Always') warnings.push(`${label} cannot start without its registry: ${PULL_POLICY_HINT}`)
     if (policy === null && image.endsWith(':latest')) {
       throw new UsageError(
         `${label} would still pull ${image} from a registry instead of using the uploaded image`,
-        SET_POLICY,
+        PULL_POLICY_HINT,
       )
     }
     // Warn that an existing workload may still have `imagePullPolicy: Always`. Kubernetes sets that default if the
     // workload is created with the tag `latest`, and keeps it when the tag changes.
     if (policy === null && isUpdate) {
       warnings.push(
-        `if ${label} was created with the tag latest, it still pulls from a registry: ${SET_POLICY}`,
+        `if ${label} was created with the tag latest, it still pulls from a registry: ${PULL_POLICY_HINT}`,
       )
     }
   }

@@ -14,30 +14,39 @@ import type { Present, Target } from './types.ts'
  * @throws CliError if the change would delete any other object that it needs
  */
 export async function keepNeeded(
-  { name, old }: Present,
+  { name, old: installedApp }: Present,
   target: Target,
   readCurrent: () => Promise<string | null>,
 ): Promise<Target> {
-  const notOwned = [...straysOf(old, 'taken'), ...straysOf(old, 'deleted')]
-  const dropped = without(old?.objects ?? [], [...target.objects, ...notOwned])
+  const notOwned = [...straysOf(installedApp, 'taken'), ...straysOf(installedApp, 'deleted')]
+  const dropped = without(installedApp?.objects ?? [], [...target.objects, ...notOwned])
   if (dropped.length === 0) return target
-  const wanted = [...definitionsIn(target.text), ...releaseDefinitions(target)]
-  const needs = neededObjects(dropped, wanted)
+
+  const desiredObjects = [...definitionsIn(target.text), ...releaseDefinitions(target)]
+  const needs = neededObjects(dropped, desiredObjects)
   if (needs.length === 0) return target
+
   // The manifest of a chart app has a fixed form, so it cannot take a Namespace.
-  const refused = needs.filter(({ object }) => object.kind !== 'Namespace' || target.chart !== undefined)
-  if (refused.length > 0) {
-    const { message, hint } = explainNeeds(name, refused)
+  const unkeepableNeeds = needs.filter(
+    ({ object }) => object.kind !== 'Namespace' || target.chart !== undefined,
+  )
+  if (unkeepableNeeds.length > 0) {
+    const { message, hint } = explainNeeds(name, unkeepableNeeds)
     throw new CliError('MUSTER_E_REFUSED', message, hint)
   }
+
   const namespaces = needs.map(({ object }) => object)
-  const current = await readCurrent()
-  const definitions = new Map(definitionsIn(current ?? '').map((each) => [objectKey(each), each.value]))
-  const manifests = namespaces.map((each) => namespaceManifest(each, definitions.get(objectKey(each))))
+  const currentManifest = await readCurrent()
+  const definitions = new Map(
+    definitionsIn(currentManifest ?? '').map((definition) => [objectKey(definition), definition.value]),
+  )
+  const manifests = namespaces.map((namespace) =>
+    namespaceManifest(namespace, definitions.get(objectKey(namespace))),
+  )
   return {
     ...target,
     text: [...manifests, target.text].join('---\n'),
-    warnings: current === null ? [unknownLabels(name, namespaces)] : [],
+    warnings: currentManifest === null ? [unknownLabelsWarning(name, namespaces)] : [],
     objects: [...namespaces, ...target.objects],
     summary: `${target.summary}, keeping ${objectsText(namespaces)} for them`,
   }
@@ -49,7 +58,7 @@ function releaseDefinitions({ chart }: Target): DefinedObject[] {
   return objects.map((object) => ({ ...object, namespace: object.namespace ?? chart.release.namespace }))
 }
 
-const unknownLabels = (app: string, namespaces: readonly AppObject[]): string =>
+const unknownLabelsWarning = (app: string, namespaces: readonly AppObject[]): string =>
   `muster cannot read the current manifest of ${app} here, so the labels and annotations that it gave ${objectsText(namespaces)} are removed. To keep them, define the Namespace in the new manifest.`
 
 function namespaceManifest({ name }: AppObject, definition: unknown): string {

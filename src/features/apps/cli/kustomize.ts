@@ -15,9 +15,9 @@ import { runProgram } from '../../../host/base/run-program.ts'
 import type { SourceOptions } from './app-source.ts'
 import { decryptedFile, type UserFile, verifyChecksum } from './user-file.ts'
 
-const RENDER_MS = 5 * 60_000
+const RENDER_TIMEOUT_MS = 5 * 60_000
 /** kustomize writes exactly this line between objects. */
-const SEPARATOR = /^---\n/m
+const DOCUMENT_SEPARATOR = /^---\n/m
 
 export async function renderKustomization(
   folder: string,
@@ -26,18 +26,22 @@ export async function renderKustomization(
 ): Promise<UserFile> {
   const rendered = await render(folder, context)
   verifyChecksum({ label: folder, bytes: Buffer.from(rendered) }, basename(resolve(folder)), options)
+
   // Each object is decrypted separately, because kustomize reorders the objects of all files.
-  const objects = rendered.split(SEPARATOR).map((text) => decryptedObject(text, folder, context.io.env))
+  const objects = rendered
+    .split(DOCUMENT_SEPARATOR)
+    .map((text) => decryptedObject(text, folder, context.io.env))
   const text = objects.map(({ bytes }) => bytes.toString()).join('---\n')
   return { label: folder, bytes: Buffer.from(text), secrets: objects.flatMap(({ secrets }) => secrets) }
 }
 
 async function render(folder: string, context: Context): Promise<string> {
   const env = downloaderEnvironment(context)
-  for (const [program, ...args] of renderers(env)) {
-    const result = await runProgram(program, [...args, resolve(folder)], { env, timeoutMs: RENDER_MS })
+  for (const [binary, ...args] of renderCommands(env)) {
+    const result = await runProgram(binary, [...args, resolve(folder)], { env, timeoutMs: RENDER_TIMEOUT_MS })
     if (result.ok) return `${result.stdout}\n`
     if (result.errno === 'ENOENT' || result.errno === 'EACCES') continue
+
     await refuseEncryptedFiles(folder, result.why)
     throw new UsageError(
       `kustomize cannot render ${folder}: ${result.why}`,
@@ -51,15 +55,15 @@ async function render(folder: string, context: Context): Promise<string> {
 }
 
 /** Yields the commands to try for rendering a kustomization, ending with the kubectl built into k3s or k0s. */
-function* renderers(env: Context['io']['env']): Generator<[string, ...string[]]> {
+function* renderCommands(env: Context['io']['env']): Generator<[string, ...string[]]> {
   yield ['kubectl', 'kustomize']
   yield ['kustomize', 'build']
   try {
     const { k3s, stateDirectory } = readConfig({ files: [], env, flags: {}, mayBeMember: true })
-    const installed = ['k3s', 'k0s'].map((kind) =>
+    const installedBinaries = ['k3s', 'k0s'].map((kind) =>
       join(k3s.binDirectory ?? join(stateDirectory, kind, 'bin'), kind),
     )
-    for (const binary of [...installed, k3s.bin ?? 'k3s']) yield [binary, 'kubectl', 'kustomize']
+    for (const binary of [...installedBinaries, k3s.bin ?? 'k3s']) yield [binary, 'kubectl', 'kustomize']
   } catch {
     // Without a readable muster configuration, the k3s or k0s binary cannot be found, so its kubectl is not tried.
   }
@@ -68,7 +72,7 @@ function* renderers(env: Context['io']['env']): Generator<[string, ...string[]]>
 /** Names the cause if kustomize has failed on a file that a tool other than SOPS has encrypted. */
 async function refuseEncryptedFiles(folder: string, error: string): Promise<void> {
   const names = await readdir(folder, { recursive: true }).catch(() => [])
-  for (const name of names.filter((each) => error.includes(each))) {
+  for (const name of names.filter((fileName) => error.includes(fileName))) {
     const path = join(folder, name)
     const tool = otherEncryption(await readFile(path).catch(() => Buffer.alloc(0)))
     if (tool !== null) throw new UsageError(`${path} ${encryptedWith(tool).message}`, tool.hint)
@@ -83,30 +87,36 @@ function decryptedObject(text: string, folder: string, env: Context['io']['env']
   if (!isGenerated || !isRecord(object) || !isRecord(object.data)) {
     return decryptedFile(label, Buffer.from(text), { env, isRewritten: true })
   }
-  const stored = Object.entries(object.data).map(
-    ([key, value]): Entry => [key, Buffer.from(String(value ?? ''), 'base64')],
+
+  const storedEntries = Object.entries(object.data).map(
+    ([key, value]): SecretEntry => [key, Buffer.from(String(value ?? ''), 'base64')],
   )
-  const entries = decryptedEntries(stored, label, { env })
-  const isUnchanged = entries.every(([, value], index) => value === stored[index]?.[1])
+  const entries = decryptedEntries(storedEntries, label, { env })
+  const isUnchanged = entries.every(([, value], index) => value === storedEntries[index]?.[1])
   const data = Object.fromEntries(entries.map(([key, value]) => [key, value.toString('base64')]))
   const result = isUnchanged ? text : `${JSON.stringify({ ...object, data })}\n`
   return { label, bytes: Buffer.from(result), secrets: [] }
 }
 
-type Entry = readonly [key: string, value: Buffer]
+type SecretEntry = readonly [key: string, value: Buffer]
 
 /** Decrypts a secretGenerator's data. Its `files` become one entry each, and its `envs` one entry for each line. */
-function decryptedEntries(entries: readonly Entry[], label: string, options: DecryptOptions): Entry[] {
-  const isVariable = ([key, value]: Entry): boolean =>
+function decryptedEntries(
+  entries: readonly SecretEntry[],
+  label: string,
+  options: DecryptOptions,
+): SecretEntry[] {
+  const isVariable = ([key, value]: SecretEntry): boolean =>
     key.startsWith('sops_') || value.toString().startsWith('ENC[AES256_GCM,')
 
   const variables = entries.some(([key]) => key === 'sops_mac') ? entries.filter(isVariable) : []
   const files = entries
     .filter((entry) => !variables.includes(entry))
-    .map(([key, value]): Entry => [key, decryptedFile(`${key} in ${label}`, value, options).bytes])
+    .map(([key, value]): SecretEntry => [key, decryptedFile(`${key} in ${label}`, value, options).bytes])
   if (variables.length === 0) return files
+
   const dotenv = Buffer.from(variables.map(([key, value]) => `${key}=${value}\n`).join(''))
   const lines = decryptedFile(label, dotenv, { ...options, isRewritten: true }).bytes.toString()
   const decrypted = [...lines.matchAll(/([^=\n]+)=([^\n]*)/g)]
-  return [...files, ...decrypted.map(([, key = '', value = '']): Entry => [key, Buffer.from(value)])]
+  return [...files, ...decrypted.map(([, key = '', value = '']): SecretEntry => [key, Buffer.from(value)])]
 }

@@ -35,34 +35,41 @@ export function addAppList(app: CliCommand, context: Context): void {
       const client = context.connect(options)
       const reports = await client.routes(APP_ROUTES).apps({ check: ALL_APPS })
       const readiness = await askDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: ALL_APPS }))
+
       // Without an answer, the readiness of every app is shown as unknown.
-      const known = readiness.kind === 'answered' ? readiness.value.apps : []
+      const readinessReports = readiness.kind === 'answered' ? readiness.value.apps : []
       const apps = reports.map(rowOf).map((row) => {
-        const found = known.find(({ name, sha256 }) => name === row.name && sha256 === row.sha256)
-        const waitingFor = found?.blockers.map(({ reason }) => reason) ?? []
-        const isClear = row.state === 'applied' && waitingFor.length === 0
-        const ready = found === undefined || (isClear && found.isUnknown) ? null : isClear
-        return { ...row, ready, urls: found?.urls ?? [], waitingFor }
+        const appReadiness = readinessReports.find(
+          ({ name, sha256 }) => name === row.name && sha256 === row.sha256,
+        )
+        const waitingFor = appReadiness?.blockers.map(({ reason }) => reason) ?? []
+        const hasNoBlockers = row.state === 'applied' && waitingFor.length === 0
+        const ready =
+          appReadiness === undefined || (hasNoBlockers && appReadiness.isUnknown) ? null : hasNoBlockers
+        return { ...row, ready, urls: appReadiness?.urls ?? [], waitingFor }
       })
+
       const helmFailures = reports.filter(
         ({ isHelmFailed, reason }) => isHelmFailed ?? isOldHelmFailure(reason),
       )
-      for (const app of apps.filter(({ name }) => helmFailures.some((each) => each.name === name))) {
+      for (const app of apps.filter(({ name }) => helmFailures.some((failure) => failure.name === name))) {
         // Fetch Helm's own error message for the failed chart. If that is not permitted (with a read-only key, or on an
         // agent), keep the generic message.
         const release = await releaseOf({ name: app.name }, client).catch(() => null)
         app.reason = release?.error ?? app.reason
       }
+
       if (options.json) return context.printJson({ apps })
       if (apps.length === 0) {
         return context.print('no apps are installed: add one with `muster app apply FILE`')
       }
+
       const rows = apps.map(({ name, state, sha256, reason, ready, urls, waitingFor }) =>
         [
           name,
           state,
           sha256.slice(0, 12),
-          readyText(ready),
+          formatReady(ready),
           urls.join(',') || '-',
           reason ?? waitingFor[0] ?? '',
         ].map(plain),
@@ -71,7 +78,7 @@ export function addAppList(app: CliCommand, context: Context): void {
     })
 }
 
-function readyText(ready: boolean | null): string {
+function formatReady(ready: boolean | null): string {
   if (ready === null) return 'unknown'
   return ready ? 'yes' : 'no'
 }

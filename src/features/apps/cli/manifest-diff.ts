@@ -25,62 +25,68 @@ interface FieldChange {
 }
 
 /** Precedes each key in a path. A dot would be ambiguous, because keys contain dots. */
-const SEPARATOR = '\0'
+const PATH_SEPARATOR = '\0'
 /** The key of an extra field, which lists the names of a list's items in their order. */
-const ORDER = '(order)'
+const ORDER_KEY = '(order)'
 /** A text with more changed lines is shown as replaced, because the comparison takes quadratic time. */
-const EDITS_MAX = 2_000
+const DIFF_EDITS_MAX = 2_000
 const SECRET_WORD =
   /secret|passw|passphrase|(?<!proxy_)pass(?![a-z])|pwd|psk|token|credential|auth(?!or(?!i[sz]))|keys?(?![a-z])|valuesContent/i
 
-/** Names the values of a Helm release that the wanted files lack or replace. `showsValues` adds the old and new values. */
+/** Names the values of a Helm release that the new files omit or replace. `showsValues` adds the old and new values. */
 export function discardedValues(
   deployed: readonly string[],
-  wanted: readonly string[],
+  desired: readonly string[],
   hidden: HiddenValues,
   showsValues: boolean,
 ): string[] {
-  const changes = changedFields(deployed.flatMap(valuesOf), wanted.flatMap(valuesOf))
+  const changes = changedFields(deployed.flatMap(valuesOf), desired.flatMap(valuesOf))
   // Helm merges maps, so an empty one sets no value.
-  const lost = changes.filter(({ from }) => from !== undefined && !isRecord(from))
-  if (lost.length === 0) return []
-  const details = showsValues ? lost.flatMap((change) => fieldLines(change, hidden)) : []
+  const lostValues = changes.filter(({ from }) => from !== undefined && !isRecord(from))
+  if (lostValues.length === 0) return []
+
+  const details = showsValues ? lostValues.flatMap((change) => fieldLines(change, hidden)) : []
   return [
-    `the release’s values for ${lost.map(({ path }) => path).join(', ')} would be discarded`,
+    `the release’s values for ${lostValues.map(({ path }) => path).join(', ')} would be discarded`,
     ...details,
   ]
 }
 
 /** Compares two manifests field by field. Unless `hidden` is `none`, all values of a Secret are hidden. */
 export function changedLines(before: string, after: string, hidden: HiddenValues): string[] {
-  const objectsIn = (text: string) => new Map(definitionsIn(text).map((each) => [objectKey(each), each]))
-  const old = objectsIn(before)
-  const wanted = objectsIn(after)
-  const changed = [...wanted].flatMap(([key, object]) => {
-    const earlier = old.get(key)
-    const changes = changedFields(earlier ? [earlier.value] : [], [object.value])
+  const objectsIn = (text: string) =>
+    new Map(definitionsIn(text).map((definition) => [objectKey(definition), definition]))
+  const oldObjects = objectsIn(before)
+  const newObjects = objectsIn(after)
+
+  const changed = [...newObjects].flatMap(([key, object]) => {
+    const oldObject = oldObjects.get(key)
+    const changes = changedFields(oldObject ? [oldObject.value] : [], [object.value])
     const hiddenInObject = hidden === 'secrets' && object.kind === 'Secret' ? 'all' : hidden
     const lines = changes.flatMap((change) => fieldLines(change, hiddenInObject))
     if (lines.length === 0) return []
-    return [`${earlier ? '~' : '+'} ${objectText(object)}`, ...lines]
+    return [`${oldObject ? '~' : '+'} ${objectText(object)}`, ...lines]
   })
-  const deleted = [...old].flatMap(([key, object]) => (wanted.has(key) ? [] : `- ${objectText(object)}`))
+
+  const deleted = [...oldObjects].flatMap(([key, object]) =>
+    newObjects.has(key) ? [] : `- ${objectText(object)}`,
+  )
   return [...changed, ...deleted]
 }
 
 /** On each side, later documents override the fields of earlier ones. */
 function changedFields(before: readonly unknown[], after: readonly unknown[]): FieldChange[] {
   const fieldsIn = (documents: readonly unknown[]): Fields =>
-    Object.fromEntries(documents.flatMap((each) => fieldsOf(each, '')))
+    Object.fromEntries(documents.flatMap((document) => fieldsOf(document, '')))
 
   const changes = microdiff(fieldsIn(before), fieldsIn(after)).map(
     (difference): FieldChange => ({
-      path: String(difference.path[0]).slice(1).replaceAll(SEPARATOR, '.'),
+      path: String(difference.path[0]).slice(1).replaceAll(PATH_SEPARATOR, '.'),
       from: difference.type === 'CREATE' ? undefined : JSON.parse(difference.oldValue),
       to: difference.type === 'REMOVE' ? undefined : JSON.parse(difference.value),
     }),
   )
-  return changes.filter((change) => !change.path.endsWith(ORDER) || isReordered(change))
+  return changes.filter((change) => !change.path.endsWith(ORDER_KEY) || isReordered(change))
 }
 
 /** Added and removed items do not count, because their own fields show them. */
@@ -91,18 +97,23 @@ function isReordered({ from, to }: FieldChange): boolean {
 
 /** Lists the scalars and empty maps in a value. A list's items go by their names, if each has a different one. */
 function fieldsOf(value: unknown, path: string): [string, string][] {
-  const below = (key: unknown, each: unknown) => fieldsOf(each, `${path}${SEPARATOR}${key}`)
+  const childFields = (key: unknown, child: unknown) => fieldsOf(child, `${path}${PATH_SEPARATOR}${key}`)
   if (isRecord(value) && Object.keys(value).length > 0) {
-    return Object.entries(value).flatMap(([key, each]) => below(key, each))
+    return Object.entries(value).flatMap(([key, child]) => childFields(key, child))
   }
+
   // A list of scalars is one field, which keeps an argument such as `--password` next to its value.
   if (!Array.isArray(value) || !value.some(isRecord)) return [[path, JSON.stringify(value)]]
+
   const names = value.map((item) => (isRecord(item) && typeof item.name === 'string' ? item.name : null))
   if (!names.includes(null) && new Set(names).size === names.length) {
-    return [...below(ORDER, names), ...value.flatMap((item, index) => below(names[index], item))]
+    return [
+      ...childFields(ORDER_KEY, names),
+      ...value.flatMap((item, index) => childFields(names[index], item)),
+    ]
   }
   // The name stays in the path, because it can mark the item's value as secret.
-  return value.flatMap((item, index) => below(names[index] ? `${index}.${names[index]}` : index, item))
+  return value.flatMap((item, index) => childFields(names[index] ? `${index}.${names[index]}` : index, item))
 }
 
 function fieldLines({ path, from, to }: FieldChange, hidden: HiddenValues): string[] {
@@ -138,7 +149,7 @@ interface Hunk {
 }
 
 function hunksOf(oldLines: string[], newLines: string[]): Hunk[] {
-  const parts = diffArrays(oldLines, newLines, { maxEditLength: EDITS_MAX }) ?? [
+  const parts = diffArrays(oldLines, newLines, { maxEditLength: DIFF_EDITS_MAX }) ?? [
     { removed: true, added: false, value: oldLines },
     { removed: false, added: true, value: newLines },
   ]

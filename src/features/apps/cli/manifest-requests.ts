@@ -14,6 +14,7 @@ import type { AppOptions } from './app-options.ts'
 export async function presentApps(options: AppOptions, context: Context): Promise<readonly AppReport[]> {
   parseDuration(options.timeout)
   reasonAndKeyOf(options, context)
+
   const client = context.connect(options)
   const { distribution } = (await client.settings()).settings
   if (isKubernetes(distribution)) return await client.routes(APP_ROUTES).apps({ objects: '1' })
@@ -27,8 +28,8 @@ export async function presentApps(options: AppOptions, context: Context): Promis
 /** Returns the app's report, extended with the objects that were deleted or taken over by another app. */
 export async function checked(app: AppReport, options: AppOptions, context: Context): Promise<AppReport> {
   const apps = await context.connect(options).routes(APP_ROUTES).apps({ check: app.name })
-  const now = apps.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
-  return { ...app, strays: now?.strays }
+  const checkedApp = apps.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
+  return { ...app, strays: checkedApp?.strays }
 }
 
 /** Returns whether Kubernetes has objects of an app that is not in the plan, or null if no server can tell. */
@@ -36,6 +37,7 @@ export async function readLeftovers(app: string, client: DaemonClient): Promise<
   const reply = await askDaemon(() => client.routes(APP_ROUTES).hasLeftovers({ app }))
   if (reply.kind === 'too-old') return null
   if (reply.kind === 'cannot-tell') throw reply.error
+
   const { hasLeftovers, isChecked } = reply.value
   if (isChecked !== undefined) return isChecked ? hasLeftovers : null
   // Releases up to 0.5.0 also answer false if no server reaches Kubernetes. @until 16
@@ -54,23 +56,24 @@ export async function readArchives(client: DaemonClient): Promise<readonly AppAr
 
 /**
  * Uploads a manifest and adds it to the plan, or removes it from the plan if `text` is null.
- * @param seen the app's checksum when the user reviewed the change, or null for a new app
+ * @param reviewedSha256 the app's checksum when the user reviewed the change, or null for a new app
  */
 export async function sendManifest(
   name: string,
   text: string | null,
-  seen: string | null,
+  reviewedSha256: string | null,
   options: AppOptions,
   context: Context,
 ): Promise<void> {
   const client = context.connect(options)
-  const taken = text === null ? null : await client.takeManifest({ name, text })
-  if (taken?.ok === false) throw new CliError('MUSTER_E_REFUSED', taken.message, taken.hint)
-  const file = taken === null ? null : { url: null, sha256: taken.sha256 }
+  const upload = text === null ? null : await client.takeManifest({ name, text })
+  if (upload?.ok === false) throw new CliError('MUSTER_E_REFUSED', upload.message, upload.hint)
+
+  const file = upload === null ? null : { url: null, sha256: upload.sha256 }
   await confirmAndSend(
     { verb: 'manifest', name, file },
     null,
-    { ...options, basis: { app: { name, sha256: seen } } },
+    { ...options, basis: { app: { name, sha256: reviewedSha256 } } },
     context,
   )
 }

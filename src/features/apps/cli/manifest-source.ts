@@ -37,45 +37,50 @@ export async function manifestFrom(
   context: Context,
 ): Promise<GivenManifest> {
   const parts = (await Promise.all(sources.map((source) => expand(source, options, context)))).flat()
-  const checksum = optionName('checksum', options)
+  const checksumOption = optionName('checksum', options)
   if (options.checksum !== undefined && parts.length > 1) {
-    throw new UsageError(`${checksum} applies to a single file`, `omit ${checksum}, or pass one file`)
+    throw new UsageError(
+      `${checksumOption} applies to a single file`,
+      `omit ${checksumOption}, or pass one file`,
+    )
   }
-  let joined = ''
+
+  let joinedText = ''
   let isDecrypted = false
-  const found: (readonly ManifestObject[])[] = []
+  const objectsByPart: (readonly ManifestObject[])[] = []
   for (const part of parts) {
     const { label, bytes, secrets } = await readPart(part, options, context)
     const { text } = decodeYaml(bytes)
     // Like kubectl, skip a folder's files that contain only comments.
     if ('isInFolder' in part && !/^[ \t]*(?!---)[^#\s]/m.test(text ?? 'binary')) continue
+
     const isReadable = text !== null && bytes.length <= MANIFEST_BYTES_MAX
-    const reading = readManifest(isReadable ? Buffer.from(readableByK3s(text)) : bytes, label)
-    if (reading.kind === 'error') throw new UsageError(reading.message, reading.hint)
-    for (const { message, hint } of [
-      ...reading.warnings,
-      ...exposureWarnings(reading.text, secrets, label),
-    ]) {
+    const parsed = readManifest(isReadable ? Buffer.from(readableByK3s(text)) : bytes, label)
+    if (parsed.kind === 'error') throw new UsageError(parsed.message, parsed.hint)
+    for (const { message, hint } of [...parsed.warnings, ...exposureWarnings(parsed.text, secrets, label)]) {
       context.printNote(`warning: ${message} (${hint})`)
     }
-    joined += `${joined === '' ? '' : joined.endsWith('\n') ? '---\n' : '\n---\n'}${reading.text}`
-    if (Buffer.byteLength(joined) > MANIFEST_BYTES_MAX) {
+
+    joinedText += `${joinedText === '' ? '' : joinedText.endsWith('\n') ? '---\n' : '\n---\n'}${parsed.text}`
+    if (Buffer.byteLength(joinedText) > MANIFEST_BYTES_MAX) {
       throw new UsageError(`the app ${TOO_LARGE.message}`, 'split its files into several apps')
     }
-    found.push(reading.objects)
+    objectsByPart.push(parsed.objects)
     isDecrypted ||= secrets.length > 0
   }
-  const objects = found.flat()
+
+  const objects = objectsByPart.flat()
   if (objects.length === 0) {
     throw new UsageError(
       'the manifest contains no Kubernetes objects',
       'to delete an app, use `muster app remove NAME`',
     )
   }
-  const [only, ...others] = sources
-  const named = parts.find(({ form }) => form === 'kustomization') ?? only
-  const fileName = named === undefined || others.length > 0 ? null : nameOf(named)
-  return { fileName, text: joined, objects: objects.map(appObjectOf), isDecrypted }
+
+  const [firstSource, ...otherSources] = sources
+  const namingSource = parts.find(({ form }) => form === 'kustomization') ?? firstSource
+  const fileName = namingSource === undefined || otherSources.length > 0 ? null : nameOf(namingSource)
+  return { fileName, text: joinedText, objects: objects.map(appObjectOf), isDecrypted }
 }
 
 const readPart = (part: ManifestPart, options: SourceOptions, context: Context): Promise<UserFile> =>
@@ -90,10 +95,10 @@ const nameOf = (source: ManifestSource | ManifestPart): string | null =>
 
 export const appObjectOf = ({
   apiVersion,
-  ...rest
+  ...identity
 }: Omit<AppObject, 'group'> & { readonly apiVersion: string }): AppObject => ({
   group: groupOf(apiVersion),
-  ...rest,
+  ...identity,
 })
 
 export const definitionsIn = (text: string): DefinedObject[] =>

@@ -23,12 +23,17 @@ import { scoped, servedKinds } from './namespace.ts'
 
 export const manifestEffects: Required<CliFeature>['settingsEffects'] = async (
   current,
-  wanted,
-  brought,
+  desired,
+  localManifests,
   options,
   context,
 ) => {
-  const { warnings, atRisk } = await manifestWarnings(current, wanted, brought, context.connect(options))
+  const { warnings, atRisk } = await manifestWarnings(
+    current,
+    desired,
+    localManifests,
+    context.connect(options),
+  )
   const claims = await claimsToBackUp(atRisk, options, context)
   return {
     warnings: [...warnings, ...backupLines(claims, options)],
@@ -38,29 +43,35 @@ export const manifestEffects: Required<CliFeature>['settingsEffects'] = async (
 
 /**
  * Warns about Kubernetes objects that would be deleted because the new settings change or remove a manifest.
- * @param brought the new manifests that are local files; the content of other new manifests is unknown
+ * @param localManifests the new manifests that are local files; the content of other new manifests is unknown
  */
 export async function manifestWarnings(
   current: ClusterSettings,
-  wanted: ClusterSettings,
-  brought: readonly LocalManifest[],
+  desired: ClusterSettings,
+  localManifests: readonly LocalManifest[],
   client: DaemonClient,
 ): Promise<{ warnings: string[]; atRisk: AppObject[] }> {
-  const next = wanted.k3s?.manifests ?? []
-  const changed = (current.k3s?.manifests ?? []).filter(
-    ({ name, sha256 }) => !next.some((each) => each.name === name && each.sha256 === sha256),
+  const desiredManifests = desired.k3s?.manifests ?? []
+  const changedManifests = (current.k3s?.manifests ?? []).filter(
+    ({ name, sha256 }) =>
+      !desiredManifests.some((manifest) => manifest.name === name && manifest.sha256 === sha256),
   )
-  const added = next.filter(({ name }) => !current.k3s?.manifests?.some((each) => each.name === name))
+  const addedManifests = desiredManifests.filter(
+    ({ name }) => !current.k3s?.manifests?.some((manifest) => manifest.name === name),
+  )
+
   const warnings: string[] = []
   const atRisk: AppObject[] = []
-  for (const { name } of added) {
+  for (const { name } of addedManifests) {
     const hasLeftovers = isKubernetes(current.distribution) && (await readLeftovers(name, client))
     if (hasLeftovers === false) continue
     warnings.push(leftoverDeletions(name, hasLeftovers === true))
     atRisk.push(...wholeApp(name))
   }
-  for (const { name, sha256, text, chart } of brought) {
-    if (chart === undefined || current.k3s?.manifests?.some((each) => each.sha256 === sha256)) continue
+
+  for (const { name, sha256, text, chart } of localManifests) {
+    if (chart === undefined || current.k3s?.manifests?.some((manifest) => manifest.sha256 === sha256))
+      continue
     const release = await installableRelease({ name, namespace: chart.namespace }, client)
     if (release.rendered === null) continue
     warnings.push(`Helm upgrades the release ${name}, and deletes the objects that its chart no longer has.`)
@@ -71,67 +82,77 @@ export async function manifestWarnings(
       )
     }
   }
-  if (changed.length === 0) return { warnings, atRisk }
+
+  if (changedManifests.length === 0) return { warnings, atRisk }
   const kinds = await servedKinds(client)
-  const apps = await checkedApps(client)
+  const apps = await fetchAppsWithStrays(client)
 
   const objectsOf = (sha256: string): readonly AppObject[] | null => {
-    const text = brought.find((each) => each.sha256 === sha256)?.text
-    const reading = text === undefined ? null : readManifest(Buffer.from(text), '')
+    const text = localManifests.find((manifest) => manifest.sha256 === sha256)?.text
+    const parsed = text === undefined ? null : readManifest(Buffer.from(text), '')
     const objects =
-      reading?.kind === 'manifest'
-        ? reading.objects.map(appObjectOf)
+      parsed?.kind === 'manifest'
+        ? parsed.objects.map(appObjectOf)
         : apps.find((app) => app.sha256 === sha256)?.objects
     return objects?.map((object) => scoped(object, kinds)) ?? null
   }
 
-  const staying = apps.filter(({ name }) => !changed.some((each) => each.name === name))
-  const deletions = changed.flatMap(({ name, sha256 }) => {
-    const before = objectsOf(sha256)
-    const successor = next.find((each) => each.name === name)
+  const unchangedApps = apps.filter(
+    ({ name }) => !changedManifests.some((manifest) => manifest.name === name),
+  )
+  const deletions = changedManifests.flatMap(({ name, sha256 }) => {
+    const oldObjects = objectsOf(sha256)
+    const successor = desiredManifests.find((manifest) => manifest.name === name)
     if (successor !== undefined) {
-      const after = objectsOf(successor.sha256)
-      if (before === null || after === null) atRisk.push(...(before ?? wholeApp(name)))
-      if (before === null) return [unknownDeletions(name)]
-      if (after === null) {
+      const newObjects = objectsOf(successor.sha256)
+      if (oldObjects === null || newObjects === null) atRisk.push(...(oldObjects ?? wholeApp(name)))
+      if (oldObjects === null) return [unknownDeletions(name)]
+      if (newObjects === null) {
         return [`Objects that are no longer in the manifest ${name} will be deleted, with their volumes.`]
       }
-      const app = apps.find((each) => each.name === name)
-      const { deleted, lines } = fateOf(without(before, after), app, staying, lacksHeading(name))
+      const app = apps.find((report) => report.name === name)
+      const { deleted, lines } = fateOf(
+        without(oldObjects, newObjects),
+        app,
+        unchangedApps,
+        lacksHeading(name),
+      )
       atRisk.push(...deleted)
       return lines
     }
-    const renamed = added.find(
-      (each) =>
-        stemOf(each.name) === stemOf(name) || inBoth(before ?? [], objectsOf(each.sha256) ?? []).length > 0,
+
+    const renamed = addedManifests.find(
+      (manifest) =>
+        withoutVersionSuffix(manifest.name) === withoutVersionSuffix(name) ||
+        inBoth(oldObjects ?? [], objectsOf(manifest.sha256) ?? []).length > 0,
     )
-    const keep =
+    const renameHint =
       renamed === undefined
         ? []
         : [`If ${renamed.name} is the next version of ${name}, set \`name: ${name}\` in its entry.`]
     if (current.distribution !== 'k0s') {
       return [
         `The manifest ${name} is removed, and k3s leaves its objects. \`muster app remove ${name}\` would delete them.`,
-        ...keep,
+        ...renameHint,
       ]
     }
-    atRisk.push(...(before ?? wholeApp(name)))
-    const lines = deletionLines(before ?? [], staying)
+    atRisk.push(...(oldObjects ?? wholeApp(name)))
+    const lines = deletionLines(oldObjects ?? [], unchangedApps)
     return [
-      `The manifest ${name} is removed, and k0s deletes its objects${before === null ? ', with their volumes.' : ':'}`,
+      `The manifest ${name} is removed, and k0s deletes its objects${oldObjects === null ? ', with their volumes.' : ':'}`,
       ...lines,
-      ...keep,
+      ...renameHint,
     ]
   })
   return { warnings: [...warnings, ...deletions], atRisk }
 }
 
 /** Returns no apps for a daemon that cannot list them. The objects of every manifest then count as unknown. */
-async function checkedApps(client: DaemonClient): Promise<readonly AppReport[]> {
+async function fetchAppsWithStrays(client: DaemonClient): Promise<readonly AppReport[]> {
   const reply = await askDaemon(() => client.routes(APP_ROUTES).apps({ objects: '1', check: ALL_APPS }))
   if (reply.kind === 'too-old') return []
   if (reply.kind === 'cannot-tell') throw reply.error
   return reply.value
 }
 
-const stemOf = (name: string): string => name.replace(/(-v?\d+)+$/, '')
+const withoutVersionSuffix = (name: string): string => name.replace(/(-v?\d+)+$/, '')

@@ -18,7 +18,7 @@ export async function servedKinds(client: DaemonClient): Promise<readonly Served
 }
 
 const hasNamespace = (group: string, kind: string, kinds: readonly ServedKind[]): boolean =>
-  kinds.find((each) => each.kind === kind && groupOf(each.apiVersion) === group)?.namespaced ??
+  kinds.find((served) => served.kind === kind && groupOf(served.apiVersion) === group)?.namespaced ??
   !isKnownClusterScoped(group, kind)
 
 /** Removes the namespace of a cluster-scoped object, which Kubernetes ignores. */
@@ -45,7 +45,7 @@ export function inNamespace(
   namespace: string,
   kinds: readonly ServedKind[] = [],
 ): { text: string; objects: ManifestObject[] } {
-  const customKinds = valuesOf(text)
+  const clusterScopedKinds = valuesOf(text)
     .filter(
       (value) => at(value, 'kind') === 'CustomResourceDefinition' && at(value, 'spec', 'scope') === 'Cluster',
     )
@@ -54,15 +54,15 @@ export function inNamespace(
   const isNamespaced = (value: unknown): boolean => {
     const group = groupOf(String(at(value, 'apiVersion')))
     const kind = String(at(value, 'kind'))
-    return hasNamespace(group, kind, kinds) && !customKinds.includes(`${group}/${kind}`)
+    return hasNamespace(group, kind, kinds) && !clusterScopedKinds.includes(`${group}/${kind}`)
   }
 
-  const changed = insertNamespace(text, namespace, isNamespaced)
-  const objects = valuesOf(changed).flatMap((value) => objectOf(value) ?? [])
-  const other = objects.find((object) => isNamespaced(object) && object.namespace !== namespace)
-  if (other === undefined) return { text: changed, objects }
+  const namespacedText = insertNamespace(text, namespace, isNamespaced)
+  const objects = valuesOf(namespacedText).flatMap((value) => objectOf(value) ?? [])
+  const mismatch = objects.find((object) => isNamespaced(object) && object.namespace !== namespace)
+  if (mismatch === undefined) return { text: namespacedText, objects }
   throw new UsageError(
-    `${objectText(other)} does not match --namespace ${namespace}`,
+    `${objectText(mismatch)} does not match --namespace ${namespace}`,
     'omit --namespace, or set the object’s metadata.namespace to the same value',
   )
 }

@@ -5,7 +5,7 @@ import { type AppSource, optionName, type SourceOptions } from './app-source.ts'
 import { chartFrom, type GivenChart } from './charts/chart-source.ts'
 import { type GivenManifest, manifestFrom } from './manifest-source.ts'
 
-const FORMS =
+const CHART_FORMS_HINT =
   'pass one chart: a .tgz archive, a folder with Chart.yaml, an oci:// URL, REPOSITORY/CHART, or a name with --repo'
 
 export async function readApp(
@@ -17,24 +17,29 @@ export async function readApp(
   if (chart !== undefined && sources.length > 1) {
     throw new UsageError(
       'a Helm chart cannot be combined with other files',
-      `${FORMS}; pass its values with --values, and the release’s name with --name`,
+      `${CHART_FORMS_HINT}; pass its values with --values, and the release’s name with --name`,
     )
   }
+
   const repositoryOptions = {
     version: options.version,
     'plain-http': options.plainHttp,
     'pull-in-cluster': options.pullInCluster,
   }
-  const [misplaced] = Object.entries(repositoryOptions).find(([, value]) => value !== undefined) ?? []
-  if (chart?.form !== 'repository' && misplaced !== undefined) {
+  const [misplacedOption] = Object.entries(repositoryOptions).find(([, value]) => value !== undefined) ?? []
+  if (chart?.form !== 'repository' && misplacedOption !== undefined) {
     throw new UsageError(
-      `${optionName(misplaced, options)} is only for charts in a repository or registry`,
+      `${optionName(misplacedOption, options)} is only for charts in a repository or registry`,
       'omit the option',
     )
   }
+
   if (chart !== undefined) return await chartFrom(chart, options, context)
   if (options.values !== undefined) {
-    throw new UsageError('--values is only for Helm charts', `pass manifests without -f, or ${FORMS}`)
+    throw new UsageError(
+      '--values is only for Helm charts',
+      `pass manifests without -f, or ${CHART_FORMS_HINT}`,
+    )
   }
   const manifests = sources.filter((source) => !source.isChart)
   return await manifestFrom(manifests, options, context)

@@ -43,7 +43,7 @@ export function addAppRemove(app: CliCommand, context: Context): void {
     .summary('delete an app and its objects')
     .description('Removes an app: deletes its Kubernetes objects, and then its manifest.')
     .addHelpText('after', HELP)
-    .action((name: string, options: AppOptions) => remove(name, options, context))
+    .action((name: string, options: AppOptions) => removeApp(name, options, context))
 }
 
 /** What the removal of an app deletes. */
@@ -58,26 +58,32 @@ export interface Removal {
   readonly warnings: readonly string[]
 }
 
-async function remove(name: string, options: AppOptions, context: Context): Promise<void> {
-  const print = (message: string, deleted: Removal['deleted'], more: readonly string[] = []): void =>
+async function removeApp(name: string, options: AppOptions, context: Context): Promise<void> {
+  const printResult = (
+    message: string,
+    deleted: Removal['deleted'],
+    extraLines: readonly string[] = [],
+  ): void =>
     options.json
       ? context.printJson({ ok: true, message, name, deleted })
-      : context.print([message, ...more].map(shown).join('\n'))
+      : context.print([message, ...extraLines].map(shown).join('\n'))
 
   const apps = await presentApps(options, context)
-  const app = apps.find((each) => each.name === name)
+  const app = apps.find((report) => report.name === name)
   if (app === undefined) {
     const message = await dropAbandonedImages(name, options, context)
-    if (message === null) throw unknownApp(name, apps)
-    return print(message, [])
+    if (message === null) throw unknownAppError(name, apps)
+    return printResult(message, [])
   }
+
   const removal = await readRemoval(app, apps, options, context)
   if (options.dryRun) {
     if (app.sha256 !== NO_OBJECTS_SHA256) {
       await requireManifestAccepted(name, NO_OBJECTS_SHA256, options, context)
     }
-    return print(`${name} would be removed`, removal.deleted, removal.warnings)
+    return printResult(`${name} would be removed`, removal.deleted, removal.warnings)
   }
+
   await warnAndAsk(removal.warnings, options, context)
   const remainingNamespaces = await executeRemoval(removal, options, context)
   const message = removedText(name, remainingNamespaces ?? [])
@@ -94,8 +100,8 @@ function removedText(name: string, remainingNamespaces: readonly string[]): stri
   return `${name} is removed, except for the ${noun} ${joinNames(remainingNamespaces)}`
 }
 
-function unknownApp(name: string, apps: readonly AppReport[]): CliError {
-  const names = apps.map((each) => each.name)
+function unknownAppError(name: string, apps: readonly AppReport[]): CliError {
+  const names = apps.map((report) => report.name)
   const hint =
     names.length === 0
       ? 'this cluster has no apps, so there is nothing to remove'
@@ -113,16 +119,24 @@ export async function readRemoval(
   const { name, objects } = app
   if (objects === null) {
     const claims = await claimsToBackUp(wholeApp(name), options, context)
-    const loss = `No server can tell which objects ${name} has. Kubernetes deletes all of them, with their volumes.`
-    return { app, isChart: false, deleted: null, claims, warnings: [loss, ...backupLines(claims, options)] }
+    const lossWarning = `No server can tell which objects ${name} has. Kubernetes deletes all of them, with their volumes.`
+    return {
+      app,
+      isChart: false,
+      deleted: null,
+      claims,
+      warnings: [lossWarning, ...backupLines(claims, options)],
+    }
   }
+
   const release = isChartApp(app) ? await releaseOf({ name }, context.connect(options)) : null
-  const ofRelease = release === null ? [] : without(release.objects, release.keptOnUninstall)
+  const releaseObjects = release === null ? [] : without(release.objects, release.keptOnUninstall)
   // For a chart, skip the check for objects that another app now owns, because `helm uninstall` deletes those too.
   const report = release === null ? await checked(app, options, context) : app
-  const others = apps.filter((each) => each.name !== name)
+  const otherApps = apps.filter((report) => report.name !== name)
   const heading = `Kubernetes deletes the objects of ${name}:`
-  const { deleted, lines } = fateOf([...ofRelease, ...objects], report, others, heading)
+  const { deleted, lines } = fateOf([...releaseObjects, ...objects], report, otherApps, heading)
+
   const claims = await claimsToBackUp(deleted, options, context)
   return {
     app,
@@ -149,22 +163,24 @@ export async function executeRemoval(
       sendManifest(name, NO_OBJECTS, sha256, options, context),
     )
   }
+
   context.printNote(`Waiting for Kubernetes to delete the objects of ${name}.`)
-  const doing = `deleted the objects of ${name}`
+  const operation = `deleted the objects of ${name}`
   const { state, reason } = await settled(
     { name, sha256: NO_OBJECTS_SHA256, seen: sha256 },
-    doing,
+    operation,
     options,
     context,
   )
   if (state === 'refused') {
     throw new CliError(
       'MUSTER_E_REFUSED',
-      `Kubernetes has not ${doing}: ${reason}`,
+      `Kubernetes has not ${operation}: ${reason}`,
       `Kubernetes keeps trying; run \`muster app remove ${name}\` again after you have fixed the cause`,
       { name, reason },
     )
   }
+
   const mayBeChart = isChart || objects === null || hasBegun
   if (mayBeChart) await requireUninstalled(name, isChart, options, context)
   await sendManifest(name, null, NO_OBJECTS_SHA256, options, context)

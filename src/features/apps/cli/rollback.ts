@@ -62,26 +62,29 @@ export function addAppRollback(app: CliCommand, context: Context): void {
 async function rollBack(name: string, options: RollbackOptions, context: Context): Promise<void> {
   const client = context.connect(options)
   const apps = await presentApps(options, context)
+
   // With --to, the current version need not be recorded. It never is if no server can download its manifest.
   const history = await historyOf(name, options.to === undefined ? apps : [], client)
   const { number, storedAs } = await chooseVersion(name, history, options, context)
   const { text, archives } = await storedVersion(name, history.versions, storedAs, client)
-  const reading = readManifest(Buffer.from(text), `version ${number} of ${name}`)
-  if (reading.kind === 'error') {
-    throw new CliError('MUSTER_E_REFUSED', reading.message, 'choose another version with --to')
+
+  const parsed = readManifest(Buffer.from(text), `version ${number} of ${name}`)
+  if (parsed.kind === 'error') {
+    throw new CliError('MUSTER_E_REFUSED', parsed.message, 'choose another version with --to')
   }
+
   const chart = chartOfManifest(name, text)
-  const source = chart ? await identified(chart) : { text, objects: reading.objects.map(appObjectOf) }
-  const why = options.why ?? `rollback to version ${number}`
+  const source = chart ? await identified(chart) : { text, objects: parsed.objects.map(appObjectOf) }
+  const reason = options.why ?? `rollback to version ${number}`
   context.printNote(`${name} ${options.dryRun ? 'would return' : 'returns'} to version ${number}.`)
 
-  const mark = (rollback: OpenRollback | null): Promise<Reply<unknown>> =>
+  const markRollback = (rollback: OpenRollback | null): Promise<Reply<unknown>> =>
     askDaemon(() => client.routes(HISTORY_ROUTES).markRollback({ app: name, rollback }))
 
   let hasBegun = false
 
   const beforeChange = async ({ sha256 }: AppChange): Promise<void> => {
-    const reply = await mark({ from: history.versions.at(-1)?.number ?? 0, to: number, sha256 })
+    const reply = await markRollback({ from: history.versions.at(-1)?.number ?? 0, to: number, sha256 })
     // With --to, a repeated command is safe without the mark. An older daemon leaves only the hint to pass --to.
     if (reply.kind === 'cannot-tell' && options.to === undefined) {
       throw new CliError(
@@ -98,7 +101,7 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
   try {
     await deploy(
       { name, source, apps, stored: archives, beforeChange },
-      { ...options, why, isRollback: true, namespace: chart?.namespace },
+      { ...options, why: reason, isRollback: true, namespace: chart?.namespace },
       context,
     )
   } catch (error) {
@@ -106,16 +109,17 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
     const hint = `${error.hint}. To repeat this rollback, pass \`--to ${number}\``
     throw new CliError(error.code, error.message, hint, error.data, error.cause)
   }
+
   if (!hasBegun) return
-  const ended = await mark(null)
-  if (ended.kind === 'cannot-tell') {
+  const endReply = await markRollback(null)
+  if (endReply.kind === 'cannot-tell') {
     context.printNote(
-      `warning: cannot record that the rollback has finished, so the next one needs --to: ${ended.error.message}`,
+      `warning: cannot record that the rollback has finished, so the next one needs --to: ${endReply.error.message}`,
     )
   }
 }
 
-interface Choice {
+interface VersionChoice {
   readonly number: number
   /** The kept version that has the content. It differs if the rollback has pushed its own target out of the history. */
   readonly storedAs: number
@@ -126,7 +130,7 @@ async function chooseVersion(
   { versions, current, rollback }: KeptVersions,
   options: RollbackOptions,
   context: Context,
-): Promise<Choice> {
+): Promise<VersionChoice> {
   const { to } = options
   const newest = versions.at(-1)
   if (rollback && newest && isResultOf(rollback, newest) && (to === undefined || to === rollback.to)) {
@@ -134,33 +138,35 @@ async function chooseVersion(
     const isKept = versions.some(({ number }) => number === rollback.to)
     return { number: rollback.to, storedAs: isKept ? rollback.to : newest.number }
   }
+
   if (to !== undefined) return { number: to, storedAs: to }
-  const readiness = current && (await readinessNow(name, context.connect(options)))
+  const readiness = current && (await fetchReadiness(name, context.connect(options)))
   const failing = failingVersions(versions, current, readiness)
   const target = rollbackTarget(versions, current, readiness)
-  if (target === undefined) throw noTarget(name, versions.length > 1 || current === undefined)
+  if (target === undefined) throw noTargetError(name, versions.length > 1 || current === undefined)
+
   const skipped = versions.filter((version) => version !== current && version.number > target.number)
   for (const version of skipped) {
-    context.printNote(`Skipping version ${version.number}, which ${whySkipped(version, current, failing)}.`)
+    context.printNote(`Skipping version ${version.number}, which ${skipReason(version, current, failing)}.`)
   }
   return { number: target.number, storedAs: target.number }
 }
 
 /** If no server can tell, the recorded outcomes decide alone, because a rollback may be what repairs the cluster. */
-async function readinessNow(name: string, client: DaemonClient): Promise<Readiness | undefined> {
+async function fetchReadiness(name: string, client: DaemonClient): Promise<Readiness | undefined> {
   const reply = await askDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: name }))
   return reply.kind === 'answered' ? reply.value.apps[0] : undefined
 }
 
-function whySkipped(version: Version, current: Version | undefined, failing: readonly Version[]): string {
+function skipReason(version: Version, current: Version | undefined, failing: readonly Version[]): string {
   if (version.outcome === 'refused') return 'was refused'
   if (current !== undefined && isSameContent(version, current)) return 'is the same as the current version'
-  if (failing.some((each) => isSameContent(version, each))) return 'is crashing now'
+  if (failing.some((failingVersion) => isSameContent(version, failingVersion))) return 'is crashing now'
   if (wasReady(version)) return 'was ready only briefly'
   return version.outcome === 'not-ready' ? 'never became ready' : 'is not known to have worked'
 }
 
-const noTarget = (name: string, hasRefused: boolean): CliError =>
+const noTargetError = (name: string, hasRefused: boolean): CliError =>
   new CliError(
     'MUSTER_E_REFUSED',
     `${name} has no earlier version${hasRefused ? ' that Kubernetes accepted and that differs from the failing one' : ''}`,

@@ -27,7 +27,7 @@ export interface UserFile extends StoredFile {
   readonly secrets: readonly string[]
 }
 
-const DOWNLOAD_MS = 5 * 60_000
+const DOWNLOAD_TIMEOUT_MS = 5 * 60_000
 
 /** Reads a file, and decrypts it if SOPS has encrypted it. A file that another tool has encrypted is refused. */
 export async function readUserFile(
@@ -55,18 +55,20 @@ export async function readAsStored(
 ): Promise<StoredFile> {
   const label = labelOf(source, options)
   const bytes =
-    source.form === 'url' ? await download(source.url, context) : await read(source, label, options, context)
+    source.form === 'url'
+      ? await download(source.url, context)
+      : await readLocal(source, label, options, context)
   verifyChecksum({ label, bytes }, fileNameIn(source) ?? '-', options)
   return { label, bytes }
 }
 
 /** `fileName` selects the line if the checksum option names a list of checksums. */
 export function verifyChecksum({ label, bytes }: StoredFile, fileName: string, options: SourceOptions): void {
-  const wanted = checksumOf(fileName, options)
-  if (wanted !== null && wanted !== sha256Hex(bytes)) {
+  const expectedSha256 = expectedChecksum(fileName, options)
+  if (expectedSha256 !== null && expectedSha256 !== sha256Hex(bytes)) {
     throw new CliError(
       'MUSTER_E_REFUSED',
-      `${label} has the checksum ${sha256Hex(bytes)}, not ${wanted}`,
+      `${label} has the checksum ${sha256Hex(bytes)}, not ${expectedSha256}`,
       'check that the checksum is for this version of the manifest',
     )
   }
@@ -81,6 +83,7 @@ export function fileNameIn(source: FileSource): string | null {
 function labelOf(source: FileSource, options: SourceOptions): string {
   if (source.form === 'stdin') return 'the standard input'
   if (source.form === 'file') return source.path
+
   const url = URL.parse(source.url)
   if (url === null || !['http:', 'https:'].includes(url.protocol)) {
     throw new UsageError(
@@ -97,12 +100,13 @@ function labelOf(source: FileSource, options: SourceOptions): string {
   return `${url.origin}${url.pathname}`
 }
 
-function checksumOf(fileName: string, options: SourceOptions): string | null {
+function expectedChecksum(fileName: string, options: SourceOptions): string | null {
   if (options.checksum === undefined) return null
+
   const issues: ConfigIssue[] = []
   const key = optionName('checksum', options)
-  const place = { file: `${options.directory ?? '.'}/checksum`, line: null, key }
-  const sha256 = readChecksum(options.checksum, fileName, place, issues)
+  const location = { file: `${options.directory ?? '.'}/checksum`, line: null, key }
+  const sha256 = readChecksum(options.checksum, fileName, location, issues)
   if (sha256 !== null) return sha256
   throw new UsageError(
     `${key}: ${issues[0]?.message}`,
@@ -111,7 +115,7 @@ function checksumOf(fileName: string, options: SourceOptions): string | null {
 }
 
 /** Reading stops just past the size limit, so that the parser can reject an oversized manifest. */
-async function read(
+async function readLocal(
   source: Exclude<FileSource, { form: 'url' }>,
   label: string,
   { directory }: SourceOptions,
@@ -127,9 +131,9 @@ async function read(
       if (length > MANIFEST_BYTES_MAX) break
     }
   } catch (error) {
-    const why = errorCode(error) === 'ENOENT' ? 'does not exist' : `cannot be read: ${errorText(error)}`
+    const reason = errorCode(error) === 'ENOENT' ? 'does not exist' : `cannot be read: ${errorText(error)}`
     throw new UsageError(
-      `${label} ${why}`,
+      `${label} ${reason}`,
       directory === undefined
         ? 'specify a file, a folder, an https:// URL, or - for the standard input; for a Helm chart in a repository, add --version'
         : `write the path relative to the folder ${directory}`,
@@ -140,7 +144,12 @@ async function read(
 
 async function download(url: string, context: Context): Promise<Buffer> {
   try {
-    return await fetchBytes(url, proxyAndCa(context), context.io.timeout(DOWNLOAD_MS), MANIFEST_BYTES_MAX)
+    return await fetchBytes(
+      url,
+      proxyAndCa(context),
+      context.io.timeout(DOWNLOAD_TIMEOUT_MS),
+      MANIFEST_BYTES_MAX,
+    )
   } catch (error) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',

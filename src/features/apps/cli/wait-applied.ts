@@ -16,50 +16,63 @@ import type { AppOptions } from './app-options.ts'
 import { changedMeanwhile } from './manifest-requests.ts'
 
 /** The polling interval, which matches how often members refresh app states from a server. */
-const POLL_MS = 750
+const POLL_INTERVAL_MS = 750
 
-/** Waits until Kubernetes applies or rejects the manifest. `doing` describes the operation in the timeout error. */
+/** Waits until Kubernetes applies or rejects the manifest. `operation` describes the work in the timeout error. */
 export async function settled(
-  { name, sha256, seen }: Pick<AppReport, 'name' | 'sha256'> & { readonly seen: string | null },
-  doing: string,
+  {
+    name,
+    sha256,
+    seen: reviewedSha256,
+  }: Pick<AppReport, 'name' | 'sha256'> & { readonly seen: string | null },
+  operation: string,
   options: AppOptions,
   context: Context,
   extraMs = 0,
 ): Promise<AppReport> {
   const client = context.connect(options)
   const timeoutMs = parseDuration(options.timeout) + extraMs
-  const over = context.io.timeout(timeoutMs)
-  let last: AppReport | null = null
+  const deadline = context.io.timeout(timeoutMs)
+  let lastReport: AppReport | null = null
   let lastError: RequestError | null = null
-  const list = () => client.routes(APP_ROUTES).apps({}, over)
-  for await (const reply of pollDaemon(list, { intervalMs: POLL_MS, until: over })) {
+  const listApps = () => client.routes(APP_ROUTES).apps({}, deadline)
+
+  for await (const reply of pollDaemon(listApps, { intervalMs: POLL_INTERVAL_MS, until: deadline })) {
     if (reply.kind === 'too-old') throw tooOldError('report the state of apps')
     if (reply.kind === 'cannot-tell') {
       lastError = reply.error
       continue
     }
     lastError = null
-    const app = reply.value.find((each) => each.name === name)
+
+    const app = reply.value.find((report) => report.name === name)
     if (app?.sha256 !== sha256) {
-      // A member that lags behind lists the version from before the command (`seen`), but never a third version.
-      const isBehind = last === null && (app?.sha256 ?? null) === seen
+      // A member that lags behind lists the version from before the command, but never a third version.
+      const isBehind = lastReport === null && (app?.sha256 ?? null) === reviewedSha256
       if (isBehind) continue
       throw changedMeanwhile(name)
     }
+
     if (app.isStalled) {
-      throw new CliError('MUSTER_E_NOT_REACHED', `Kubernetes has not ${doing}: ${app.reason}`, STALLED_HINT, {
-        name,
-        reason: app.reason,
-      })
+      throw new CliError(
+        'MUSTER_E_NOT_REACHED',
+        `Kubernetes has not ${operation}: ${app.reason}`,
+        STALLED_HINT,
+        {
+          name,
+          reason: app.reason,
+        },
+      )
     }
     if (app.state !== 'pending') return app
-    if (app.reason !== null && app.reason !== last?.reason) context.printNote(`not yet: ${app.reason}`)
-    last = app
+    if (app.reason !== null && app.reason !== lastReport?.reason) context.printNote(`not yet: ${app.reason}`)
+    lastReport = app
   }
-  if (lastError !== null) throw cannotTellError(`Kubernetes has ${doing}`, lastError)
+
+  if (lastError !== null) throw cannotTellError(`Kubernetes has ${operation}`, lastError)
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
-    `Kubernetes has not ${doing} within ${durationText(timeoutMs)}${last?.reason == null ? '' : `: ${last.reason}`}`,
+    `Kubernetes has not ${operation} within ${durationText(timeoutMs)}${lastReport?.reason == null ? '' : `: ${lastReport.reason}`}`,
     'Kubernetes keeps trying: see `muster app list` and `muster status`, or run the command again to wait longer',
   )
 }

@@ -28,10 +28,10 @@ export async function waitForNamespaces(
   if (names.length === 0) return []
 
   const routes = context.connect(options).routes(WORKLOAD_ROUTES)
-  const until = context.io.timeout(Math.min(DELETION_TIMEOUT_MS, parseDuration(options.timeout)))
-  const request = () => routes.terminatingNamespaces({ names: names.join() }, until)
+  const deadline = context.io.timeout(Math.min(DELETION_TIMEOUT_MS, parseDuration(options.timeout)))
+  const request = () => routes.terminatingNamespaces({ names: names.join() }, deadline)
   let remaining: TerminatingNamespace[] | null = null
-  for await (const reply of pollDaemon(request, { intervalMs: POLL_INTERVAL_MS, until })) {
+  for await (const reply of pollDaemon(request, { intervalMs: POLL_INTERVAL_MS, until: deadline })) {
     if (reply.kind === 'too-old') break
     if (reply.kind === 'cannot-tell') continue
     remaining = reply.value.namespaces
@@ -50,12 +50,12 @@ export async function waitForNamespaces(
 
 function warningLines(namespace: TerminatingNamespace): string[] {
   const { name, conditions } = namespace
-  const remedy = isBlocked(namespace)
+  const hint = isBlocked(namespace)
     ? 'repair or delete the APIService that `kubectl get apiservices` shows as unavailable'
     : `wait for the objects that \`kubectl describe namespace ${name}\` lists, or remove their finalizers if their controller is gone`
   return [
     `warning: the namespace ${name} is still terminating, and nothing can be applied to it until it is gone`,
     ...conditions.map(({ type, message }) => `  ${type}: ${message}`),
-    `  hint: ${remedy}. Kubernetes then finishes the deletion`,
+    `  hint: ${hint}. Kubernetes then finishes the deletion`,
   ]
 }

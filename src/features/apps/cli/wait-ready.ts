@@ -18,7 +18,7 @@ import { type AppOptions, shown } from './app-options.ts'
 import { objectsText } from './deletions.ts'
 import { changedMeanwhile } from './manifest-requests.ts'
 
-const POLL_MS = 2_000
+const POLL_INTERVAL_MS = 2_000
 /**
  * The number of consecutive polls in which the app must be ready. One poll is not enough, because a crashing container
  * without a readiness probe is briefly ready after each start.
@@ -33,14 +33,15 @@ export async function untilReady(
 ): Promise<readonly string[]> {
   const routes = context.connect(options).routes(WORKLOAD_ROUTES)
   const timeoutMs = parseDuration(options.timeout)
-  const over = context.io.timeout(timeoutMs)
-  const printed = new Set<string>()
-  let last: Readiness | undefined
+  const deadline = context.io.timeout(timeoutMs)
+  const printedReasons = new Set<string>()
+  let lastReadiness: Readiness | undefined
   let lastError: RequestError | null = null
-  let stable = 0
+  let stablePolls = 0
+
   context.printNote(`Waiting for ${name} to become ready.`)
-  const read = () => routes.readiness({ app: name }, over)
-  for await (const reply of pollDaemon(read, { intervalMs: POLL_MS, until: over })) {
+  const readReadiness = () => routes.readiness({ app: name }, deadline)
+  for await (const reply of pollDaemon(readReadiness, { intervalMs: POLL_INTERVAL_MS, until: deadline })) {
     if (reply.kind === 'too-old') {
       throw new CliError(
         'MUSTER_E_OLDER',
@@ -53,30 +54,37 @@ export async function untilReady(
       continue
     }
     lastError = null
+
     const [app] = reply.value.apps
-    if (app !== undefined && app.sha256 !== sha256 && last !== undefined) throw changedMeanwhile(name)
+    if (app !== undefined && app.sha256 !== sha256 && lastReadiness !== undefined)
+      throw changedMeanwhile(name)
     if (app?.sha256 !== sha256) continue
-    stable = app.blockers.length === 0 && app.restarts === (last ?? app).restarts ? stable + 1 : 0
-    if (stable === STABLE_POLLS) return app.urls
-    last = app
+
+    stablePolls =
+      app.blockers.length === 0 && app.restarts === (lastReadiness ?? app).restarts ? stablePolls + 1 : 0
+    if (stablePolls === STABLE_POLLS) return app.urls
+    lastReadiness = app
+
     await printBlockers(
-      app.blockers.filter(({ reason }) => !printed.has(reason)),
+      app.blockers.filter(({ reason }) => !printedReasons.has(reason)),
       options,
       context,
     )
-    for (const { reason } of app.blockers) printed.add(reason)
-    const failed = app.blockers.find(({ isFinal }) => isFinal)?.reason
-    if (failed !== undefined) {
+    for (const { reason } of app.blockers) printedReasons.add(reason)
+
+    const jobFailure = app.blockers.find(({ isFinal }) => isFinal)?.reason
+    if (jobFailure !== undefined) {
       throw new CliError(
         'MUSTER_E_REFUSED',
-        `${name} is applied, but a Job has failed: ${failed}`,
+        `${name} is applied, but a Job has failed: ${jobFailure}`,
         'correct the Job or delete it, and apply the app again',
-        { name, reasons: [failed] },
+        { name, reasons: [jobFailure] },
       )
     }
   }
+
   if (lastError !== null) throw cannotTellError(`${name} is ready`, lastError)
-  const reasons = last?.blockers.map(({ reason }) => reason) ?? ['no server reports its readiness']
+  const reasons = lastReadiness?.blockers.map(({ reason }) => reason) ?? ['no server reports its readiness']
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `${name} is applied, but not ready after ${durationText(timeoutMs)}: ${reasons.join('; ') || 'it has not stayed ready for long enough'}`,
@@ -111,11 +119,12 @@ async function printBlockers(
 }
 
 export function readyLines(name: string, urls: readonly string[], objects: readonly AppObject[]): string[] {
-  const custom = objects.filter(isCustomResource)
-  const unchecked = custom.length === 0 ? [] : [`Custom resources were not checked: ${objectsText(custom)}`]
+  const customResources = objects.filter(isCustomResource)
+  const uncheckedLines =
+    customResources.length === 0 ? [] : [`Custom resources were not checked: ${objectsText(customResources)}`]
   return [
     `${name} is ready${urls.length === 0 ? '' : ' at:'}`,
     ...urls.map((url) => `  ${url}`),
-    ...unchecked,
+    ...uncheckedLines,
   ]
 }

@@ -24,7 +24,7 @@ import {
 export const VERSIONS_MAX = 5
 const REMOVED_APPS_MAX = 32
 /** How long the status reports deleted versions. */
-const TRIM_REPORT_MS = 24 * 3_600_000
+const TRIM_REPORT_DURATION_MS = 24 * 3_600_000
 
 export const versionSchema = z.object({
   number: z.int(),
@@ -88,52 +88,56 @@ export interface Observation extends Pick<History, 'era' | 'index'> {
   readonly archives: readonly AppArchive[]
 }
 
-const sumsOf = (archives: readonly Archive[]): string[] => archives.map(({ sha256 }) => sha256)
+const checksumsOf = (archives: readonly Archive[]): string[] => archives.map(({ sha256 }) => sha256)
 
 export const missingArchives = ({ archives }: Version, present: readonly Archive[]): Archive[] =>
-  archives.filter(({ sha256 }) => !sumsOf(present).includes(sha256))
+  archives.filter(({ sha256 }) => !checksumsOf(present).includes(sha256))
 
-export const isOutdated = (seen: Observation, history: History): boolean =>
-  seen.era === history.era && seen.index < history.index
+export const isOutdated = (observed: Observation, history: History): boolean =>
+  observed.era === history.era && observed.index < history.index
 
 /** Adds the observed versions to the history. The observation of a server that lags behind changes nothing. */
-export function recordVersions(history: History, seen: Observation): History {
-  if (isOutdated(seen, history)) return history
-  const names = new Set([...history.apps, ...seen.apps].map(({ name }) => name))
-  const recorded = [...names].map((name) => recordApp(name, history, seen))
+export function recordVersions(history: History, observed: Observation): History {
+  if (isOutdated(observed, history)) return history
+  const names = new Set([...history.apps, ...observed.apps].map(({ name }) => name))
+  const recorded = [...names].map((name) => recordApp(name, history, observed))
   const apps = expireRemovedApps(recorded).filter(isWorthListing)
-  return { era: seen.era, index: seen.index, apps }
+  return { era: observed.era, index: observed.index, apps }
 }
 
-function recordApp(name: string, history: History, seen: Observation): AppHistory {
-  const known = history.apps.find((app) => app.name === name)
-  const ownSums = sumsOf(ownArchives(name, seen))
-  const stillDeletable = ownSums.filter((sum) => known?.deletable.includes(sum))
+function recordApp(name: string, history: History, observed: Observation): AppHistory {
+  const recordedApp = history.apps.find((app) => app.name === name)
+  const appChecksums = checksumsOf(archivesUploadedFor(name, observed))
+  const stillDeletable = appChecksums.filter((checksum) => recordedApp?.deletable.includes(checksum))
   const app: AppHistory = {
     name,
     versions: [],
     isRemoved: false,
     isTrimmed: false,
-    ...known,
+    ...recordedApp,
     deletable: stillDeletable,
   }
-  const current = seen.apps.find((each) => each.name === name)
+
+  const current = observed.apps.find((observedApp) => observedApp.name === name)
   if (current === undefined) {
-    if (app.isRemoved || seen.unread.includes(name)) return app
-    return { ...app, isRemoved: true, removalSequence: nextSequence(history), deletable: ownSums }
+    if (app.isRemoved || observed.unread.includes(name)) return app
+    return { ...app, isRemoved: true, removalSequence: nextSequence(history), deletable: appChecksums }
   }
-  const last = app.versions.at(-1)
-  const continued = last && continuedVersion(last, current, history, seen)
+
+  const lastVersion = app.versions.at(-1)
+  const continued = lastVersion && continuedVersion(lastVersion, current, history, observed)
   if (continued) return { ...app, isRemoved: false, versions: app.versions.with(-1, continued) }
+
   const { sha256, content, at, who, why } = current
-  const number = (last?.number ?? 0) + 1
-  const archives = archivesOfApp(current, seen)
+  const number = (lastVersion?.number ?? 0) + 1
+  const archives = archivesOfApp(current, observed)
   const version = { number, sequence: nextSequence(history), sha256, content, at, who, why, archives }
+
   // The first version may be older than the history, and so older than an upload that awaits its manifest.
-  const deletable = known === undefined ? [] : ownSums
+  const deletable = recordedApp === undefined ? [] : appChecksums
   return {
     ...app,
-    versions: [...makeRoom(app.versions), version],
+    versions: [...dropOldestVersions(app.versions), version],
     isRemoved: false,
     isTrimmed: false,
     deletable,
@@ -142,24 +146,27 @@ function recordApp(name: string, history: History, seen: Observation): AppHistor
 
 /** Returns the last version in its updated form, or null if the observed app is a new version. */
 function continuedVersion(
-  last: Version,
+  lastVersion: Version,
   current: CurrentApp,
   history: History,
-  seen: Observation,
+  observed: Observation,
 ): Version | null {
   const { sha256, content, images } = current
-  if (content !== last.content) return null
-  if (images === null) return { ...last, sha256 }
-  const archives = archivesOfVersion(last, allArchives(seen), images)
+  if (content !== lastVersion.content) return null
+  if (images === null) return { ...lastVersion, sha256 }
+
+  const archives = archivesOfVersion(lastVersion, allArchives(observed), images)
   // A new build under an old tag is a new version once the app is applied with it.
   const isAppliedAgain = current.index > history.index
-  const hasNewBuild = sumsOf(archivesOfApp(current, seen)).some((sum) => !sumsOf(archives).includes(sum))
+  const hasNewBuild = checksumsOf(archivesOfApp(current, observed)).some(
+    (checksum) => !checksumsOf(archives).includes(checksum),
+  )
   if (isAppliedAgain && hasNewBuild) return null
-  return { ...last, sha256, archives }
+  return { ...lastVersion, sha256, archives }
 }
 
 /** Drops the oldest versions to make room for a new one. Failed attempts never push out the versions to return to. */
-function makeRoom(versions: readonly Version[]): Version[] {
+function dropOldestVersions(versions: readonly Version[]): Version[] {
   const excess = Math.max(0, versions.length + 1 - VERSIONS_MAX)
   const fallbacks = fallbacksIn(versions)
   const droppable = versions.filter((version) => !fallbacks.includes(version))
@@ -183,15 +190,16 @@ const isWorthListing = ({ versions, deletable, isTrimmed }: AppHistory): boolean
 
 const nextSequence = ({ apps }: History): number => 1 + Math.max(0, ...apps.map(sequenceOf))
 
-const ownArchives = (name: string, seen: Observation): AppArchive[] =>
-  seen.archives.filter(({ app }) => app === name)
+const archivesUploadedFor = (name: string, observed: Observation): AppArchive[] =>
+  observed.archives.filter(({ app }) => app === name)
 
-const allArchives = (seen: Observation): Archive[] => seen.archives.map(({ app: _, ...archive }) => archive)
+const allArchives = (observed: Observation): Archive[] =>
+  observed.archives.map(({ app: _, ...archive }) => archive)
 
 /** Returns the archives that now provide an app's images. An app with unknown images may need any of its uploads. */
-function archivesOfApp({ name, images }: CurrentApp, seen: Observation): Archive[] {
-  const uploaded = ownArchives(name, seen).flatMap((archive) => archive.images)
-  return archivesInUse(allArchives(seen), images ?? new Set(uploaded))
+function archivesOfApp({ name, images }: CurrentApp, observed: Observation): Archive[] {
+  const uploaded = archivesUploadedFor(name, observed).flatMap((archive) => archive.images)
+  return archivesInUse(allArchives(observed), images ?? new Set(uploaded))
 }
 
 /** What a server has observed of an app's current version. */
@@ -235,73 +243,81 @@ const changeApp = (history: History, name: string, change: (app: AppHistory) => 
 /** A version keeps its archives although newer ones have the same tags, and takes others only for images that it lacks. */
 function archivesOfVersion(
   version: Version,
-  all: readonly Archive[],
+  available: readonly Archive[],
   images: ReadonlySet<string>,
 ): Archive[] {
-  const missing = missingArchives(version, all)
+  const missing = missingArchives(version, available)
   const present = version.archives.filter((archive) => !missing.includes(archive))
-  return archivesInUse([...missing, ...all, ...present], images)
+  return archivesInUse([...missing, ...available, ...present], images)
 }
 
 /** Returns the checksums of the archives that a kept version or a pod needs. */
 export function neededArchives(
   { apps }: History,
-  seen: Observation,
+  observed: Observation,
   podImages: readonly string[],
 ): Set<string> {
   const versions = apps.flatMap((app) => app.versions)
-  const ofVersions = versions.flatMap(({ archives }) => archives)
-  const appImages = seen.apps.flatMap(({ images }) => [...(images ?? [])])
-  const inUse = archivesInUse(seen.archives, new Set([...podImages, ...appImages]))
-  const undeployed = seen.apps.filter(({ images }) => images === null).map(({ name }) => name)
-  const ofUnknownApps = [...seen.unread, ...undeployed].flatMap((name) => ownArchives(name, seen))
-  return new Set(sumsOf([...ofVersions, ...inUse, ...ofUnknownApps]))
+  const versionArchives = versions.flatMap(({ archives }) => archives)
+  const appImages = observed.apps.flatMap(({ images }) => [...(images ?? [])])
+  const inUse = archivesInUse(observed.archives, new Set([...podImages, ...appImages]))
+
+  const undeployed = observed.apps.filter(({ images }) => images === null).map(({ name }) => name)
+  const unknownAppArchives = [...observed.unread, ...undeployed].flatMap((name) =>
+    archivesUploadedFor(name, observed),
+  )
+  return new Set(checksumsOf([...versionArchives, ...inUse, ...unknownAppArchives]))
 }
 
 export function unusedArchives(
   history: History,
-  seen: Observation,
+  observed: Observation,
   podImages: readonly string[],
 ): AppArchive[] {
-  if (isOutdated(seen, history)) return []
-  const needed = neededArchives(history, seen, podImages)
+  if (isOutdated(observed, history)) return []
+  const needed = neededArchives(history, observed, podImages)
 
   const isDeletable = ({ app, sha256 }: AppArchive): boolean =>
     history.apps.some(({ name, deletable }) => name === app && deletable.includes(sha256))
 
-  return seen.archives.filter((archive) => isDeletable(archive) && !needed.has(archive.sha256))
+  return observed.archives.filter((archive) => isDeletable(archive) && !needed.has(archive.sha256))
 }
 
 /**
  * Deletes the oldest versions that free an archive.
- * @param ready the apps whose workloads are ready
+ * @param readyApps the apps whose workloads are ready
  */
 export function trimOldest(
   history: History,
-  seen: Observation,
+  observed: Observation,
   podImages: readonly string[],
-  ready: readonly string[],
+  readyApps: readonly string[],
 ): History {
   const trimmable = history.apps.flatMap((app) =>
-    app.isRemoved ? trimmableOfRemoved(app, history) : trimmableVersions(app, ready.includes(app.name)),
+    app.isRemoved ? trimmableOfRemoved(app, history) : trimmableVersions(app, readyApps.includes(app.name)),
   )
   const oldestFirst = trimmable.toSorted((a, b) => a.sequence - b.sequence)
+
   const fullyTrimmed = withoutVersions(history, trimmable, trimmable)
-  const freeable = sumsOf(unusedArchives(fullyTrimmed, seen, podImages))
+  const freeableChecksums = checksumsOf(unusedArchives(fullyTrimmed, observed, podImages))
+
   // Free the archive whose last user is the oldest. Versions of several apps may share it.
-  const uses = oldestFirst.flatMap(({ archives }) => sumsOf(archives))
-  const lastUses = uses.filter((sum, index) => uses.lastIndexOf(sum) === index)
-  const freed = lastUses.find((sum) => freeable.includes(sum))
-  if (freed === undefined) return history
-  const users = trimmable.filter(({ archives }) => sumsOf(archives).includes(freed))
-  return withoutVersions(history, users, trimmable)
+  const uses = oldestFirst.flatMap(({ archives }) => checksumsOf(archives))
+  const lastUses = uses.filter((checksum, index) => uses.lastIndexOf(checksum) === index)
+  const freedChecksum = lastUses.find((checksum) => freeableChecksums.includes(checksum))
+  if (freedChecksum === undefined) return history
+
+  const dependentVersions = trimmable.filter(({ archives }) => checksumsOf(archives).includes(freedChecksum))
+  return withoutVersions(history, dependentVersions, trimmable)
 }
 
 /** The app that was removed last keeps the version to which a rollback returns. */
 function trimmableOfRemoved(app: AppHistory, { apps }: History): Version[] {
-  const isLast = !apps.some((other) => other.isRemoved && sequenceOf(other) > sequenceOf(app))
-  const kept = isLast ? [rollbackTarget(app.versions, undefined, undefined), longestReady(app.versions)] : []
-  return app.versions.filter((version) => !kept.includes(version))
+  const isLastRemoved = !apps.some((other) => other.isRemoved && sequenceOf(other) > sequenceOf(app))
+  const keptVersions = isLastRemoved
+    ? [rollbackTarget(app.versions, undefined, undefined), longestReady(app.versions)]
+    : []
+  return app.versions.filter((version) => !keptVersions.includes(version))
 }
 
 /**
@@ -312,10 +328,12 @@ function trimmableVersions({ versions }: AppHistory, isReady: boolean): Version[
   const current = versions.at(-1)
   if (current === undefined) return []
   const earlier = versions.slice(0, -1)
-  const kept = [versions.findLast(hasWorked), longestReady(versions)]
+
+  const keptVersions = [versions.findLast(hasWorked), longestReady(versions)]
   const isOnProbation = current.outcome === 'ready'
-  if (!isReady || hasFailed(current) || isOnProbation) kept.push(earlier.at(-1), ...fallbacksIn(earlier))
-  return earlier.filter((version) => !kept.includes(version))
+  if (!isReady || hasFailed(current) || isOnProbation)
+    keptVersions.push(earlier.at(-1), ...fallbacksIn(earlier))
+  return earlier.filter((version) => !keptVersions.includes(version))
 }
 
 /** Removes `dropped`, and the older versions of the same apps that are in `trimmable`. */
@@ -340,7 +358,7 @@ export function ageTrimReports(history: History, server: string, now: number): H
   const apps = history.apps.map((app) => {
     if (!app.isTrimmed) return app
     const seenAt = app.trimSeenAt?.[server] ?? now
-    if (Math.abs(now - seenAt) >= TRIM_REPORT_MS) return { ...app, isTrimmed: false, trimSeenAt: {} }
+    if (Math.abs(now - seenAt) >= TRIM_REPORT_DURATION_MS) return { ...app, isTrimmed: false, trimSeenAt: {} }
     return { ...app, trimSeenAt: { ...app.trimSeenAt, [server]: seenAt } }
   })
   return { ...history, apps }

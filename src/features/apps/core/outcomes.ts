@@ -3,36 +3,39 @@ import * as z from 'zod'
 
 /**
  * How a version has fared. `steady` has stayed ready, and `applied` is applied but its readiness cannot be checked.
- * Those two become final after TRIAL_MS, so that a later outage does not discredit a version.
+ * Those two become final after TRIAL_DURATION_MS, so that a later outage does not discredit a version.
  */
 export const outcomeSchema = z.enum(['refused', 'not-ready', 'ready', 'steady', 'applied'])
 export type Outcome = z.infer<typeof outcomeSchema>
 
 /** A version. It has no outcome while it is pending, or if no server observed it while it was current. */
-interface Judged {
+interface VersionOutcome {
   readonly outcome?: Outcome | undefined
   readonly readyMs?: number | undefined
 }
 
 /** How long an app must stay ready before its outcome is final. */
-const TRIAL_MS = 5 * 60_000
+const TRIAL_DURATION_MS = 5 * 60_000
 /** How long an app must stay ready to count as much as a version that ran for weeks. */
-const PROVEN_MS = 60 * 60_000
+const PROVEN_AFTER_MS = 60 * 60_000
 
-const isSteady = ({ outcome }: Judged): boolean => outcome === 'steady' || outcome === 'applied'
+const isSteady = ({ outcome }: VersionOutcome): boolean => outcome === 'steady' || outcome === 'applied'
 /** Releases up to 0.6.0 record no time, and a version that they found steady may have run for weeks. */
-const readyMsOf = (version: Judged): number => version.readyMs ?? (isSteady(version) ? PROVEN_MS : 0)
-const isFinal = (version: Judged): boolean => readyMsOf(version) >= TRIAL_MS
+const readyMsOf = (version: VersionOutcome): number =>
+  version.readyMs ?? (isSteady(version) ? PROVEN_AFTER_MS : 0)
+const isFinal = (version: VersionOutcome): boolean => readyMsOf(version) >= TRIAL_DURATION_MS
 
-export const isProven = (version: Judged): boolean => readyMsOf(version) >= PROVEN_MS
-export const hasWorked = (version: Judged): boolean => version.outcome === 'ready' || isSteady(version)
-export const wasReady = (version: Judged): boolean => hasWorked(version) || readyMsOf(version) > 0
-export const hasFailed = ({ outcome }: Judged): boolean => outcome === 'refused' || outcome === 'not-ready'
+export const isProven = (version: VersionOutcome): boolean => readyMsOf(version) >= PROVEN_AFTER_MS
+export const hasWorked = (version: VersionOutcome): boolean =>
+  version.outcome === 'ready' || isSteady(version)
+export const wasReady = (version: VersionOutcome): boolean => hasWorked(version) || readyMsOf(version) > 0
+export const hasFailed = ({ outcome }: VersionOutcome): boolean =>
+  outcome === 'refused' || outcome === 'not-ready'
 
 /** How long an app must stay ready to count as steady. */
-const STEADY_MS = 30_000
+const STEADY_AFTER_MS = 30_000
 /** A crashing container without a readiness probe is briefly ready after each restart. */
-const AFTER_RESTART_MS = 6_000
+const RESTART_GRACE_MS = 6_000
 
 interface ApplyState {
   readonly state: 'applied' | 'pending' | 'refused'
@@ -57,35 +60,37 @@ export function outcomeOf(
   if (state === 'pending') return null
   if (state === 'refused') return isStalled ? 'not-ready' : 'refused'
   if (readiness === undefined || readiness.isUnreadable) return null
+
   const { blockers, isUnknown, restarts, steadyMs = 0 } = readiness
   if (blockers.length > 0) return 'not-ready'
   if (isUnknown) return 'applied'
-  if (steadyMs >= STEADY_MS) return 'steady'
-  if (restarts > 0 && steadyMs < AFTER_RESTART_MS) return null
+  if (steadyMs >= STEADY_AFTER_MS) return 'steady'
+  if (restarts > 0 && steadyMs < RESTART_GRACE_MS) return null
   return 'ready'
 }
 
 /** Adds an observation to a version. The time is rounded down, so that few observations change the stored history. */
-export function withOutcome<V extends Judged>(version: V, outcome: Outcome, steadyMs: number): V {
-  const observedMs = isSteady({ outcome }) ? steadyMs - (steadyMs % STEADY_MS) : 0
-  const readyMs = Math.min(PROVEN_MS, Math.max(readyMsOf(version), observedMs))
+export function withOutcome<V extends VersionOutcome>(version: V, outcome: Outcome, steadyMs: number): V {
+  const observedMs = isSteady({ outcome }) ? steadyMs - (steadyMs % STEADY_AFTER_MS) : 0
+  const readyMs = Math.min(PROVEN_AFTER_MS, Math.max(readyMsOf(version), observedMs))
   return isFinal(version) ? { ...version, readyMs } : { ...version, outcome, readyMs }
 }
 
 const hasJustRestarted = ({ sinceRestartMs }: ReadinessState): boolean =>
-  sinceRestartMs !== undefined && sinceRestartMs < TRIAL_MS
+  sinceRestartMs !== undefined && sinceRestartMs < TRIAL_DURATION_MS
 
 /** Whether an app is not ready, or is ready only since a recent restart of a container. */
-const isFailing = (now: ReadinessState): boolean => now.blockers.length > 0 || hasJustRestarted(now)
+const isFailing = (readiness: ReadinessState): boolean =>
+  readiness.blockers.length > 0 || hasJustRestarted(readiness)
 
 /** Returns the version that has stayed ready for longest. Among equals, it returns the newest. */
-export function longestReady<V extends Judged>(versions: readonly V[]): V | undefined {
+export function longestReady<V extends VersionOutcome>(versions: readonly V[]): V | undefined {
   const longestMs = Math.max(0, ...versions.map(readyMsOf))
   return longestMs === 0 ? undefined : versions.findLast((version) => readyMsOf(version) === longestMs)
 }
 
 /** Returns the versions to which a failed app could return. */
-export function fallbacksIn<V extends Judged>(versions: readonly V[]): V[] {
+export function fallbacksIn<V extends VersionOutcome>(versions: readonly V[]): V[] {
   const notFailed = versions.findLast((version) => !hasFailed(version))
   const fallbacks = [
     longestReady(versions),
@@ -96,7 +101,7 @@ export function fallbacksIn<V extends Judged>(versions: readonly V[]): V[] {
   return versions.filter((version) => fallbacks.includes(version))
 }
 
-interface Candidate extends Judged {
+interface Candidate extends VersionOutcome {
   readonly content: string
   readonly archives: readonly { readonly sha256: string }[]
 }
@@ -110,19 +115,20 @@ export const isSameContent = (a: Candidate, b: Candidate): boolean => contentKey
 /**
  * Lists the versions that are failing now. After an update that was refused or never started, the crashing pods are
  * those of an earlier version.
- * @param now undefined if no server can tell
+ * @param readiness undefined if no server can tell
  */
-export function failingVersions<V extends Judged>(
+export function failingVersions<V extends VersionOutcome>(
   versions: readonly V[],
   current: V | undefined,
-  now: ReadinessState | undefined,
+  readiness: ReadinessState | undefined,
 ): V[] {
   if (current === undefined) return []
-  const isFailingNow = now !== undefined && isFailing(now)
+  const isFailingNow = readiness !== undefined && isFailing(readiness)
   if (hasWorked(current) && !isFailingNow) return []
+
   const accepted = versions.filter(({ outcome }) => outcome !== 'refused')
-  if (now?.crashingRevision === 'only') return [current, ...accepted.slice(-1)]
-  if (now?.crashingRevision === 'previous') {
+  if (readiness?.crashingRevision === 'only') return [current, ...accepted.slice(-1)]
+  if (readiness?.crashingRevision === 'previous') {
     return [current, ...accepted.slice(0, -1).filter(wasReady).slice(-1)]
   }
   return [current]
@@ -132,38 +138,41 @@ export function failingVersions<V extends Judged>(
  * Chooses the version for a rollback without --to. It never chooses one that Kubernetes refused, or one with the
  * content that is failing now.
  * @param current undefined for a removed app
- * @param now undefined if no server can tell
+ * @param readiness undefined if no server can tell
  */
 export function rollbackTarget<V extends Candidate>(
   versions: readonly V[],
   current: V | undefined,
-  now: ReadinessState | undefined,
+  readiness: ReadinessState | undefined,
 ): V | undefined {
-  const failing = failingVersions(versions, current, now)
+  const failing = failingVersions(versions, current, readiness)
   const earlier = versions.filter((version) => version !== current)
-  if (failing.length === 0) return lastUsable(earlier)
-  const different = earlier.filter((version) => !failing.some((each) => isSameContent(version, each)))
-  const running = stillRunning(versions, now)
-  if (running !== undefined && different.includes(running)) return running
-  return different.findLast(isFinal) ?? different.findLast(hasWorked) ?? lastUsable(different)
+  if (failing.length === 0) return lastUsableVersion(earlier)
+
+  const candidates = earlier.filter(
+    (version) => !failing.some((failingVersion) => isSameContent(version, failingVersion)),
+  )
+  const runningVersion = stillRunningVersion(versions, readiness)
+  if (runningVersion !== undefined && candidates.includes(runningVersion)) return runningVersion
+  return candidates.findLast(isFinal) ?? candidates.findLast(hasWorked) ?? lastUsableVersion(candidates)
 }
 
 /**
  * Returns the last version that became ready, unless it is known to have failed since. An update that is refused or never
  * becomes ready leaves that version's pods running, but stops its recorded time, so a short time does not count against it.
  */
-function stillRunning<V extends Judged>(
+function stillRunningVersion<V extends VersionOutcome>(
   versions: readonly V[],
-  now: ReadinessState | undefined,
+  readiness: ReadinessState | undefined,
 ): V | undefined {
-  const last = versions.findLast(wasReady)
-  if (last === undefined || !hasWorked(last)) return undefined
-  const ownsAllPods = last === versions.findLast(({ outcome }) => outcome !== 'refused')
-  if (ownsAllPods && now !== undefined && hasJustRestarted(now)) return undefined
-  return last
+  const lastReady = versions.findLast(wasReady)
+  if (lastReady === undefined || !hasWorked(lastReady)) return undefined
+  const ownsAllPods = lastReady === versions.findLast(({ outcome }) => outcome !== 'refused')
+  if (ownsAllPods && readiness !== undefined && hasJustRestarted(readiness)) return undefined
+  return lastReady
 }
 
-const lastUsable = <V extends Judged>(versions: readonly V[]): V | undefined =>
+const lastUsableVersion = <V extends VersionOutcome>(versions: readonly V[]): V | undefined =>
   versions.findLast((version) => !hasFailed(version)) ??
   versions.findLast(({ outcome }) => outcome !== 'refused')
 

@@ -15,16 +15,19 @@ import type { CurrentApp, Observation } from '../core/history.ts'
 import { imagesNamedIn, NO_OBJECTS_SHA256 } from '../manifest-content.ts'
 import { readHistory } from './store.ts'
 
-type Reading = Pick<CurrentApp, 'content' | 'images'>
+type ManifestSummary = Pick<CurrentApp, 'content' | 'images'>
 
-/** Returns a function that observes a plan. It remembers its readings, because a manifest can have megabytes. */
+/** Returns a function that observes a plan. It caches each manifest's summary, because manifests can be large. */
 export function planObserver(find: Content['find']): (api: Requests, plan: Plan) => Promise<Observation> {
-  let known = new Map<string, Reading>()
-  return async (api, { era, settings, history, archives = [] }) => {
+  let cachedSummaries = new Map<string, ManifestSummary>()
+  return async (api, { era: generation, settings, history, archives = [] }) => {
     // The history also lists the archives that an app needs but the plan has lost.
-    const recorded = (await readHistory(api)).apps.flatMap(({ versions }) => versions.at(-1)?.archives ?? [])
-    const uploaded = new Set([...archives, ...recorded].flatMap(({ images }) => images))
-    const readings = new Map<string, Reading>()
+    const recordedArchives = (await readHistory(api)).apps.flatMap(
+      ({ versions }) => versions.at(-1)?.archives ?? [],
+    )
+    const uploadedImages = new Set([...archives, ...recordedArchives].flatMap(({ images }) => images))
+
+    const summaries = new Map<string, ManifestSummary>()
     const apps: CurrentApp[] = []
     const unread: string[] = []
     for (const { name, sha256 } of manifestsOf(settings.k3s)) {
@@ -34,13 +37,17 @@ export function planObserver(find: Content['find']): (api: Requests, plan: Plan)
         unread.push(name)
         continue
       }
-      const key = [name, sha256, ...uploaded].join()
-      const reading = known.get(key) ?? (await readApp(api, name, await readFile(path, 'utf8'), uploaded))
-      if (reading.images !== null) readings.set(key, reading)
-      apps.push({ name, sha256, ...reading, ...lastChange(history, name) })
+
+      const key = [name, sha256, ...uploadedImages].join()
+      const summary =
+        cachedSummaries.get(key) ??
+        (await summarizeManifest(api, name, await readFile(path, 'utf8'), uploadedImages))
+      if (summary.images !== null) summaries.set(key, summary)
+      apps.push({ name, sha256, ...summary, ...lastChange(history, name) })
     }
-    known = readings
-    return { era, index: history.at(-1)?.index ?? 0, apps, unread, archives }
+
+    cachedSummaries = summaries
+    return { era: generation, index: history.at(-1)?.index ?? 0, apps, unread, archives }
   }
 }
 
@@ -49,43 +56,47 @@ function lastChange(
   name: string,
 ): Pick<CurrentApp, 'index' | 'at' | 'who' | 'why'> {
   const entry = history.findLast((line) => hasApplied(line, name))
-  const isOwn = entry?.cause === 'manifest'
-  const why = entry?.by?.why ?? ''
+  const isAppCommand = entry?.cause === 'manifest'
+  const reason = entry?.by?.why ?? ''
   // The cluster history puts a description of the command before the user's reason.
-  const usersReason = isOwn ? why.slice(`${manifestAction(name, true)}; `.length) : why
+  const usersReason = isAppCommand ? reason.slice(`${manifestAction(name, true)}; `.length) : reason
   return {
-    index: isOwn ? entry.index : 0,
+    index: isAppCommand ? entry.index : 0,
     at: entry?.at ?? null,
     who: entry?.by?.who ?? null,
     why: usersReason || null,
   }
 }
 
-function hasApplied({ cause, app, changesApps, by }: Plan['history'][number], name: string): boolean {
-  if (cause === 'manifest') return (app ?? appInOldReason(by?.why)) === name
-  if (cause === 'configured') return changesApps ?? changesAppsInOldReason(by?.why)
-  return cause === 'restore'
+function hasApplied(
+  { cause: changeKind, app, changesApps, by }: Plan['history'][number],
+  name: string,
+): boolean {
+  if (changeKind === 'manifest') return (app ?? appInOldReason(by?.why)) === name
+  if (changeKind === 'configured') return changesApps ?? changesAppsInOldReason(by?.why)
+  return changeKind === 'restore'
 }
 
-async function readApp(
+async function summarizeManifest(
   api: Requests,
   name: string,
   text: string,
-  uploaded: ReadonlySet<string>,
-): Promise<Reading> {
+  uploadedImages: ReadonlySet<string>,
+): Promise<ManifestSummary> {
   const chart = chartOfManifest(name, text)
   const content = sha256Hex(
     chart ? chartManifest(name, chart.namespace, { ...chart, timeout: undefined }) : text,
   )
-  if (uploaded.size === 0) return { content, images: uploaded }
-  const objects = chart ? await deployedObjects(api, name, text) : text
-  return { content, images: objects === null ? null : imagesNamedIn(objects).intersection(uploaded) }
+  if (uploadedImages.size === 0) return { content, images: uploadedImages }
+  const objects = chart ? await readDeployedYaml(api, name, text) : text
+  return { content, images: objects === null ? null : imagesNamedIn(objects).intersection(uploadedImages) }
 }
 
 /** Returns the YAML that Helm has deployed for this manifest of a chart app, or null if Helm has not deployed it. */
-async function deployedObjects(api: Requests, name: string, manifest: string): Promise<string | null> {
+async function readDeployedYaml(api: Requests, name: string, manifest: string): Promise<string | null> {
   const chart = await readHelmChart(api, name)
   if (!chart?.digest || !manifest.includes(`"${chart.digest}"`)) return null
+
   const [newest] = await revisionsOf(api, chart)
   const { kind } = await chartProgress(chart, { api, isLeader: false, stalledMs: () => 0 })
   const isStable = newest !== undefined && newest.number === (await revisionsOf(api, chart))[0]?.number

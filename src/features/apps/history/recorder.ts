@@ -40,12 +40,12 @@ import { readyApps } from '../workload-routes.ts'
 import { planObserver } from './observe.ts'
 import { changeHistory } from './store.ts'
 
-const POLL_MS = 2_000
+const POLL_INTERVAL_MS = 2_000
 /** How often pods and disks are checked. Machines also get this time to free space before the next version is deleted. */
-const RECHECK_MS = 60_000
+const RECHECK_INTERVAL_MS = 60_000
 /** How often the leader observes a new version, and for how long. Later it does so at each recheck. */
-const OBSERVE_MS = 5_000
-const NEW_VERSION_MS = 2 * 60_000
+const OBSERVE_INTERVAL_MS = 5_000
+const NEW_VERSION_WINDOW_MS = 2 * 60_000
 
 const appsKeyOf = (plan: Plan | null): string =>
   JSON.stringify([
@@ -73,7 +73,7 @@ export class HistoryRecorder {
   readonly #loop: ControllerLoop
   readonly #observe: ReturnType<typeof planObserver>
   #history: History = NO_HISTORY
-  #done = { key: '', since: 0, until: 0 }
+  #lastPass = { key: '', since: 0, until: 0 }
   #trimmedAt: number
 
   constructor(context: FeatureContext, apps: AppObserver) {
@@ -82,10 +82,10 @@ export class HistoryRecorder {
     this.#observe = planObserver(context.content.find)
     this.#trimmedAt = context.clock.monotonic()
     this.#loop = new ControllerLoop({
-      reconcile: () => this.#pass().then(() => POLL_MS),
+      reconcile: () => this.#reconcile().then(() => POLL_INTERVAL_MS),
       onError: (error, failures) => {
         context.log(failures === 10 ? 'warn' : 'debug', 'app.history-failed', { message: errorText(error) })
-        return backOffMs(failures, POLL_MS, RECHECK_MS / 4)
+        return backOffMs(failures, POLL_INTERVAL_MS, RECHECK_INTERVAL_MS / 4)
       },
       isCoalesced: true,
     })
@@ -99,22 +99,23 @@ export class HistoryRecorder {
     const { apps } = this.#history
     const archives = this.#context.driver.plan()?.archives ?? []
     const problems = apps.flatMap(({ name, versions, isRemoved }): HostProblem[] => {
-      const lost = isRemoved
+      const lostArchives = isRemoved
         ? []
         : versions.slice(-1).flatMap((version) => missingArchives(version, archives))
-      return lost.slice(0, 1).map(({ images }) => ({
+      return lostArchives.slice(0, 1).map(({ images }) => ({
         code: `app.no-image.${name}`,
         severity: 'warning',
         message: `the cluster no longer has the uploaded image ${images[0]} of ${name}, so backups lack it too`,
         hint: `run \`muster app apply FILE --name ${name} --image ARCHIVE\``,
       }))
     })
-    const trimmed = apps.flatMap(({ name, isTrimmed }) => (isTrimmed ? name : []))
-    if (trimmed.length > 0) {
+
+    const trimmedApps = apps.flatMap(({ name, isTrimmed }) => (isTrimmed ? name : []))
+    if (trimmedApps.length > 0) {
       problems.push({
         code: 'app.history-trimmed',
         severity: 'warning',
-        message: `muster deleted the oldest versions of ${joinNames(trimmed)} with their images, because a disk or the list of uploaded images was nearly full`,
+        message: `muster deleted the oldest versions of ${joinNames(trimmedApps)} with their images, because a disk or the list of uploaded images was nearly full`,
         hint: 'free up disk space; `muster app history NAME` lists the remaining versions. This warning ends after a day, or with the app’s next version',
       })
     }
@@ -123,13 +124,13 @@ export class HistoryRecorder {
 
   /** Records the current plan now. Does nothing on an agent. */
   async record(): Promise<void> {
-    const plan = this.#plan()
+    const plan = this.#usablePlan()
     if (plan !== null) await withOwnApi(this.#context, (api) => this.#record(api, plan))
   }
 
   /** Records the current plan now, and how its apps have fared. Does nothing on an agent. */
   async recordOutcomes(): Promise<void> {
-    const plan = this.#plan()
+    const plan = this.#usablePlan()
     if (plan === null) return
     await withOwnApi(this.#context, async (api) => {
       await this.#record(api, plan)
@@ -138,29 +139,29 @@ export class HistoryRecorder {
   }
 
   markRollback(api: Requests, app: string, rollback: OpenRollback | null): Promise<void> {
-    return this.#change(api, (history) => recordRollback(history, app, rollback))
+    return this.#updateHistory(api, (history) => recordRollback(history, app, rollback))
   }
 
   /** Returns the archives that a kept version or a pod needs, or null if this machine cannot tell. */
   async needed(): Promise<ReadonlySet<string> | null> {
-    const plan = this.#plan()
+    const plan = this.#usablePlan()
     return (
       plan &&
       (await withOwnApi(this.#context, async (api) => {
-        const seen = await this.#record(api, plan)
-        return neededArchives(this.#history, seen, await imagesOfPods(api))
+        const observed = await this.#record(api, plan)
+        return neededArchives(this.#history, observed, await imagesOfPods(api))
       }))
     )
   }
 
   /** Returns the plan if this machine is a server, unless the datastore is being replaced. */
-  #plan(): Plan | null {
+  #usablePlan(): Plan | null {
     const plan = this.#context.driver.plan()
     const isUsable = plan?.settings.k3s != null && plan.datastore.remains === null
     return isUsable && isServer(plan, this.#context.self) ? plan : null
   }
 
-  async #change(api: Requests, change: (history: History) => History): Promise<void> {
+  async #updateHistory(api: Requests, change: (history: History) => History): Promise<void> {
     this.#history = await changeHistory(api, change, async (sha256) => {
       const path = await this.#context.content.find(sha256)
       if (path === null) throw new Error('this server no longer has the manifest')
@@ -169,82 +170,96 @@ export class HistoryRecorder {
   }
 
   async #record(api: Requests, plan: Plan): Promise<Observation> {
-    const seen = await this.#observe(api, plan)
+    const observed = await this.#observe(api, plan)
     const { self, clock } = this.#context
-    await this.#change(api, (history) => ageTrimReports(recordVersions(history, seen), self, clock.now()))
-    return seen
+    await this.#updateHistory(api, (history) =>
+      ageTrimReports(recordVersions(history, observed), self, clock.now()),
+    )
+    return observed
   }
 
   async #recordOutcomes(api: Requests): Promise<void> {
     const undecided = undecidedVersions(this.#history)
     if (undecided.length === 0) return
+
     // Read the states first. Readiness that was read before a manifest was applied describes the previous version.
     const states = await this.#apps.states()
     const isApplied = states.some(
-      ({ name, state }) => state === 'applied' && undecided.some((each) => each.name === name),
+      ({ name, state }) => state === 'applied' && undecided.some((version) => version.name === name),
     )
     const readiness = isApplied ? await this.#apps.readiness().catch(() => []) : []
-    const observed = undecided.flatMap((version): ObservedOutcome | [] => {
-      const isThis = ({ name, sha256 }: Pick<AppState, 'name' | 'sha256'>): boolean =>
+
+    const outcomes = undecided.flatMap((version): ObservedOutcome | [] => {
+      const isThisVersion = ({ name, sha256 }: Pick<AppState, 'name' | 'sha256'>): boolean =>
         name === version.name && sha256 === version.sha256
 
-      const state = states.find(isThis)
-      const own = readiness.find(isThis)
-      const outcome = state && outcomeOf(state, own)
-      return outcome ? { ...version, outcome, steadyMs: own?.steadyMs } : []
+      const state = states.find(isThisVersion)
+      const appReadiness = readiness.find(isThisVersion)
+      const outcome = state && outcomeOf(state, appReadiness)
+      return outcome ? { ...version, outcome, steadyMs: appReadiness?.steadyMs } : []
     })
-    await this.#change(api, (history) => observed.reduce(recordOutcome, history))
+    await this.#updateHistory(api, (history) => outcomes.reduce(recordOutcome, history))
   }
 
-  async #pass(): Promise<void> {
+  async #reconcile(): Promise<void> {
     const { clock } = this.#context
-    const plan = this.#plan()
+    const plan = this.#usablePlan()
     if (plan === null) this.#history = NO_HISTORY
+
     const hasApps =
       plan?.archives !== undefined ||
       plan?.settings.k3s?.manifests !== undefined ||
       this.#history.apps.length > 0
     const key = appsKeyOf(plan)
-    if (plan === null || !hasApps || (key === this.#done.key && clock.monotonic() < this.#done.until)) return
+    if (plan === null || !hasApps || (key === this.#lastPass.key && clock.monotonic() < this.#lastPass.until))
+      return
+
     await withOwnApi(this.#context, async (api) => {
-      const seen = await this.#record(api, plan)
-      const since = key === this.#done.key ? this.#done.since : clock.monotonic()
+      const observed = await this.#record(api, plan)
+      const since = key === this.#lastPass.key ? this.#lastPass.since : clock.monotonic()
       if (leadsControlPlane(this.#context)) {
         await this.#recordOutcomes(api)
-        await this.#prune(api, plan, seen)
+        await this.#prune(api, plan, observed)
       }
-      this.#done = { key, since, until: clock.monotonic() + this.#restMs(seen, clock.monotonic() - since) }
+      this.#lastPass = {
+        key,
+        since,
+        until: clock.monotonic() + this.#nextPassDelayMs(observed, clock.monotonic() - since),
+      }
     })
   }
 
-  #restMs({ unread }: Observation, unchangedMs: number): number {
-    if (unread.length > 0) return POLL_MS
-    const isObserving = unchangedMs < NEW_VERSION_MS && undecidedVersions(this.#history).length > 0
-    return isObserving && leadsControlPlane(this.#context) ? OBSERVE_MS : RECHECK_MS
+  #nextPassDelayMs({ unread }: Observation, unchangedMs: number): number {
+    if (unread.length > 0) return POLL_INTERVAL_MS
+    const isObserving = unchangedMs < NEW_VERSION_WINDOW_MS && undecidedVersions(this.#history).length > 0
+    return isObserving && leadsControlPlane(this.#context) ? OBSERVE_INTERVAL_MS : RECHECK_INTERVAL_MS
   }
 
-  async #prune(api: Requests, plan: Plan, seen: Observation): Promise<void> {
+  async #prune(api: Requests, plan: Plan, observed: Observation): Promise<void> {
     const { clock, driver } = this.#context
-    const sinceTrim = clock.monotonic() - this.#trimmedAt
-    const hasUnused = unusedArchives(this.#history, seen, []).length > 0
+    const sinceTrimMs = clock.monotonic() - this.#trimmedAt
+    const hasUnused = unusedArchives(this.#history, observed, []).length > 0
     const canTrim =
       trimOldest(
         this.#history,
-        seen,
+        observed,
         [],
-        seen.apps.map(({ name }) => name),
+        observed.apps.map(({ name }) => name),
       ) !== this.#history
-    const mustTrim = canTrim && sinceTrim >= RECHECK_MS && (await this.#lacksSpace(seen))
+    const mustTrim = canTrim && sinceTrimMs >= RECHECK_INTERVAL_MS && (await this.#isSpaceLow(observed))
     if (!hasUnused && !mustTrim) return
+
     const podImages = await imagesOfPods(api)
-    if (mustTrim && unusedArchives(this.#history, seen, podImages).length === 0) {
+    if (mustTrim && unusedArchives(this.#history, observed, podImages).length === 0) {
       const ready = await readyApps(this.#context)
-      await this.#change(api, (history) => trimOldest(history, seen, podImages, ready))
+      await this.#updateHistory(api, (history) => trimOldest(history, observed, podImages, ready))
       this.#trimmedAt = clock.monotonic()
     }
+
     // Delete one archive. That changes the plan, and so starts the next pass.
-    const [unused] = unusedArchives(this.#history, seen, podImages)
+    const [unused] = unusedArchives(this.#history, observed, podImages)
     if (unused === undefined || appsKeyOf(driver.plan()) !== appsKeyOf(plan)) return
+
     const { app, sha256, images } = unused
     const basis = {
       app: {
@@ -263,7 +278,7 @@ export class HistoryRecorder {
     )
   }
 
-  async #lacksSpace({ archives }: Observation): Promise<boolean> {
+  async #isSpaceLow({ archives }: Observation): Promise<boolean> {
     if (JSON.stringify(archives).length > 0.75 * ARCHIVES_CHARACTERS_MAX) return true
     return (await imageReports(this.#context)).some(({ report }) => report?.isDiskLow)
   }

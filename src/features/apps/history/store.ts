@@ -17,14 +17,14 @@ import { PeerCallError } from '../../../host/net/rpc/protocol.ts'
 import { type History, historySchema, NO_HISTORY, type Version } from '../core/history.ts'
 import { openRollbackSchema, outcomeSchema } from '../core/outcomes.ts'
 
-const NAME = 'muster-app-history'
-const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps'
-const PATH = `${CONFIG_MAPS}/${NAME}`
-const PART_BYTES = 900 * 1024
-const TRIES_MAX = 5
+const CONFIG_MAP_NAME = 'muster-app-history'
+const CONFIG_MAPS_PATH = '/api/v1/namespaces/kube-system/configmaps'
+const HISTORY_PATH = `${CONFIG_MAPS_PATH}/${CONFIG_MAP_NAME}`
+const CHUNK_BYTES = 900 * 1024
+const UPDATE_ATTEMPTS_MAX = 5
 
 const storedSchema = z.object({ metadata: metadataSchema, data: section({ history: text, progress: text }) })
-type Stored = z.infer<typeof storedSchema>
+type StoredHistory = z.infer<typeof storedSchema>
 /**
  * The outcomes and the open rollback of each app. They have their own key in the ConfigMap, because a server with 0.5.0
  * drops unknown fields when it rewrites the key `history`.
@@ -38,42 +38,45 @@ const progressSchema = z.array(
     rollback: openRollbackSchema.optional(),
   }),
 )
-const partSchema = z.object({ data: section({ part: text }) })
+const chunkSchema = z.object({ data: section({ part: text }) })
 
-const prefixOf = (app: string, { number, sha256 }: Version): string =>
+const secretPrefixOf = (app: string, { number, sha256 }: Version): string =>
   `muster-app-version.${sha256Hex(`${app} ${number} ${sha256}`).slice(0, 32)}`
 const manifestsIn = ({ apps }: History): Map<string, { app: string; sha256: string }> =>
   new Map(
     apps.flatMap(({ name, versions }) =>
-      versions.map((each) => [prefixOf(name, each), { app: name, sha256: each.sha256 }] as const),
+      versions.map(
+        (version) => [secretPrefixOf(name, version), { app: name, sha256: version.sha256 }] as const,
+      ),
     ),
   )
 
 /** @throws if the history is damaged, because an empty history would make every kept image look unused */
-function historyIn(stored: Stored | null): History {
+function parseHistory(stored: StoredHistory | null): History {
   if (stored === null) return NO_HISTORY
   const history = historySchema.safeParse(jsonOrNull(stored.data.history)).data
   if (history === undefined)
     throw new PeerCallError(
       'MUSTER_E_APP_HISTORY',
-      `the app history in the ConfigMap kube-system/${NAME} is damaged`,
+      `the app history in the ConfigMap kube-system/${CONFIG_MAP_NAME} is damaged`,
       'repair that ConfigMap, or delete it to start a new history',
     )
+
   const progress = progressSchema.safeParse(jsonOrNull(stored.data.progress)).data ?? []
   const apps = history.apps.map((app) => {
     const { outcomes = [], rollback } = progress.find(({ name }) => name === app.name) ?? {}
     const versions = app.versions.map((version) => {
-      const found = outcomes.find(
+      const recorded = outcomes.find(
         ({ number, content }) => number === version.number && content === version.content,
       )
-      return found?.outcome === undefined ? version : { ...version, outcome: found.outcome }
+      return recorded?.outcome === undefined ? version : { ...version, outcome: recorded.outcome }
     })
     return { ...app, versions, ...(rollback && { rollback }) }
   })
   return { ...history, apps }
 }
 
-function dataOf(history: History): Stored['data'] {
+function serializeHistory(history: History): StoredHistory['data'] {
   const apps = history.apps.map(({ rollback: _, versions, ...app }) => ({
     ...app,
     versions: versions.map(({ outcome: _outcome, ...version }) => version),
@@ -87,7 +90,7 @@ function dataOf(history: History): Stored['data'] {
 }
 
 export const readHistory = async (api: Requests): Promise<History> =>
-  historyIn(await readObject(api, PATH, storedSchema))
+  parseHistory(await readObject(api, HISTORY_PATH, storedSchema))
 
 /** Updates the history by compare-and-swap. A manifest is stored before it is listed, and deleted after it is unlisted. */
 export async function changeHistory(
@@ -95,58 +98,72 @@ export async function changeHistory(
   change: (history: History) => History,
   manifestOf: (sha256: string) => Promise<Buffer>,
 ): Promise<History> {
-  for (let tries = 1; ; tries++) {
-    const stored = await readObject(api, PATH, storedSchema)
-    const before = historyIn(stored)
+  for (let attempt = 1; ; attempt++) {
+    const stored = await readObject(api, HISTORY_PATH, storedSchema)
+    const before = parseHistory(stored)
     const history = change(before)
     if (isDeepStrictEqual(history, before) || (stored === null && history.apps.length === 0)) return history
-    const [had, has] = [manifestsIn(before), manifestsIn(history)]
-    for (const [prefix, { app, sha256 }] of has)
-      if (!had.has(prefix)) await writeParts(api, prefix, app, await manifestOf(sha256))
-    const data = dataOf(history)
+
+    const [oldManifests, newManifests] = [manifestsIn(before), manifestsIn(history)]
+    for (const [prefix, { app, sha256 }] of newManifests)
+      if (!oldManifests.has(prefix)) await writeChunks(api, prefix, app, await manifestOf(sha256))
+
+    const data = serializeHistory(history)
     try {
-      if (stored === null) await api.request('POST', CONFIG_MAPS, { metadata: { name: NAME }, data })
-      else await patchObject(api, PATH, stored, { data })
+      if (stored === null)
+        await api.request('POST', CONFIG_MAPS_PATH, { metadata: { name: CONFIG_MAP_NAME }, data })
+      else await patchObject(api, HISTORY_PATH, stored, { data })
     } catch (error) {
-      if (tries < TRIES_MAX && hasStatus(error, 409)) continue
+      if (attempt < UPDATE_ATTEMPTS_MAX && hasStatus(error, 409)) continue
       throw error
     }
-    for (const prefix of had.keys()) if (!has.has(prefix)) await deleteParts(api, prefix)
+
+    for (const prefix of oldManifests.keys()) if (!newManifests.has(prefix)) await deleteChunks(api, prefix)
     return history
   }
 }
 
-/** Compresses each part separately, so that parts from servers with different zlib versions fit together. */
-async function writeParts(api: Requests, prefix: string, app: string, manifest: Buffer): Promise<void> {
-  for (let part = 0; part * PART_BYTES < Math.min(manifest.length, MANIFEST_BYTES_MAX); part++) {
-    const packed = await promisify(gzip)(manifest.subarray(part * PART_BYTES, (part + 1) * PART_BYTES))
-    const metadata = { name: `${prefix}.${part}`, labels: { 'muster.dev/history': `${app}.app` } }
+/** Compresses each chunk separately, so that chunks from servers with different zlib versions fit together. */
+async function writeChunks(api: Requests, prefix: string, app: string, manifest: Buffer): Promise<void> {
+  for (
+    let chunkIndex = 0;
+    chunkIndex * CHUNK_BYTES < Math.min(manifest.length, MANIFEST_BYTES_MAX);
+    chunkIndex++
+  ) {
+    const compressed = await promisify(gzip)(
+      manifest.subarray(chunkIndex * CHUNK_BYTES, (chunkIndex + 1) * CHUNK_BYTES),
+    )
+    const metadata = { name: `${prefix}.${chunkIndex}`, labels: { 'muster.dev/history': `${app}.app` } }
     await nullOnStatus(
       409,
-      api.request('POST', secretPath('kube-system'), { metadata, data: { part: packed.toString('base64') } }),
+      api.request('POST', secretPath('kube-system'), {
+        metadata,
+        data: { part: compressed.toString('base64') },
+      }),
     )
   }
 }
 
-const partPaths = (prefix: string): string[] =>
-  Array.from({ length: Math.ceil(MANIFEST_BYTES_MAX / PART_BYTES) }, (_, part) =>
-    secretPath('kube-system', `${prefix}.${part}`),
+const chunkPaths = (prefix: string): string[] =>
+  Array.from({ length: Math.ceil(MANIFEST_BYTES_MAX / CHUNK_BYTES) }, (_, chunkIndex) =>
+    secretPath('kube-system', `${prefix}.${chunkIndex}`),
   )
 
-async function deleteParts(api: Requests, prefix: string): Promise<void> {
-  for (const path of partPaths(prefix))
+async function deleteChunks(api: Requests, prefix: string): Promise<void> {
+  for (const path of chunkPaths(prefix))
     if ((await nullOnStatus(404, api.request('DELETE', path))) === null) return
 }
 
 /** Returns a version's manifest, or null if its Secrets were deleted or changed. */
 export async function readVersion(api: Requests, app: string, version: Version): Promise<string | null> {
-  const parts: Buffer[] = []
-  for (const path of partPaths(prefixOf(app, version))) {
-    const secret = await readObject(api, path, partSchema)
+  const chunks: Buffer[] = []
+  for (const path of chunkPaths(secretPrefixOf(app, version))) {
+    const secret = await readObject(api, path, chunkSchema)
     if (secret === null) break
-    parts.push(Buffer.from(secret.data.part, 'base64'))
+    chunks.push(Buffer.from(secret.data.part, 'base64'))
   }
-  const manifest = await promisify(gunzip)(Buffer.concat(parts), {
+
+  const manifest = await promisify(gunzip)(Buffer.concat(chunks), {
     maxOutputLength: MANIFEST_BYTES_MAX,
   }).catch(() => '')
   return sha256Hex(manifest) === version.sha256 ? manifest.toString() : null

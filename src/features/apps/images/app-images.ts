@@ -18,48 +18,48 @@ export interface AppImagesOptions extends Pick<FeatureContext, 'content' | 'driv
   containerd(stopped: AbortSignal): Containerd | null
 }
 
-const REASON_MAX = 300
+const REASON_LENGTH_MAX = 300
 
 export const imageReportSchema = z.object({
   architecture: z.string().max(32),
   /** The checksums of the container image archives that this machine has imported into containerd or does not need. */
   ready: z.array(z.string().max(64)),
-  faults: z.record(z.string().max(64), z.string().max(REASON_MAX)),
+  faults: z.record(z.string().max(64), z.string().max(REASON_LENGTH_MAX)),
   isDiskLow: z.boolean().optional(),
 })
 export type ImageReport = z.infer<typeof imageReportSchema>
 
-const NO_CONTAINERD =
+const NO_CONTAINERD_ERROR =
   'the containerd of k3s or k0s is not running, and muster cannot import images into another container runtime'
 
-const POLL_MS = 3_000
-const RETRY_MS = 20_000
+const POLL_INTERVAL_MS = 3_000
+const RETRY_DELAY_MS = 20_000
 /** How often to check that the uploaded app images are still in containerd, in case a user has deleted one. */
-const AGAIN_MS = 10 * 60_000
+const RECHECK_INTERVAL_MS = 10 * 60_000
 
-const sumsOf = (archives: readonly AppArchive[]): string[] => archives.map(({ sha256 }) => sha256)
+const checksumsOf = (archives: readonly AppArchive[]): string[] => archives.map(({ sha256 }) => sha256)
 
 export class AppImages {
   readonly #options: AppImagesOptions
   readonly #loop: ControllerLoop
   /** The image archive downloads in progress, keyed by the archive's checksum. */
-  readonly #fetches = new Map<string, AbortController>()
+  readonly #downloads = new Map<string, AbortController>()
   readonly #errors = new Map<string, string>()
   /** The checksums of the archives that the last pass found in the plan, and of those that were ready. */
   #result: { planned: string[]; ready: string[] } = { planned: [], ready: [] }
   /** When containerd was last seen, or when the daemon started. */
-  #containerdAt: number
+  #containerdSeenAt: number
   /** The last pass is repeated when its inputs change, or at `dueAt`. Null makes a pass due now. */
   #lastPass: { readonly inputs: string; dueAt: number } | null = null
 
   constructor(options: AppImagesOptions) {
     this.#options = options
-    this.#containerdAt = options.clock.monotonic()
+    this.#containerdSeenAt = options.clock.monotonic()
     this.#loop = new ControllerLoop({
-      reconcile: () => this.#reconcile().then(() => POLL_MS),
+      reconcile: () => this.#reconcile().then(() => POLL_INTERVAL_MS),
       onError: (error, failures) => {
         options.log(failures === 10 ? 'warn' : 'debug', 'app.images-unread', { message: errorText(error) })
-        return RETRY_MS
+        return RETRY_DELAY_MS
       },
       isCoalesced: true,
     })
@@ -69,7 +69,7 @@ export class AppImages {
     const { architecture, driver } = this.#options
     const { planned, ready } = this.#result
     // An archive that was added again takes its tags back, so a result for another list of archives is outdated.
-    const isCurrent = planned.join() === sumsOf(driver.plan()?.archives ?? []).join()
+    const isCurrent = planned.join() === checksumsOf(driver.plan()?.archives ?? []).join()
     return {
       architecture,
       ready: isCurrent ? ready : [],
@@ -79,10 +79,10 @@ export class AppImages {
 
   problems(): HostProblem[] {
     const { driver, clock } = this.#options
-    const mayBeStarting = clock.monotonic() - this.#containerdAt < AGAIN_MS
+    const mayBeStarting = clock.monotonic() - this.#containerdSeenAt < RECHECK_INTERVAL_MS
     const failing = (driver.plan()?.archives ?? []).filter(
       ({ sha256 }) =>
-        this.#errors.has(sha256) && !(mayBeStarting && this.#errors.get(sha256) === NO_CONTAINERD),
+        this.#errors.has(sha256) && !(mayBeStarting && this.#errors.get(sha256) === NO_CONTAINERD_ERROR),
     )
     return failing.slice(0, 1).map(({ app, images, sha256 }) => ({
       code: `app.no-image.${app}`,
@@ -94,35 +94,38 @@ export class AppImages {
 
   async stop(): Promise<void> {
     await this.#loop.stop()
-    for (const fetch of this.#fetches.values()) fetch.abort()
+    for (const download of this.#downloads.values()) download.abort()
   }
 
   async #reconcile(): Promise<void> {
     const { driver, clock, architecture } = this.#options
-    const planned = driver.plan()
-    if (planned === null) return
-    const { archives = [] } = planned
+    const plan = driver.plan()
+    if (plan === null) return
+
+    const { archives = [] } = plan
     // Do not contact containerd if no app image was ever uploaded to the cluster: there is nothing to import or delete.
-    const containerd = planned.archives === undefined ? null : this.#options.containerd(this.#loop.stopped)
-    if (containerd !== null) this.#containerdAt = clock.monotonic()
-    const sums = sumsOf(archives)
-    const inputs = [containerd !== null, ...sums].join()
+    const containerd = plan.archives === undefined ? null : this.#options.containerd(this.#loop.stopped)
+    if (containerd !== null) this.#containerdSeenAt = clock.monotonic()
+
+    const checksums = checksumsOf(archives)
+    const inputs = [containerd !== null, ...checksums].join()
     if (inputs === this.#lastPass?.inputs && clock.monotonic() < this.#lastPass.dueAt) return
-    const pass = { inputs, dueAt: clock.monotonic() + RETRY_MS }
+    const pass = { inputs, dueAt: clock.monotonic() + RETRY_DELAY_MS }
     this.#lastPass = pass
 
-    await this.#keepOnly(sums)
+    await this.#keepOnly(checksums)
     const sources = sourcesOfImages(archives, architecture)
     const areAllReady = await this.#provideAll(archives, sources, containerd)
-    const isTidy = containerd === null || (await this.#removeOthers(containerd, new Set(sources.keys())))
-    if (areAllReady && isTidy) pass.dueAt += AGAIN_MS
+    const isTidy =
+      containerd === null || (await this.#removeUnwantedImages(containerd, new Set(sources.keys())))
+    if (areAllReady && isTidy) pass.dueAt += RECHECK_INTERVAL_MS
   }
 
   /** Drops the downloads, errors and files of all other archives. */
-  async #keepOnly(sums: readonly string[]): Promise<void> {
-    for (const [sha256, fetch] of this.#fetches) if (!sums.includes(sha256)) fetch.abort()
-    for (const sha256 of this.#errors.keys()) if (!sums.includes(sha256)) this.#errors.delete(sha256)
-    await this.#options.content.keep(sums, 'apps')
+  async #keepOnly(checksums: readonly string[]): Promise<void> {
+    for (const [sha256, download] of this.#downloads) if (!checksums.includes(sha256)) download.abort()
+    for (const sha256 of this.#errors.keys()) if (!checksums.includes(sha256)) this.#errors.delete(sha256)
+    await this.#options.content.keep(checksums, 'apps')
   }
 
   /** Provides each image from its archive in `sources`, and records the result. Returns whether all are ready. */
@@ -138,7 +141,7 @@ export class AppImages {
       if (isUnused) await this.#storeForRollback(archive)
       if (isUnused || (await this.#provide(archive, names, containerd))) ready.push(archive.sha256)
     }
-    this.#result = { planned: sumsOf(archives), ready }
+    this.#result = { planned: checksumsOf(archives), ready }
     for (const sha256 of ready) this.#errors.delete(sha256)
     return ready.length === archives.length
   }
@@ -161,9 +164,10 @@ export class AppImages {
       this.#fetch(archive)
       return false
     }
+
     if (containerd !== null) return await this.#import(archive, path, names, containerd)
     if (!this.#options.runsPods()) return true
-    this.#setError(archive.sha256, NO_CONTAINERD)
+    this.#setError(archive.sha256, NO_CONTAINERD_ERROR)
     return false
   }
 
@@ -174,8 +178,14 @@ export class AppImages {
     containerd: Containerd,
   ): Promise<boolean> {
     const { sha256, app } = archive
-    const stored = await containerd.images()
-    if (names.every((name) => stored.some((one) => one.name === name && one.archive === sha256))) return true
+    const storedImages = await containerd.images()
+    if (
+      names.every((name) =>
+        storedImages.some((storedImage) => storedImage.name === name && storedImage.archive === sha256),
+      )
+    )
+      return true
+
     try {
       await containerd.import(path, archive)
       this.#options.log('info', 'app.images-imported', { app, images: names.join() })
@@ -188,14 +198,15 @@ export class AppImages {
 
   /** Downloads an archive in the background, so that an unavailable archive does not block the others. */
   #fetch({ sha256, size, app }: AppArchive): void {
-    if (this.#fetches.has(sha256)) return
-    const fetch = new AbortController()
-    this.#fetches.set(sha256, fetch)
+    if (this.#downloads.has(sha256)) return
+    const download = new AbortController()
+    this.#downloads.set(sha256, download)
+
     void this.#options.content
       .ensure(
         { name: `images of ${app}`, sha256, size, url: null },
         {
-          signal: fetch.signal,
+          signal: download.signal,
           progress: ({ problem }) => this.#setError(sha256, problem?.message ?? null),
         },
       )
@@ -204,34 +215,42 @@ export class AppImages {
           this.#lastPass = null
           this.#loop.wake()
         },
-        (error: unknown) => this.#setError(sha256, fetch.signal.aborted ? null : errorText(error)),
+        (error: unknown) => this.#setError(sha256, download.signal.aborted ? null : errorText(error)),
       )
-      .finally(() => this.#fetches.delete(sha256))
+      .finally(() => this.#downloads.delete(sha256))
   }
 
-  #setError(sha256: string, why: string | null): void {
-    if (why === null) this.#errors.delete(sha256)
-    else this.#errors.set(sha256, why.slice(0, REASON_MAX))
+  #setError(sha256: string, reason: string | null): void {
+    if (reason === null) this.#errors.delete(sha256)
+    else this.#errors.set(sha256, reason.slice(0, REASON_LENGTH_MAX))
   }
 
   /** Deletes unwanted images, except those that containers still use. Returns whether all were deleted. */
-  async #removeOthers(containerd: Containerd, wanted: ReadonlySet<string>): Promise<boolean> {
-    const stored = await containerd.images()
-    const left = stored.filter((one) => one.archive !== null && !isId(one) && !wanted.has(one.name))
-    if (left.length === 0) return true
-    const used = await containerd.used()
-    const aliases = ({ digest }: StoredImage) => stored.filter((one) => one.digest === digest)
-    const free = left.filter((image) => aliases(image).every(({ name }) => !used.has(name)))
+  async #removeUnwantedImages(containerd: Containerd, desiredNames: ReadonlySet<string>): Promise<boolean> {
+    const storedImages = await containerd.images()
+    const unwantedImages = storedImages.filter(
+      (storedImage) =>
+        storedImage.archive !== null && !isIdEntry(storedImage) && !desiredNames.has(storedImage.name),
+    )
+    if (unwantedImages.length === 0) return true
 
-    const losesAllNames = (id: StoredImage): boolean => {
-      const named = aliases(id).filter((image) => image !== id)
-      return named.length > 0 && named.every((image) => free.includes(image))
+    const usedNames = await containerd.used()
+    const aliases = ({ digest }: StoredImage) =>
+      storedImages.filter((storedImage) => storedImage.digest === digest)
+    const removableImages = unwantedImages.filter((image) =>
+      aliases(image).every(({ name }) => !usedNames.has(name)),
+    )
+
+    const losesAllNames = (idEntry: StoredImage): boolean => {
+      const named = aliases(idEntry).filter((image) => image !== idEntry)
+      return named.length > 0 && named.every((image) => removableImages.includes(image))
     }
 
-    const ids = stored.filter(isId).filter(losesAllNames)
-    if (free.length > 0) await containerd.remove([...ids, ...free].map(({ name }) => name))
-    for (const { name } of free) this.#options.log('info', 'app.image-removed', { name })
-    return free.length === left.length
+    const idEntries = storedImages.filter(isIdEntry).filter(losesAllNames)
+    if (removableImages.length > 0)
+      await containerd.remove([...idEntries, ...removableImages].map(({ name }) => name))
+    for (const { name } of removableImages) this.#options.log('info', 'app.image-removed', { name })
+    return removableImages.length === unwantedImages.length
   }
 }
 
@@ -239,4 +258,4 @@ export class AppImages {
  * Whether this is the extra entry that containerd lists under an image's ID. Layers are freed only once it is deleted
  * too.
  */
-const isId = ({ name }: StoredImage): boolean => name.startsWith('sha256:')
+const isIdEntry = ({ name }: StoredImage): boolean => name.startsWith('sha256:')

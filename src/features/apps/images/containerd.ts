@@ -24,11 +24,11 @@ export interface Containerd {
 }
 
 const SOCKETS = { k3s: '/run/k3s/containerd/containerd.sock', k0s: '/run/k0s/containerd.sock' } as const
-const ARCHIVE = 'muster.dev/archive'
+const ARCHIVE_LABEL = 'muster.dev/archive'
 /** This label keeps the kubelet from garbage-collecting an image that no pod uses yet. */
-const PINNED = 'io.cri-containerd.pinned=pinned'
+const PINNED_LABEL = 'io.cri-containerd.pinned=pinned'
 /** The timeout of `ctr` allows for importing gigabytes onto an SD card. */
-const TIMEOUT_MS = 3_600_000
+const CTR_TIMEOUT_MS = 3_600_000
 
 export interface ProgramPlace {
   readonly kind: KubernetesKind
@@ -39,36 +39,42 @@ export interface ProgramPlace {
 
 /** Returns a client for this machine's containerd, or null if containerd has not started. */
 export function localContainerd(
-  { kind, data, binaries }: ProgramPlace,
+  { kind, data: dataDirectory, binaries }: ProgramPlace,
   signal: AbortSignal,
 ): Containerd | null {
   if (!existsSync(SOCKETS[kind])) return null
-  const unpacked = join(data, 'data/current/bin/ctr')
-  const [program = kind, ...first] = existsSync(unpacked)
-    ? [unpacked]
+
+  const unpackedCtr = join(dataDirectory, 'data/current/bin/ctr')
+  const [binary = kind, ...leadingArgs] = existsSync(unpackedCtr)
+    ? [unpackedCtr]
     : [binaries.find(existsSync) ?? kind, 'ctr']
 
-  const ctr = async (...words: string[]): Promise<string[][]> => {
-    const args = [...first, '--address', SOCKETS[kind], '--namespace', 'k8s.io', ...words]
-    const { ok, stdout, why } = await runProgram(program, args, { signal, timeoutMs: TIMEOUT_MS })
-    if (!ok) throw new Error(why.split('\n').at(-1))
+  const ctr = async (...commandArgs: string[]): Promise<string[][]> => {
+    const args = [...leadingArgs, '--address', SOCKETS[kind], '--namespace', 'k8s.io', ...commandArgs]
+    const {
+      ok,
+      stdout,
+      why: errorOutput,
+    } = await runProgram(binary, args, { signal, timeoutMs: CTR_TIMEOUT_MS })
+    if (!ok) throw new Error(errorOutput.split('\n').at(-1))
     const [, ...rows] = stdout.split('\n')
     return rows.map((row) => row.trim().split(/\s+/))
   }
 
   return {
     images: async () =>
-      (await ctr('images', 'list')).map(([name = '', , digest = '', ...rest]) => ({
+      (await ctr('images', 'list')).map(([name = '', , digest = '', ...otherColumns]) => ({
         name,
         digest,
-        archive: new RegExp(`${ARCHIVE}=(\\w+)`).exec(rest.join())?.[1] ?? null,
+        archive: new RegExp(`${ARCHIVE_LABEL}=(\\w+)`).exec(otherColumns.join())?.[1] ?? null,
       })),
     used: async () => new Set((await ctr('containers', 'list')).map(([, image = '']) => image)),
     async import(path, { sha256, images }) {
       // Import the image without unpacking its layers. containerd unpacks them when the first pod starts, and then uses
       // the snapshotter that is configured for Kubernetes. power-cut/synced-images.ts makes that step durable.
       await ctr('images', 'import', '--no-unpack', path)
-      for (const name of images) await ctr('images', 'label', name, PINNED, `${ARCHIVE}=${sha256}`)
+      for (const name of images)
+        await ctr('images', 'label', name, PINNED_LABEL, `${ARCHIVE_LABEL}=${sha256}`)
     },
     remove: async (names) => void (await ctr('images', 'remove', '--sync', ...names)),
   }

@@ -27,56 +27,71 @@ const takenFrom = (app: AppReport | undefined): AppObject[] =>
   straysOf(app, 'taken').filter(({ kind }) => kind !== 'Namespace')
 
 /** Tells from the site's list of apps whether an app may differ. A full comparison takes about six more requests. */
-export function mayDiffer(wanted: WantedApp, present: readonly AppReport[], site: Site): boolean {
-  const app = present.find(({ name }) => name === wanted.name)
-  if (app?.sha256 !== wanted.sha256 || app.state === 'refused') return true
+export function mayDiffer(desiredApp: WantedApp, installedApps: readonly AppReport[], site: Site): boolean {
+  const app = installedApps.find(({ name }) => name === desiredApp.name)
+  if (app?.sha256 !== desiredApp.sha256 || app.state === 'refused') return true
+
   const hasStrays = straysOf(app, 'deleted').length + takenFrom(app).length > 0
   return (
-    hasStrays || rivalsOf(wanted, present, site).some((rival) => sharedWith(rival, wanted.objects) !== null)
+    hasStrays ||
+    otherAppsAfterRun(desiredApp, installedApps, site).some(
+      (otherApp) => sharedWith(otherApp, desiredApp.objects) !== null,
+    )
   )
 }
 
 /** Returns the other apps with the objects that they have after the run. A retired manifest may hand its objects over. */
-function rivalsOf({ name, source }: WantedApp, present: readonly AppReport[], site: Site): AppReport[] {
+function otherAppsAfterRun(
+  { name, source }: WantedApp,
+  installedApps: readonly AppReport[],
+  site: Site,
+): AppReport[] {
   const handsOver = (app: AppReport): boolean =>
     site.retired.includes(app.name) && !isChartApp(app) && 'text' in source
 
-  return present
+  return installedApps
     .filter((app) => app.name !== name && !handsOver(app))
     .map((app) => {
-      const wanted = site.apps.find((each) => each.name === app.name)
-      return wanted !== undefined && 'text' in wanted.source ? { ...app, objects: wanted.objects } : app
+      const desiredApp = site.apps.find((candidate) => candidate.name === app.name)
+      return desiredApp !== undefined && 'text' in desiredApp.source
+        ? { ...app, objects: desiredApp.objects }
+        : app
     })
 }
 
 async function refuseSharing(
   objects: readonly AppObject[],
-  rivals: readonly AppReport[],
+  otherApps: readonly AppReport[],
   site: Site,
 ): Promise<void> {
-  for (const rival of rivals) {
-    const release = isChartApp(rival) ? await releaseOf({ name: rival.name }, site.context.connect({})) : null
-    const shared = sharedWith(release === null ? rival : { ...rival, objects: release.objects }, objects)
-    if (shared !== null) throw new CliError('MUSTER_E_REFUSED', shared, RENAME_HINT)
+  for (const otherApp of otherApps) {
+    const release = isChartApp(otherApp)
+      ? await releaseOf({ name: otherApp.name }, site.context.connect({}))
+      : null
+    const sharingWarning = sharedWith(
+      release === null ? otherApp : { ...otherApp, objects: release.objects },
+      objects,
+    )
+    if (sharingWarning !== null) throw new CliError('MUSTER_E_REFUSED', sharingWarning, RENAME_HINT)
   }
 }
 
-/** @param whyUnknown why muster cannot tell which of these objects are deleted, or null if it can */
+/** @param unknownReason why muster cannot tell which of these objects are deleted, or null if it can */
 function refuseVolumeLoss(
   name: string,
   atRisk: readonly AppObject[],
-  whyUnknown: string | null,
+  unknownReason: string | null,
   site: Site,
 ): void {
-  const owners = atRisk.filter(mayOwnVolume)
-  if (owners.length === 0 || site.options.deleteVolumes) return
+  const volumeOwners = atRisk.filter(mayOwnVolume)
+  if (volumeOwners.length === 0 || site.options.deleteVolumes) return
   throw new CliError(
     'MUSTER_E_REFUSED',
-    `the app ${name} may lose ${objectsText(owners)}, and the data of its volumes`,
-    whyUnknown === null
+    `the app ${name} may lose ${objectsText(volumeOwners)}, and the data of its volumes`,
+    unknownReason === null
       ? 'keep these objects in an app, or add --delete-volumes'
-      : `${whyUnknown} Fix that so that muster can tell, or add --delete-volumes`,
-    { isUncertain: whyUnknown !== null },
+      : `${unknownReason} Fix that so that muster can tell, or add --delete-volumes`,
+    { isUncertain: unknownReason !== null },
   )
 }
 
@@ -86,6 +101,7 @@ export const compareApp =
     const { name, namespace, source, location } = app
     const { context } = site
     const options = { ...appOptions(site), namespace }
+
     const apps = await presentApps(options, context)
     const change = await readChange({ name, source, apps }, { ...options, dryRun: true }, context).catch(
       (error: unknown) => {
@@ -95,26 +111,27 @@ export const compareApp =
           : error
       },
     )
+
     const { target, isSameManifest, missing, atRisk, deleted, warnings } = change
     const objects = target.chart?.wanted ?? target.objects
-    const rivals = rivalsOf(app, apps, site)
-    const taken = target.chart ? [] : takenFrom(change.old)
-    const isShared = rivals.some((rival) => sharedWith(rival, objects) !== null)
-    if (isSameManifest && missing.length + taken.length === 0 && !isShared) return null
+    const otherApps = otherAppsAfterRun(app, apps, site)
+    const takenObjects = target.chart ? [] : takenFrom(change.old)
+    const isShared = otherApps.some((otherApp) => sharedWith(otherApp, objects) !== null)
+    if (isSameManifest && missing.length + takenObjects.length === 0 && !isShared) return null
 
     const claims = await claimsToBackUp(atRisk, options, context)
     // The guard below decides about shared objects, and allows them for a rename.
-    const sharing = apps.map((other) => sharedWith(other, target.objects))
+    const sharingWarnings = apps.map((other) => sharedWith(other, target.objects))
     return {
       lines: [
         `app ${name} ${resultText(change, true)}`,
-        ...(taken.length === 0 ? [] : [`another app has taken over ${objectsText(taken)}`]),
-        ...warnings.filter((line) => !sharing.includes(line)),
+        ...(takenObjects.length === 0 ? [] : [`another app has taken over ${objectsText(takenObjects)}`]),
+        ...warnings.filter((line) => !sharingWarnings.includes(line)),
         ...backupLines(claims, options),
         ...(isSameManifest ? [] : await replacementLines(app, change, site)),
       ],
       async guard() {
-        await refuseSharing(objects, rivals, site)
+        await refuseSharing(objects, otherApps, site)
         refuseVolumeLoss(name, atRisk, deleted === null ? (warnings[0] ?? '') : null, site)
       },
       check: async () => isSameManifest || requireManifestAccepted(name, change.sha256, options, context),
@@ -129,24 +146,26 @@ export const compareRetired =
     const { context } = site
     const options = appOptions(site)
     const apps = await presentApps(options, context)
-    const app = apps.find((each) => each.name === name)
+    const app = apps.find((candidate) => candidate.name === name)
     if (app === undefined) return null
+
     const removal = await readRemoval(app, apps, options, context)
-    const needed = site.apps.flatMap(({ objects }) => objects)
+    const neededObjects = site.apps.flatMap(({ objects }) => objects)
     const atRisk = removal.deleted ?? wholeApp(name)
-    const lost = without(atRisk, needed)
+    const lostObjects = without(atRisk, neededObjects)
     const isKnown = removal.deleted !== null
-    const losses = isKnown ? objectsText(lost) : 'all its objects'
-    const claims = await claimsToBackUp(lost, options, context)
+    const losses = isKnown ? objectsText(lostObjects) : 'all its objects'
+    const claims = await claimsToBackUp(lostObjects, options, context)
+
     return {
       lines: [
-        `app ${name} would be removed${lost.length === 0 ? '' : ` with ${losses}`}`,
+        `app ${name} would be removed${lostObjects.length === 0 ? '' : ` with ${losses}`}`,
         ...backupLines(claims, options),
       ],
       guard: () =>
-        refuseVolumeLoss(name, lost, isKnown ? null : 'No server can list the app’s objects.', site),
+        refuseVolumeLoss(name, lostObjects, isKnown ? null : 'No server can list the app’s objects.', site),
       async send() {
-        const stillOwned = inBoth(atRisk, needed)
+        const stillOwned = inBoth(atRisk, neededObjects)
         if (stillOwned.length > 0) {
           throw new CliError(
             'MUSTER_E_REFUSED',

@@ -39,10 +39,11 @@ export async function applyFolder(path: string, options: FleetOptions, context: 
   const contextsPath = existingContextsPath(context.io)
   const contexts = readContexts(contextsPath)
   const connections = new Connections(context)
+
   let run: FleetRun
   try {
     const folder = await readFolder(path, contexts, context)
-    run = new FleetRun(folder, selectionOf(folder, options), connections, options, context)
+    run = new FleetRun(folder, buildSiteFilter(folder, options), connections, options, context)
     await run.preview()
   } catch (error) {
     // A stolen key must not stay valid until the folder is repaired or can be decrypted.
@@ -50,8 +51,10 @@ export async function applyFolder(path: string, options: FleetOptions, context: 
     if (folder !== null) await new FleetRun(folder, () => false, connections, options, context).revokeOnly()
     throw error
   }
+
   await connections.save(contextsPath)
   if (options.dryRun) return run.finishDryRun()
+
   try {
     await run.apply()
   } finally {
@@ -61,7 +64,7 @@ export async function applyFolder(path: string, options: FleetOptions, context: 
 }
 
 /** Returns whether --only and --skip select a site. */
-function selectionOf(
+function buildSiteFilter(
   { waves, groups }: Folder,
   { only, skip = [] }: FleetOptions,
 ): (name: string) => boolean {
@@ -86,13 +89,13 @@ function selectionOf(
 class FleetRun {
   readonly #options: FleetOptions
   readonly #context: Context
-  readonly #unplaced: readonly string[]
+  readonly #contextsWithoutWave: readonly string[]
   /** The folder's waves, including the sites that are not selected. */
   readonly #waves: readonly Wave<RemoteSite>[]
   readonly #sites: readonly RemoteSite[]
   readonly #runner: WaveRunner
-  readonly #urgent: UrgentChanges
-  readonly #limit = limitConcurrency(READS_MAX)
+  readonly #urgentChanges: UrgentChanges
+  readonly #limitReads = limitConcurrency(READS_MAX)
 
   constructor(
     folder: Folder,
@@ -104,26 +107,27 @@ class FleetRun {
     const progress = new Progress(context)
     this.#options = options
     this.#context = context
-    this.#unplaced = folder.unplaced
+    this.#contextsWithoutWave = folder.unplaced
 
-    const connect = (wanted: WantedSite): RemoteSite => {
-      const { name, saved } = wanted
-      const note = (text: string): void => progress.note(name, text)
-      const site = { ...wanted, options: { ...options, yes: true as const } }
+    const connect = (desiredSite: WantedSite): RemoteSite => {
+      const { name, saved } = desiredSite
+      const printNote = (text: string): void => progress.note(name, text)
+      const site = { ...desiredSite, options: { ...options, yes: true as const } }
+
       try {
         if (saved instanceof Error) throw saved
         return new RemoteSite(
-          { ...site, context: connections.contextOf(name, saved, note) },
+          { ...site, context: connections.contextOf(name, saved, printNote) },
           !isSelected(name),
         )
       } catch (error) {
         // A missing context or an unreadable key concerns only this site.
-        const refuse = (): never => {
+        const rethrow = (): never => {
           throw error
         }
 
         return new RemoteSite(
-          { ...site, context: { ...context, printNote: note, connect: refuse } },
+          { ...site, context: { ...context, printNote, connect: rethrow } },
           !isSelected(name),
         )
       }
@@ -131,18 +135,18 @@ class FleetRun {
 
     this.#waves = folder.waves.map((wave) => ({ ...wave, sites: wave.sites.map(connect) }))
     this.#sites = this.#waves.flatMap(({ sites }) => sites)
-    const selected = this.#waves.map((wave) => ({
+    const selectedWaves = this.#waves.map((wave) => ({
       ...wave,
       sites: wave.sites.filter(({ name }) => isSelected(name)),
     }))
-    this.#runner = new WaveRunner(selected, {
+    this.#runner = new WaveRunner(selectedWaves, {
       progress,
       clock: SYSTEM_CLOCK,
       timeoutMs: options.timeout ?? ROLLOUT_TIMEOUT_MS,
       exitsIfScheduled: options.exitIfScheduled === true,
       isComplete: options.only === undefined,
     })
-    this.#urgent = new UrgentChanges(this.#runner)
+    this.#urgentChanges = new UrgentChanges(this.#runner)
   }
 
   hasChanged(): boolean {
@@ -152,11 +156,15 @@ class FleetRun {
   async preview(): Promise<void> {
     const { io } = this.#context
     await this.#runner.preview()
-    await Promise.all(this.#sites.map((site) => this.#limit(() => this.#inspect(site))))
-    const mistakes = new Map(this.#sites.flatMap((site) => site.mistakes.map((each) => [each.message, each])))
+    await Promise.all(this.#sites.map((site) => this.#limitReads(() => this.#inspect(site))))
+
+    const mistakes = new Map(
+      this.#sites.flatMap((site) => site.mistakes.map((issue) => [issue.message, issue])),
+    )
     if (mistakes.size > 0) throw new ConfigError([...mistakes.values()].slice(0, REPORTED_KEYS_MAX))
+
     const output = this.#options.json ? io.stderr : io.stdout
-    output.write(`${previewLines(this.#reports(), this.#unplaced).map(shown).join('\n')}\n`)
+    output.write(`${previewLines(this.#reports(), this.#contextsWithoutWave).map(shown).join('\n')}\n`)
   }
 
   /** A real run looks for drift only where it updates an app, and finds the faults later. */
@@ -167,6 +175,7 @@ class FleetRun {
     if (isPilot && wasSeenRecently(state)) {
       site.notes.add('the later waves wait until it returns or is skipped')
     }
+
     if (site.isSkipped && site.site.revoked.length > 0) await site.survey()
     if (!this.#isInRun(site) || state.phase === 'offline') return
     if (this.#options.dryRun || state.pending.some(isApp)) await site.inspect()
@@ -174,11 +183,12 @@ class FleetRun {
 
   finishDryRun(): void {
     const sites = this.#reports()
-    const [first] = this.#runner.waves
-    if (first === undefined || inState(sites, 'failed').length > 0) throw refusalError(sites)
-    if (first.sites.every((site) => this.#runner.stateOf(site).phase === 'offline')) {
-      throw haltError({ kind: 'unreachable', wave: first.name }, sites)
+    const [firstWave] = this.#runner.waves
+    if (firstWave === undefined || inState(sites, 'failed').length > 0) throw refusalError(sites)
+    if (firstWave.sites.every((site) => this.#runner.stateOf(site).phase === 'offline')) {
+      throw haltError({ kind: 'unreachable', wave: firstWave.name }, sites)
     }
+
     const differs = sites.some(({ differences }) => differences.length > 0)
     this.#report(sites, differs, differs ? EXIT.drift : EXIT.fine)
   }
@@ -192,30 +202,37 @@ class FleetRun {
       requireTerminalOrYes(io)
       await confirm('The folder is applied wave by wave, also to offline sites that return in time.', io)
     }
+
     const isConfirmed = hasChanges || this.#options.yes === true
-    await this.#urgent.revoke(this.#sites, isConfirmed)
-    if (isConfirmed) await this.#urgent.replaceBucketKeys(this.#sites.filter((site) => this.#isInRun(site)))
+    await this.#urgentChanges.revoke(this.#sites, isConfirmed)
+    if (isConfirmed)
+      await this.#urgentChanges.replaceBucketKeys(this.#sites.filter((site) => this.#isInRun(site)))
+
     const outcome = await this.#runner.run()
-    if (hasChanges) await this.#urgent.revokeAtMissedSites()
+    if (hasChanges) await this.#urgentChanges.revokeAtMissedSites()
+
     // The sites share their receivers, so they take turns, and stop if a receiver stays busy.
     for (const site of this.#sites) if (!(await site.sendPostponed())) break
+
     this.#finish(outcome)
   }
 
   /** Replaces `preview` and `apply` for a folder of which only the revocations can be used. */
   async revokeOnly(): Promise<void> {
     const { io } = this.#context
-    await Promise.all(this.#sites.map((site) => this.#limit(() => site.survey())))
+    await Promise.all(this.#sites.map((site) => this.#limitReads(() => site.survey())))
     const lines = groupedLines(this.#sites, ({ differences, notes }) => [...differences, ...notes])
     const hasChanges = this.#sites.some(({ differences }) => differences.length > 0)
     const preview = ['The folder has an error, so only its revocations apply:', ...lines]
     if (hasChanges) io.stderr.write(`${preview.map(shown).join('\n')}\n`)
     if (this.#options.dryRun) return
+
     if (hasChanges && !this.#options.yes) {
       requireTerminalOrYes(io)
       await confirm('These keys are revoked at all reachable sites.', io)
     }
-    await this.#urgent.revoke(this.#sites, hasChanges || this.#options.yes === true)
+
+    await this.#urgentChanges.revoke(this.#sites, hasChanges || this.#options.yes === true)
     this.#warnAboutUnrevoked()
   }
 
@@ -228,16 +245,18 @@ class FleetRun {
     const states = this.#sites.map((site) => this.#runner.stateOf(site))
     for (const { name, oldFaults, failedImage, phase } of states) {
       const image = phase !== 'failed' && failedImage !== null ? [failedImage.problem.reason] : []
-      for (const why of new Set([...oldFaults.map((fault) => fault.why), ...image])) {
+      for (const reason of new Set([...oldFaults.map((fault) => fault.why), ...image])) {
         this.#context.printNote(
-          withClusterOption(`${name} has a fault that is older than the release: ${why}`, name),
+          withClusterOption(`${name} has a fault that is older than the release: ${reason}`, name),
         )
       }
     }
+
     this.#warnAboutUnrevoked()
     if (this.#runner.waves.length === 0) throw refusalError(sites)
     if ('wave' in outcome) throw haltError(outcome, sites)
-    const unrevoked = this.#urgent.unrevoked()
+
+    const unrevoked = this.#urgentChanges.unrevoked()
     const hint = 'fix the errors above, and run the command again'
     if (unrevoked?.hasFailed) throw new CliError('MUSTER_E_REFUSED', unrevoked.text, hint, { sites })
     this.#report(sites, this.hasChanged(), outcome.kind === 'scheduled' ? EXIT.scheduled : EXIT.fine)
@@ -245,18 +264,19 @@ class FleetRun {
 
   #warnAboutUnrevoked(): void {
     const { printNote } = this.#context
-    const unrevoked = this.#urgent.unrevoked()
+    const unrevoked = this.#urgentChanges.unrevoked()
     if (unrevoked !== null) printNote(`warning: ${unrevoked.text}`)
-    if (this.#unplaced.length > 0 && this.#sites.some(({ site }) => site.revoked.length > 0)) {
-      printNote(`warning: no key is revoked at contexts in no wave: ${this.#unplaced.join(', ')}`)
+    if (this.#contextsWithoutWave.length > 0 && this.#sites.some(({ site }) => site.revoked.length > 0)) {
+      printNote(`warning: no key is revoked at contexts in no wave: ${this.#contextsWithoutWave.join(', ')}`)
     }
   }
 
   /** Denied access overrides `exitCode`, because CI jobs accept the codes for differences and for waiting reboots. */
   #report(sites: readonly SiteReport[], changed: boolean, exitCode: number): void {
     const { denied } = this.#runner
-    const result = { ok: denied.length === 0, changed, sites, unplaced: this.#unplaced }
+    const result = { ok: denied.length === 0, changed, sites, unplaced: this.#contextsWithoutWave }
     if (!this.#options.json) this.#context.print(resultLines(sites, changed).map(shown).join('\n'))
+
     if (denied.length > 0) {
       throw new CliError(
         'MUSTER_E_SITES_DENIED',
@@ -265,6 +285,7 @@ class FleetRun {
         result,
       )
     }
+
     if (this.#options.json) this.#context.printJson(result)
     this.#context.end(exitCode)
   }
@@ -285,7 +306,7 @@ class FleetRun {
       differences,
       changed: site.isChanged,
       state: this.#isInRun(site) ? state : 'skipped',
-      notes: [...new Set([...notes, ...oldFaults.map(({ why }) => why)])],
+      notes: [...new Set([...notes, ...oldFaults.map(({ why: reason }) => reason)])],
       reason: problem?.reason ?? null,
       hint: problem?.hint ? withClusterOption(problem.hint, name) : null,
     }

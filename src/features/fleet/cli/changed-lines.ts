@@ -9,11 +9,11 @@ import type { Site } from './differences.ts'
 import type { WantedApp } from './folder-apps.ts'
 
 export async function replacementLines(app: WantedApp, change: AppChange, site: Site): Promise<string[]> {
-  const { name, old, target } = change
+  const { name, old: installedApp, target } = change
   const routes = site.context.connect({}).routes(HISTORY_ROUTES)
-  const history = old && (await askDaemon(() => routes.appHistory({ app: name })))
+  const history = installedApp && (await askDaemon(() => routes.appHistory({ app: name })))
   const versions = history?.kind === 'answered' ? history.value.versions : []
-  const version = versions.findLast(({ sha256 }) => sha256 === old?.sha256)
+  const version = versions.findLast(({ sha256 }) => sha256 === installedApp?.sha256)
   const lines: string[] = []
   if (version?.who != null) {
     lines.push(
@@ -21,22 +21,25 @@ export async function replacementLines(app: WantedApp, change: AppChange, site: 
     )
   }
 
-  const wanted = 'text' in app.source ? [] : app.source.values
-  const deployed = target.chart?.release.values ?? []
-  const isSecret = 'text' in app.source ? app.source.isDecrypted : [...wanted, ...deployed].some(isDecrypted)
+  const desiredValues = 'text' in app.source ? [] : app.source.values
+  const deployedValues = target.chart?.release.values ?? []
+  const isSecret =
+    'text' in app.source ? app.source.isDecrypted : [...desiredValues, ...deployedValues].some(isDecrypted)
   const hiddenByDefault = isSecret ? 'all' : 'secrets'
   const hidden = site.options.showSecrets ? 'none' : hiddenByDefault
-  const isAdoption = old === undefined && target.chart?.release.rendered != null
-  if (isAdoption) lines.push(...discardedValues(deployed, wanted, hidden, site.options.diff === true))
+  const isAdoption = installedApp === undefined && target.chart?.release.rendered != null
+  if (isAdoption)
+    lines.push(...discardedValues(deployedValues, desiredValues, hidden, site.options.diff === true))
   if (!site.options.diff) return lines
 
-  const readBefore = async (): Promise<string | null> => {
+  const readCurrentYaml = async (): Promise<string | null> => {
     if (target.chart) return target.chart.release.rendered ?? ''
-    return old === undefined ? '' : await currentManifest(old, site.context.connect({}))
+    return installedApp === undefined ? '' : await currentManifest(installedApp, site.context.connect({}))
   }
 
-  const before = await readBefore()
-  const after = target.chart ? target.chart.rendered : target.text
-  if (before === null || after === null) return [...lines, 'muster cannot show the changed lines of this app']
-  return [...lines, ...changedLines(before, after, hidden)]
+  const currentYaml = await readCurrentYaml()
+  const desiredYaml = target.chart ? target.chart.rendered : target.text
+  if (currentYaml === null || desiredYaml === null)
+    return [...lines, 'muster cannot show the changed lines of this app']
+  return [...lines, ...changedLines(currentYaml, desiredYaml, hidden)]
 }

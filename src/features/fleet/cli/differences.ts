@@ -75,10 +75,10 @@ export interface Difference {
 export type Compare = (site: Site, status: StatusDocument) => Promise<Difference | null>
 
 export const optionsAt = (
-  { acceptDowntime, ...others }: FleetOptions,
+  { acceptDowntime, ...otherOptions }: FleetOptions,
   status: StatusDocument,
 ): FleetOptions => ({
-  ...others,
+  ...otherOptions,
   ...(acceptDowntime && needsDowntime(status) && { acceptDowntime }),
 })
 
@@ -95,19 +95,21 @@ async function omittedSettings(
   site: Site,
   status: StatusDocument,
   current: ClusterSettings,
-  wanted: ClusterSettings,
+  desired: ClusterSettings,
 ): Promise<(keyof ClusterSettings)[]> {
-  if (changesBetween(current, wanted).length === 0) return []
+  if (changesBetween(current, desired).length === 0) return []
+
   const { options, context } = site
   const omitted: (keyof ClusterSettings)[] = []
-  const { settings: change } = await settingsCommand(current, wanted, options, context)
-  for (const name of PLAIN_SETTINGS.filter((each) => each in change)) {
+  const { settings: change } = await settingsCommand(current, desired, options, context)
+  for (const name of PLAIN_SETTINGS.filter((setting) => setting in change)) {
     const level = levelNeeded('settings', { [name]: change[name] })
     if (level <= levelOf(status.cluster)) continue
     site.omit('settings', levelProblem(SETTINGS[name].keys[0], level))
     omitted.push(name)
   }
-  const [revoked] = authorizedAmong(wanted, (await keyRecords(context.connect(options), status)).revoked)
+
+  const [revoked] = authorizedAmong(desired, (await keyRecords(context.connect(options), status)).revoked)
   if (revoked === undefined) return omitted
   site.omit('keys', {
     reason: `no keys are changed, because the folder lists the revoked key ${revoked}`,
@@ -117,31 +119,41 @@ async function omittedSettings(
 }
 
 export const compareSettings: Compare = async (site, status) => {
-  const { settings: files, revoked, secrets, context } = site
-  if (files === null) return null
+  const { settings: settingsFiles, revoked, secrets, context } = site
+  if (settingsFiles === null) return null
+
   const options = { ...optionsAt(site.options, status), secrets }
-  if (files.token !== null) await refuseForeignToken(files.token, options, context)
+  if (settingsFiles.token !== null) await refuseForeignToken(settingsFiles.token, options, context)
   const { settings: current } = await context.connect(options).settings()
+
   // --allow-downgrade only permits a version that the folder names. It does not reset an omitted one.
-  const fromFiles = settingsFromFiles(current, files, {})
-  const before = withoutKeys(current, revoked)
-  const listed = withoutKeys(fromFiles.wanted, revoked)
-  const omitted = await omittedSettings(site, status, before, listed)
-  const wanted = changedSettings(
-    listed,
-    Object.fromEntries(omitted.map((name) => [name, before[name] ?? null])),
+  const fromFiles = settingsFromFiles(current, settingsFiles, {})
+  const currentWithoutRevoked = withoutKeys(current, revoked)
+  const listedWithoutRevoked = withoutKeys(fromFiles.wanted, revoked)
+  const omitted = await omittedSettings(site, status, currentWithoutRevoked, listedWithoutRevoked)
+  const desired = changedSettings(
+    listedWithoutRevoked,
+    Object.fromEntries(omitted.map((name) => [name, currentWithoutRevoked[name] ?? null])),
   )
-  const changes = changesBetween(before, wanted, secrets)
+
+  const changes = changesBetween(currentWithoutRevoked, desired, secrets)
   if (changes.length === 0) return null
 
-  const requested = changesBetween(before, withoutKeys(fromFiles.kept, revoked), secrets)
-  const resets = changes.filter((change) => !requested.some((other) => isDeepStrictEqual(other, change)))
-  const newKeys = writtenKeys(wanted).filter((key) => !writtenKeys(before).includes(key))
+  const requestedChanges = changesBetween(
+    currentWithoutRevoked,
+    withoutKeys(fromFiles.kept, revoked),
+    secrets,
+  )
+  const resets = changes.filter(
+    (change) => !requestedChanges.some((other) => isDeepStrictEqual(other, change)),
+  )
+  const newKeys = writtenKeys(desired).filter((key) => !writtenKeys(currentWithoutRevoked).includes(key))
   const lines = changes.flatMap((change) =>
     settingChangeLines(change).map((line) => (resets.includes(change) ? `${line}${RESET_NOTE}` : line)),
   )
+
   // A downgrade makes `effectLines` throw. That is a refusal, and must not hide the lines.
-  const effects = effectLines(current, wanted, options, context)
+  const effects = effectLines(current, desired, options, context)
   return {
     part: changes.every(({ key }) => key === 'operators') ? 'keys' : 'settings',
     lines: [...lines, ...(await effects.catch(() => []))],
@@ -151,12 +163,12 @@ export const compareSettings: Compare = async (site, status) => {
     ],
     async guard() {
       refuseFixedKeys(changes)
-      refuseLockout(current.operators, wanted.operators, options, context)
+      refuseLockout(current.operators, desired.operators, options, context)
       await effects
     },
     check: async () =>
-      requireAccepted(await settingsCommand(current, wanted, options, context), options, context),
-    send: () => sendSettings(current, wanted, options, context).then(() => 'settings'),
+      requireAccepted(await settingsCommand(current, desired, options, context), options, context),
+    send: () => sendSettings(current, desired, options, context).then(() => 'settings'),
   }
 }
 
@@ -166,45 +178,61 @@ export const compareSealed =
     const { bucket = null, options, context } = site
     const value = site[name]
     if (value === undefined) return null
+
     if (levelOf(cluster) < levelOfSealed(name)) {
       if (value !== null) site.omit(name, levelProblem(name, levelOfSealed(name)))
       return null
     }
-    const wanted = name === 'bucket' ? wantedBucket(bucket, options) : { name, value }
-    const found = await compareSetting(wanted, options, context)
-    if (found === null) return null
+
+    const desired = name === 'bucket' ? wantedBucket(bucket, options) : { name, value }
+    const difference = await compareSetting(desired, options, context)
+    if (difference === null) return null
 
     const send = async (): Promise<null> => {
       if (name === 'bucket' && value === null) await requireFinalBackupsCopied(options, context)
-      for (const note of await found.send()) context.printNote(note)
+      for (const note of await difference.send()) context.printNote(note)
       return null
     }
 
     // The bucket's old key may have leaked, and cannot be disabled until all sites have the new one.
-    return { ...found, send, isUrgent: name === 'bucket' && found.before?.url === found.after?.url }
+    return {
+      ...difference,
+      send,
+      isUrgent: name === 'bucket' && difference.before?.url === difference.after?.url,
+    }
   }
 
 /** Throws an error with `needsRetry` in its data if the image has already failed at the site. */
-export const compareImage: Compare = async ({ image, window, options: given, context }, status) => {
+export const compareImage: Compare = async ({ image, window, options: fleetOptions, context }, status) => {
   const state = image && imageState(status, image.release)
   if (image === null || state === 'runs' || state === 'under way') return null
-  const options = optionsAt(given, status)
+
+  const options = optionsAt(fleetOptions, status)
   if (state === 'failed' && !options.retry) {
     const hint = 'if the folder’s image was not the cause, add --retry'
     throw new CliError('MUSTER_E_REFUSED', rolloutOutcome(status, 'os').text, hint, { needsRetry: true })
   }
-  const { release: target, files } = image
+
+  const { release: target, files: files } = image
   const policy = { ...DEFAULT_POLICY, window, acceptDowntime: options.acceptDowntime === true }
-  const latest = osRolloutOf(status)
-  const planned: PlannedUpgrade = { target, policy, files, latest, order: [], source: null, signature: null }
-  const running = new Set(status.nodes.map(({ os }) => os.version ?? 'unknown'))
+  const latestRollout = osRolloutOf(status)
+  const plannedUpgrade: PlannedUpgrade = {
+    target,
+    policy,
+    files: files,
+    latest: latestRollout,
+    order: [],
+    source: null,
+    signature: null,
+  }
+  const runningVersions = new Set(status.nodes.map(({ os }) => os.version ?? 'unknown'))
   const reboots = window === null ? '' : `, with reboots in ${window}`
   return {
-    lines: [`image: ${[...running].join(', ')} → ${target.version}${reboots}`],
-    check: () => dryRun(planned, options, context),
+    lines: [`image: ${[...runningVersions].join(', ')} → ${target.version}${reboots}`],
+    check: () => dryRun(plannedUpgrade, options, context),
     async send() {
-      const { images } = await resolveTarget(planned, options, context)
-      const resolved = { ...planned, target: { ...target, images } }
+      const { images } = await resolveTarget(plannedUpgrade, options, context)
+      const resolved = { ...plannedUpgrade, target: { ...target, images } }
       const { changed } = await startUpgrade(resolved, null, options, context)
       return changed ? 'image' : null
     },

@@ -14,7 +14,7 @@ import { LABEL_MAX } from '../../../core/base/settings.ts'
 import { windowSchema } from '../../../core/plan/os-schema.ts'
 import type { Allowance } from '../core/wave.ts'
 
-const HINT = 'see the example in docs/fleet.md'
+const EXAMPLE_HINT = 'see the example in docs/fleet.md'
 
 const text = z.string('must be a single value').min(1, 'must not be empty').max(2_048)
 
@@ -36,17 +36,17 @@ const publicKey = text
 const allowance = text
   .regex(/^(\d{1,6}|(100|\d\d?(\.\d+)?) ?%)$/, 'must be a number of sites, or a share such as 5%')
   .transform(
-    (word): Allowance => ({ unit: word.endsWith('%') ? 'percent' : 'sites', amount: parseFloat(word) }),
+    (value): Allowance => ({ unit: value.endsWith('%') ? 'percent' : 'sites', amount: parseFloat(value) }),
   )
 
 /** For an unknown key, the message is the suggestion that `issuesOf` shows as the hint. */
 function mapOf<Shape extends z.ZodRawShape>(shape: Shape, alternative = '') {
-  const known = Object.keys(shape)
+  const knownKeys = Object.keys(shape)
   return z.strictObject(shape, {
     error: (issue) =>
       issue.code === 'unrecognized_keys'
-        ? nearest(issue.keys[0] ?? '', known, 'keys here')
-        : `must be a map with the keys ${known.join(', ')}${alternative}`,
+        ? nearest(issue.keys[0] ?? '', knownKeys, 'keys here')
+        : `must be a map with the keys ${knownKeys.join(', ')}${alternative}`,
   })
 }
 
@@ -67,7 +67,7 @@ const appSchema = mapOrNone({
 })
 export type AppEntry = NonNullable<z.infer<typeof appSchema>>
 
-const shared = {
+const sharedKeys = {
   settings: filesOrMaps.default([]),
   apps: z.record(z.string(), appSchema, 'must be a map with the apps’ names as keys').default({}),
   retire: listOf(appName).default([]),
@@ -88,7 +88,7 @@ const shared = {
   heartbeat: mapOrNone({ url_file: text.optional() }).optional(),
 }
 
-const siteSchema = mapOf({ ...shared, network: text.optional() })
+const siteSchema = mapOf({ ...sharedKeys, network: text.optional() })
 export type SiteEntry = z.infer<typeof siteSchema>
 
 const waveSchema = mapOf({
@@ -112,7 +112,7 @@ const fleetSchema = mapOf({
       'must be a map from public keys to labels',
     )
     .default({}),
-  ...shared,
+  ...sharedKeys,
   sites: z.record(z.string(), siteSchema, 'must be a map with the sites’ names as keys').default({}),
 })
 
@@ -123,7 +123,7 @@ export interface FleetFile {
 }
 
 /** The keys that may be left without a value, for example because all their entries are commented out. */
-const MAY_BE_EMPTY: readonly string[] = ['sites', 'apps', 'groups', 'retire', 'revoked', 'labels']
+const NULLABLE_KEYS: readonly string[] = ['sites', 'apps', 'groups', 'retire', 'revoked', 'labels']
 
 export function readFleetFile(path: string): FleetFile {
   const errors: ConfigIssue[] = []
@@ -134,64 +134,73 @@ export function readFleetFile(path: string): FleetFile {
 
 export function parseFleetFile(source: ConfigFile): FleetFile {
   const errors: ConfigIssue[] = []
-  const document = ConfigDocument.parse(source, [], errors, HINT)
+  const document = ConfigDocument.parse(source, [], errors, EXAMPLE_HINT)
+
   // Read numbers as text, so that the site 012 and the version 1.10 keep their spelling.
   const entries = [...new Set(document?.topKeys())]
     .slice(0, REPORTED_KEYS_MAX)
     .map((key) => [key, document?.texts(key, errors)] as const)
   if (document === null || errors.length > 0) throw new ConfigError(errors)
-  const given = entries.filter(([key, value]) => value !== null || !MAY_BE_EMPTY.includes(key))
-  const { data: fleet, error } = fleetSchema.safeParse(Object.fromEntries(given), { reportInput: true })
+
+  const providedEntries = entries.filter(([key, value]) => value !== null || !NULLABLE_KEYS.includes(key))
+  const { data: fleet, error } = fleetSchema.safeParse(Object.fromEntries(providedEntries), {
+    reportInput: true,
+  })
   const issues = fleet === undefined ? issuesOf(error, document) : nameIssues(fleet, document)
   if (fleet === undefined || issues.length > 0) throw new ConfigError(issues.slice(0, REPORTED_KEYS_MAX))
   return { fleet, document, written: new WrittenYaml(source.text) }
 }
 
 function issuesOf({ issues }: z.ZodError, document: ConfigDocument): ConfigIssue[] {
-  const unknown = issues.flatMap((issue) =>
+  const unknownKeyIssues = issues.flatMap((issue) =>
     (issue.code === 'unrecognized_keys' ? issue.keys.slice(0, 1) : []).map((key) => ({
       ...document.place([...issue.path, key]),
       message: 'unknown key',
       hint: issue.message,
     })),
   )
+
   // A mistyped key also causes a less helpful error about a missing key.
-  if (unknown.length > 0) return unknown
+  if (unknownKeyIssues.length > 0) return unknownKeyIssues
   return issues.map(({ path, message, input }) => ({
     ...document.place(path),
     message: input === undefined ? 'is missing' : message,
-    hint: HINT,
+    hint: EXAMPLE_HINT,
   }))
 }
 
 function nameIssues(fleet: FleetFile['fleet'], document: ConfigDocument): ConfigIssue[] {
   const issues: ConfigIssue[] = []
 
-  const add = (path: readonly PropertyKey[], message: string, hint: string): void =>
+  const addIssue = (path: readonly PropertyKey[], message: string, hint: string): void =>
     void issues.push({ ...document.place(path), message, hint })
 
-  const listed = new Set<string>()
+  const listedSites = new Set<string>()
   for (const [index, wave] of fleet.waves.entries()) {
-    for (const [at, name] of wave.sites.entries()) {
-      if (listed.has(name)) {
-        add(['waves', index, 'sites', at], `${name} is listed twice`, 'keep each site in one wave')
+    for (const [siteIndex, name] of wave.sites.entries()) {
+      if (listedSites.has(name)) {
+        addIssue(
+          ['waves', index, 'sites', siteIndex],
+          `${name} is listed twice`,
+          'keep each site in one wave',
+        )
       }
-      listed.add(name)
+      listedSites.add(name)
     }
   }
 
   const isDefined = (name: string): boolean =>
     [fleet, ...Object.values(fleet.sites)].some(({ apps, retire }) => apps[name] || retire.includes(name))
 
-  const checkApps = ({ apps, retire }: SiteEntry, under: readonly string[]): void => {
+  const checkApps = ({ apps, retire }: SiteEntry, parentPath: readonly string[]): void => {
     for (const [name, entry] of Object.entries(apps)) {
-      const path = [...under, 'apps', name]
+      const path = [...parentPath, 'apps', name]
       if (!appName.safeParse(name).success) {
-        add(path, 'is not a valid name', 'use up to 40 lowercase letters, digits and dashes')
+        addIssue(path, 'is not a valid name', 'use up to 40 lowercase letters, digits and dashes')
       } else if (!isDefined(name)) {
-        add(path, 'leaves out an app that the folder does not have', 'correct its name')
+        addIssue(path, 'leaves out an app that the folder does not have', 'correct its name')
       } else if (entry !== null && retire.includes(name)) {
-        add(path, 'is also listed under `retire`', 'remove one of the two entries')
+        addIssue(path, 'is also listed under `retire`', 'remove one of the two entries')
       }
     }
   }

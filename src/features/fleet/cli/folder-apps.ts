@@ -43,92 +43,106 @@ export const RENAME_HINT =
 
 export async function appsOf({ layers }: PlacedSite, reader: FolderReader): Promise<WantedApps> {
   const entries = new Map<string, AppLayer[]>()
-  const leftOut = new Set<string>()
+  const excluded = new Set<string>()
   const retired = new Set<string>()
-  for (const { entry: site, path: above } of layers) {
-    for (const name of reader.file.written.keysAt([...above, 'apps'])) {
+
+  for (const { entry: site, path: layerPath } of layers) {
+    for (const name of reader.file.written.keysAt([...layerPath, 'apps'])) {
       const entry = site.apps[name]
-      const path = [...above, 'apps', name]
+      const path = [...layerPath, 'apps', name]
       if (entry) entries.set(name, [...(entries.get(name) ?? []), { entry, path }])
-      if (entry) leftOut.delete(name)
-      else leftOut.add(name)
+      if (entry) excluded.delete(name)
+      else excluded.add(name)
       retired.delete(name)
     }
     for (const name of site.retire) retired.add(name)
   }
+
   const apps: WantedApp[] = []
   for (const [name, appLayers] of entries) {
-    if (leftOut.has(name) || retired.has(name)) continue
-    const app = await appOf(name, appLayers, reader)
-    const [shared] = apps.flatMap((other) => sharedWith(other, app.objects) ?? [])
-    if (shared !== undefined) throw reader.mistake(appLayers.at(-1)?.path ?? [], shared, RENAME_HINT)
+    if (excluded.has(name) || retired.has(name)) continue
+    const app = await loadApp(name, appLayers, reader)
+    const [sharingWarning] = apps.flatMap((other) => sharedWith(other, app.objects) ?? [])
+    if (sharingWarning !== undefined)
+      throw reader.mistake(appLayers.at(-1)?.path ?? [], sharingWarning, RENAME_HINT)
     apps.push(app)
   }
   return { apps, retired: [...retired] }
 }
 
 /** A later path or URL has nothing to do with the repository of the chart that it replaces. */
-function overlaid(under: AppEntry, over: AppEntry): AppEntry {
-  const isReplaced = under.repo !== undefined && over.source !== undefined && !isChartName(over.source)
-  if (!isReplaced) return { ...under, ...over }
-  const version = over.source?.startsWith('oci://') ? under.version : undefined
-  return { namespace: under.namespace, version, ...over }
+function overlayEntry(base: AppEntry, override: AppEntry): AppEntry {
+  const isReplaced = base.repo !== undefined && override.source !== undefined && !isChartName(override.source)
+  if (!isReplaced) return { ...base, ...override }
+  const version = override.source?.startsWith('oci://') ? base.version : undefined
+  return { namespace: base.namespace, version, ...override }
 }
 
-async function appOf(name: string, layers: readonly AppLayer[], reader: FolderReader): Promise<WantedApp> {
+async function loadApp(name: string, layers: readonly AppLayer[], reader: FolderReader): Promise<WantedApp> {
   const lastPath = layers.at(-1)?.path ?? []
 
-  const placeOf = (key: keyof AppEntry): KeyPath => [
+  const keyPathOf = (key: keyof AppEntry): KeyPath => [
     ...(layers.findLast(({ entry }) => key in entry)?.path ?? lastPath),
     key,
   ]
 
-  const { source: word, namespace, values: _, ...keys } = layers.map(({ entry }) => entry).reduce(overlaid)
-  if (word === undefined) {
+  const {
+    source: sourceText,
+    namespace,
+    values: _,
+    ...keys
+  } = layers.map(({ entry }) => entry).reduce(overlayEntry)
+  if (sourceText === undefined) {
     throw reader.mistake(lastPath, 'has no source', 'add `source`, or correct the app’s name')
   }
   if (namespace !== undefined) {
-    await reader.load(placeOf('namespace'), namespace, () => namespaceName(namespace))
+    await reader.load(keyPathOf('namespace'), namespace, () => namespaceName(namespace))
   }
 
   const options = { ...withoutUndefined(keys), directory: reader.directory }
-  const origin = await reader.load(placeOf('source'), [word, options], () => appSourceOf(word, options))
-  const pin = origin.form === 'repository' ? 'version' : 'checksum'
-  if ((origin.form === 'repository' || origin.form === 'url') && keys[pin] === undefined) {
-    const message = `a download needs a ${pin}, so that all waves get the same content`
-    throw reader.mistake(placeOf('source'), message, `add \`${pin}\``)
+  const origin = await reader.load(keyPathOf('source'), [sourceText, options], () =>
+    appSourceOf(sourceText, options),
+  )
+  const pinKey = origin.form === 'repository' ? 'version' : 'checksum'
+  if ((origin.form === 'repository' || origin.form === 'url') && keys[pinKey] === undefined) {
+    const message = `a download needs a ${pinKey}, so that all waves get the same content`
+    throw reader.mistake(keyPathOf('source'), message, `add \`${pinKey}\``)
   }
-  const given = await reader.load(placeOf('source'), [origin, options], () =>
+
+  const loaded = await reader.load(keyPathOf('source'), [origin, options], () =>
     readApp([origin], options, reader.context),
   )
   const values: string[] = []
-  for (const layer of layers) values.push(...(await valuesOf(layer, origin, reader)))
+  for (const layer of layers) values.push(...(await loadValues(layer, origin, reader)))
 
   const app = { name, namespace, location: reader.file.document.place(lastPath) }
-  if ('text' in given) {
+  if ('text' in loaded) {
     const input = [origin, options, namespace]
-    const placed = await reader.load(placeOf('source'), input, () => placedManifest(given, namespace))
-    return { ...app, ...placed }
+    const namespaced = await reader.load(keyPathOf('source'), input, () =>
+      namespacedManifest(loaded, namespace),
+    )
+    return { ...app, ...namespaced }
   }
+
   // Without any values, a chart would keep its previous ones, and reverting the folder would not reset them.
-  const source = { ...given, values: values.length > 0 ? values : ['{}'] }
+  const source = { ...loaded, values: values.length > 0 ? values : ['{}'] }
   const sha256 = reader.cached([name, origin, options, namespace, values], () =>
     sha256Hex(chartManifest(name, namespace ?? 'default', source)),
   )
   return { ...app, source, sha256, objects: [] }
 }
 
-function placedManifest(
-  given: GivenManifest,
+function namespacedManifest(
+  loaded: GivenManifest,
   namespace: string | undefined,
 ): Pick<WantedApp, 'source' | 'sha256' | 'objects'> {
-  const source = { ...given, text: withLineFeeds(given.text) }
-  const placed = namespace === undefined ? null : inNamespace(source.text, namespace)
-  const objects = (placed?.objects.map(appObjectOf) ?? given.objects).map((object) => scoped(object, []))
-  return { source, sha256: sha256Hex((placed ?? source).text), objects }
+  const source = { ...loaded, text: withLineFeeds(loaded.text) }
+  const namespaced = namespace === undefined ? null : inNamespace(source.text, namespace)
+  const objects = (namespaced?.objects.map(appObjectOf) ?? loaded.objects).map((object) => scoped(object, []))
+  return { source, sha256: sha256Hex((namespaced ?? source).text), objects }
 }
 
-async function valuesOf(
+async function loadValues(
   { entry, path }: AppLayer,
   origin: AppSource,
   reader: FolderReader,
@@ -136,25 +150,27 @@ async function valuesOf(
   const { written } = reader.file
   const texts: string[] = []
   for (const [index, item] of (entry.values ?? []).entries()) {
-    const place = written.itemPath([...path, 'values'], index)
+    const itemPath = written.itemPath([...path, 'values'], index)
     if (!origin.isChart) {
       throw reader.mistake(
-        place,
+        itemPath,
         'only a Helm chart has values',
         'give the site a kustomize overlay as its `source`',
       )
     }
+
     if (typeof item !== 'string') {
-      const text = `${written.textAt(place)}\n`
+      const text = `${written.textAt(itemPath)}\n`
       texts.push(valuesIn(text).some((value) => reader.secrets.includes(value)) ? markDecrypted(text) : text)
       continue
     }
-    const file = { form: 'file', path: reader.path(place, item) } as const
+
+    const file = { form: 'file', path: reader.path(itemPath, item) } as const
     if (pathInChart(origin, file) !== null) {
       const message = `${file.path} is inside the chart, which every site gets`
-      throw reader.mistake(place, message, 'move the file out of the chart’s folder')
+      throw reader.mistake(itemPath, message, 'move the file out of the chart’s folder')
     }
-    texts.push(withLineFeeds(await reader.load(place, file, () => valuesFrom(file, reader.context))))
+    texts.push(withLineFeeds(await reader.load(itemPath, file, () => valuesFrom(file, reader.context))))
   }
   return texts
 }

@@ -22,11 +22,11 @@ export class FolderReader {
     this.directory = dirname(file.document.file)
   }
 
-  /** Resolves the path that the key at `place` names, and throws if the file does not exist. */
-  path(place: KeyPath, given: string): string {
-    const path = isAbsolute(given) ? given : join(this.directory, given)
+  /** Resolves the path that the key at `keyPath` names, and throws if the file does not exist. */
+  path(keyPath: KeyPath, providedPath: string): string {
+    const path = isAbsolute(providedPath) ? providedPath : join(this.directory, providedPath)
     if (existsSync(path)) return path
-    throw this.mistake(place, `${path} does not exist`, 'write the path relative to fleet.yaml')
+    throw this.mistake(keyPath, `${path} does not exist`, 'write the path relative to fleet.yaml')
   }
 
   cached<T>(input: unknown, read: () => T): T {
@@ -36,16 +36,16 @@ export class FolderReader {
   }
 
   /** Calls `read` once for each input of a key, and adds the key's line to its error. */
-  async load<T>(place: KeyPath, input: unknown, read: () => T | Promise<T>): Promise<T> {
+  async load<T>(keyPath: KeyPath, input: unknown, read: () => T | Promise<T>): Promise<T> {
     try {
-      return await this.cached([place.at(-1), input], read)
+      return await this.cached([keyPath.at(-1), input], read)
     } catch (error) {
-      throw error instanceof HintedError ? this.mistake(place, error.message, error.hint) : error
+      throw error instanceof HintedError ? this.mistake(keyPath, error.message, error.hint) : error
     }
   }
 
-  mistake(place: KeyPath, message: string, hint: string): ConfigError {
-    const location = this.file.document.place(place)
+  mistake(keyPath: KeyPath, message: string, hint: string): ConfigError {
+    const location = this.file.document.place(keyPath)
     return new ConfigError([{ ...location, message: withKeyNames(message), hint: withKeyNames(hint) }])
   }
 }

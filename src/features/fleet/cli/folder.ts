@@ -58,7 +58,7 @@ export async function readFolder(path: string, contexts: ClusterContexts, contex
   const layout = layoutOf(reader, contexts)
   const unmatched = checkLayout(layout, reader, contexts)
   for (const selector of unmatched) context.printNote(`warning: no context matches ${selector}`)
-  return await folderOf(layout, reader)
+  return await loadFolder(layout, reader)
 }
 
 /** Reads only the revocations of a folder for which `readFolder` fails. Returns null if there are none. */
@@ -74,8 +74,9 @@ export async function readRevocations(
     )
   }
   if (file === 'unreadable' || file === null || file.fleet.revoked.length === 0) return null
+
   const reader = new FolderReader(file, [], context)
-  const folder = await folderOf(layoutOf(reader, contexts), reader)
+  const folder = await loadFolder(layoutOf(reader, contexts), reader)
   const withoutNetwork = (site: WantedSite): WantedSite => ({ ...site, network: null })
   return {
     ...folder,
@@ -83,11 +84,11 @@ export async function readRevocations(
   }
 }
 
-async function folderOf(layout: Layout, reader: FolderReader): Promise<Folder> {
+async function loadFolder(layout: Layout, reader: FolderReader): Promise<Folder> {
   const { context } = reader
   const { env } = context.io
-  const placed = layout.waves.flatMap(({ sites }) => sites)
-  const settings = decrypting(env, () => new Map(placed.map((site) => [site, settingsOf(site, reader)])))
+  const allSites = layout.waves.flatMap(({ sites }) => sites)
+  const settings = decrypting(env, () => new Map(allSites.map((site) => [site, loadSettings(site, reader)])))
   warnAboutSettings([...new Set(settings.result.values())], context)
 
   const secrets = [...reader.secrets, ...settings.secrets]
@@ -96,57 +97,58 @@ async function folderOf(layout: Layout, reader: FolderReader): Promise<Folder> {
   const heartbeatUsers = new Map<string, string>()
   const bucketUsers = new Map<string, string>()
 
-  const wantedSite = async (site: PlacedSite): Promise<WantedSite> => ({
+  const loadSite = async (site: PlacedSite): Promise<WantedSite> => ({
     name: site.name,
     saved: site.saved,
     revoked,
     labels,
     secrets,
     ...(await appsOf(site, reader)),
-    network: lastWith(site.layers, 'network')?.entry.network ?? site.name,
-    window: lastWith(site.layers, 'window')?.entry.window ?? null,
+    network: lastLayerWith(site.layers, 'network')?.entry.network ?? site.name,
+    window: lastLayerWith(site.layers, 'window')?.entry.window ?? null,
     unchecked: site.layers.flatMap(({ entry }) => entry.unchecked),
     settings: settings.result.get(site) ?? null,
-    bucket: await bucketOf(site, reader, bucketUsers),
-    webhook: await webhookOf(site, reader),
-    heartbeat: await heartbeatOf(site, reader, heartbeatUsers),
-    image: await systemImageOf(site, reader),
+    bucket: await loadBucket(site, reader, bucketUsers),
+    webhook: await loadWebhook(site, reader),
+    heartbeat: await loadHeartbeat(site, reader, heartbeatUsers),
+    image: await loadSystemImage(site, reader),
   })
 
   const waves: Wave<WantedSite>[] = []
   for (const wave of layout.waves) {
     const sites: WantedSite[] = []
-    for (const site of wave.sites) sites.push(await wantedSite(site))
+    for (const site of wave.sites) sites.push(await loadSite(site))
     waves.push({ ...wave, sites })
   }
   return { ...layout, waves }
 }
 
-const lastWith = (layers: readonly Layer[], key: keyof SiteEntry): Layer | undefined =>
+const lastLayerWith = (layers: readonly Layer[], key: keyof SiteEntry): Layer | undefined =>
   layers.findLast(({ entry }) => entry[key] !== undefined)
 
-function settingsOf({ layers }: PlacedSite, reader: FolderReader): ClusterFiles | null {
+function loadSettings({ layers }: PlacedSite, reader: FolderReader): ClusterFiles | null {
   const { document, written } = reader.file
-  const inline = new Map<string, KeyPath>()
-  const files = layers.flatMap(({ entry, path: above }) =>
+  const inlinePaths = new Map<string, KeyPath>()
+  const files = layers.flatMap(({ entry, path: layerPath }) =>
     entry.settings.map((item, index) => {
-      const path = written.itemPath([...above, 'settings'], index)
+      const path = written.itemPath([...layerPath, 'settings'], index)
       if (typeof item === 'string') return reader.path(path, item)
       const name = `${document.file} (${keyText(path)})`
-      inline.set(name, written.keysAt(path).join() === 'muster' ? [...path, 'muster'] : path)
+      inlinePaths.set(name, written.keysAt(path).join() === 'muster' ? [...path, 'muster'] : path)
       return name
     }),
   )
   if (files.length === 0) return null
-  const texts = new Map([...inline].map(([name, path]) => [name, `muster: ${written.textAt(path)}`]))
+
+  const texts = new Map([...inlinePaths].map(([name, path]) => [name, `muster: ${written.textAt(path)}`]))
   try {
     return reader.cached(['settings', files], () => withoutManifests(readClusterFiles(files, {}, texts)))
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
     const issues = error.faults.map((issue) => {
-      const path = inline.get(issue.file ?? '')
-      const below = issue.key?.split('.').slice(1) ?? []
-      return path === undefined ? issue : { ...issue, ...document.place([...path, ...below]) }
+      const path = inlinePaths.get(issue.file ?? '')
+      const nestedKeys = issue.key?.split('.').slice(1) ?? []
+      return path === undefined ? issue : { ...issue, ...document.place([...path, ...nestedKeys]) }
     })
     throw new ConfigError(issues)
   }
@@ -163,16 +165,16 @@ function withoutManifests(files: ClusterFiles): ClusterFiles {
   }
 }
 
-function warnAboutSettings(all: readonly (ClusterFiles | null)[], context: Context): void {
-  const advice = all.flatMap((files) => files?.advice ?? [])
-  warningAdvice([...new Map(advice.map((each) => [each.message, each])).values()], context)
-  for (const line of new Set(all.flatMap((files) => files?.ignored ?? []))) {
+function warnAboutSettings(siteSettings: readonly (ClusterFiles | null)[], context: Context): void {
+  const advice = siteSettings.flatMap((files) => files?.advice ?? [])
+  warningAdvice([...new Map(advice.map((entry) => [entry.message, entry])).values()], context)
+  for (const line of new Set(siteSettings.flatMap((files) => files?.ignored ?? []))) {
     context.printNote(`warning: ${line}`)
   }
 }
 
 /** Merges the keys of a section over all layers. `none` discards those of the earlier layers. */
-function merged<Keys extends object>(
+function mergeSections<Keys extends object>(
   sections: readonly (Keys | null | undefined)[],
 ): Keys | null | undefined {
   let result: Keys | null | undefined
@@ -180,33 +182,36 @@ function merged<Keys extends object>(
   return result
 }
 
-/** A URL that several sites share gets the site's name as a prefix. `users` maps each URL so far to its site. */
-async function bucketOf(
+/** A URL that several sites share gets the site's name as a prefix. `sitesByUrl` has the URLs in use. */
+async function loadBucket(
   { name, layers }: PlacedSite,
   reader: FolderReader,
-  users: Map<string, string>,
+  sitesByUrl: Map<string, string>,
 ): Promise<WantedSite['bucket']> {
-  const keys = merged(layers.map(({ entry }) => entry.bucket))
+  const keys = mergeSections(layers.map(({ entry }) => entry.bucket))
   if (keys === null || keys === undefined) return keys
-  const path = [...(lastWith(layers, 'bucket')?.path ?? []), 'bucket']
+
+  const path = [...(lastLayerWith(layers, 'bucket')?.path ?? []), 'bucket']
   const { url, region } = keys
   if (url === undefined) throw reader.mistake(path, 'has no url', 'add `url`')
   const credentials = keys.credentials && reader.path([...path, 'credentials'], keys.credentials)
   const bucket = await reader.load(path, keys, () => readBucket({ url, region, credentials }, reader.context))
-  const isOwn = layers.some((layer) => layer.path[1] === name && layer.entry.bucket?.url !== undefined)
-  const ownUrl = isOwn ? bucket.url : `${bucket.url}/${name}`
-  const other = users.get(ownUrl)
-  if (other !== undefined) {
-    throw reader.mistake(path, `${name} and ${other} have the same url`, 'give each site its own prefix')
+
+  const hasSiteUrl = layers.some((layer) => layer.path[1] === name && layer.entry.bucket?.url !== undefined)
+  const siteUrl = hasSiteUrl ? bucket.url : `${bucket.url}/${name}`
+  const otherSite = sitesByUrl.get(siteUrl)
+  if (otherSite !== undefined) {
+    throw reader.mistake(path, `${name} and ${otherSite} have the same url`, 'give each site its own prefix')
   }
-  users.set(ownUrl, name)
-  return { ...bucket, url: ownUrl }
+  sitesByUrl.set(siteUrl, name)
+  return { ...bucket, url: siteUrl }
 }
 
-async function webhookOf({ layers }: PlacedSite, reader: FolderReader): Promise<WantedSite['webhook']> {
-  const keys = merged(layers.map(({ entry }) => entry.webhook))
+async function loadWebhook({ layers }: PlacedSite, reader: FolderReader): Promise<WantedSite['webhook']> {
+  const keys = mergeSections(layers.map(({ entry }) => entry.webhook))
   if (keys === null || keys === undefined) return keys
-  const path = [...(lastWith(layers, 'webhook')?.path ?? []), 'webhook']
+
+  const path = [...(lastLayerWith(layers, 'webhook')?.path ?? []), 'webhook']
   const urlFile = keys.url_file && reader.path([...path, 'url_file'], keys.url_file)
   const keyFile = keys.key_file && reader.path([...path, 'key_file'], keys.key_file)
   return await reader.load(path, keys, () =>
@@ -214,55 +219,65 @@ async function webhookOf({ layers }: PlacedSite, reader: FolderReader): Promise<
   )
 }
 
-/** A shared URL would hide an offline site behind the pings of the others. `users` maps each URL so far to its site. */
-async function heartbeatOf(
+/** A shared URL would hide an offline site behind the pings of the others. `sitesByUrl` has the URLs in use. */
+async function loadHeartbeat(
   { name, layers }: PlacedSite,
   reader: FolderReader,
-  users: Map<string, string>,
+  sitesByUrl: Map<string, string>,
 ): Promise<WantedSite['heartbeat']> {
-  const keys = merged(layers.map(({ entry }) => entry.heartbeat))
+  const keys = mergeSections(layers.map(({ entry }) => entry.heartbeat))
   if (keys === null || keys === undefined) return keys
-  const path = [...(lastWith(layers, 'heartbeat')?.path ?? []), 'heartbeat']
+
+  const path = [...(lastLayerWith(layers, 'heartbeat')?.path ?? []), 'heartbeat']
   const urlFile = keys.url_file && reader.path([...path, 'url_file'], keys.url_file)
   const template = await reader.load(path, keys, () => readHeartbeat(urlFile, reader.context))
   const url = template.url.replaceAll('{site}', name)
-  const other = users.get(url)
-  if (other !== undefined) {
+
+  const otherSite = sitesByUrl.get(url)
+  if (otherSite !== undefined) {
     throw reader.mistake(
       path,
-      `${name} and ${other} have the same URL`,
+      `${name} and ${otherSite} have the same URL`,
       'write {site} in the URL for the site’s name, or give each site its own url_file',
     )
   }
-  users.set(url, name)
+  sitesByUrl.set(url, name)
   return { url }
 }
 
-async function systemImageOf({ layers }: PlacedSite, reader: FolderReader): Promise<WantedSite['image']> {
-  const layer = lastWith(layers, 'image')
-  const words = layer?.entry.image ?? []
-  const [first] = words
-  if (layer === undefined || first === undefined) return null
+async function loadSystemImage({ layers }: PlacedSite, reader: FolderReader): Promise<WantedSite['image']> {
+  const layer = lastLayerWith(layers, 'image')
+  const imageRefs = layer?.entry.image ?? []
+  const [firstRef] = imageRefs
+  if (layer === undefined || firstRef === undefined) return null
+
   // The signature of an earlier layer belongs to another image.
-  const signed = lastWith(layers.slice(layers.indexOf(layer)), 'signature')
-  const signatureFiles = (signed?.entry.signature ?? []).map((file) =>
-    reader.path([...(signed?.path ?? []), 'signature'], file),
+  const signatureLayer = lastLayerWith(layers.slice(layers.indexOf(layer)), 'signature')
+  const signatureFiles = (signatureLayer?.entry.signature ?? []).map((file) =>
+    reader.path([...(signatureLayer?.path ?? []), 'signature'], file),
   )
+
   const path = [...layer.path, 'image']
-  return await reader.load(path, [words, signatureFiles], async () => {
-    const signatures = readSignatures(signatureFiles, words)
-    const name = basename(first.replace(/[?@].*/, ''))
-    const downloads = words.flatMap((word, index) => imageOf(word, signatures[index] ?? null) ?? [])
-    if (downloads.length === words.length) return { release: releaseOf(name, downloads), files: [] }
-    if (words.some((word) => word.includes(':'))) throw unknownDigest()
-    const resolved = words.map(
-      (word) => `${ARCHITECTURE.exec(word)?.[0] ?? ''}${reader.path(path, word.replace(ARCHITECTURE, ''))}`,
+  return await reader.load(path, [imageRefs, signatureFiles], async () => {
+    const signatures = readSignatures(signatureFiles, imageRefs)
+    const name = basename(firstRef.replace(/[?@].*/, ''))
+    const downloads = imageRefs.flatMap(
+      (imageRef, index) => imageOf(imageRef, signatures[index] ?? null) ?? [],
     )
+    if (downloads.length === imageRefs.length) return { release: releaseOf(name, downloads), files: [] }
+
+    if (imageRefs.some((imageRef) => imageRef.includes(':'))) throw unknownDigestError()
+    const resolved = imageRefs.map(
+      (imageRef) =>
+        `${ARCHITECTURE.exec(imageRef)?.[0] ?? ''}${reader.path(path, imageRef.replace(ARCHITECTURE, ''))}`,
+    )
+
     const opened = await filesToSend(resolved, signatures, {})
-    if (opened.some(({ file }) => file.form === 'container')) throw unknownDigest()
+    if (opened.some(({ file }) => file.form === 'container')) throw unknownDigestError()
     const files = await Promise.all(
-      opened.map(async (one) => ({ ...one, measured: await measure(one.file) })),
+      opened.map(async (openedFile) => ({ ...openedFile, measured: await measure(openedFile.file) })),
     )
+
     const images = files.map(({ measured: { sha256, size }, architectures: [arch = null], signature }) => ({
       digest: sha256,
       size,
@@ -274,7 +289,7 @@ async function systemImageOf({ layers }: PlacedSite, reader: FolderReader): Prom
   })
 }
 
-const unknownDigest = (): UsageError =>
+const unknownDigestError = (): UsageError =>
   new UsageError(
     'the digest of this image is unknown, so it cannot be compared with what a site runs',
     'name either disk or file system images, or downloads as URL@sha256:DIGEST with all 64 digits',

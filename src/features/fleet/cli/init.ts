@@ -22,7 +22,7 @@ import { HISTORY_ROUTES } from '../../apps/api.ts'
 import { type Keys, ownApps, ownSettings, sharedApps, sharedSettings } from './shared-keys.ts'
 import { READS_MAX } from './waves.ts'
 
-interface Snapshot {
+interface SiteSnapshot {
   readonly name: string
   readonly network: string
   readonly settings: Keys
@@ -32,16 +32,16 @@ interface Snapshot {
 }
 
 /** The folder's files by path. Sites with the same content share one file. */
-class Files {
+class FolderFiles {
   readonly contents = new Map<string, string | Uint8Array>()
   readonly #paths = new Map<string, string>()
 
   add(stem: string, site: string, extension: string, content: string | Uint8Array): string {
     const key = `${stem} ${sha256Hex(content)}`
-    const free = this.contents.has(`${stem}${extension}`)
+    const unusedPath = this.contents.has(`${stem}${extension}`)
       ? `${stem}.${site}${extension}`
       : `${stem}${extension}`
-    const path = this.#paths.get(key) ?? free
+    const path = this.#paths.get(key) ?? unusedPath
     this.#paths.set(key, path)
     this.contents.set(path, content)
     return path
@@ -51,20 +51,22 @@ class Files {
 export async function initFolder(folder: string, options: JsonOption, context: Context): Promise<void> {
   if (
     existsSync(folder) &&
-    writing(folder, () => readdirSync(folder)).some((name) => !name.startsWith('.'))
+    withWriteError(folder, () => readdirSync(folder)).some((name) => !name.startsWith('.'))
   ) {
     throw new UsageError(`${folder} is not empty`, 'name a new folder')
   }
+
   const contextsPath = existingContextsPath(context.io)
-  const { all, faulty } = readContexts(contextsPath)
+  const { all: validContexts, faulty: invalidContexts } = readContexts(contextsPath)
   const connections = new Connections(context)
-  const files = new Files()
-  const warnings = [...faulty].map(([name, { message }]) => `${name} is left out: ${message}`)
+  const files = new FolderFiles()
+
+  const warnings = [...invalidContexts].map(([name, { message }]) => `${name} is left out: ${message}`)
   const limit = limitConcurrency(READS_MAX)
-  const reads = [...all].map(async ([name, saved]) => {
+  const reads = [...validContexts].map(async ([name, saved]) => {
     const warn = (text: string): void => void warnings.push(`${name}: ${text}`)
     try {
-      return await limit(() => snapshotOf(name, files, connections.contextOf(name, saved, warn)))
+      return await limit(() => snapshotSite(name, files, connections.contextOf(name, saved, warn)))
     } catch (error) {
       if (failureOf(error) === null) throw error
       warnings.push(`${name} is left out: ${errorText(error)}`)
@@ -73,24 +75,26 @@ export async function initFolder(folder: string, options: JsonOption, context: C
   })
   const sites = (await Promise.all(reads)).flat()
   await connections.save(contextsPath)
+
   if (files.contents.size > 0) {
     warnings.push('encrypt the files that contain secrets with SOPS before you commit them')
   }
   for (const warning of warnings) context.printNote(`warning: ${warning}`)
   if (sites.length === 0) throw new NoDaemonError('no site is reachable', 'see `muster sites`')
 
-  for (const [name, content] of [...files.contents, ['fleet.yaml', fleetText(sites)] as const]) {
+  for (const [name, content] of [...files.contents, ['fleet.yaml', formatFleetFile(sites)] as const]) {
     const path = join(folder, name)
-    writing(path, () => mkdirSync(dirname(path), { recursive: true }))
-    writing(path, () => writeFileSync(path, content, { mode: 0o600 }))
+    withWriteError(path, () => mkdirSync(dirname(path), { recursive: true }))
+    withWriteError(path, () => writeFileSync(path, content, { mode: 0o600 }))
   }
+
   if (options.json) return context.printJson({ ok: true, sites: sites.map(({ name }) => name), warnings })
   context.print(
     `Wrote ${join(folder, 'fleet.yaml')}. Review its waves, and run \`muster sites apply ${folder} --dry-run\`.`,
   )
 }
 
-function writing<T>(path: string, use: () => T): T {
+function withWriteError<T>(path: string, use: () => T): T {
   try {
     return use()
   } catch (error) {
@@ -98,14 +102,17 @@ function writing<T>(path: string, use: () => T): T {
   }
 }
 
-async function snapshotOf(name: string, files: Files, context: Context): Promise<Snapshot> {
+async function snapshotSite(name: string, files: FolderFiles, context: Context): Promise<SiteSnapshot> {
   const client = context.connect({})
   const { network } = (await client.status()).cluster
   const { settings } = await client.settings()
+
   const routes = client.routes(HISTORY_ROUTES)
   const apps: Record<string, Keys> = {}
   for (const { name: app, sha256 } of manifestsOf(settings.k3s)) {
-    const version = (await routes.appHistory({ app })).versions.findLast((each) => each.sha256 === sha256)
+    const version = (await routes.appHistory({ app })).versions.findLast(
+      (keptVersion) => keptVersion.sha256 === sha256,
+    )
     const text = version && (await routes.appManifest({ app, number: version.number })).text
     const entry = text ? appEntry(app, text, name, files) : null
     if (entry !== null) {
@@ -114,19 +121,27 @@ async function snapshotOf(name: string, files: Files, context: Context): Promise
       context.printNote(`the app ${app} is left out, because a folder cannot reproduce its present version`)
     }
   }
-  const { distribution, ...others } = clusterKeys(settings, (given) => given)
-  const { manifests: _, ...kept }: Keys = Object(distribution)
+
+  const { distribution, ...otherSettings } = clusterKeys(settings, (value) => value)
+  const { manifests: _, ...distributionSettings }: Keys = Object(distribution)
   const hasSecrets = settings.k3s !== null && [settings.k3s.server, settings.k3s.agent].some(holdsSecrets)
   if (!hasSecrets) {
-    return { name, network, apps, settings: { ...others, distribution: kept }, secretSettings: null }
+    return {
+      name,
+      network,
+      apps,
+      settings: { ...otherSettings, distribution: distributionSettings },
+      secretSettings: null,
+    }
   }
-  const text = stringify({ muster: { distribution: kept } })
+
+  const text = stringify({ muster: { distribution: distributionSettings } })
   const secretSettings = files.add('settings/secret', name, '.yaml', text)
-  return { name, network, apps, settings: others, secretSettings }
+  return { name, network, apps, settings: otherSettings, secretSettings }
 }
 
 /** Returns null if reading the files back would give another manifest. A folder's files always get Unix line endings. */
-function appEntry(app: string, text: string, site: string, files: Files): Keys | null {
+function appEntry(app: string, text: string, site: string, files: FolderFiles): Keys | null {
   const chart = chartOfManifest(app, text)
   if (chart === null) {
     return text.includes('\r\n') ? null : { source: files.add(`apps/${app}`, site, '.yaml', text) }
@@ -136,19 +151,22 @@ function appEntry(app: string, text: string, site: string, files: Files): Keys |
   return {
     source: files.add(`charts/${app}`, site, '.tgz', source),
     namespace,
-    values: values.map((each, index) => files.add(`values/${app}-${index + 1}`, site, '.yaml', each)),
+    values: values.map((valuesText, index) =>
+      files.add(`values/${app}-${index + 1}`, site, '.yaml', valuesText),
+    ),
   }
 }
 
 function defaultSettings(): Keys {
   const { cluster } = readClusterFiles(['defaults'], {}, new Map([['defaults', 'muster: {}']]))
-  return clusterKeys(withDefaults(cluster), (given) => given)
+  return clusterKeys(withDefaults(cluster), (value) => value)
 }
 
-function fleetText(sites: readonly Snapshot[]): string {
+function formatFleetFile(sites: readonly SiteSnapshot[]): string {
   const defaults = defaultSettings()
   const settings = sharedSettings(sites.map((site) => site.settings)) ?? {}
   const apps = sharedApps(sites.map((site) => site.apps)) ?? {}
+
   const entries = sites.flatMap(({ name, network, secretSettings, ...site }) => {
     const inline = ownSettings(site.settings, settings, defaults)
     const entry = {
@@ -158,11 +176,13 @@ function fleetText(sites: readonly Snapshot[]): string {
     }
     return Object.values(entry).some(Boolean) ? [[name, entry] as const] : []
   })
-  const [pilot, ...rest] = sites.map(({ name }) => name)
+
+  const [pilot, ...otherSites] = sites.map(({ name }) => name)
   const waves = [
     { name: 'pilot', sites: [pilot] },
-    ...(rest.length === 0 ? [] : [{ name: 'rest', sites: rest }]),
+    ...(otherSites.length === 0 ? [] : [{ name: 'rest', sites: otherSites }]),
   ]
+
   const document = new Document(
     { waves, settings: ownSettings(settings, {}, defaults), apps, sites: new Map(entries) },
     { aliasDuplicateObjects: false },

@@ -8,30 +8,34 @@ import { authorizedAmong, REVOKED_KEYS_MAX, withoutKeys } from '../../../core/pl
 import { type Compare, levelProblem, optionsAt } from './differences.ts'
 
 /** A site also records the keys that it has never authorized, because an older folder may list them. */
-export const compareRevoked: Compare = async ({ revoked, options: given, context, note }, status) => {
+export const compareRevoked: Compare = async ({ revoked, options: fleetOptions, context, note }, status) => {
   if (revoked.length === 0) return null
-  const options = optionsAt(given, status)
+
+  const options = optionsAt(fleetOptions, status)
   const client = context.connect(options)
   const { settings: current } = await client.settings()
-  const present = authorizedAmong(current, revoked)
+  const stillAuthorized = authorizedAmong(current, revoked)
   const { revoked: recorded } = await keyRecords(client, status)
-  const unrecorded = [...new Set([...present, ...revoked])].filter((key) => !recorded.includes(key))
+  const unrecorded = [...new Set([...stillAuthorized, ...revoked])].filter((key) => !recorded.includes(key))
+
   const canRecord = has(status.cluster, 'plan.revokedKeys')
-  const revoke = canRecord ? unrecorded.slice(0, REVOKED_KEYS_MAX - recorded.length) : []
+  const keysToRecord = canRecord ? unrecorded.slice(0, REVOKED_KEYS_MAX - recorded.length) : []
   if (!canRecord) {
     note('an older folder can authorize revoked keys again, until you run `muster sites raise-level`')
-  } else if (revoke.length < unrecorded.length) {
+  } else if (keysToRecord.length < unrecorded.length) {
     note(`the site cannot remember more than ${REVOKED_KEYS_MAX} revoked keys`)
   }
-  if (present.length + revoke.length === 0) return null
+  if (stillAuthorized.length + keysToRecord.length === 0) return null
 
-  const wanted = withoutKeys(current, revoked)
-  const keyChanges = revoke.length === 0 ? {} : { revoke }
+  const desired = withoutKeys(current, revoked)
+  const keyChanges = keysToRecord.length === 0 ? {} : { revoke: keysToRecord }
   return {
-    lines: [...new Set([...present, ...revoke])].map((key) => `the key ${key} would be revoked`),
+    lines: [...new Set([...stillAuthorized, ...keysToRecord])].map(
+      (key) => `the key ${key} would be revoked`,
+    ),
     isUrgent: true,
-    guard: () => refuseLockout(current.operators, wanted.operators, options, context),
-    send: () => sendSettings(current, wanted, { ...options, keyChanges }, context).then(() => null),
+    guard: () => refuseLockout(current.operators, desired.operators, options, context),
+    send: () => sendSettings(current, desired, { ...options, keyChanges }, context).then(() => null),
   }
 }
 
@@ -44,16 +48,18 @@ export const compareLabels: Compare = async (site, status) => {
     site.omit('labels', levelProblem('labels', SINCE['plan.labels']))
     return null
   }
+
   const client = context.connect(options)
   const { settings: current } = await client.settings()
-  const known = await keyRecords(client, status)
-  const wanted = withoutKeys(
+  const records = await keyRecords(client, status)
+  const desired = withoutKeys(
     files === null ? current : settingsFromFiles(current, files, {}).wanted,
     site.revoked,
   )
-  if (authorizedAmong(wanted, known.revoked).length > 0) return null
-  const labels = labelsOfKeys(wanted, site.labels).filter(
-    ({ key, label }) => !known.labels.some((each) => each.key === key && each.label === label),
+  if (authorizedAmong(desired, records.revoked).length > 0) return null
+
+  const labels = labelsOfKeys(desired, site.labels).filter(
+    ({ key, label }) => !records.labels.some((recorded) => recorded.key === key && recorded.label === label),
   )
   if (labels.length === 0) return null
   return {

@@ -33,27 +33,31 @@ export interface Layout {
 
 type LayoutReader = Pick<FolderReader, 'file' | 'mistake'>
 
-export function layoutOf(reader: LayoutReader, { all, faulty }: ClusterContexts): Layout {
+export function layoutOf(
+  reader: LayoutReader,
+  { all: validContexts, faulty: invalidContexts }: ClusterContexts,
+): Layout {
   const { fleet, written } = reader.file
-  const contexts = [...all.keys(), ...faulty.keys()]
+  const contexts = [...validContexts.keys(), ...invalidContexts.keys()]
   const groups = new Map(Object.entries(fleet.groups))
   const selectors = fleet.waves.map(({ sites }) => sites)
   const entries = written.keysAt(['sites'])
+
   // A wave or group can name a site before it has a context, or after its context was removed.
-  const named = [...selectors, ...groups.values()]
+  const namedSites = [...selectors, ...groups.values()]
     .flat()
-    .filter((word) => !isPattern(word) && !groups.has(word))
-  const names = sitesByWave(selectors, [...new Set([...contexts, ...named])], groups)
-  const placed = names.flat()
+    .filter((selector) => !isPattern(selector) && !groups.has(selector))
+  const names = sitesByWave(selectors, [...new Set([...contexts, ...namedSites])], groups)
+  const sitesInWaves = names.flat()
 
   const siteOf = (name: string): PlacedSite => {
-    const saved = all.get(name) ?? noContextError(name, faulty.get(name))
-    const shared = entries.filter((key) => key !== name && selects(key, name, groups))
-    const keys = entries.includes(name) ? [...shared, name] : shared
-    const own = keys.flatMap((key) =>
+    const saved = validContexts.get(name) ?? noContextError(name, invalidContexts.get(name))
+    const sharedKeys = entries.filter((key) => key !== name && selects(key, name, groups))
+    const keys = entries.includes(name) ? [...sharedKeys, name] : sharedKeys
+    const siteLayers = keys.flatMap((key) =>
       fleet.sites[key] ? [{ entry: fleet.sites[key], path: ['sites', key] }] : [],
     )
-    return { name, saved, layers: [{ entry: fleet, path: [] }, ...own] }
+    return { name, saved, layers: [{ entry: fleet, path: [] }, ...siteLayers] }
   }
 
   const waves = fleet.waves.map(({ name, soak = fleet.soak, max_failed: allowance }, index) => ({
@@ -62,7 +66,7 @@ export function layoutOf(reader: LayoutReader, { all, faulty }: ClusterContexts)
     allowance,
     sites: (names[index] ?? []).map(siteOf),
   }))
-  return { waves, groups, unplaced: contexts.filter((name) => !placed.includes(name)) }
+  return { waves, groups, unplaced: contexts.filter((name) => !sitesInWaves.includes(name)) }
 }
 
 function noContextError(name: string, invalid: Error | undefined): CliError {
@@ -77,24 +81,27 @@ function noContextError(name: string, invalid: Error | undefined): CliError {
 export function checkLayout(
   layout: Layout,
   reader: LayoutReader,
-  { all, faulty }: ClusterContexts,
+  { all: validContexts, faulty: invalidContexts }: ClusterContexts,
 ): string[] {
   const { waves, groups, unplaced } = layout
-  const contexts = [...all.keys(), ...faulty.keys()]
+  const contexts = [...validContexts.keys(), ...invalidContexts.keys()]
   checkGroups(groups, contexts, reader)
   checkGroupMembers(groups, contexts, reader)
   checkWaveMembers(groups, contexts, reader)
 
   const { fleet, written } = reader.file
-  const placed = waves.flatMap(({ sites }) => sites.map(({ name }) => name))
+  const sitesInWaves = waves.flatMap(({ sites }) => sites.map(({ name }) => name))
   const selectors = new Set([...fleet.waves.map(({ sites }) => sites), ...groups.values()].flat())
-  const unmatched = [...selectors].filter((each) => !selectsAny(each, [...placed, ...unplaced], groups))
+  const unmatched = [...selectors].filter(
+    (selector) => !selectsAny(selector, [...sitesInWaves, ...unplaced], groups),
+  )
+
   for (const key of written.keysAt(['sites'])) {
-    if (selectsAny(key, placed, groups) || unmatched.includes(key)) continue
+    if (selectsAny(key, sitesInWaves, groups) || unmatched.includes(key)) continue
     if (selectsAny(key, unplaced, groups)) {
       throw reader.mistake(['sites', key], 'is in no wave', 'add the site to a wave')
     }
-    const hint = `${nearest(key, placed, 'sites')}. If the site has no context yet, list its name in a wave too`
+    const hint = `${nearest(key, sitesInWaves, 'sites')}. If the site has no context yet, list its name in a wave too`
     throw reader.mistake(['sites', key], 'is in no wave, and matches no context', hint)
   }
   return unmatched
@@ -108,9 +115,9 @@ function checkGroups(groups: Groups, contexts: readonly string[], reader: Layout
     if (contexts.includes(group) || isPattern(group)) {
       throw reader.mistake(['groups', group], 'is also a context or a pattern', 'rename the group')
     }
-    const nested = members.findIndex((member) => groups.has(member))
-    if (nested < 0) continue
-    const path = reader.file.written.itemPath(['groups', group], nested)
+    const nestedGroupIndex = members.findIndex((member) => groups.has(member))
+    if (nestedGroupIndex < 0) continue
+    const path = reader.file.written.itemPath(['groups', group], nestedGroupIndex)
     throw reader.mistake(path, 'a group cannot contain a group', 'list its sites')
   }
 }
@@ -118,12 +125,12 @@ function checkGroups(groups: Groups, contexts: readonly string[], reader: Layout
 /** A mistyped member would cost the real site its group's entry, or its place in the group's wave. */
 function checkGroupMembers(groups: Groups, contexts: readonly string[], reader: LayoutReader): void {
   for (const [group, members] of groups) {
-    const others = contexts.filter((name) => !members.includes(name))
+    const candidates = contexts.filter((name) => !members.includes(name))
     for (const [index, member] of members.entries()) {
       if (selectsAny(member, contexts, groups) || hasEntry(member, reader)) continue
-      const meant = similarName(member, others)
-      if (meant !== undefined || hasEntry(group, reader)) {
-        throw typoError(reader.file.written.itemPath(['groups', group], index), member, meant, reader)
+      const suggestion = similarName(member, candidates)
+      if (suggestion !== undefined || hasEntry(group, reader)) {
+        throw typoError(reader.file.written.itemPath(['groups', group], index), member, suggestion, reader)
       }
     }
   }
@@ -132,9 +139,10 @@ function checkGroupMembers(groups: Groups, contexts: readonly string[], reader: 
 /** A mistyped name would move the real site to another wave, or leave it without the release. */
 function checkWaveMembers(groups: Groups, contexts: readonly string[], reader: LayoutReader): void {
   const { fleet, written } = reader.file
-  const listed = fleet.waves.flatMap(({ sites }) => sites)
-  const others = [...contexts, ...groups.keys()].filter((name) => !listed.includes(name))
-  const unusedGroups = others.filter((name) => groups.has(name) && !hasEntry(name, reader))
+  const listedNames = fleet.waves.flatMap(({ sites }) => sites)
+  const candidates = [...contexts, ...groups.keys()].filter((name) => !listedNames.includes(name))
+  const unusedGroups = candidates.filter((name) => groups.has(name) && !hasEntry(name, reader))
+
   for (const [wave, { sites }] of fleet.waves.entries()) {
     for (const [index, name] of sites.entries()) {
       if (selectsAny(name, contexts, groups)) continue
@@ -148,9 +156,9 @@ function checkWaveMembers(groups: Groups, contexts: readonly string[], reader: L
         )
       }
       if (hasEntry(name, reader)) continue
-      const meant = similarName(name, others)
-      if (meant !== undefined) {
-        throw typoError(written.itemPath(['waves', wave, 'sites'], index), name, meant, reader)
+      const suggestion = similarName(name, candidates)
+      if (suggestion !== undefined) {
+        throw typoError(written.itemPath(['waves', wave, 'sites'], index), name, suggestion, reader)
       }
     }
   }
@@ -162,15 +170,20 @@ const hasEntry = (name: string, { file }: LayoutReader): boolean => Object.hasOw
 /** Two swapped characters count as two edits. */
 const TYPO_EDITS_MAX = 2
 
-function similarName(typed: string, names: readonly string[]): string | undefined {
-  if (isPattern(typed)) return undefined
-  const editsTo = (name: string): number => distance(typed.toLowerCase(), name.toLowerCase())
+function similarName(typedName: string, names: readonly string[]): string | undefined {
+  if (isPattern(typedName)) return undefined
+  const editsTo = (name: string): number => distance(typedName.toLowerCase(), name.toLowerCase())
   const similar = names.filter((name) => editsTo(name) <= TYPO_EDITS_MAX)
   return similar.sort((a, b) => editsTo(a) - editsTo(b))[0]
 }
 
-function typoError(path: KeyPath, typed: string, meant: string | undefined, reader: LayoutReader): Error {
-  const correction = meant === undefined ? 'correct the name.' : `did you mean ${meant}?`
-  const hint = `${correction} If the name is right, run \`muster context add\`, or confirm it with the entry \`"${typed}": {}\` under \`sites\``
-  return reader.mistake(path, `no context matches ${typed}`, hint)
+function typoError(
+  path: KeyPath,
+  typedName: string,
+  suggestion: string | undefined,
+  reader: LayoutReader,
+): Error {
+  const correction = suggestion === undefined ? 'correct the name.' : `did you mean ${suggestion}?`
+  const hint = `${correction} If the name is right, run \`muster context add\`, or confirm it with the entry \`"${typedName}": {}\` under \`sites\``
+  return reader.mistake(path, `no context matches ${typedName}`, hint)
 }

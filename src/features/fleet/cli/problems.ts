@@ -11,11 +11,13 @@ import { withKeyNames } from './folder-reader.ts'
 export function problemOf(error: unknown, { options }: Pick<Site, 'options'>): Problem {
   const failure = failureOf(error)
   if (failure === null) throw error
+
   const reason = withKeyNames(failure.explanations[0]?.message ?? failure.message)
   // An earlier run of this release may have removed the key, and the site's soak is then unknown.
   if (options.removeOwnKey && failure.code === 'MUSTER_E_API_KEY') {
     return { reason, hint: 'continue with a key that the folder lists' }
   }
+
   const hint = withKeyNames(failure.hint)
   if (!isNoAccess(failure.code)) return { reason, hint }
   return { reason, hint, cause: failure.data.isMissing === true ? 'no-context' : 'no-access' }
@@ -35,8 +37,9 @@ export const relayAnswerIn = (error: unknown): RelayError['answer'] =>
 export function lastSeenMs(error: unknown, { saved, context }: Site): number | null {
   const answer = relayAnswerIn(error)
   if (answer !== null && answer.kind !== 'offline') return 0
-  const seen = saved instanceof Error ? null : saved.seen
-  const savedMs = context.io.now().getTime() - (Date.parse(seen ?? '') || 0)
+
+  const lastSeenAt = saved instanceof Error ? null : saved.seen
+  const savedMs = context.io.now().getTime() - (Date.parse(lastSeenAt ?? '') || 0)
   if (answer?.forMs != null) return Math.min(answer.forMs, savedMs)
   // muster does not update a shared contexts file, so an old time in that file proves nothing.
   return context.io.env.MUSTER_KEY_FILE ? null : savedMs

@@ -34,15 +34,17 @@ export class Progress {
 
   update(site: SiteState): void {
     const { name, phase, problem } = site
-    const before = this.#sites.get(name)
+    const previous = this.#sites.get(name)
     this.#sites.set(name, site)
+
     const isQuiet =
-      phase === 'current' || phase === 'differs' || (phase === 'passed' && before?.phase === 'current')
+      phase === 'current' || phase === 'differs' || (phase === 'passed' && previous?.phase === 'current')
     // The text of a scheduled rollout has the machine's local time, which is not news every minute.
-    const isStillScheduled = site.rollout?.state === 'scheduled' && before?.rollout?.state === 'scheduled'
+    const isStillScheduled = site.rollout?.state === 'scheduled' && previous?.rollout?.state === 'scheduled'
     const isNew =
-      phase !== before?.phase ||
-      (phase !== 'offline' && !isStillScheduled && problem?.reason !== before.problem?.reason)
+      phase !== previous?.phase ||
+      (phase !== 'offline' && !isStillScheduled && problem?.reason !== previous.problem?.reason)
+
     if (this.#wave === null || isQuiet || !isNew) this.#write('')
     else this.note(name, problem === null ? phase : `${phase}: ${problem.reason}`)
   }
@@ -61,9 +63,12 @@ export class Progress {
     if (this.#wave === null) return ''
     const { title, names, soakMs } = this.#wave
     const sites = names.flatMap((name) => this.#sites.get(name) ?? [])
-    const left = sites.filter(({ phase }) => phase === 'soaking').map(({ soak }) => soakMs - soak.steadyMs)
-    const soak = left.length === 0 ? '' : `; ${durationText(Math.max(...left))} of the soak left`
-    return plain(`${title}: ${countsText(sites.map(({ phase }) => phase))}${soak}`)
+    const remainingMs = sites
+      .filter(({ phase }) => phase === 'soaking')
+      .map(({ soak: soakNote }) => soakMs - soakNote.steadyMs)
+    const soakNote =
+      remainingMs.length === 0 ? '' : `; ${durationText(Math.max(...remainingMs))} of the soak left`
+    return plain(`${title}: ${countsText(sites.map(({ phase }) => phase))}${soakNote}`)
   }
 
   #write(lines: string): void {

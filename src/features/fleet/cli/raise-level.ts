@@ -41,38 +41,39 @@ export async function raiseLevels(
 ): Promise<void> {
   const { io } = context
   if (options.why !== undefined) validateReason(options.why)
-  const { all, faulty } = readContexts(existingContextsPath(io))
+  const { all: validContexts, faulty: invalidContexts } = readContexts(existingContextsPath(io))
   const connections = new Connections(context)
   const limit = limitConcurrency(READS_MAX)
 
   const check = async (name: string): Promise<SiteLevel | PossibleRaise> => {
-    const saved = all.get(name)
-    if (saved === undefined) throw faulty.get(name)
+    const saved = validContexts.get(name)
+    if (saved === undefined) throw invalidContexts.get(name)
     return await checkSite(name, options, connections.contextOf(name, saved, context.printNote))
   }
 
-  const names = selected([...all.keys(), ...faulty.keys()], patterns)
-  const checked = await Promise.all(names.map((name) => limit(() => check(name).catch(notRaised(name)))))
+  const names = selectSites([...validContexts.keys(), ...invalidContexts.keys()], patterns)
+  const checkedSites = await Promise.all(names.map((name) => limit(() => check(name).catch(notRaised(name)))))
 
-  const possible = checked.filter((site) => 'send' in site)
-  const preview = groupedLines(possible, ({ warnings }) => warnings).join('\n')
-  if (possible.length > 0 && options.yes) {
+  const possibleRaises = checkedSites.filter((site) => 'send' in site)
+  const preview = groupedLines(possibleRaises, ({ warnings }) => warnings).join('\n')
+  if (possibleRaises.length > 0 && options.yes) {
     io.stderr.write(`${preview}\n`)
-  } else if (possible.length > 0) {
+  } else if (possibleRaises.length > 0) {
     requireTerminalOrYes(io)
     await confirm(preview, io)
   }
-  const sites = await Promise.all(checked.map((site) => ('send' in site ? limit(site.send) : site)))
+
+  const sites = await Promise.all(checkedSites.map((site) => ('send' in site ? limit(site.send) : site)))
   if (options.json) return context.printJson({ ok: true, sites })
   for (const { name, reason } of sites) if (reason !== null) context.print(plain(`${name}: ${reason}`))
   context.print(countsText(sites.map(({ state }) => state)))
 }
 
-function selected(names: readonly string[], patterns: readonly string[]): string[] {
+function selectSites(names: readonly string[], patterns: readonly string[]): string[] {
   if (names.length === 0) throw new UsageError('there are no sites yet', 'add one with `muster context add`')
-  const unknown = patterns.find((pattern) => !names.some((name) => matches(pattern, name)))
-  if (unknown !== undefined) {
-    throw new UsageError(`${unknown} matches no context`, nearest(unknown, names, 'sites'))
+  const unmatchedPattern = patterns.find((pattern) => !names.some((name) => matches(pattern, name)))
+  if (unmatchedPattern !== undefined) {
+    throw new UsageError(`${unmatchedPattern} matches no context`, nearest(unmatchedPattern, names, 'sites'))
   }
   return names.filter((name) => patterns.length === 0 || patterns.some((pattern) => matches(pattern, name)))
 }
@@ -84,9 +85,10 @@ async function checkSite(
 ): Promise<SiteLevel | PossibleRaise> {
   const { cluster, nodes } = await context.connect(options).status()
   if (levelOf(cluster) >= LEVEL) return { name, state: 'current', reason: null }
-  const supported = Math.min(LEVEL, ...nodes.filter(({ role }) => role !== 'pending').map(levelOf))
+
+  const supportedLevel = Math.min(LEVEL, ...nodes.filter(({ role }) => role !== 'pending').map(levelOf))
   // If the members support no higher level, the leader's refusal names those that need an update.
-  const level = supported > levelOf(cluster) ? supported : LEVEL
+  const level = supportedLevel > levelOf(cluster) ? supportedLevel : LEVEL
   const raised: SiteLevel = { name, state: 'raised', reason: null }
   return {
     name,

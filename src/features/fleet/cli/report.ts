@@ -1,4 +1,4 @@
-/** Words the preview, the result and the errors of `muster sites apply`. */
+/** Formats the preview, the result and the errors of `muster sites apply`. */
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
@@ -26,10 +26,10 @@ export const inState = (sites: readonly SiteReport[], ...states: SiteReport['sta
   sites.filter(({ state }) => states.includes(state))
 
 /** The sites that a run has skipped, although they were selected. */
-const inaccessible = (sites: readonly SiteReport[]): SiteReport[] =>
+const inaccessibleSites = (sites: readonly SiteReport[]): SiteReport[] =>
   inState(sites, 'skipped').filter(({ reason }) => reason !== null)
 
-const statesText = (sites: readonly SiteReport[]): string => countsText(sites.map(({ state }) => state))
+const formatStates = (sites: readonly SiteReport[]): string => countsText(sites.map(({ state }) => state))
 
 /** Prints the lines of sites only once if they are the same, apart from the site's name at the end of a bucket's URL. */
 export function groupedLines<Site extends { readonly name: string }>(
@@ -50,7 +50,7 @@ export function groupedLines<Site extends { readonly name: string }>(
 
 export const previewLines = (sites: readonly SiteReport[], unplaced: readonly string[]): string[] => [
   ...[...Map.groupBy(sites, ({ wave }) => wave)].flatMap(([wave, members]) => [
-    `wave ${wave}: ${statesText(members)}`,
+    `wave ${wave}: ${formatStates(members)}`,
     ...groupedLines(members, ({ differences }) => differences),
     ...groupedLines(members, ({ state, reason, notes }) =>
       reason === null ? notes : [...notes, `${state}: ${reason}`],
@@ -64,12 +64,12 @@ function problemLine({ name, reason, hint }: SiteReport): string {
 }
 
 export function resultLines(sites: readonly SiteReport[], isChanged: boolean): string[] {
-  const remaining = inState(sites, 'offline', 'scheduled').map(({ name }) => name)
-  const unfinished = [...inState(sites, 'failed', 'blocked', 'scheduled'), ...inaccessible(sites)]
+  const remainingNames = inState(sites, 'offline', 'scheduled').map(({ name }) => name)
+  const unfinished = [...inState(sites, 'failed', 'blocked', 'scheduled'), ...inaccessibleSites(sites)]
   return [
     ...unfinished.map(problemLine),
-    `${statesText(sites)}${isChanged || unfinished.length > 0 ? '' : '; nothing to change'}`,
-    ...(remaining.length === 0 ? [] : [`Run the command again later for ${joinNames(remaining)}.`]),
+    `${formatStates(sites)}${isChanged || unfinished.length > 0 ? '' : '; nothing to change'}`,
+    ...(remainingNames.length === 0 ? [] : [`Run the command again later for ${joinNames(remainingNames)}.`]),
   ]
 }
 
@@ -78,7 +78,7 @@ export const refusalError = (sites: readonly SiteReport[]): CliError =>
     'MUSTER_E_REFUSED',
     [
       'the folder cannot be applied to these sites',
-      ...[...inState(sites, 'failed'), ...inaccessible(sites)].map(problemLine),
+      ...[...inState(sites, 'failed'), ...inaccessibleSites(sites)].map(problemLine),
     ].join('\n'),
     `correct the folder, the flags or the sites${sites.some(({ changed }) => changed) ? '' : '; nothing was changed'}`,
     { sites },
@@ -93,7 +93,7 @@ const OFFLINE_REASONS = {
 export function haltError(halt: Halt & { wave: string }, sites: readonly SiteReport[]): Error {
   const members = sites.filter(({ wave }) => wave === halt.wave)
 
-  const halted = (lines: readonly string[], hint: string): CliError => {
+  const haltedError = (lines: readonly string[], hint: string): CliError => {
     const message = [`the wave ${halt.wave} does not pass, so the run halts`, ...lines].join('\n')
     return new CliError('MUSTER_E_REFUSED', message, hint, { sites })
   }
@@ -106,7 +106,7 @@ export function haltError(halt: Halt & { wave: string }, sites: readonly SiteRep
       )
     case 'lost':
     case 'cut-off':
-      return halted(
+      return haltedError(
         [
           ...halt.sites.map((name) => `${name} is offline, and ${OFFLINE_REASONS[halt.kind]}`),
           ...inState(members, 'failed').map(problemLine),
@@ -114,7 +114,7 @@ export function haltError(halt: Halt & { wave: string }, sites: readonly SiteRep
         `check whether the release has cut the site off. If it has not, add --skip ${halt.sites.join()}`,
       )
     case 'untested':
-      return halted(
+      return haltedError(
         [
           `none of its sites has shown that ${partText(halt.part)} works`,
           ...inState(members, 'failed', 'blocked').map(problemLine),
@@ -122,7 +122,7 @@ export function haltError(halt: Halt & { wave: string }, sites: readonly SiteRep
         'repair a site of the first wave, or move a healthy site into that wave',
       )
     case 'failed':
-      return halted(
+      return haltedError(
         inState(members, 'failed').map(problemLine),
         halt.canRevert
           ? `to go back, revert the folder, list any app that the release added under \`retire\`, and run the command again. If the site is the cause, ${CONTINUE_HINT}`

@@ -9,7 +9,7 @@ import { decodeText } from '../../../host/base/files/text-encoding.ts'
 import { type FleetFile, parseFleetFile } from './fleet-file.ts'
 
 /** Drops all other keys. `parseFleetFile` validates the remaining values. */
-const neededSchema = z.object({
+const revocationKeysSchema = z.object({
   revoked: z.unknown(),
   waves: z.array(z.object({ sites: z.unknown() })),
   groups: z.record(z.string(), z.unknown()).catch({}),
@@ -19,7 +19,7 @@ const BEFORE_TOP_KEY = /^(?=["']?\w[\w-]*["']?:)/m
 const OTHER_TOP_KEY = /^["']?(?!(?:revoked|waves|groups)["']?:)\w[\w-]*["']?:/
 
 /** Cuts the other top-level keys out of the text, because a syntax error can keep a parser from reading the rest. */
-const neededText = (content: string): string =>
+const withoutOtherKeys = (content: string): string =>
   content
     .split(BEFORE_TOP_KEY)
     .filter((section) => !OTHER_TOP_KEY.test(section))
@@ -27,12 +27,14 @@ const neededText = (content: string): string =>
 
 /** Returns a file with only the revoked keys and the sites, null if it revokes nothing, or `unreadable`. */
 export function readRevocationsFile(file: string, env: Environment): FleetFile | 'unreadable' | null {
-  const read = readBytes(file, [], NOWHERE, CONFIG_BYTES_MAX, { message: '', hint: '' })
-  if (read === null) return null
+  const storedFile = readBytes(file, [], NOWHERE, CONFIG_BYTES_MAX, { message: '', hint: '' })
+  if (storedFile === null) return null
+
   // Without the key, the values that SOPS has left in plain text are still readable.
-  const decrypted = decrypt(read.bytes, { env })
-  const content = decodeText('hint' in decrypted ? read.bytes : decrypted).text ?? ''
+  const decrypted = decrypt(storedFile.bytes, { env })
+  const content = decodeText('hint' in decrypted ? storedFile.bytes : decrypted).text ?? ''
   if (!/^[^#\n]*\brevoked\b/m.test(content)) return null
+
   try {
     const options = {
       schema: 'failsafe',
@@ -40,10 +42,11 @@ export function readRevocationsFile(file: string, env: Environment): FleetFile |
       maxAliasCount: ALIASES_MAX,
       logLevel: 'error',
     } as const
-    const { waves, ...others } = neededSchema.parse(parse(neededText(content), options))
-    if (others.revoked === '') return null
+    const { waves, ...otherKeys } = revocationKeysSchema.parse(parse(withoutOtherKeys(content), options))
+    if (otherKeys.revoked === '') return null
+
     const sites = [...new Set(waves.flatMap((wave) => wave.sites))]
-    const text = JSON.stringify({ ...others, waves: [{ name: 'all', sites }] })
+    const text = JSON.stringify({ ...otherKeys, waves: [{ name: 'all', sites }] })
     if (text.includes('ENC[')) return 'unreadable'
     return parseFleetFile({ file, text, isFound: false, isPublic: false, brokenLine: null })
   } catch {

@@ -6,7 +6,7 @@ import { isRecord } from '../../../host/base/files/json.ts'
 export type Keys = Readonly<Record<string, unknown>>
 
 /** Returns the value that more than half of the sites have, or undefined. */
-function majorityOf(values: readonly unknown[]): unknown {
+function majorityValue(values: readonly unknown[]): unknown {
   const groups = [...Map.groupBy(values, (value) => JSON.stringify(value)).values()]
   return groups.find(({ length }) => length > values.length / 2)?.[0]
 }
@@ -23,7 +23,7 @@ export const sharedSettings = (sites: readonly Keys[]): Keys | undefined =>
   mapKeys(sites, (key) => {
     const values = sites.map((site) => site[key])
     if (values.includes(undefined)) return undefined
-    return values.every(isRecord) ? sharedSettings(values) : majorityOf(values)
+    return values.every(isRecord) ? sharedSettings(values) : majorityValue(values)
   })
 
 /** Returns the settings that differ from the shared ones, or else from the defaults. */
@@ -38,9 +38,11 @@ export const ownSettings = (settings: Keys, shared: Keys, defaults: Keys): Keys 
 export const sharedApps = (sites: readonly Keys[]): Keys | undefined =>
   mapKeys(sites, (name) => {
     const entries = sites.map((site) => site[name])
-    const usual = majorityOf(entries)
-    const hasVariants = entries.some((entry) => entry !== undefined && !isDeepStrictEqual(entry, usual))
-    return hasVariants && isRecord(usual) && 'values' in usual ? undefined : usual
+    const majorityEntry = majorityValue(entries)
+    const hasVariants = entries.some(
+      (entry) => entry !== undefined && !isDeepStrictEqual(entry, majorityEntry),
+    )
+    return hasVariants && isRecord(majorityEntry) && 'values' in majorityEntry ? undefined : majorityEntry
   })
 
 export const ownApps = (apps: Keys, shared: Keys): Keys | undefined =>

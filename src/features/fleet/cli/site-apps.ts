@@ -17,10 +17,12 @@ export async function readAppHealth(
   const client = site.context.connect({})
   const apps = hasKubernetes(status) ? await client.routes(APP_ROUTES).apps({}) : []
   if (apps.length === 0) return { apps: [], faults: [] }
+
   const reply = await askDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: ALL_APPS }))
   if (reply.kind === 'too-old') throw tooOldError('report the readiness of apps')
   if (reply.kind === 'cannot-tell' && isAway(reply.error)) throw reply.error
   const readiness = reply.kind === 'answered' ? reply.value.apps : []
+
   for (const { name, sha256, blockers } of site.options.dryRun ? [] : readiness) {
     const isApplied = apps.some((app) => app.sha256 === sha256 && app.state === 'applied')
     if (!isApplied || !site.apps.some((app) => app.name === name)) continue
@@ -38,9 +40,10 @@ async function replaceStuckPods(
   { object, reason }: Readiness['blockers'][number],
 ): Promise<void> {
   if (object !== undefined && object.kind !== 'StatefulSet') return
-  const set = object ?? statefulSetInOldReason(reason)
-  if (set === null) return
-  const { namespace, name } = set
+  const statefulSet = object ?? statefulSetInOldReason(reason)
+  if (statefulSet === null) return
+
+  const { namespace, name } = statefulSet
   const routes = context.connect({}).routes(WORKLOAD_ROUTES)
   const reply = await askDaemon(() =>
     routes.finishRollback({ kind: 'StatefulSet', namespace, name, images: [], keepCurrent: true }),
@@ -56,9 +59,12 @@ async function replaceStuckPods(
 export async function readDrift({ apps, context }: Site): Promise<{ drift: string[]; unknown: string[] }> {
   if (apps.length === 0) return { drift: [], unknown: [] }
   const reply = await askDaemon(() => context.connect({}).routes(RELEASE_ROUTES).drift())
-  const unchecked = 'changes made with kubectl were not checked'
-  if (reply.kind === 'too-old') return { drift: [], unknown: [`${unchecked}: the site’s muster is too old`] }
-  if (reply.kind === 'cannot-tell') return { drift: [], unknown: [`${unchecked}: ${reply.error.message}`] }
+  const uncheckedNote = 'changes made with kubectl were not checked'
+  if (reply.kind === 'too-old')
+    return { drift: [], unknown: [`${uncheckedNote}: the site’s muster is too old`] }
+  if (reply.kind === 'cannot-tell')
+    return { drift: [], unknown: [`${uncheckedNote}: ${reply.error.message}`] }
+
   const isListed = (name: string): boolean => apps.some((app) => app.name === name)
   return {
     drift: reply.value.drift
@@ -67,6 +73,6 @@ export async function readDrift({ apps, context }: Site): Promise<{ drift: strin
         ({ app, object, fields }) =>
           `${objectText(object)} was changed with kubectl, until the next update of the app ${app}: ${fields.join(', ')}`,
       ),
-    unknown: reply.value.unread.filter(isListed).map((app) => `${unchecked} for the app ${app}`),
+    unknown: reply.value.unread.filter(isListed).map((app) => `${uncheckedNote} for the app ${app}`),
   }
 }

@@ -1,4 +1,4 @@
-/** Surveys, observes and changes one site. Each step reads the site again, so any run can continue the work of another. */
+/** Scans, observes and changes one site. Each step reads the site again, so a run can continue the work of another. */
 import { askDaemon, pollDaemon, tooOldError } from '../../../cli/framework/ask-daemon.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { isOutdated } from '../../../cli/framework/outdated.ts'
@@ -43,8 +43,8 @@ import { isAway, isUncertain, lastSeenMs, needsRetry, problemOf, relayAnswerIn }
 import { readAppHealth, readDrift } from './site-apps.ts'
 import type { SiteAccess } from './waves.ts'
 
-const SURVEY_ATTEMPTS = 4
-const RETRY_MS = 6_000
+const SCAN_ATTEMPTS_MAX = 4
+const RETRY_INTERVAL_MS = 6_000
 const NO_ANSWER = 'the cluster does not answer'
 const NO_LEADER: Unreachable = { kind: 'unreachable', why: 'the cluster has no leader', lastSeenMs: 0 }
 
@@ -69,7 +69,7 @@ export class RemoteSite implements SiteAccess {
   /** The comparisons in the order in which the site gets the parts. */
   readonly #comparisons: ReadonlyMap<Part, Compare>
   /** The last rollout that this run has started, and the lowest plan index that can contain it. */
-  #started: { readonly part: OpenRollout['part']; readonly planIndex: number } | null = null
+  #startedRollout: { readonly part: OpenRollout['part']; readonly planIndex: number } | null = null
   #hasPreview = false
 
   constructor(site: Omit<Site, 'note' | 'omit'>, isSkipped: boolean) {
@@ -81,8 +81,9 @@ export class RemoteSite implements SiteAccess {
     }
     this.isSkipped = isSkipped
     this.digests = digestsOf(this.site)
+
     const bucket: [Part, Compare] = ['bucket', compareSealed('bucket')]
-    const all: [Part, Compare][] = [
+    const comparisons: [Part, Compare][] = [
       ['revoked', compareRevoked],
       ...(site.bucket === null ? [] : [bucket]),
       ['webhook', compareSealed('webhook')],
@@ -95,12 +96,12 @@ export class RemoteSite implements SiteAccess {
       // The bucket is removed last, so that it receives the final backups of the apps' volumes.
       ...(site.bucket === null ? [bucket] : []),
     ]
-    this.#comparisons = new Map(isSkipped ? all.slice(0, 1) : all)
+    this.#comparisons = new Map(isSkipped ? comparisons.slice(0, 1) : comparisons)
   }
 
   async survey(): Promise<Survey> {
     try {
-      return await this.#surveyWithRetries()
+      return await this.#scanWithRetries()
     } catch (error) {
       return { kind: 'failed', problem: problemOf(error, this.site) }
     } finally {
@@ -109,28 +110,33 @@ export class RemoteSite implements SiteAccess {
   }
 
   /** A site that has answered once counts as offline only while a rollout reboots it. */
-  async #surveyWithRetries(): Promise<Comparison | Unreachable> {
+  async #scanWithRetries(): Promise<Comparison | Unreachable> {
     let status: StatusDocument | null = null
     let attempts = 0
 
     const compare = async (): Promise<Comparison | Unreachable> => {
       attempts += 1
-      status = await this.#status()
+      status = await this.#fetchStatus()
       // A member without a leader may report old values.
       return status.cluster.leader === null ? NO_LEADER : await this.#compareAll(status)
     }
 
-    for await (const reply of pollDaemon(compare, { intervalMs: RETRY_MS })) {
+    for await (const reply of pollDaemon(compare, { intervalMs: RETRY_INTERVAL_MS })) {
       if (reply.kind === 'answered') return reply.value
       if (reply.kind === 'too-old') break
+
       const { error } = reply
       if (!isAway(error)) throw error
-      const why = errorText(error)
+      const reason = errorText(error)
       if (status === null && relayAnswerIn(error)?.kind !== 'limit') {
-        return { kind: 'unreachable', why, lastSeenMs: this.isChanged ? 0 : lastSeenMs(error, this.site) }
+        return {
+          kind: 'unreachable',
+          why: reason,
+          lastSeenMs: this.isChanged ? 0 : lastSeenMs(error, this.site),
+        }
       }
-      if (status !== null && clusterHealth(status).rollout !== null) return { ...NO_LEADER, why }
-      if (attempts === SURVEY_ATTEMPTS) throw error
+      if (status !== null && clusterHealth(status).rollout !== null) return { ...NO_LEADER, why: reason }
+      if (attempts === SCAN_ATTEMPTS_MAX) throw error
     }
     throw tooOldError('be compared with a folder')
   }
@@ -138,6 +144,7 @@ export class RemoteSite implements SiteAccess {
   async #compareAll(status: StatusDocument): Promise<Comparison> {
     const appParts = this.isSkipped ? [] : await this.#appsToCompare(status)
     for (const part of this.omitted.keys()) if (!this.#postponed.has(part)) this.omitted.delete(part)
+
     const changes: Change[] = []
     const lines: string[] = []
     let failedImage: Comparison['failedImage'] = null
@@ -150,6 +157,7 @@ export class RemoteSite implements SiteAccess {
         lines.push(`${part.replace('.', ' ')} is compared once Kubernetes is healthy`)
         continue
       }
+
       const { difference, error } = await this.#compareAndCheck(compare, status)
       if (error instanceof ConfigError) this.mistakes.push(...error.faults)
       const refusal = error === null ? null : problemOf(error, this.site)
@@ -160,10 +168,12 @@ export class RemoteSite implements SiteAccess {
         lines.push(...(difference?.lines ?? []))
       }
     }
+
     for (const { reason } of this.omitted.values()) lines.push(reason)
     const { rollout, faults } = clusterHealth(status)
     const unfinished = [rollout ?? [], faults.filter(({ part }) => part !== null)].flat()
-    if (!this.#hasPreview) this.differences = [...lines, ...new Set(unfinished.map(({ why }) => why))]
+    if (!this.#hasPreview)
+      this.differences = [...lines, ...new Set(unfinished.map(({ why: reason }) => reason))]
     return { kind: 'compared', changes, failedImage }
   }
 
@@ -178,7 +188,7 @@ export class RemoteSite implements SiteAccess {
       })
       return { difference, error: null }
     } catch (error) {
-      // A guard may have wrapped the request's error, which the survey's retries need.
+      // A guard may have wrapped the request's error, which the scan's retries need.
       if (isAway(error)) throw error instanceof CliError ? error.cause : error
       // A rollout can stop Kubernetes during the comparison. The guard runs again before the change is sent.
       if (isUncertain(error) && (await this.#isBusySince(status))) return { difference, error: null }
@@ -188,33 +198,38 @@ export class RemoteSite implements SiteAccess {
 
   /** Whether the site was busy at the time of `status`, or is busy now. */
   async #isBusySince(status: StatusDocument): Promise<boolean> {
-    return isBusy(status) || isBusy(await this.#status())
+    return isBusy(status) || isBusy(await this.#fetchStatus())
   }
 
   async #appsToCompare(status: StatusDocument): Promise<Part[]> {
     const { apps, retired, context } = this.site
     const routes = context.connect({}).routes(APP_ROUTES)
     const query = isKubernetesDown(status) ? {} : ({ objects: '1', check: ALL_APPS } as const)
-    const present = hasKubernetes(status) ? await routes.apps(query) : []
-    const names = present.map(({ name }) => name)
-    const others = names.filter((name) => !this.#comparisons.has(appPart(name)))
-    if (others.length > 0) this.notes.add(`apps that the folder does not name: ${others.join(', ')}`)
-    const differing = apps.filter((app) => mayDiffer(app, present, this.site)).map(({ name }) => name)
-    return [...differing, ...retired.filter((name) => names.includes(name))].map(appPart)
+    const installedApps = hasKubernetes(status) ? await routes.apps(query) : []
+
+    const names = installedApps.map(({ name }) => name)
+    const unlistedNames = names.filter((name) => !this.#comparisons.has(appPart(name)))
+    if (unlistedNames.length > 0)
+      this.notes.add(`apps that the folder does not name: ${unlistedNames.join(', ')}`)
+
+    const differingNames = apps
+      .filter((app) => mayDiffer(app, installedApps, this.site))
+      .map(({ name }) => name)
+    return [...differingNames, ...retired.filter((name) => names.includes(name))].map(appPart)
   }
 
   /** Adds the changes that were made with kubectl to the preview, and in a dry run also the site's faults. */
   async inspect(): Promise<void> {
     const { drift, unknown } = await readDrift(this.site)
-    const look = this.site.options.dryRun ? await this.look() : null
-    const faults = look?.kind === 'seen' ? look.faults.map(({ why }) => why) : []
+    const health = this.site.options.dryRun ? await this.look() : null
+    const faults = health?.kind === 'seen' ? health.faults.map(({ why: reason }) => reason) : []
     for (const note of [...faults, ...unknown]) if (!this.differences.includes(note)) this.notes.add(note)
     this.differences = [...this.differences, ...drift]
   }
 
   async look(): Promise<Look> {
     try {
-      const status = await this.#status()
+      const status = await this.#fetchStatus()
       if (status.cluster.leader === null) return NO_LEADER
       const cluster = clusterHealth(status)
       const { apps, faults } = await readAppHealth(this.site, status)
@@ -228,11 +243,13 @@ export class RemoteSite implements SiteAccess {
 
   /** Returns the rollout that this run has started, while the status does not show its start or its result yet. */
   #unreportedRollout(status: StatusDocument): OpenRollout | null {
-    if (this.#started === null) return null
-    const { part, planIndex } = this.#started
+    if (this.#startedRollout === null) return null
+    const { part, planIndex } = this.#startedRollout
+
     if ((status.cluster.planIndex ?? 0) < planIndex) {
       return { part, state: 'running', why: 'the change has not reached this member' }
     }
+
     const release = this.site.image?.release
     if (part !== 'image' || release === undefined || !awaitsImageReport(status, release)) return null
     return { part, state: 'running', why: 'the rollout has ended, but not all machines report this image' }
@@ -255,11 +272,12 @@ export class RemoteSite implements SiteAccess {
     let wasBusy = false
     let isSending = false
     try {
-      const status = await this.#status()
+      const status = await this.#fetchStatus()
       if (status.cluster.leader === null) return { kind: 'later', why: NO_LEADER.why }
       const difference = await this.#comparisons.get(part === 'keys' ? 'settings' : part)?.(this.site, status)
       if (!difference) return { kind: 'unchanged' }
-      this.#show(difference.lines)
+
+      this.#printNewLines(difference.lines)
       await difference.guard?.()
       const { sensitive = [], isUrgent = false } = difference
       const change = { part: difference.part ?? part, sensitive, isUrgent, refusal: null }
@@ -270,14 +288,16 @@ export class RemoteSite implements SiteAccess {
       const rollout = await difference
         .send()
         .catch((error: unknown) => this.#postponeIfBusy(part, difference, error))
-      if (rollout !== null) this.#started = { part: rollout, planIndex: (status.cluster.planIndex ?? 0) + 1 }
+      if (rollout !== null)
+        this.#startedRollout = { part: rollout, planIndex: (status.cluster.planIndex ?? 0) + 1 }
       return { kind: 'sent' }
     } catch (error) {
       if (isAway(error)) return { kind: 'later', why: NO_ANSWER }
+
       const problem = problemOf(error, this.site)
-      const mayPass =
-        isOutdated(error) || wasBusy || (isSending && (await this.#status().then(isBusy, isAway)))
-      if (mayPass) return { kind: 'later', why: problem.reason }
+      const mayBeTransient =
+        isOutdated(error) || wasBusy || (isSending && (await this.#fetchStatus().then(isBusy, isAway)))
+      if (mayBeTransient) return { kind: 'later', why: problem.reason }
       return { kind: 'failed', problem: { ...problem, canRevert: isSending && isApp(part) } }
     }
   }
@@ -305,13 +325,13 @@ export class RemoteSite implements SiteAccess {
   }
 
   /** Prints the lines of a change that the preview has not shown. */
-  #show(lines: readonly string[]): void {
+  #printNewLines(lines: readonly string[]): void {
     if (lines.every((line) => this.differences.includes(line))) return
     for (const line of lines) this.site.context.printNote(line)
     this.differences = [...this.differences, ...lines]
   }
 
-  async #status(): Promise<StatusDocument> {
+  async #fetchStatus(): Promise<StatusDocument> {
     const { name, network, context } = this.site
     const status = await context.connect({}).status()
     if (network === null || status.cluster.network === network) return status

@@ -80,6 +80,7 @@ export function addSitesCommands(sites: Command, context: Context): void {
     .addHelpText('after', APPLY_HELP)
     // `muster sites` has --json too, and commander gives the option to that parent.
     .action((folder: string) => applyFolder(folder, apply.optsWithGlobals(), context))
+
   const init = withJson(sites.command('init'))
     .summary('write a first folder from the running clusters')
     .description(
@@ -88,6 +89,7 @@ export function addSitesCommands(sites: Command, context: Context): void {
     .argument('<folder>', 'a new or empty folder')
     .addHelpText('after', INIT_HELP)
     .action((folder: string) => initFolder(folder, init.optsWithGlobals(), context))
+
   const raise = withYesOption(withJson(sites.command('raise-level')))
     .summary('raise the format level of many clusters permanently')
     .description('Raises the format level of each registered cluster that is ready for it.')

@@ -7,11 +7,11 @@ import type { RemoteSite } from './site.ts'
 import { READS_MAX, type WaveRunner } from './waves.ts'
 
 const URGENT_ATTEMPTS = 4
-const URGENT_RETRY_MS = 2_000
+const URGENT_RETRY_INTERVAL_MS = 2_000
 
 export class UrgentChanges {
   readonly #runner: Pick<WaveRunner, 'stateOf'>
-  readonly #limit = limitConcurrency(READS_MAX)
+  readonly #limitReads = limitConcurrency(READS_MAX)
   /** The sites at which a revoked key may still work. `failed` sites have answered, but kept the key. */
   readonly #unrevoked = new Map<RemoteSite, 'offline' | 'no-context' | 'failed'>()
 
@@ -21,9 +21,10 @@ export class UrgentChanges {
 
   /** A site that does not get its new key here gets it, or fails, in its wave. */
   async replaceBucketKeys(sites: readonly RemoteSite[]): Promise<void> {
-    const replace = async (site: RemoteSite): Promise<void> => {
+    const replaceKey = async (site: RemoteSite): Promise<void> => {
       const { phase, pending } = this.#runner.stateOf(site)
       if (!site.site.bucket || (phase !== 'failed' && !pending.includes('bucket'))) return
+
       const result = await changeIfUrgent(site, 'bucket', true, URGENT_ATTEMPTS)
       const { printNote } = site.site.context
       if (result.kind === 'sent') printNote('the bucket has its new key')
@@ -31,12 +32,12 @@ export class UrgentChanges {
       if (result.kind === 'failed') printNote(result.problem.reason)
     }
 
-    await Promise.all(sites.map((site) => this.#limit(() => replace(site))))
+    await Promise.all(sites.map((site) => this.#limitReads(() => replaceKey(site))))
   }
 
   async revoke(sites: readonly RemoteSite[], isConfirmed: boolean): Promise<void> {
     const revocations: Promise<void>[] = []
-    for (const site of sites.filter((each) => each.site.revoked.length > 0)) {
+    for (const site of sites.filter((candidate) => candidate.site.revoked.length > 0)) {
       const { phase, pending } = this.#runner.stateOf(site)
       const hasContext = !(site.site.saved instanceof Error)
       if (!hasContext) {
@@ -44,7 +45,7 @@ export class UrgentChanges {
       } else if (!site.isSkipped && phase === 'offline') {
         this.#unrevoked.set(site, 'offline')
       } else if (site.isSkipped || phase === 'failed' || pending.includes('revoked')) {
-        revocations.push(this.#limit(() => this.#revokeAt(site, isConfirmed, URGENT_ATTEMPTS)))
+        revocations.push(this.#limitReads(() => this.#revokeAt(site, isConfirmed, URGENT_ATTEMPTS)))
       }
     }
     await Promise.all(revocations)
@@ -56,14 +57,15 @@ export class UrgentChanges {
     const result = await changeIfUrgent(site, 'revoked', isConfirmed, attempts)
     if (result.kind === 'sent') printNote('the revoked keys are removed')
     if (result.kind === 'failed') printNote(`cannot revoke keys: ${result.problem.reason}`)
+
     if (result.kind === 'sent' || result.kind === 'unchanged') this.#unrevoked.delete(site)
     else this.#unrevoked.set(site, result.kind === 'later' ? 'offline' : 'failed')
   }
 
   /** A site may have come online in a wave that the run never reached, or only to refuse the folder. */
   async revokeAtMissedSites(): Promise<void> {
-    const missed = [...this.#unrevoked].filter(([, cause]) => cause === 'offline')
-    await Promise.all(missed.map(([site]) => this.#limit(() => this.#revokeAt(site, true, 1))))
+    const missedSites = [...this.#unrevoked].filter(([, cause]) => cause === 'offline')
+    await Promise.all(missedSites.map(([site]) => this.#limitReads(() => this.#revokeAt(site, true, 1))))
   }
 
   /** Returns null if no site still has a revoked key. */
@@ -88,11 +90,11 @@ async function changeIfUrgent(
     site.change(part, async ({ isUrgent = false }) => isConfirmed && isUrgent)
 
   let result: ChangeResult = { kind: 'later', why: 'the cluster does not answer' }
-  let count = 0
-  for await (const reply of pollDaemon(change, { intervalMs: URGENT_RETRY_MS })) {
-    count += 1
+  let attemptCount = 0
+  for await (const reply of pollDaemon(change, { intervalMs: URGENT_RETRY_INTERVAL_MS })) {
+    attemptCount += 1
     if (reply.kind === 'answered') result = reply.value
-    if (result.kind !== 'later' || count === attempts) break
+    if (result.kind !== 'later' || attemptCount === attempts) break
   }
   return result
 }

@@ -1,4 +1,4 @@
-/** Runs the waves in order. This file only asks the sites and acts on them; every decision is made in ../core. */
+/** Runs the waves in order. This file only queries the sites and acts on them; every decision is made in ../core. */
 import { setMaxListeners } from 'node:events'
 import type { Clock } from '../../../host/base/clock.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
@@ -47,9 +47,9 @@ import {
 
 /** Each request is a new connection. These limits keep a run near the default connection rate of a rendezvous. */
 export const READS_MAX = 48
-const POLL_MS_PER_SITE = 100
-const POLL_MS = 3_000
-const CHANGES_MAX = 16
+const POLL_INTERVAL_PER_SITE_MS = 100
+const POLL_INTERVAL_MS = 3_000
+const CONCURRENT_CHANGES_MAX = 16
 
 /** The operations on one site. The simulation replaces them. */
 export interface SiteAccess {
@@ -95,9 +95,9 @@ export class WaveRunner {
   readonly #options: RunOptions
   readonly #states = new Map<SiteAccess, SiteState>()
   readonly #limitReads = limitConcurrency(READS_MAX)
-  readonly #limitChanges = limitConcurrency(CHANGES_MAX)
+  readonly #limitChanges = limitConcurrency(CONCURRENT_CHANGES_MAX)
   /** The sites that the records of the first wave mark as unconfirmed. */
-  readonly #marks = new Set<RecordKey>()
+  readonly #unconfirmedMarks = new Set<RecordKey>()
   #release: readonly Part[] = []
   /** The index of the first wave whose image waits for a maintenance window. */
   #scheduledWave: number | null = null
@@ -129,7 +129,8 @@ export class WaveRunner {
     const sites = this.#waves.flatMap((wave) => wave.sites)
     await Promise.all(sites.map((site) => this.#previewSite(site)))
     this.#release = this.#pendingIn(this.#waves)
-    for (const site of sites) this.#set(site, withFailedImageJudged(this.stateOf(site), this.#release))
+    for (const site of sites) this.#setState(site, withFailedImageJudged(this.stateOf(site), this.#release))
+
     // A site that was inaccessible before the run says nothing about the release.
     this.#keepSites((site) => !isInaccessible(this.stateOf(site)))
     this.#ensurePilot()
@@ -141,43 +142,47 @@ export class WaveRunner {
   }
 
   #ensurePilot(): void {
-    const [first] = this.#waves
-    if (first === undefined || first.sites.length > 0 || this.#release.length === 0) return
+    const [firstWave] = this.#waves
+    if (firstWave === undefined || firstWave.sites.length > 0 || this.#release.length === 0) return
+
     const pilot = substitutePilot(this.#statesIn(this.#waves), this.#release)
     const isPilot = ({ name }: SiteAccess): boolean => name === pilot?.name
-    const own = this.#waves.find(({ sites }) => sites.some(isPilot))
-    if (pilot === undefined || own === undefined) return
+    const pilotWave = this.#waves.find(({ sites }) => sites.some(isPilot))
+    if (pilot === undefined || pilotWave === undefined) return
+
     this.#keepSites((site) => !isPilot(site))
-    const soakMs = Math.max(first.soakMs, own.soakMs)
-    this.#waves = [{ ...own, soakMs, sites: own.sites.filter(isPilot) }, ...this.#waves]
+    const soakMs = Math.max(firstWave.soakMs, pilotWave.soakMs)
+    this.#waves = [{ ...pilotWave, soakMs, sites: pilotWave.sites.filter(isPilot) }, ...this.#waves]
     this.#hasSubstitute = true
     this.#options.progress.warn(
-      `no site of the first wave (${first.name}) takes part in this run, so ${pilot.name} goes first as the pilot`,
+      `no site of the first wave (${firstWave.name}) takes part in this run, so ${pilot.name} goes first as the pilot`,
     )
   }
 
   /** Call this after `preview`. The first pass lets apps overtake images, and the second waits for the windows. */
   async run(): Promise<Outcome> {
-    const overtaking = await this.#runWaves(0, false)
-    const scheduled = this.#scheduledWave
-    if ('wave' in overtaking || scheduled === null) return overtaking
+    const firstPassOutcome = await this.#runWaves(0, false)
+    const scheduledWave = this.#scheduledWave
+    if ('wave' in firstPassOutcome || scheduledWave === null) return firstPassOutcome
+
     if (this.#options.exitsIfScheduled) return { kind: 'scheduled' }
     this.#scheduledWave = null
-    return await this.#runWaves(scheduled, true)
+    return await this.#runWaves(scheduledWave, true)
   }
 
-  async #runWaves(from: number, waits: boolean): Promise<Outcome> {
+  async #runWaves(from: number, waitsForWindows: boolean): Promise<Outcome> {
     for (const [index, wave] of this.#waves.entries()) {
       if (index < from) continue
       const pilotHalt = index > 1 ? await this.#recheckFirstWave(index) : null
       if (pilotHalt !== null) return pilotHalt
 
       const knowsMarks = index === 0 || (await this.#readMarks())
-      const rules = this.#rulesOf(wave, waits)
+      const rules = this.#rulesOf(wave, waitsForWindows)
       // The earlier waves may have taken hours.
-      const isStale = waits || (rules.hasChanges && index > 0)
+      const isStale = waitsForWindows || (rules.hasChanges && index > 0)
       const title = `wave ${index + 1} of ${this.#waves.length} (${wave.name})`
       const halt = await this.#runWave(title, wave, isStale ? wave.sites : [], rules)
+
       if (rules.isLast) await this.#recordAcceptance(halt === null)
       if (halt !== null) return halt
       if (!knowsMarks && !rules.isLast) this.#warnAboutOfflineSites(wave)
@@ -196,35 +201,39 @@ export class WaveRunner {
 
   /** The first wave has run the release for longest, and is the first that a revert reaches. */
   async #recheckFirstWave(nextIndex: number): Promise<Outcome | null> {
-    const [first] = this.#waves
-    if (first === undefined || this.#pendingIn(this.#waves.slice(nextIndex)).length === 0) return null
-    for (const site of first.sites.filter((each) => hasSoaked(this.stateOf(each)))) {
-      this.#set(site, { ...this.stateOf(site), phase: 'current', problem: null, soak: NEW_SOAK })
+    const [firstWave] = this.#waves
+    if (firstWave === undefined || this.#pendingIn(this.#waves.slice(nextIndex)).length === 0) return null
+
+    for (const site of firstWave.sites.filter((pilot) => hasSoaked(this.stateOf(pilot)))) {
+      this.#setState(site, { ...this.stateOf(site), phase: 'current', problem: null, soak: NEW_SOAK })
     }
-    const rules = { ...this.#rulesOf(first, false), soakMs: 0 }
-    return await this.#runWave(`recheck of wave 1 (${first.name})`, first, [], rules)
+    const rules = { ...this.#rulesOf(firstWave, false), soakMs: 0 }
+    return await this.#runWave(`recheck of wave 1 (${firstWave.name})`, firstWave, [], rules)
   }
 
   /** Returns null if the wave has passed. */
   async #runWave(
     title: string,
     wave: Wave,
-    stale: readonly SiteAccess[],
+    staleSites: readonly SiteAccess[],
     rules: WaveRules,
   ): Promise<Outcome | null> {
     const names = wave.sites.map(({ name }) => name)
     this.#options.progress.begin(title, names, rules.soakMs)
-    await this.#prepare(stale, rules)
+
+    await this.#prepare(staleSites, rules)
     while (this.#verdict(wave, rules).kind === 'running') await this.#followSites(wave, rules)
     let verdict = this.#verdict(wave, rules)
     if (verdict.kind === 'passed' && rules.hasChanges) {
       await Promise.all(wave.sites.map((site) => this.#verify(site)))
       verdict = this.#verdict(wave, rules)
     }
+
     const confirmed = this.#statesIn([wave]).filter((site) => losesMark(site, rules))
     await this.#removeMarks(confirmed.map(siteKey))
     this.#options.progress.end()
     if (this.#statesIn([wave]).some(waitsForWindow)) this.#scheduledWave ??= this.#waves.indexOf(wave)
+
     if (verdict.kind === 'running') return await this.#runWave(title, wave, [], rules)
     if (verdict.kind === 'passed') return null
     return verdict.kind === 'scheduled' ? { kind: 'scheduled' } : { ...verdict, wave: wave.name }
@@ -234,10 +243,10 @@ export class WaveRunner {
   async #followSites(wave: Wave, rules: WaveRules): Promise<void> {
     const decided = new AbortController()
     setMaxListeners(0, decided.signal)
-    const pollMs = pollMsFor(wave, rules)
+    const pollIntervalMs = pollIntervalFor(wave, rules)
 
     const pause = (): Promise<void> =>
-      this.#options.clock.sleep(pollMs, decided.signal).catch(() => undefined)
+      this.#options.clock.sleep(pollIntervalMs, decided.signal).catch(() => undefined)
 
     const checkVerdict = (): void => {
       if (this.#verdict(wave, rules).kind !== 'running') decided.abort()
@@ -269,24 +278,27 @@ export class WaveRunner {
     // Nobody has confirmed a run whose preview showed no change, so it leaves a returning site alone.
     if (isOffline && rules.hasChanges) await this.#prepare([site], rules)
     if (isOffline) return
-    await this.#limitReads(() => this.#look(site, rules))
+
+    await this.#limitReads(() => this.#checkHealth(site, rules))
     const { phase, pending } = this.stateOf(site)
     const [part] = pending
     if (phase !== 'applying' || part === undefined) return
+
     const approve = (change: Change): Promise<boolean> => this.#approve(site, change, wave, rules)
     const result = await this.#limitChanges(() => site.change(part, approve))
-    this.#set(site, afterChange(this.stateOf(site), result, this.#options.clock.monotonic(), rules))
+    this.#setState(site, afterChange(this.stateOf(site), result, this.#options.clock.monotonic(), rules))
   }
 
   async #previewSite(site: SiteAccess): Promise<void> {
-    const found = await this.#limitReads(() => site.survey())
-    const previewed = found.kind === 'compared' ? found.changes.flatMap(({ sensitive }) => sensitive) : []
-    this.#set(site, { ...afterSurvey(this.stateOf(site), found), previewed })
+    const scanResult = await this.#limitReads(() => site.survey())
+    const previewed =
+      scanResult.kind === 'compared' ? scanResult.changes.flatMap(({ sensitive }) => sensitive) : []
+    this.#setState(site, { ...afterSurvey(this.stateOf(site), scanResult), previewed })
   }
 
   /** Compares sites again, and marks those that are about to be changed. */
   async #prepare(sites: readonly SiteAccess[], { isFirst, isLast }: WaveRules): Promise<void> {
-    await Promise.all(sites.map((site) => this.#survey(site)))
+    await Promise.all(sites.map((site) => this.#scan(site)))
     const changing = sites.filter((site) => !isFirst && needsMark(this.stateOf(site)))
     if (changing.length === 0) return
     const isStored = await this.#addMarks(changing.map(siteKey))
@@ -297,47 +309,53 @@ export class WaveRunner {
     }
   }
 
-  async #survey(site: SiteAccess): Promise<void> {
+  async #scan(site: SiteAccess): Promise<void> {
     const state = this.stateOf(site)
     // A site that has failed after its change keeps that result.
     if (state.phase === 'failed' && state.baseline !== null) return
-    const found = await this.#limitReads(() => site.survey())
-    this.#set(site, withFailedImageJudged(afterSurvey(state, found), this.#release))
+    const scanResult = await this.#limitReads(() => site.survey())
+    this.#setState(site, withFailedImageJudged(afterSurvey(state, scanResult), this.#release))
   }
 
   async #verify(site: SiteAccess): Promise<void> {
     const state = this.stateOf(site)
     if (!hasSoaked(state)) return
-    let found = await this.#limitReads(() => site.survey())
-    if (found.kind === 'unreachable') found = await this.#limitReads(() => site.survey())
-    this.#set(site, afterFinalSurvey(state, found))
+    let scanResult = await this.#limitReads(() => site.survey())
+    if (scanResult.kind === 'unreachable') scanResult = await this.#limitReads(() => site.survey())
+    this.#setState(site, afterFinalSurvey(state, scanResult))
   }
 
-  async #look(site: SiteAccess, rules: WaveRules): Promise<void> {
+  async #checkHealth(site: SiteAccess, rules: WaveRules): Promise<void> {
     let state = this.stateOf(site)
-    const look = await site.look()
+    const health = await site.look()
     const now = this.#options.clock.monotonic()
-    if (look.kind === 'seen' && state.baseline === null) {
-      const facts = { ...state, faults: look.faults, record: (await site.readRecord()) ?? NO_RECORD }
-      state = { ...state, baseline: baselineOf(facts, rules.release) }
+    if (health.kind === 'seen' && state.baseline === null) {
+      const observedSite = { ...state, faults: health.faults, record: (await site.readRecord()) ?? NO_RECORD }
+      state = { ...state, baseline: baselineOf(observedSite, rules.release) }
     }
-    this.#set(site, afterHealthCheck(state, look, now, rules))
+    this.#setState(site, afterHealthCheck(state, health, now, rules))
   }
 
   /** Checks a change just before it is sent, and records which faults the site had before it. */
   async #approve(site: SiteAccess, change: Change, wave: Wave, rules: WaveRules): Promise<boolean> {
     const state = this.stateOf(site)
-    const earlier = this.#statesIn(this.#waves.slice(0, this.#waves.indexOf(wave)))
-    const without = objection(state, change, { earlier, neighbours: this.#statesIn([wave]) }, rules)
-    if (without !== null) {
-      this.#set(site, without)
+    const earlierSites = this.#statesIn(this.#waves.slice(0, this.#waves.indexOf(wave)))
+    const stateWithoutChange = objection(
+      state,
+      change,
+      { earlier: earlierSites, neighbours: this.#statesIn([wave]) },
+      rules,
+    )
+    if (stateWithoutChange !== null) {
+      this.#setState(site, stateWithoutChange)
       return false
     }
+
     const opening = state.baseline && openingOf(state.baseline, change.part)
     if (opening !== null) {
       // The write may fail, because a missing entry only makes a later run stricter.
       await site.writeRecord(opening.entries)
-      this.#set(site, { ...state, baseline: opening.baseline })
+      this.#setState(site, { ...state, baseline: opening.baseline })
     }
     return true
   }
@@ -345,59 +363,61 @@ export class WaveRunner {
   /** Tells the sites that the release has gone through all waves, so that later faults are not blamed on it. */
   async #recordAcceptance(hasLastWavePassed: boolean): Promise<void> {
     if (!this.#options.isComplete || this.#scheduledWave !== null) return
-    await this.#removeMarks([...this.#marks])
+    await this.#removeMarks([...this.#unconfirmedMarks])
+
     const writes = this.#waves.flatMap((wave, index) => {
-      const later = this.#statesIn(this.#waves.slice(index + 1))
-      const hasWavePassed = later.length > 0 || hasLastWavePassed
+      const laterSites = this.#statesIn(this.#waves.slice(index + 1))
+      const hasWavePassed = laterSites.length > 0 || hasLastWavePassed
       return wave.sites
         .filter((site) => hasWavePassed || hasSoaked(this.stateOf(site)))
-        .map((site) => ({ site, entries: acceptance(this.stateOf(site), later, this.#release) }))
+        .map((site) => ({ site, entries: acceptance(this.stateOf(site), laterSites, this.#release) }))
     })
     await Promise.all(writes.map(({ site, entries }) => this.#limitReads(() => site.writeRecord(entries))))
   }
 
   /** Returns whether any pilot has answered. */
   async #readMarks(): Promise<boolean> {
-    const answers = await this.#askPilots((pilot) => pilot.readRecord())
+    const answers = await this.#queryPilots((pilot) => pilot.readRecord())
     const records = answers.filter((record) => record !== null)
-    for (const record of records) for (const key of record.keys()) if (!isPart(key)) this.#marks.add(key)
+    for (const record of records)
+      for (const key of record.keys()) if (!isPart(key)) this.#unconfirmedMarks.add(key)
     return records.length > 0
   }
 
   /** Returns whether any pilot has stored the marks. */
   async #addMarks(keys: readonly RecordKey[]): Promise<boolean> {
-    for (const key of keys) this.#marks.add(key)
+    for (const key of keys) this.#unconfirmedMarks.add(key)
     const entries: RecordUpdate = new Map(keys.map((key) => [key, { unconfirmed: true }]))
-    const stored = await this.#askPilots((pilot) => pilot.writeRecord(entries))
+    const stored = await this.#queryPilots((pilot) => pilot.writeRecord(entries))
     return stored.includes(true)
   }
 
   async #removeMarks(keys: readonly RecordKey[]): Promise<void> {
     const entries = new Map<RecordKey, null>()
-    for (const key of keys) if (this.#marks.delete(key)) entries.set(key, null)
-    if (entries.size > 0) await this.#askPilots((pilot) => pilot.writeRecord(entries))
+    for (const key of keys) if (this.#unconfirmedMarks.delete(key)) entries.set(key, null)
+    if (entries.size > 0) await this.#queryPilots((pilot) => pilot.writeRecord(entries))
   }
 
-  #askPilots<T>(ask: (pilot: SiteAccess) => Promise<T>): Promise<T[]> {
+  #queryPilots<T>(query: (pilot: SiteAccess) => Promise<T>): Promise<T[]> {
     const pilots = this.#waves[0]?.sites.filter((site) => this.stateOf(site).baseline !== null) ?? []
-    return Promise.all(pilots.map((pilot) => this.#limitReads(() => ask(pilot))))
+    return Promise.all(pilots.map((pilot) => this.#limitReads(() => query(pilot))))
   }
 
-  #rulesOf(wave: Wave, waits: boolean): WaveRules {
-    const later = this.#waves.slice(this.#waves.indexOf(wave) + 1)
+  #rulesOf(wave: Wave, waitsForWindows: boolean): WaveRules {
+    const laterWaves = this.#waves.slice(this.#waves.indexOf(wave) + 1)
     return {
       soakMs: wave.soakMs,
       allowance: wave.allowance,
       timeoutMs: this.#options.timeoutMs,
       release: this.#release,
       hasChanges: this.#release.length > 0,
-      waitsForWindow: waits,
+      waitsForWindow: waitsForWindows,
       isFirst: wave === this.#waves[0],
-      isLast: later.length === 0,
+      isLast: laterWaves.length === 0,
       followsSubstitute: this.#hasSubstitute && wave === this.#waves[1],
-      laterParts: this.#pendingIn(later),
+      laterParts: this.#pendingIn(laterWaves),
       holdsImage: this.#scheduledWave !== null,
-      unconfirmed: [...this.#marks],
+      unconfirmed: [...this.#unconfirmedMarks],
       startedAt: this.#options.clock.monotonic(),
     }
   }
@@ -414,14 +434,14 @@ export class WaveRunner {
     return [...new Set(this.#statesIn(waves).flatMap(lacking))]
   }
 
-  #set(site: SiteAccess, state: SiteState): void {
+  #setState(site: SiteAccess, state: SiteState): void {
     this.#states.set(site, state)
     this.#options.progress.update(state)
   }
 }
 
 /** A short soak needs several observations, and a large wave must not exhaust the rendezvous. */
-function pollMsFor({ sites }: Wave, { soakMs }: WaveRules): number {
-  const forSoak = soakMs === 0 ? POLL_MS : Math.min(POLL_MS, soakMs / 4)
-  return Math.max(forSoak, sites.length * POLL_MS_PER_SITE)
+function pollIntervalFor({ sites }: Wave, { soakMs }: WaveRules): number {
+  const soakIntervalMs = soakMs === 0 ? POLL_INTERVAL_MS : Math.min(POLL_INTERVAL_MS, soakMs / 4)
+  return Math.max(soakIntervalMs, sites.length * POLL_INTERVAL_PER_SITE_MS)
 }

@@ -21,22 +21,25 @@ export function imageState(
   release: OsRelease,
 ): 'runs' | 'under way' | 'failed' | 'differs' {
   if (runsImage(status, release)) return 'runs'
-  const latest = osRolloutOf(status)
-  if (latest === null || latest.isBack || latest.state === 'done') return 'differs'
-  const named = /[@ ]([0-9a-f]{12})$/.exec(latest.target ?? '')?.[1]
+  const latestRollout = osRolloutOf(status)
+  if (latestRollout === null || latestRollout.isBack || latestRollout.state === 'done') return 'differs'
+
+  const digestInName = /[@ ]([0-9a-f]{12})$/.exec(latestRollout.target ?? '')?.[1]
   /** Undefined if the site cannot tell. */
   const isSame =
-    latest.digests?.some((digest) => isImageOf(release, digest)) ??
-    (named === undefined ? undefined : named === shortDigest(release))
-  if (latest.state === 'halted' || latest.state === 'aborted') return isSame === false ? 'differs' : 'failed'
+    latestRollout.digests?.some((digest) => isImageOf(release, digest)) ??
+    (digestInName === undefined ? undefined : digestInName === shortDigest(release))
+  if (latestRollout.state === 'halted' || latestRollout.state === 'aborted')
+    return isSame === false ? 'differs' : 'failed'
   return isSame ? 'under way' : 'differs'
 }
 
 /** Whether the rollout of this release has ended, but a machine that has just booted has not reported its image yet. */
 export function awaitsImageReport(status: StatusDocument, release: OsRelease): boolean {
-  const latest = osRolloutOf(status)
-  if (latest?.state !== 'done' || latest.isBack || countDone(latest).all === 0) return false
-  const isThisRelease = latest.digests?.every((digest) => isImageOf(release, digest)) ?? true
+  const latestRollout = osRolloutOf(status)
+  if (latestRollout?.state !== 'done' || latestRollout.isBack || countDone(latestRollout).all === 0)
+    return false
+  const isThisRelease = latestRollout.digests?.every((digest) => isImageOf(release, digest)) ?? true
   return isThisRelease && !runsImage(status, release)
 }
 

@@ -60,8 +60,10 @@ export const isKubernetesDown = (status: StatusDocument): boolean =>
 
 /** Returns the state of a site's rollouts and machines. The site must have a leader. */
 export function clusterHealth(status: StatusDocument): Pick<Health, 'rollout' | 'faults'> {
-  const down = status.nodes.filter(({ role, alive }) => role !== 'pending' && !alive).map(({ name }) => name)
-  const faults: Fault[] = down.map((name) => ({
+  const downMachines = status.nodes
+    .filter(({ role, alive }) => role !== 'pending' && !alive)
+    .map(({ name }) => name)
+  const faults: Fault[] = downMachines.map((name) => ({
     id: `machine.${name}`,
     kind: 'latent',
     why: `the machine ${name} is down`,
@@ -71,34 +73,39 @@ export function clusterHealth(status: StatusDocument): Pick<Health, 'rollout' | 
     faults.push({ id: KUBERNETES_FAULT, kind: 'latent', why: 'Kubernetes is not healthy', part: null })
   }
 
-  const open: OpenRollout[] = []
+  const openRollouts: OpenRollout[] = []
   for (const part of ['settings', 'image'] as const) {
     const rollout = part === 'image' ? osRolloutOf(status) : settingsRolloutOf(status)
-    const { state, text: why } = rolloutOutcome(status, part === 'image' ? 'os' : 'distribution')
+    const { state, text: description } = rolloutOutcome(status, part === 'image' ? 'os' : 'distribution')
     // An operator ends an unwanted image rollout by aborting it.
     if (rollout === null || state === 'done' || (part === 'image' && rollout.state === 'aborted')) continue
     if (state === 'stopped') {
-      faults.push({ id: `${part}.${rollout.number}`, kind: 'broken', why, part })
-    } else if (waitsForRepair(rollout, down)) {
-      for (const name of down) faults.push({ id: `machine.${name}`, kind: 'unknown', why, part })
+      faults.push({ id: `${part}.${rollout.number}`, kind: 'broken', why: description, part })
+    } else if (waitsForRepair(rollout, downMachines)) {
+      for (const name of downMachines)
+        faults.push({ id: `machine.${name}`, kind: 'unknown', why: description, part })
     } else {
-      open.push({ part, state, why })
+      openRollouts.push({ part, state, why: description })
     }
   }
-  return { rollout: open[0] ?? null, faults }
+  return { rollout: openRollouts[0] ?? null, faults }
 }
 
-/** Whether a rollout can continue only after one of the machines that are `down` has returned. */
-function waitsForRepair({ nodes }: NonNullable<StatusDocument['rollout']>, down: readonly string[]): boolean {
+/** Whether a rollout can continue only after one of `downMachines` has returned. */
+function waitsForRepair(
+  { nodes }: NonNullable<StatusDocument['rollout']>,
+  downMachines: readonly string[],
+): boolean {
   if (nodes.some(({ state }) => state === 'changing')) return false
   const waiting = nodes.filter(({ state }) => state === 'waiting')
   const waitingServers = waiting.filter(({ role }) => role === 'server')
-  const next = waitingServers.length > 0 ? waitingServers : waiting
-  if (next.length > 0 && next.every(({ name }) => down.includes(name))) return true
+  const nextMachines = waitingServers.length > 0 ? waitingServers : waiting
+  if (nextMachines.length > 0 && nextMachines.every(({ name }) => downMachines.includes(name))) return true
+
   const servers = nodes.filter(({ role }) => role === 'server')
-  const running = servers.filter(({ name }) => !down.includes(name))
-  const canSpareServer = running.length - 1 > servers.length / 2
-  return waitingServers.length > 0 && running.length < servers.length && !canSpareServer
+  const runningServers = servers.filter(({ name }) => !downMachines.includes(name))
+  const canSpareServer = runningServers.length - 1 > servers.length / 2
+  return waitingServers.length > 0 && runningServers.length < servers.length && !canSpareServer
 }
 
 /** `unchecked` names the apps that only have to be applied. */
@@ -111,35 +118,43 @@ export function appHealth(
   for (const app of apps) {
     const part = appPart(app.name)
     const isChecked = !unchecked.includes(app.name)
-    const found = readiness.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
-    const fault = applyFault(app) ?? (isChecked ? readinessFault(app.name, found) : null)
+    const appReadiness = readiness.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
+    const fault = applyFault(app) ?? (isChecked ? readinessFault(app.name, appReadiness) : null)
     if (fault !== null) faults.push({ ...fault, id: part, part })
+
     if (!isChecked) continue
-    for (const { name, reason, isFinal } of found?.failingCronJobs ?? []) {
-      const why = `the CronJob ${name} of the app ${app.name} fails: ${reason}`
-      faults.push({ id: `cronjob.${name}`, kind: isFinal ? 'broken' : 'unready', why, part: null })
+    for (const { name, reason, isFinal } of appReadiness?.failingCronJobs ?? []) {
+      const description = `the CronJob ${name} of the app ${app.name} fails: ${reason}`
+      faults.push({
+        id: `cronjob.${name}`,
+        kind: isFinal ? 'broken' : 'unready',
+        why: description,
+        part: null,
+      })
     }
   }
   return { faults, apps: readiness.filter(({ name }) => !unchecked.includes(name)) }
 }
 
-type Finding = Pick<Fault, 'kind' | 'why'> | null
+type FaultDetails = Pick<Fault, 'kind' | 'why'> | null
 
-function applyFault({ name, state, reason }: ObservedApp): Finding {
+function applyFault({ name, state, reason }: ObservedApp): FaultDetails {
   if (state === 'refused') {
     return { kind: 'broken', why: `Kubernetes cannot apply the app ${name}: ${reason}` }
   }
   return state === 'pending' ? { kind: 'unknown', why: `the app ${name} is not applied yet` } : null
 }
 
-function readinessFault(name: string, found: ObservedReadiness | undefined): Finding {
+function readinessFault(name: string, appReadiness: ObservedReadiness | undefined): FaultDetails {
   const app = `the app ${name}`
-  if (found === undefined) return { kind: 'unknown', why: `the readiness of ${app} is unknown` }
-  const blocker = found.blockers.find(({ isFinal }) => isFinal) ?? found.blockers[0]
+  if (appReadiness === undefined) return { kind: 'unknown', why: `the readiness of ${app} is unknown` }
+
+  const blocker = appReadiness.blockers.find(({ isFinal }) => isFinal) ?? appReadiness.blockers[0]
   if (blocker !== undefined) {
     return { kind: blocker.isFinal ? 'broken' : 'unready', why: `${app} is not ready: ${blocker.reason}` }
   }
-  if (found.isUnreadable) return { kind: 'unknown', why: `the Helm release of ${app} cannot be read` }
-  const why = `${app} has custom resources and no pods, so its readiness is unknown: list it under \`unchecked\``
-  return found.isUnknown ? { kind: 'broken', why } : null
+
+  if (appReadiness.isUnreadable) return { kind: 'unknown', why: `the Helm release of ${app} cannot be read` }
+  const description = `${app} has custom resources and no pods, so its readiness is unknown: list it under \`unchecked\``
+  return appReadiness.isUnknown ? { kind: 'broken', why: description } : null
 }

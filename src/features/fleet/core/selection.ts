@@ -23,12 +23,12 @@ export function sitesByWave(
   contexts: readonly string[],
   groups: Groups,
 ): string[][] {
-  const placed = new Set(waves.flat().filter((selector) => contexts.includes(selector)))
+  const assignedSites = new Set(waves.flat().filter((selector) => contexts.includes(selector)))
   return waves.map((selectors) =>
     selectors.flatMap((selector) => {
       if (contexts.includes(selector)) return [selector]
-      const matching = contexts.filter((name) => !placed.has(name) && selects(selector, name, groups))
-      for (const name of matching) placed.add(name)
+      const matching = contexts.filter((name) => !assignedSites.has(name) && selects(selector, name, groups))
+      for (const name of matching) assignedSites.add(name)
       return matching
     }),
   )

@@ -154,10 +154,12 @@ const inPhase = (site: SiteState, phase: Phase, reason = ''): SiteState => ({
   problem: reason === '' ? null : { reason, hint: null },
 })
 
-export function afterSurvey(site: SiteState, found: Survey): SiteState {
-  if (found.kind === 'failed') return failed({ ...site, failedImage: null }, found.problem)
-  if (found.kind === 'unreachable') return { ...inPhase(site, 'offline', found.why), absence: found }
-  const { changes, failedImage } = found
+export function afterSurvey(site: SiteState, scanResult: Survey): SiteState {
+  if (scanResult.kind === 'failed') return failed({ ...site, failedImage: null }, scanResult.problem)
+  if (scanResult.kind === 'unreachable')
+    return { ...inPhase(site, 'offline', scanResult.why), absence: scanResult }
+
+  const { changes, failedImage } = scanResult
   const pending = changes.map(({ part }) => part)
   const compared = { ...site, absence: null, pending, withheld: null, failedImage, soak: NEW_SOAK }
   const [refusal] = changes.flatMap((change) => change.refusal ?? [])
@@ -175,20 +177,26 @@ export function withFailedImageJudged(site: SiteState, release: readonly Part[])
 }
 
 /** Decides whether the site gets its next part now (`applying`), has to wait, or has finished its soak. */
-export function afterHealthCheck(before: SiteState, look: Look, now: number, rules: SiteRules): SiteState {
-  if (look.kind === 'failed') return failed(before, look.problem)
-  const site = withCheckTime(before, now)
-  const elapsedMs = isFirstCheck(before) ? 0 : now - before.checkedAt
-  if (look.kind === 'unreachable') return whileUnreachable(site, look, elapsedMs, rules)
+export function afterHealthCheck(
+  previous: SiteState,
+  health: Look,
+  now: number,
+  rules: SiteRules,
+): SiteState {
+  if (health.kind === 'failed') return failed(previous, health.problem)
+  const site = withCheckTime(previous, now)
+  const elapsedMs = isFirstCheck(previous) ? 0 : now - previous.checkedAt
+  if (health.kind === 'unreachable') return whileUnreachable(site, health, elapsedMs, rules)
 
-  const { oldFaults, newFaults, apps } = faultsByAge(site, look)
-  const seen = withHealth(site, look, oldFaults, rules)
-  const imageFailure = imageFailureOf(seen, newFaults)
-  if (imageFailure !== null) return failed(seen, imageFailure)
-  const [next] = site.pending
-  if (next !== undefined) return beforeChange(seen, next, newFaults, rules)
+  const { oldFaults, newFaults, apps } = faultsByAge(site, health)
+  const checkedSite = withHealth(site, health, oldFaults, rules)
+  const imageFailure = imageFailureOf(checkedSite, newFaults)
+  if (imageFailure !== null) return failed(checkedSite, imageFailure)
+
+  const [nextPart] = site.pending
+  if (nextPart !== undefined) return beforeChange(checkedSite, nextPart, newFaults, rules)
   const observation = observationOf({ faults: newFaults, apps })
-  return waitingForRollout(seen, rules) ?? afterObservation(seen, observation, elapsedMs, rules)
+  return waitingForRollout(checkedSite, rules) ?? afterObservation(checkedSite, observation, elapsedMs, rules)
 }
 
 const isFirstCheck = ({ phase }: SiteState): boolean => phase === 'differs' || phase === 'current'
@@ -214,15 +222,15 @@ function withHealth(
 
 /** A stopped OS rollout fails the site, unless the run is about to replace its image. */
 function imageFailureOf(site: SiteState, newFaults: readonly Fault[]): Problem | null {
-  const stopped = newFaults.find(({ kind, part }) => kind === 'broken' && part === 'image')
-  if (stopped === undefined || site.pending.includes('image')) return null
-  return { ...releaseProblem(site, stopped.why), cause: 'failed-image' }
+  const stoppedRollout = newFaults.find(({ kind, part }) => kind === 'broken' && part === 'image')
+  if (stoppedRollout === undefined || site.pending.includes('image')) return null
+  return { ...releaseProblem(site, stoppedRollout.why), cause: 'failed-image' }
 }
 
 /** Returns null if no rollout delays the soak. The wait for a maintenance window has no time limit. */
 function waitingForRollout(site: SiteState, rules: SiteRules): SiteState | null {
   const { rollout, checkedAt } = site
-  if (rollout?.state === 'running') return waiting(site, rollout.why, rules)
+  if (rollout?.state === 'running') return waitOrTimeOut(site, rollout.why, rules)
   if (rollout?.state !== 'scheduled' || !rules.waitsForWindow) return null
   return { ...inPhase(site, 'waiting', rollout.why), progress: { at: checkedAt, reasons: [] } }
 }
@@ -237,7 +245,7 @@ function whileUnreachable(
   // In a large wave some request fails in every round. That does not undo a finished soak.
   if (hasSoaked(site)) return site
   const unreachable = { ...site, absence }
-  if (site.pending.length > 0 || site.rollout !== null) return waiting(unreachable, absence.why, rules)
+  if (site.pending.length > 0 || site.rollout !== null) return waitOrTimeOut(unreachable, absence.why, rules)
   return afterObservation(unreachable, { kind: 'unknown', why: absence.why }, elapsedMs, rules)
 }
 
@@ -257,11 +265,11 @@ interface FaultsByAge {
 /** Separates the faults that are older than the release from those that the release may have caused. */
 function faultsByAge(
   { baseline, failedImage, withheld }: SiteState,
-  { faults: all, apps }: Health,
+  { faults: allFaults, apps }: Health,
 ): FaultsByAge {
   // The withheld image will replace a halted rollout, so that rollout says nothing about this release.
   const isImageWithheld = withheld?.problem.cause === 'window'
-  const faults = all.filter(({ part }) => part !== 'image' || !isImageWithheld)
+  const faults = allFaults.filter(({ part }) => part !== 'image' || !isImageWithheld)
   const oldIds = baseline?.oldFaults ?? []
   const isKubernetesDown = faults.some(({ id }) => id === KUBERNETES_FAULT && oldIds.includes(id))
 
@@ -284,44 +292,51 @@ function untestedParts(
   oldFaults: readonly Fault[],
   rules: SiteRules,
 ): Part[] {
-  const recovering = apps
+  const recoveringApps = apps
     .filter(({ steadyMs = rules.soakMs }) => steadyMs < rules.soakMs)
     .map(({ name }) => appPart(name))
     .filter((part) => site.baseline?.oldFaults.includes(part))
-  const parts = [...oldFaults.flatMap(({ part }) => part ?? []), ...recovering]
+  const parts = [...oldFaults.flatMap(({ part }) => part ?? []), ...recoveringApps]
   if (site.failedImage !== null) parts.push('image')
   const record = site.baseline?.record ?? new Map()
   return parts.filter((part) => site.digests.has(part) && !hasPassed(record, site.digests, part))
 }
 
 /** An image waits for the rollout of the settings. An app waits for both rollouts, but not for a maintenance window. */
-function mustPrecede(part: Part | null, next: Part): boolean {
-  if (isApp(next)) return part === 'settings' || part === 'image'
-  return next === 'image' && part === 'settings'
+function mustPrecede(part: Part | null, nextPart: Part): boolean {
+  if (isApp(nextPart)) return part === 'settings' || part === 'image'
+  return nextPart === 'image' && part === 'settings'
 }
 
-function beforeChange(site: SiteState, next: Part, newFaults: readonly Fault[], rules: SiteRules): SiteState {
+function beforeChange(
+  site: SiteState,
+  nextPart: Part,
+  newFaults: readonly Fault[],
+  rules: SiteRules,
+): SiteState {
   const { rollout } = site
-  if (rollout?.state === 'running' && mustPrecede(rollout.part, next)) {
-    return waiting(site, rollout.why, rules)
+  if (rollout?.state === 'running' && mustPrecede(rollout.part, nextPart)) {
+    return waitOrTimeOut(site, rollout.why, rules)
   }
-  const stuck = newFaults.find(({ part }) => mustPrecede(part, next))
-  if (stuck?.kind === 'broken') return failed(site, releaseProblem(site, stuck.why))
-  if (stuck !== undefined) return waiting(site, stuck.why, rules)
+
+  const blockingFault = newFaults.find(({ part }) => mustPrecede(part, nextPart))
+  if (blockingFault?.kind === 'broken') return failed(site, releaseProblem(site, blockingFault.why))
+  if (blockingFault !== undefined) return waitOrTimeOut(site, blockingFault.why, rules)
+
   const outage = [...site.oldFaults, ...newFaults].find(({ id }) => id === KUBERNETES_FAULT)
-  if (outage !== undefined && isApp(next)) return waitingForKubernetes(site, outage, rules)
+  if (outage !== undefined && isApp(nextPart)) return waitingForKubernetes(site, outage, rules)
   return inPhase(site, 'applying')
 }
 
 /** Apps wait for Kubernetes. They are withheld if the outage is older than the release, and outlasts a reboot. */
 function waitingForKubernetes(site: SiteState, outage: Fault, rules: SiteRules): SiteState {
   const isLasting = site.oldFaults.includes(outage) && site.checkedAt - site.progress.at >= rebootMs(rules)
-  if (!isLasting) return waiting(site, outage.why, rules)
+  if (!isLasting) return waitOrTimeOut(site, outage.why, rules)
   return withholding(site, site.pending, { reason: outage.why, hint: 'see `muster status`' })
 }
 
 /** Lets the site wait, or fails it if it has made no progress for too long. */
-function waiting(site: SiteState, reason: string, { timeoutMs }: SoakRules): SiteState {
+function waitOrTimeOut(site: SiteState, reason: string, { timeoutMs }: SoakRules): SiteState {
   const { at, reasons } = site.progress
   if (!reasons.includes(reason)) {
     return {
@@ -335,12 +350,13 @@ function waiting(site: SiteState, reason: string, { timeoutMs }: SoakRules): Sit
 
 function afterObservation(
   site: SiteState,
-  seen: Observation,
+  observation: Observation,
   elapsedMs: number,
   rules: SiteRules,
 ): SiteState {
-  if (seen.kind === 'unknown' && hasSoaked(site) && site.soak.verdict === 'passed') return site
-  const soak = soakAfter(site.soak, seen, elapsedMs, rules)
+  if (observation.kind === 'unknown' && hasSoaked(site) && site.soak.verdict === 'passed') return site
+
+  const soak = soakAfter(site.soak, observation, elapsedMs, rules)
   const soaking = { ...site, soak }
   if (soak.verdict === 'failed') return afterFailedSoak(soaking)
   if (soak.verdict === 'passed') return afterPassedSoak(soaking)
@@ -349,10 +365,10 @@ function afterObservation(
 
 /** A failed soak fails the site, unless an image that may repair the fault still waits for its window. */
 function afterFailedSoak(site: SiteState): SiteState {
-  const { why } = site.soak
+  const { why: reason } = site.soak
   const imageWait = windowWaitOf(site)
-  if (imageWait === null) return failed(site, releaseProblem(site, why))
-  const problem: Problem = { reason: `${why}; ${imageWait}`, hint: null, cause: 'needs-image' }
+  if (imageWait === null) return failed(site, releaseProblem(site, reason))
+  const problem: Problem = { reason: `${reason}; ${imageWait}`, hint: null, cause: 'needs-image' }
   return { ...site, phase: 'scheduled', problem }
 }
 
@@ -363,9 +379,10 @@ function afterPassedSoak(site: SiteState): SiteState {
     const phase = withheld.problem.cause === 'window' ? 'scheduled' : 'blocked'
     return { ...site, phase, problem: withheld.problem }
   }
+
   if (rollout?.part === 'image') return inPhase(site, 'scheduled', rollout.why)
-  const stuck = oldFaults.find(({ part }) => part !== null && !isApp(part) && untested.includes(part))
-  return stuck === undefined ? inPhase(site, 'passed') : inPhase(site, 'blocked', stuck.why)
+  const blockingFault = oldFaults.find(({ part }) => part !== null && !isApp(part) && untested.includes(part))
+  return blockingFault === undefined ? inPhase(site, 'passed') : inPhase(site, 'blocked', blockingFault.why)
 }
 
 const LOST_HINT =
@@ -389,28 +406,33 @@ export function withholding(site: SiteState, parts: readonly Part[], problem: Pr
 export function afterChange(site: SiteState, result: ChangeResult, now: number, rules: SiteRules): SiteState {
   if (result.kind === 'declined') return site
   if (result.kind === 'failed') return failed(site, result.problem)
-  if (result.kind === 'later') return waiting(site, result.why, rules)
+  if (result.kind === 'later') return waitOrTimeOut(site, result.why, rules)
+
   const [part, ...pending] = site.pending
   const sent = result.kind === 'sent' && part !== undefined ? [...site.sent, part] : site.sent
   return { ...site, pending, sent, progress: { at: now, reasons: [] }, checkedAt: now, soak: NEW_SOAK }
 }
 
 /** A soak proves nothing about this folder if another run has replaced the release meanwhile. */
-export function afterFinalSurvey(site: SiteState, found: Survey): SiteState {
-  if (found.kind === 'failed') return failed(site, found.problem)
-  if (found.kind === 'unreachable') {
-    return failed({ ...site, absence: found }, { reason: `went offline: ${found.why}`, hint: LOST_HINT })
+export function afterFinalSurvey(site: SiteState, scanResult: Survey): SiteState {
+  if (scanResult.kind === 'failed') return failed(site, scanResult.problem)
+  if (scanResult.kind === 'unreachable') {
+    return failed(
+      { ...site, absence: scanResult },
+      { reason: `went offline: ${scanResult.why}`, hint: LOST_HINT },
+    )
   }
-  const replaced = found.changes.find(({ part }) => !site.withheld?.parts.includes(part))
-  if (replaced === undefined) return site
-  const reason = `no longer matches the folder in ${partText(replaced.part)}`
+
+  const replacedChange = scanResult.changes.find(({ part }) => !site.withheld?.parts.includes(part))
+  if (replacedChange === undefined) return site
+  const reason = `no longer matches the folder in ${partText(replacedChange.part)}`
   return failed(site, { reason, hint: '`muster history` shows who changed the site' })
 }
 
 /** For the report: a site that has passed its soak is `blocked` if it could not get all that the folder wants. */
 export function withOmissions(site: SiteState, omitted: readonly Problem[]): SiteState {
   if (site.phase !== 'passed' || omitted.length === 0) return site
-  const reason = omitted.map((each) => each.reason).join('; ')
-  const hint = [...new Set(omitted.map((each) => each.hint))].join('; ')
+  const reason = omitted.map((problem) => problem.reason).join('; ')
+  const hint = [...new Set(omitted.map((problem) => problem.hint))].join('; ')
   return { ...site, phase: 'blocked', problem: { reason, hint } }
 }

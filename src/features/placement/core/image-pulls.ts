@@ -12,9 +12,9 @@ import type { AppPod, WorkloadIndex } from '../../../core/status/apps/workloads.
 export const PULL_POD = 'muster-image-pull'
 /** The timeout for pre-pulling an image. It allows for several gigabytes on a slow uplink. */
 export const PULL_MS = 60 * 60_000
-const RETRY_MS = 60 * 60_000
+const RETRY_DELAY_MS = 60 * 60_000
 /** How soon a machine that could not take an image is checked again. That check does not contact the registry. */
-const RECHECK_MS = 60_000
+const RECHECK_DELAY_MS = 60_000
 
 /** The earliest time of the next pull attempt, keyed by machine and image, or by machine for all its images. */
 export type TriedPulls = ReadonlyMap<string, number>
@@ -29,30 +29,34 @@ type PullAction =
  * @param mayPull false also cancels a running pull
  */
 export function nextPull(
-  before: TriedPulls,
+  previous: TriedPulls,
   index: WorkloadIndex,
   mayPull: boolean,
   now: number,
 ): { readonly tried: TriedPulls; readonly action: PullAction } {
-  const tried = new Map([...before].filter(([, retryAt]) => now < retryAt))
+  const tried = new Map([...previous].filter(([, retryAt]) => now < retryAt))
   const pod = index.read.placement?.pods.find(({ name, parent }) => name === PULL_POD && parent === null)
   if (pod !== undefined) {
-    const isAway = index.working.every(({ name }) => name !== pod.machine)
-    const isOver = !mayPull || isAway || pod.isOver || pod.failure !== null
+    const isMachineUnavailable = index.working.every(({ name }) => name !== pod.machine)
+    const isOver = !mayPull || isMachineUnavailable || pod.isOver || pod.failure !== null
     return { tried, action: isOver ? { kind: 'end', pod } : { kind: 'wait' } }
   }
+
   const missing = (mayPull ? index.read.workloads : [])
     .flatMap((app) => missingImagesOf(app, index))
-    .find((each) => each.image.policy !== 'Never' && !tried.has(each.machine) && !tried.has(keyOf(each)))
+    .find(
+      (candidate) =>
+        candidate.image.policy !== 'Never' && !tried.has(candidate.machine) && !tried.has(keyOf(candidate)),
+    )
   if (missing === undefined) return { tried, action: { kind: 'none' } }
-  return { tried: tried.set(keyOf(missing), now + RETRY_MS), action: { kind: 'begin', missing } }
+  return { tried: tried.set(keyOf(missing), now + RETRY_DELAY_MS), action: { kind: 'begin', missing } }
 }
 
 /** Takes back an attempt for which the machine was not ready, and skips that machine for a short time. */
-export function postponePull(before: TriedPulls, missing: MissingImage, now: number): TriedPulls {
-  const tried = new Map(before)
+export function postponePull(previous: TriedPulls, missing: MissingImage, now: number): TriedPulls {
+  const tried = new Map(previous)
   tried.delete(keyOf(missing))
-  return tried.set(missing.machine, now + RECHECK_MS)
+  return tried.set(missing.machine, now + RECHECK_DELAY_MS)
 }
 
 const keyOf = ({ machine, image }: MissingImage): string => `${machine} ${image.name}`

@@ -15,9 +15,9 @@ import type { StatusDocument } from '../../../core/status/status.ts'
 /**
  * How long another machine must be available before a pod is evicted, so that pods are not moved to a flapping machine.
  */
-const STEADY_MS = 60_000
+const EVICT_AFTER_MS = 60_000
 /** How long to wait for an evicted pod's replacement to start before evicting pods of other apps. */
-const MOVE_MS = 2 * 60_000
+const MOVE_TIMEOUT_MS = 2 * 60_000
 
 export interface SpreadState {
   /**
@@ -49,43 +49,48 @@ export const mayRebalance = (status: StatusDocument): boolean =>
   ![status.rollout, status.beside].some((rollout) => rollout?.nodes.some(({ state }) => state === 'changing'))
 
 export function spreadApps(
-  before: SpreadState,
+  previous: SpreadState,
   index: WorkloadIndex,
   now: number,
 ): { readonly state: SpreadState; readonly actions: readonly SpreadAction[] } {
   const crowded = new Map<string, number>()
   const moves = new Map<string, { readonly pod: AppPod; readonly at: number }>()
   const actions: SpreadAction[] = []
-  const due: { readonly key: string; readonly pod: AppPod; readonly since: number }[] = []
+  const dueEvictions: { readonly key: string; readonly pod: AppPod; readonly since: number }[] = []
+
   for (const app of index.read.workloads) {
     const key = keyOf(app)
     const crowding = crowdingOf(app, index)
-    const serving = index.podsOf(app).filter((pod) => index.isServing(pod))
-    const [pod] = serving.sort((a, b) => b.createdAt - a.createdAt)
+    const servingPods = index.podsOf(app).filter((pod) => index.isServing(pod))
+    const [pod] = servingPods.sort((a, b) => b.createdAt - a.createdAt)
     if (crowding === null || pod === undefined) continue
-    const move = before.moves.get(key)
+
+    const move = previous.moves.get(key)
     // Check whether an earlier eviction took effect. A PodDisruptionBudget may have kept the pod running.
-    const hasLeft = move !== undefined && serving.every(({ uid }) => uid !== move.pod.uid)
+    const hasLeft = move !== undefined && servingPods.every(({ uid }) => uid !== move.pod.uid)
     if (hasLeft && crowding.cause === 'short') moves.set(key, move)
     if (crowding.cause !== 'chance' && crowding.cause !== 'refused') continue
+
     if (hasLeft) actions.push({ kind: 'give-up', pod })
-    const since = before.crowded.get(key) ?? now
+    const since = previous.crowded.get(key) ?? now
     crowded.set(key, since)
-    if (now - since >= STEADY_MS) due.push({ key, pod, since })
+    if (now - since >= EVICT_AFTER_MS) dueEvictions.push({ key, pod, since })
   }
+
   // Rebalance the app that has waited longest. On a tie, prefer system pods such as DNS, on which all apps depend.
-  const [next] = due.sort(
+  const [nextEviction] = dueEvictions.sort(
     (a, b) => a.since - b.since || Number(isKubernetesOwn(b.pod)) - Number(isKubernetesOwn(a.pod)),
   )
-  if (next !== undefined && [...moves.values()].every(({ at }) => now - at >= MOVE_MS)) {
-    crowded.delete(next.key)
-    moves.set(next.key, { pod: next.pod, at: now })
-    actions.push({ kind: 'evict', pod: next.pod })
+  if (nextEviction !== undefined && [...moves.values()].every(({ at }) => now - at >= MOVE_TIMEOUT_MS)) {
+    crowded.delete(nextEviction.key)
+    moves.set(nextEviction.key, { pod: nextEviction.pod, at: now })
+    actions.push({ kind: 'evict', pod: nextEviction.pod })
   }
+
   return { state: { crowded, moves }, actions }
 }
 
 /** Whether a pod eviction for rebalancing is in progress or due. The caller polls more often while this is true. */
 export const isSpreading = ({ crowded, moves }: SpreadState, now: number): boolean =>
-  [...moves.values()].some(({ at }) => now - at < MOVE_MS) ||
-  [...crowded.values()].some((since) => now - since >= STEADY_MS)
+  [...moves.values()].some(({ at }) => now - at < MOVE_TIMEOUT_MS) ||
+  [...crowded.values()].some((since) => now - since >= EVICT_AFTER_MS)

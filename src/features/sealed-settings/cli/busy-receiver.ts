@@ -4,19 +4,19 @@ import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 
 const ATTEMPTS_MAX = 5
-const WAIT_MAX_MS = 60_000
+const RETRY_DELAY_MAX_MS = 60_000
 
 /** Returns how long the receiver has asked to wait, or null if the error has another cause. */
 export const retryAfterOf = (error: unknown): number | null =>
   error instanceof CliError && typeof error.data.retryAfterMs === 'number' ? error.data.retryAfterMs : null
 
 export async function retryIfBusy<T>(context: Context, attempt: () => Promise<T>): Promise<T> {
-  for (let count = 1; ; count += 1) {
+  for (let attemptCount = 1; ; attemptCount += 1) {
     try {
       return await attempt()
     } catch (error) {
       const waitMs = retryAfterOf(error)
-      if (waitMs === null || waitMs > WAIT_MAX_MS || count === ATTEMPTS_MAX) throw error
+      if (waitMs === null || waitMs > RETRY_DELAY_MAX_MS || attemptCount === ATTEMPTS_MAX) throw error
       context.printNote(`The receiver is busy. Trying again in ${Math.ceil(waitMs / 1_000)} s.`)
       await sleep(waitMs)
     }

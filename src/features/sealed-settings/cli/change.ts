@@ -43,52 +43,54 @@ interface SettingDifference extends Pick<Prepared, 'before' | 'after'> {
 
 /** Implements the `set` and `remove` commands. */
 export async function changeSetting(
-  wanted: Wanted,
+  desired: Wanted,
   options: CommandOptions,
   context: Context,
 ): Promise<void> {
   reasonAndKeyOf(options, context)
   if (!options.yes) requireTerminalOrYes(context.io)
-  const result = await retryIfBusy(context, () => testAndSend(wanted, options, context))
-  if (options.yes && wanted.origin !== undefined) context.printNote(wanted.origin)
+
+  const result = await retryIfBusy(context, () => testAndSend(desired, options, context))
+  if (options.yes && desired.origin !== undefined) context.printNote(desired.origin)
   if (options.json) context.printJson({ ok: true, ...result })
   else context.print([result.message, ...result.notes].map(plain).join('\n'))
 }
 
-/** Compares a cluster's setting with the wanted value for a fleet folder. Returns null if they are the same. */
+/** Compares a cluster's setting with the desired value for a fleet folder. Returns null if they are the same. */
 export async function compareSetting(
-  wanted: Wanted,
+  desired: Wanted,
   options: CommandOptions,
   context: Context,
 ): Promise<SettingDifference | null> {
-  const prepared = await prepare(wanted, false, options, context)
+  const prepared = await prepareChange(desired, false, options, context)
   if (prepared.isSame) return null
   return {
     before: prepared.before,
     after: prepared.after,
-    lines: changeLines(wanted, prepared),
-    guard: () => wanted.guard?.(prepared.before),
+    lines: changeLines(desired, prepared),
+    guard: () => desired.guard?.(prepared.before),
     check: () => requireAccepted({ verb: 'sealed-setting', ...prepared.change }, options, context),
-    send: async () => (await testAndSend(wanted, { ...options, yes: true }, context)).notes,
+    send: async () => (await testAndSend(desired, { ...options, yes: true }, context)).notes,
   }
 }
 
-async function testAndSend(wanted: Wanted, options: CommandOptions, context: Context) {
-  const prepared = await prepare(wanted, true, options, context)
+async function testAndSend(desired: Wanted, options: CommandOptions, context: Context) {
+  const prepared = await prepareChange(desired, true, options, context)
   const { isSame, notes, change } = prepared
   if (isSame) {
     await requireCurrent({}, options, context)
-    const { name, value } = wanted
+    const { name, value } = desired
     const message = value === null ? `the cluster has no ${name}` : `the cluster already has this ${name}`
     return { message, changed: false, notes }
   }
-  wanted.guard?.(prepared.before)
+
+  desired.guard?.(prepared.before)
   const command = { verb: 'sealed-setting', ...change } as const
-  const message = await confirmAndSend(command, changeLines(wanted, prepared).join('\n'), options, context)
+  const message = await confirmAndSend(command, changeLines(desired, prepared).join('\n'), options, context)
   return { message, changed: true, notes }
 }
 
-async function prepare(
+async function prepareChange(
   { name, value }: Wanted,
   test: boolean,
   options: CommandOptions,
@@ -97,8 +99,9 @@ async function prepare(
   const routes = context.connect(options).routes(sealedRoutes(name))
   const answer = await answerOf(name, () => routes.prepare({ value, test }))
   if (answer.ok) return answer
-  const assumedMs = isOldRateLimitMessage(answer.message) ? DEFAULT_RETRY_MS : undefined
-  const retryAfterMs = 'retryAfterMs' in answer ? answer.retryAfterMs : assumedMs
+
+  const assumedDelayMs = isOldRateLimitMessage(answer.message) ? DEFAULT_RETRY_MS : undefined
+  const retryAfterMs = 'retryAfterMs' in answer ? answer.retryAfterMs : assumedDelayMs
   throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint, { retryAfterMs })
 }
 

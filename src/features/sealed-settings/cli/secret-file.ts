@@ -6,7 +6,7 @@ import { decrypt } from '../../../config/reading/sops.ts'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { decodeText } from '../../../host/base/files/text-encoding.ts'
 
-const BYTES_MAX = 256 * 1024
+const SECRET_FILE_BYTES_MAX = 256 * 1024
 
 export interface SecretFile {
   /** The file's name for messages. */
@@ -17,9 +17,13 @@ export interface SecretFile {
 
 /**
  * @param file a path, or `-` for standard input. A SOPS file is decrypted with the user's keys.
- * @param what names the content in errors. The path of a missing file is not shown, because it may be the secret itself.
+ * @param contentName names the content in errors. A missing file's path is not shown, because it may be the secret.
  */
-export async function readSecretFile(file: string, what: string, { io }: Context): Promise<SecretFile> {
+export async function readSecretFile(
+  file: string,
+  contentName: string,
+  { io }: Context,
+): Promise<SecretFile> {
   const label = file === '-' ? 'the standard input' : file
   const chunks: Buffer[] = []
   let length = 0
@@ -27,20 +31,23 @@ export async function readSecretFile(file: string, what: string, { io }: Context
     for await (const chunk of file === '-' ? io.stdin : createReadStream(file)) {
       chunks.push(Buffer.from(chunk))
       length += chunk.length
-      if (length > BYTES_MAX) break
+      if (length > SECRET_FILE_BYTES_MAX) break
     }
   } catch (error) {
     throw new UsageError(
-      `cannot read the file with ${what} (${errorCode(error)})`,
+      `cannot read the file with ${contentName} (${errorCode(error)})`,
       'specify the path of a readable file, or - for standard input. The secret itself cannot be an argument, because other users can see arguments',
     )
   }
-  const otherFile = `specify a text file with ${what}`
-  if (length > BYTES_MAX) throw new UsageError(`${label} has more than ${BYTES_MAX} bytes`, otherFile)
+
+  const hint = `specify a text file with ${contentName}`
+  if (length > SECRET_FILE_BYTES_MAX)
+    throw new UsageError(`${label} has more than ${SECRET_FILE_BYTES_MAX} bytes`, hint)
   const bytes = Buffer.concat(chunks)
   const content = decrypt(bytes, { env: io.env })
   if ('hint' in content) throw new UsageError(`${label} ${content.message}`, content.hint)
+
   const { text } = decodeText(content)
-  if (text === null) throw new UsageError(`${label} is not a text file`, otherFile)
+  if (text === null) throw new UsageError(`${label} is not a text file`, hint)
   return { label, text, wasEncrypted: content !== bytes }
 }

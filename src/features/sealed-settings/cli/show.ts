@@ -11,7 +11,7 @@ export const SHOW_HELP = `
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"cluster", "machines": [{"name",
 "source", "value"}]}. "source" is cluster, machine, none or unknown.`
 
-const SOURCES: Readonly<Record<InEffect['source'], string>> = {
+const SOURCE_LABELS: Readonly<Record<InEffect['source'], string>> = {
   cluster: 'the cluster',
   machine: 'its own configuration',
   none: '-',
@@ -25,12 +25,14 @@ export async function showSetting(
 ): Promise<void> {
   const answer = await answerOf(name, () => context.connect(options).routes(sealedRoutes(name)).show())
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
+
   const { cluster, machines } = answer
   if (options.json) return context.printJson({ cluster, machines })
+
   const rows = machines.map(({ name, source, value }) => [
     plain(name),
     source === 'unknown' ? '?' : summaryText(value),
-    SOURCES[source],
+    SOURCE_LABELS[source],
   ])
   context.print(`The cluster’s ${name}: ${summaryText(cluster)}`)
   context.print(tableText(['machine', 'in effect', 'from'], rows, context.terminal))
@@ -39,9 +41,9 @@ export async function showSetting(
 /** Formats a summary as its first value, followed by the others with their names: `hooks.slack.com (format slack)`. */
 export function summaryText(summary: Summary | null): string {
   if (summary === null) return 'none'
-  const [first, ...others] = Object.entries(summary)
-  const details = others.map((entry) => entry.join(' ')).join(', ')
-  return plain(`${first?.[1]}${details && ` (${details})`}`)
+  const [mainEntry, ...otherEntries] = Object.entries(summary)
+  const details = otherEntries.map((entry) => entry.join(' ')).join(', ')
+  return plain(`${mainEntry?.[1]}${details && ` (${details})`}`)
 }
 
 /** Returns the answer of a setting's route. Older releases lack these routes. */

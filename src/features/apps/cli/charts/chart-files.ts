@@ -36,18 +36,23 @@ export const possibleValues = (files: readonly ChartFile[]): string[] =>
  * chart only the top-level files qualify that are named like values and that the chart never mentions.
  */
 export function unreadValues(files: readonly ChartFile[], values: readonly string[]): string[] {
-  const code = [
+  const templateText = [
     ...files.filter(({ path }) => HELM_FILE.test(path)).map(({ body }) => body.toString()),
     ...values,
   ].join('\n')
+
   // Values from an earlier command can read files through `tpl`, and so can a packed library chart.
-  if (!/\.Files\b|\btpl\b/.test(code) && !files.some(({ path }) => path.endsWith('.tgz'))) {
+  if (!/\.Files\b|\btpl\b/.test(templateText) && !files.some(({ path }) => path.endsWith('.tgz'))) {
     return possibleValues(files)
   }
+
   return possibleValues(files).filter((path) => {
     const stem = /^(values|secrets?)[-_.](?=[^/]+$)/.exec(path)?.[0]
     return (
-      stem !== undefined && !code.includes(path) && !code.includes(`"${stem}`) && !code.includes('Glob "*')
+      stem !== undefined &&
+      !templateText.includes(path) &&
+      !templateText.includes(`"${stem}`) &&
+      !templateText.includes('Glob "*')
     )
   })
 }
@@ -69,14 +74,15 @@ export async function neutralValues(source: Chart['source']): Promise<string> {
   const files = 'chart' in source ? [] : await chartFiles(source)
   const [document] = yamlDocuments(
     files.find(({ path }) => path === 'values.yaml')?.body.toString() ?? '',
-  ).filter((each) => 'value' in each && each.value !== null)
+  ).filter((candidate) => 'value' in candidate && candidate.value !== null)
   const defaults = Object.entries(
     document && 'value' in document && isRecord(document.value) ? document.value : {},
   )
-  const map = defaults.find(([, value]) => isRecord(value))
-  const [key, value] = map
-    ? [map[0], {}]
-    : (defaults.find(([, each]) => ['string', 'boolean'].includes(typeof each)) ??
-      defaults.find(([, each]) => each !== null) ?? ['global', {}])
+
+  const mapEntry = defaults.find(([, value]) => isRecord(value))
+  const [key, value] = mapEntry
+    ? [mapEntry[0], {}]
+    : (defaults.find(([, defaultValue]) => ['string', 'boolean'].includes(typeof defaultValue)) ??
+      defaults.find(([, defaultValue]) => defaultValue !== null) ?? ['global', {}])
   return stringify({ [key]: value }, { defaultStringType: 'QUOTE_DOUBLE' })
 }

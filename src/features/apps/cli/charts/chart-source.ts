@@ -35,26 +35,35 @@ export interface GivenChart extends Chart {
 }
 
 export async function chartFrom(
-  given: ChartSource,
+  chartSource: ChartSource,
   options: SourceOptions,
   context: Context,
 ): Promise<GivenChart> {
-  if ((given.form === 'folder' || given.form === 'repository') && options.checksum !== undefined) {
+  if (
+    (chartSource.form === 'folder' || chartSource.form === 'repository') &&
+    options.checksum !== undefined
+  ) {
     throw new UsageError(
       `${optionName('checksum', options)} works only for a chart’s archive`,
       'omit it, or pass the .tgz file or its URL',
     )
   }
-  const files = (options.values ?? []).map((word) => fileSourceOf(word, options.directory))
+
+  const valuesFiles = (options.values ?? []).map((arg) => fileSourceOf(arg, options.directory))
   const values: string[] = []
-  for (const file of files) values.push(await valuesFrom(file, context))
-  const passed = files.flatMap((file) => pathInChart(given, file) ?? [])
-  const source = await readChart(given, { passed, values }, options, context)
+  for (const file of valuesFiles) values.push(await valuesFrom(file, context))
+  const passedPaths = valuesFiles.flatMap((file) => pathInChart(chartSource, file) ?? [])
+
+  const source = await readChart(chartSource, { passed: passedPaths, values }, options, context)
   const error = chartError({ source, values }, options.directory === undefined)
   if (error !== null) throw new UsageError(error.message, error.hint)
+
   const chart = await identified({ source, values })
-  const exposed = [...(await exposedFiles(given, source)), ...passed.filter((path) => path === 'values.yaml')]
-  for (const { message, hint } of exposedFilesWarnings(exposed)) {
+  const exposedPaths = [
+    ...(await exposedFiles(chartSource, source)),
+    ...passedPaths.filter((path) => path === 'values.yaml'),
+  ]
+  for (const { message, hint } of exposedFilesWarnings(exposedPaths)) {
     context.printNote(`warning: ${message} (${hint})`)
   }
   return chart
@@ -77,16 +86,19 @@ export async function valuesFrom(source: FileSource, context: Context): Promise<
       'keep only the values that differ from the defaults',
     )
   }
+
   const { text, brokenLine } = decodeYaml(bytes)
   if (text === null) {
     const [message, hint] = notText(bytes, brokenLine)
     throw new UsageError(`${label} ${message}`, hint)
   }
+
   const error = valuesError(text, label)
   if (error !== null) throw new UsageError(error.message, error.hint)
   for (const { message, hint } of valuesWarnings(text, label)) {
     context.printNote(`warning: ${message} (${hint})`)
   }
+
   return secrets.length > 0 ? markDecrypted(text) : text
 }
 
@@ -97,19 +109,19 @@ interface PassedValues {
 }
 
 async function readChart(
-  given: ChartSource,
+  chartSource: ChartSource,
   values: PassedValues,
   options: SourceOptions,
   context: Context,
 ): Promise<Chart['source']> {
-  if (given.form === 'repository') return await fromRepository(given, options, context)
-  if (given.form === 'folder') return await fromFolder(given.path, values, context)
-  return (await readAsStored(given, options, context)).bytes
+  if (chartSource.form === 'repository') return await pullFromRepository(chartSource, options, context)
+  if (chartSource.form === 'folder') return await packageFolder(chartSource.path, values, context)
+  return (await readAsStored(chartSource, options, context)).bytes
 }
 
-async function fromFolder(
+async function packageFolder(
   folder: string,
-  { passed, values }: PassedValues,
+  { passed: passedPaths, values }: PassedValues,
   context: Context,
 ): Promise<Buffer> {
   // Helm parses these files to package the chart, and would call an encrypted one invalid YAML.
@@ -118,20 +130,22 @@ async function fromFolder(
     const error = bytes && encryptedChartError(join(folder, name), bytes)
     if (error) throw new UsageError(error.message, error.hint)
   }
+
   const hints = {
     hint: 'correct the chart; if it lacks dependencies, run `helm dependency build` in its folder',
     withoutHelm: 'install Helm or pass the chart’s .tgz archive',
   }
-  const all = await chartFiles(await helmArchive(['package', '--', folder], hints, context))
-  const files = all.filter(({ path }) => path === 'values.yaml' || !passed.includes(path))
-  const unread = unreadValues(files, values)
-  if (unread.length > 0) {
-    context.printNote(`The chart is uploaded without ${joinNames(unread)}, which no template reads.`)
+  const packagedFiles = await chartFiles(await helmArchive(['package', '--', folder], hints, context))
+
+  const files = packagedFiles.filter(({ path }) => path === 'values.yaml' || !passedPaths.includes(path))
+  const unreadPaths = unreadValues(files, values)
+  if (unreadPaths.length > 0) {
+    context.printNote(`The chart is uploaded without ${joinNames(unreadPaths)}, which no template reads.`)
   }
-  return await packChart(files.filter(({ path }) => !unread.includes(path)))
+  return await packChart(files.filter(({ path }) => !unreadPaths.includes(path)))
 }
 
-async function fromRepository(
+async function pullFromRepository(
   { chart, repo }: RepositorySource,
   options: SourceOptions,
   context: Context,
@@ -145,22 +159,24 @@ async function fromRepository(
       `${hasFlags ? 'add --plain-http to allow http://; ' : ''}for a registry, pass oci://HOST/CHART without ${repoOption}`,
     )
   }
+
   const reference = { chart, repo, version, plainHTTP: plainHttp }
-  const isCertain = repo !== undefined || chart.startsWith('oci://')
+  const isExplicitReference = repo !== undefined || chart.startsWith('oci://')
   if (pullInCluster !== true) {
     const hints = {
-      hint: `${isCertain ? '' : 'no file or folder has this name, so muster took it for a chart; '}check the name and the version; a private chart needs \`helm registry login\` or \`helm repo add\``,
+      hint: `${isExplicitReference ? '' : 'no file or folder has this name, so muster took it for a chart; '}check the name and the version; a private chart needs \`helm registry login\` or \`helm repo add\``,
       withoutHelm: `install Helm${hasFlags ? ', add --pull-in-cluster,' : ''} or pass the chart’s .tgz archive`,
     }
     return await helmArchive(['pull', ...referenceArguments(reference)], hints, context)
   }
+
   if (URL.parse(repo ?? chart)?.username) {
     throw new UsageError(
       '--pull-in-cluster would store the URL’s credentials in a Job that read-only users can see',
       'omit --pull-in-cluster',
     )
   }
-  if (EXACT_VERSION.test(version) && isCertain) return reference
+  if (EXACT_VERSION.test(version) && isExplicitReference) return reference
   throw new UsageError(
     '--pull-in-cluster needs an exact version, and --repo or an oci:// URL',
     'add, for example, --version 1.5.0',
@@ -173,16 +189,17 @@ async function exposedFiles({ form }: ChartSource, source: Chart['source']): Pro
   return form === 'repository' ? extraValuesFiles(source) : possibleValues(await chartFiles(source))
 }
 
+/** Adds the chart's name and version, which come from its reference or from the Chart.yaml in its archive. */
 export async function identified(chart: Chart): Promise<GivenChart> {
   const { source, download } = chart
   const identity =
     'chart' in source
       ? { name: basename(download?.url.split('?')[0] ?? source.chart), version: source.version }
-      : await identify(source)
+      : await readChartIdentity(source)
   return { ...chart, ...identity }
 }
 
-async function identify(archive: Uint8Array): Promise<Pick<GivenChart, 'name' | 'version'>> {
+async function readChartIdentity(archive: Uint8Array): Promise<Pick<GivenChart, 'name' | 'version'>> {
   try {
     const entry = (await chartFiles(archive)).find(({ path }) => path === 'Chart.yaml')
     const metadata: unknown = parse(new TextDecoder().decode(entry?.body), {

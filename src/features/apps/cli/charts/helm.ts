@@ -16,14 +16,14 @@ import {
 } from '../../../../host/base/files/temporary-directory.ts'
 import { runProgram } from '../../../../host/base/run-program.ts'
 
-const HELM_MS = 5 * 60_000
-const NO_SPACE = /no space left on device|disk quota exceeded/
-const LOCAL_FAILURE = /no space left on device|disk quota exceeded|read-only file system/
+const HELM_RUN_TIMEOUT_MS = 5 * 60_000
+const NO_SPACE_ERROR = /no space left on device|disk quota exceeded/
+const LOCAL_WRITE_ERROR = /no space left on device|disk quota exceeded|read-only file system/
 
 /** The local Helm has failed. */
 export class HelmError extends CliError {}
 
-interface HelmRun {
+interface HelmRunOptions {
   /** What to do if Helm blames the chart. */
   readonly hint: string
   /** The temporary directory to which Helm writes. */
@@ -32,24 +32,44 @@ interface HelmRun {
   readonly values?: readonly string[]
 }
 
-export const referenceArguments = ({ chart, repo = '', version, plainHTTP }: ChartReference): string[] => [
+export const referenceArguments = ({
+  chart: chartName,
+  repo = '',
+  version,
+  plainHTTP,
+}: ChartReference): string[] => [
   ...(plainHTTP ? ['--plain-http'] : []),
-  ...[`--repo=${repo}`, `--version=${version}`, '--', chart],
+  ...[`--repo=${repo}`, `--version=${version}`, '--', chartName],
 ]
 
 /** Returns Helm's output, or null if Helm is not installed. */
-async function helm(args: readonly string[], run: HelmRun, context: Context): Promise<string | null> {
+async function runHelm(
+  args: readonly string[],
+  runOptions: HelmRunOptions,
+  context: Context,
+): Promise<string | null> {
   // Helm's own temporary files go to the same folder, so that an error about them is recognized too.
-  const env = { ...downloaderEnvironment(context), TMPDIR: run.folder }
-  const place = run.cwd === undefined ? {} : { cwd: run.cwd }
-  const { ok, errno, stdout, why } = await runProgram('helm', args, { env, timeoutMs: HELM_MS, ...place })
+  const env = { ...downloaderEnvironment(context), TMPDIR: runOptions.folder }
+  const cwdOption = runOptions.cwd === undefined ? {} : { cwd: runOptions.cwd }
+  const {
+    ok,
+    errno,
+    stdout,
+    why: errorOutput,
+  } = await runProgram('helm', args, { env, timeoutMs: HELM_RUN_TIMEOUT_MS, ...cwdOption })
+
   // A directory on the PATH that the user cannot read turns ENOENT into EACCES.
   if (errno === 'ENOENT' || errno === 'EACCES') return null
   if (ok) return stdout
-  if (NO_SPACE.test(why) && why.includes(run.folder)) throw new TemporaryDirectoryError('ENOSPC')
-  const reason = withoutDecrypted(why.replace(/^Error: |\s*Use --debug flag.*/gm, ''), run.values ?? [])
+
+  if (NO_SPACE_ERROR.test(errorOutput) && errorOutput.includes(runOptions.folder))
+    throw new TemporaryDirectoryError('ENOSPC')
+  const reason = withoutDecrypted(
+    errorOutput.replace(/^Error: |\s*Use --debug flag.*/gm, ''),
+    runOptions.values ?? [],
+  )
   const message = `helm ${args[0]} failed: ${reason}`
-  if (!LOCAL_FAILURE.test(why)) throw new HelmError('MUSTER_E_REFUSED', message, run.hint)
+  if (!LOCAL_WRITE_ERROR.test(errorOutput)) throw new HelmError('MUSTER_E_REFUSED', message, runOptions.hint)
   throw new CliError(
     'MUSTER_E_FILE',
     message,
@@ -64,13 +84,14 @@ export async function helmArchive(
   context: Context,
 ): Promise<Buffer> {
   await using folder = await temporaryDirectory('muster-chart-')
-  const run = { hint: hints.hint, folder: folder.path }
-  if ((await helm([command, '--destination', folder.path, ...args], run, context)) === null) {
+  const runOptions = { hint: hints.hint, folder: folder.path }
+  if ((await runHelm([command, '--destination', folder.path, ...args], runOptions, context)) === null) {
     throw new UsageError(
       `muster needs Helm to ${command} this chart, and helm is not on the PATH`,
       hints.withoutHelm,
     )
   }
+
   const file = (await readdir(folder.path, { withFileTypes: true })).find((entry) => entry.isFile())
   // `helm package` ignores errors while it completes the archive, so a full directory can leave a truncated file.
   await inTemporaryDirectory(writeFile(join(folder.path, 'probe'), '\n'))
@@ -88,28 +109,33 @@ export async function renderChart(
   await using folder = await temporaryDirectory('muster-chart-')
   await using openFiles = new AsyncDisposableStack()
 
-  const saved = async (file: string, content: string | Uint8Array): Promise<string> => {
+  const writeTemporaryFile = async (file: string, content: string | Uint8Array): Promise<string> => {
     await inTemporaryDirectory(writeFile(join(folder.path, file), content))
     return join(folder.path, file)
   }
 
-  const inMemory = async (text: string): Promise<string> => {
+  const writeMemoryFile = async (text: string): Promise<string> => {
     const file = await memoryFile(text).catch((error: unknown) => {
       throw new TemporaryDirectoryError(errorCode(error), MEMORY)
     })
     return `/proc/${process.pid}/fd/${openFiles.use(file).fd}`
   }
 
-  const files: string[] = []
+  const valuesArgs: string[] = []
   for (const [index, text] of values.entries()) {
-    files.push(
-      `--values=${isDecrypted(text) ? await inMemory(text) : await saved(`values-${index}.yaml`, text)}`,
+    valuesArgs.push(
+      `--values=${isDecrypted(text) ? await writeMemoryFile(text) : await writeTemporaryFile(`values-${index}.yaml`, text)}`,
     )
   }
+
   const isReference = 'chart' in source
-  const chart = isReference ? referenceArguments(source) : [await saved('chart.tgz', source)]
+  const chartArgs = isReference ? referenceArguments(source) : [await writeTemporaryFile('chart.tgz', source)]
   const hint = 'correct the chart or its values; a chart that must query the cluster cannot be previewed'
   // Helm 3 prefers a folder in its working directory to the repository's chart of the same name.
-  const run = { hint, values, folder: folder.path, ...(isReference && { cwd: folder.path }) }
-  return await helm(['template', name, '--namespace', namespace, ...flags, ...files, ...chart], run, context)
+  const runOptions = { hint, values, folder: folder.path, ...(isReference && { cwd: folder.path }) }
+  return await runHelm(
+    ['template', name, '--namespace', namespace, ...flags, ...valuesArgs, ...chartArgs],
+    runOptions,
+    context,
+  )
 }

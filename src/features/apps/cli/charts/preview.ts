@@ -27,7 +27,7 @@ const objectsIn = (rendered: string) =>
     return object === null ? [] : { object, hook: at(value, 'metadata', 'annotations', 'helm.sh/hook') }
   })
 
-const placedIn = ({ namespace }: ReleaseReport, object: AppObject): AppObject => ({
+const withReleaseNamespace = ({ namespace }: ReleaseReport, object: AppObject): AppObject => ({
   ...object,
   namespace: object.namespace ?? namespace,
 })
@@ -35,7 +35,7 @@ const placedIn = ({ namespace }: ReleaseReport, object: AppObject): AppObject =>
 const hookClaims = (rendered: string, release: ReleaseReport): AppObject[] =>
   objectsIn(rendered).flatMap(({ object, hook }) =>
     object.kind === 'PersistentVolumeClaim' && String(hook).includes('upgrade')
-      ? placedIn(release, appObjectOf(object))
+      ? withReleaseNamespace(release, appObjectOf(object))
       : [],
   )
 
@@ -45,8 +45,8 @@ export function templateFlags(
   version: string | null,
   kinds: readonly ServedKind[],
 ): string[] {
-  const served = kinds.length > 0 ? kinds : objectsIn(release.rendered ?? '').map(({ object }) => object)
-  const apis = served.flatMap(({ apiVersion, kind }) => [apiVersion, `${apiVersion}/${kind}`])
+  const servedKinds = kinds.length > 0 ? kinds : objectsIn(release.rendered ?? '').map(({ object }) => object)
+  const apis = servedKinds.flatMap(({ apiVersion, kind }) => [apiVersion, `${apiVersion}/${kind}`])
   return [
     '--skip-tests',
     ...(release.rendered === null ? [] : ['--is-upgrade']),
@@ -64,7 +64,7 @@ export const unchangedPreview = ({ isDeployed, rendered, objects }: ReleaseRepor
   lines: [],
 })
 
-export const unknownPreview = (why: string, release: ReleaseReport): ChartPreview => ({
+export const unknownPreview = (reason: string, release: ReleaseReport): ChartPreview => ({
   rendered: null,
   wanted: null,
   added: null,
@@ -72,7 +72,7 @@ export const unknownPreview = (why: string, release: ReleaseReport): ChartPrevie
   atRisk: [...without(release.objects, release.withData), ...hookClaims(release.rendered ?? '', release)],
   lines:
     release.objects.length > 0 || release.rendered
-      ? [why, 'Helm deletes any objects that are no longer in the chart, except PersistentVolumeClaims.']
+      ? [reason, 'Helm deletes any objects that are no longer in the chart, except PersistentVolumeClaims.']
       : [],
 })
 
@@ -81,36 +81,38 @@ export function previewOf(
   release: ReleaseReport,
   kinds: readonly ServedKind[],
 ): ChartPreview {
-  const placed = (object: AppObject): AppObject => scoped(placedIn(release, object), kinds)
+  const normalize = (object: AppObject): AppObject => scoped(withReleaseNamespace(release, object), kinds)
 
-  const onlyIn = (these: readonly AppObject[], those: readonly AppObject[]): AppObject[] => {
-    const others = those.map(placed)
-    return these.filter((object) => without([placed(object)], others).length > 0)
+  const onlyIn = (objects: readonly AppObject[], excluded: readonly AppObject[]): AppObject[] => {
+    const normalizedExcluded = excluded.map(normalize)
+    return objects.filter((object) => without([normalize(object)], normalizedExcluded).length > 0)
   }
 
-  const wanted = objectsIn(rendered).flatMap(({ object, hook }) => (hook ? [] : appObjectOf(object)))
-  const recreated = hookClaims(rendered, release)
-  const dropped = onlyIn(release.objects, wanted)
-  const deleted = without(dropped, [...release.withData, ...release.keptOnUninstall])
-  const kept = without(dropped, deleted)
+  const desiredObjects = objectsIn(rendered).flatMap(({ object, hook }) => (hook ? [] : appObjectOf(object)))
+  const recreatedClaims = hookClaims(rendered, release)
+  const droppedObjects = onlyIn(release.objects, desiredObjects)
+  const deleted = without(droppedObjects, [...release.withData, ...release.keptOnUninstall])
+  const keptObjects = without(droppedObjects, deleted)
+
   const lines = [
     ...(deleted.length === 0
       ? []
       : ['The chart no longer has these objects. Helm deletes them:', ...deletionLines(deleted, [])]),
-    ...recreated.map(
+    ...recreatedClaims.map(
       (object) =>
         `The PersistentVolumeClaim ${object.name} is a Helm hook, so each upgrade deletes its data.`,
     ),
-    ...(kept.length === 0
+    ...(keptObjects.length === 0
       ? []
-      : [`The chart no longer has ${objectsText(kept)}. The upgrade does not delete these objects.`]),
+      : [`The chart no longer has ${objectsText(keptObjects)}. The upgrade does not delete these objects.`]),
   ]
+
   return {
     rendered,
-    added: onlyIn(wanted, release.objects),
-    wanted: wanted.map(placed),
+    added: onlyIn(desiredObjects, release.objects),
+    wanted: desiredObjects.map(normalize),
     deleted,
-    atRisk: [...deleted, ...recreated],
+    atRisk: [...deleted, ...recreatedClaims],
     lines,
   }
 }

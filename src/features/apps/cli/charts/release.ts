@@ -25,13 +25,15 @@ export async function releaseOf(request: ReleaseRequest, client: DaemonClient): 
     const { error, values } = reply.value
     return { ...reply.value, error: error && withoutDecrypted(error, values) }
   }
-  const what = `cannot read the Helm release ${request.name}`
+
+  const failure = `cannot read the Helm release ${request.name}`
   const hint =
     'charts need a ready server with muster 0.4.0 or later: run the command there, or with --cluster and an operator’s key'
-  if (reply.kind === 'too-old') throw new CliError('MUSTER_E_OLDER', `${what}: the daemon is too old`, hint)
+  if (reply.kind === 'too-old')
+    throw new CliError('MUSTER_E_OLDER', `${failure}: the daemon is too old`, hint)
   const { message } = reply.error
   if (isDaemonAway(reply.error)) throw reply.error
-  throw new CliError('MUSTER_E_REFUSED', `${what}: ${message}`, hint)
+  throw new CliError('MUSTER_E_REFUSED', `${failure}: ${message}`, hint)
 }
 
 /** Returns the current release, and throws if the cluster cannot safely install a chart with this name. */
@@ -41,6 +43,7 @@ export async function installableRelease(
 ): Promise<ReleaseReport> {
   const { name } = request
   const release = await releaseOf(request, client)
+
   if (!release.isSupported) {
     throw new CliError(
       'MUSTER_E_REFUSED',
@@ -61,6 +64,7 @@ export async function installableRelease(
       'delete it, or set its spec.failurePolicy to retry',
     )
   }
+
   if ((request.namespace ?? release.namespace) === release.namespace) return release
   throw new UsageError(
     `${name} is installed in the namespace ${release.namespace}, and Helm cannot move a release`,

@@ -19,19 +19,19 @@ import { installableRelease, wrapperObjects } from './release.ts'
 
 /** Helm's default timeout for a hook. */
 export const HELM_TIMEOUT_MS = 5 * 60_000
-const RESET = '# Added by muster, because Helm reuses the previous values if it gets none.\n'
+const RESET_MARKER = '# Added by muster, because Helm reuses the previous values if it gets none.\n'
 
-async function valuesFor(given: GivenChart, release: ReleaseReport): Promise<string[]> {
-  const files = (given.values.length > 0 ? given.values : release.values).filter(
-    (text) => !text.startsWith(RESET),
+async function valuesFor(loadedChart: GivenChart, release: ReleaseReport): Promise<string[]> {
+  const files = (loadedChart.values.length > 0 ? loadedChart.values : release.values).filter(
+    (text) => !text.startsWith(RESET_MARKER),
   )
   const wouldReuse = !hasValues(files) && (release.hasValues || hasValues(release.values))
-  return wouldReuse ? [...files, `${RESET}${await neutralValues(given.source)}`] : files
+  return wouldReuse ? [...files, `${RESET_MARKER}${await neutralValues(loadedChart.source)}`] : files
 }
 
 export async function chartTarget(
-  given: GivenChart,
-  { name, old }: Present,
+  loadedChart: GivenChart,
+  { name, old: installedApp }: Present,
   kinds: readonly ServedKind[],
   options: DeployOptions,
   context: Context,
@@ -40,22 +40,30 @@ export async function chartTarget(
   if ((await client.settings()).settings.distribution === 'k0s') {
     throw new CliError('MUSTER_E_REFUSED', NEEDS_K3S.message, NEEDS_K3S.hint)
   }
+
   const release = await installableRelease({ name, namespace: options.namespace }, client)
   const timeoutMs = parseDuration(options.timeout)
-  const timeout = timeoutMs > HELM_TIMEOUT_MS ? `${timeoutMs}ms` : given.timeout
-  const chart = { ...given, values: await valuesFor(given, release), timeout }
-  const needsRetry = old?.state === 'refused' || straysOf(old, 'deleted').length > 0
-  const text = chartManifest(name, release.namespace, chart, needsRetry ? old?.sha256 : release.attempt)
+  const timeout = timeoutMs > HELM_TIMEOUT_MS ? `${timeoutMs}ms` : loadedChart.timeout
+  const chart = { ...loadedChart, values: await valuesFor(loadedChart, release), timeout }
+  const needsRetry = installedApp?.state === 'refused' || straysOf(installedApp, 'deleted').length > 0
+  const text = chartManifest(
+    name,
+    release.namespace,
+    chart,
+    needsRetry ? installedApp?.sha256 : release.attempt,
+  )
 
-  const preview = async (): Promise<ChartPreview> => {
-    if (old?.sha256 === sha256Hex(text)) return unchangedPreview(release)
-    let why = chart.download ? 'only the servers have its archive' : 'helm is not on the PATH'
+  const previewChart = async (): Promise<ChartPreview> => {
+    if (installedApp?.sha256 === sha256Hex(text)) return unchangedPreview(release)
+
+    let reason = chart.download ? 'only the servers have its archive' : 'helm is not on the PATH'
     try {
       const flags = templateFlags(release, (await client.status()).distribution.version, kinds)
-      const render = (given: readonly string[]) => renderChart(name, release.namespace, chart, given, context)
+      const render = (renderFlags: readonly string[]) =>
+        renderChart(name, release.namespace, chart, renderFlags, context)
 
       // Many charts fail an upgrade if `lookup` does not find their password, and it finds nothing outside the cluster.
-      const asInstallation = async (error: unknown): Promise<string | null> => {
+      const renderAsInstallation = async (error: unknown): Promise<string | null> => {
         if (release.rendered === null) throw error
         const installed = await render(flags.filter((flag) => flag !== '--is-upgrade'))
         context.printNote(
@@ -64,20 +72,22 @@ export async function chartTarget(
         return installed
       }
 
-      const rendered = chart.download ? null : await render(flags).catch(asInstallation)
+      const rendered = chart.download ? null : await render(flags).catch(renderAsInstallation)
       if (rendered !== null) return previewOf(rendered, release, kinds)
     } catch (error) {
       if (options.dryRun) throw error
-      why = errorText(error)
+      reason = errorText(error)
     }
-    const line = `muster cannot preview the chart: ${why}`
-    const unknown = unknownPreview(line, release)
-    if (unknown.lines.length === 0 && (options.dryRun || options.image)) context.printNote(`warning: ${line}`)
-    return unknown
+
+    const warning = `muster cannot preview the chart: ${reason}`
+    const fallbackPreview = unknownPreview(warning, release)
+    if (fallbackPreview.lines.length === 0 && (options.dryRun || options.image))
+      context.printNote(`warning: ${warning}`)
+    return fallbackPreview
   }
 
-  const predicted = await preview()
-  if (old?.sha256 !== sha256Hex(text)) checkRendered(predicted.rendered ?? '', chart.values, context)
+  const predicted = await previewChart()
+  if (installedApp?.sha256 !== sha256Hex(text)) checkRendered(predicted.rendered ?? '', chart.values, context)
   return {
     text,
     objects: wrapperObjects(name),
