@@ -83,8 +83,9 @@ class SwitchingDistribution implements Distribution {
     this.#reconciler = this.#startReconciler(this.#kind)
 
     this.#leftoverFiles = new SharedFiles(kubernetes?.content ?? null, options.count)
-    if (kubernetes?.socketPath !== undefined)
+    if (kubernetes?.socketPath !== undefined) {
       void this.#runCertificateRenewal(kubernetes, kubernetes.socketPath)
+    }
   }
 
   #runCertificateRenewal(
@@ -114,8 +115,9 @@ class SwitchingDistribution implements Distribution {
 
     // If the cluster does not run Kubernetes, delete the downloaded k3s and k0s files. Keep the etcd release archives,
     // because other machines may download them from this machine.
-    if (this.#needsNoFiles(spec))
+    if (this.#needsNoFiles(spec)) {
       this.#leftoverFiles.keep((this.#options.etcd ?? []).map(({ sha256 }) => sha256))
+    }
     this.#reconciler.apply(spec)
   }
 

@@ -87,101 +87,125 @@ const MESSAGE_MAX_BYTES = 1024 * 1024
 
 /** Creates an etcd client. `serverName` is the TLS name to verify, if the certificates do not contain the address. */
 export function connectEtcd(credentials: ClientCredentials, serverName?: string): EtcdClient {
-  const connections = new Map<string, MemberConnection>()
+  return new GrpcEtcdClient(credentials, serverName)
+}
 
-  const connectionTo = (url: string): MemberConnection => {
-    const connection = connections.get(url) ?? new MemberConnection(url, credentials, serverName)
-    connections.set(url, connection)
-    return connection
+/** The methods are documented in {@link EtcdClient}. */
+class GrpcEtcdClient implements EtcdClient {
+  readonly #credentials: ClientCredentials
+  readonly #serverName: string | undefined
+  /** The connection to each member, by client URL. */
+  readonly #connections = new Map<string, MemberConnection>()
+
+  constructor(credentials: ClientCredentials, serverName: string | undefined) {
+    this.#credentials = credentials
+    this.#serverName = serverName
   }
 
-  const call = async <T>(
-    url: string,
-    sendRequest: (connection: MemberConnection, options: CallOptions) => Promise<T>,
-    timeoutMs = REQUEST_MS,
-  ): Promise<T> => {
-    const connection = connectionTo(url)
+  async members(url: string): Promise<MemberList> {
+    return parseMembers(await this.#call(url, ({ cluster }, options) => cluster.memberList({}, options)))
+  }
+
+  async status(url: string): Promise<MemberStatus> {
+    const status = await this.#call(url, ({ maintenance }, options) => maintenance.status({}, options))
+    return {
+      clusterId: toHex(status.header?.clusterId),
+      memberId: String(status.header?.memberId ?? 0),
+      version: status.version.slice(0, 32),
+      isLearner: status.isLearner,
+      hasLeader: status.leader !== 0n,
+      isFull: status.errors.some((text) => text.includes('NOSPACE')),
+      logIndex: Number(status.raftIndex),
+    }
+  }
+
+  async linearizableRead(url: string): Promise<void> {
+    await this.#call(url, ({ kv }, options) => kv.range({ key: new TextEncoder().encode('health') }, options))
+  }
+
+  async list(url: string, prefix: string, limit: number, after?: string): Promise<KeyRange> {
+    const startKey = after === undefined ? {} : { key: new TextEncoder().encode(`${after}\0`) }
+    const request = { ...rangeOf(prefix), ...startKey, limit: BigInt(limit), countOnly: limit === 0 }
+    const { header, count, kvs } = await this.#call(url, ({ kv }, options) => kv.range(request, options))
+    return {
+      revision: Number(header?.revision ?? 0n),
+      count: Number(count),
+      keys: kvs.map(({ key }) => new TextDecoder().decode(key)),
+      values: kvs.map(({ value }) => value),
+    }
+  }
+
+  async deleteAll(url: string, prefix: string): Promise<void> {
+    await this.#call(url, ({ kv }, options) => kv.deleteRange(rangeOf(prefix), options), CHANGE_MS)
+  }
+
+  async addLearner(url: string, peerUrl: string): Promise<MemberList> {
+    const request = { peerURLs: [peerUrl], isLearner: true }
+    return parseMembers(
+      await this.#call(url, ({ cluster }, options) => cluster.memberAdd(request, options), CHANGE_MS),
+    )
+  }
+
+  async updatePeerUrl(url: string, id: string, peerUrl: string): Promise<void> {
+    const request = { ID: BigInt(id), peerURLs: [peerUrl] }
+    await this.#call(url, ({ cluster }, options) => cluster.memberUpdate(request, options), CHANGE_MS)
+  }
+
+  async promote(url: string, id: string): Promise<boolean> {
+    const request = { ID: BigInt(id) }
     try {
-      return await sendRequest(connection, { timeoutMs })
+      await this.#call(url, ({ cluster }, options) => cluster.memberPromote(request, options), CHANGE_MS)
+      return true
+    } catch (error) {
+      if (isRefusal(error, 'in sync with leader')) return false
+      throw error
+    }
+  }
+
+  async remove(url: string, id: string): Promise<void> {
+    const request = { ID: BigInt(id) }
+    try {
+      await this.#call(url, ({ cluster }, options) => cluster.memberRemove(request, options), CHANGE_MS)
+    } catch (error) {
+      if (!isRefusal(error, 'member not found')) throw error
+    }
+  }
+
+  async *snapshot(url: string): AsyncIterable<Uint8Array> {
+    const connection = this.#connectionTo(url)
+    try {
+      for await (const { blob } of connection.maintenance.snapshot({}, { timeoutMs: SNAPSHOT_MS })) {
+        yield blob
+      }
     } catch (error) {
       throw connection.failed(error)
     }
   }
 
-  return {
-    members: async (url) =>
-      parseMembers(await call(url, ({ cluster }, options) => cluster.memberList({}, options))),
-    async status(url) {
-      const status = await call(url, ({ maintenance }, options) => maintenance.status({}, options))
-      return {
-        clusterId: toHex(status.header?.clusterId),
-        memberId: String(status.header?.memberId ?? 0),
-        version: status.version.slice(0, 32),
-        isLearner: status.isLearner,
-        hasLeader: status.leader !== 0n,
-        isFull: status.errors.some((text) => text.includes('NOSPACE')),
-        logIndex: Number(status.raftIndex),
-      }
-    },
-    async linearizableRead(url) {
-      await call(url, ({ kv }, options) => kv.range({ key: new TextEncoder().encode('health') }, options))
-    },
-    async list(url, prefix, limit, after) {
-      const startKey = after === undefined ? {} : { key: new TextEncoder().encode(`${after}\0`) }
-      const request = { ...rangeOf(prefix), ...startKey, limit: BigInt(limit), countOnly: limit === 0 }
-      const { header, count, kvs } = await call(url, ({ kv }, options) => kv.range(request, options))
-      return {
-        revision: Number(header?.revision ?? 0n),
-        count: Number(count),
-        keys: kvs.map(({ key }) => new TextDecoder().decode(key)),
-        values: kvs.map(({ value }) => value),
-      }
-    },
-    async deleteAll(url, prefix) {
-      await call(url, ({ kv }, options) => kv.deleteRange(rangeOf(prefix), options), CHANGE_MS)
-    },
-    async addLearner(url, peerUrl) {
-      const request = { peerURLs: [peerUrl], isLearner: true }
-      return parseMembers(
-        await call(url, ({ cluster }, options) => cluster.memberAdd(request, options), CHANGE_MS),
-      )
-    },
-    async updatePeerUrl(url, id, peerUrl) {
-      const request = { ID: BigInt(id), peerURLs: [peerUrl] }
-      await call(url, ({ cluster }, options) => cluster.memberUpdate(request, options), CHANGE_MS)
-    },
-    async promote(url, id) {
-      const request = { ID: BigInt(id) }
-      try {
-        await call(url, ({ cluster }, options) => cluster.memberPromote(request, options), CHANGE_MS)
-        return true
-      } catch (error) {
-        if (isRefusal(error, 'in sync with leader')) return false
-        throw error
-      }
-    },
-    async remove(url, id) {
-      const request = { ID: BigInt(id) }
-      try {
-        await call(url, ({ cluster }, options) => cluster.memberRemove(request, options), CHANGE_MS)
-      } catch (error) {
-        if (!isRefusal(error, 'member not found')) throw error
-      }
-    },
-    async *snapshot(url) {
-      const connection = connectionTo(url)
-      try {
-        for await (const { blob } of connection.maintenance.snapshot({}, { timeoutMs: SNAPSHOT_MS })) {
-          yield blob
-        }
-      } catch (error) {
-        throw connection.failed(error)
-      }
-    },
-    close() {
-      for (const connection of connections.values()) connection.close()
-      connections.clear()
-    },
+  close(): void {
+    for (const connection of this.#connections.values()) connection.close()
+    this.#connections.clear()
+  }
+
+  #connectionTo(url: string): MemberConnection {
+    const connection =
+      this.#connections.get(url) ?? new MemberConnection(url, this.#credentials, this.#serverName)
+    this.#connections.set(url, connection)
+    return connection
+  }
+
+  /** Sends one request to the member at `url`, and converts a failure into an EtcdError. */
+  async #call<T>(
+    url: string,
+    sendRequest: (connection: MemberConnection, options: CallOptions) => Promise<T>,
+    timeoutMs = REQUEST_MS,
+  ): Promise<T> {
+    const connection = this.#connectionTo(url)
+    try {
+      return await sendRequest(connection, { timeoutMs })
+    } catch (error) {
+      throw connection.failed(error)
+    }
   }
 }
 

@@ -267,7 +267,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     return null
   }
 
-  isJoined(_order: EtcdSpec, { memberState, hasQuorum }: ClusterObservation): boolean {
+  isJoined(_spec: EtcdSpec, { memberState, hasQuorum }: ClusterObservation): boolean {
     return memberState === 'voter' && hasQuorum
   }
 
@@ -317,7 +317,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
   }
 
   readinessProblems(
-    _order: EtcdSpec,
+    _spec: EtcdSpec,
     observed: ClusterObservation,
     displayedProblems: readonly HostProblem[],
   ): HostProblem[] {

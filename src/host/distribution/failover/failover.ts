@@ -17,7 +17,7 @@ import { startFailoverCleanup } from './aftercare.ts'
 import { markAsFailed } from './mark-failed.ts'
 
 export interface Failover {
-  apply(order: FailoverOrder): void
+  apply(spec: FailoverOrder): void
   problems(): HostProblem[]
   stop(): Promise<void>
 }

@@ -119,8 +119,9 @@ const END_WHEN_LOST_ANNOTATION = 'muster.dev/end-when-lost'
  */
 async function takePodOutOfService(api: Requests, pod: Pod): Promise<void> {
   const { annotations, deletionTimestamp } = pod.metadata
-  if (annotations[END_WHEN_LOST_ANNOTATION] !== 'true' || deletionTimestamp != null)
+  if (annotations[END_WHEN_LOST_ANNOTATION] !== 'true' || deletionTimestamp != null) {
     return await markNotReady(api, pod)
+  }
 
   await deletePod(api, pod.metadata)
   const terminatingPod = await readObject(api, podPath(pod.metadata), podSchema)

@@ -43,10 +43,13 @@ const ROLLOUT_BACKUP_PATTERN = /^muster-(?:os-)?\d+-[0-9a-f]{8}$/
 async function deleteOldBackups(backupsDirectory: string): Promise<void> {
   const rolloutBackups = namesIn(backupsDirectory).filter((name) => ROLLOUT_BACKUP_PATTERN.test(name))
   const datedBackups = await Promise.all(
-    rolloutBackups.map(async (name) => ({ name, at: (await stat(join(backupsDirectory, name))).mtimeMs })),
+    rolloutBackups.map(async (name) => ({
+      name,
+      modifiedAt: (await stat(join(backupsDirectory, name))).mtimeMs,
+    })),
   )
 
-  const oldBackups = datedBackups.sort((a, b) => b.at - a.at).slice(BACKUPS_KEPT)
+  const oldBackups = datedBackups.sort((a, b) => b.modifiedAt - a.modifiedAt).slice(BACKUPS_KEPT)
   for (const { name } of oldBackups) await rm(join(backupsDirectory, name), { recursive: true, force: true })
 }
 

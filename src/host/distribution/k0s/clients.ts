@@ -29,7 +29,7 @@ const LOOPBACK = '127.0.0.1'
 export class K0sClients {
   readonly #paths: K0sPaths
   readonly #authority: ClusterCa
-  #cached: { readonly connections: Connections; readonly of: unknown } | null = null
+  #cached: { readonly connections: Connections; readonly cacheKey: unknown } | null = null
 
   constructor(paths: K0sPaths, authority: ClusterCa) {
     this.#paths = paths
@@ -136,7 +136,9 @@ export class K0sClients {
 
     const addresses = isServer ? [LOOPBACK] : members.map(({ address }) => address)
     const cacheKey = [role, apiCredentials, etcdCredentials, addresses]
-    if (this.#cached !== null && isDeepStrictEqual(this.#cached.of, cacheKey)) return this.#cached.connections
+    if (this.#cached !== null && isDeepStrictEqual(this.#cached.cacheKey, cacheKey)) {
+      return this.#cached.connections
+    }
 
     this.close()
     const apis = new Map(
@@ -150,7 +152,7 @@ export class K0sClients {
       etcd: etcdCredentials === null ? null : connectEtcd(etcdCredentials, 'localhost'),
     }
 
-    this.#cached = { connections, of: cacheKey }
+    this.#cached = { connections, cacheKey }
     return connections
   }
 }
@@ -170,8 +172,9 @@ async function correctPeerUrl(
     localMember === undefined ||
     otherMembers.length > 0 ||
     localMember.peerUrls.includes(url)
-  )
+  ) {
     return
+  }
   await etcd.updatePeerUrl(urlOf(LOOPBACK, ETCD_CLIENT_PORT), localMember.id, url)
 }
 

@@ -41,7 +41,8 @@ const HEALTH_URL = 'http://127.0.0.1:2381'
 
 /** Builds the flags to run etcd on loopback only. Client certificates are required, to keep local users out. */
 function loopbackArguments(name: string, { etcd, pki }: K0sPaths): string[] {
-  const [clientUrl, peerUrl] = [ETCD_CLIENT_PORT, ETCD_PEER_PORT].map((port) => urlOf('127.0.0.1', port))
+  const clientUrl = urlOf('127.0.0.1', ETCD_CLIENT_PORT)
+  const peerUrl = urlOf('127.0.0.1', ETCD_PEER_PORT)
   const keyDirectory = join(pki, 'etcd')
   return [
     `--name=${name}`,

@@ -4,28 +4,43 @@
  * Controllers join etcd as learners. Before v1.35.5 they joined as voters, so the first controller lost its quorum if
  * the second never finished joining.
  */
+
 import { existsSync, readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import { releasesWith } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { K0S_CIDRS } from '../cluster-cidrs.ts'
 import { urlOf } from '../etcd/arguments.ts'
 import { hostOf } from '../etcd/observe.ts'
-import { isHttpsReachable } from '../kubernetes/api.ts'
+import { type ClientCredentials, isHttpsReachable, type KubernetesApi } from '../kubernetes/api.ts'
 import { isExpired } from '../kubernetes/certificates/expiry.ts'
-import type { Distro } from '../kubernetes/distro.ts'
+import type {
+  Distro,
+  KubernetesData,
+  LaunchContext,
+  ResetContext,
+  StartContext,
+} from '../kubernetes/distro.ts'
+import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { moveForeignAside, writeIfChanged } from '../kubernetes/managed-files.ts'
-import { DepartedNodes } from '../kubernetes/nodes/departed-nodes.ts'
+import { DepartedNodes, type RemovedNode } from '../kubernetes/nodes/departed-nodes.ts'
 import { syncLabelsAndTaints } from '../kubernetes/nodes/sync-labels.ts'
 import { ETCD_CLIENT_PORT, PATH, type PathOptions, serverUrl } from '../kubernetes/paths.ts'
 import { syncDropIn, writeSyncDropIn } from '../kubernetes/power-cut/synced-images.ts'
 import { kubernetesExitProblem } from '../kubernetes/problems/exit-problem.ts'
 import type { ArtefactStore } from '../kubernetes/program/fetch.ts'
+import type { InstalledProgram } from '../kubernetes/program/program.ts'
 import { promoteLearner } from '../kubernetes/promote-learner.ts'
+import type { PodNetworkState } from '../kubernetes/restore/reset-pod-network.ts'
 import { withNoProxy } from '../kubernetes/start/no-proxy.ts'
+import type { DatastoreSnapshot } from '../opened-backup.ts'
+import type { ClusterObservation } from '../reconciler/observation.ts'
+import type { ExitReason } from '../service/exit-reason.ts'
+import type { Launch } from '../service/service.ts'
 import { EVICT_AFTER_MS, UNSTARTED_MS } from '../timing.ts'
 import {
   HEADER,
@@ -42,7 +57,7 @@ import { K0sClients } from './clients.ts'
 import { ClusterCa } from './cluster-ca.ts'
 import { asideIn, readData, setAside, setKubeletAside } from './data.ts'
 import { forceNewK0sCluster } from './force-new-cluster.ts'
-import { JOIN_PORT, k0sPaths } from './paths.ts'
+import { JOIN_PORT, type K0sPaths, k0sPaths } from './paths.ts'
 import { checkOrder, checkPorts } from './start-checks.ts'
 import { bootstrapToken, joinToken } from './tokens.ts'
 import { k0sWarnings } from './warnings.ts'
@@ -53,23 +68,223 @@ export interface K0sOptions extends PathOptions {
 }
 
 export function k0sDistro(options: K0sOptions): Distro {
-  const paths = k0sPaths(options)
-  const authority = new ClusterCa(paths, options.content)
-  const clients = new K0sClients(paths, authority)
-  const departedNodes = new DepartedNodes({
+  return new K0sDistro(options)
+}
+
+/** The methods are documented in {@link Distro}. Those that are passed as callbacks are arrow functions. */
+class K0sDistro implements Distro {
+  readonly paths: K0sPaths
+  readonly #authority: ClusterCa
+  readonly #clients: K0sClients
+  readonly #departedNodes = new DepartedNodes({
     removalMs: 0,
     evictMs: EVICT_AFTER_MS,
     unstartedMs: UNSTARTED_MS,
   })
 
-  const joinTokenFor = (spec: KubernetesOrder, target: string | null): string | null => {
+  constructor(options: K0sOptions) {
+    this.paths = k0sPaths(options)
+    this.#authority = new ClusterCa(this.paths, options.content)
+    this.#clients = new K0sClients(this.paths, this.#authority)
+  }
+
+  // --- Data directory ---
+
+  readData(): KubernetesData {
+    return readData(this.paths)
+  }
+
+  setAside(epoch: number): Promise<string> {
+    return setAside(this.paths, epoch)
+  }
+
+  undoRestore(spec: KubernetesOrder): Promise<boolean> {
+    return undoRestore(this.paths, spec)
+  }
+
+  aside(): string[] {
+    return asideIn(this.paths)
+  }
+
+  /** Makes containerd flush images to disk, so that they survive a power cut. */
+  async repair(version: string): Promise<string[]> {
+    const dropInDirectory = join(dirname(this.paths.config), 'containerd.d')
+    const hasContainerd2 = releasesWith('containerd-2', version) === null
+    if (hasContainerd2) await writeSyncDropIn(this.paths.program, dropInDirectory, 3)
+    else await rm(syncDropIn(dropInDirectory), { force: true })
+    return []
+  }
+
+  async sync(): Promise<void> {
+    // k0s already flushes its own files.
+  }
+
+  // --- Startup ---
+
+  async check(spec: KubernetesOrder, machine: MachineNetwork): Promise<void> {
+    checkOrder(spec, machine)
+  }
+
+  checkPorts(spec: KubernetesOrder): Promise<void> {
+    return checkPorts(spec)
+  }
+
+  async writeFiles(spec: KubernetesOrder, { machine, target, version }: StartContext): Promise<void> {
+    const token = this.#joinTokenFor(spec, target)
+    await this.#resetStaleKubelet(spec)
+    if (token !== null) await writeIfChanged(this.paths.joinToken, token)
+    if (spec.role === 'agent') return
+
+    await moveForeignAside(this.paths.config, (text) => text.startsWith(HEADER))
+    await writeIfChanged(this.paths.config, k0sYaml(k0sClusterConfig(spec, { machine, version })))
+  }
+
+  restartFingerprint(spec: KubernetesOrder): string {
+    return restartFingerprint(spec, this.paths, PATH)
+  }
+
+  launch(spec: KubernetesOrder, { isNew, machine }: LaunchContext): Omit<Launch, 'binary'> {
+    return {
+      role: spec.role,
+      args: k0sArguments(spec, this.paths, isNew),
+      extra: [],
+      environment: withNoProxy(k0sEnvironment(spec, PATH), spec, machine),
+    }
+  }
+
+  reset(spec: KubernetesOrder, _context: StartContext, resetContext: ResetContext): Promise<void> {
+    if (spec.backup !== undefined) return restoreBackup(spec, spec.backup, this.paths, PATH, resetContext)
+    return forceNewK0sCluster(spec, this.paths, k0sEnvironment(spec, PATH), resetContext)
+  }
+
+  podNetworkState(): PodNetworkState {
+    return {
+      rangeFile: '/etc/cni/net.d/10-kuberouter.conflist',
+      interfaces: ['kube-bridge'],
+      // kube-router marks its routes with protocol 17.
+      routes: K0S_CIDRS['cluster-cidr'].map((range) => ['root', range, 'proto', '17']),
+      bundledTools: join(this.paths.data, 'bin'),
+    }
+  }
+
+  warnings(spec: KubernetesOrder, context: StartContext): Promise<HostProblem[]> {
+    return k0sWarnings(spec, this.paths, context)
+  }
+
+  /** Shares the CA certificate, which joining nodes need to verify a server. */
+  sharedFiles(spec: KubernetesOrder): ReturnType<Distro['sharedFiles']> {
+    const path = this.#authority.path(spec)
+    return spec.clusterId === null || path === null ? [] : [{ sha256: spec.clusterId, path }]
+  }
+
+  // --- Monitoring and membership ---
+
+  /** k0s never needs a restart to repair the pod network, because kube-router restores lost routes itself. */
+  isPodNetworkLost(): boolean {
+    return false
+  }
+
+  readonly isReachable = (address: string, role: KubernetesOrder['role']): Promise<boolean> =>
+    isHttpsReachable(role === 'server' ? serverUrl(address, JOIN_PORT) : serverUrl(address))
+
+  observe(spec: KubernetesOrder): Promise<ClusterObservation> {
+    return this.#clients.observe(spec)
+  }
+
+  readonly hasNode = hasNode
+
+  hasFormerToken(): boolean {
+    return false
+  }
+
+  /** Rotating the token needs no restart, because nodes authenticate with certificates once they have joined. */
+  async renewToken(spec: KubernetesOrder): Promise<boolean> {
+    // Update the join token Secrets only if the API server is ready. A healthy etcd does not imply that: the API server
+    // becomes ready seconds later, or never if its settings are invalid.
+    const isApiReady = spec.role === 'server' && (await this.#clients.api?.isHealthy('/readyz')) === true
+    if (isApiReady && this.#clients.api !== null) await ensureBootstrapSecrets(spec, this.#clients.api)
+    return true
+  }
+
+  async removeDepartedNodes(
+    spec: KubernetesOrder,
+    observed: ClusterObservation,
+    now: number,
+  ): Promise<RemovedNode[]> {
+    const { api, etcd } = this.#clients
+    if (api === null) return []
+
+    const localEtcd = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
+    const deleteObjects = (name: string): Promise<unknown> => deleteControllerObjects(api, name)
+    return this.#departedNodes.clear(spec, observed, { api, forget: deleteObjects, etcd: localEtcd }, now)
+  }
+
+  async syncLabels(spec: KubernetesOrder, { nodes }: ClusterObservation): Promise<string[]> {
+    const { api } = this.#clients
+    return api === null ? [] : syncLabelsAndTaints(spec, nodes, api)
+  }
+
+  async promote(observed: ClusterObservation, voterAddress: string): Promise<boolean> {
+    const { etcd } = this.#clients
+    return etcd !== null && promoteLearner(observed, etcd, voterAddress)
+  }
+
+  exitProblem(
+    reason: ExitReason,
+    exitStatus: string,
+    failures: number,
+    spec: KubernetesOrder | null,
+  ): HostProblem | null {
+    return kubernetesExitProblem(reason, exitStatus, failures, spec, this.paths)
+  }
+
+  // --- Backups ---
+
+  ensureSnapshot(name: string, binary: InstalledProgram, searchPath: string): Promise<void> {
+    return ensureBackup(name, binary.path, this.paths, searchPath)
+  }
+
+  async save(
+    _spec: KubernetesOrder,
+    binary: InstalledProgram,
+    directory: string,
+    searchPath: string,
+  ): Promise<DatastoreSnapshot> {
+    const archive = await makeBackup(directory, binary.path, this.paths, searchPath)
+    return { path: archive, secrets: {}, version: binary.version, status: null }
+  }
+
+  checkBackup(): void {
+    // A k0s backup needs no separate secrets, because its archive contains the CA keys.
+  }
+
+  // --- API clients ---
+
+  readonly kubeletApi = (spec: KubernetesOrder): Promise<KubernetesApi | null> => this.#clients.kubelet(spec)
+
+  currentApi(): KubernetesApi | null {
+    return this.#clients.api
+  }
+
+  adminCredentials(): Promise<ClientCredentials | null> {
+    return this.#clients.admin()
+  }
+
+  readonly close = (): void => {
+    this.#authority.stop()
+    this.#clients.close()
+  }
+
+  /** Builds this node's join token. Returns null until the cluster exists and this node has the secret for its role. */
+  #joinTokenFor(spec: KubernetesOrder, target: string | null): string | null {
     const secret = spec.role === 'server' ? spec.secret : spec.agentSecret
     if (spec.clusterId === null || secret === null) return null
 
     // Without another server, the join token points to this server itself. A token is still needed, because k0s would
     // otherwise create a new cluster if this server lost its data.
     const address = target ?? spec.self.address
-    return joinToken(spec.role, address, authority.text(spec), bootstrapToken(spec.role, secret, spec.made))
+    const caCertificate = this.#authority.text(spec)
+    return joinToken(spec.role, address, caCertificate, bootstrapToken(spec.role, secret, spec.made))
   }
 
   /**
@@ -77,121 +292,28 @@ export function k0sDistro(options: K0sOptions): Distro {
    * demotion. A kubelet renews its certificate only while running, and k0s ignores the join token if `kubelet.conf`
    * exists, so a node that was off for too long could otherwise never rejoin.
    */
-  const resetStaleKubelet = async (spec: KubernetesOrder): Promise<void> => {
+  async #resetStaleKubelet(spec: KubernetesOrder): Promise<void> {
     if (spec.clusterId === null) return
-    const kubeletTarget = readKubeletCluster(paths.kubeletConfig)
+    const kubeletTarget = readKubeletCluster(this.paths.kubeletConfig)
     if (kubeletTarget === null) return
 
-    const pointsToSelf = ['localhost', '127.0.0.1', '[::1]', spec.self.address].includes(
-      hostOf(kubeletTarget.server),
-    )
-    const isStale = kubeletTarget.ca !== authority.text(spec) || (spec.role === 'agent' && pointsToSelf)
-    const certificate = join(paths.kubeletPki, 'kubelet-client-current.pem')
-    if (isStale || (await isExpired(certificate))) await setKubeletAside(paths)
+    const localHosts = ['localhost', '127.0.0.1', '[::1]', spec.self.address]
+    const pointsToSelf = localHosts.includes(hostOf(kubeletTarget.server))
+    const hasOtherCa = kubeletTarget.ca !== this.#authority.text(spec)
+    const isStale = hasOtherCa || (spec.role === 'agent' && pointsToSelf)
+
+    const certificatePath = join(this.paths.kubeletPki, 'kubelet-client-current.pem')
+    if (isStale || (await isExpired(certificatePath))) await setKubeletAside(this.paths)
   }
+}
 
-  return {
-    paths,
-    readData: () => readData(paths),
-    setAside: (epoch) => setAside(paths, epoch),
-    undoRestore: (spec) => undoRestore(paths, spec),
-    aside: () => asideIn(paths),
-    // Make containerd flush images to disk, so that they survive a power cut. k0s already flushes its own files.
-    async repair(version) {
-      const dropInDirectory = join(dirname(paths.config), 'containerd.d')
-      if (releasesWith('containerd-2', version) === null)
-        await writeSyncDropIn(paths.program, dropInDirectory, 3)
-      else await rm(syncDropIn(dropInDirectory), { force: true })
-      return []
-    },
-    sync: async () => undefined,
-    check: async (spec, machine) => checkOrder(spec, machine),
-    checkPorts: (spec) => checkPorts(spec),
-    async writeFiles(spec, { machine, target, version }) {
-      const token = joinTokenFor(spec, target)
-      await resetStaleKubelet(spec)
-      if (token !== null) await writeIfChanged(paths.joinToken, token)
-
-      if (spec.role === 'agent') return
-      await moveForeignAside(paths.config, (text) => text.startsWith(HEADER))
-      await writeIfChanged(paths.config, k0sYaml(k0sClusterConfig(spec, { machine, version })))
-    },
-    restartFingerprint: (spec) => restartFingerprint(spec, paths, PATH),
-    launch: (spec, { isNew, machine }) => ({
-      role: spec.role,
-      args: k0sArguments(spec, paths, isNew),
-      extra: [],
-      environment: withNoProxy(k0sEnvironment(spec, PATH), spec, machine),
-    }),
-    reset: (spec, _, resetContext) =>
-      spec.backup === undefined
-        ? forceNewK0sCluster(spec, paths, k0sEnvironment(spec, PATH), resetContext)
-        : restoreBackup(spec, spec.backup, paths, PATH, resetContext),
-    podNetworkState: () => ({
-      rangeFile: '/etc/cni/net.d/10-kuberouter.conflist',
-      interfaces: ['kube-bridge'],
-      // kube-router marks its routes with protocol 17.
-      routes: K0S_CIDRS['cluster-cidr'].map((range) => ['root', range, 'proto', '17']),
-      bundledTools: join(paths.data, 'bin'),
-    }),
-    warnings: (spec, context) => k0sWarnings(spec, paths, context),
-    // k0s never needs a restart to repair the pod network, because kube-router restores lost routes itself.
-    isPodNetworkLost: () => false,
-    sharedFiles(spec) {
-      const path = authority.path(spec)
-      return spec.clusterId === null || path === null ? [] : [{ sha256: spec.clusterId, path }]
-    },
-    isReachable: (address, role) =>
-      isHttpsReachable(serverUrl(address, ...(role === 'server' ? [JOIN_PORT] : []))),
-    observe: (spec) => clients.observe(spec),
-    hasNode,
-    hasFormerToken: () => false,
-    // Rotating the token needs no restart, because nodes authenticate with certificates once they have joined.
-    async renewToken(spec) {
-      // Update the join token Secrets only if the API server is ready. A healthy etcd does not imply that: the API
-      // server becomes ready seconds later, or never if its settings are invalid.
-      const isApiReady = spec.role === 'server' && (await clients.api?.isHealthy('/readyz')) === true
-      if (isApiReady && clients.api !== null) await ensureBootstrapSecrets(spec, clients.api)
-      return true
-    },
-    async removeDepartedNodes(spec, observed, now) {
-      const { api, etcd } = clients
-      if (api === null) return []
-
-      const localEtcd = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
-
-      // Delete a removed controller's ControlNode and EtcdMember, because k0s does not
-      // (k0s: docs/remove_controller.md).
-      const deleteK0sObjects = (name: string): Promise<unknown> =>
-        Promise.all(
-          [
-            `/apis/autopilot.k0sproject.io/v1beta2/controlnodes/${name}`,
-            `/apis/etcd.k0sproject.io/v1beta1/etcdmembers/${name}`,
-          ].map((path) => api.delete(path)),
-        )
-
-      return departedNodes.clear(spec, observed, { api, forget: deleteK0sObjects, etcd: localEtcd }, now)
-    },
-    syncLabels: async (spec, { nodes }) =>
-      clients.api === null ? [] : syncLabelsAndTaints(spec, nodes, clients.api),
-    promote: async (observed, memberAddress) =>
-      clients.etcd !== null && promoteLearner(observed, clients.etcd, memberAddress),
-    ensureSnapshot: (name, binary, path) => ensureBackup(name, binary.path, paths, path),
-    async save(_, binary, directory, path) {
-      const archive = await makeBackup(directory, binary.path, paths, path)
-      return { path: archive, secrets: {}, version: binary.version, status: null }
-    },
-    checkBackup: () => undefined,
-    exitProblem: (reason, exitStatus, failures, spec) =>
-      kubernetesExitProblem(reason, exitStatus, failures, spec, paths),
-    kubeletApi: (spec) => clients.kubelet(spec),
-    currentApi: () => clients.api,
-    adminCredentials: () => clients.admin(),
-    close() {
-      authority.stop()
-      clients.close()
-    },
-  }
+/** Deletes a removed controller's ControlNode and EtcdMember, because k0s does not (k0s: docs/remove_controller.md). */
+function deleteControllerObjects(api: KubernetesApi, name: string): Promise<unknown> {
+  const objectPaths = [
+    `/apis/autopilot.k0sproject.io/v1beta2/controlnodes/${name}`,
+    `/apis/etcd.k0sproject.io/v1beta1/etcdmembers/${name}`,
+  ]
+  return Promise.all(objectPaths.map((path) => api.delete(path)))
 }
 
 const kubeletSchema = z.object({

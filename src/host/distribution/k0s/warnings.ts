@@ -62,15 +62,16 @@ async function isNetworkOutdated(
   if (text === null || !text.startsWith(HEADER)) return false
 
   // An edit may have broken the file. That must not fail the reconcile pass, which goes on to rewrite the file.
-  const [currentNetwork, desiredNetwork] = [parseDocument(text).toJS(), k0sClusterConfig(spec, context)].map(
-    (document) => {
-      const network = networkSchema.safeParse(document).data?.spec.network
-      // Ignore the MTU when comparing k0s.yaml with the desired network settings. A changed MTU does not deserve a
-      // warning, and takes effect at k0s' next start.
-      return JSON.stringify(network, (key, value: unknown) =>
-        /^(mtu|autoMTU)$/.test(key) ? undefined : value,
-      )
-    },
-  )
-  return currentNetwork !== desiredNetwork
+  const currentConfig: unknown = parseDocument(text).toJS()
+  const desiredConfig = k0sClusterConfig(spec, context)
+  return serializeNetwork(currentConfig) !== serializeNetwork(desiredConfig)
+}
+
+/**
+ * Serialises the network settings of k0s.yaml for comparison, without the MTU. A changed MTU does not deserve a warning,
+ * and takes effect at k0s' next start.
+ */
+function serializeNetwork(config: unknown): string | undefined {
+  const network = networkSchema.safeParse(config).data?.spec.network
+  return JSON.stringify(network, (key, value: unknown) => (/^(mtu|autoMTU)$/.test(key) ? undefined : value))
 }

@@ -48,6 +48,7 @@ export function k3sConfig(spec: KubernetesOrder, input: K3sConfigInput): K3sConf
   const nodeMarks = labelsAndTaintsFor(settings.rules, self.name, role)
   const labels = Object.entries(nodeMarks.labels).filter(([label]) => isForKubelet(label))
   const { outsideAddress } = machine
+  const managesFlannel = !replaceArgs && settings.flannel !== 'none' && !isFlagSet(args, 'flannel-iface')
 
   return {
     'data-dir': paths.data,
@@ -61,12 +62,7 @@ export function k3sConfig(spec: KubernetesOrder, input: K3sConfigInput): K3sConf
       ? {}
       : { 'node-external-ip': [outsideAddress] }),
     // flannel derives the pod MTU from its interface's MTU, minus 50 bytes for the VXLAN header.
-    ...(machine.interface === null ||
-    replaceArgs ||
-    settings.flannel === 'none' ||
-    isFlagSet(args, 'flannel-iface')
-      ? {}
-      : { 'flannel-iface': machine.interface }),
+    ...(machine.interface !== null && managesFlannel ? { 'flannel-iface': machine.interface } : {}),
     ...(labels.length > 0 ? { 'node-label': labels.map(([label, value]) => `${label}=${value}`) } : {}),
     ...(nodeMarks.taints.length > 0 ? { 'node-taint': nodeMarks.taints } : {}),
   }

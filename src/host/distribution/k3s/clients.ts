@@ -28,7 +28,7 @@ export async function kubeletApi(
 
 export class K3sClients {
   readonly #paths: K3sPaths
-  #cached: { readonly connections: K3sClientset; readonly of: unknown } | null = null
+  #cached: { readonly connections: K3sClientset; readonly cacheKey: unknown } | null = null
   /** True from the start of k3s until its API server is ready for the first time. */
   #isStarting = true
 
@@ -83,7 +83,9 @@ export class K3sClients {
 
     const url = apiUrl(role)
     const cacheKey = [role, apiKeys, etcdKeys, members.length]
-    if (this.#cached !== null && isDeepStrictEqual(this.#cached.of, cacheKey)) return this.#cached.connections
+    if (this.#cached !== null && isDeepStrictEqual(this.#cached.cacheKey, cacheKey)) {
+      return this.#cached.connections
+    }
 
     this.#disconnect()
     const connections: K3sClientset = {
@@ -91,7 +93,7 @@ export class K3sClients {
       api: apiKeys === null ? null : connectKubernetes(url, apiKeys),
       etcd: etcdKeys === null ? null : connectEtcd(etcdKeys),
     }
-    this.#cached = { connections, of: cacheKey }
+    this.#cached = { connections, cacheKey }
     return connections
   }
 }

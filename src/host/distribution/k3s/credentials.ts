@@ -92,8 +92,9 @@ const RELATED_FILES: Readonly<Record<string, readonly string[]>> = {
  * Whether a readable certificate must be reissued, because its key does not match or its kubeconfig or CA is corrupt.
  */
 function isStale(path: string, intactFiles: ReadonlyMap<string, string>, { server }: K3sPaths): boolean {
-  if (RELATED_FILES[basename(path)]?.some((relatedFile) => !intactFiles.has(join(server, relatedFile))))
+  if (RELATED_FILES[basename(path)]?.some((relatedFile) => !intactFiles.has(join(server, relatedFile)))) {
     return true
+  }
   if (!path.endsWith('.crt') || path.endsWith('-ca.crt')) return false
 
   // Check that the certificate matches its private key. A power cut during a renewal can leave only the key renewed.

@@ -1,6 +1,8 @@
 /** Implements the k3s-specific part of the Kubernetes backend. */
+
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { iptablesBackEnds } from '../../base/system/kernel-modules.ts'
 import { asideOf, moveAside } from '../data-directory.ts'
@@ -8,10 +10,17 @@ import { nothingToSave, notSaved } from '../datastore-problems.ts'
 import { urlOf } from '../etcd/arguments.ts'
 import { removeStaleLearner } from '../etcd/membership.ts'
 import { saveSnapshot } from '../etcd/snapshot.ts'
-import type { KubernetesNode } from '../kubernetes/api.ts'
-import type { Distro, StartContext } from '../kubernetes/distro.ts'
+import type { ClientCredentials, KubernetesApi, KubernetesNode } from '../kubernetes/api.ts'
+import type {
+  Distro,
+  KubernetesData,
+  LaunchContext,
+  ResetContext,
+  StartContext,
+} from '../kubernetes/distro.ts'
+import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { readIfExists } from '../kubernetes/managed-files.ts'
-import { DepartedNodes } from '../kubernetes/nodes/departed-nodes.ts'
+import { DepartedNodes, type RemovedNode } from '../kubernetes/nodes/departed-nodes.ts'
 import { setExternalIp, syncLabelsAndTaints } from '../kubernetes/nodes/sync-labels.ts'
 import { ETCD_CLIENT_PORT, PATH, type PathOptions, serverUrl } from '../kubernetes/paths.ts'
 import { kubernetesExitProblem } from '../kubernetes/problems/exit-problem.ts'
@@ -19,8 +28,14 @@ import { formerTokenHere, noEndpoint } from '../kubernetes/problems/kubernetes-p
 import { isTokenError, STILL_RUNS } from '../kubernetes/problems/output-errors.ts'
 import { noTokenInBackup } from '../kubernetes/problems/restore-problems.ts'
 import { podsCutOff } from '../kubernetes/problems/warnings.ts'
+import type { InstalledProgram } from '../kubernetes/program/program.ts'
 import { promoteLearner } from '../kubernetes/promote-learner.ts'
+import type { PodNetworkState } from '../kubernetes/restore/reset-pod-network.ts'
 import { withNoProxy } from '../kubernetes/start/no-proxy.ts'
+import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
+import type { ClusterObservation } from '../reconciler/observation.ts'
+import type { ExitReason } from '../service/exit-reason.ts'
+import type { Launch } from '../service/service.ts'
 import { EVICT_AFTER_MS, MEMBER_REMOVAL_MS } from '../timing.ts'
 import {
   externalIpIn,
@@ -39,7 +54,7 @@ import { reissueServingCertificate } from './future-certificates.ts'
 import { PodNameServers } from './name-servers.ts'
 import { setInternalIp } from './node-address.ts'
 import { apiCredentials, etcdCredentials } from './observe.ts'
-import { k3sPaths } from './paths.ts'
+import { type K3sPaths, k3sPaths } from './paths.ts'
 import { flannelState, PodNetwork, readFlannelBackend } from './pod-network.ts'
 import { K3S } from './program.ts'
 import { repair } from './repair.ts'
@@ -64,185 +79,304 @@ export interface K3sOptions extends PathOptions {
 }
 
 export function k3sDistro(options: K3sOptions): Distro {
-  const { root, externalDatastore } = options
-  const paths = k3sPaths(options)
+  return new K3sDistro(options)
+}
 
-  // While the file with the URL is missing, a server that has joined keeps the URL that it was started with.
-  const datastoreEndpoint = ({ action }: KubernetesOrder): string | null =>
-    externalDatastore() ?? (action === 'run' ? writtenEndpoint(paths) : null)
-
-  const clients = new K3sClients(paths)
-  const departedNodes = new DepartedNodes({
+/** The methods are documented in {@link Distro}. Those that are passed as callbacks are arrow functions. */
+class K3sDistro implements Distro {
+  readonly paths: K3sPaths
+  readonly #root: string
+  readonly #externalDatastore: () => string | null
+  readonly #clients: K3sClients
+  readonly #departedNodes = new DepartedNodes({
     // k3s itself removes the etcd member of a deleted Node, and a learner that has not started after five minutes.
     removalMs: MEMBER_REMOVAL_MS,
     evictMs: EVICT_AFTER_MS,
     unstartedMs: null,
   })
+  readonly #podNetwork = new PodNetwork()
+  readonly #strandedPods: StrandedPods
+  readonly #nameServers: PodNameServers
+  /** The configuration that the latest call of `writeFiles` built. */
+  #config: K3sConfig | null = null
 
-  const buildConfig = (spec: KubernetesOrder, context: StartContext): K3sConfig =>
-    k3sConfig(spec, { ...context, paths, endpoint: datastoreEndpoint(spec), isRooted: root !== '/' })
-
-  const podNetwork = new PodNetwork()
-  const strandedPods = new StrandedPods(root)
-  const nameServers = new PodNameServers(root, paths.agent)
-  let config: K3sConfig | null = null
-
-  const updateExternalIp = async (
-    { role, settings }: KubernetesOrder,
-    self: KubernetesNode | null,
-  ): Promise<void> => {
-    const api = clients.current?.api ?? null
-    const isSetByUser = isFlagSet(settings[role].args, 'node-external-ip')
-    if (api === null || self === null || config === null || isSetByUser) return
-    // Ignore a failure to update the Node's external IP, because the next poll retries.
-    await setExternalIp(self, externalIpIn(config), api).catch(() => false)
+  constructor(options: K3sOptions) {
+    this.paths = k3sPaths(options)
+    this.#root = options.root
+    this.#externalDatastore = options.externalDatastore
+    this.#clients = new K3sClients(this.paths)
+    this.#strandedPods = new StrandedPods(options.root)
+    this.#nameServers = new PodNameServers(options.root, this.paths.agent)
   }
 
-  const correctInternalIp = async (
-    { self: { address } }: KubernetesOrder,
-    self: KubernetesNode | null,
-  ): Promise<void> => {
-    const api = clients.current?.api ?? null
-    if (api !== null && self !== null) await setInternalIp(self, address, api).catch(() => false)
+  // --- Data directory ---
+
+  readData(): KubernetesData {
+    return readData(this.paths)
   }
 
-  return {
-    paths,
-    readData: () => readData(paths),
-    setAside: (epoch) => moveAside(paths.server, epoch),
-    // k3s needs no rollback after an interrupted restore, because muster recognises the partly restored data as
-    // obsolete and moves it to a backup directory.
-    undoRestore: async () => false,
-    aside: () => asideOf(paths.server),
-    repair: () => repair(paths),
-    sync: () => syncCredentials(paths),
-    check: (spec, machine) => checkOrder(spec, machine, paths, datastoreEndpoint(spec)),
-    checkPorts,
-    async writeFiles(spec, context) {
-      config = buildConfig(spec, context)
-      // Keep the files of a running k3s, because the service manager may restart k3s with them.
-      if (!lacksEndpoint(spec, datastoreEndpoint(spec))) await writeFiles(spec, config, paths, context)
-    },
-    restartFingerprint: (spec, context) =>
-      restartFingerprint(spec, buildConfig(spec, context), k3sEnvironment(spec, PATH)),
-    createAuthorities: async () => (await import('./authorities.ts')).createAuthorities(paths),
-    launch: (spec, { isNew, machine }) => ({
+  setAside(epoch: number): Promise<string> {
+    return moveAside(this.paths.server, epoch)
+  }
+
+  /**
+   * k3s needs no rollback after an interrupted restore, because muster recognises the partly restored data as obsolete
+   * and moves it to a backup directory.
+   */
+  async undoRestore(): Promise<boolean> {
+    return false
+  }
+
+  aside(): string[] {
+    return asideOf(this.paths.server)
+  }
+
+  repair(): Promise<string[]> {
+    return repair(this.paths)
+  }
+
+  sync(): Promise<void> {
+    return syncCredentials(this.paths)
+  }
+
+  // --- Startup ---
+
+  check(spec: KubernetesOrder, machine: MachineNetwork): Promise<void> {
+    return checkOrder(spec, machine, this.paths, this.#datastoreEndpoint(spec))
+  }
+
+  checkPorts(spec: KubernetesOrder): Promise<void> {
+    return checkPorts(spec)
+  }
+
+  async writeFiles(spec: KubernetesOrder, context: StartContext): Promise<void> {
+    this.#config = this.#buildConfig(spec, context)
+
+    // Keep the files of a running k3s, because the service manager may restart k3s with them.
+    if (lacksEndpoint(spec, this.#datastoreEndpoint(spec))) return
+    await writeFiles(spec, this.#config, this.paths, context)
+  }
+
+  restartFingerprint(spec: KubernetesOrder, context: StartContext): string {
+    return restartFingerprint(spec, this.#buildConfig(spec, context), k3sEnvironment(spec, PATH))
+  }
+
+  async createAuthorities(): Promise<void> {
+    const { createAuthorities } = await import('./authorities.ts')
+    return createAuthorities(this.paths)
+  }
+
+  launch(spec: KubernetesOrder, { isNew, machine }: LaunchContext): Omit<Launch, 'binary'> {
+    return {
       role: spec.role,
-      args: k3sArguments(spec, paths, []),
+      args: k3sArguments(spec, this.paths, []),
       extra: isNew ? ['--cluster-init'] : [],
       environment: {
-        ...iptablesMode(root),
+        ...iptablesMode(this.#root),
         ...withNoProxy(k3sEnvironment(spec, PATH), spec, machine),
-        ...K3S.environment(paths),
+        ...K3S.environment(this.paths),
       },
-    }),
-    reset: (spec, context, resetContext) =>
-      resetDatastore(spec, buildConfig(spec, context), context, paths, resetContext),
-    podNetworkState: (spec, machine) => flannelState(spec.settings, machine.interface, paths.data),
-    async warnings(spec, { version, machine }) {
-      // Ignore flannel's configuration file if flannel is disabled, because the file survives a switch to another CNI.
-      const backend = spec.settings.flannel === 'none' ? null : readFlannelBackend(paths.agent)
-      podNetwork.check(backend, machine.interface, performance.now())
+    }
+  }
 
-      const warnings = await k3sWarnings(spec, paths, version)
-      if (lacksEndpoint(spec, externalDatastore())) {
-        warnings.push({ ...noEndpoint('k3s').problem, severity: 'warning' })
-      }
+  reset(spec: KubernetesOrder, context: StartContext, resetContext: ResetContext): Promise<void> {
+    return resetDatastore(spec, this.#buildConfig(spec, context), context, this.paths, resetContext)
+  }
 
-      // Do not restart a server automatically to repair its pod network. Several servers may be affected at once, and
-      // restarting them together could break the etcd quorum.
-      const needsManualRestart = podNetwork.isLost && spec.role === 'server'
-      return needsManualRestart ? [...warnings, podsCutOff(K3S.services.server)] : warnings
-    },
-    isPodNetworkLost: () => podNetwork.isLost,
-    restartStrandedPods: () => strandedPods.restart(),
-    // Unlike with k0s, muster need not distribute the CA certificate, because joining nodes download it from k3s.
-    sharedFiles: () => [],
-    isReachable: (address) => answersPing(serverUrl(address)),
-    async observe(spec) {
-      // Save the password of a k3s that an earlier release has started. After a failure, the next poll retries.
-      if (!existsSync(paths.savedNodePassword)) await ensureNodePassword(paths).catch(() => undefined)
+  podNetworkState(spec: KubernetesOrder, machine: MachineNetwork): PodNetworkState {
+    return flannelState(spec.settings, machine.interface, this.paths.data)
+  }
 
-      const observed = await clients.observe(spec)
-      if (spec.role === 'server') await reissueServingCertificate(paths)
+  async warnings(spec: KubernetesOrder, { version, machine }: StartContext): Promise<HostProblem[]> {
+    // Ignore flannel's configuration file if flannel is disabled, because the file survives a switch to another CNI.
+    const backend = spec.settings.flannel === 'none' ? null : readFlannelBackend(this.paths.agent)
+    this.#podNetwork.check(backend, machine.interface, performance.now())
 
-      await correctInternalIp(spec, observed.self)
-      await updateExternalIp(spec, observed.self)
+    const warnings = await k3sWarnings(spec, this.paths, version)
+    if (lacksEndpoint(spec, this.#externalDatastore())) {
+      warnings.push({ ...noEndpoint('k3s').problem, severity: 'warning' })
+    }
 
-      const api = observed.self?.ready === true ? (clients.current?.api ?? null) : null
-      // Ignore a failure to update the pods' DNS servers, because the next poll retries.
-      await nameServers.follow(spec.self.name, api).catch(() => undefined)
+    // Do not restart a server automatically to repair its pod network. Several servers may be affected at once, and
+    // restarting them together could break the etcd quorum.
+    const needsManualRestart = this.#podNetwork.isLost && spec.role === 'server'
+    return needsManualRestart ? [...warnings, podsCutOff(K3S.services.server)] : warnings
+  }
 
-      if (!isRestoreUnfinished(paths, spec)) return observed
-      // Report no cluster ID until the restore is complete, because a reported ID tells the other nodes to join. k3s
-      // may still expect the old join token from the backup, and would reject them.
-      return { ...observed, clusterId: null, hasQuorum: observed.hasQuorum && observed.apiReady }
-    },
-    hasNode: ({ role, settings }) => role === 'agent' || !isFlagSet(settings.server.args, 'disable-agent'),
-    hasFormerToken: (spec) => spec !== null && hasFormerToken(paths, spec),
-    async renewToken(spec) {
-      const { api } = await clients.connect(spec)
-      return api !== null && (await finishRestore(spec, api, paths)) && (await ensureNewToken(spec, api))
-    },
-    async removeDepartedNodes(spec, observed, now) {
-      const { api, etcd } = clients.current ?? { api: null, etcd: null }
-      if (api === null) return []
+  /** Unlike with k0s, muster need not distribute the CA certificate, because joining nodes download it from k3s. */
+  sharedFiles(): [] {
+    return []
+  }
 
-      const localEtcd = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
-      const deletePassword = (name: string): Promise<boolean> => deleteNodePassword(api, name)
-      return departedNodes.clear(spec, observed, { api, forget: deletePassword, etcd: localEtcd }, now)
-    },
-    async syncLabels(spec, { nodes }) {
-      const api = clients.current?.api ?? null
-      return api === null ? [] : syncLabelsAndTaints(spec, nodes, api)
-    },
-    async promote(observed, voterAddress) {
-      const etcd = clients.current?.etcd ?? null
-      return etcd !== null && promoteLearner(observed, etcd, voterAddress)
-    },
-    // k3s rejects this server's name as a duplicate while the old learner exists, and never removes that learner. The
-    // etcd credentials are missing until k3s has tried to join once.
-    async removeStaleLearner(spec, voterAddress) {
-      const { etcd } = await clients.connect(spec)
-      return (
-        etcd !== null && removeStaleLearner(etcd, urlOf(voterAddress, ETCD_CLIENT_PORT), spec.self.address)
-      )
-    },
-    ensureSnapshot: (name, binary, searchPath) => ensureSnapshot(name, binary.path, paths, searchPath),
-    async save(spec, { version }, directory) {
-      const token = await readIfExists(paths.serverToken)
-      const credentials = await etcdCredentials(paths)
-      if (token === null || credentials === null) throw nothingToSave()
+  // --- Monitoring and membership ---
 
-      // Refuse to back up if this server's k3s token may be outdated by a rotation. The backup stores the token, and a
-      // restore could not decrypt the datastore's CA keys with an outdated token.
-      const hasNewestToken =
-        spec.renews && spec.secret !== null && passwordOf(token) === serverPassword(spec.secret, spec.made)
-      if (!hasNewestToken) throw formerTokenHere()
+  isPodNetworkLost(): boolean {
+    return this.#podNetwork.isLost
+  }
 
-      const path = join(directory, 'snapshot')
-      await saveSnapshot(urlOf('127.0.0.1', ETCD_CLIENT_PORT), credentials, path).catch((error: Error) => {
-        throw notSaved(error.message)
-      })
-      const secrets = { [SERVER_PASSWORD]: passwordOf(token) }
-      return { path, secrets, version, status: null }
-    },
-    checkBackup({ secrets }) {
-      const password = secrets[SERVER_PASSWORD]
-      if (password === undefined) throw noTokenInBackup('k3s')
-      checkTokenCanChange(paths, password)
-    },
-    exitProblem(reason, exitStatus, failures, spec) {
-      if (spec !== null && exitStatus !== STILL_RUNS && isTokenError(reason)) tryOtherToken(paths, spec)
-      return kubernetesExitProblem(reason, exitStatus, failures, spec, paths)
-    },
-    kubeletApi: ({ role }) => kubeletApi(paths, role),
-    currentApi: () => clients.current?.api ?? null,
-    adminCredentials: () => apiCredentials(paths, 'server'),
-    close() {
-      clients.close()
-      podNetwork.forget()
-    },
+  restartStrandedPods(): Promise<number> {
+    return this.#strandedPods.restart()
+  }
+
+  readonly isReachable = (address: string): Promise<boolean> => answersPing(serverUrl(address))
+
+  async observe(spec: KubernetesOrder): Promise<ClusterObservation> {
+    const { paths } = this
+    // Save the password of a k3s that an earlier release has started. After a failure, the next poll retries.
+    if (!existsSync(paths.savedNodePassword)) await ensureNodePassword(paths).catch(() => undefined)
+
+    const observed = await this.#clients.observe(spec)
+    if (spec.role === 'server') await reissueServingCertificate(paths)
+
+    await this.#correctInternalIp(spec, observed.self)
+    await this.#updateExternalIp(spec, observed.self)
+
+    const api = observed.self?.ready === true ? this.currentApi() : null
+    // Ignore a failure to update the pods' DNS servers, because the next poll retries.
+    await this.#nameServers.follow(spec.self.name, api).catch(() => undefined)
+
+    if (!isRestoreUnfinished(paths, spec)) return observed
+    // Report no cluster ID until the restore is complete, because a reported ID tells the other nodes to join. k3s may
+    // still expect the old join token from the backup, and would reject them.
+    return { ...observed, clusterId: null, hasQuorum: observed.hasQuorum && observed.apiReady }
+  }
+
+  readonly hasNode = ({ role, settings }: KubernetesOrder): boolean =>
+    role === 'agent' || !isFlagSet(settings.server.args, 'disable-agent')
+
+  hasFormerToken(spec: KubernetesOrder | null): boolean {
+    return spec !== null && hasFormerToken(this.paths, spec)
+  }
+
+  async renewToken(spec: KubernetesOrder): Promise<boolean> {
+    const { api } = await this.#clients.connect(spec)
+    return api !== null && (await finishRestore(spec, api, this.paths)) && (await ensureNewToken(spec, api))
+  }
+
+  async removeDepartedNodes(
+    spec: KubernetesOrder,
+    observed: ClusterObservation,
+    now: number,
+  ): Promise<RemovedNode[]> {
+    const { api, etcd } = this.#clients.current ?? { api: null, etcd: null }
+    if (api === null) return []
+
+    const localEtcd = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
+    const deletePassword = (name: string): Promise<boolean> => deleteNodePassword(api, name)
+    return this.#departedNodes.clear(spec, observed, { api, forget: deletePassword, etcd: localEtcd }, now)
+  }
+
+  async syncLabels(spec: KubernetesOrder, { nodes }: ClusterObservation): Promise<string[]> {
+    const api = this.currentApi()
+    return api === null ? [] : syncLabelsAndTaints(spec, nodes, api)
+  }
+
+  async promote(observed: ClusterObservation, voterAddress: string): Promise<boolean> {
+    const etcd = this.#clients.current?.etcd ?? null
+    return etcd !== null && promoteLearner(observed, etcd, voterAddress)
+  }
+
+  /** k3s rejects this server's name as a duplicate while the old learner exists, and never removes that learner. */
+  async removeStaleLearner(spec: KubernetesOrder, voterAddress: string): Promise<boolean> {
+    const { etcd } = await this.#clients.connect(spec)
+    // The etcd credentials are missing until k3s has tried to join once.
+    if (etcd === null) return false
+    return removeStaleLearner(etcd, urlOf(voterAddress, ETCD_CLIENT_PORT), spec.self.address)
+  }
+
+  exitProblem(
+    reason: ExitReason,
+    exitStatus: string,
+    failures: number,
+    spec: KubernetesOrder | null,
+  ): HostProblem | null {
+    if (spec !== null && exitStatus !== STILL_RUNS && isTokenError(reason)) tryOtherToken(this.paths, spec)
+    return kubernetesExitProblem(reason, exitStatus, failures, spec, this.paths)
+  }
+
+  // --- Backups ---
+
+  ensureSnapshot(name: string, binary: InstalledProgram, searchPath: string): Promise<void> {
+    return ensureSnapshot(name, binary.path, this.paths, searchPath)
+  }
+
+  async save(
+    spec: KubernetesOrder,
+    { version }: InstalledProgram,
+    directory: string,
+  ): Promise<DatastoreSnapshot> {
+    const token = await readIfExists(this.paths.serverToken)
+    const credentials = await etcdCredentials(this.paths)
+    if (token === null || credentials === null) throw nothingToSave()
+
+    // Refuse to back up if this server's k3s token may be outdated by a rotation. The backup stores the token, and a
+    // restore could not decrypt the datastore's CA keys with an outdated token.
+    const hasNewestToken =
+      spec.renews && spec.secret !== null && passwordOf(token) === serverPassword(spec.secret, spec.made)
+    if (!hasNewestToken) throw formerTokenHere()
+
+    const path = join(directory, 'snapshot')
+    await saveSnapshot(urlOf('127.0.0.1', ETCD_CLIENT_PORT), credentials, path).catch((error: Error) => {
+      throw notSaved(error.message)
+    })
+
+    const secrets = { [SERVER_PASSWORD]: passwordOf(token) }
+    return { path, secrets, version, status: null }
+  }
+
+  checkBackup({ secrets }: OpenedBackup): void {
+    const password = secrets[SERVER_PASSWORD]
+    if (password === undefined) throw noTokenInBackup('k3s')
+    checkTokenCanChange(this.paths, password)
+  }
+
+  // --- API clients ---
+
+  readonly kubeletApi = ({ role }: KubernetesOrder): Promise<KubernetesApi | null> =>
+    kubeletApi(this.paths, role)
+
+  currentApi(): KubernetesApi | null {
+    return this.#clients.current?.api ?? null
+  }
+
+  adminCredentials(): Promise<ClientCredentials | null> {
+    return apiCredentials(this.paths, 'server')
+  }
+
+  readonly close = (): void => {
+    this.#clients.close()
+    this.#podNetwork.forget()
+  }
+
+  /**
+   * Returns the URL of the external datastore. While the file with the URL is missing, a server that has joined keeps
+   * the URL that it was started with.
+   */
+  #datastoreEndpoint({ action }: KubernetesOrder): string | null {
+    return this.#externalDatastore() ?? (action === 'run' ? writtenEndpoint(this.paths) : null)
+  }
+
+  #buildConfig(spec: KubernetesOrder, context: StartContext): K3sConfig {
+    const endpoint = this.#datastoreEndpoint(spec)
+    return k3sConfig(spec, { ...context, paths: this.paths, endpoint, isRooted: this.#root !== '/' })
+  }
+
+  async #updateExternalIp(
+    { role, settings }: KubernetesOrder,
+    localNode: KubernetesNode | null,
+  ): Promise<void> {
+    const api = this.currentApi()
+    const isSetByUser = isFlagSet(settings[role].args, 'node-external-ip')
+    if (api === null || localNode === null || this.#config === null || isSetByUser) return
+
+    // Ignore a failure to update the Node's external IP, because the next poll retries.
+    await setExternalIp(localNode, externalIpIn(this.#config), api).catch(() => false)
+  }
+
+  async #correctInternalIp({ self }: KubernetesOrder, localNode: KubernetesNode | null): Promise<void> {
+    const api = this.currentApi()
+    if (api === null || localNode === null) return
+    await setInternalIp(localNode, self.address, api).catch(() => false)
   }
 }
 

@@ -26,9 +26,9 @@ export async function writeKubeVip(
   const kubeconfig = flagValues(settings.server.args, 'write-kubeconfig').at(-1) ?? paths.kubeconfig
 
   for (const mode of ['manifest', 'static-pod'] as const) {
-    if (kubevip?.mode === mode)
+    if (kubevip?.mode === mode) {
       await writeIfChanged(files[mode], renderManifest(kubevip, kubeconfig, lanInterface))
-    else await removeManagedFile(files[mode], (text) => text.includes(HEADER))
+    } else await removeManagedFile(files[mode], (text) => text.includes(HEADER))
   }
 }
 

@@ -35,7 +35,8 @@ async function startupMemberState(): Promise<'voter' | 'learner' | null> {
     ['non_learner', 'linearizable_read'].map(etcdCheckStatus),
   )
   if (readStatus !== 200) return null
-  return voterStatus === 200 ? 'voter' : voterStatus === 503 ? 'learner' : null
+  if (voterStatus === 200) return 'voter'
+  return voterStatus === 503 ? 'learner' : null
 }
 
 const etcdCheckStatus = (check: string): Promise<number | null> =>

@@ -79,8 +79,9 @@ export function passwordOfBackup(paths: K3sPaths, spec: WithEpoch): string | nul
 
 export function tryOtherToken(paths: K3sPaths, spec: WithEpoch): void {
   const record = readRestoreRecord(paths, spec)
-  if (record !== null)
+  if (record !== null) {
     writeDurablySync(recordPath(paths), serializeRecord({ ...record, isTold: !record.isTold }))
+  }
 }
 
 export async function finishRestore(

@@ -397,7 +397,15 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const substitute = desired.isSubstitute ? { isSubstitute: true as const } : {}
     await noteStart(state, spec, { ...started, ...artefacts, ...substitute, proxy, k3s: program.version })
     await this.#certificates.noteStart(spec)
+    this.#resetProcessState()
 
+    const launch = this.#distro.launch(spec, { machine, target, version, isNew: isNewCluster })
+    const environment = { ...launch.environment, ...runtimeVariables(outbound, spec, machine) }
+    return { ...launch, environment, binary }
+  }
+
+  /** Forgets everything that was learned about the previous process, because a new process is about to start. */
+  #resetProcessState(): void {
     this.#readyAt = Number.NEGATIVE_INFINITY
     this.#wasReady.clear()
     this.#isEnabled = false
@@ -405,17 +413,14 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#areKeysFlushed = false
     this.#outputErrors.forget()
     this.close()
-
-    const launch = this.#distro.launch(spec, { machine, target, version, isNew: isNewCluster })
-    const environment = { ...launch.environment, ...runtimeVariables(outbound, spec, machine) }
-    return { ...launch, environment, binary }
   }
 
   // --- Monitoring and membership ---
 
   async observe(spec: KubernetesOrder): Promise<ClusterObservation> {
-    const pods = (await this.#distro.restartStrandedPods?.()) ?? 0
-    if (pods > 0) this.#reconciler.note('pods.readdressed', { pods })
+    const restartedPods = (await this.#distro.restartStrandedPods?.()) ?? 0
+    if (restartedPods > 0) this.#reconciler.note('pods.readdressed', { pods: restartedPods })
+
     const observed = await this.#withUnreadyPart(spec, await this.#distro.observe(spec))
     // Flush keys and certificates before first reporting this member as healthy, because the cluster then relies on it.
     if (!this.#areKeysFlushed && isHealthy(spec, observed)) {
@@ -424,6 +429,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       this.#areKeysFlushed = true
     }
     if (!isRestoring(spec)) return observed
+
     const api = observed.apiReady ? this.#distro.currentApi() : null
     const isAnnotated = api !== null && (await this.#restoredNodes.annotate(spec, api, performance.now()))
     // Reporting a cluster ID tells the other machines that the restore has finished. Report none until the restored
@@ -452,7 +458,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   async promote(
-    _order: KubernetesOrder,
+    _spec: KubernetesOrder,
     { target }: DesiredBinaryStart,
     observed: ClusterObservation,
   ): Promise<boolean> {
@@ -492,8 +498,19 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       this.#reconciler.loop.addProblem(nodeDeleted(this.kind, observed.restartToRegister === 'under-lock'))
     }
 
-    const reason = await this.#outputErrors.read(this.service, performance.now())
-    if (reason !== null && isTokenError(reason) && isAgent && spec.otherAgentSecret !== null) {
+    const loggedError = await this.#outputErrors.read(this.service, performance.now())
+    const stopReason = this.#stopReasonFromLog(spec, observed, loggedError)
+    if (stopReason === null) this.#reportUnready(spec, observed, loggedError)
+    return stopReason
+  }
+
+  /** Returns a reason to stop the running k3s or k0s if the error in its log requires that, and null otherwise. */
+  #stopReasonFromLog(
+    spec: KubernetesOrder,
+    observed: ClusterObservation,
+    reason: ExitReason | null,
+  ): string | null {
+    if (reason !== null && isTokenError(reason) && spec.role === 'agent' && spec.otherAgentSecret !== null) {
       this.#tokens.switchToken()
       return 'the servers refuse its token, so it tries the other one'
     }
@@ -509,19 +526,24 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     if (reason?.cause === 'expired-port' && observed.memberState === 'unknown') {
       return 'it has renewed its certificate, but still serves the expired certificate'
     }
+    return null
+  }
 
+  /** Reports why a running k3s or k0s is not ready: the error in its log, or else the reason for its last exit. */
+  #reportUnready(spec: KubernetesOrder, observed: ClusterObservation, reason: ExitReason | null): void {
     const problem = reason && this.#distro.exitProblem(reason, STILL_RUNS, FAILURES_SHOWN, spec)
     const { loop } = this.#reconciler
+
     // k3s or k0s is still running and may recover, so report its logged error as a warning, which fails no rollout.
     if (problem !== null) {
       loop.addProblem({ ...problem, severity: 'warning' })
+      return
     }
+
     // Keep reporting why k3s or k0s last exited, so that a crash loop halts a rollout. The report ends when the node is
     // ready or, during a join, when the local etcd responds.
-    else if (!(spec.action === 'join' && observed.memberState !== 'unknown')) {
-      loop.addProblem(this.service.failure)
-    }
-    return null
+    const isJoinProgressing = spec.action === 'join' && observed.memberState !== 'unknown'
+    if (!isJoinProgressing) loop.addProblem(this.service.failure)
   }
 
   isJoined(spec: KubernetesOrder, observed: ClusterObservation): boolean {
@@ -654,6 +676,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#supply?.stop()
   }
 
+  /** Starts the downloads, and returns the binaries for the current and the upcoming settings, in that order. */
   #preparationsFor(spec: KubernetesOrder): PreparedProgram[] {
     const { kind, settings, prepare } = spec
     const previousStart = readStarted(this.#paths.state)
@@ -716,8 +739,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   async #repairAndInstall(spec: KubernetesOrder, program: InstalledProgram): Promise<string> {
     const repairedPaths = await this.#distro.repair(program.version)
     const discardedPaths = [...repairedPaths, ...(await removeBlankCniState(this.#options.root))]
-    if (discardedPaths.length > 0)
+    if (discardedPaths.length > 0) {
       this.#reconciler.note('datastore.repaired', { torn: discardedPaths.join(' ') })
+    }
     return this.#install(spec, program)
   }
 
@@ -745,8 +769,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       previousStart === null ||
       previousStart.revision === spec.revision ||
       previousStart.k3s !== program.version
-    )
+    ) {
       return
+    }
     // Record the new settings revision as applied without a restart, because it changes nothing for this node.
     await writeStarted(this.#paths.state, { ...previousStart, revision: desired.started.revision })
   }

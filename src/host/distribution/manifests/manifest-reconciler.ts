@@ -75,8 +75,13 @@ export class ManifestReconciler {
     if (spec.due.length > 0) this.#guard?.renew()
 
     // A timely renewal of the lease changes no file.
-    if (isGuarded && this.#hasLease(spec) && isDeepStrictEqual({ ...previousSpec, until: spec.until }, spec))
+    if (
+      isGuarded &&
+      this.#hasLease(spec) &&
+      isDeepStrictEqual({ ...previousSpec, until: spec.until }, spec)
+    ) {
       return
+    }
 
     for (const { sha256 } of spec.planned) this.#options.content.withhold(sha256)
     this.#loop.wake()

@@ -103,8 +103,9 @@ export async function updateCoreDns(
   const block = isDomainTaken ? '' : corefileBlock(names, writer)
 
   const desiredCorefile = withBlock(corefile, hasImport ? '' : block)
-  if (desiredCorefile !== corefile)
+  if (desiredCorefile !== corefile) {
     await patchConfigMap(api, 'coredns', mainConfigMap, { Corefile: desiredCorefile })
+  }
   if (customConfigMap !== null && currentBlock !== block) {
     await patchConfigMap(api, CUSTOM_CONFIG_MAP, customConfigMap, {
       [CUSTOM_KEY]: block === '' ? null : block,

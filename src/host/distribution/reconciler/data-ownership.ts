@@ -46,7 +46,8 @@ export async function ensureOwnData(
   // Local etcd data is obsolete if this machine became an agent, etcd was rebuilt since, or its first start never
   // finished.
   const isAbandoned = marker?.genesis === genesis && (!isMember || marker.epoch < epoch || isIncomplete)
-  if (isPresent && !isOurs && !(isAbandoned && (!isMember || action !== 'run'))) {
+  const mayQuarantine = isAbandoned && (!isMember || action !== 'run')
+  if (isPresent && !isOurs && !mayQuarantine) {
     await data.end('its data belongs to another datastore')
     if (await data.undoRestore()) return ensureOwnData(data, spec, isMember, isIncomplete)
     throw data.explainForeign() ?? foreignData(data.path, marker, desiredMarker)

@@ -50,9 +50,9 @@ export interface ReconcilerOptions {
   readonly onBug?: OnBug | undefined
 }
 
-export class DatastoreReconciler<Order extends MemberOrder, Desired> implements Distribution {
+export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements Distribution {
   readonly #options: ReconcilerOptions
-  readonly #backend: DatastoreBackend<Order, Desired>
+  readonly #backend: DatastoreBackend<Spec, Desired>
   readonly #reported: ReportedFacts
   readonly #loop: ReconcileLoop
   #observed: ClusterObservation = NOTHING_OBSERVED
@@ -62,7 +62,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
 
   constructor(
     options: ReconcilerOptions,
-    createBackend: (reconciler: ReconcilerHandle) => DatastoreBackend<Order, Desired>,
+    createBackend: (reconciler: ReconcilerHandle) => DatastoreBackend<Spec, Desired>,
   ) {
     this.#options = options
     this.#loop = new ReconcileLoop({
@@ -95,8 +95,9 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     const previousSpec = this.#loop.order
     if (!this.#loop.apply(spec)) return
     // If this node's own desired state has changed, reset the restart backoff to try the new settings at once.
-    if (!isDeepStrictEqual(localPart(spec), previousSpec && localPart(previousSpec)))
+    if (!isDeepStrictEqual(localPart(spec), previousSpec && localPart(previousSpec))) {
       this.#backend.service.forgetFailures()
+    }
   }
 
   facts(): DistributionFacts {
@@ -151,7 +152,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     return isPrepared ? POLL_IDLE_MS : POLL_BLOCKED_MS
   }
 
-  async #applySpec(spec: Order, isPrepared: boolean): Promise<number> {
+  async #applySpec(spec: Spec, isPrepared: boolean): Promise<number> {
     const { service } = this.#backend
     if (spec.action === 'reset' && !sameDatastore(this.#backend.readData().marker, spec)) {
       if (!isPrepared) return POLL_BLOCKED_MS
@@ -185,7 +186,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     return this.#loop.pollMs()
   }
 
-  #ensureOwnData(spec: Order): Promise<void> {
+  #ensureOwnData(spec: Spec): Promise<void> {
     const backend = this.#backend
     const { service } = backend
     const isBootstrapBroken = this.#isBootstrapBroken(spec)
@@ -225,7 +226,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     return ensureOwnData(data, spec, isMember(spec), isBootstrapBroken)
   }
 
-  #isBootstrapBroken(spec: Order): boolean {
+  #isBootstrapBroken(spec: Spec): boolean {
     const backend = this.#backend
     if (backend.isBootstrapBroken?.(spec) === true) {
       return performance.now() >= this.#bootstrapRetries.notBefore
@@ -238,7 +239,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     return (spec.action === 'initialise' || spec.action === 'join') && isLogBlank(backend.data.etcd)
   }
 
-  async #observe(spec: Order, desired: Desired): Promise<number> {
+  async #observe(spec: Spec, desired: Desired): Promise<number> {
     const backend = this.#backend
     const observed = await backend.observe(spec)
     this.#observed = observed
@@ -274,11 +275,11 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     this.#backend.close()
   }
 
-  #isForBackend(spec: DistributionOrder): spec is Order {
+  #isForBackend(spec: DistributionOrder): spec is Spec {
     return spec.kind === this.#backend.kind
   }
 
-  #backendSpec(): Order | null {
+  #backendSpec(): Spec | null {
     const { order: spec } = this.#loop
     return spec !== null && this.#isForBackend(spec) ? spec : null
   }

@@ -7,7 +7,7 @@ import { writeDurably } from '../../base/files/durable-file.ts'
 import { moveForeignAside, readIfExists, writeIfChanged } from '../kubernetes/managed-files.ts'
 import { existingInstallation } from '../kubernetes/problems/kubernetes-problems.ts'
 import { fileHeader, type NodeRole, type ProgramInfo } from '../kubernetes/program/program-info.ts'
-import { reasonWhileRunning } from './exit-reason.ts'
+import { type ExitReason, reasonWhileRunning } from './exit-reason.ts'
 import type { Launch, Service, ServiceOwner } from './service.ts'
 import { environmentText, permitPath, startPath, startVariable } from './unit.ts'
 
@@ -49,27 +49,183 @@ export interface InitSystem {
 const ROLES: readonly NodeRole[] = ['server', 'agent']
 
 export function managedService(manager: InitSystem, runDirectory: string, owner: ServiceOwner): Service {
-  const { program } = manager
-  let role: NodeRole | null = null
-  let lastStatus: ServiceStatus | null = null
-  let failures = 0
-  let failure: HostProblem | null = null
-  let wasRemoved = false
+  return new ManagedService(manager, runDirectory, owner)
+}
 
-  const isManaged = (text: string): boolean => text.includes(fileHeader(program))
+class ManagedService implements Service {
+  /** muster adds no restart delay, because systemd or OpenRC applies its own backoff. */
+  readonly restartAt = 0
+  readonly #manager: InitSystem
+  readonly #runDirectory: string
+  readonly #owner: ServiceOwner
+  readonly #binaryInfo: ProgramInfo
+  /** The role whose unit muster has started or adopted, or null if there is none. */
+  #role: NodeRole | null = null
+  #lastStatus: ServiceStatus | null = null
+  /** The number of consecutive exits. */
+  #failures = 0
+  #failure: HostProblem | null = null
+  #wasRemoved = false
 
-  /** Whether muster wrote the unit file. muster never starts or stops another unit with the same name. */
-  const isManagedUnit = async (unitRole: NodeRole): Promise<boolean> =>
-    isManaged((await readIfExists(manager.unitPath(unitRole))) ?? '')
-
-  const forgetFailures = (): void => {
-    failures = 0
-    failure = null
-    wasRemoved = false
+  constructor(manager: InitSystem, runDirectory: string, owner: ServiceOwner) {
+    this.#manager = manager
+    this.#runDirectory = runDirectory
+    this.#owner = owner
+    this.#binaryInfo = manager.program
   }
 
-  const writeUnit = async (launch: Launch): Promise<void> => {
+  get isRunning(): boolean {
+    return this.#lastStatus?.isActive ?? false
+  }
+
+  get failure(): HostProblem | null {
+    return this.#failure
+  }
+
+  get wasRemoved(): boolean {
+    return this.#wasRemoved
+  }
+
+  /** Takes over a unit of muster's that is already running, and returns whether there was one. */
+  async adopt(): Promise<boolean> {
+    for (const role of ROLES) {
+      if (!(await this.#isManagedUnit(role))) continue
+
+      // After a boot, the unit is active but waits for muster to create the `may-run` file before it starts k3s or k0s.
+      // A unit that is still waiting does not count as running.
+      const status = await this.#manager.status(role)
+      const isRunning = status.pid !== null || (status.isActive && existsSync(permitPath(this.#runDirectory)))
+      if (!isRunning) continue
+
+      this.#role = role
+      this.#lastStatus = status
+      this.#owner.note('info', 'datastore.adopted', { unit: this.#unitName(role), pid: status.pid ?? 0 })
+      return true
+    }
+    return false
+  }
+
+  async checkExit(): Promise<boolean> {
+    if (this.#role === null || this.#lastStatus === null) return false
+
+    const previousStatus = this.#lastStatus
+    this.#lastStatus = await this.#manager.status(this.#role)
+    const wasRestarted = this.#lastStatus.restarts > previousStatus.restarts
+    const hasStopped = !this.#lastStatus.isActive && previousStatus.isActive
+    const endedRun = wasRestarted || hasStopped ? await this.#manager.endedRun(this.#role) : null
+
+    await this.#manager.maintain(this.#role)
+    if (endedRun === null) return false
+
+    this.#failures += Math.max(1, this.#lastStatus.restarts - previousStatus.restarts)
+    this.#reportExit(endedRun)
+    return true
+  }
+
+  async start(launch: Launch): Promise<void> {
+    const manager = this.#manager
+    await this.#checkNoUnmanagedService()
+
+    const otherRole = launch.role === 'server' ? 'agent' : 'server'
+    if (await this.#isManagedUnit(otherRole)) {
+      await manager.stop(otherRole)
+      await this.#removeUnit(otherRole)
+    }
+
+    await moveForeignAside(manager.unitPath(launch.role), (text) => this.#hasMusterHeader(text))
+    await writeIfChanged(
+      manager.environmentPath(launch.role),
+      environmentText(this.#binaryInfo, launch.environment),
+    )
+    await this.#writeUnit(launch)
+    await this.#permitStart(launch)
+
+    await manager.start(launch.role)
+    this.#role = launch.role
+    this.#lastStatus = await manager.status(this.#role)
+    this.#owner.note('info', 'datastore.started', {
+      unit: this.#unitName(this.#role),
+      failures: this.#failures,
+    })
+  }
+
+  async currentReason(): Promise<ExitReason> {
+    const output = this.#role === null ? '' : await this.#manager.output(this.#role)
+    return reasonWhileRunning(this.#binaryInfo, output)
+  }
+
+  /** Stops and removes the units of both roles, if muster wrote them. */
+  async end(reason: string): Promise<void> {
+    await rm(permitPath(this.#runDirectory), { force: true })
+
+    for (const role of ROLES) {
+      if (!(await this.#isManagedUnit(role))) continue
+
+      const status = await this.#manager.status(role)
+      if (status.isActive || status.pid !== null) {
+        this.#owner.note('info', 'datastore.ending', { unit: this.#unitName(role), why: reason })
+        await this.#manager.stop(role)
+      }
+      await this.#removeUnit(role)
+    }
+
+    this.#role = null
+    this.#lastStatus = null
+    this.forgetFailures()
+  }
+
+  async enable(launch: Launch): Promise<void> {
+    await rm(startPath(this.#runDirectory), { force: true })
+    await this.#writeUnit(launch)
+    await this.#manager.enable(launch.role)
+  }
+
+  forgetFailures(): void {
+    this.#failures = 0
+    this.#failure = null
+    this.#wasRemoved = false
+  }
+
+  #reportExit(endedRun: EndedRun): void {
+    const reason = this.#binaryInfo.exitReason(endedRun.output)
+    const exitStatus = endedRun.how ?? 'code unknown'
+
+    this.#wasRemoved = reason.cause === 'removed'
+    this.#failure = this.#owner.exitProblem(reason, exitStatus, this.#failures)
+    this.#owner.note('warn', 'datastore.exited', {
+      how: exitStatus,
+      said: reason.text,
+      failures: this.#failures,
+    })
+  }
+
+  /**
+   * Throws if a k3s or k0s service that muster did not install is running. muster uses the same service name, so the
+   * init system would consider muster's service already started and keep the other process.
+   */
+  async #checkNoUnmanagedService(): Promise<void> {
+    for (const role of ROLES) {
+      const isUnmanaged = existsSync(this.#manager.unitPath(role)) && !(await this.#isManagedUnit(role))
+      if (isUnmanaged && (await this.#manager.status(role)).pid !== null) {
+        throw existingInstallation(this.#binaryInfo.kind, [this.#unitName(role)], null)
+      }
+    }
+  }
+
+  /** Writes the arguments for this start only, and then the `may-run` file that the unit waits for. */
+  async #permitStart({ extra }: Launch): Promise<void> {
+    await mkdir(this.#runDirectory, { recursive: true, mode: 0o700 })
+
+    const startVariables = { [startVariable(this.#binaryInfo)]: extra.join(' ') }
+    await writeDurably(startPath(this.#runDirectory), environmentText(this.#binaryInfo, startVariables))
+    await writeDurably(permitPath(this.#runDirectory), '')
+  }
+
+  /** Writes the unit and its drop-ins, and reloads the init system if any of them has changed. */
+  async #writeUnit(launch: Launch): Promise<void> {
+    const manager = this.#manager
     const unit = { path: manager.unitPath(launch.role), text: manager.unitText(launch) }
+
     let isChanged = false
     for (const { path, text } of [...manager.dropIns(launch), unit]) {
       if (await writeIfChanged(path, text, manager.unitMode)) isChanged = true
@@ -78,116 +234,26 @@ export function managedService(manager: InitSystem, runDirectory: string, owner:
   }
 
   /** Disables and deletes a unit and its environment file, which contains secrets. The next start rewrites both. */
-  const removeUnit = async (unitRole: NodeRole): Promise<void> => {
-    await manager.disable(unitRole)
-    for (const path of [manager.unitPath(unitRole), manager.environmentPath(unitRole)]) {
+  async #removeUnit(role: NodeRole): Promise<void> {
+    const manager = this.#manager
+    await manager.disable(role)
+    for (const path of [manager.unitPath(role), manager.environmentPath(role)]) {
       await rm(path, { force: true })
     }
     await manager.reload()
   }
 
-  const stopAllUnits = async (reason: string): Promise<void> => {
-    await rm(permitPath(runDirectory), { force: true })
-    for (const unitRole of ROLES) {
-      if (!(await isManagedUnit(unitRole))) continue
-      const status = await manager.status(unitRole)
-      if (status.isActive || status.pid !== null) {
-        owner.note('info', 'datastore.ending', { unit: program.services[unitRole], why: reason })
-        await manager.stop(unitRole)
-      }
-      await removeUnit(unitRole)
-    }
-
-    role = null
-    lastStatus = null
-    forgetFailures()
+  /** Whether muster wrote the unit file. muster never starts or stops another unit with the same name. */
+  async #isManagedUnit(role: NodeRole): Promise<boolean> {
+    return this.#hasMusterHeader((await readIfExists(this.#manager.unitPath(role))) ?? '')
   }
 
-  return {
-    get isRunning() {
-      return lastStatus?.isActive ?? false
-    },
-    get failure() {
-      return failure
-    },
-    get wasRemoved() {
-      return wasRemoved
-    },
-    // muster adds no restart delay, because systemd or OpenRC applies its own backoff.
-    restartAt: 0,
-    async adopt() {
-      for (const unitRole of ROLES) {
-        if (!(await isManagedUnit(unitRole))) continue
-        const status = await manager.status(unitRole)
-        // After a boot, the unit is active but waits for muster to create the `may-run` file before it starts k3s or
-        // k0s. A unit that is still waiting does not count as running.
-        if (status.pid === null && !(status.isActive && existsSync(permitPath(runDirectory)))) continue
-        role = unitRole
-        lastStatus = status
-        owner.note('info', 'datastore.adopted', { unit: program.services[unitRole], pid: status.pid ?? 0 })
-        return true
-      }
-      return false
-    },
-    async checkExit() {
-      if (role === null || lastStatus === null) return false
+  #hasMusterHeader(text: string): boolean {
+    return text.includes(fileHeader(this.#binaryInfo))
+  }
 
-      const previousStatus = lastStatus
-      lastStatus = await manager.status(role)
-      const hasEnded =
-        lastStatus.restarts > previousStatus.restarts || (!lastStatus.isActive && previousStatus.isActive)
-      const endedRun = hasEnded ? await manager.endedRun(role) : null
-      await manager.maintain(role)
-      if (endedRun === null) return false
-
-      failures += Math.max(1, lastStatus.restarts - previousStatus.restarts)
-      const reason = program.exitReason(endedRun.output)
-      const exitStatus = endedRun.how ?? 'code unknown'
-      wasRemoved = reason.cause === 'removed'
-      failure = owner.exitProblem(reason, exitStatus, failures)
-      owner.note('warn', 'datastore.exited', { how: exitStatus, said: reason.text, failures })
-      return true
-    },
-    async start(launch) {
-      // Fail if a k3s or k0s service that muster did not install is running. muster uses the same service name, so the
-      // init system would consider muster's service already started and keep the other process.
-      for (const unitRole of ROLES) {
-        const isForeign = existsSync(manager.unitPath(unitRole)) && !(await isManagedUnit(unitRole))
-        if (isForeign && (await manager.status(unitRole)).pid !== null) {
-          throw existingInstallation(program.kind, [program.services[unitRole]], null)
-        }
-      }
-
-      const otherRole = launch.role === 'server' ? 'agent' : 'server'
-      if (await isManagedUnit(otherRole)) {
-        await manager.stop(otherRole)
-        await removeUnit(otherRole)
-      }
-
-      await moveForeignAside(manager.unitPath(launch.role), isManaged)
-      await writeIfChanged(manager.environmentPath(launch.role), environmentText(program, launch.environment))
-      await writeUnit(launch)
-
-      await mkdir(runDirectory, { recursive: true, mode: 0o700 })
-      await writeDurably(
-        startPath(runDirectory),
-        environmentText(program, { [startVariable(program)]: launch.extra.join(' ') }),
-      )
-      await writeDurably(permitPath(runDirectory), '')
-
-      await manager.start(launch.role)
-      role = launch.role
-      lastStatus = await manager.status(role)
-      owner.note('info', 'datastore.started', { unit: program.services[role], failures })
-    },
-    currentReason: async () => reasonWhileRunning(program, role === null ? '' : await manager.output(role)),
-    end: stopAllUnits,
-    async enable(launch) {
-      await rm(startPath(runDirectory), { force: true })
-      await writeUnit(launch)
-      await manager.enable(launch.role)
-    },
-    forgetFailures,
+  #unitName(role: NodeRole): string {
+    return this.#binaryInfo.services[role]
   }
 }
 

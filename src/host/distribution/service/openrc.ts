@@ -61,8 +61,9 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
     },
     async stop(role) {
       lastPid = null
-      if (await serviceExists(kind, services[role]))
+      if (await serviceExists(kind, services[role])) {
         await runOrThrow(kind, 'rc-service', services[role], 'stop')
+      }
     },
     enable: (role) => runOrThrow(kind, 'rc-update', 'add', services[role], 'default'),
     async disable(role) {

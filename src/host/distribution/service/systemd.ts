@@ -56,85 +56,145 @@ export function memorySettingsIn(showOutput: string, unit: string): MemorySettin
 }
 
 export function systemd(paths: KubernetesPaths, root: string): InitSystem {
-  const { program } = paths
-  const { kind } = program
-  const directory = join(root, 'etc/systemd/system')
+  return new Systemd(paths, root)
+}
 
-  const environmentPath = (role: NodeRole): string =>
-    environmentFilePath(directory, program.services[role], '.service.env')
+/** The methods are documented in {@link InitSystem}. */
+class Systemd implements InitSystem {
+  readonly program: InitSystem['program']
+  readonly unitMode = 0o644
+  readonly #paths: KubernetesPaths
+  readonly #root: string
+  readonly #unitDirectory: string
+  readonly #sliceDropInPath: string
+  /**
+   * Journal entries before this Unix time (in seconds) are ignored, so that errors from earlier runs of the service are
+   * not reported as current.
+   */
+  #sinceSeconds = nowSeconds()
+  #memoryCache: { readonly showOutput: string; readonly expiresAt: number } | null = null
 
-  const unitName = (role: NodeRole): string => `${program.services[role]}.service`
-  // Journal entries before this Unix time (in seconds) are ignored, so that errors from earlier runs of the service are
-  // not reported as current.
-  let sinceSeconds = nowSeconds()
+  constructor(paths: KubernetesPaths, root: string) {
+    this.program = paths.program
+    this.#paths = paths
+    this.#root = root
+    this.#unitDirectory = join(root, 'etc/systemd/system')
+    this.#sliceDropInPath = join(root, DROP_IN_DIRECTORY, SLICE_DROP_IN)
+  }
 
-  const dropInPath = (role: NodeRole): string =>
-    join(root, DROP_IN_DIRECTORY, `${unitName(role)}.d`, COMMAND_DROP_IN)
-  const sliceDropIn = join(root, DROP_IN_DIRECTORY, SLICE_DROP_IN)
-  const settingsFor = (launch: Launch): UnitSettings =>
-    unitSettings(paths, launch, environmentPath(launch.role))
+  unitPath(role: NodeRole): string {
+    return join(this.#unitDirectory, this.#unitName(role))
+  }
 
-  const readJournal = async (role: NodeRole, lines: number): Promise<string> => {
-    const filterFlags = ['--unit', unitName(role), '--since', `@${sinceSeconds}`, '--lines', `${lines}`]
+  environmentPath(role: NodeRole): string {
+    return environmentFilePath(this.#unitDirectory, this.program.services[role], '.service.env')
+  }
+
+  unitText(launch: Launch): string {
+    return systemdUnit(this.#settingsFor(launch))
+  }
+
+  dropIns(launch: Launch): ReturnType<InitSystem['dropIns']> {
+    const settings = this.#settingsFor(launch)
+    return [
+      { path: this.#commandDropInPath(launch.role), text: systemdCommand(settings) },
+      { path: this.#sliceDropInPath, text: systemdSlice(settings, totalmem()) },
+    ]
+  }
+
+  reload(): Promise<void> {
+    return systemctl(this.program.kind, 'daemon-reload')
+  }
+
+  async status(role: NodeRole): Promise<ServiceStatus> {
+    const unit = this.#unitName(role)
+    const result = await systemctlShow([unit], STATUS_PROPERTIES.join())
+
+    // Without an answer, the unit must not count as stopped, or its data could be moved while it runs.
+    if (!result.ok) throw serviceFailed(this.program.kind, `systemctl show ${unit}`, result.why)
+    return parseShow(result.stdout)
+  }
+
+  start(role: NodeRole): Promise<void> {
+    this.#sinceSeconds = nowSeconds()
+    this.#memoryCache = null
+
+    // Use --no-block, because systemd would otherwise wait until the server is ready.
+    return systemctl(this.program.kind, 'start', '--no-block', this.#unitName(role))
+  }
+
+  stop(role: NodeRole): Promise<void> {
+    return systemctl(this.program.kind, 'stop', this.#unitName(role))
+  }
+
+  enable(role: NodeRole): Promise<void> {
+    return systemctl(this.program.kind, 'enable', this.#unitName(role))
+  }
+
+  async disable(role: NodeRole): Promise<void> {
+    for (const path of [this.#commandDropInPath(role), this.#sliceDropInPath]) await rm(path, { force: true })
+    await systemctl(this.program.kind, 'disable', this.#unitName(role))
+  }
+
+  output(role: NodeRole): Promise<string> {
+    return this.#readJournal(role, OUTPUT_LINES)
+  }
+
+  async endedRun(role: NodeRole): Promise<EndedRun> {
+    return endedRunIn(await this.#readJournal(role, SEARCHED_LINES), this.#unitName(role))
+  }
+
+  /** Adjusts the memory protection of the services and the memory limit of the pods. */
+  async maintain(role: NodeRole): Promise<void> {
+    const services = ['muster.service', this.#unitName(role)]
+    const showOutput = await this.#showMemorySettings(services)
+    const settingsOf = (unit: string): MemorySettings => memorySettingsIn(showOutput, unit)
+
+    await adjustMemoryProtection(this.#root, services, (unit) => settingsOf(unit).min)
+    await limitPodMemory(this.#root, settingsOf('system.slice').min, settingsOf('kubepods.slice').max)
+  }
+
+  #unitName(role: NodeRole): string {
+    return `${this.program.services[role]}.service`
+  }
+
+  #commandDropInPath(role: NodeRole): string {
+    return join(this.#root, DROP_IN_DIRECTORY, `${this.#unitName(role)}.d`, COMMAND_DROP_IN)
+  }
+
+  #settingsFor(launch: Launch): UnitSettings {
+    return unitSettings(this.#paths, launch, this.environmentPath(launch.role))
+  }
+
+  async #readJournal(role: NodeRole, lines: number): Promise<string> {
+    const filterFlags = [
+      '--unit',
+      this.#unitName(role),
+      '--since',
+      `@${this.#sinceSeconds}`,
+      '--lines',
+      `${lines}`,
+    ]
     // Read the journal in reverse. With --since, journalctl 252 otherwise returns the oldest lines, not the newest.
     const formatFlags = ['--reverse', '--output', 'cat', '--no-pager', '--quiet']
+
     const { stdout } = await runProgram('journalctl', [...filterFlags, ...formatFlags], {
       timeoutMs: COMMAND_TIMEOUT_MS,
     })
     return stdout.split('\n').reverse().join('\n')
   }
 
-  let memoryCache: { readonly shown: string; readonly expiresAt: number } | null = null
+  /** Returns the output of `systemctl show` for the memory settings of the services and slices. It is cached. */
+  async #showMemorySettings(services: readonly string[]): Promise<string> {
+    const cached = this.#memoryCache
+    if (cached !== null && performance.now() < cached.expiresAt) return cached.showOutput
 
-  const showMemory = async (services: readonly string[]): Promise<string> => {
-    if (memoryCache !== null && performance.now() < memoryCache.expiresAt) return memoryCache.shown
-    const { stdout: showOutput } = await systemctlShow(
-      [...services, 'system.slice', 'kubepods.slice'],
-      MEMORY_PROPERTIES,
-    )
-    if (showOutput !== '')
-      memoryCache = { shown: showOutput, expiresAt: performance.now() + MEMORY_SETTINGS_TTL_MS }
+    const units = [...services, 'system.slice', 'kubepods.slice']
+    const { stdout: showOutput } = await systemctlShow(units, MEMORY_PROPERTIES)
+    if (showOutput !== '') {
+      this.#memoryCache = { showOutput, expiresAt: performance.now() + MEMORY_SETTINGS_TTL_MS }
+    }
     return showOutput
-  }
-
-  return {
-    program,
-    unitPath: (role) => join(directory, unitName(role)),
-    environmentPath,
-    unitMode: 0o644,
-    unitText: (launch) => systemdUnit(settingsFor(launch)),
-    dropIns: (launch) => [
-      { path: dropInPath(launch.role), text: systemdCommand(settingsFor(launch)) },
-      { path: sliceDropIn, text: systemdSlice(settingsFor(launch), totalmem()) },
-    ],
-    reload: () => systemctl(kind, 'daemon-reload'),
-    async status(role) {
-      const result = await systemctlShow([unitName(role)], STATUS_PROPERTIES.join())
-      // Without an answer, the unit must not count as stopped, or its data could be moved while it runs.
-      if (!result.ok) throw serviceFailed(kind, `systemctl show ${unitName(role)}`, result.why)
-      return parseShow(result.stdout)
-    },
-    // Use --no-block, because systemd would otherwise wait until the server is ready.
-    start(role) {
-      sinceSeconds = nowSeconds()
-      memoryCache = null
-      return systemctl(kind, 'start', '--no-block', unitName(role))
-    },
-    stop: (role) => systemctl(kind, 'stop', unitName(role)),
-    enable: (role) => systemctl(kind, 'enable', unitName(role)),
-    async disable(role) {
-      for (const path of [dropInPath(role), sliceDropIn]) await rm(path, { force: true })
-      await systemctl(kind, 'disable', unitName(role))
-    },
-    output: (role) => readJournal(role, OUTPUT_LINES),
-    endedRun: async (role) => endedRunIn(await readJournal(role, SEARCHED_LINES), unitName(role)),
-    async maintain(role) {
-      const services = ['muster.service', unitName(role)]
-      const showOutput = await showMemory(services)
-      const settings = (name: string): MemorySettings => memorySettingsIn(showOutput, name)
-      await adjustMemoryProtection(root, services, (name) => settings(name).min)
-      await limitPodMemory(root, settings('system.slice').min, settings('kubepods.slice').max)
-    },
   }
 }
 
@@ -155,14 +215,7 @@ export function endedRunIn(journal: string, unit: string): EndedRun {
   )
 
   const run = runs.findLast((runOutput) => exitPattern.test(runOutput)) ?? journal
-  const line = exitPattern.exec(run)?.[0] ?? ''
-  const [, code, status, name] = /code=(\w+), status=(\d+)\/(\S+)/.exec(line) ?? []
-
-  // systemd logs no exit status if it is 0, so infer that case from the wording of the journal line. "Failed with
-  // result 'protocol'" means that the process exited with 0 before it signalled readiness.
-  const cleanExitStatus = /successfully|Succeeded|'protocol'/.test(line) ? 'code 0' : null
-  const exitStatus =
-    code === undefined ? cleanExitStatus : code === 'exited' ? `code ${status}` : `signal SIG${name}`
+  const exitStatus = parseExitStatus(exitPattern.exec(run)?.[0] ?? '')
 
   // Drop systemd's own lines, except for "Failed at step", which explains why the binary could not be executed.
   const systemdLinePattern = new RegExp(
@@ -170,6 +223,16 @@ export function endedRunIn(journal: string, unit: string): EndedRun {
   )
   const serviceLines = run.split('\n').filter((outputLine) => !systemdLinePattern.test(outputLine))
   return { how: exitStatus, output: serviceLines.slice(-OUTPUT_LINES).join('\n') }
+}
+
+/** Converts systemd's journal line about an exit into `code N` or `signal SIGNAME`, or null if it has neither. */
+function parseExitStatus(line: string): string | null {
+  const [, code, status, signalName] = /code=(\w+), status=(\d+)\/(\S+)/.exec(line) ?? []
+  if (code !== undefined) return code === 'exited' ? `code ${status}` : `signal SIG${signalName}`
+
+  // systemd logs no exit status if it is 0, so infer that case from the wording of the journal line. "Failed with
+  // result 'protocol'" means that the process exited with 0 before it signalled readiness.
+  return /successfully|Succeeded|'protocol'/.test(line) ? 'code 0' : null
 }
 
 const nowSeconds = (): number => Math.floor(Date.now() / 1_000)

@@ -70,13 +70,12 @@ function interruptedMachine(
   }
   const nothing = async (): Promise<void> => undefined
   // Skip the port checks, because other programs may be running on the test host.
-  const unresponsive = {
-    ...distro,
+  const unresponsive = Object.assign(distro, {
     check: nothing,
     checkPorts: nothing,
     observe: async () => NOTHING_OBSERVED,
     ...more,
-  }
+  })
   return {
     distribution: new DatastoreReconciler(
       { ...options, directory: distro.paths.state, pollFastMs: 500 },

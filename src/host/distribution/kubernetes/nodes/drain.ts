@@ -99,9 +99,8 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
         try {
           const remainingPods = await withNode(async (api, node) => {
             await cordon(api, node, log)
-            return options.timeoutMs === 0 || options.isAlone?.()
-              ? 0
-              : await evictions.pass(api, node.name, signal)
+            const isCordonOnly = options.timeoutMs === 0 || options.isAlone?.()
+            return isCordonOnly ? 0 : await evictions.pass(api, node.name, signal)
           })
           if (remainingPods === null) {
             log('info', 'drain.nothing', { why: 'this machine has no Kubernetes Node' })
@@ -122,14 +121,10 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
         if (performance.now() - reachedAt >= Math.max(options.timeoutMs, API_MIN_TIMEOUT_MS)) {
           throw apiUnreachableError(lastError)
         }
-        await sleep(
-          options.pauseMs ??
-            (evictions.isBlocked || lastError !== ''
-              ? EVICTION_RETRY_DELAY_MS
-              : TERMINATION_POLL_INTERVAL_MS),
-          undefined,
-          { signal },
-        )
+
+        const isRetry = evictions.isBlocked || lastError !== ''
+        const defaultDelayMs = isRetry ? EVICTION_RETRY_DELAY_MS : TERMINATION_POLL_INTERVAL_MS
+        await sleep(options.pauseMs ?? defaultDelayMs, undefined, { signal })
       }
     },
     uncordon: async () => {

@@ -35,7 +35,7 @@ function jobWarningOf({ metadata, controller, isTerminating }: Pod): string[] {
 export class Evictions {
   /** Whether the last pass left a pod running, because it was held back or its eviction was refused. */
   isBlocked = false
-  /** What the last pass left to wait for. */
+  /** Describes what the drain is still waiting for after the last pass. */
   waiting = ''
   readonly #options: EvictionOptions
   /** When each pod was first due to leave, and why its last eviction was refused. */

@@ -61,8 +61,9 @@ export function labelPatch(node: KubernetesNode, desired: LabelsAndTaints): obje
   const hasDesiredTaints = keptTaints.length === node.taints.length && addedTaints.length === 0
   const isRecordCurrent = JSON.stringify(previouslyManaged) === JSON.stringify(nowManaged)
   const hasStaleExternalIp = hasFormerAddress(node)
-  if (Object.keys(labels).length === 0 && hasDesiredTaints && isRecordCurrent && !hasStaleExternalIp)
+  if (Object.keys(labels).length === 0 && hasDesiredTaints && isRecordCurrent && !hasStaleExternalIp) {
     return null
+  }
 
   const isEmpty = nowManaged.labels.length === 0 && nowManaged.taints.length === 0
   const annotations = {

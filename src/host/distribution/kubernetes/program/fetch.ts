@@ -37,7 +37,7 @@ function statOrNull(path: string): BigIntStats | null {
 }
 
 export class ChecksumCache {
-  readonly #checksums = new Map<string, { readonly of: string; readonly sha256: string }>()
+  readonly #checksums = new Map<string, { readonly fileIdentity: string; readonly sha256: string }>()
 
   async sha256(path: string): Promise<string | null> {
     const stats = statOrNull(path)
@@ -45,10 +45,10 @@ export class ChecksumCache {
 
     const fileIdentity = [stats.dev, stats.ino, stats.size, stats.mtimeNs, stats.ctimeNs].join()
     const cached = this.#checksums.get(path)
-    if (cached?.of === fileIdentity) return cached.sha256
+    if (cached?.fileIdentity === fileIdentity) return cached.sha256
 
     const sha256 = await sha256Of(path)
-    this.#checksums.set(path, { of: fileIdentity, sha256 })
+    this.#checksums.set(path, { fileIdentity, sha256 })
     return sha256
   }
 }

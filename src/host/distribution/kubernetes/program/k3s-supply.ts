@@ -198,8 +198,9 @@ export class K3sSupply {
     // avoids asking the other machines, which may be down.
     const lastRunVersion =
       spec.action === 'run' && spec.version === null ? readStarted(state)?.k3s : undefined
-    if (lastRunVersion !== undefined && (await fetchedEarlier(lastRunVersion, this.#sources)) !== null)
+    if (lastRunVersion !== undefined && (await fetchedEarlier(lastRunVersion, this.#sources)) !== null) {
       return lastRunVersion
+    }
 
     const isBootstrapping = spec.clusterId === null && spec.role === 'server'
     const request = { arch, version: null, isStuck: false }

@@ -280,8 +280,9 @@ async function verifyBinary(
   if (!result.ok || reportedVersion === null) {
     throw unusableBinary(kind, path, result.stderr || result.why || result.stdout)
   }
-  if (version !== null && reportedVersion !== version)
+  if (version !== null && reportedVersion !== version) {
     throw wrongVersion(kind, path, reportedVersion, version)
+  }
   return { path, version: reportedVersion, identity: await fileIdentity(path) }
 }
 

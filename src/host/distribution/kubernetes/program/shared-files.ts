@@ -18,8 +18,9 @@ export class SharedFiles {
     this.#keptChecksums = sha256s
 
     // Unmark the files that are about to be deleted as shared, so that a later `offer` call does not skip them.
-    for (const sha256 of this.#offeredChecksums)
+    for (const sha256 of this.#offeredChecksums) {
       if (!sha256s.includes(sha256)) this.#offeredChecksums.delete(sha256)
+    }
     void this.#store.keep(sha256s).catch(() => this.#count('content.not-cleared'))
   }
 

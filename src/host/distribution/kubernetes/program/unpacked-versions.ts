@@ -93,8 +93,9 @@ async function isIntact(binDirectory: string): Promise<boolean> {
   )
 
   for (const path of files) if (!checksums.has(path) && (await isBlank(path))) return false
-  for (const [path, checksum] of checksums)
+  for (const [path, checksum] of checksums) {
     if ((await sha256Of(path).catch(() => null)) !== checksum) return false
+  }
 
   for (const [name, listedTarget] of await readTwoColumnFile(binDirectory, '.links')) {
     const link = join(binDirectory, name)

@@ -44,6 +44,7 @@ const childrenOf = async (parentPid: number): Promise<number[]> =>
 
 async function stopProcess(pid: number, graceMs: number): Promise<void> {
   const startTime = startTimeOf(pid)
-  if (startTime !== null)
+  if (startTime !== null) {
     await endProcess(pid, () => startTimeOf(pid) === startTime, graceMs, KILL_TIMEOUT_MS)
+  }
 }

@@ -92,9 +92,9 @@ async function deleteOldSnapshots(directory: string): Promise<void> {
   for (const pattern of ROLLOUT_SNAPSHOT_PATTERNS) {
     const snapshotPaths = names.filter((name) => pattern.test(name)).map((name) => join(directory, name))
     const datedSnapshots = await Promise.all(
-      snapshotPaths.map(async (path) => ({ path, at: (await stat(path)).mtimeMs })),
+      snapshotPaths.map(async (path) => ({ path, modifiedAt: (await stat(path)).mtimeMs })),
     )
-    const oldSnapshots = datedSnapshots.sort((a, b) => b.at - a.at).slice(SNAPSHOTS_KEPT)
+    const oldSnapshots = datedSnapshots.sort((a, b) => b.modifiedAt - a.modifiedAt).slice(SNAPSHOTS_KEPT)
     for (const { path } of oldSnapshots) await rm(path, { force: true })
   }
 }

@@ -66,8 +66,9 @@ function applicableVariables(env: Variables, { settings, role }: KubernetesOrder
   )
 
   const machineVariables = goVariables(env)
-  if (configuredVariables.NO_PROXY)
+  if (configuredVariables.NO_PROXY) {
     machineVariables.NO_PROXY = [machineVariables.NO_PROXY ?? [], configuredVariables.NO_PROXY].flat().join()
+  }
 
   const usesMachineProxy = hasProxy(machineVariables) && !hasProxy(configuredVariables)
   return Object.fromEntries(

@@ -13,7 +13,7 @@ export class ServerToJoin {
   readonly #probe: ServerProbe
   #currentAddress: string | null = null
   #reachableAddresses: ReadonlySet<string> = new Set()
-  #lastProbe: { readonly at: number; readonly of: string } | null = null
+  #lastProbe: { readonly at: number; readonly addressesKey: string } | null = null
   #unreachable: readonly string[] = []
 
   constructor(probe: ServerProbe) {
@@ -76,10 +76,10 @@ export class ServerToJoin {
     const intervalMs = isReady || this.#unreachable.length === 0 ? TARGET_MS : FAST_PROBE_INTERVAL_MS
     if (
       this.#lastProbe === null ||
-      this.#lastProbe.of !== addressesKey ||
+      this.#lastProbe.addressesKey !== addressesKey ||
       now - this.#lastProbe.at >= intervalMs
     ) {
-      this.#lastProbe = { at: now, of: addressesKey }
+      this.#lastProbe = { at: now, addressesKey }
       const reachable = await Promise.all(
         addresses.map(async (address) => ((await this.#probe(address, spec.role)) ? [address] : [])),
       )
