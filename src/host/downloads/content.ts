@@ -20,7 +20,7 @@ import { ContentStore } from './store.ts'
 export type { ContentNetwork, Progress } from './download-options.ts'
 
 /** The maximum number of concurrent downloads. More would only compete for bandwidth. */
-const ACTIVE_MAX = 2
+const CONCURRENT_DOWNLOADS_MAX = 2
 /** How long an uploaded file is kept although nothing needs it. Its command may still be waiting for a confirmation. */
 export const UPLOAD_KEPT_MS = 24 * 3_600_000
 
@@ -44,14 +44,14 @@ export interface Content {
   /** Downloads the artefact if needed and returns its path. Errors are retried and reported in {@link problems}. */
   ensure(artefact: Artefact, options?: EnsureOptions): Promise<string>
   /** Copies a local file into the store, where peers can download it. */
-  adoptLocal(path: string, keptMs?: number): Promise<Artefact>
+  adoptLocal(path: string, retentionMs?: number): Promise<Artefact>
   /**
    * Moves a completely written file into the artefact store, which must be on the same file system. The store may
    * delete the file again unless its checksum is passed to {@link keep}.
    */
   adoptPart(part: PartialFile): Promise<void>
   /** Stores the text of a Kubernetes manifest. Servers can download it, but agents cannot. */
-  adoptText(name: string, text: string, keptMs?: number): Promise<Artefact>
+  adoptText(name: string, text: string, retentionMs?: number): Promise<Artefact>
   /** Downloads a newly uploaded Kubernetes manifest, which the plan does not list yet, from another server. */
   adoptFromPeer(manifest: Pick<Artefact, 'name' | 'sha256'>, signal: AbortSignal): Promise<void>
   /** Hides a stored file from agents, because it is a Kubernetes manifest and may contain Secrets. */
@@ -69,7 +69,7 @@ export interface Content {
    */
   take(
     artefact: { readonly name: string; readonly sha256: string; readonly size: number },
-    pieces: AsyncIterable<Uint8Array>,
+    chunks: AsyncIterable<Uint8Array>,
     signal: AbortSignal,
   ): Promise<string>
   find(sha256: string): Promise<string | null>
@@ -77,7 +77,7 @@ export interface Content {
   isShared(sha256: string): Promise<boolean>
   /**
    * Declares which downloaded files a daemon component (`owner`) still needs. Once every component has done so,
-   * unneeded files are deleted, except for running downloads. An adopted file also stays for its `keptMs`, or by
+   * unneeded files are deleted, except for running downloads. An adopted file also stays for its `retentionMs`, or by
    * default until the daemon stops.
    */
   keep(sha256s: Iterable<string>, owner?: ArtefactOwner): Promise<string[]>
@@ -148,7 +148,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
         resolve()
       }
 
-      if (active < ACTIVE_MAX) return start()
+      if (active < CONCURRENT_DOWNLOADS_MAX) return start()
       queue.add(start)
       signal.addEventListener('abort', start)
     })
@@ -156,11 +156,11 @@ export async function startContent(options: ContentOptions): Promise<Content> {
   const release = (): void => {
     active -= 1
     const [next] = queue
-    if (active < ACTIVE_MAX) next?.()
+    if (active < CONCURRENT_DOWNLOADS_MAX) next?.()
   }
 
-  const pin = (sha256: string, keptMs = Number.POSITIVE_INFINITY): void => {
-    pinned.set(sha256, Math.max(pinned.get(sha256) ?? 0, performance.now() + keptMs))
+  const pin = (sha256: string, retentionMs = Number.POSITIVE_INFINITY): void => {
+    pinned.set(sha256, Math.max(pinned.get(sha256) ?? 0, performance.now() + retentionMs))
   }
 
   const collect = async (): Promise<string[]> => {
@@ -261,22 +261,22 @@ export async function startContent(options: ContentOptions): Promise<Content> {
         await entry.path.catch(() => undefined)
       }
     },
-    adoptLocal: async (path, keptMs) => {
+    adoptLocal: async (path, retentionMs) => {
       const own = path === store.path(basename(path)) ? store.known(basename(path)) : null
       if (own !== null) return { sha256: basename(path), size: own.bytes, url: null, name: basename(path) }
       const { found, size } = await store.adopt(path, null, stopping.signal)
-      pin(found, keptMs)
+      pin(found, retentionMs)
       // The cache's garbage collection may have deleted the new copy before the previous line marked it as in use. In
       // that case, copy the file again.
       await ensureCopy(found, path)
       return { sha256: found, size, url: null, name: basename(path) }
     },
     adoptPart: (part) => store.complete(part.sum(), part),
-    adoptText: async (name, text, keptMs) => {
+    adoptText: async (name, text, retentionMs) => {
       const bytes = Buffer.from(text)
       const sha256 = sha256Hex(bytes)
       withheld.add(sha256)
-      pin(sha256, keptMs)
+      pin(sha256, retentionMs)
       await Promise.allSettled(collections)
       await store.take({ name, sha256, size: bytes.length }, Readable.from([bytes]), stopping.signal)
       return { sha256, size: bytes.length, url: null, name }
@@ -292,8 +292,8 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       offered.add(sha256)
       await ensureCopy(sha256, path)
     },
-    take: async (artefact, pieces, signal) => {
-      return await store.take(artefact, pieces, AbortSignal.any([signal, stopping.signal]))
+    take: async (artefact, chunks, signal) => {
+      return await store.take(artefact, chunks, AbortSignal.any([signal, stopping.signal]))
     },
     find: async (sha256) => ((await open(sha256)) === null ? null : store.path(sha256)),
     isShared: async (sha256) => !withheld.has(sha256) && (await open(sha256)) !== null,

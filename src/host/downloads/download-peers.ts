@@ -11,22 +11,22 @@ import { type FileResponse, getFile } from './get-file.ts'
 import type { WrongFileReport } from './origin-record.ts'
 
 /** The maximum number of peers that are asked at a time whether they have a file. A sample is enough to find a copy. */
-const POLLED_MAX = 16
+const POLLED_PEERS_MAX = 16
 /** The timeout for asking a peer whether it has a file. It is long, because the peer first hashes the whole file. */
-const ANSWER_MS = 60_000
+const STATUS_TIMEOUT_MS = 60_000
 /**
  * How long a peer may take to start sending a requested file. The time is short, because the peer already did the slow
  * checksum verification when it answered the preceding status query.
  */
-const BEGIN_MS = 10_000
+const TRANSFER_START_TIMEOUT_MS = 10_000
 /** The base delay of the exponential backoff after a failed transfer from a peer. */
-const RETRY_MS = 1_000
-const RETRY_MAX_MS = 5 * 60_000
+const RETRY_BACKOFF_MS = 1_000
+const RETRY_BACKOFF_MAX_MS = 5 * 60_000
 /** How long a peer is banned after it sends a corrupt file or violates the protocol. */
-const BAN_MS = 10 * 60_000
+const BAN_DURATION_MS = 10 * 60_000
 /** The polling interval for peers whose muster release does not support the file protocol. */
-const OLD_RELEASE_POLL_MS = 30_000
-const SLOW_MS = 10 * 60_000
+const OLD_RELEASE_POLL_INTERVAL_MS = 30_000
+const SLOW_MARK_DURATION_MS = 10 * 60_000
 
 interface DownloadPeer {
   answer: FileInfo | null
@@ -48,21 +48,21 @@ type DownloadPeersOptions = Pick<DownloadOptions, 'network' | 'pace' | 'known' |
 export class DownloadPeers {
   readonly #sha256: string
   readonly #name: string
-  readonly #ports: DownloadPeersOptions
+  readonly #options: DownloadPeersOptions
   readonly #signal: AbortSignal
   readonly #onChange: () => void
-  readonly #all = new Map<NodeId, DownloadPeer>()
+  readonly #peerStates = new Map<NodeId, DownloadPeer>()
   #sentBytes = 0
 
   constructor(
     { sha256, name }: { readonly sha256: string; readonly name: string },
-    ports: DownloadPeersOptions,
+    options: DownloadPeersOptions,
     signal: AbortSignal,
     onChange: () => void,
   ) {
     this.#sha256 = sha256
     this.#name = name
-    this.#ports = ports
+    this.#options = options
     this.#signal = signal
     this.#onChange = onChange
   }
@@ -72,34 +72,44 @@ export class DownloadPeers {
     return this.#sentBytes
   }
 
-  poll(everyMs: number, source: NodeId | null): void {
-    const network = this.#ports.network()
+  poll(intervalMs: number, source: NodeId | null): void {
+    const network = this.#options.network()
     if (network === null) return
+
     const now = performance.now()
-    const connected = new Set(network.connected().filter((id) => network.isMember(id)))
-    for (const id of this.#all.keys()) {
-      const peer = this.#of(id)
-      if (!connected.has(id)) peer.answer = null
+    const connectedMembers = new Set(network.connected().filter((id) => network.isMember(id)))
+    for (const id of this.#peerStates.keys()) {
+      const peer = this.#stateOf(id)
+      if (!connectedMembers.has(id)) peer.answer = null
     }
-    const due = [...connected].filter((id) => {
-      const { isAsked, askedAt, bannedUntil, isOlder } = this.#of(id)
-      return !isAsked && askedAt + (isOlder ? OLD_RELEASE_POLL_MS : everyMs) <= now && bannedUntil <= now
+
+    const duePeers = [...connectedMembers].filter((id) => {
+      const { isAsked, askedAt, bannedUntil, isOlder } = this.#stateOf(id)
+      return (
+        !isAsked &&
+        askedAt + (isOlder ? OLD_RELEASE_POLL_INTERVAL_MS : intervalMs) <= now &&
+        bannedUntil <= now
+      )
     })
-    const asked = due.length <= POLLED_MAX ? due : shuffled(due).slice(0, POLLED_MAX)
-    if (source !== null && due.includes(source) && !asked.includes(source)) asked.push(source)
-    for (const id of asked) void this.#poll(id)
+
+    const polledPeers =
+      duePeers.length <= POLLED_PEERS_MAX ? duePeers : shuffled(duePeers).slice(0, POLLED_PEERS_MAX)
+    if (source !== null && duePeers.includes(source) && !polledPeers.includes(source))
+      polledPeers.push(source)
+    for (const id of polledPeers) void this.#pollPeer(id)
   }
 
   /** Returns the last reported download state of each member that has responded and is not banned. */
   holders(): FilePeer[] {
     const now = performance.now()
     const members = new Map(
-      this.#ports
+      this.#options
         .network()
         ?.members()
         .map((member) => [member.id, member]),
     )
-    return [...this.#all].flatMap(([id, { answer, ...peer }]): FilePeer[] => {
+
+    return [...this.#peerStates].flatMap(([id, { answer, ...peer }]): FilePeer[] => {
       const member = members.get(id)
       if (answer === null || member === undefined || peer.bannedUntil > now) return []
       const { bytes, isWhole, wants, asks, follows, failed, followers } = answer
@@ -123,68 +133,70 @@ export class DownloadPeers {
 
   /** Whether enough reachable members have reported how much of the file they have, so that a source can be chosen. */
   get isComplete(): boolean {
-    const alive =
-      this.#ports
+    const aliveMembers =
+      this.#options
         .network()
         ?.members()
         .filter((member) => member.alive) ?? []
     const now = performance.now()
-    const known = alive.filter(({ id }) => {
-      const { answer, isOlder, bannedUntil } = this.#of(id)
+
+    const accountedFor = aliveMembers.filter(({ id }) => {
+      const { answer, isOlder, bannedUntil } = this.#stateOf(id)
       return answer !== null || isOlder || bannedUntil > now
     })
-    return known.length >= Math.min(alive.length, POLLED_MAX)
+    return accountedFor.length >= Math.min(aliveMembers.length, POLLED_PEERS_MAX)
   }
 
   /** Whether a connected peer runs a muster release that is too old for the file protocol. */
   get hasOlder(): boolean {
     return (
-      this.#ports
+      this.#options
         .network()
         ?.connected()
-        .some((id) => this.#all.get(id)?.isOlder === true) ?? false
+        .some((id) => this.#peerStates.get(id)?.isOlder === true) ?? false
     )
   }
 
   wrong(): WrongFileReport[] {
-    return [...this.#all].flatMap(([id, { answer }]) =>
+    return [...this.#peerStates].flatMap(([id, { answer }]) =>
       answer === null || answer.wrong === null ? [] : [{ id, found: answer.wrong }],
     )
   }
 
-  /** Asks a peer to send the file from byte offset `from`. A busy peer declines by responding with `gives: false`. */
-  async take(id: NodeId, from: number, others: number, signal: AbortSignal): Promise<FileResponse> {
-    const asked = await this.#request(id, from, others, signal)
-    this.#recordStatus(id, asked)
-    return asked
+  /** Asks a peer to send the file from `offset`. A busy peer declines by responding with `gives: false`. */
+  async take(id: NodeId, offset: number, others: number, signal: AbortSignal): Promise<FileResponse> {
+    const response = await this.#request(id, offset, others, signal)
+    this.#recordStatus(id, response)
+    return response
   }
 
   /** Records a failed transfer and backs off from the peer. A protocol violation also bans the peer. */
   failed(id: NodeId, error: unknown): void {
     if (error instanceof ProtocolViolation) this.ban(id, error.message)
-    const peer = this.#of(id)
+    const peer = this.#stateOf(id)
     peer.failures += 1
-    peer.restsUntil = performance.now() + backOffMs(peer.failures + 1, RETRY_MS, RETRY_MAX_MS)
-    this.#ports.log('debug', 'content.unfollowed', { peer: id, name: this.#name, why: String(error) })
+    peer.restsUntil = performance.now() + backOffMs(peer.failures + 1, RETRY_BACKOFF_MS, RETRY_BACKOFF_MAX_MS)
+
+    this.#options.log('debug', 'content.unfollowed', { peer: id, name: this.#name, why: String(error) })
   }
 
   gave(id: NodeId): void {
-    this.#of(id).failures = 0
+    this.#stateOf(id).failures = 0
   }
 
   slow(id: NodeId): void {
-    this.#of(id).slowUntil = performance.now() + SLOW_MS
+    this.#stateOf(id).slowUntil = performance.now() + SLOW_MARK_DURATION_MS
   }
 
-  ban(id: NodeId, why: string, share = 1): void {
-    this.#of(id).bannedUntil = performance.now() + share * BAN_MS
-    this.#ports.count('content.liar')
-    this.#ports.log('warn', 'content.liar', { peer: id, name: this.#name, why })
+  ban(id: NodeId, reason: string, banFraction = 1): void {
+    this.#stateOf(id).bannedUntil = performance.now() + banFraction * BAN_DURATION_MS
+    this.#options.count('content.liar')
+    this.#options.log('warn', 'content.liar', { peer: id, name: this.#name, why: reason })
   }
 
-  #of(id: NodeId): DownloadPeer {
+  #stateOf(id: NodeId): DownloadPeer {
     const never = Number.NEGATIVE_INFINITY
-    const peer = this.#all.get(id) ?? {
+    const peer = this.#peerStates.get(id) ?? {
       answer: null,
       movedAt: never,
       askedAt: never,
@@ -195,12 +207,12 @@ export class DownloadPeers {
       slowUntil: never,
       bannedUntil: never,
     }
-    this.#all.set(id, peer)
+    this.#peerStates.set(id, peer)
     return peer
   }
 
-  async #poll(id: NodeId): Promise<void> {
-    const peer = this.#of(id)
+  async #pollPeer(id: NodeId): Promise<void> {
+    const peer = this.#stateOf(id)
     peer.isAsked = true
     peer.askedAt = performance.now()
     try {
@@ -216,24 +228,38 @@ export class DownloadPeers {
   }
 
   #recordStatus(id: NodeId, answer: FileInfo): void {
-    const peer = this.#of(id)
-    const { answer: before } = peer
-    const begins = answer.asks && before?.asks !== true
-    if (begins || before === null || answer.bytes > before.bytes) peer.movedAt = performance.now()
+    const peer = this.#stateOf(id)
+    const { answer: previousAnswer } = peer
+    const startedOriginDownload = answer.asks && previousAnswer?.asks !== true
+    if (startedOriginDownload || previousAnswer === null || answer.bytes > previousAnswer.bytes)
+      peer.movedAt = performance.now()
+
     Object.assign(peer, { answer, isOlder: false })
   }
 
-  #request(id: NodeId, from: number | null, others: number, signal: AbortSignal): Promise<FileResponse> {
-    const network = this.#ports.network()
+  #request(id: NodeId, offset: number | null, others: number, signal: AbortSignal): Promise<FileResponse> {
+    const network = this.#options.network()
     if (network === null) return Promise.reject(new Error('the peer network has not started yet'))
-    const to = { peer: id, protocol: FILE_PROTOCOL, timeoutMs: from === null ? ANSWER_MS : BEGIN_MS }
-    const { pace, known } = this.#ports
+
+    const target = {
+      peer: id,
+      protocol: FILE_PROTOCOL,
+      timeoutMs: offset === null ? STATUS_TIMEOUT_MS : TRANSFER_START_TIMEOUT_MS,
+    }
+    const { pace, known } = this.#options
 
     const spend = (bytes: number): Promise<void> => {
       this.#sentBytes += bytes
       return pace.spend(bytes)
     }
 
-    return getFile(network.streams, to, { file: this.#sha256, from, others }, { spend }, signal, known)
+    return getFile(
+      network.streams,
+      target,
+      { file: this.#sha256, from: offset, others },
+      { spend },
+      signal,
+      known,
+    )
   }
 }

@@ -23,16 +23,16 @@ import { OriginRecord } from './origin-record.ts'
 import type { PartialFile } from './partial-file.ts'
 import type { FileStatus } from './serve-files.ts'
 
-const TICK_MS = 250
+const TICK_INTERVAL_MS = 250
 /** How often peers are asked whether they have a file, while its download has no source yet. */
-const SEEK_MS = 500
-const POLL_MS = 2_000
-const DISK_RETRY_MS = 5_000
+const SOURCE_SEARCH_INTERVAL_MS = 500
+const POLL_INTERVAL_MS = 2_000
+const DISK_RETRY_DELAY_MS = 5_000
 /** How long a download waits for peers to connect before it reports that no machine has the file. */
-const NO_SOURCE_MS = 10_000
+const NO_SOURCE_GRACE_MS = 10_000
 /** How long a download waits for an idle peer with the file, before it settles for a peer that is already uploading. */
-const IDLE_SOURCE_WAIT_MS = 15_000
-const MEASURE_MS = 10_000
+const IDLE_SOURCE_TIMEOUT_MS = 15_000
+const THROUGHPUT_WINDOW_MS = 10_000
 /** A peer that sends fewer bytes than this in one measurement interval counts as stalled. */
 const STALLED_BYTES = 16 * 1024
 /** A peer that sends fewer bytes than this in one measurement interval is slow, and other sources are preferred. */
@@ -42,7 +42,7 @@ const SPACE_CHECK_BYTES = 16 * 1024 ** 2
 /** After this many corrupt copies from peers, the file is downloaded only from its origin URL. */
 const WRONG_COPIES_MAX = 2
 
-type BytesFrom = NodeId | 'origin' | 'an earlier run'
+type DataSender = NodeId | 'origin' | 'an earlier run'
 
 interface CurrentSource {
   readonly source: NodeId | 'origin'
@@ -54,34 +54,35 @@ const clock = (): Millis => millis(Math.round(performance.now()))
 
 export class Download {
   readonly artefact: Artefact
-  readonly #ports: DownloadOptions
+  readonly #options: DownloadOptions
   readonly #signal: AbortSignal
   readonly #peers: DownloadPeers
   readonly #origin: OriginRecord
-  readonly #begunAt = clock()
-  readonly #from = { origin: 0, peers: 0 }
-  readonly #senders = new Set<BytesFrom>()
-  #part: PartialFile | null = null
+  readonly #startedAt = clock()
+  readonly #receivedBytes = { origin: 0, peers: 0 }
+  readonly #senders = new Set<DataSender>()
+  #partialFile: PartialFile | null = null
   #transfer: CurrentSource | null = null
-  #idleSince: Millis = this.#begunAt
-  #isPatient = true
-  #progressAt: Millis = this.#begunAt
+  #idleSince: Millis = this.#startedAt
+  #waitsForIdleSource = true
+  #lastProgressAt: Millis = this.#startedAt
   #size: number | null
   #wrongCopies = 0
   #problem: ContentError | null = null
   #reportedBytes = -1
   #wake = (): void => undefined
 
-  constructor(artefact: Artefact, signal: AbortSignal, ports: DownloadOptions) {
+  constructor(artefact: Artefact, signal: AbortSignal, options: DownloadOptions) {
     this.artefact = artefact
     this.#signal = signal
-    this.#ports = ports
+    this.#options = options
     this.#size = artefact.size
-    this.#peers = new DownloadPeers(artefact, ports, signal, () => this.poll())
+    this.#peers = new DownloadPeers(artefact, options, signal, () => this.poll())
+
     // Peers tell us if the file that they downloaded from its URL had the wrong checksum. That no longer matters once
     // any peer has a complete, verified copy, so ignore their reports in that case.
-    const hasWhole = (): boolean => this.#others().some(({ isWhole }) => isWhole)
-    this.#origin = new OriginRecord(artefact, () => (hasWhole() ? [] : this.#peers.wrong()))
+    const anyPeerHasFile = (): boolean => this.#usablePeers().some(({ isWhole }) => isWhole)
+    this.#origin = new OriginRecord(artefact, () => (anyPeerHasFile() ? [] : this.#peers.wrong()))
   }
 
   get problem(): ContentError | null {
@@ -92,7 +93,7 @@ export class Download {
     const now = clock()
     const source = this.#transfer?.source ?? null
     return {
-      given: this.#part,
+      given: this.#partialFile,
       wants: true,
       asks: source === 'origin',
       follows: source !== null && source !== 'origin',
@@ -102,25 +103,26 @@ export class Download {
   }
 
   get progress(): Progress {
-    const bytes = this.#part?.bytes ?? 0
-    return { bytes, size: this.#size, from: { ...this.#from }, problem: this.#problem }
+    const bytes = this.#partialFile?.bytes ?? 0
+    return { bytes, size: this.#size, from: { ...this.#receivedBytes }, problem: this.#problem }
   }
 
   /** Retries until the file is stored, and returns its path. Throws only if the signal aborts. */
   async run(): Promise<string> {
     const wake = (): void => this.#wake()
     this.#signal.addEventListener('abort', wake)
-    const timer = setInterval(() => this.#tick(), TICK_MS)
+    const timer = setInterval(() => this.#tick(), TICK_INTERVAL_MS)
+
     try {
-      for (let isHere = false; !isHere; ) {
+      for (let isStored = false; !isStored; ) {
         this.#signal.throwIfAborted()
-        isHere = await this.#attempt().catch((error: unknown) => this.#onDiskError(error))
+        isStored = await this.#attempt().catch((error: unknown) => this.#onDiskError(error))
       }
-      return this.#ports.store.path(this.artefact.sha256)
+      return this.#options.store.path(this.artefact.sha256)
     } finally {
       clearInterval(timer)
       this.#signal.removeEventListener('abort', wake)
-      await this.#part?.close()
+      await this.#partialFile?.close()
     }
   }
 
@@ -128,9 +130,9 @@ export class Download {
   poll(): void {
     const { sha256 } = this.artefact
     if (this.#transfer !== null) {
-      const choice = this.#choose()
+      const choice = this.#chooseSource()
       const isBest = (choice.kind === 'member' ? choice.id : choice.kind) === this.#transfer.source
-      const isNeeded = this.#ports.store.known(sha256) === null && !this.#origin.isReported
+      const isNeeded = this.#options.store.known(sha256) === null && !this.#origin.isReported
       if (!isBest || !isNeeded) this.#transfer.leaving.abort()
     }
     this.#wake()
@@ -139,44 +141,52 @@ export class Download {
   #tick(): void {
     this.#checkThroughput()
     const source = this.#transfer?.source ?? null
-    this.#peers.poll(source === null ? SEEK_MS : POLL_MS, source === 'origin' ? null : source)
+    this.#peers.poll(
+      source === null ? SOURCE_SEARCH_INTERVAL_MS : POLL_INTERVAL_MS,
+      source === 'origin' ? null : source,
+    )
+
     const { bytes } = this.progress
     if (bytes !== this.#reportedBytes) {
       this.#reportedBytes = bytes
-      this.#ports.onProgress(this.progress)
+      this.#options.onProgress(this.progress)
     }
-    const isLost = this.artefact.url === null && clock() - this.#progressAt > NO_SOURCE_MS
-    if (isLost && this.#others().every((other) => !other.isWhole && other.bytes <= bytes)) {
-      this.#fail(nobodyHas(this.artefact, this.#peers.hasOlder))
+
+    const isStuckWithoutUrl =
+      this.artefact.url === null && clock() - this.#lastProgressAt > NO_SOURCE_GRACE_MS
+    if (isStuckWithoutUrl && this.#usablePeers().every((peer) => !peer.isWhole && peer.bytes <= bytes)) {
+      this.#reportProblem(nobodyHas(this.artefact, this.#peers.hasOlder))
     }
     this.poll()
   }
 
   /** Makes one download attempt. Returns true if the artefact is now in the store. */
   async #attempt(): Promise<boolean> {
-    const { store } = this.#ports
+    const { store } = this.#options
     const { sha256, size, url } = this.artefact
     if ((await store.whole(sha256)) !== null) {
-      await this.#part?.discard()
-      return this.#finished()
+      await this.#partialFile?.discard()
+      return this.#finish()
     }
-    const part = this.#part ?? (await store.partial(sha256))
-    if (this.#part === null && part.bytes > 0) this.#senders.add('an earlier run')
-    this.#part = part
-    if (part.bytes === size) return await this.#verify(part)
+
+    const partialFile = this.#partialFile ?? (await store.partial(sha256))
+    if (this.#partialFile === null && partialFile.bytes > 0) this.#senders.add('an earlier run')
+    this.#partialFile = partialFile
+    if (partialFile.bytes === size) return await this.#verify(partialFile)
 
     const isLocal = url?.startsWith('file:') === true
-    const report = this.#origin.hear(clock())
-    if (report !== null) {
-      this.#ports.count('content.origin.heard-wrong')
-      this.#fail(report)
-      await this.#restart(part)
+    const reportedError = this.#origin.hear(clock())
+    if (reportedError !== null) {
+      this.#options.count('content.origin.heard-wrong')
+      this.#reportProblem(reportedError)
+      await this.#restart(partialFile)
     } else if (isLocal && !this.#origin.hasFailed(clock())) {
-      await this.#adopt(url)
+      await this.#copyLocalFile(url)
     } else {
-      const choice = this.#choose()
-      if (choice.kind !== 'none') return (await this.#take(part, choice)) && (await this.#verify(part))
-      if (clock() - this.#idleSince > IDLE_SOURCE_WAIT_MS) this.#isPatient = false
+      const choice = this.#chooseSource()
+      if (choice.kind !== 'none')
+        return (await this.#transferFrom(partialFile, choice)) && (await this.#verify(partialFile))
+      if (clock() - this.#idleSince > IDLE_SOURCE_TIMEOUT_MS) this.#waitsForIdleSource = false
       await new Promise<void>((resolve) => {
         this.#wake = resolve
       })
@@ -184,117 +194,129 @@ export class Download {
     return false
   }
 
-  #others(): FilePeer[] {
+  #usablePeers(): FilePeer[] {
     const { size } = this.artefact
     return this.#peers.holders().filter(({ bytes }) => size === null || bytes <= size)
   }
 
-  #choose(): FileSource {
+  #chooseSource(): FileSource {
     const { sha256, url } = this.artefact
     const hasOrigin = url !== null && !url.startsWith('file:')
-    const isAlone = hasOrigin && this.#wrongCopies >= WRONG_COPIES_MAX
+    const usesOriginOnly = hasOrigin && this.#wrongCopies >= WRONG_COPIES_MAX
     return chooseSource({
       sha256,
       // This machine's peer ID is unknown until libp2p has started. An empty ID is harmless, because there are no peers
       // to coordinate the download with until then.
-      self: this.#ports.network()?.id ?? nodeId(''),
+      self: this.#options.network()?.id ?? nodeId(''),
       now: clock(),
-      bytes: this.#part?.bytes ?? 0,
+      bytes: this.#partialFile?.bytes ?? 0,
       size: this.#size,
       source: this.#transfer?.source ?? null,
       idleSince: this.#idleSince,
-      isPatient: this.#isPatient,
+      isPatient: this.#waitsForIdleSource,
       originAt: hasOrigin ? this.#origin.retryAt : null,
-      others: isAlone ? [] : this.#others(),
-      isComplete: isAlone || this.#peers.isComplete,
+      others: usesOriginOnly ? [] : this.#usablePeers(),
+      isComplete: usesOriginOnly || this.#peers.isComplete,
     })
   }
 
-  async #take(part: PartialFile, choice: Exclude<FileSource, { kind: 'none' }>): Promise<boolean> {
+  async #transferFrom(
+    partialFile: PartialFile,
+    choice: Exclude<FileSource, { kind: 'none' }>,
+  ): Promise<boolean> {
     const source = choice.kind === 'member' ? choice.id : 'origin'
-    const leaving = new AbortController()
-    const signal = AbortSignal.any([this.#signal, leaving.signal])
-    const from = part.bytes
-    this.#transfer = { source, leaving, trial: { since: clock(), from, sent: this.#peers.sentBytes } }
+    const abortController = new AbortController()
+    const signal = AbortSignal.any([this.#signal, abortController.signal])
+    const offset = partialFile.bytes
+    this.#transfer = {
+      source,
+      leaving: abortController,
+      trial: { since: clock(), from: offset, sent: this.#peers.sentBytes },
+    }
+
     try {
-      const pieces =
+      const chunks =
         choice.kind === 'member'
-          ? await this.#fromMember(choice, from, signal)
-          : this.#fromOrigin(from, signal)
-      if (pieces !== null) await this.#store(part, pieces, source, signal)
-      return pieces !== null
+          ? await this.#openMemberStream(choice, offset, signal)
+          : this.#openOriginStream(offset, signal)
+      if (chunks !== null) await this.#writeChunks(partialFile, chunks, source, signal)
+      return chunks !== null
     } catch (error) {
       if (error instanceof WriteError) throw error.cause
       if (signal.aborted) return false
       if (source !== 'origin') this.#peers.failed(source, error)
-      else this.#originFailed(diskError(error, `cannot get ${this.artefact.name}`))
+      else this.#recordOriginFailure(diskError(error, `cannot get ${this.artefact.name}`))
       return false
     } finally {
       this.#transfer = null
-      if (part.bytes > from) this.#idleSince = clock()
+      if (partialFile.bytes > offset) this.#idleSince = clock()
     }
   }
 
-  async #fromMember(
+  async #openMemberStream(
     { id, others }: Extract<FileSource, { kind: 'member' }>,
-    from: number,
+    offset: number,
     signal: AbortSignal,
   ): Promise<AsyncIterable<Uint8Array> | null> {
-    const { gives, isWhole, bytes, pieces } = await this.#peers.take(id, from, others, signal)
+    const { gives, isWhole, bytes, pieces: chunks } = await this.#peers.take(id, offset, others, signal)
     this.#size = this.artefact.size ?? (isWhole ? bytes : null)
-    if (gives) return pieces
+
+    if (gives) return chunks
     // The peer declined, because it is busy sending the file to other machines. Wait briefly before choosing a source
     // again. By then, those machines may have data to share too.
-    await sleep(TICK_MS, undefined, { signal })
+    await sleep(TICK_INTERVAL_MS, undefined, { signal })
     return null
   }
 
-  #fromOrigin(from: number, signal: AbortSignal): AsyncIterable<Uint8Array> {
+  #openOriginStream(offset: number, signal: AbortSignal): AsyncIterable<Uint8Array> {
     const { name, url } = this.artefact
     if (url === null) throw new RangeError('the file has no download URL')
-    this.#ports.count('content.origin.asked')
-    this.#ports.log('info', 'content.origin.asked', { name, url: redactedUrl(url), offset: from })
+
+    this.#options.count('content.origin.asked')
+    this.#options.log('info', 'content.origin.asked', { name, url: redactedUrl(url), offset })
 
     const onSize = (size: number | null): void => {
       this.#size = this.artefact.size ?? size
     }
 
-    return fetchFromOrigin({ ...this.artefact, url }, from, this.#ports.origin, onSize, signal)
+    return fetchFromOrigin({ ...this.artefact, url }, offset, this.#options.origin, onSize, signal)
   }
 
-  async #store(
-    part: PartialFile,
-    pieces: AsyncIterable<Uint8Array>,
+  async #writeChunks(
+    partialFile: PartialFile,
+    chunks: AsyncIterable<Uint8Array>,
     source: NodeId | 'origin',
     signal: AbortSignal,
   ): Promise<void> {
     const { size } = this.artefact
-    let measuredAt = Number.NEGATIVE_INFINITY
-    for await (const piece of pieces) {
+    let spaceCheckedAtBytes = Number.NEGATIVE_INFINITY
+    for await (const chunk of chunks) {
       signal.throwIfAborted()
-      if (part.bytes + piece.length > (size ?? ARTEFACT_BYTES_MAX)) {
+      if (partialFile.bytes + chunk.length > (size ?? ARTEFACT_BYTES_MAX)) {
         throw new ProtocolViolation('the source sent more data than the file’s size')
       }
+
       try {
-        if (part.bytes - measuredAt >= SPACE_CHECK_BYTES) {
-          measuredAt = part.bytes
+        if (partialFile.bytes - spaceCheckedAtBytes >= SPACE_CHECK_BYTES) {
+          spaceCheckedAtBytes = partialFile.bytes
           // Determine the file's final size for the free disk space check. Trust only the configured size or the size
           // that the origin HTTP server reported, because a peer could report a false size.
-          const end = size ?? (source === 'origin' ? this.#size : null) ?? 0
-          await this.#needSpace(Math.max(0, end - part.bytes))
+          const finalSize = size ?? (source === 'origin' ? this.#size : null) ?? 0
+          await this.#ensureSpace(Math.max(0, finalSize - partialFile.bytes))
         }
-        await part.append(piece)
+        await partialFile.append(chunk)
       } catch (error) {
         throw new WriteError('cannot write the downloaded data to the disk', { cause: error })
       }
+
       this.#senders.add(source)
-      this.#countReceived(source === 'origin' ? 'origin' : 'peers', piece.length)
-      if (source === 'origin') await this.#ports.pace.spend(piece.length)
+      this.#countReceived(source === 'origin' ? 'origin' : 'peers', chunk.length)
+      if (source === 'origin') await this.#options.pace.spend(chunk.length)
     }
   }
 
-  async #needSpace(bytes: number): Promise<void> {
-    const { store, makeRoom } = this.#ports
+  async #ensureSpace(bytes: number): Promise<void> {
+    const { store, makeRoom } = this.#options
     try {
       await store.needSpace(bytes, this.artefact.name)
     } catch {
@@ -303,9 +325,9 @@ export class Download {
     }
   }
 
-  #countReceived(from: keyof Progress['from'], bytes: number): void {
-    this.#from[from] += bytes
-    this.#progressAt = clock()
+  #countReceived(sourceKind: keyof Progress['from'], bytes: number): void {
+    this.#receivedBytes[sourceKind] += bytes
+    this.#lastProgressAt = clock()
     // Data is arriving again, so clear the download's last error. A checksum error stays, because the new data cannot
     // be verified until the file is complete.
     if (this.#problem?.code !== 'MUSTER_E_CONTENT_CHECKSUM') this.#problem = null
@@ -314,77 +336,87 @@ export class Download {
   /** Measures the current peer's throughput. Marks a slow peer, and aborts a stalled transfer. */
   #checkThroughput(): void {
     const transfer = this.#transfer
-    const part = this.#part
-    if (transfer === null || transfer.source === 'origin' || part === null) return
+    const partialFile = this.#partialFile
+    if (transfer === null || transfer.source === 'origin' || partialFile === null) return
     const { source, trial } = transfer
-    if (clock() - trial.since < MEASURE_MS) return
-    const had = (this.#others().find(({ id }) => id === source)?.bytes ?? 0) - trial.from
+    if (clock() - trial.since < THROUGHPUT_WINDOW_MS) return
+
+    const availableBytes = (this.#usablePeers().find(({ id }) => id === source)?.bytes ?? 0) - trial.from
     // Measure progress as the bytes written to disk or the bytes received, whichever is more. A delta transfer writes
     // only complete batches of blocks, so on a slow link the written bytes alone would make it look stalled.
-    const got = Math.max(part.bytes - trial.from, this.#peers.sentBytes - trial.sent)
-    if (got < Math.min(STALLED_BYTES, had)) {
+    const progressBytes = Math.max(partialFile.bytes - trial.from, this.#peers.sentBytes - trial.sent)
+
+    if (progressBytes < Math.min(STALLED_BYTES, availableBytes)) {
       this.#peers.failed(source, new Error('it sends nothing'))
       transfer.leaving.abort()
-    } else if (got < Math.min(SLOW_BYTES, had)) {
+    } else if (progressBytes < Math.min(SLOW_BYTES, availableBytes)) {
       this.#peers.slow(source)
     } else {
       this.#peers.gave(source)
     }
-    transfer.trial = { since: clock(), from: part.bytes, sent: this.#peers.sentBytes }
+
+    transfer.trial = { since: clock(), from: partialFile.bytes, sent: this.#peers.sentBytes }
   }
 
   /** Copies the artefact from a `file:` URL, which each machine resolves on its own file system. */
-  async #adopt(url: string): Promise<void> {
+  async #copyLocalFile(url: string): Promise<void> {
     try {
       const path = fileURLToPath(url)
-      const { found } = await this.#ports.store.adopt(path, this.artefact.sha256, this.#signal)
-      if (found !== this.artefact.sha256) throw checksumMismatch(this.artefact, path, found)
+      const { found: actualSha256 } = await this.#options.store.adopt(
+        path,
+        this.artefact.sha256,
+        this.#signal,
+      )
+      if (actualSha256 !== this.artefact.sha256) throw checksumMismatch(this.artefact, path, actualSha256)
     } catch (error) {
       if (!this.#signal.aborted) {
-        this.#originFailed(diskError(error, `cannot read ${this.artefact.name} at ${url}`))
+        this.#recordOriginFailure(diskError(error, `cannot read ${this.artefact.name} at ${url}`))
       }
     }
   }
 
-  async #verify(part: PartialFile): Promise<boolean> {
-    const found = part.sum()
-    if (found === this.artefact.sha256) {
-      await this.#ports.store.complete(found, part)
-      return this.#finished()
+  async #verify(partialFile: PartialFile): Promise<boolean> {
+    const actualSha256 = partialFile.sum()
+    if (actualSha256 === this.artefact.sha256) {
+      await this.#options.store.complete(actualSha256, partialFile)
+      return this.#finish()
     }
-    this.#ports.count('content.wrong')
+
+    this.#options.count('content.wrong')
     const senders = [...this.#senders]
     const { url } = this.artefact
     // Report a corrupt origin before deleting the file, which takes seconds on a busy disk. Without the report, the
     // peers that were copying the file would ban this machine, and download the file from the origin themselves.
-    if (url !== null && senders.every((each) => each === 'origin')) {
-      this.#originFailed(checksumMismatch(this.artefact, redactedUrl(url), found), found)
+    if (url !== null && senders.every((sender) => sender === 'origin')) {
+      this.#recordOriginFailure(checksumMismatch(this.artefact, redactedUrl(url), actualSha256), actualSha256)
     }
-    await this.#restart(part)
-    await this.#banSenders(senders, found)
+
+    await this.#restart(partialFile)
+    await this.#banSenders(senders, actualSha256)
     return false
   }
 
-  #finished(): true {
-    this.#part = null
+  #finish(): true {
+    this.#partialFile = null
     this.#problem = null
+
     const { name, sha256 } = this.artefact
-    this.#ports.log('info', 'content.fetched', {
+    this.#options.log('info', 'content.fetched', {
       name,
       sha256,
-      bytes: this.#ports.store.known(sha256)?.bytes ?? 0,
-      fromOrigin: this.#from.origin,
-      fromPeers: this.#from.peers,
+      bytes: this.#options.store.known(sha256)?.bytes ?? 0,
+      fromOrigin: this.#receivedBytes.origin,
+      fromPeers: this.#receivedBytes.peers,
       sentByPeers: this.#peers.sentBytes,
-      tookMs: clock() - this.#begunAt,
+      tookMs: clock() - this.#startedAt,
     })
     return true
   }
 
-  async #restart(part: PartialFile): Promise<void> {
-    this.#part = null
+  async #restart(partialFile: PartialFile): Promise<void> {
+    this.#partialFile = null
     this.#senders.clear()
-    await part.discard()
+    await partialFile.discard()
     this.#idleSince = clock()
   }
 
@@ -392,30 +424,34 @@ export class Download {
    * Bans the peers that sent a file with the wrong checksum, unless the file is corrupt at its origin. Data resumed from
    * an earlier download has no known sender to ban.
    */
-  async #banSenders(senders: readonly BytesFrom[], found: string): Promise<void> {
-    const peers = senders.filter((each): each is NodeId => each !== 'origin' && each !== 'an earlier run')
-    if (peers.length === 0 || (await this.#origin.gave(found, this.#signal))) return
+  async #banSenders(senders: readonly DataSender[], actualSha256: string): Promise<void> {
+    const peers = senders.filter(
+      (sender): sender is NodeId => sender !== 'origin' && sender !== 'an earlier run',
+    )
+    if (peers.length === 0 || (await this.#origin.gave(actualSha256, this.#signal))) return
+
     this.#wrongCopies += 1
     // If several peers sent parts of the corrupt file, the faulty peer is unknown. Ban each for a random fraction of
     // the full ban time. The peers then return one by one, so a retry can succeed without the faulty peer.
-    const share = (): number => (peers.length === 1 ? 1 : Math.random())
-    for (const peer of peers) this.#peers.ban(peer, 'gave a wrong file', share())
+    const banFraction = (): number => (peers.length === 1 ? 1 : Math.random())
+    for (const peer of peers) this.#peers.ban(peer, 'gave a wrong file', banFraction())
   }
 
-  #originFailed(error: ContentError, wrong: string | null = null): void {
-    const hasOthers = (this.#ports.network()?.members().length ?? 0) > 0
-    this.#origin.failed(error, wrong, hasOthers, clock())
-    this.#ports.count('content.origin.failed')
-    this.#fail(error)
+  #recordOriginFailure(error: ContentError, wrongSha256: string | null = null): void {
+    const hasOthers = (this.#options.network()?.members().length ?? 0) > 0
+    this.#origin.failed(error, wrongSha256, hasOthers, clock())
+    this.#options.count('content.origin.failed')
+    this.#reportProblem(error)
   }
 
-  #fail(error: ContentError): void {
+  #reportProblem(error: ContentError): void {
     const isNew = this.#problem?.message !== error.message
     this.#problem = error
     if (!isNew) return
+
     const { code, message } = error
-    this.#ports.log('warn', 'content.failed', { name: this.artefact.name, code, message })
-    this.#ports.onProgress(this.progress)
+    this.#options.log('warn', 'content.failed', { name: this.artefact.name, code, message })
+    this.#options.onProgress(this.progress)
   }
 
   async #onDiskError(error: unknown): Promise<false> {
@@ -423,12 +459,13 @@ export class Download {
     const failure = diskError(error, `cannot store ${this.artefact.name}`)
     // After a failed fsync or a disk error other than a full disk, the partial file may not contain what was written to
     // it. Close it, so that the next attempt reopens it and recomputes its checksum from the data on disk.
-    if (failure.code !== 'MUSTER_E_CONTENT_SPACE' || this.#part?.hasSyncFailed === true) {
-      await this.#part?.close().catch(() => undefined)
-      this.#part = null
+    if (failure.code !== 'MUSTER_E_CONTENT_SPACE' || this.#partialFile?.hasSyncFailed === true) {
+      await this.#partialFile?.close().catch(() => undefined)
+      this.#partialFile = null
     }
-    this.#fail(failure)
-    await sleep(DISK_RETRY_MS, undefined, { signal: this.#signal })
+
+    this.#reportProblem(failure)
+    await sleep(DISK_RETRY_DELAY_MS, undefined, { signal: this.#signal })
     return false
   }
 }

@@ -33,67 +33,67 @@ export const problemOf = (error: ContentError): HostProblem => ({
 export const checksumMismatch = (
   artefact: { readonly name: string; readonly sha256: string },
   source: string,
-  found: string,
+  actualSha256: string,
 ): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_CHECKSUM',
-    `${artefact.name} from ${source} has the SHA-256 ${found}, but ${artefact.sha256} is expected`,
+    `${artefact.name} from ${source} has the SHA-256 ${actualSha256}, but ${artefact.sha256} is expected`,
     'correct the checksum or the URL in the configuration, or replace the file at the source',
   )
 
 export const sizeMismatch = (
   artefact: { readonly name: string; readonly size: number | null },
   source: string,
-  found: number,
+  actualBytes: number,
 ): ContentError =>
-  found > ARTEFACT_BYTES_MAX
-    ? tooLarge(`${artefact.name} from ${source}`, found)
+  actualBytes > ARTEFACT_BYTES_MAX
+    ? tooLarge(`${artefact.name} from ${source}`, actualBytes)
     : new ContentError(
         'MUSTER_E_CONTENT_CHECKSUM',
-        `${artefact.name} from ${source} has ${found} bytes or more, but its expected size is ${artefact.size} bytes`,
+        `${artefact.name} from ${source} has ${actualBytes} bytes or more, but its expected size is ${artefact.size} bytes`,
         'correct the size or the URL in the configuration, or replace the file at the source',
       )
 
-export const tooLarge = (what: string, bytes: number): ContentError =>
+export const tooLarge = (fileName: string, bytes: number): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_FILE',
-    `${what} has ${(bytes / 1024 ** 3).toFixed(1)} GiB, but machines share only files of up to ${ARTEFACT_BYTES_MAX / 1024 ** 3} GiB`,
+    `${fileName} has ${(bytes / 1024 ** 3).toFixed(1)} GiB, but machines share only files of up to ${ARTEFACT_BYTES_MAX / 1024 ** 3} GiB`,
     'make the file smaller: leave out what can be downloaded later, such as container images',
   )
 
 /**
  * Builds the error for a file that has no download URL and that no connected machine has.
- * @param hasOlder whether a connected peer runs an older release that cannot send the file
+ * @param hasOlderRelease whether a connected peer runs an older release that cannot send the file
  */
 export const nobodyHas = (
   artefact: { readonly name: string; readonly sha256: string },
-  hasOlder = false,
+  hasOlderRelease = false,
 ): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_NOBODY',
     `no connected machine has ${artefact.name} (SHA-256 ${artefact.sha256}), and the file has no download URL`,
-    hasOlder
+    hasOlderRelease
       ? 'machines with an older muster cannot share files with this machine: update muster there, or load the file here with `muster bundle load`'
       : 'load the file on one of the machines with `muster bundle load`, or add its URL to the configuration',
   )
 
 /** Converts a file system error to a ContentError. A full disk has its own code, because an operator can fix it. */
-export function diskError(error: unknown, what: string): ContentError {
+export function diskError(error: unknown, context: string): ContentError {
   if (error instanceof ContentError) return error
   const errno = errorCode(error)
   const reason = errorText(error)
-  if (errno === 'ENOSPC' || errno === 'EDQUOT' || errno === 'EFBIG') return noSpace(what, reason)
+  if (errno === 'ENOSPC' || errno === 'EDQUOT' || errno === 'EFBIG') return noSpace(context, reason)
   return new ContentError(
     'MUSTER_E_CONTENT_FILE',
-    `${what}: ${reason}`,
+    `${context}: ${reason}`,
     'check the file, and check `dmesg` for disk errors; muster retries failed downloads automatically',
     { cause: error },
   )
 }
 
-export const noSpace = (what: string, why: string): ContentError =>
+export const noSpace = (context: string, reason: string): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_SPACE',
-    `${what}: not enough space (${why})`,
+    `${context}: not enough space (${reason})`,
     'free some space on the file system of the state directory; muster then continues automatically',
   )

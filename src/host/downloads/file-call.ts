@@ -20,16 +20,20 @@ export const FILE_CALL = peerCall({
 export async function isOnAnotherMember(
   sha256: string,
   { self, nodes }: StatusDocument,
-  ask: AskPeer,
+  queryPeer: AskPeer,
 ): Promise<boolean> {
-  const others = nodes.filter(({ id, alive, role }) => alive && id !== self.id && role !== 'pending')
+  const otherMembers = nodes.filter(({ id, alive, role }) => alive && id !== self.id && role !== 'pending')
+
   // Ask only a few members for the file. Put servers first, because remote clients usually upload to a server.
-  const likely = others.toSorted((a, b) => Number(b.role === 'server') - Number(a.role === 'server'))
-  const answers = likely.slice(0, MEMBERS_ASKED).map(async ({ id }) => {
-    if (await itemFrom(ask, id, FILE_CALL, { sha256 })) return true
+  const serversFirst = otherMembers.toSorted(
+    (a, b) => Number(b.role === 'server') - Number(a.role === 'server'),
+  )
+  const answers = serversFirst.slice(0, QUERIED_MEMBERS_MAX).map(async ({ id }) => {
+    if (await itemFrom(queryPeer, id, FILE_CALL, { sha256 })) return true
     throw new Error('it lacks the file')
   })
+
   return await Promise.any(answers).catch(() => false)
 }
 
-const MEMBERS_ASKED = 16
+const QUERIED_MEMBERS_MAX = 16

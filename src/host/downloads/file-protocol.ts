@@ -6,7 +6,8 @@
  *     ← data, data, …, an empty frame     from byte `from` to the end; a growing file is sent as it grows
  *     → {more}, {more}, …         how many further bytes may be sent
  *
- * If both sides set `inBlocks`, the data is a delta transfer (blocks/block-stream.ts), and `{lacks}` answers each piece.
+ * If both sides set `inBlocks`, the data is a delta transfer (blocks/block-stream.ts), and the receiver answers each
+ * chunk with `{lacks}`, the bitmap of its missing blocks.
  */
 import * as z from 'zod'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
@@ -18,15 +19,15 @@ export const STREAMS_MAX = 8
 /** The maximum size of a data frame. At 1 Mbit/s, one frame delays a heartbeat by a quarter of a second. */
 export const SLICE_BYTES = 32 * 1024
 /** The receive buffer limit. It exceeds the largest flow control window (`FlowWindow` in get-file.ts). */
-const WAITING_BYTES_MAX = 2 * 1024 * 1024
-const bytes = z.number().int().min(0).max(ARTEFACT_BYTES_MAX)
+const RECEIVE_BUFFER_BYTES_MAX = 2 * 1024 * 1024
+const byteCountSchema = z.number().int().min(0).max(ARTEFACT_BYTES_MAX)
 
 /** A file request. Unknown fields are ignored here and in the response, so that later releases can add fields. */
 export const questionSchema = z.object({
   /** Identifies the requested file: by its SHA-256, or by its name if it is a backup. */
   file: z.string().min(1).max(128),
   /** The byte offset at which to start sending. Null requests only the status of the file. */
-  from: bytes.nullable(),
+  from: byteCountSchema.nullable(),
   /**
    * Asks the peer to decline this request if it is already uploading the file to more than this many other machines.
    */
@@ -36,10 +37,11 @@ export const questionSchema = z.object({
 })
 export type FileRequest = z.infer<typeof questionSchema>
 
-const sum = z.string().regex(/^[0-9a-f]{64}$/)
+const sha256Schema = z.string().regex(/^[0-9a-f]{64}$/)
 export const answerSchema = z.object({
-  bytes,
+  bytes: byteCountSchema,
   isWhole: z.boolean(),
+  /** Whether the responding machine needs the file and has started a download of it. */
   wants: z.boolean(),
   /** Whether the responding machine is downloading the file from its origin URL. */
   asks: z.boolean(),
@@ -48,7 +50,7 @@ export const answerSchema = z.object({
   /** Whether a recent download from the origin URL failed or returned the wrong file. */
   failed: z.boolean(),
   /** If the responding machine downloaded the file from its URL and got the wrong content, that content's SHA-256. */
-  wrong: sum.nullable(),
+  wrong: sha256Schema.nullable(),
   /**
    * The responding machine's upload load: how many peers started downloading this file from it before the requester.
    */
@@ -67,7 +69,7 @@ export const receiverMessageSchema = z.union([
 const MESSAGE_BYTES_MAX = 1_024
 
 export const FILE_REQUEST = {
-  codec: cborCodec({ frameBytesMax: SLICE_BYTES, waitingBytesMax: WAITING_BYTES_MAX }),
+  codec: cborCodec({ frameBytesMax: SLICE_BYTES, waitingBytesMax: RECEIVE_BUFFER_BYTES_MAX }),
   request: questionSchema,
   response: answerSchema,
   streamsMax: STREAMS_MAX,

@@ -9,14 +9,15 @@ import type { ByteRateLimit } from './byte-rate-limit.ts'
 import { FILE_REQUEST, type FileInfo, type FileRequest } from './file-protocol.ts'
 
 /** The initial flow control window of a file download from a peer: how many bytes the peer may send ahead. */
-const WINDOW_BEGIN = 128 * 1024
-const WINDOW_MIN = 64 * 1024
+const WINDOW_INITIAL_BYTES = 128 * 1024
+const WINDOW_MIN_BYTES = 64 * 1024
 /** The largest flow control window of a file download. It equals the receive window of a libp2p stream. */
-const WINDOW_MAX = 1024 * 1024
+const WINDOW_MAX_BYTES = 1024 * 1024
 /** The target queueing delay that a transfer may cause for other traffic on the link, such as heartbeats. */
-const QUEUE_MS = 500
+const TARGET_QUEUE_DELAY_MS = 500
 /** The cap on the measured round-trip time. Even satellite links stay below it, so any excess is queueing delay. */
 const ROUND_TRIP_MAX_MS = 700
+
 export interface FileResponse extends FileInfo {
   /** The file data from the requested offset. The generator throws if the transfer is interrupted. */
   readonly pieces: AsyncGenerator<Uint8Array, void, undefined>
@@ -24,11 +25,11 @@ export interface FileResponse extends FileInfo {
 
 export async function getFile(
   streams: Pick<Streams, 'open'>,
-  { peer, ...to }: { readonly peer: NodeId; readonly protocol: string; readonly timeoutMs: number },
+  { peer, ...target }: { readonly peer: NodeId; readonly protocol: string; readonly timeoutMs: number },
   request: FileRequest,
-  pace: Pick<ByteRateLimit, 'spend'>,
+  rateLimit: Pick<ByteRateLimit, 'spend'>,
   signal: AbortSignal,
-  known: BlockIndex | null = null,
+  localBlocks: BlockIndex | null = null,
 ): Promise<FileResponse> {
   const {
     response: answer,
@@ -36,42 +37,48 @@ export async function getFile(
     roundTripMs,
   } = await startRequest(
     viaPeer(streams, peer),
-    { ...FILE_REQUEST, ...to },
-    { ...request, ...(known !== null && { inBlocks: true }) },
+    { ...FILE_REQUEST, ...target },
+    { ...request, ...(localBlocks !== null && { inBlocks: true }) },
     signal,
   )
+
   if (!answer.gives) {
     conversation.stream.abort(new Error('answered'))
-    return { ...answer, pieces: nothing() }
+    return { ...answer, pieces: emptyStream() }
   }
-  const data = receiveData(conversation, new FlowWindow(roundTripMs), pace, signal)
-  if (known === null || answer.inBlocks !== true) return { ...answer, pieces: data }
-  return { ...answer, pieces: fromBlocks(data, known, (lacks) => conversation.send({ lacks })) }
+
+  const data = receiveData(conversation, new FlowWindow(roundTripMs), rateLimit, signal)
+  if (localBlocks === null || answer.inBlocks !== true) return { ...answer, pieces: data }
+  return {
+    ...answer,
+    pieces: fromBlocks(data, localBlocks, (missingBitmap) => conversation.send({ lacks: missingBitmap })),
+  }
 }
 
-async function* nothing(): AsyncGenerator<Uint8Array, void, undefined> {}
+async function* emptyStream(): AsyncGenerator<Uint8Array, void, undefined> {}
 
 async function* receiveData(
   conversation: TypedStream,
   window: FlowWindow,
-  pace: Pick<ByteRateLimit, 'spend'>,
+  rateLimit: Pick<ByteRateLimit, 'spend'>,
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const end = (): void => conversation.stream.abort(new Error('taken'))
-  signal.addEventListener('abort', end)
+  const abortStream = (): void => conversation.stream.abort(new Error('taken'))
+  signal.addEventListener('abort', abortStream)
+
   try {
-    await conversation.send({ more: WINDOW_BEGIN })
+    await conversation.send({ more: WINDOW_INITIAL_BYTES })
     for (;;) {
-      const piece = await conversation.frames.read(signal)
-      if (piece.length === 0) return
-      yield piece
-      await pace.spend(piece.length)
-      const more = window.took(piece.length, performance.now())
-      if (more > 0) await conversation.send({ more })
+      const chunk = await conversation.frames.read(signal)
+      if (chunk.length === 0) return
+      yield chunk
+      await rateLimit.spend(chunk.length)
+      const newCredit = window.took(chunk.length, performance.now())
+      if (newCredit > 0) await conversation.send({ more: newCredit })
     }
   } finally {
-    signal.removeEventListener('abort', end)
-    end()
+    signal.removeEventListener('abort', abortStream)
+    abortStream()
   }
 }
 
@@ -80,37 +87,45 @@ async function* receiveData(
  * link without building a long queue on a slow link.
  */
 export class FlowWindow {
-  readonly #aheadMs: number
-  #size = WINDOW_BEGIN
-  #allowed = WINDOW_BEGIN
-  #got = 0
+  readonly #windowDurationMs: number
+  #windowBytes = WINDOW_INITIAL_BYTES
+  #allowedBytes = WINDOW_INITIAL_BYTES
+  #receivedBytes = 0
   /**
    * The running throughput measurement, which is used to size the flow control window. It started at the time `since`
    * with `got` bytes received, and ends when the download passes the offset `byte`.
    */
-  #awaited: { readonly byte: number; readonly since: number; readonly got: number } | null = null
+  #measurement: { readonly byte: number; readonly since: number; readonly got: number } | null = null
 
   constructor(roundTripMs: number) {
     // Let the sender run this many milliseconds' worth of data ahead of the receiver. The time must exceed a round
     // trip, or the sender would sit idle while it waits for each flow control update.
-    this.#aheadMs = QUEUE_MS + 1.5 * Math.min(ROUND_TRIP_MAX_MS, roundTripMs)
+    this.#windowDurationMs = TARGET_QUEUE_DELAY_MS + 1.5 * Math.min(ROUND_TRIP_MAX_MS, roundTripMs)
   }
 
+  /** Records received bytes, and returns how many further bytes to allow the sender, or 0 if no update is due. */
   took(bytes: number, now: number): number {
-    this.#got += bytes
-    if (this.#got > this.#allowed) throw new ProtocolViolation('the peer exceeded the flow control window')
-    if (this.#awaited !== null && this.#got > this.#awaited.byte) this.#measure(this.#awaited, now)
-    const open = this.#allowed - this.#got
-    if (open > this.#size / 2) return 0
-    this.#awaited ??= { byte: this.#allowed, since: now, got: this.#got }
-    const more = Math.round(this.#size - open)
-    this.#allowed += more
-    return more
+    this.#receivedBytes += bytes
+    if (this.#receivedBytes > this.#allowedBytes)
+      throw new ProtocolViolation('the peer exceeded the flow control window')
+    if (this.#measurement !== null && this.#receivedBytes > this.#measurement.byte)
+      this.#resizeWindow(this.#measurement, now)
+
+    const remainingCredit = this.#allowedBytes - this.#receivedBytes
+    if (remainingCredit > this.#windowBytes / 2) return 0
+
+    this.#measurement ??= { byte: this.#allowedBytes, since: now, got: this.#receivedBytes }
+    const newCredit = Math.round(this.#windowBytes - remainingCredit)
+    this.#allowedBytes += newCredit
+    return newCredit
   }
 
-  #measure({ since, got }: { readonly since: number; readonly got: number }, now: number): void {
-    this.#awaited = null
-    const size = ((this.#got - got) / Math.max(1, now - since)) * this.#aheadMs
-    this.#size = Math.max(WINDOW_MIN, Math.min(WINDOW_MAX, 2 * this.#size, size))
+  #resizeWindow({ since, got }: { readonly since: number; readonly got: number }, now: number): void {
+    this.#measurement = null
+    const targetBytes = ((this.#receivedBytes - got) / Math.max(1, now - since)) * this.#windowDurationMs
+    this.#windowBytes = Math.max(
+      WINDOW_MIN_BYTES,
+      Math.min(WINDOW_MAX_BYTES, 2 * this.#windowBytes, targetBytes),
+    )
   }
 }

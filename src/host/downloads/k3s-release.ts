@@ -30,7 +30,7 @@ export const releaseArtefact = (
 })
 
 /** The timeout for downloading the checksum list, which has only a few hundred bytes. */
-const LIST_MS = 60_000
+const CHECKSUM_LIST_TIMEOUT_MS = 60_000
 
 /**
  * Returns the pinned checksum, or else looks it up in the release's checksum list, which only TLS authenticates.
@@ -44,6 +44,7 @@ export async function releaseChecksum(
 ): Promise<string> {
   const pinned = pinnedChecksum(source, version, arch)
   if (pinned !== null) return pinned
+
   const name = `the checksum of k3s ${version}`
   const url = releaseUrl(source, version, `sha256sum-${arch}.txt`)
   if (url === null) {
@@ -53,15 +54,19 @@ export async function releaseChecksum(
       'unset that variable, or set it to the URL of a mirror',
     )
   }
-  const limit = AbortSignal.any([signal, AbortSignal.timeout(LIST_MS)])
-  const list = await fetchText(url, { ...origin, staysSecure: true }, limit).catch((error: unknown) => {
-    throw originContentError(name, url, asError(asError(error).cause))
-  })
-  const found = checksumIn(list, K3S_FILES[arch])
-  if ('sha256' in found) return found.sha256
+
+  const deadline = AbortSignal.any([signal, AbortSignal.timeout(CHECKSUM_LIST_TIMEOUT_MS)])
+  const checksumList = await fetchText(url, { ...origin, staysSecure: true }, deadline).catch(
+    (error: unknown) => {
+      throw originContentError(name, url, asError(asError(error).cause))
+    },
+  )
+
+  const lookup = checksumIn(checksumList, K3S_FILES[arch])
+  if ('sha256' in lookup) return lookup.sha256
   throw new ContentError(
     'MUSTER_E_CONTENT_CHECKSUM',
-    `cannot get ${name}: the checksum list at ${redactedUrl(url)} ${found.error} for ${K3S_FILES[arch]}`,
+    `cannot get ${name}: the checksum list at ${redactedUrl(url)} ${lookup.error} for ${K3S_FILES[arch]}`,
     'check whether a login page or a proxy intercepts requests to that URL',
   )
 }

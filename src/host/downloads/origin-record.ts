@@ -10,16 +10,16 @@ import { type ContentError, checksumMismatch } from './errors.ts'
 import { OriginError, redactedUrl } from './origin.ts'
 
 /** The initial delay before a failed download from a URL is retried. The delay doubles after each failure. */
-const RETRY_MS = 60_000
-const RETRY_MAX_MS = 10 * 60_000
+const RETRY_BACKOFF_MS = 60_000
+const RETRY_BACKOFF_MAX_MS = 10 * 60_000
 /** The upper limit for the delay that an origin can request with Retry-After. */
 const RETRY_AFTER_MAX_MS = 60 * 60_000
 /**
  * After receiving a corrupt file from peers, how long to wait for a report that the file was already corrupt at its
  * origin URL. Without such a report, the peers that sent the file are banned.
  */
-const REPORT_WAIT_MS = 5_000
-const POLL_MS = 100
+const REPORT_TIMEOUT_MS = 5_000
+const REPORT_POLL_INTERVAL_MS = 100
 
 /** A peer's report that the origin served a file with an unexpected checksum. */
 export interface WrongFileReport {
@@ -31,13 +31,13 @@ export class OriginRecord {
   readonly #artefact: Artefact
   readonly #reports: () => readonly WrongFileReport[]
   #failures = 0
-  #until: Millis = millis(0)
-  #wrong: string | null = null
+  #retryAt: Millis = millis(0)
+  #wrongSha256: string | null = null
   /**
    * The peers that have reported a corrupt download from the file's URL since our own last failure. Each report delays
    * our next attempt, so only one report per peer counts.
    */
-  readonly #counted = new Set<NodeId>()
+  readonly #countedReporters = new Set<NodeId>()
 
   constructor(artefact: Artefact, reports: () => readonly WrongFileReport[]) {
     this.#artefact = artefact
@@ -45,52 +45,55 @@ export class OriginRecord {
   }
 
   get retryAt(): Millis {
-    return this.#until
+    return this.#retryAt
   }
 
   hasFailed(now: number): boolean {
-    return this.#until > now
+    return this.#retryAt > now
   }
 
   wrong(now: number): string | null {
-    return this.hasFailed(now) ? this.#wrong : null
+    return this.hasFailed(now) ? this.#wrongSha256 : null
   }
 
   /**
-   * Records a failed download from the file's URL, and schedules the retry. `wrong` is the actual checksum if the
+   * Records a failed download from the file's URL, and schedules the retry. `wrongSha256` is the actual checksum if the
    * content was corrupt. `hasOthers` says whether other machines could try the URL in the meantime.
    */
-  failed(error: ContentError, wrong: string | null, hasOthers: boolean, now: number): void {
-    this.#wrong = wrong
-    this.#counted.clear()
-    const restMs = error.cause instanceof OriginError ? error.cause.restMs : 0
+  failed(error: ContentError, wrongSha256: string | null, hasOthers: boolean, now: number): void {
+    this.#wrongSha256 = wrongSha256
+    this.#countedReporters.clear()
+
+    const retryAfterMs = error.cause instanceof OriginError ? error.cause.restMs : 0
     // Double the retry delay after downloading a corrupt file, so that another machine tries the URL first. That
     // machine may get an intact copy.
-    this.#backOff(now, wrong !== null && hasOthers ? 2 : 1, Math.min(restMs, RETRY_AFTER_MAX_MS))
+    this.#backOff(now, wrongSha256 !== null && hasOthers ? 2 : 1, Math.min(retryAfterMs, RETRY_AFTER_MAX_MS))
   }
 
   get isReported(): boolean {
     return this.#newReports().length > 0
   }
 
+  /** Backs off once for each new report from a peer. Returns the checksum error, or null if there is no new report. */
   hear(now: number): ContentError | null {
-    const [first, ...more] = this.#newReports()
-    if (first === undefined) return null
-    for (const { id } of [first, ...more]) {
-      this.#counted.add(id)
+    const [firstReport, ...otherReports] = this.#newReports()
+    if (firstReport === undefined) return null
+
+    for (const { id } of [firstReport, ...otherReports]) {
+      this.#countedReporters.add(id)
       this.#backOff(now, 1, 0)
     }
-    return checksumMismatch(this.#artefact, redactedUrl(this.#artefact.url ?? ''), first.found)
+    return checksumMismatch(this.#artefact, redactedUrl(this.#artefact.url ?? ''), firstReport.found)
   }
 
   /**
-   * Returns whether a peer reports that its download from the origin URL had the wrong checksum `found`. If so, the
+   * Returns whether a peer reports that its download from the origin URL had the same wrong checksum. If so, the
    * file is corrupt at the origin, and the peers that passed it on are not at fault.
    */
-  async gave(found: string, signal: AbortSignal): Promise<boolean> {
-    for (const until = performance.now() + REPORT_WAIT_MS; performance.now() < until; ) {
-      if (this.#reports().some((report) => report.found === found)) return true
-      await sleep(POLL_MS, undefined, { signal })
+  async gave(actualSha256: string, signal: AbortSignal): Promise<boolean> {
+    for (const deadline = performance.now() + REPORT_TIMEOUT_MS; performance.now() < deadline; ) {
+      if (this.#reports().some((report) => report.found === actualSha256)) return true
+      await sleep(REPORT_POLL_INTERVAL_MS, undefined, { signal })
     }
     return false
   }
@@ -98,12 +101,15 @@ export class OriginRecord {
   #newReports(): WrongFileReport[] {
     const { url, sha256 } = this.#artefact
     if (url === null || url.startsWith('file:')) return []
-    return this.#reports().filter(({ id, found }) => found !== sha256 && !this.#counted.has(id))
+    return this.#reports().filter(({ id, found }) => found !== sha256 && !this.#countedReporters.has(id))
   }
 
-  #backOff(now: number, times: number, leastMs: number): void {
-    const delay = Math.max(times * backOffMs(this.#failures + 1, RETRY_MS, RETRY_MAX_MS), leastMs)
+  #backOff(now: number, multiplier: number, minDelayMs: number): void {
+    const delayMs = Math.max(
+      multiplier * backOffMs(this.#failures + 1, RETRY_BACKOFF_MS, RETRY_BACKOFF_MAX_MS),
+      minDelayMs,
+    )
     this.#failures += 1
-    this.#until = millis(Math.max(this.#until, Math.round(now) + delay))
+    this.#retryAt = millis(Math.max(this.#retryAt, Math.round(now) + delayMs))
   }
 }

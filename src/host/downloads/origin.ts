@@ -47,44 +47,52 @@ export class OriginError extends Error {
   }
 }
 
-/** Opens the URL at byte offset `start`. @throws OriginError, which reading the body can also throw */
+/** Opens the URL at a byte offset. @throws OriginError, which reading the body can also throw */
 export async function openOrigin(
   url: string,
-  start: number,
+  offset: number,
   options: OriginOptions,
   signal: AbortSignal,
 ): Promise<OriginBody> {
-  let at = parseUrl(url)
+  let currentUrl = parseUrl(url)
   for (let redirects = 0; redirects <= REDIRECTS_MAX; redirects++) {
-    const response = await get(at, start, options, signal)
+    const response = await sendRangeRequest(currentUrl, offset, options, signal)
     const { statusCode = 0, headers } = response
     if ([301, 302, 303, 307, 308].includes(statusCode) && headers.location !== undefined) {
       response.destroy()
-      const next = parseUrl(headers.location, at)
-      if (options.staysSecure === true && at.protocol === 'https:' && next.protocol !== 'https:') {
+      const redirectUrl = parseUrl(headers.location, currentUrl)
+      if (
+        options.staysSecure === true &&
+        currentUrl.protocol === 'https:' &&
+        redirectUrl.protocol !== 'https:'
+      ) {
         throw new OriginError('the server redirects to a URL without https', true)
       }
-      at = next
+      currentUrl = redirectUrl
       continue
     }
+
     if (statusCode === 200) {
-      return { size: sizeOf(headers['content-length'], 0), pieces: from(response, start) }
+      return { size: parseSize(headers['content-length'], 0), pieces: readBody(response, offset) }
     }
     if (statusCode === 206) {
       const range = /^bytes (\d+)-\d+\/(\d+|\*)$/.exec(headers['content-range'] ?? '')
-      if (Number(range?.[1]) === start) return { size: sizeOf(range?.[2], 0), pieces: from(response, 0) }
+      if (Number(range?.[1]) === offset)
+        return { size: parseSize(range?.[2], 0), pieces: readBody(response, 0) }
     }
+
     response.destroy()
     // HTTP 416 on a resumed download means that no bytes are left. The caller's checksum test detects a truncated file.
-    if (statusCode === 416 && start > 0) return { size: null, pieces: nothing() }
-    const restMs = retryAfterMs(headers['retry-after'], Date.now())
-    const what =
+    if (statusCode === 416 && offset > 0) return { size: null, pieces: emptyStream() }
+
+    const retryDelayMs = retryAfterMs(headers['retry-after'], Date.now())
+    const description =
       statusCode === 206 ? 'a different part of the file than requested' : `HTTP status ${statusCode}`
     throw new OriginError(
-      `the server responded with ${what}${viaProxy(at, options.env)}${retryAfterText(restMs)}`,
+      `the server responded with ${description}${viaProxy(currentUrl, options.env)}${retryAfterText(retryDelayMs)}`,
       FINAL_STATUS.has(statusCode),
       {
-        restMs,
+        restMs: retryDelayMs,
         status: statusCode,
       },
     )
@@ -114,31 +122,36 @@ function parseUrl(text: string, base?: URL): URL {
   throw new OriginError('the download source is not an http or https URL', true)
 }
 
-function get(url: URL, start: number, options: OriginOptions, signal: AbortSignal): Promise<IncomingMessage> {
-  const headers = { 'accept-encoding': 'identity', ...(start > 0 ? { range: `bytes=${start}-` } : {}) }
+function sendRangeRequest(
+  url: URL,
+  offset: number,
+  options: OriginOptions,
+  signal: AbortSignal,
+): Promise<IncomingMessage> {
+  const headers = { 'accept-encoding': 'identity', ...(offset > 0 ? { range: `bytes=${offset}-` } : {}) }
   return sendRequest(url, { headers, signal }, options).catch((cause: unknown) => {
     throw new OriginError(errorText(cause), false, { cause })
   })
 }
 
-async function* nothing(): AsyncGenerator<Uint8Array> {}
+async function* emptyStream(): AsyncGenerator<Uint8Array> {}
 
-async function* from(response: IncomingMessage, skipped: number): AsyncGenerator<Uint8Array> {
-  let skip = skipped
+async function* readBody(response: IncomingMessage, bytesToSkip: number): AsyncGenerator<Uint8Array> {
+  let remainingSkip = bytesToSkip
   try {
-    for await (const piece of response) {
-      const bytes = piece as Uint8Array
-      if (bytes.length > skip) yield bytes.subarray(skip)
-      skip = Math.max(0, skip - bytes.length)
+    for await (const chunk of response) {
+      const bytes = chunk as Uint8Array
+      if (bytes.length > remainingSkip) yield bytes.subarray(remainingSkip)
+      remainingSkip = Math.max(0, remainingSkip - bytes.length)
     }
   } catch (error) {
     throw new OriginError(reasonOf(asError(error)), false, { cause: error })
   }
 }
 
-function sizeOf(text: string | undefined, least: number): number | null {
+function parseSize(text: string | undefined, minSize: number): number | null {
   const size = text === undefined || text === '*' ? null : Number(text)
-  if (size === null || (Number.isSafeInteger(size) && size >= least && size <= ARTEFACT_BYTES_MAX)) {
+  if (size === null || (Number.isSafeInteger(size) && size >= minSize && size <= ARTEFACT_BYTES_MAX)) {
     return size
   }
   throw new OriginError(`the server reports an invalid size, ${text} bytes`, true)

@@ -8,25 +8,25 @@ import { syncDirectory } from '../base/files/durable-file.ts'
 import type { ServedFile } from './serve-files.ts'
 
 /** The number of bytes written between fsync calls. Flushing more at once would delay etcd's writes to the disk. */
-const UNSYNCED_BYTES = 4 * 1024 ** 2
-/** Stored files are executable, because some artefacts are programs. */
+const SYNC_INTERVAL_BYTES = 4 * 1024 ** 2
+/** Stored files are executable, because some artefacts are binaries. */
 export const MODE = 0o755
 
 export class PartialFile implements ServedFile {
   readonly source: string
   readonly #file: FileHandle
-  readonly #sum: Hash
+  readonly #hash: Hash
   readonly #watchers = new Set<() => void>()
   #bytes: number
-  #syncing: Promise<void> = Promise.resolve()
+  #pendingSync: Promise<void> = Promise.resolve()
   #isWhole = false
   #isGone = false
   #hasSyncFailed = false
 
-  private constructor(path: string, file: FileHandle, sum: Hash, bytes: number) {
+  private constructor(path: string, file: FileHandle, hash: Hash, bytes: number) {
     this.source = path
     this.#file = file
-    this.#sum = sum
+    this.#hash = hash
     this.#bytes = bytes
   }
 
@@ -43,7 +43,7 @@ export class PartialFile implements ServedFile {
   /** Truncates the file to the part that was certainly synced. After a power cut, the rest may contain zeros. */
   static async cut(path: string): Promise<void> {
     const { size } = await stat(path)
-    await truncate(path, Math.max(0, Math.floor(size / UNSYNCED_BYTES) - 1) * UNSYNCED_BYTES)
+    await truncate(path, Math.max(0, Math.floor(size / SYNC_INTERVAL_BYTES) - 1) * SYNC_INTERVAL_BYTES)
   }
 
   get bytes(): number {
@@ -69,49 +69,53 @@ export class PartialFile implements ServedFile {
   }
 
   /** Appends data to the file. The call can safely be repeated after it failed on a full disk. */
-  async append(piece: Uint8Array): Promise<void> {
-    const end = this.#bytes + piece.length
-    const isDue = Math.floor(end / UNSYNCED_BYTES) > Math.floor(this.#bytes / UNSYNCED_BYTES)
-    // Wait for the previous background fsync, so that at most 2 × UNSYNCED_BYTES are ever unflushed. After a power cut,
-    // muster relies on that bound to know how much of a partial download to discard.
-    if (isDue) await this.#syncing
-    for (let done = 0; done < piece.length; ) {
-      const left = piece.length - done
-      done += (await this.#file.write(piece, done, left, this.#bytes + done)).bytesWritten
+  async append(chunk: Uint8Array): Promise<void> {
+    const newSize = this.#bytes + chunk.length
+    const isSyncDue =
+      Math.floor(newSize / SYNC_INTERVAL_BYTES) > Math.floor(this.#bytes / SYNC_INTERVAL_BYTES)
+    // Wait for the previous background fsync, so that at most 2 × SYNC_INTERVAL_BYTES are ever unflushed. After a power
+    // cut, muster relies on that bound to know how much of a partial download to discard.
+    if (isSyncDue) await this.#pendingSync
+
+    for (let written = 0; written < chunk.length; ) {
+      const remaining = chunk.length - written
+      written += (await this.#file.write(chunk, written, remaining, this.#bytes + written)).bytesWritten
     }
-    this.#sum.update(piece)
-    this.#bytes = end
-    if (isDue) {
-      this.#syncing = this.#file.datasync()
-      this.#syncing.catch(() => {
+    this.#hash.update(chunk)
+    this.#bytes = newSize
+
+    if (isSyncDue) {
+      this.#pendingSync = this.#file.datasync()
+      this.#pendingSync.catch(() => {
         this.#hasSyncFailed = true
       })
     }
-    this.#notify()
+    this.#notifyWatchers()
   }
 
   sum(): string {
-    return this.#sum.copy().digest('hex')
+    return this.#hash.copy().digest('hex')
   }
 
-  async settle(name: string): Promise<void> {
-    await this.#syncing
+  /** Syncs the complete file and durably renames it to its final path. */
+  async settle(finalPath: string): Promise<void> {
+    await this.#pendingSync
     await this.#file.chmod(MODE)
     await this.#file.sync()
-    await rename(this.source, name)
-    await syncDirectory(dirname(name))
-    // Close the downloaded file, which may be a program. Linux cannot execute a file that is open for writing
-    // (ETXTBSY).
+    await rename(this.source, finalPath)
+    await syncDirectory(dirname(finalPath))
+
+    // Close the downloaded file, which may be a binary. Linux cannot execute a file that is open for writing (ETXTBSY).
     await this.#file.close()
     this.#isWhole = true
-    this.#notify()
+    this.#notifyWatchers()
   }
 
   /** Closes the file but keeps it on disk, so that the next download can resume it. */
   async close(): Promise<void> {
     this.#isGone = true
-    this.#notify()
-    await this.#syncing.catch(() => undefined)
+    this.#notifyWatchers()
+    await this.#pendingSync.catch(() => undefined)
     await this.#file.close()
   }
 
@@ -120,7 +124,7 @@ export class PartialFile implements ServedFile {
     await rm(this.source, { force: true })
   }
 
-  #notify(): void {
+  #notifyWatchers(): void {
     for (const watcher of [...this.#watchers]) watcher()
   }
 }

@@ -3,9 +3,9 @@
 /** Converts a Retry-After value, which is a number of seconds or a date (RFC 9110, 10.2.3), to milliseconds. */
 export function retryAfterMs(text: string | undefined, now: number): number | null {
   if (text === undefined) return null
-  const ms = /^\d+$/.test(text) ? Number(text) * 1_000 : Date.parse(text) - now
-  return Number.isNaN(ms) ? null : Math.max(0, ms)
+  const delayMs = /^\d+$/.test(text) ? Number(text) * 1_000 : Date.parse(text) - now
+  return Number.isNaN(delayMs) ? null : Math.max(0, delayMs)
 }
 
-export const retryAfterText = (restMs: number | null): string =>
-  restMs === null ? '' : `, ask again in ${Math.ceil(restMs / 60_000)} min`
+export const retryAfterText = (delayMs: number | null): string =>
+  delayMs === null ? '' : `, ask again in ${Math.ceil(delayMs / 60_000)} min`

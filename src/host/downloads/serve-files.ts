@@ -25,7 +25,7 @@ const REQUEST_TIMEOUT_MS = 10_000
 /** The request rate limit per peer. A normal peer polls at most twice per second for each of two files. */
 const REQUESTS_PER_SECOND = 20
 const REQUESTS_BURST = 100
-const READ_BYTES = 256 * 1024
+const READ_CHUNK_BYTES = 256 * 1024
 /** How long to wait for the peer to close a finished stream before aborting the stream. */
 const CLOSE_TIMEOUT_MS = 30_000
 
@@ -55,30 +55,36 @@ export interface FileServerOptions {
   readonly pace: ByteRateLimit
   fileStatus(request: FileRequest, peer: NodeId): Promise<FileStatus>
   mayHave(peer: NodeId): boolean
-  onBreach(peer: NodeId, why: string): void
+  onBreach(peer: NodeId, reason: string): void
 }
 
-export async function serveFiles(streams: Pick<Streams, 'handle'>, giving: FileServerOptions): Promise<void> {
+export async function serveFiles(
+  streams: Pick<Streams, 'handle'>,
+  options: FileServerOptions,
+): Promise<void> {
   const rateLimits = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
   const receivers = new Map<string, Set<{ readonly peer: NodeId }>>()
 
-  const answer = async (peer: NodeId, stream: Stream): Promise<void> => {
-    if (!giving.mayHave(peer)) throw new Error('not a member')
+  const handleRequest = async (peer: NodeId, stream: Stream): Promise<void> => {
+    if (!options.mayHave(peer)) throw new Error('not a member')
     if (!rateLimits.take(peer, performance.now())) throw new ProtocolViolation('asks too much')
-    const asked = new TypedStream(stream, REQUEST_CODEC)
-    const request = await asked.receive(questionSchema, AbortSignal.timeout(REQUEST_TIMEOUT_MS))
+
+    const conversation = new TypedStream(stream, REQUEST_CODEC)
+    const request = await conversation.receive(questionSchema, AbortSignal.timeout(REQUEST_TIMEOUT_MS))
     const { file, from, others, inBlocks = false } = request
-    const { given, ...status } = await giving.fileStatus(request, peer)
-    const all = receivers.get(file) ?? new Set()
-    const before = [...all].findIndex((receiver) => receiver.peer === peer)
-    const followers = before === -1 ? all.size : before
-    const isFree = followers <= others && followers < FOLLOWERS_MAX
-    const gives = given !== null && from !== null && from <= given.bytes && isFree
-    const { bytes = 0, isWhole = false } = given ?? {}
+    const { given: servedFile, ...status } = await options.fileStatus(request, peer)
+
+    const fileReceivers = receivers.get(file) ?? new Set()
+    const existingIndex = [...fileReceivers].findIndex((receiver) => receiver.peer === peer)
+    const followers = existingIndex === -1 ? fileReceivers.size : existingIndex
+    const hasCapacity = followers <= others && followers < FOLLOWERS_MAX
+    const gives = servedFile !== null && from !== null && from <= servedFile.bytes && hasCapacity
+    const { bytes = 0, isWhole = false } = servedFile ?? {}
+
     const receiver = { peer }
-    if (gives) receivers.set(file, all.add(receiver))
+    if (gives) receivers.set(file, fileReceivers.add(receiver))
     try {
-      await asked.send({
+      await conversation.send({
         ...status,
         bytes,
         isWhole,
@@ -86,18 +92,19 @@ export async function serveFiles(streams: Pick<Streams, 'handle'>, giving: FileS
         gives,
         ...(inBlocks && { inBlocks }),
       } satisfies FileInfo)
-      if (gives) await sendFile(given, from, { peer, asked, giving, inBlocks })
+      if (gives) await sendFile(servedFile, from, { peer, asked: conversation, giving: options, inBlocks })
     } finally {
-      all.delete(receiver)
-      if (all.size === 0) receivers.delete(file)
+      fileReceivers.delete(receiver)
+      if (fileReceivers.size === 0) receivers.delete(file)
     }
+
     await closedByPeer(stream, CLOSE_TIMEOUT_MS)
   }
 
-  await streams.handle(giving.protocol, STREAMS_MAX, (peer, stream) => {
-    answer(peer, stream).catch((error: unknown) => {
+  await streams.handle(options.protocol, STREAMS_MAX, (peer, stream) => {
+    handleRequest(peer, stream).catch((error: unknown) => {
       const reason = asError(error)
-      if (reason instanceof ProtocolViolation) giving.onBreach(peer, reason.message)
+      if (reason instanceof ProtocolViolation) options.onBreach(peer, reason.message)
       stream.abort(reason)
     })
   })
@@ -111,20 +118,21 @@ interface FileReceiver {
 }
 
 async function sendFile(
-  given: ServedFile,
-  from: number,
-  { peer, asked, giving, inBlocks }: FileReceiver,
+  servedFile: ServedFile,
+  startOffset: number,
+  { peer, asked: conversation, giving: options, inBlocks }: FileReceiver,
 ): Promise<void> {
-  let allowed = 0
-  let lacks: Uint8Array | null = null
+  let creditBytes = 0
+  let missingBitmap: Uint8Array | null = null
   let wake = (): void => undefined
 
   const readMessages = async (): Promise<void> => {
     for (;;) {
-      const message = await asked.receive(receiverMessageSchema)
-      if ('lacks' in message) lacks = message.lacks
-      else allowed += message.more
-      if (allowed > ARTEFACT_BYTES_MAX) throw new ProtocolViolation('the flow control window is too large')
+      const message = await conversation.receive(receiverMessageSchema)
+      if ('lacks' in message) missingBitmap = message.lacks
+      else creditBytes += message.more
+      if (creditBytes > ARTEFACT_BYTES_MAX)
+        throw new ProtocolViolation('the flow control window is too large')
       wake()
     }
   }
@@ -135,13 +143,14 @@ async function sendFile(
     wake()
   })
 
-  const until = async <T>(condition: () => T | false | null): Promise<T> => {
+  const waitUntil = async <T>(condition: () => T | false | null): Promise<T> => {
     for (;;) {
       if (failure !== null) throw failure
-      if (given.isGone) throw new Error('the file is no longer available')
-      if (!giving.mayHave(peer)) throw new Error('the peer is no longer a member')
-      const found = condition()
-      if (found !== false && found !== null) return found
+      if (servedFile.isGone) throw new Error('the file is no longer available')
+      if (!options.mayHave(peer)) throw new Error('the peer is no longer a member')
+
+      const result = condition()
+      if (result !== false && result !== null) return result
       await new Promise<void>((resolve) => {
         wake = resolve
       })
@@ -149,51 +158,56 @@ async function sendFile(
   }
 
   const send = async (data: Uint8Array): Promise<void> => {
-    for (let sent = 0; sent < data.length; ) {
-      await until(() => allowed > 0)
-      const slice = data.subarray(sent, sent + Math.min(SLICE_BYTES, allowed))
-      allowed -= slice.length
-      sent += slice.length
-      await giving.pace.spend(slice.length)
-      await asked.frames.write(slice)
+    for (let sentBytes = 0; sentBytes < data.length; ) {
+      await waitUntil(() => creditBytes > 0)
+      const slice = data.subarray(sentBytes, sentBytes + Math.min(SLICE_BYTES, creditBytes))
+      creditBytes -= slice.length
+      sentBytes += slice.length
+      await options.pace.spend(slice.length)
+      await conversation.frames.write(slice)
     }
   }
 
-  const unwatch = given.watch(() => wake())
+  const unwatch = servedFile.watch(() => wake())
   let file: FileHandle | null = null
+
   try {
-    const { source } = given
+    const { source } = servedFile
     if (typeof source === 'string') file = await open(source, 'r')
-    for (let at = from; ; ) {
-      await until(() => at < given.bytes || given.isWhole)
-      if (at >= given.bytes) break
+    for (let offset = startOffset; ; ) {
+      await waitUntil(() => offset < servedFile.bytes || servedFile.isWhole)
+      if (offset >= servedFile.bytes) break
       // Choose how many bytes of the file to send next. A delta transfer (`inBlocks`) needs block-aligned reads, so at
       // an unaligned offset, send only up to the next block boundary.
-      const most = !inBlocks
-        ? READ_BYTES
-        : at % BLOCK_BYTES === 0
+      const maxLength = !inBlocks
+        ? READ_CHUNK_BYTES
+        : offset % BLOCK_BYTES === 0
           ? PIECE_BYTES
-          : BLOCK_BYTES - (at % BLOCK_BYTES)
-      const length = Math.min(most, given.bytes - at)
-      const piece =
-        typeof source === 'string' ? await readAt(file, at, length) : source.subarray(at, at + length)
-      lacks = null
-      for await (const data of inBlocks ? asBlocks(piece, () => until(() => lacks)) : [piece]) {
+          : BLOCK_BYTES - (offset % BLOCK_BYTES)
+      const length = Math.min(maxLength, servedFile.bytes - offset)
+      const chunk =
+        typeof source === 'string'
+          ? await readAt(file, offset, length)
+          : source.subarray(offset, offset + length)
+
+      missingBitmap = null
+      for await (const data of inBlocks ? asBlocks(chunk, () => waitUntil(() => missingBitmap)) : [chunk]) {
         await send(data)
       }
-      at += piece.length
+      offset += chunk.length
     }
-    await asked.frames.write(new Uint8Array())
+
+    await conversation.frames.write(new Uint8Array())
   } finally {
     unwatch()
     await file?.close()
   }
 }
 
-async function readAt(file: FileHandle | null, at: number, length: number): Promise<Uint8Array> {
-  const read = await file?.read(Buffer.allocUnsafe(length), 0, length, at)
-  if (read === undefined || read.bytesRead === 0) {
+async function readAt(file: FileHandle | null, offset: number, length: number): Promise<Uint8Array> {
+  const result = await file?.read(Buffer.allocUnsafe(length), 0, length, offset)
+  if (result === undefined || result.bytesRead === 0) {
     throw new Error('the file was truncated during the transfer')
   }
-  return read.buffer.subarray(0, read.bytesRead)
+  return result.buffer.subarray(0, result.bytesRead)
 }

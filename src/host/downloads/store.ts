@@ -2,7 +2,7 @@
  * Stores artefacts in the state directory by content hash. A file is renamed to its SHA-256 only after it is completely
  * synced, so the name is correct after any crash.
  *
- *     <sha256>           a complete file, with mode 0755 because it may be a program
+ *     <sha256>           a complete file, with mode 0755 because it may be a binary
  *     <sha256>.part      a partial download
  *     boot               the boot ID under which the partial downloads were written
  */
@@ -23,20 +23,20 @@ import { type ServedFile, wholeFile } from './serve-files.ts'
 /** The disk space that downloads must leave free for muster's state and the datastore. */
 export const SPACE_RESERVE = 256 * 1024 ** 2
 /** The number of bytes copied between fsync calls, because a single fsync at the end could take a minute. */
-const UNSYNCED_MAX = 64 * 1024 ** 2
-const READ_BYTES = 1024 ** 2
-const NAME = /^([0-9a-f]{64}(\.part)?|boot)$/
+const SYNC_INTERVAL_BYTES = 64 * 1024 ** 2
+const READ_CHUNK_BYTES = 1024 ** 2
+const STORE_FILE_PATTERN = /^([0-9a-f]{64}(\.part)?|boot)$/
 /** Matches the `.journal` files in which an old release (b34da5e0) listed the missing ranges of a download. */
-const JOURNAL = /^([0-9a-f]{64})\.journal$/
+const JOURNAL_PATTERN = /^([0-9a-f]{64})\.journal$/
 
 export class ContentStore {
   readonly directory: string
   /** The complete files whose checksum this process has verified. */
-  readonly #whole = new Map<string, ServedFile>()
+  readonly #verifiedFiles = new Map<string, ServedFile>()
   /** The checksum verifications in progress, so that concurrent callers share one read of the file. */
-  readonly #verifying = new Map<string, Promise<ServedFile | null>>()
+  readonly #verifications = new Map<string, Promise<ServedFile | null>>()
   readonly #closing = new AbortController()
-  #adoptions = 0
+  #temporaryFileCount = 0
 
   private constructor(directory: string) {
     this.directory = directory
@@ -45,14 +45,16 @@ export class ContentStore {
   static async open(directory: string): Promise<ContentStore> {
     await makeDirectoryDurably(directory)
     const names = await readdir(directory)
+
     // Delete partial downloads in an old release's format: a sparse `.part` file plus a `.journal` that lists its
     // holes. Delete the journal last, because without it the `.part` file would look like valid data after a crash.
-    const journals = names.filter((name) => JOURNAL.test(name))
-    const holed = journals.map((name) => name.replace(JOURNAL, '$1.part'))
-    const others = names.filter((name) => !NAME.test(name) && !journals.includes(name))
-    for (const name of [...holed, ...others, ...journals]) {
+    const journals = names.filter((name) => JOURNAL_PATTERN.test(name))
+    const sparseParts = journals.map((name) => name.replace(JOURNAL_PATTERN, '$1.part'))
+    const unknownFiles = names.filter((name) => !STORE_FILE_PATTERN.test(name) && !journals.includes(name))
+    for (const name of [...sparseParts, ...unknownFiles, ...journals]) {
       await rm(join(directory, name), { force: true, recursive: true })
     }
+
     await truncateAfterReboot(directory)
     return new ContentStore(directory)
   }
@@ -71,20 +73,21 @@ export class ContentStore {
 
   /** Returns the complete file, or null. The file is verified once per process, and deleted if it is corrupt. */
   async whole(sha256: string): Promise<ServedFile | null> {
-    const known = this.#whole.get(sha256)
-    if (known !== undefined) return known
+    const verifiedFile = this.#verifiedFiles.get(sha256)
+    if (verifiedFile !== undefined) return verifiedFile
     if (this.#closing.signal.aborted) return null
-    const verifying = this.#verifying.get(sha256) ?? this.#verify(sha256)
-    this.#verifying.set(sha256, verifying)
+
+    const verification = this.#verifications.get(sha256) ?? this.#verify(sha256)
+    this.#verifications.set(sha256, verification)
     try {
-      return await verifying
+      return await verification
     } finally {
-      this.#verifying.delete(sha256)
+      this.#verifications.delete(sha256)
     }
   }
 
   known(sha256: string): ServedFile | null {
-    return this.#whole.get(sha256) ?? null
+    return this.#verifiedFiles.get(sha256) ?? null
   }
 
   /** Opens or creates the partial download of a file, keeping any data that was downloaded earlier. */
@@ -97,58 +100,61 @@ export class ContentStore {
     this.#register(sha256, part.bytes)
   }
 
-  /** Copies a local file into the store, unless its SHA-256 differs from `wanted`. Null accepts any checksum. */
+  /** Copies a local file into the store, unless its SHA-256 differs from the expected one. Null accepts any checksum. */
   async adopt(
     source: string,
-    wanted: string | null,
+    expectedSha256: string | null,
     signal?: AbortSignal,
   ): Promise<{ readonly found: string; readonly size: number }> {
-    let from: FileHandle
+    let sourceFile: FileHandle
     try {
-      from = await open(source, 'r')
+      sourceFile = await open(source, 'r')
     } catch (error) {
       throw diskError(error, `cannot read ${source}`)
     }
+
     try {
-      const before = await from.stat()
-      const { size } = before
-      if (!before.isFile()) throw diskError(new Error('it is not a file'), `cannot read ${source}`)
+      const sourceStats = await sourceFile.stat()
+      const { size } = sourceStats
+      if (!sourceStats.isFile()) throw diskError(new Error('it is not a file'), `cannot read ${source}`)
       if (size > ARTEFACT_BYTES_MAX) throw diskError(new Error('it is too large'), `cannot read ${source}`)
-      const present = await this.#findCopy(size, source, wanted)
-      if (present !== null) return { found: present, size }
+
+      const existingSha256 = await this.#findCopy(size, source, expectedSha256)
+      if (existingSha256 !== null) return { found: existingSha256, size }
+
       await this.needSpace(size, source)
-      const pieces = from.createReadStream({ autoClose: false, highWaterMark: READ_BYTES })
-      return { found: await this.#copyIn(source, pieces, wanted, signal), size }
+      const chunks = sourceFile.createReadStream({ autoClose: false, highWaterMark: READ_CHUNK_BYTES })
+      return { found: await this.#copyIn(source, chunks, expectedSha256, signal), size }
     } finally {
-      await from.close()
+      await sourceFile.close()
     }
   }
 
   /** Stores a stream and returns its actual checksum. On a checksum mismatch, nothing is stored. */
   async take(
     { name, sha256, size }: { readonly name: string; readonly sha256: string; readonly size: number },
-    pieces: AsyncIterable<Uint8Array>,
+    chunks: AsyncIterable<Uint8Array>,
     signal?: AbortSignal,
   ): Promise<string> {
     if ((await this.whole(sha256)) !== null) return sha256
     await this.needSpace(size, name)
-    return await this.#copyIn(name, pieces, sha256, signal)
+    return await this.#copyIn(name, chunks, sha256, signal)
   }
 
-  async needSpace(bytes: number, what: string): Promise<void> {
-    await needSpace(this.directory, bytes, what)
+  async needSpace(bytes: number, fileName: string): Promise<void> {
+    await needSpace(this.directory, bytes, fileName)
   }
 
   async collect(keep: ReadonlySet<string>): Promise<string[]> {
     const { whole, partial } = await this.names()
-    const gone = [...new Set([...whole, ...partial])].filter((sha256) => !keep.has(sha256)).sort()
-    for (const sha256 of gone) await this.#remove(sha256)
-    return gone
+    const unneeded = [...new Set([...whole, ...partial])].filter((sha256) => !keep.has(sha256)).sort()
+    for (const sha256 of unneeded) await this.#remove(sha256)
+    return unneeded
   }
 
   async close(): Promise<void> {
     this.#closing.abort()
-    await Promise.allSettled(this.#verifying.values())
+    await Promise.allSettled(this.#verifications.values())
   }
 
   async #verify(sha256: string): Promise<ServedFile | null> {
@@ -165,13 +171,13 @@ export class ContentStore {
   }
 
   #register(sha256: string, bytes: number): ServedFile {
-    const given = wholeFile(this.path(sha256), bytes)
-    this.#whole.set(sha256, given)
-    return given
+    const servedFile = wholeFile(this.path(sha256), bytes)
+    this.#verifiedFiles.set(sha256, servedFile)
+    return servedFile
   }
 
   async #remove(sha256: string): Promise<void> {
-    this.#whole.delete(sha256)
+    this.#verifiedFiles.delete(sha256)
     const path = this.path(sha256)
     for (const name of [path, `${path}.part`]) await rm(name, { force: true })
     await syncDirectory(this.directory)
@@ -180,81 +186,92 @@ export class ContentStore {
   /**
    * Returns the SHA-256 of the file `source` if the download cache already has an identical file, and null otherwise.
    */
-  async #findCopy(size: number, source: string, wanted: string | null): Promise<string | null> {
+  async #findCopy(size: number, source: string, expectedSha256: string | null): Promise<string | null> {
     const { whole } = await this.names()
     // Ignore `stat` errors, because garbage collection may have deleted a file since the directory was listed.
     const stats = await Promise.all(whole.map((name) => stat(this.path(name)).catch(() => null)))
-    const alike = whole.filter((name, i) => stats[i]?.size === size && (wanted === null || name === wanted))
-    if (alike.length === 0) return null
-    const found = await sha256Of(source)
-    return alike.includes(found) && (await this.whole(found)) !== null ? found : null
+    const candidates = whole.filter(
+      (name, i) => stats[i]?.size === size && (expectedSha256 === null || name === expectedSha256),
+    )
+    if (candidates.length === 0) return null
+
+    const actualSha256 = await sha256Of(source)
+    return candidates.includes(actualSha256) && (await this.whole(actualSha256)) !== null
+      ? actualSha256
+      : null
   }
 
   async #copyIn(
     source: string,
-    pieces: AsyncIterable<Uint8Array>,
-    wanted: string | null,
+    chunks: AsyncIterable<Uint8Array>,
+    expectedSha256: string | null,
     signal?: AbortSignal,
   ): Promise<string> {
-    this.#adoptions += 1
-    const temporary = join(this.directory, `adopted-${this.#adoptions}`)
-    const to = await open(temporary, 'wx', MODE)
+    this.#temporaryFileCount += 1
+    const temporaryPath = join(this.directory, `adopted-${this.#temporaryFileCount}`)
+    const temporaryFile = await open(temporaryPath, 'wx', MODE)
+
     try {
-      const sum = createHash('sha256')
-      let at = 0
-      let syncedAt = 0
-      let syncing: Promise<void> = Promise.resolve()
-      for await (const piece of pieces) {
+      const hash = createHash('sha256')
+      let writtenBytes = 0
+      let syncedBytes = 0
+      let pendingSync: Promise<void> = Promise.resolve()
+      for await (const chunk of chunks) {
         signal?.throwIfAborted()
-        const writing = to.appendFile(piece)
-        sum.update(piece)
+        const writing = temporaryFile.appendFile(chunk)
+        hash.update(chunk)
         await writing
-        at += piece.length
-        if (at - syncedAt < UNSYNCED_MAX) continue
-        syncedAt = at
-        await syncing
-        syncing = to.datasync()
+        writtenBytes += chunk.length
+
+        if (writtenBytes - syncedBytes < SYNC_INTERVAL_BYTES) continue
+        syncedBytes = writtenBytes
+        await pendingSync
+        pendingSync = temporaryFile.datasync()
         // A failure is thrown where the promise is awaited. Until then, it must not count as unhandled.
-        syncing.catch(() => undefined)
+        pendingSync.catch(() => undefined)
       }
-      await syncing
-      const found = sum.digest('hex')
-      if (wanted !== null && found !== wanted) return found
-      await to.chmod(MODE)
-      await to.sync()
-      await rename(temporary, this.path(found))
+      await pendingSync
+
+      const actualSha256 = hash.digest('hex')
+      if (expectedSha256 !== null && actualSha256 !== expectedSha256) return actualSha256
+
+      await temporaryFile.chmod(MODE)
+      await temporaryFile.sync()
+      await rename(temporaryPath, this.path(actualSha256))
       await syncDirectory(this.directory)
-      this.#register(found, at)
-      return found
+      this.#register(actualSha256, writtenBytes)
+      return actualSha256
     } catch (error) {
       throw error instanceof ContentError || signal?.aborted === true
         ? error
         : diskError(error, `cannot store ${source}`)
     } finally {
-      await to.close()
-      await rm(temporary, { force: true })
+      await temporaryFile.close()
+      await rm(temporaryPath, { force: true })
     }
   }
 }
 
 /** Truncates the partial downloads to their flushed size after a reboot, because a power cut may corrupt the rest. */
 async function truncateAfterReboot(directory: string): Promise<void> {
-  const note = join(directory, 'boot')
-  const now = bootId() ?? ''
-  if (now !== '' && (await readFile(note, 'utf8').catch(() => '')) === now) return
+  const bootIdPath = join(directory, 'boot')
+  const currentBootId = bootId() ?? ''
+  if (currentBootId !== '' && (await readFile(bootIdPath, 'utf8').catch(() => '')) === currentBootId) return
+
   for (const name of await readdir(directory)) {
     if (name.endsWith('.part')) await PartialFile.cut(join(directory, name))
   }
+
   // Save the boot ID, so that a daemon restart within this boot does not truncate the partial downloads again. Ignore a
   // write error, because a full disk must not block startup.
-  await writeDurably(note, now).catch(() => undefined)
+  await writeDurably(bootIdPath, currentBootId).catch(() => undefined)
 }
 
-export async function needSpace(directory: string, bytes: number, what: string): Promise<void> {
+export async function needSpace(directory: string, bytes: number, fileName: string): Promise<void> {
   const free = await freeBytes(directory)
   if (free - bytes >= SPACE_RESERVE) return
   throw noSpace(
-    `cannot store ${what}`,
+    `cannot store ${fileName}`,
     `${inMebibytes(bytes + SPACE_RESERVE)} are needed, ${inMebibytes(free)} are free`,
   )
 }

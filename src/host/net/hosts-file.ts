@@ -18,13 +18,14 @@ import { runProgram } from '../base/run-program.ts'
 export const HOSTS_FILE = '/etc/hosts'
 
 export function withNames(text: string, interfaceName: string, names: readonly MeshName[]): string {
-  const others = text
+  const unmanagedText = text
     .split('\n')
     .filter((line) => !isManagedLine(interfaceName, line))
     .join('\n')
-  if (names.length === 0) return others
-  const gap = others === '' || others.endsWith('\n') ? '' : '\n'
-  return `${others}${gap}${names.map(({ name, address }) => `${address} ${name} # ${interfaceName}\n`).join('')}`
+  if (names.length === 0) return unmanagedText
+
+  const separator = unmanagedText === '' || unmanagedText.endsWith('\n') ? '' : '\n'
+  return `${unmanagedText}${separator}${names.map(({ name, address }) => `${address} ${name} # ${interfaceName}\n`).join('')}`
 }
 
 /**
@@ -37,13 +38,13 @@ function isManagedLine(interfaceName: string, line: string): boolean {
 }
 
 /** How often a write to the hosts file is attempted, per update, if other programs keep modifying the file. */
-const TRIES_MAX = 5
+const WRITE_ATTEMPTS_MAX = 5
 
 /** Every user's programs must be able to read the hosts file, whatever the daemon's umask is. */
 const DEFAULT_MODE = 0o644
 
 /** Another program wrote the hosts file since muster read it, as cloud-init does at boot. */
-class ChangedError extends Error {
+class ConcurrentWriteError extends Error {
   constructor(path: string) {
     super(`another program keeps writing ${path}`)
   }
@@ -55,44 +56,47 @@ export async function writeHostNames(
   interfaceName: string,
   names: readonly MeshName[],
 ): Promise<boolean> {
-  for (let tries = 1; ; tries++) {
+  for (let attempt = 1; ; attempt++) {
     try {
       return await tryWrite(path, interfaceName, names)
     } catch (error) {
       // Retry if another process wrote /etc/hosts at the same time. ENOENT also indicates such a race: a second muster
       // daemon that shares /etc has renamed the temporary file, whose name both daemons use.
-      const isChanged = error instanceof ChangedError || ['EEXIST', 'ENOENT'].includes(errorCode(error) ?? '')
-      if (!isChanged || tries === TRIES_MAX) throw error
+      const isConcurrentWrite =
+        error instanceof ConcurrentWriteError || ['EEXIST', 'ENOENT'].includes(errorCode(error) ?? '')
+      if (!isConcurrentWrite || attempt === WRITE_ATTEMPTS_MAX) throw error
     }
   }
 }
 
 async function tryWrite(path: string, interfaceName: string, names: readonly MeshName[]): Promise<boolean> {
-  const before = await fileFingerprint(path)
+  const fingerprint = await fileFingerprint(path)
   const text = await readText(path)
-  const wanted = withNames(text ?? '', interfaceName, names)
-  if (wanted === (text ?? '')) return false
+  const desiredText = withNames(text ?? '', interfaceName, names)
+  if (desiredText === (text ?? '')) return false
+
   if (text === null) {
     // Create the missing hosts file. With `wx`, the write fails if another program has just created the file, or if the
     // path is a dangling symbolic link.
-    await writeFile(path, wanted, { flag: 'wx', mode: DEFAULT_MODE })
+    await writeFile(path, desiredText, { flag: 'wx', mode: DEFAULT_MODE })
     await chmod(path, DEFAULT_MODE)
     return true
   }
+
   // Write the target of a symbolic link, and keep the link.
   const target = await realpath(path)
 
   const assertUnchanged = async (): Promise<void> => {
-    if ((await fileFingerprint(path)) !== before) throw new ChangedError(path)
+    if ((await fileFingerprint(path)) !== fingerprint) throw new ConcurrentWriteError(path)
   }
 
   try {
-    await replaceAtomically(target, `.hosts.${interfaceName}`, wanted, assertUnchanged)
+    await replaceAtomically(target, `.hosts.${interfaceName}`, desiredText, assertUnchanged)
   } catch (error) {
     // In a container the hosts file is a bind mount and cannot be replaced, so overwrite it in place instead.
     if (!['EBUSY', 'EROFS'].includes(errorCode(error) ?? '')) throw error
     await assertUnchanged()
-    await overwrite(target, wanted).catch(async (writeError: unknown) => {
+    await overwrite(target, desiredText).catch(async (writeError: unknown) => {
       // A full disk leaves a partial line, which muster would not recognise as its own. The old text still fits.
       await overwrite(target, text)
       throw writeError
@@ -116,20 +120,20 @@ const readText = (path: string): Promise<string | null> => nullIfMissing(readFil
 /** Replaces the file atomically and durably. `assertUnchanged` is called just before the rename. */
 async function replaceAtomically(
   path: string,
-  name: string,
+  temporaryName: string,
   text: string,
   assertUnchanged: () => Promise<void>,
 ): Promise<void> {
-  const temporary = join(dirname(path), name)
+  const temporaryPath = join(dirname(path), temporaryName)
   try {
     // Start from a copy to preserve the owner, mode and SELinux label. If `cp` fails, the new file gets the defaults.
-    const copied = await runProgram('cp', ['-a', path, temporary])
-    await writeFile(temporary, text, { encoding: ENCODING, mode: DEFAULT_MODE, flush: true })
-    if (!copied.ok) await chmod(temporary, DEFAULT_MODE)
+    const copied = await runProgram('cp', ['-a', path, temporaryPath])
+    await writeFile(temporaryPath, text, { encoding: ENCODING, mode: DEFAULT_MODE, flush: true })
+    if (!copied.ok) await chmod(temporaryPath, DEFAULT_MODE)
     await assertUnchanged()
-    await rename(temporary, path)
+    await rename(temporaryPath, path)
   } catch (error) {
-    await rm(temporary, { force: true }).catch(() => undefined)
+    await rm(temporaryPath, { force: true }).catch(() => undefined)
     throw error
   }
   await syncDirectory(dirname(path))

@@ -6,9 +6,9 @@ import { createConnection } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 /** How long to wait for the reply to a reachability probe. It is longer than any expected round trip. */
-const ANSWER_MS = 1_000
+const REPLY_TIMEOUT_MS = 1_000
 /** Probes are repeated because a datagram or its reply may be lost. */
-const TRIES = 3
+const PROBE_ATTEMPTS = 3
 
 /** Sends datagrams to a closed UDP port, and returns whether "port unreachable" came back. */
 export async function isUdpRefused(address: string, port: number, bytes = 6): Promise<boolean> {
@@ -18,16 +18,18 @@ export async function isUdpRefused(address: string, port: number, bytes = 6): Pr
       if (error.code === 'ECONNREFUSED') resolve(true)
     })
   })
+
   try {
-    const noRoute = await new Promise<Error | undefined>((resolve) =>
+    const connectError = await new Promise<Error | undefined>((resolve) =>
       socket.connect(port, address, (error?: Error) => resolve(error)),
     )
-    if (noRoute) return false
-    for (let n = 0; n < TRIES; n++) {
+    if (connectError) return false
+
+    for (let attempt = 0; attempt < PROBE_ATTEMPTS; attempt++) {
       // Send again on each attempt. A datagram may be lost, and the kernel may report the ICMP "port unreachable" for
       // one datagram only when the next one is sent.
       socket.send(Buffer.alloc(bytes, 'muster'), () => undefined)
-      if (await Promise.race([refused, sleep(ANSWER_MS, false)])) return true
+      if (await Promise.race([refused, sleep(REPLY_TIMEOUT_MS, false)])) return true
     }
     return false
   } finally {
@@ -41,17 +43,17 @@ export const answersTcp = async (address: string, port: number): Promise<boolean
 
 export function probeTcp(address: string, port: number): Promise<'open' | 'refused' | null> {
   return new Promise((resolve) => {
-    const connection = createConnection({ host: address, port, timeout: TRIES * ANSWER_MS })
+    const connection = createConnection({ host: address, port, timeout: PROBE_ATTEMPTS * REPLY_TIMEOUT_MS })
 
-    const end = (answer: 'open' | 'refused' | null): void => {
+    const finish = (answer: 'open' | 'refused' | null): void => {
       connection.destroy()
       resolve(answer)
     }
 
-    connection.once('connect', () => end('open'))
-    connection.once('timeout', () => end(null))
+    connection.once('connect', () => finish('open'))
+    connection.once('timeout', () => finish(null))
     connection.once('error', ({ code }: NodeJS.ErrnoException) =>
-      end(code === 'ECONNREFUSED' ? 'refused' : null),
+      finish(code === 'ECONNREFUSED' ? 'refused' : null),
     )
   })
 }

@@ -10,15 +10,15 @@ import { BLOCK_BYTES, blocksOf, ID_BYTES, ID_OF_ZEROS, idOf, PieceWithGaps, STEP
 /**
  * The size of the hash table of local OS image blocks. It takes 32 MiB, and indexes at most 12 GiB of distinct blocks.
  */
-const BUCKETS = 2 ** 22
-const ENTRIES_MAX = 0.75 * BUCKETS
-/** The maximum number of blocks per OS image file. A block's location is encoded as `file * FILE_BLOCKS + block`. */
-const FILE_BLOCKS = 2 ** 28
+const BUCKET_COUNT = 2 ** 22
+const ENTRIES_MAX = 0.75 * BUCKET_COUNT
+/** The maximum number of blocks per OS image file. A block's location is `file * BLOCKS_PER_FILE_MAX + block`. */
+const BLOCKS_PER_FILE_MAX = 2 ** 28
 
 /**
  * Consecutive blocks of an OS image download that already exist in a local file, and can be copied in a single read.
  */
-interface Run {
+interface BlockRun {
   readonly first: number
   readonly place: number
   count: number
@@ -26,10 +26,10 @@ interface Run {
 
 export class BlockIndex {
   readonly #paths: readonly string[]
-  readonly #sums = new Uint32Array(BUCKETS)
+  readonly #checksums = new Uint32Array(BUCKET_COUNT)
   /** The hash table's values: the location (file and block number) of each OS image block, or 0 for an empty bucket. */
-  readonly #places = new Uint32Array(BUCKETS)
-  #entries = 0
+  readonly #locations = new Uint32Array(BUCKET_COUNT)
+  #entryCount = 0
 
   private constructor(paths: readonly string[]) {
     this.#paths = paths
@@ -38,16 +38,18 @@ export class BlockIndex {
   /** Builds the index by reading the files. If the signal aborts, returns the partial index. */
   static async of(paths: readonly string[], signal?: AbortSignal): Promise<BlockIndex> {
     const index = new BlockIndex(paths)
-    const step = Buffer.alloc(STEP_BLOCKS * BLOCK_BYTES)
-    await index.#inEachFile(async (file, base) => {
-      for (let at = 0; signal?.aborted !== true; at += STEP_BLOCKS) {
-        const { bytesRead } = await file.read(step, 0, step.length, at * BLOCK_BYTES)
+    const readBuffer = Buffer.alloc(STEP_BLOCKS * BLOCK_BYTES)
+
+    await index.#forEachFile(async (file, baseLocation) => {
+      for (let blockNumber = 0; signal?.aborted !== true; blockNumber += STEP_BLOCKS) {
+        const { bytesRead } = await file.read(readBuffer, 0, readBuffer.length, blockNumber * BLOCK_BYTES)
         if (bytesRead === 0) return
-        for (const [i, block] of blocksOf(step.subarray(0, bytesRead)).entries()) {
-          index.#add(crc32(block), base + at + i)
+        for (const [i, block] of blocksOf(readBuffer.subarray(0, bytesRead)).entries()) {
+          index.#add(crc32(block), baseLocation + blockNumber + i)
         }
       }
     })
+
     return index
   }
 
@@ -57,53 +59,60 @@ export class BlockIndex {
    */
   async pieceOf(ids: Buffer, length: number): Promise<PieceWithGaps | null> {
     if (length <= 0 || ids.length !== Math.ceil(length / BLOCK_BYTES) * ID_BYTES) return null
+
     const bytes = Buffer.alloc(length)
     const idAt = (i: number): Buffer => ids.subarray(i * ID_BYTES, (i + 1) * ID_BYTES)
     const gaps = new Set(blocksOf(bytes).flatMap((_, i) => (ID_OF_ZEROS.equals(idAt(i)) ? [] : i)))
-    const runs: Run[] = []
-    for (const first of gaps) {
-      const place = this.#places[this.#bucketOf(idAt(first).readUInt32BE())] ?? 0
+
+    const runs: BlockRun[] = []
+    for (const firstBlock of gaps) {
+      const location = this.#locations[this.#findBucket(idAt(firstBlock).readUInt32BE())] ?? 0
       const run = runs.at(-1)
-      const follows = run !== undefined && first - run.first === run.count && place - run.place === run.count
-      if (follows && run.count < STEP_BLOCKS) run.count += 1
-      else if (place !== 0) runs.push({ first, place, count: 1 })
+      const continuesRun =
+        run !== undefined && firstBlock - run.first === run.count && location - run.place === run.count
+      if (continuesRun && run.count < STEP_BLOCKS) run.count += 1
+      else if (location !== 0) runs.push({ first: firstBlock, place: location, count: 1 })
     }
-    await this.#inEachFile(async (file, base) => {
-      for (const { first, place, count } of runs) {
-        if (place < base || place >= base + FILE_BLOCKS) continue
-        const part = bytes.subarray(first * BLOCK_BYTES, (first + count) * BLOCK_BYTES)
-        await file.read(part, 0, part.length, (place - base) * BLOCK_BYTES)
+
+    await this.#forEachFile(async (file, baseLocation) => {
+      for (const { first: firstBlock, place: location, count } of runs) {
+        if (location < baseLocation || location >= baseLocation + BLOCKS_PER_FILE_MAX) continue
+        const part = bytes.subarray(firstBlock * BLOCK_BYTES, (firstBlock + count) * BLOCK_BYTES)
+        await file.read(part, 0, part.length, (location - baseLocation) * BLOCK_BYTES)
         for (const [i, block] of blocksOf(part).entries()) {
-          if (idOf(block).equals(idAt(first + i))) gaps.delete(first + i)
+          if (idOf(block).equals(idAt(firstBlock + i))) gaps.delete(firstBlock + i)
         }
       }
     })
+
     return new PieceWithGaps(bytes, [...gaps])
   }
 
-  async #inEachFile(read: (file: FileHandle, base: number) => Promise<void>): Promise<void> {
+  async #forEachFile(read: (file: FileHandle, baseLocation: number) => Promise<void>): Promise<void> {
     for (const [i, path] of this.#paths.entries()) {
       try {
         await using file = await open(path, 'r')
-        await read(file, (i + 1) * FILE_BLOCKS)
+        await read(file, (i + 1) * BLOCKS_PER_FILE_MAX)
       } catch {
         // Skip a local image file that cannot be read. The blocks that it would have supplied are downloaded instead.
       }
     }
   }
 
-  #add(sum: number, place: number): void {
-    const bucket = this.#bucketOf(sum)
-    if (this.#places[bucket] !== 0 || this.#entries >= ENTRIES_MAX) return
-    this.#sums[bucket] = sum
-    this.#places[bucket] = place
-    this.#entries += 1
+  #add(checksum: number, location: number): void {
+    const bucket = this.#findBucket(checksum)
+    if (this.#locations[bucket] !== 0 || this.#entryCount >= ENTRIES_MAX) return
+
+    this.#checksums[bucket] = checksum
+    this.#locations[bucket] = location
+    this.#entryCount += 1
   }
 
   /** Returns the bucket that holds this checksum, or else the next empty bucket (linear probing). */
-  #bucketOf(sum: number): number {
-    let bucket = sum % BUCKETS
-    while (this.#places[bucket] !== 0 && this.#sums[bucket] !== sum) bucket = (bucket + 1) % BUCKETS
+  #findBucket(checksum: number): number {
+    let bucket = checksum % BUCKET_COUNT
+    while (this.#locations[bucket] !== 0 && this.#checksums[bucket] !== checksum)
+      bucket = (bucket + 1) % BUCKET_COUNT
     return bucket
   }
 }

@@ -1,6 +1,6 @@
 /**
  * Encodes the delta transfer of blocks.ts as the data stream of a file request. Messages are compressed and
- * length-prefixed. For each piece, the sender sends its length and block IDs, then the missing blocks in batches.
+ * length-prefixed. For each chunk, the sender sends its length and block IDs, then the missing blocks in batches.
  */
 import { promisify } from 'node:util'
 import { zstdCompress, zstdDecompress } from 'node:zlib'
@@ -15,20 +15,21 @@ export const PIECE_BYTES = 1024 * BLOCK_BYTES
 const BATCH_BYTES = 64 * BLOCK_BYTES
 const LENGTH_BYTES = 4
 
-const message = async (bytes: Uint8Array): Promise<Uint8Array> =>
+const encodeMessage = async (bytes: Uint8Array): Promise<Uint8Array> =>
   encode.single(await promisify(zstdCompress)(bytes)).subarray()
 
-/** Encodes one piece of an image: first its block IDs, then the blocks that the receiver reports as missing. */
+/** Encodes one chunk of an image: first its block IDs, then the blocks that the receiver reports as missing. */
 export async function* asBlocks(
-  piece: Uint8Array,
+  chunk: Uint8Array,
   receiveMissing: () => Promise<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {
-  const head = Buffer.concat([Buffer.alloc(LENGTH_BYTES), await idsOf(piece)])
-  head.writeUInt32BE(piece.length)
-  yield await message(head)
-  const lacking = lackingIn(piece, await receiveMissing())
-  for (let at = 0; at < lacking.length; at += BATCH_BYTES) {
-    yield await message(lacking.subarray(at, at + BATCH_BYTES))
+  const header = Buffer.concat([Buffer.alloc(LENGTH_BYTES), await idsOf(chunk)])
+  header.writeUInt32BE(chunk.length)
+  yield await encodeMessage(header)
+
+  const missingBlocks = lackingIn(chunk, await receiveMissing())
+  for (let offset = 0; offset < missingBlocks.length; offset += BATCH_BYTES) {
+    yield await encodeMessage(missingBlocks.subarray(offset, offset + BATCH_BYTES))
   }
 }
 
@@ -36,19 +37,20 @@ export async function* asBlocks(
 export async function* fromBlocks(
   data: AsyncIterable<Uint8Array>,
   index: BlockIndex,
-  sendMissing: (lacks: Uint8Array) => Promise<void>,
+  sendMissing: (missingBitmap: Uint8Array) => Promise<void>,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  let piece: PieceWithGaps | null = null
-  for await (const packed of decode(data, { maxDataLength: 2 * BATCH_BYTES })) {
-    const bytes = await promisify(zstdDecompress)(packed.subarray(), { maxOutputLength: BATCH_BYTES })
-    if (piece === null || piece.isWhole) {
+  let chunk: PieceWithGaps | null = null
+  for await (const compressed of decode(data, { maxDataLength: 2 * BATCH_BYTES })) {
+    const bytes = await promisify(zstdDecompress)(compressed.subarray(), { maxOutputLength: BATCH_BYTES })
+    if (chunk === null || chunk.isWhole) {
       const length = bytes.readUInt32BE()
-      piece = length > PIECE_BYTES ? null : await index.pieceOf(bytes.subarray(LENGTH_BYTES), length)
-      if (piece === null) throw new ProtocolViolation('the peer sent the wrong number of block IDs')
-      await sendMissing(piece.lacks)
-    } else if (!piece.fill(bytes)) {
+      chunk = length > PIECE_BYTES ? null : await index.pieceOf(bytes.subarray(LENGTH_BYTES), length)
+      if (chunk === null) throw new ProtocolViolation('the peer sent the wrong number of block IDs')
+      await sendMissing(chunk.lacks)
+    } else if (!chunk.fill(bytes)) {
       throw new ProtocolViolation('the peer sent blocks that were not requested')
     }
-    yield* piece.take()
+
+    yield* chunk.take()
   }
 }

@@ -1,7 +1,7 @@
 /**
- * Implements delta transfer of OS images, like RAUC's adaptive updates. The exchange for each piece of an image is:
+ * Implements delta transfer of OS images, like RAUC's adaptive updates. The exchange for each chunk of an image is:
  *
- *     → the IDs of the piece's blocks
+ *     → the IDs of the chunk's blocks
  *     ← a bitmap of the blocks that are in none of the receiver's slots
  *     → the missing blocks, compressed with Zstandard
  *
@@ -18,7 +18,7 @@ export const ID_BYTES = 12
 /** The number of blocks to hash before yielding to the event loop, so that heartbeats are not delayed. */
 export const STEP_BLOCKS = 256
 
-const ZEROS = Buffer.alloc(BLOCK_BYTES)
+const ZERO_BLOCK = Buffer.alloc(BLOCK_BYTES)
 
 function computeId(block: Uint8Array): Buffer {
   const id = hash('sha256', block, 'buffer').subarray(0, ID_BYTES)
@@ -26,34 +26,32 @@ function computeId(block: Uint8Array): Buffer {
   return id
 }
 
-export const ID_OF_ZEROS = computeId(ZEROS)
+export const ID_OF_ZEROS = computeId(ZERO_BLOCK)
 
-export const idOf = (block: Uint8Array): Buffer => (ZEROS.equals(block) ? ID_OF_ZEROS : computeId(block))
+export const idOf = (block: Uint8Array): Buffer => (ZERO_BLOCK.equals(block) ? ID_OF_ZEROS : computeId(block))
 
 /** Splits a chunk of an OS image into fixed-size blocks for delta transfer. The last block may be shorter. */
-export const blocksOf = (piece: Uint8Array): Uint8Array[] =>
-  Array.from({ length: Math.ceil(piece.length / BLOCK_BYTES) }, (_, i) =>
-    piece.subarray(i * BLOCK_BYTES, (i + 1) * BLOCK_BYTES),
+export const blocksOf = (chunk: Uint8Array): Uint8Array[] =>
+  Array.from({ length: Math.ceil(chunk.length / BLOCK_BYTES) }, (_, i) =>
+    chunk.subarray(i * BLOCK_BYTES, (i + 1) * BLOCK_BYTES),
   )
 
-export async function idsOf(piece: Uint8Array): Promise<Buffer> {
+export async function idsOf(chunk: Uint8Array): Promise<Buffer> {
   const ids: Buffer[] = []
-  for (const block of blocksOf(piece)) if (ids.push(idOf(block)) % STEP_BLOCKS === 0) await breathe()
+  for (const block of blocksOf(chunk)) if (ids.push(idOf(block)) % STEP_BLOCKS === 0) await breathe()
   return Buffer.concat(ids)
 }
 
-/**
- * Concatenates the blocks of an image piece that the downloading peer needs. The bitmap `lacks` has one bit per block.
- */
-export const lackingIn = (piece: Uint8Array, lacks: Uint8Array): Buffer =>
-  Buffer.concat(blocksOf(piece).filter((_, i) => ((lacks[i >> 3] ?? 0) >> (i & 7)) & 1))
+/** Concatenates the blocks of an image chunk that the downloading peer needs. The bitmap has one bit per block. */
+export const lackingIn = (chunk: Uint8Array, missingBitmap: Uint8Array): Buffer =>
+  Buffer.concat(blocksOf(chunk).filter((_, i) => ((missingBitmap[i >> 3] ?? 0) >> (i & 7)) & 1))
 
-/** A partly assembled piece of an image, waiting for the sender to supply the missing blocks. */
+/** A partly assembled chunk of an image, waiting for the sender to supply the missing blocks. */
 export class PieceWithGaps {
   readonly lacks: Buffer
   readonly #bytes: Buffer
   readonly #gaps: number[]
-  #taken = 0
+  #yieldedBytes = 0
 
   /** @param gaps the indexes of the blocks in `bytes` that must still be downloaded, in ascending order */
   constructor(bytes: Buffer, gaps: number[]) {
@@ -70,22 +68,25 @@ export class PieceWithGaps {
   /**
    * Fills the next gaps of this OS image chunk with downloaded blocks. Returns false if their size or number is wrong.
    */
-  fill(lacking: Uint8Array): boolean {
-    for (const block of blocksOf(lacking)) {
-      const at = (this.#gaps.shift() ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES
-      if (block.length !== Math.min(BLOCK_BYTES, this.#bytes.length - at)) return false
-      this.#bytes.set(block, at)
+  fill(missingBlocks: Uint8Array): boolean {
+    for (const block of blocksOf(missingBlocks)) {
+      const offset = (this.#gaps.shift() ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES
+      if (block.length !== Math.min(BLOCK_BYTES, this.#bytes.length - offset)) return false
+      this.#bytes.set(block, offset)
     }
-    return lacking.length > 0
+    return missingBlocks.length > 0
   }
 
   /** Yields this OS image chunk's data from where the last call stopped, up to the first block not yet downloaded. */
   *take(): Generator<Buffer> {
     const end = Math.min(this.#bytes.length, (this.#gaps[0] ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES)
-    while (this.#taken < end) {
-      const step = this.#bytes.subarray(this.#taken, Math.min(end, this.#taken + STEP_BLOCKS * BLOCK_BYTES))
-      this.#taken += step.length
-      yield step
+    while (this.#yieldedBytes < end) {
+      const slice = this.#bytes.subarray(
+        this.#yieldedBytes,
+        Math.min(end, this.#yieldedBytes + STEP_BLOCKS * BLOCK_BYTES),
+      )
+      this.#yieldedBytes += slice.length
+      yield slice
     }
   }
 }

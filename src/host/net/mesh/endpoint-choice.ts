@@ -9,6 +9,7 @@ import type { WireguardPeer } from './wg.ts'
 
 export interface EndpointSearch {
   readonly candidates: readonly string[]
+  /** The endpoint that is being tried, or that works. */
   readonly tried: string | null
   /** When muster started trying the peer's current endpoint. It is -Infinity while that endpoint works. */
   readonly triedAt: number
@@ -19,6 +20,7 @@ export interface EndpointSearch {
   readonly withdrawn: WithdrawnEndpoint | null
   /** The WireGuard endpoints that have been tried since the peer was last reachable. */
   readonly past: readonly string[]
+  /** The wall clock time of the last handshake, in seconds. `handshakeAt` is the same moment on the monotonic clock. */
   readonly stampS: number | null
   readonly handshakeAt: number
   /**
@@ -59,55 +61,62 @@ export interface EndpointChoice {
  * Chooses a peer's endpoint. A working path keeps its endpoint, which roams with the peer, unless the peer has
  * advertised a replacement. Otherwise each candidate is tried for {@link CANDIDATE_MS}, untried ones first. The TCP
  * tunnel is tried second, right after the peer's best address.
- * @param repeats whether this side restarts the handshake after a collision; true on one side of each pair
+ * @param restartsOnCollision whether this side restarts the handshake after a collision; true on one side of each pair
  */
 export function chooseEndpoint(
-  before: EndpointSearch | null,
+  previous: EndpointSearch | null,
   addresses: readonly string[],
-  tunnel: string | null,
-  seen: WireguardPeer | null,
+  tunnelEndpoint: string | null,
+  observed: WireguardPeer | null,
   now: number,
   wallMs: number,
-  repeats: boolean,
+  restartsOnCollision: boolean,
 ): EndpointChoice {
-  const candidates = tunnel === null ? addresses : [...addresses.slice(0, 1), tunnel, ...addresses.slice(1)]
-  const used = seen?.endpoint ?? null
-  const receivedBytes = seen?.receivedBytes ?? 0
-  const handshake = handshakeOf(before, seen, now, wallMs)
+  const candidates =
+    tunnelEndpoint === null ? addresses : [...addresses.slice(0, 1), tunnelEndpoint, ...addresses.slice(1)]
+  const currentEndpoint = observed?.endpoint ?? null
+  const receivedBytes = observed?.receivedBytes ?? 0
+  const handshake = lastHandshake(previous, observed, now, wallMs)
+
   // Detect that the peer's WireGuard endpoint is the loopback socket of a TCP tunnel that no longer exists, for example
   // after a daemon restart.
-  const isTunnelGone = used !== null && isTunnelEndpoint(used) && used !== tunnel
-  const cutBytes = isTunnelGone || before?.cutBytes === receivedBytes ? receivedBytes : null
-  const isRelayed = used !== null && used === tunnel
-  const { path, why } = classifyPath(handshake, { isTunnelGone, isRelayed, cutBytes }, now)
-  const heardAt = handshakePendingSince(before, seen, now)
-  const wasRestarted = before?.isRepeated === true
-  const shouldRestart = repeats && !wasRestarted && !isTunnelGone && hasCollided(heardAt, now)
-  const withdrawn = withdrawnOf(before, candidates, used, receivedBytes)
+  const isTunnelGone =
+    currentEndpoint !== null && isTunnelEndpoint(currentEndpoint) && currentEndpoint !== tunnelEndpoint
+  const cutBytes = isTunnelGone || previous?.cutBytes === receivedBytes ? receivedBytes : null
+  const isRelayed = currentEndpoint !== null && currentEndpoint === tunnelEndpoint
+  const { path, why: reason } = classifyPath(handshake, { isTunnelGone, isRelayed, cutBytes }, now)
+
+  const firstPacketAt = handshakePendingSince(previous, observed, now)
+  const wasRestarted = previous?.isRepeated === true
+  const shouldRestart =
+    restartsOnCollision && !wasRestarted && !isTunnelGone && hasCollided(firstPacketAt, now)
+  const withdrawn = trackWithdrawnEndpoint(previous, candidates, currentEndpoint, receivedBytes)
 
   let endpoint: string | null = null
-  if (shouldRestart) endpoint = used
-  else if (isTunnelGone && tunnel !== null) endpoint = tunnel
-  else if (path === 'none') endpoint = nextCandidate(before, candidates, seen, now)
-  else if (withdrawn !== null) endpoint = newlyAdvertised(before, addresses)
+  if (shouldRestart) endpoint = currentEndpoint
+  else if (isTunnelGone && tunnelEndpoint !== null) endpoint = tunnelEndpoint
+  else if (path === 'none') endpoint = nextCandidate(previous, candidates, observed, now)
+  else if (withdrawn !== null) endpoint = newlyAdvertised(previous, addresses)
 
-  const { tried, triedAt } = trialOf(before, path, endpoint, used, now)
-  const past = path === 'none' ? (before?.past ?? []) : []
+  const { tried, triedAt } = currentTrial(previous, path, endpoint, currentEndpoint, now)
+  const triedEndpoints = path === 'none' ? (previous?.past ?? []) : []
   return {
     path,
-    why,
+    why: reason,
     endpoint,
-    isAnew: endpoint !== null && seen !== null && (shouldRestart || isUnheard(seen)),
+    isAnew: endpoint !== null && observed !== null && (shouldRestart || hasReceivedNothing(observed)),
     state: {
       candidates,
       tried,
       triedAt,
       withdrawn,
-      past: candidates.filter((each) => past.includes(each) || each === (endpoint ?? used)),
+      past: candidates.filter(
+        (candidate) => triedEndpoints.includes(candidate) || candidate === (endpoint ?? currentEndpoint),
+      ),
       stampS: handshake.stampS,
       handshakeAt: handshake.handshakeAt,
       cutBytes,
-      heardAt,
+      heardAt: firstPacketAt,
       isRepeated: path === 'none' && (shouldRestart || wasRestarted),
       at: now,
     },
@@ -130,96 +139,101 @@ function classifyPath(
 }
 
 function handshakePendingSince(
-  before: EndpointSearch | null,
-  seen: WireguardPeer | null,
+  previous: EndpointSearch | null,
+  observed: WireguardPeer | null,
   now: number,
 ): number | null {
-  const isPending = seen !== null && seen.handshakeS === null && seen.receivedBytes > 0
-  return isPending ? (before?.heardAt ?? now) : null
+  const isPending = observed !== null && observed.handshakeS === null && observed.receivedBytes > 0
+  return isPending ? (previous?.heardAt ?? now) : null
 }
 
 /**
  * If packets arrive from the peer but no WireGuard handshake completes, assume that both sides initiated a handshake at
  * the same time. Each side then drops the other's response, and WireGuard retries only after five seconds.
  */
-const hasCollided = (heardAt: number | null, now: number): boolean =>
-  heardAt !== null && now - heardAt >= CANDIDATE_UNHEARD_MS
+const hasCollided = (firstPacketAt: number | null, now: number): boolean =>
+  firstPacketAt !== null && now - firstPacketAt >= CANDIDATE_UNHEARD_MS
 
-function newlyAdvertised(before: EndpointSearch | null, addresses: readonly string[]): string | null {
-  if (before === null) return null
-  return addresses.find((address) => !before.candidates.includes(address)) ?? null
+function newlyAdvertised(previous: EndpointSearch | null, addresses: readonly string[]): string | null {
+  if (previous === null) return null
+  return addresses.find((address) => !previous.candidates.includes(address)) ?? null
 }
 
 /** Returns which endpoint WireGuard is trying for the peer, and since when. */
-function trialOf(
-  before: EndpointSearch | null,
+function currentTrial(
+  previous: EndpointSearch | null,
   path: PathKind,
-  chosen: string | null,
-  used: string | null,
+  chosenEndpoint: string | null,
+  currentEndpoint: string | null,
   now: number,
 ): Pick<EndpointSearch, 'tried' | 'triedAt'> {
-  if (chosen !== null) return { tried: chosen, triedAt: now }
+  if (chosenEndpoint !== null) return { tried: chosenEndpoint, triedAt: now }
   // The trial of a working endpoint counts as over, so that muster tries the next endpoint as soon as this one fails.
-  if (path !== 'none') return { tried: used, triedAt: Number.NEGATIVE_INFINITY }
-  return { tried: before?.tried ?? used, triedAt: before?.triedAt ?? now }
+  if (path !== 'none') return { tried: currentEndpoint, triedAt: Number.NEGATIVE_INFINITY }
+  return { tried: previous?.tried ?? currentEndpoint, triedAt: previous?.triedAt ?? now }
 }
 
 export const isTunnelEndpoint = (endpoint: string): boolean => endpoint.startsWith('127.')
 
-const isUnheard = ({ handshakeS, receivedBytes }: WireguardPeer): boolean =>
+const hasReceivedNothing = ({ handshakeS, receivedBytes }: WireguardPeer): boolean =>
   handshakeS === null && receivedBytes === 0
 
-function handshakeOf(
-  before: EndpointSearch | null,
-  seen: WireguardPeer | null,
+function lastHandshake(
+  previous: EndpointSearch | null,
+  observed: WireguardPeer | null,
   now: number,
   wallMs: number,
 ): Handshake {
-  const stampS = seen?.handshakeS ?? null
+  const stampS = observed?.handshakeS ?? null
   if (stampS === null) return { stampS, handshakeAt: 0 }
-  if (before !== null && before.stampS === stampS) return { stampS, handshakeAt: before.handshakeAt }
+  if (previous !== null && previous.stampS === stampS) return { stampS, handshakeAt: previous.handshakeAt }
+
   // A WireGuard handshake that is new since the last poll cannot be older than that poll. Cap its age accordingly,
   // because its timestamp comes from the wall clock, which can jump.
-  const oldest = before === null ? Number.POSITIVE_INFINITY : now - before.at
-  return { stampS, handshakeAt: now - Math.min(Math.max(wallMs - stampS * 1_000, 0), oldest) }
+  const maxAgeMs = previous === null ? Number.POSITIVE_INFINITY : now - previous.at
+  return { stampS, handshakeAt: now - Math.min(Math.max(wallMs - stampS * 1_000, 0), maxAgeMs) }
 }
 
 const isWithdrawn = (
-  before: EndpointSearch | null,
+  previous: EndpointSearch | null,
   candidates: readonly string[],
   endpoint: string | null,
 ): boolean =>
-  endpoint !== null && before?.candidates.includes(endpoint) === true && !candidates.includes(endpoint)
+  endpoint !== null && previous?.candidates.includes(endpoint) === true && !candidates.includes(endpoint)
 
-function withdrawnOf(
-  before: EndpointSearch | null,
+function trackWithdrawnEndpoint(
+  previous: EndpointSearch | null,
   candidates: readonly string[],
-  used: string | null,
+  currentEndpoint: string | null,
   bytes: number,
 ): WithdrawnEndpoint | null {
-  if (used === null || candidates.includes(used)) return null
-  if (isWithdrawn(before, candidates, used)) return { endpoint: used, bytes }
+  if (currentEndpoint === null || candidates.includes(currentEndpoint)) return null
+  if (isWithdrawn(previous, candidates, currentEndpoint)) return { endpoint: currentEndpoint, bytes }
+
   // WireGuard uses an endpoint that the peer no longer advertises. Stop treating the endpoint as stale once data
   // arrives from it, because a peer behind a symmetric NAT can be reachable at an endpoint that it does not know.
-  const known = before?.withdrawn ?? null
-  return known?.endpoint === used && known.bytes === bytes ? known : null
+  const withdrawn = previous?.withdrawn ?? null
+  return withdrawn?.endpoint === currentEndpoint && withdrawn.bytes === bytes ? withdrawn : null
 }
 
 function nextCandidate(
-  before: EndpointSearch | null,
+  previous: EndpointSearch | null,
   candidates: readonly string[],
-  seen: WireguardPeer | null,
+  observed: WireguardPeer | null,
   now: number,
 ): string | null {
-  const first = candidates[0]
-  if (first === undefined) return null
-  if (seen === null || seen.endpoint === null) return first
+  const bestCandidate = candidates[0]
+  if (bestCandidate === undefined) return null
+  if (observed === null || observed.endpoint === null) return bestCandidate
   // After a daemon restart, WireGuard may still have an endpoint for the peer. Return null to try that endpoint first.
-  if (before === null) return null
-  if (isWithdrawn(before, candidates, before.tried)) return first
-  const fresh = candidates.find((candidate) => !before.past.includes(candidate))
-  const isShortTrial = fresh !== undefined && isUnheard(seen) && !before.isRepeated
-  if (now - before.triedAt < (isShortTrial ? CANDIDATE_UNHEARD_MS : CANDIDATE_MS)) return null
-  const next = fresh ?? candidates[(candidates.indexOf(before.tried ?? '') + 1) % candidates.length] ?? first
-  return next === seen.endpoint && next === before.tried ? null : next
+  if (previous === null) return null
+  if (isWithdrawn(previous, candidates, previous.tried)) return bestCandidate
+
+  const untried = candidates.find((candidate) => !previous.past.includes(candidate))
+  const isShortTrial = untried !== undefined && hasReceivedNothing(observed) && !previous.isRepeated
+  if (now - previous.triedAt < (isShortTrial ? CANDIDATE_UNHEARD_MS : CANDIDATE_MS)) return null
+
+  const candidateToTry =
+    untried ?? candidates[(candidates.indexOf(previous.tried ?? '') + 1) % candidates.length] ?? bestCandidate
+  return candidateToTry === observed.endpoint && candidateToTry === previous.tried ? null : candidateToTry
 }

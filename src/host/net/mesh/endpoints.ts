@@ -21,38 +21,44 @@ export const PUNCHED_ENDPOINTS_MAX = 8
 
 /**
  * Builds the event that lists this machine's addresses: LAN first, then the user's VPNs, then virtual interfaces.
- * @param outside public endpoints, which are listed after the LAN endpoints
- * @param ranked the LAN interfaces, best first, which determine the order of the LAN endpoints
+ * @param publicEndpoints the endpoints outside this machine's NAT, which are listed after the LAN endpoints
+ * @param rankedNics the LAN interfaces, best first, which determine the order of the LAN endpoints
  */
 export function addressesEvent(
   addresses: readonly Multiaddr[],
   meshPort: number,
-  outside: readonly string[] = [],
+  publicEndpoints: readonly string[] = [],
   interfaces: Interfaces = networkInterfaces(),
-  ranked: readonly string[] = rankedInterfaces(interfaces),
+  rankedNics: readonly string[] = rankedInterfaces(interfaces),
 ): Event {
-  const inner = addressesOn(isVirtualInterface, interfaces)
-  const hidden = addressesOn(isVirtualOrTunnel, interfaces)
+  const virtualIps = addressesOn(isVirtualInterface, interfaces)
+  const virtualOrTunnelIps = addressesOn(isVirtualOrTunnel, interfaces)
 
   const rank = (address: Multiaddr): number => {
     const ip = ipOf(address) ?? ''
-    if (inner.has(ip)) return 2
-    return hidden.has(ip) ? 1 : 0
+    if (virtualIps.has(ip)) return 2
+    return virtualOrTunnelIps.has(ip) ? 1 : 0
   }
 
-  const ordered = addresses.toSorted((a, b) => rank(a) - rank(b))
-  const ips = ipsOf(ordered)
-  const ofLan = ordered.filter((address) => rank(address) === 0)
-  const lanEndpoints = bestFirst(ipsOf(ofLan), interfaces, ranked).map((ip) => endpointAt(ip, meshPort))
-  const all = endpointsAt(ordered, meshPort)
+  const sortedAddresses = addresses.toSorted((a, b) => rank(a) - rank(b))
+  const ips = ipsOf(sortedAddresses)
+  const lanAddresses = sortedAddresses.filter((address) => rank(address) === 0)
+  const lanEndpoints = sortByPreference(ipsOf(lanAddresses), interfaces, rankedNics).map((ip) =>
+    endpointAt(ip, meshPort),
+  )
+  const allEndpoints = endpointsAt(sortedAddresses, meshPort)
+
   // Hole punching tries only the first few endpoints. Limit the LAN endpoints, so that the public ones are among those.
-  const near = lanEndpoints.slice(0, Math.max(PUNCHED_ENDPOINTS_MAX - outside.length, 0))
+  const bestLanEndpoints = lanEndpoints.slice(0, Math.max(PUNCHED_ENDPOINTS_MAX - publicEndpoints.length, 0))
   return {
     kind: 'addresses',
-    addresses: ordered.slice(0, ADDRESSES_MAX).map(String),
-    endpoints: [...new Set([...near, ...outside, ...all])].slice(0, ENDPOINTS_MAX),
+    addresses: sortedAddresses.slice(0, ADDRESSES_MAX).map(String),
+    endpoints: [...new Set([...bestLanEndpoints, ...publicEndpoints, ...allEndpoints])].slice(
+      0,
+      ENDPOINTS_MAX,
+    ),
     lanAddress:
-      ipsOf(ofLan).find((ip) => isIPv4(ip) && ip !== GUEST_NAT_ADDRESS) ??
+      ipsOf(lanAddresses).find((ip) => isIPv4(ip) && ip !== GUEST_NAT_ADDRESS) ??
       ips.find((ip) => isIPv4(ip)) ??
       ips[0] ??
       null,
@@ -61,10 +67,14 @@ export function addressesEvent(
 }
 
 /** Sorts IPv4 before IPv6, so that one interface's many IPv6 addresses displace no other interface, and then by rank. */
-function bestFirst(ips: readonly string[], interfaces: Interfaces, ranked: readonly string[]): string[] {
+function sortByPreference(
+  ips: readonly string[],
+  interfaces: Interfaces,
+  rankedNics: readonly string[],
+): string[] {
   const rankOf = (ip: string): number => {
-    const rank = ranked.findIndex((name) => interfaces[name]?.some(({ address }) => address === ip))
-    return rank === -1 ? ranked.length : rank
+    const rank = rankedNics.findIndex((name) => interfaces[name]?.some(({ address }) => address === ip))
+    return rank === -1 ? rankedNics.length : rank
   }
 
   return ips.toSorted((a, b) => Number(isIPv4(b)) - Number(isIPv4(a)) || rankOf(a) - rankOf(b))

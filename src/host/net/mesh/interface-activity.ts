@@ -6,33 +6,36 @@ export interface PacketCounters {
   readonly received: number
 }
 
-const NONE: PacketCounters = { sent: 0, received: 0 }
+const NO_PACKETS: PacketCounters = { sent: 0, received: 0 }
 
 export class InterfaceActivity {
   #polledAt = 0
   /** Whether the last poll found that data sent to some peer got no reply. */
   #hasUnansweredData = false
-  #atLastPoll = NONE
-  #last = NONE
+  #countersAtLastPoll = NO_PACKETS
+  #lastCounters = NO_PACKETS
   #isQuiet = false
 
   get restMs(): number {
     return this.#isQuiet ? PRESENCE_QUIET_MS : PRESENCE_MS
   }
 
-  recordPoll(packets: PacketCounters, isDoubted: boolean, now: number): void {
+  recordPoll(packets: PacketCounters, hasUnansweredData: boolean, now: number): void {
     this.#polledAt = now
-    this.#hasUnansweredData = isDoubted
-    this.#atLastPoll = packets
-    this.#last = packets
+    this.#hasUnansweredData = hasUnansweredData
+    this.#countersAtLastPoll = packets
+    this.#lastCounters = packets
   }
 
   /** Whether WireGuard should be polled now because the path to some peer may have failed. Call about once a second. */
   isDue(packets: PacketCounters, now: number): boolean {
-    const isAnswered = packets.received !== this.#last.received
-    this.#isQuiet = !isAnswered && packets.sent === this.#last.sent
-    this.#last = packets
+    const isAnswered = packets.received !== this.#lastCounters.received
+    this.#isQuiet = !isAnswered && packets.sent === this.#lastCounters.sent
+    this.#lastCounters = packets
+
     const intervalMs = isAnswered && !this.#hasUnansweredData ? POLL_ACTIVE_MS : POLL_BUSY_MS
-    return packets.sent !== this.#atLastPoll.sent && now - this.#polledAt >= intervalMs - POLL_BUSY_MS / 2
+    return (
+      packets.sent !== this.#countersAtLastPoll.sent && now - this.#polledAt >= intervalMs - POLL_BUSY_MS / 2
+    )
   }
 }

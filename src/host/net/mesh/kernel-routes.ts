@@ -21,7 +21,7 @@ import { problemOf } from './mesh-problems.ts'
 import { runNetworkTool } from './network-tools.ts'
 
 /** The priority of the mesh's policy routing rule. It precedes Tailscale's rules, which begin at 5210. */
-const PRIORITY = 5_100
+const POLICY_RULE_PRIORITY = 5_100
 const REPAIR_INTERVAL_MS = 60_000
 /**
  * A missing kernel route is restored at once until this many consecutive attempts have failed, and after that only
@@ -38,64 +38,69 @@ interface KernelRoutesOptions {
 }
 
 export class KernelRoutes {
-  readonly #ports: KernelRoutesOptions
-  #nextAt = Number.NEGATIVE_INFINITY
+  readonly #options: KernelRoutesOptions
+  #nextRepairAt = Number.NEGATIVE_INFINITY
   /** How many consecutive attempts to restore a missing kernel route for the mesh have failed. */
   #failedRepairs = 0
   /** Whether the kernel supports multiple routing tables (policy routing). A failed check is repeated. */
-  #hasTables = false
+  #hasPolicyRouting = false
 
-  constructor(ports: KernelRoutesOptions) {
-    this.#ports = ports
+  constructor(options: KernelRoutesOptions) {
+    this.#options = options
   }
 
   /**
    * Restores the kernel routes to the mesh and Service ranges if they are missing. A failed repair is retried later.
    */
-  async reconcile(order: MeshOrder, isNew: boolean): Promise<void> {
+  async reconcile(spec: MeshOrder, isNew: boolean): Promise<void> {
     const now = performance.now()
-    const isDue = isNew || now >= this.#nextAt
-    if (!isDue && (this.#failedRepairs >= FAILED_REPAIRS_MAX || (await this.#routesExist(order)))) return
-    this.#nextAt = now + REPAIR_INTERVAL_MS
-    this.#hasTables ||= (await runNetworkTool('ip', ['rule', 'show'])).ok
-    if (this.#hasTables) await this.#repair(order)
-    this.#failedRepairs = (await this.#routesExist(order)) ? 0 : this.#failedRepairs + 1
+    const isDue = isNew || now >= this.#nextRepairAt
+    if (!isDue && (this.#failedRepairs >= FAILED_REPAIRS_MAX || (await this.#routesExist(spec)))) return
+
+    this.#nextRepairAt = now + REPAIR_INTERVAL_MS
+    this.#hasPolicyRouting ||= (await runNetworkTool('ip', ['rule', 'show'])).ok
+    if (this.#hasPolicyRouting) await this.#repair(spec)
+    this.#failedRepairs = (await this.#routesExist(spec)) ? 0 : this.#failedRepairs + 1
   }
 
   async #routesExist({ address }: MeshOrder): Promise<boolean> {
-    const hosts = this.#ports.services().flatMap((range) => range.split('/')[0] ?? [])
-    const services = await Promise.all(hosts.filter((host) => isIPv4(host)).map(sourceAddressTo))
-    return (await sourceAddressTo(neighbourOf(address))) === address && !services.includes(null)
+    const serviceIps = this.#options.services().flatMap((range) => range.split('/')[0] ?? [])
+    const serviceSources = await Promise.all(serviceIps.filter((host) => isIPv4(host)).map(sourceAddressTo))
+    return (await sourceAddressTo(neighbourOf(address))) === address && !serviceSources.includes(null)
   }
 
   async #repair({ cidr, address }: MeshOrder): Promise<void> {
-    const { interfaceName, services, podsBypassMesh, log } = this.#ports
+    const { interfaceName, services, podsBypassMesh, log } = this.#options
     // Re-add the routes to the mesh and Service CIDRs, which another program may have deleted. Then use `route get` to
     // verify that mesh traffic leaves through the mesh interface.
-    const text = [
+    const commands = [
       `route add ${networkOf(cidr)} dev ${interfaceName} scope link src ${address} protocol kernel\n`,
       serviceRoutes(interfaceName, services()),
       `route get ${neighbourOf(address)}\n`,
     ].join('')
-    const device = await routedDevice(runNetworkTool('ip', ['-json', '-force', '-batch', '-'], { text }))
+    const device = await routedDevice(
+      runNetworkTool('ip', ['-json', '-force', '-batch', '-'], { text: commands }),
+    )
     if (device === null || device === interfaceName) return
-    const own = podsBypassMesh() ? ['iif', 'lo'] : []
-    const rule = ['rule', 'add', ...own, ...policyRuleFor(cidr)]
-    const marked = await orNull(runNetworkTool('ip', [...rule, 'protocol', 'kernel']))
+
+    const localTrafficOnly = podsBypassMesh() ? ['iif', 'lo'] : []
+    const rule = ['rule', 'add', ...localTrafficOnly, ...policyRuleFor(cidr)]
+    const taggedOutcome = await nullOnError(runNetworkTool('ip', [...rule, 'protocol', 'kernel']))
     // Older versions of `ip rule` do not support the `protocol` argument.
-    const isUnknown = marked?.ok === false && !marked.stderr.includes('File exists')
-    const added = isUnknown ? await orNull(runNetworkTool('ip', rule)) : marked
+    const isProtocolUnsupported = taggedOutcome?.ok === false && !taggedOutcome.stderr.includes('File exists')
+    const outcome = isProtocolUnsupported ? await nullOnError(runNetworkTool('ip', rule)) : taggedOutcome
+
     // Another interface was capturing mesh traffic. Warn only when the policy rule that overrides its route is new, to
     // avoid a warning on every check. If the rule does not help, `muster status` reports the conflict.
-    if (added?.ok === true) log('warn', 'mesh.range.claimed', { range: cidr, by: device })
+    if (outcome?.ok === true) log('warn', 'mesh.range.claimed', { range: cidr, by: device })
   }
 }
 
-const orNull = (run: Promise<ProgramOutcome>): Promise<ProgramOutcome | null> => run.catch(() => null)
+const nullOnError = (run: Promise<ProgramOutcome>): Promise<ProgramOutcome | null> => run.catch(() => null)
 
 export const policyRuleFor = (cidr: string): string[] => [
   ...['to', networkOf(cidr), 'lookup', 'main'],
-  ...['priority', String(PRIORITY)],
+  ...['priority', String(POLICY_RULE_PRIORITY)],
 ]
 
 /** Clears the host bits (`10.43.0.1/16` becomes `10.43.0.0/16`), as the kernel requires for routes. */
@@ -108,20 +113,22 @@ export const serviceRoutes = (name: string, services: readonly string[]): string
     .map((range) => `route replace ${networkOf(range)} dev ${name} table 253 protocol kernel\n`)
     .join('')
 
+/** Returns the source address that the kernel would use to reach `address`, or null if there is no route. */
 function sourceAddressTo(address: string): Promise<string | null> {
   return new Promise((resolve) => {
     const socket = createSocket('udp4')
 
-    const end = (source: string | null): void => {
+    const finish = (source: string | null): void => {
       socket.close()
       resolve(source)
     }
 
-    socket.once('error', () => end(null))
-    socket.connect(ANY_PORT, address, (error?: Error) => end(error ? null : socket.address().address))
+    socket.once('error', () => finish(null))
+    socket.connect(ANY_PORT, address, (error?: Error) => finish(error ? null : socket.address().address))
   })
 }
 
+/** Returns another address close to this one, for testing how the kernel routes the mesh range. */
 function neighbourOf(address: string): string {
   const bytes = ipaddr.IPv4.parse(address).toByteArray()
   return bytes.with(3, (bytes[3] ?? 0) ^ 2).join('.')

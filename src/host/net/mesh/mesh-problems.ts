@@ -16,11 +16,11 @@ export class MeshError extends Error {
   }
 }
 
-const failure = (code: ProblemCode, message: string, hint: string): MeshError =>
+const meshError = (code: ProblemCode, message: string, hint: string): MeshError =>
   new MeshError({ code, severity: 'error', message, hint })
 
 export const rangeOverlap = (conflict: RangeConflict): MeshError =>
-  failure(
+  meshError(
     'mesh.range-overlap',
     `${conflictText(conflict)}, so muster does not create the mesh interface`,
     'set vpn.cidr to a free range before the cluster is formed, or change the local network',
@@ -28,7 +28,7 @@ export const rangeOverlap = (conflict: RangeConflict): MeshError =>
 
 /** The error for a local network that appeared inside the mesh range after the mesh was already up. */
 export const rangeTaken = (conflict: RangeConflict): MeshError =>
-  failure(
+  meshError(
     'mesh.range-taken',
     `${conflictText(conflict)}: this machine cannot reach members in the overlapping range, and has no mesh after a reboot`,
     'give that network another range, for example in its router’s settings; the mesh range cannot change after the cluster is formed',
@@ -36,27 +36,27 @@ export const rangeTaken = (conflict: RangeConflict): MeshError =>
 
 export const toolMissing = (tool: string): MeshError =>
   tool === 'wg'
-    ? failure('mesh.no-wg', 'the command wg is not in PATH', installHint(['wireguard-tools']))
-    : failure('mesh.no-ip', 'the command ip of iproute2 is not in PATH', installHint(['iproute2']))
+    ? meshError('mesh.no-wg', 'the command wg is not in PATH', installHint(['wireguard-tools']))
+    : meshError('mesh.no-ip', 'the command ip of iproute2 is not in PATH', installHint(['iproute2']))
 
 export const noWireguard = (): MeshError =>
-  failure(
+  meshError(
     'mesh.no-wireguard',
     'this kernel has no WireGuard and the command wireguard-go is not in PATH',
     'load the kernel module wireguard, or install wireguard-go',
   )
 
 export const noTun = (reason: string): MeshError =>
-  failure(
+  meshError(
     'mesh.no-tun',
     `/dev/net/tun cannot be used (${reason}), and wireguard-go needs it`,
     'load the kernel module tun; a container needs the device: --device /dev/net/tun',
   )
 
-export const notPermitted = (what: string): MeshError =>
-  failure(
+export const notPermitted = (command: string): MeshError =>
+  meshError(
     'mesh.not-permitted',
-    `muster is not permitted to run ${what}`,
+    `muster is not permitted to run ${command}`,
     'run muster as root or with the capability NET_ADMIN; a container needs --cap-add NET_ADMIN',
   )
 
@@ -68,49 +68,49 @@ export function deniedByPolicy(
   // A denied `wg show INTERFACE` gets its own hint. The likely cause is that the interface uses wireguard-go, whose
   // control socket AppArmor does not let `wg` open.
   const name = /^wg show (\S+)/.exec(command)?.[1]
-  const fix =
+  const hint =
     module === 'AppArmor' && name !== undefined
       ? `if the denied path is the socket of wireguard-go, switch to kernel WireGuard: run \`modprobe wireguard\` on the host, then \`ip link delete ${name}\``
       : `allow that access in the local ${module} policy`
-  return failure(
+  return meshError(
     'mesh.not-permitted',
     `${command} was probably denied by ${module}: ${error.trim().slice(0, 300)}`,
-    `\`${logCommand}\` on the host shows the denial; ${fix}`,
+    `\`${logCommand}\` on the host shows the denial; ${hint}`,
   )
 }
 
 export const portTaken = (port: number): MeshError =>
-  failure(
+  meshError(
     'mesh.port-taken',
     `UDP port ${port} is taken by another program`,
     `stop the program that \`ss -ulpn sport = :${port}\` names, or give muster another port`,
   )
 
 export const nameTaken = (name: string, kind: string): MeshError =>
-  failure(
+  meshError(
     'mesh.name-taken',
     `the interface ${name} already exists, and is not WireGuard (${kind})`,
     `remove it with \`ip link delete ${name}\`, or choose another name with --interface`,
   )
 
 export const socketTaken = (socket: string): MeshError =>
-  failure(
+  meshError(
     'mesh.name-taken',
     `a WireGuard process in another network namespace already uses ${socket}`,
     'give each namespace its own /var/run/wireguard, or choose another interface name with --interface',
   )
 
-export const userspaceFailed = (name: string, how: string): MeshError =>
-  failure(
+export const userspaceFailed = (name: string, description: string): MeshError =>
+  meshError(
     'mesh.userspace-failed',
-    `wireguard-go ${how}`,
+    `wireguard-go ${description}`,
     `\`LOG_LEVEL=error wireguard-go -f ${name}\` shows why; stop it with Ctrl-C afterwards`,
   )
 
-export const toolFailed = (what: string, output: string): MeshError =>
-  failure(
+export const toolFailed = (command: string, output: string): MeshError =>
+  meshError(
     'mesh.failed',
-    `${what} failed: ${output.trim().slice(0, 300) || 'no output'}`,
+    `${command} failed: ${output.trim().slice(0, 300) || 'no output'}`,
     'muster keeps trying; if the problem persists, report it with the output of `ip link` and `wg show`',
   )
 

@@ -28,6 +28,7 @@ export const PRESENCE_QUIET_MS = 3_000
 export const POLL_FAST_MS = 250
 /** How long WireGuard is polled more often after a configuration change. It covers a handshake and its first retry. */
 export const FAST_PHASE_MS = 6_000
+/** How often WireGuard is polled while a peer is unreachable. */
 export const POLL_MISSING_MS = 2_000
 /** After this time an unreachable peer is assumed to be off, and WireGuard is polled less often to save CPU time. */
 export const MISSING_PHASE_MS = 60_000
@@ -63,6 +64,7 @@ export const PIECE_BYTES = 60 * 1024
 export const WRITE_BATCH_MS = 2
 /** The receive buffer size requested for UDP sockets. The kernel usually caps it at net.core.rmem_max. */
 export const RECEIVED_BYTES = 1024 * 1024
+/** The limit on the datagrams that a TCP tunnel buffers during hole punching. */
 export const HELD_BYTES_MAX = 512 * 1024
 /** A TCP tunnel counts as unused after this long without datagrams, including WireGuard's keepalives. */
 export const TUNNEL_IDLE_MS = 60_000
@@ -96,6 +98,7 @@ export const UDP_STABLE_MS = 10_000
  * the probe to the wrong address.
  */
 export const PUNCH_PROBE_MS = 10
+/** How often, and at what interval, hole punching checks whether the peer's packet has arrived directly. */
 export const PUNCH_LISTENS = 4
 export const PUNCH_LISTEN_MS = 40
 /** The timeout for one side's step in hole punching. It allows for a round trip and several `wg` calls under load. */

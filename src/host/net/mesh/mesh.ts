@@ -61,7 +61,7 @@ import {
 } from './wireguard-interface.ts'
 
 export interface Mesh {
-  apply(order: MeshOrder): void
+  apply(spec: MeshOrder): void
   facts(): MeshFacts
   /** Gives the mesh access to libp2p, over which it tunnels WireGuard traffic to peers that direct UDP cannot reach. */
   join(network: TunnelNetwork, natOf: NatTypeOf): Promise<void>
@@ -78,8 +78,8 @@ export interface Mesh {
   beacon(publicKey: string, endpoint: string | null): Promise<void>
   /** Whether the mesh is disabled with `vpn: {mode: none}`. */
   isUnwanted(): boolean
-  /** Stops reconciling. With `keep`, the interface and its wireguard-go stay up for the next daemon run. */
-  stop(keep: boolean): Promise<void>
+  /** Stops reconciling. With `keepInterface`, the interface and its wireguard-go stay up for the next daemon run. */
+  stop(keepInterface: boolean): Promise<void>
 }
 
 type AddressListener = (address: string | null) => void
@@ -96,7 +96,7 @@ export interface MeshOptions {
   services(): readonly string[]
   /** Whether pod traffic to other machines is routed outside the WireGuard interface, as it can be with k0s. */
   podsBypassMesh(): boolean
-  onFacts(facts: MeshFacts): void
+  onFacts(observedState: MeshFacts): void
   readonly log: WriteLog
   count(counter: string): void
 }
@@ -114,11 +114,11 @@ export function startMesh(options: MeshOptions): Mesh {
 
 class MeshReconciler implements Mesh {
   readonly #options: MeshOptions
-  readonly #name: string
-  readonly #ownKey: string
+  readonly #interfaceName: string
+  readonly #localPublicKey: string
   readonly #loop: ControllerLoop
-  #order: MeshOrder | null = null
-  #applied: MeshOrder | null = null
+  #desiredSpec: MeshOrder | null = null
+  #appliedSpec: MeshOrder | null = null
   readonly #paths: PeerPaths
   readonly #queue = new SerialQueue()
   readonly routes = () => this.#paths.changes
@@ -126,20 +126,20 @@ class MeshReconciler implements Mesh {
   readonly #roaming: Roaming
   readonly #kernelRoutes: KernelRoutes
   readonly #beacons = new Set<string>()
-  #routes = ''
+  #routeTable = ''
   #uplinks = ''
   #lans: readonly Lan[] = []
   #podRoutes: PodRoutes = new Map()
   #problem: HostProblem | null = null
-  #facts: MeshFacts = { up: false, peers: [], problems: [] }
+  #observedState: MeshFacts = { up: false, peers: [], problems: [] }
   #address: string | null = null
   #onAddress: AddressListener = () => undefined
   /** The `wg show` call in progress. Concurrent callers share its result. */
-  #reading: Promise<WireguardDump | null> | null = null
-  #madeAt: number | null = null
+  #pendingDump: Promise<WireguardDump | null> | null = null
+  #createdAt: number | null = null
   #changedAt = 0
-  #pollAt = 0
-  #polledAt = 0
+  #scheduledPollAt = 0
+  #lastPolledAt = 0
   #isPollRequested = false
   /**
    * When to retry configuring the mesh interface after a failure. Only the configuration waits for this time: the
@@ -150,41 +150,43 @@ class MeshReconciler implements Mesh {
 
   constructor(options: MeshOptions) {
     this.#options = options
-    this.#name = options.interfaceName
-    this.#ownKey = keyText(wireguardPublicKey(options.privateKey))
+    this.#interfaceName = options.interfaceName
+    this.#localPublicKey = keyText(wireguardPublicKey(options.privateKey))
     this.#roaming = new Roaming(() => this.#paths.network?.suspect(null))
     this.#kernelRoutes = new KernelRoutes(options)
     this.#paths = new PeerPaths({
       ...options,
       wireguardPort: options.listenPort,
-      setEndpoint: (peer, endpoint, isNow) => this.#queue.run(() => this.#setEndpoint(peer, endpoint, isNow)),
+      setEndpoint: (peer, endpoint, sendsImmediately) =>
+        this.#queue.run(() => this.#setEndpoint(peer, endpoint, sendsImmediately)),
       endpoint: async (peer) => {
         const key = this.#paths.to(peer)?.peer.publicKey ?? ''
-        return (await readDump(this.#name))?.peers.get(key)?.endpoint ?? null
+        return (await readDump(this.#interfaceName))?.peers.get(key)?.endpoint ?? null
       },
       move: (path, move) => this.#queue.run(() => this.#move(path, move)),
-      routes: () => this.#routes,
+      routes: () => this.#routeTable,
       uplinks: () => this.#uplinks,
       onNews: () => {
         this.#isPollRequested = true
         this.#loop.wake()
       },
     })
-    this.#loop = new ControllerLoop({ isCoalesced: true, reconcile: () => this.#pass() })
+    this.#loop = new ControllerLoop({ isCoalesced: true, reconcile: () => this.#reconcileOnce() })
   }
 
-  apply(order: MeshOrder): void {
-    for (const { id, session } of order.peers) {
+  apply(spec: MeshOrder): void {
+    for (const { id, session } of spec.peers) {
       this.#paths.to(id)?.noteSession(session, this.#address !== null)
     }
-    if (this.#order !== null && interfaceOrderKey(order) === interfaceOrderKey(this.#order)) return
-    this.#order = order
+
+    if (this.#desiredSpec !== null && interfaceOrderKey(spec) === interfaceOrderKey(this.#desiredSpec)) return
+    this.#desiredSpec = spec
     this.#retryAt = 0
     this.#loop.wake()
   }
 
   facts(): MeshFacts {
-    return this.#facts
+    return this.#observedState
   }
 
   join(network: TunnelNetwork, natOf: NatTypeOf): Promise<void> {
@@ -197,14 +199,14 @@ class MeshReconciler implements Mesh {
   }
 
   isUnwanted(): boolean {
-    return this.#order?.mode === 'none'
+    return this.#desiredSpec?.mode === 'none'
   }
 
   async endpoints(): Promise<ReadonlyMap<NodeId, string>> {
-    const settled = this.#paths.all.filter(({ isPunching }) => !isPunching)
-    const dump = await this.#read()
+    const stablePaths = this.#paths.all.filter(({ isPunching }) => !isPunching)
+    const dump = await this.#readSharedDump()
     return new Map(
-      settled.flatMap(({ peer: { id, publicKey }, isPunching }) => {
+      stablePaths.flatMap(({ peer: { id, publicKey }, isPunching }) => {
         const peer = dump?.peers.get(publicKey)
         // Skip a peer before its first handshake and during hole punching. At those times, WireGuard shows an endpoint
         // that muster is still trying, which may not be the peer's real address.
@@ -222,79 +224,89 @@ class MeshReconciler implements Mesh {
     await this.#queue.run(() => this.#wgSet(beaconArguments(publicKey, endpoint)))
   }
 
-  #read(): Promise<WireguardDump | null> {
+  #readSharedDump(): Promise<WireguardDump | null> {
     if (this.#address === null) return Promise.resolve(null)
-    this.#reading ??= readDump(this.#name)
+    this.#pendingDump ??= readDump(this.#interfaceName)
       .catch(() => null)
       .finally(() => {
-        this.#reading = null
+        this.#pendingDump = null
       })
-    return this.#reading
+    return this.#pendingDump
   }
 
   async traffic(): Promise<readonly PeerTraffic[]> {
-    const dump = await this.#read()
+    const dump = await this.#readSharedDump()
     return trafficOf(
       this.#paths.all.map(({ peer }) => peer),
       dump,
     )
   }
 
-  async stop(keep: boolean): Promise<void> {
+  async stop(keepInterface: boolean): Promise<void> {
     await this.#loop.stop()
     this.#paths.stop()
     await this.#queue.idle()
-    if (keep) return
-    await removeInterface(this.#name).catch((error: unknown) => {
+    if (keepInterface) return
+    await removeInterface(this.#interfaceName).catch((error: unknown) => {
       const { code, message, hint } = problemOf(error)
       this.#options.log('warn', code, { message, hint })
     })
   }
 
-  async #pass(): Promise<number> {
-    const order = this.#order
-    if (order !== null) {
-      await this.#reconcile(order)
-      this.#report(order)
+  async #reconcileOnce(): Promise<number> {
+    const spec = this.#desiredSpec
+    if (spec !== null) {
+      await this.#reconcile(spec)
+      this.#reportState(spec)
     }
     return this.#sleepMs()
   }
 
   #sleepMs(): number {
-    const isReconciled = this.#applied === this.#order && this.#problem === null
-    const due = isReconciled ? this.#nextPollAt : this.#retryAt
-    const isDirect = this.#paths.all.every(({ kind }) => kind === 'direct')
-    return Math.min(Math.max(due - performance.now(), 0), isDirect ? this.#activity.restMs : PRESENCE_MS)
+    const isReconciled = this.#appliedSpec === this.#desiredSpec && this.#problem === null
+    const dueAt = isReconciled ? this.#nextPollAt : this.#retryAt
+    const areAllDirect = this.#paths.all.every(({ kind }) => kind === 'direct')
+    return Math.min(
+      Math.max(dueAt - performance.now(), 0),
+      areAllDirect ? this.#activity.restMs : PRESENCE_MS,
+    )
   }
 
-  async #reconcile(order: MeshOrder): Promise<void> {
+  async #reconcile(spec: MeshOrder): Promise<void> {
     const now = performance.now()
-    const none = order.mode === 'none'
+    const isDisabled = spec.mode === 'none'
     try {
       const interfaces = networkInterfaces()
-      if (this.#applied === order && !none && !isInterfaceUp(this.#name, order.address, interfaces)) {
+      if (
+        this.#appliedSpec === spec &&
+        !isDisabled &&
+        !isInterfaceUp(this.#interfaceName, spec.address, interfaces)
+      ) {
         this.#onInterfaceLost(now)
       }
-      const isRerouted = !none && this.#refreshRoutes(order)
-      const localAddresses = addressesOutsideMesh(this.#name, interfaces, this.#options.isInside)
-      if (!none && this.#roaming.isDue(localAddresses, this.#paths.connected, now)) {
+
+      const isRerouted = !isDisabled && this.#refreshRoutes(spec)
+      const localAddresses = addressesOutsideMesh(this.#interfaceName, interfaces, this.#options.isInside)
+      if (!isDisabled && this.#roaming.isDue(localAddresses, this.#paths.connected, now)) {
         await this.#queue.run(() => this.#sendKeepalives())
       }
-      if (this.#applied !== order || this.#problem !== null) {
+
+      if (this.#appliedSpec !== spec || this.#problem !== null) {
         if (now < this.#retryAt) return
-        await (none ? this.#tearDown(order) : this.#bringUp(order))
-        this.#applied = order
+        await (isDisabled ? this.#tearDown(spec) : this.#bringUp(spec))
+        this.#appliedSpec = spec
         this.#changedAt = performance.now()
-        this.#pollAt = this.#changedAt + (none ? POLL_QUIET_MS : POLL_FAST_MS)
+        this.#scheduledPollAt = this.#changedAt + (isDisabled ? POLL_QUIET_MS : POLL_FAST_MS)
         this.#clearProblem()
-      } else if (isRerouted || now >= this.#nextPollAt || (!none && this.#mayHaveDeadPath(now))) {
-        this.#pollAt = now + POLL_QUIET_MS
+      } else if (isRerouted || now >= this.#nextPollAt || (!isDisabled && this.#mayHaveDeadPath(now))) {
+        this.#scheduledPollAt = now + POLL_QUIET_MS
         this.#isPollRequested = false
-        if (!none) await this.#queue.run(() => this.#poll())
+        if (!isDisabled) await this.#queue.run(() => this.#poll())
       }
-      if (this.#applied === order && !none) await this.#kernelRoutes.reconcile(order, false)
+
+      if (this.#appliedSpec === spec && !isDisabled) await this.#kernelRoutes.reconcile(spec, false)
     } catch (error) {
-      this.#fail(problemOf(error))
+      this.#recordFailure(problemOf(error))
     }
   }
 
@@ -303,18 +315,20 @@ class MeshReconciler implements Mesh {
    * has started, because muster could not yet fall back to tunnelling the traffic over libp2p.
    */
   #mayHaveDeadPath(now: number): boolean {
-    return this.#paths.network !== null && this.#activity.isDue(readPacketCounters(this.#name), now)
+    return this.#paths.network !== null && this.#activity.isDue(readPacketCounters(this.#interfaceName), now)
   }
 
   #refreshRoutes({ cidr }: MeshOrder): boolean {
     const routes = readKernelRoutes()
-    if (routes === this.#routes) return false
-    this.#routes = routes
+    if (routes === this.#routeTable) return false
+    this.#routeTable = routes
+
     this.#isPollRequested ||= JSON.stringify(this.#readLans()) !== JSON.stringify(this.#lans)
     this.#uplinks = JSON.stringify(uplinksIn(routes))
-    const before = JSON.stringify([...this.#podRoutes])
-    this.#podRoutes = podRoutesIn(routes, this.#name, cidr)
-    return JSON.stringify([...this.#podRoutes]) !== before
+
+    const previousPodRoutes = JSON.stringify([...this.#podRoutes])
+    this.#podRoutes = podRoutesIn(routes, this.#interfaceName, cidr)
+    return JSON.stringify([...this.#podRoutes]) !== previousPodRoutes
   }
 
   #readLans(): Lan[] {
@@ -322,52 +336,57 @@ class MeshReconciler implements Mesh {
   }
 
   get #nextPollAt(): number {
-    return this.#isPollRequested ? this.#earliestPollAt : this.#pollAt
+    return this.#isPollRequested ? this.#earliestPollAt : this.#scheduledPollAt
   }
 
   /** The earliest time for the next `wg show`. Peers can trigger these polls, so their rate must be limited. */
   get #earliestPollAt(): number {
-    return this.#polledAt + POLL_FAST_MS
+    return this.#lastPolledAt + POLL_FAST_MS
   }
 
   /** If the mesh is disabled, removes the interface that an earlier configuration or daemon run left behind. */
-  async #tearDown(order: MeshOrder): Promise<void> {
+  async #tearDown(spec: MeshOrder): Promise<void> {
     // Skip the teardown if the mesh was already disabled. Otherwise it would be repeated on every membership change.
-    if (this.#applied?.mode === 'none') return
+    if (this.#appliedSpec?.mode === 'none') return
     this.#paths.allowTunnels(false)
-    this.#paths.admit([], order)
-    await removeInterfaceIfThere(this.#name)
+    this.#paths.admit([], spec)
+    await removeInterfaceIfThere(this.#interfaceName)
   }
 
-  async #bringUp(order: MeshOrder): Promise<void> {
-    const seen = await freeMeshRange(order, this.#name, this.#ownKey)
-    const found = linkNamed(seen, this.#name)
-    this.#admit(order)
-    const link = (await this.#make(found)) ? null : found
+  async #bringUp(spec: MeshOrder): Promise<void> {
+    const networkScan = await freeMeshRange(spec, this.#interfaceName, this.#localPublicKey)
+    const existingLink = linkNamed(networkScan, this.#interfaceName)
+    this.#admitPeers(spec)
+    const link = (await this.#ensureInterface(existingLink)) ? null : existingLink
     await this.#queue.run(() => this.#poll())
+
     const endpoints = this.#paths.all.flatMap(({ peer }) => peer.candidates)
-    const lines = linkCommands(this.#name, link, order, endpoints, seen)
-    if (lines !== '') this.#checkResult('ip', await runNetworkTool('ip', ['-batch', '-'], { text: lines }))
-    await this.#kernelRoutes.reconcile(order, true)
+    const commands = linkCommands(this.#interfaceName, link, spec, endpoints, networkScan)
+    if (commands !== '')
+      this.#checkResult('ip', await runNetworkTool('ip', ['-batch', '-'], { text: commands }))
+
+    await this.#kernelRoutes.reconcile(spec, true)
     // TCP tunnels deliver the peers' datagrams to WireGuard's local UDP port. Allow tunnels only now that WireGuard has
     // bound that port, because another program could have been listening there before.
     this.#paths.allowTunnels(true)
   }
 
-  async #make(link: IpLink | null): Promise<boolean> {
-    const { kind, fresh } = await makeInterface(this.#name, link, () => this.#loop.wake())
-    if (!fresh && this.#madeAt !== null) return false
-    this.#madeAt = performance.now()
+  async #ensureInterface(link: IpLink | null): Promise<boolean> {
+    const { kind, fresh } = await makeInterface(this.#interfaceName, link, () => this.#loop.wake())
+    if (!fresh && this.#createdAt !== null) return false
+
+    this.#createdAt = performance.now()
     if (fresh) for (const path of this.#paths.all) path.forget()
+
     const event = fresh ? 'mesh.interface.made' : 'mesh.interface.adopted'
     this.#options.count(event)
-    this.#options.log('info', event, { interface: this.#name, kind })
+    this.#options.log('info', event, { interface: this.#interfaceName, kind })
     return fresh
   }
 
-  #admit(order: MeshOrder): void {
-    const { peers, refused } = usablePeers(order, this.#ownKey, this.#options.isInside)
-    this.#paths.admit(peers, order)
+  #admitPeers(spec: MeshOrder): void {
+    const { peers, refused } = usablePeers(spec, this.#localPublicKey, this.#options.isInside)
+    this.#paths.admit(peers, spec)
     for (const { id, reason } of refused) {
       this.#options.count('mesh.peer.refused')
       this.#options.log('warn', 'mesh.peer.refused', { id, reason })
@@ -375,39 +394,52 @@ class MeshReconciler implements Mesh {
   }
 
   async #poll(): Promise<void> {
-    const dump = await readDump(this.#name)
+    const dump = await readDump(this.#interfaceName)
     if (dump === null) {
-      throw toolFailed(`wg show ${this.#name}`, 'there is no WireGuard interface of that name')
+      throw toolFailed(`wg show ${this.#interfaceName}`, 'there is no WireGuard interface of that name')
     }
+
     const now = performance.now()
-    const wall = Date.now()
-    this.#polledAt = now
-    const own = ownEndpoints(this.#options.listenPort)
+    const wallMs = Date.now()
+    this.#lastPolledAt = now
+
+    const localEndpoints = ownEndpoints(this.#options.listenPort)
     const steps = this.#paths.all.map((path) => {
       const { publicKey } = path.peer
-      const seen = dump.peers.get(publicKey) ?? null
-      return { path, step: path.next(seen, own, this.#ownKey < publicKey, now, wall) }
+      const observedPeer = dump.peers.get(publicKey) ?? null
+      return {
+        path,
+        step: path.next(observedPeer, localEndpoints, this.#localPublicKey < publicKey, now, wallMs),
+      }
     })
-    const wanted = steps.map(({ path: { peer }, step }) => ({
+
+    const desiredPeers = steps.map(({ path: { peer }, step }) => ({
       publicKey: peer.publicKey,
       address: peer.address,
       behind: this.#podRoutes.get(peer.address) ?? [],
       endpoint: step.endpoint,
       isAnew: step.isAnew,
     }))
-    await this.#set({ publicKey: this.#ownKey, listenPort: this.#options.listenPort, peers: wanted }, dump)
+    await this.#configureWireguard(
+      { publicKey: this.#localPublicKey, listenPort: this.#options.listenPort, peers: desiredPeers },
+      dump,
+    )
 
     this.#lans = this.#readLans()
     for (const { path, step } of steps) path.take(step, this.#lans, now)
-    this.#activity.recordPoll(readPacketCounters(this.#name), this.#paths.isDoubtful, now)
-    this.#pollAt = Math.max(Math.min(now + this.#pollMs(now), this.#paths.punchAt), this.#earliestPollAt)
-    if (this.#madeAt !== null && now - this.#madeAt > STABLE_MS) this.#failures = 0
+
+    this.#activity.recordPoll(readPacketCounters(this.#interfaceName), this.#paths.isDoubtful, now)
+    this.#scheduledPollAt = Math.max(
+      Math.min(now + this.#pollIntervalMs(now), this.#paths.punchAt),
+      this.#earliestPollAt,
+    )
+    if (this.#createdAt !== null && now - this.#createdAt > STABLE_MS) this.#failures = 0
   }
 
-  async #setEndpoint(peer: NodeId, endpoint: string | null, isNow: boolean): Promise<void> {
+  async #setEndpoint(peer: NodeId, endpoint: string | null, sendsImmediately: boolean): Promise<void> {
     const key = this.#paths.to(peer)?.peer.publicKey
     if (key === undefined) return
-    await this.#wgSet(endpointArguments(key, endpoint, isNow))
+    await this.#wgSet(endpointArguments(key, endpoint, sendsImmediately))
   }
 
   /**
@@ -417,6 +449,7 @@ class MeshReconciler implements Mesh {
   async #move({ peer, isPunching }: PeerPath, { endpoint, drainMs }: Move): Promise<void> {
     if (isPunching || this.#paths.tunnelNetwork === null || this.#paths.to(peer.id) === null) return
     this.#options.log('info', 'mesh.path.moving', { id: peer.id, endpoint, drainMs })
+
     try {
       if (drainMs > 0) {
         await this.#wgSet(['peer', peer.publicKey, 'allowed-ips', ''])
@@ -438,26 +471,28 @@ class MeshReconciler implements Mesh {
     if (args.length > 0) await this.#wgSet(args)
   }
 
-  async #set(wanted: WantedInterface, dump: WireguardDump): Promise<void> {
+  async #configureWireguard(desired: WantedInterface, dump: WireguardDump): Promise<void> {
     const probeKeys = this.#paths.probes.acceptedKeys(performance.now())
-    const { args, needsKey } = wgSetArguments({ ...wanted, probeKeys, beacons: this.#beacons }, dump)
+    const { args, needsKey } = wgSetArguments({ ...desired, probeKeys, beacons: this.#beacons }, dump)
     if (args.length === 0) return
+
     this.#options.count('mesh.wg.set')
     const secret = { secret: `${keyText(this.#options.privateKey)}\n` }
     await this.#wgSet(args, needsKey ? secret : undefined)
   }
 
   async #wgSet(args: readonly string[], stdin?: { readonly secret: string }): Promise<void> {
-    this.#checkResult('wg', await runNetworkTool('wg', ['set', this.#name, ...args], stdin))
+    this.#checkResult('wg', await runNetworkTool('wg', ['set', this.#interfaceName, ...args], stdin))
   }
 
-  #pollMs(now: number): number {
+  #pollIntervalMs(now: number): number {
     const areAllWorking = this.#paths.all.every(({ isWorking }) => isWorking)
-    const since = now - this.#changedAt
-    if (!areAllWorking && since < FAST_PHASE_MS) return POLL_FAST_MS
+    const sinceChangeMs = now - this.#changedAt
+
+    if (!areAllWorking && sinceChangeMs < FAST_PHASE_MS) return POLL_FAST_MS
     if (this.#paths.all.some(({ preferred }) => preferred.isUnsettled)) return BETTER_PROBE_MS
     if (areAllWorking) return POLL_QUIET_MS
-    return since < MISSING_PHASE_MS ? POLL_MISSING_MS : POLL_ABSENT_MS
+    return sinceChangeMs < MISSING_PHASE_MS ? POLL_MISSING_MS : POLL_ABSENT_MS
   }
 
   #checkResult(tool: NetworkTool, outcome: ProgramOutcome): void {
@@ -471,18 +506,20 @@ class MeshReconciler implements Mesh {
 
   /** Recreates the mesh interface after it has disappeared: at once the first time, and with backoff after that. */
   #onInterfaceLost(now: number): void {
-    this.#applied = null
+    this.#appliedSpec = null
     for (const path of this.#paths.all) path.forget()
     this.#options.count('mesh.interface.lost')
-    this.#options.log('warn', 'mesh.interface.lost', { interface: this.#name })
+    this.#options.log('warn', 'mesh.interface.lost', { interface: this.#interfaceName })
+
     this.#failures += 1
     this.#retryAt = this.#failures === 1 ? now : now + this.#backOffMs()
   }
 
-  #fail(problem: HostProblem): void {
+  #recordFailure(problem: HostProblem): void {
     this.#failures += 1
-    const pause = problem.code === 'mesh.range-overlap' ? OVERLAP_RETRY_MS : this.#backOffMs()
-    this.#retryAt = performance.now() + pause
+    const delayMs = problem.code === 'mesh.range-overlap' ? OVERLAP_RETRY_MS : this.#backOffMs()
+    this.#retryAt = performance.now() + delayMs
+
     if (this.#problem?.code !== problem.code) {
       this.#options.count('mesh.problem')
       this.#options.log('warn', problem.code, { message: problem.message, hint: problem.hint })
@@ -509,24 +546,26 @@ class MeshReconciler implements Mesh {
     return paths.length === 0 ? [] : [lesserPaths(paths)]
   }
 
-  #report(order: MeshOrder): void {
-    const none = order.mode === 'none'
-    const hasAddress = this.#applied?.address === order.address
-    const address = hasAddress && !none ? order.address : null
+  #reportState(spec: MeshOrder): void {
+    const isDisabled = spec.mode === 'none'
+    const hasAddress = this.#appliedSpec?.address === spec.address
+    const address = hasAddress && !isDisabled ? spec.address : null
     if (address !== this.#address) {
       this.#address = address
       this.#onAddress(address)
     }
-    const facts: MeshFacts = {
-      up: none || hasAddress,
-      peers: order.peers.map(({ id }) => {
-        if (none) return this.#paths.factsWithoutMesh(id)
+
+    const observedState: MeshFacts = {
+      up: isDisabled || hasAddress,
+      peers: spec.peers.map(({ id }) => {
+        if (isDisabled) return this.#paths.factsWithoutMesh(id)
         return this.#paths.to(id)?.facts ?? { id, path: 'none' }
       }),
-      problems: this.#problem === null ? this.#pathProblems(order) : [this.#problem],
+      problems: this.#problem === null ? this.#pathProblems(spec) : [this.#problem],
     }
-    if (JSON.stringify(facts) === JSON.stringify(this.#facts)) return
-    this.#facts = facts
-    this.#options.onFacts(facts)
+
+    if (JSON.stringify(observedState) === JSON.stringify(this.#observedState)) return
+    this.#observedState = observedState
+    this.#options.onFacts(observedState)
   }
 }

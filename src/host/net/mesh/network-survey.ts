@@ -36,17 +36,17 @@ export async function surveyNetwork(): Promise<NetworkSurvey> {
   const outcome = await runNetworkTool('ip', ['-json', '-details', '-batch', '-'], {
     text: 'address show\nroute show table main\n',
   })
-  const result = parseSurvey(outcome.stdout)
-  if (result === null) throw toolFailed('ip address show', outcome.stderr)
-  return result
+  const scan = parseSurvey(outcome.stdout)
+  if (scan === null) throw toolFailed('ip address show', outcome.stderr)
+  return scan
 }
 
 /** Returns the IPv4 routes of all tables, including those of VPNs. */
 export const routesOfAllTables = async (): Promise<IpRoute[]> =>
   parseRoutes((await runNetworkTool('ip', ['-json', '-4', 'route', 'show', 'table', 'all'])).stdout)
 
-export function linkNamed({ links }: NetworkSurvey, name: string): IpLink | null {
-  return links.find((link) => link.ifname === name) ?? null
+export function linkNamed({ links }: NetworkSurvey, interfaceName: string): IpLink | null {
+  return links.find((link) => link.ifname === interfaceName) ?? null
 }
 
 export function parseSurvey(text: string): NetworkSurvey | null {
@@ -79,7 +79,7 @@ export function hasAddress(link: IpLink, address: string, cidr: string): boolean
 
 /** Returns `ip -batch` lines that set the address and MTU. The kernel derives the mesh route from the prefix length. */
 export function linkChange(
-  name: string,
+  interfaceName: string,
   link: IpLink | null,
   address: string,
   cidr: string,
@@ -90,24 +90,25 @@ export function linkChange(
       ({ family, local, prefixlen }) =>
         family === 'inet' && !(local === address && prefixlen === prefixLength(cidr)),
     )
-    .map(({ local, prefixlen }) => `address delete ${local}/${prefixlen} dev ${name}`)
+    .map(({ local, prefixlen }) => `address delete ${local}/${prefixlen} dev ${interfaceName}`)
+
   if (link === null || link.mtu !== mtu || !link.flags.includes('UP')) {
-    lines.push(`link set dev ${name} mtu ${mtu} up`)
+    lines.push(`link set dev ${interfaceName} mtu ${mtu} up`)
   }
   if (link === null || !hasAddress(link, address, cidr)) {
-    lines.push(`address add ${address}/${prefixLength(cidr)} dev ${name}`)
+    lines.push(`address add ${address}/${prefixLength(cidr)} dev ${interfaceName}`)
   }
   return lines
 }
 
 export function linkCommands(
-  name: string,
+  interfaceName: string,
   link: IpLink | null,
   { address, cidr }: { readonly address: string; readonly cidr: string },
   endpoints: readonly string[],
-  seen: NetworkSurvey,
+  scan: NetworkSurvey,
 ): string {
-  const lines = linkChange(name, link, address, cidr, meshMtu(endpoints, seen, name))
+  const lines = linkChange(interfaceName, link, address, cidr, meshMtu(endpoints, scan, interfaceName))
   return lines.map((line) => `${line}\n`).join('')
 }
 
@@ -116,28 +117,34 @@ export function linkCommands(
  * (WireGuard 32, UDP 8, IP 20 or 40). The result never exceeds the default, because only the first hop is visible and a
  * peer may later be reached over IPv6.
  */
-export function meshMtu(endpoints: readonly string[], { links, routes }: NetworkSurvey, own: string): number {
-  const mtuOf = new Map(links.map((link) => [link.ifname, link.mtu]))
+export function meshMtu(
+  endpoints: readonly string[],
+  { links, routes }: NetworkSurvey,
+  meshInterface: string,
+): number {
+  const mtuByDevice = new Map(links.map((link) => [link.ifname, link.mtu]))
   const prefixes = routes.flatMap((route) => {
     const prefix = prefixOf(route)
     const devices = devicesOf(route)
-    const isInside = devices.some((device) => device === own || isPodInterface(device))
-    return prefix === null || isInside ? [] : [{ prefix, devices }]
+    const isClusterInternal = devices.some((device) => device === meshInterface || isPodInterface(device))
+    return prefix === null || isClusterInternal ? [] : [{ prefix, devices }]
   })
+
   // Assume that IPv6 traffic uses the same interface as the IPv4 default route.
-  const fallback = prefixes.find(({ prefix }) => prefix[1] === 0)?.devices ?? []
+  const defaultDevices = prefixes.find(({ prefix }) => prefix[1] === 0)?.devices ?? []
   let mtu = MTU_DEFAULT
   for (const host of new Set(endpoints.map((endpoint) => endpoint.slice(0, endpoint.lastIndexOf(':'))))) {
-    const ipv6 = host.startsWith('[')
-    const address = ipv6 ? null : ipaddr.IPv4.parse(host)
-    const best = prefixes
+    const isIpv6 = host.startsWith('[')
+    const address = isIpv6 ? null : ipaddr.IPv4.parse(host)
+    const longestMatch = prefixes
       .filter(({ prefix }) => address?.match(prefix))
       .reduce(
         (a, b) => (a === null || b.prefix[1] > a.prefix[1] ? b : a),
         null as (typeof prefixes)[0] | null,
       )
-    for (const device of ipv6 ? fallback : (best?.devices ?? [])) {
-      mtu = Math.min(mtu, (mtuOf.get(device) ?? 1_500) - (ipv6 ? 80 : 60))
+
+    for (const device of isIpv6 ? defaultDevices : (longestMatch?.devices ?? [])) {
+      mtu = Math.min(mtu, (mtuByDevice.get(device) ?? 1_500) - (isIpv6 ? 80 : 60))
     }
   }
   return Math.max(mtu, MTU_MIN)

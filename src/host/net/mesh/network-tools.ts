@@ -19,10 +19,10 @@ const shell = new ResidentShell()
 
 /** Runs a network program without forking the daemon. */
 export const runTool = (
-  program: string,
+  binary: string,
   args: readonly string[],
   timeoutMs: number,
-): Promise<ProgramOutcome> => shell.run(program, args, toolEnvironment(), timeoutMs)
+): Promise<ProgramOutcome> => shell.run(binary, args, toolEnvironment(), timeoutMs)
 
 /**
  * Runs `ip` or `wg`. Never log the output, because `wg show … dump` prints the private key.
@@ -43,18 +43,19 @@ export async function runNetworkTool(
     stdin === undefined
       ? await runTool(tool, args, TOOL_TIMEOUT_MS)
       : 'secret' in stdin
-        ? await runProgram('/bin/sh', ['-c', PIPE_SECRET, tool, ...args], {
+        ? await runProgram('/bin/sh', ['-c', PIPE_SECRET_SCRIPT, tool, ...args], {
             ...options,
             input: stdin.secret,
             killDescendants: true,
           })
         : await runProgram(tool, args, { ...options, input: stdin.text })
+
   if (result.errno === 'ENOENT' || isFromBusyBox(result)) throw toolMissing(tool)
   if (result.errno === 'EACCES') throw permissionError(tool, tool, result.errno)
-  const what = `${tool} ${args.slice(0, 3).join(' ')}`.trim()
-  if (result.isTimedOut) throw toolFailed(what, `no answer in ${TOOL_TIMEOUT_MS / 1_000} s`)
+  const command = `${tool} ${args.slice(0, 3).join(' ')}`.trim()
+  if (result.isTimedOut) throw toolFailed(command, `no answer in ${TOOL_TIMEOUT_MS / 1_000} s`)
   if (/Operation not permitted|Permission denied/.test(result.stderr)) {
-    throw permissionError(tool, what, result.stderr)
+    throw permissionError(tool, command, result.stderr)
   }
   return result
 }
@@ -64,11 +65,11 @@ export async function runNetworkTool(
  * socket that Node gives a child. A file fails too, even an unlinked one: AppArmor's profile lets `wg` open files only
  * below /etc/wireguard. `read` and `echo` are shell builtins, so the secret is in no process's arguments.
  */
-const PIPE_SECRET = 'read -r secret; echo "$secret" | "$0" "$@"'
+const PIPE_SECRET_SCRIPT = 'read -r secret; echo "$secret" | "$0" "$@"'
 
 /** Distinguishes a denial by AppArmor or SELinux from missing privileges. */
-export function permissionError(program: string, command: string, error: string): MeshError {
+export function permissionError(binary: string, command: string, error: string): MeshError {
   // "Operation not permitted" means that the process lacks CAP_NET_ADMIN, so do not blame AppArmor or SELinux.
-  const denial = error.includes('Operation not permitted') ? null : likelyDenial(program, error)
+  const denial = error.includes('Operation not permitted') ? null : likelyDenial(binary, error)
   return denial === null ? notPermitted(command) : deniedByPolicy(command, error, denial)
 }

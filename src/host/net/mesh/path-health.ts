@@ -11,14 +11,14 @@ import type { WireguardPeer } from './wg.ts'
 /** The size of a WireGuard keepalive. A byte counter that grows by more indicates real traffic. */
 const KEEPALIVE_BYTES = 32
 /** A path is suspected to be dead once sent data has gone unanswered for this long. */
-const UNANSWERED_MS = 2 * POLL_BUSY_MS
+const REPLY_TIMEOUT_MS = 2 * POLL_BUSY_MS
 /**
  * A direct path counts as unresponsive when sent data gets no reply within a timeout. Each false alarm doubles that
  * timeout, up to this many times.
  */
-const DOUBLINGS_MAX = 3
+const TIMEOUT_DOUBLINGS_MAX = 3
 /** A direct WireGuard connection counts as recovered once this many consecutive polls show data from the peer. */
-const HEALTHY_POLLS = 2
+const HEALTHY_POLLS_MIN = 2
 
 export interface PathHealth {
   readonly path: PathKind
@@ -34,48 +34,55 @@ export interface PathHealth {
 }
 
 export function nextPathHealth(
-  before: PathHealth | null,
+  previous: PathHealth | null,
   path: PathKind,
-  seen: WireguardPeer | null,
+  observed: WireguardPeer | null,
   hasMoved: boolean,
   now: number,
 ): PathHealth {
-  const { receivedBytes = 0, sentBytes = 0 } = seen ?? {}
-  if (before === null || before.path !== path) {
+  const { receivedBytes = 0, sentBytes = 0 } = observed ?? {}
+  if (previous === null || previous.path !== path) {
     const punchAt = now + PUNCH_MIN_MS
-    const none = { unansweredMs: 0, answered: 0, failures: 0 }
-    return { path, since: now, at: now, receivedBytes, sentBytes, ...none, punchAt }
+    const zeroCounters = { unansweredMs: 0, answered: 0, failures: 0 }
+    return { path, since: now, at: now, receivedBytes, sentBytes, ...zeroCounters, punchAt }
   }
-  const isAnswered = receivedBytes !== before.receivedBytes
-  const hasSent = sentBytes - before.sentBytes > KEEPALIVE_BYTES
+
+  const isAnswered = receivedBytes !== previous.receivedBytes
+  const hasSent = sentBytes - previous.sentBytes > KEEPALIVE_BYTES
   // Estimate how long the data sent since the last poll has waited for a reply. Polls can be far apart and the data may
   // have been sent just now, so cap the estimate. Otherwise a healthy path could look dead.
-  const waitedMs = hasSent ? Math.min(now - before.at, POLL_BUSY_MS) : 0
-  const answered = isAnswered ? before.answered + 1 : 0
+  const waitedMs = hasSent ? Math.min(now - previous.at, POLL_BUSY_MS) : 0
+  const answeredPolls = isAnswered ? previous.answered + 1 : 0
+
   // Reset the retry backoff of NAT hole punching if an IP address has changed, or the peer is directly reachable again.
-  const isFresh = hasMoved || (path === 'direct' && answered >= HEALTHY_POLLS)
+  const resetsBackoff = hasMoved || (path === 'direct' && answeredPolls >= HEALTHY_POLLS_MIN)
   return {
     path,
-    since: before.since,
+    since: previous.since,
     at: now,
     receivedBytes,
     sentBytes,
-    unansweredMs: isAnswered ? 0 : before.unansweredMs + waitedMs,
-    answered,
-    failures: isFresh ? 0 : before.failures,
-    punchAt: hasMoved ? now : before.punchAt,
+    unansweredMs: isAnswered ? 0 : previous.unansweredMs + waitedMs,
+    answered: answeredPolls,
+    failures: resetsBackoff ? 0 : previous.failures,
+    punchAt: hasMoved ? now : previous.punchAt,
   }
 }
 
 export const isUnresponsive = ({ path, unansweredMs, failures }: PathHealth): boolean =>
-  path === 'direct' && unansweredMs >= backOffMs(Math.min(failures, DOUBLINGS_MAX) + 1, UNANSWERED_MS)
+  path === 'direct' &&
+  unansweredMs >= backOffMs(Math.min(failures, TIMEOUT_DOUBLINGS_MAX) + 1, REPLY_TIMEOUT_MS)
 
 /** Whether a peer that is reached through a relay has just timed out: data was sent to it, but nothing came back. */
-export const becameUnresponsive = (before: PathHealth | null, { path, unansweredMs }: PathHealth): boolean =>
-  path === 'relayed' && unansweredMs >= UNANSWERED_MS && (before?.unansweredMs ?? 0) < UNANSWERED_MS
+export const becameUnresponsive = (
+  previous: PathHealth | null,
+  { path, unansweredMs }: PathHealth,
+): boolean =>
+  path === 'relayed' && unansweredMs >= REPLY_TIMEOUT_MS && (previous?.unansweredMs ?? 0) < REPLY_TIMEOUT_MS
 
+/** Whether sent data is waiting for a reply, so that the path must be polled frequently. */
 export const isDoubtful = ({ path, unansweredMs }: PathHealth): boolean =>
-  unansweredMs > 0 && (path === 'direct' || (path === 'relayed' && unansweredMs < UNANSWERED_MS))
+  unansweredMs > 0 && (path === 'direct' || (path === 'relayed' && unansweredMs < REPLY_TIMEOUT_MS))
 
 export const isPunchingDue = (health: PathHealth, now: number): boolean =>
   health.path === 'relayed' ? now >= health.punchAt : isUnresponsive(health)

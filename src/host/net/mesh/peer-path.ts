@@ -3,7 +3,7 @@
  *
  *     none ─▶ direct ◀─▶ relay (UDP through a third machine) ◀─▶ tcp (a tunnel, possibly through a third machine)
  *
- * At each poll, the mesh calls `next` to compute a step, applies the step to WireGuard, and records it with `take`.
+ * At each poll, the mesh computes a step for each path, applies the step to WireGuard, and then records it.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../../core/base/error-text.ts'
@@ -46,7 +46,7 @@ export interface RouteChange extends DatagramRoute {
   readonly at: string
 }
 
-const CHANGES_MAX = 32
+const ROUTE_HISTORY_MAX = 32
 
 export interface PathStep extends EndpointChoice {
   readonly candidates: readonly string[]
@@ -59,10 +59,10 @@ export type NatTypeOf = (peer: NodeId | null) => NatType | null
 export interface PeerPathOptions extends PathMtuOptions {
   readonly wireguardPort: number
   /**
-   * Sets a peer's WireGuard endpoint, or keeps the current one if `endpoint` is null. With `isNow`, WireGuard also
-   * sends a packet at once. Does nothing if the peer has left the mesh.
+   * Sets a peer's WireGuard endpoint, or keeps the current one if `endpoint` is null. With `sendsImmediately`,
+   * WireGuard also sends a packet at once. Does nothing if the peer has left the mesh.
    */
-  setEndpoint(peer: NodeId, endpoint: string | null, isNow: boolean): Promise<void>
+  setEndpoint(peer: NodeId, endpoint: string | null, sendsImmediately: boolean): Promise<void>
   endpoint(peer: NodeId): Promise<string | null>
   move(path: PeerPath, move: Move): Promise<void>
   onNews(): void
@@ -85,8 +85,8 @@ export class PeerPath {
   peer: UsablePeer
   unconnectedSince: number | null = null
   preferred = new PreferredPath()
-  #probeAt = 0
-  readonly #ports: PeerPathOptions
+  #nextProbeAt = 0
+  readonly #options: PeerPathOptions
   readonly #shared: SharedPathState
   readonly #mtu: PathMtu
   readonly #changes: RouteChange[] = []
@@ -95,7 +95,7 @@ export class PeerPath {
   #candidates: readonly string[] = []
   #tunnel: PeerTunnel | null = null
   #punching: HolePunching | null = null
-  #whyRelayed: RelayFacts['obstacle'] = null
+  #relayReason: RelayFacts['obstacle'] = null
   /**
    * The cache key for this peer's round-trip times, compared by object identity. Replacing the object discards the old
    * measurements, for example when the connection changes from relayed to direct.
@@ -103,13 +103,13 @@ export class PeerPath {
   #rttKey: { readonly address: string }
   #session: string | null
 
-  constructor(peer: UsablePeer, session: string | null, ports: PeerPathOptions, shared: SharedPathState) {
+  constructor(peer: UsablePeer, session: string | null, options: PeerPathOptions, shared: SharedPathState) {
     this.peer = peer
     this.#session = session
-    this.#ports = ports
+    this.#options = options
     this.#shared = shared
     this.#rttKey = { address: peer.address }
-    this.#mtu = new PathMtu(peer.address, ports)
+    this.#mtu = new PathMtu(peer.address, options)
   }
 
   get kind(): PathKind | null {
@@ -135,61 +135,76 @@ export class PeerPath {
 
   /** The time of the next hole punching attempt. Infinity if none is scheduled or the peer is the initiator. */
   get punchAt(): number {
-    const isOwn =
+    const isInitiator =
       this.kind === 'relayed' && this.#tcpTunnel?.isOpen === true && this.#tunnel?.isLeading === true
-    return isOwn ? (this.#health?.punchAt ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY
+    return isInitiator ? (this.#health?.punchAt ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY
   }
 
   next(
-    seen: WireguardPeer | null,
-    own: ReadonlySet<string>,
-    repeats: boolean,
+    observed: WireguardPeer | null,
+    localEndpoints: ReadonlySet<string>,
+    restartsOnCollision: boolean,
     now: number,
     wallMs: number,
   ): PathStep {
-    const candidates = this.peer.candidates.filter((endpoint) => !own.has(endpoint))
+    const candidates = this.peer.candidates.filter((endpoint) => !localEndpoints.has(endpoint))
     const tunnel = this.#tcpTunnel?.isUsable(now) === true ? this.#tcpTunnel.endpoint : null
-    const choice = chooseEndpoint(this.#search, candidates, tunnel, seen, now, wallMs, repeats)
-    const step = { ...choice, candidates, seen }
+    const choice = chooseEndpoint(
+      this.#search,
+      candidates,
+      tunnel,
+      observed,
+      now,
+      wallMs,
+      restartsOnCollision,
+    )
+    const step = { ...choice, candidates, seen: observed }
     return this.isPunching ? { ...step, path: this.kind ?? 'none', endpoint: null } : step
   }
 
   take(step: PathStep, lans: readonly Lan[], now: number): void {
-    const { path: kind, candidates, seen } = step
+    const { path: kind, candidates, seen: observed } = step
     this.#search = step.state
     if (this.isPunching) return
-    if (kind !== (this.kind ?? 'none')) this.#report(kind, seen)
-    const before = this.#health
+    if (kind !== (this.kind ?? 'none')) this.#logPathChange(kind, observed)
+
+    const previousHealth = this.#health
     const hasMoved = this.#candidates.join() !== candidates.join()
-    const health = nextPathHealth(before, kind, seen, hasMoved, now)
-    if (before?.path !== kind) this.#rttKey = { address: this.peer.address }
+    const health = nextPathHealth(previousHealth, kind, observed, hasMoved, now)
+    if (previousHealth?.path !== kind) this.#rttKey = { address: this.peer.address }
     this.#candidates = candidates
     this.#health = health
-    if (kind !== 'relayed') this.#whyRelayed = null
-    const route = this.#routeOf(kind, seen?.endpoint ?? null, step.why)
+    if (kind !== 'relayed') this.#relayReason = null
+
+    const route = this.#describeRoute(kind, observed?.endpoint ?? null, step.why)
     this.recordRoute(route)
-    this.#mtu.saw(route, seen?.sentBytes ?? 0)
+    this.#mtu.saw(route, observed?.sentBytes ?? 0)
     this.preferred.observe(kind === 'direct' ? route.endpoint : null, candidates, lans, now)
-    if (this.preferred.better.length > 0 && now >= this.#probeAt) void this.#probeBetter(now)
-    if (becameUnresponsive(before, health)) this.#shared.network?.suspect(this.peer.id)
-    if (this.#shared.network !== null) this.#updateTunnel(health, isTunnelEndpoint(seen?.endpoint ?? ''), now)
+
+    if (this.preferred.better.length > 0 && now >= this.#nextProbeAt) void this.#probeBetterEndpoints(now)
+    if (becameUnresponsive(previousHealth, health)) this.#shared.network?.suspect(this.peer.id)
+    if (this.#shared.network !== null)
+      this.#updateTunnel(health, isTunnelEndpoint(observed?.endpoint ?? ''), now)
   }
 
   recordRoute(route: DatagramRoute): void {
-    const last = this.#changes.at(-1)
+    const lastChange = this.#changes.at(-1)
     // While the peer is unreachable, its candidate endpoints are tried in turn. Do not record each attempt as a route
     // change, because the attempts would flood the history.
-    const isSameEndpoint = route.by === 'none' || last?.endpoint === route.endpoint
-    const isSameRoute = last?.by === route.by && last.via === route.via && last.why === route.why
-    if (isSameEndpoint && isSameRoute && last.obstacle === route.obstacle) return
+    const isSameEndpoint = route.by === 'none' || lastChange?.endpoint === route.endpoint
+    const isSameRoute =
+      lastChange?.by === route.by && lastChange.via === route.via && lastChange.why === route.why
+    if (isSameEndpoint && isSameRoute && lastChange.obstacle === route.obstacle) return
+
     this.#changes.push({ at: new Date().toISOString(), ...route })
-    if (this.#changes.length > CHANGES_MAX) this.#changes.shift()
+    if (this.#changes.length > ROUTE_HISTORY_MAX) this.#changes.shift()
   }
 
   get facts(): MeshFacts['peers'][number] {
     const { id } = this.peer
     const { kind } = this
     if (kind === null || kind === 'none') return { id, path: 'none' }
+
     const { via, rttMs } = this.#shared.network?.routeTo(id) ?? { via: null, rttMs: null }
     // For a direct WireGuard path, reuse the round-trip time of the libp2p connection if that connection is direct too.
     // A relayed libp2p connection takes a different route, so in that case measure through WireGuard.
@@ -200,12 +215,13 @@ export class PeerPath {
         rttMs: via === null ? rttMs : this.#shared.roundTrips.of(this.#rttKey, performance.now()),
       }
     }
+
     const udp = this.#tcpTunnel?.isByUdp ?? false
     // Diagnose why traffic to the peer needs a relay. If WireGuard cannot reach the relaying machine directly either,
     // the likely cause is a local firewall that blocks WireGuard's UDP port.
-    const between = via === null || via === RENDEZVOUS ? null : this.#shared.kindOf(via)
-    const isOpen = udp && (between === null || between === 'direct')
-    const obstacle = this.#whyRelayed === 'blocked' ? blockedBy(via, isOpen) : this.#whyRelayed
+    const pathToRelay = via === null || via === RENDEZVOUS ? null : this.#shared.kindOf(via)
+    const isUdpWorking = udp && (pathToRelay === null || pathToRelay === 'direct')
+    const obstacle = this.#relayReason === 'blocked' ? diagnoseObstacle(via, isUdpWorking) : this.#relayReason
     return { id, path: kind, rttMs, relay: { via, udp, rttMs, obstacle } }
   }
 
@@ -216,11 +232,12 @@ export class PeerPath {
    * WireGuard starts a handshake 15 s after unanswered data, but not after unanswered keepalives.
    */
   noteSession(session: string | null, isUp: boolean): void {
-    const before = this.#session ?? session
+    const previousSession = this.#session ?? session
     this.#session = session
     // A restarted peer may have given up a network on purpose.
-    if (before !== session) this.preferred = new PreferredPath()
-    if (isUp && before !== session) isUdpRefused(this.peer.address, DISCARD_PORT).catch(() => undefined)
+    if (previousSession !== session) this.preferred = new PreferredPath()
+    if (isUp && previousSession !== session)
+      isUdpRefused(this.peer.address, DISCARD_PORT).catch(() => undefined)
   }
 
   accept(stream: Parameters<PeerTunnel['accept']>[0], network: TunnelNetwork): void {
@@ -245,64 +262,67 @@ export class PeerPath {
     return this.#tunnel?.line ?? null
   }
 
-  async #probeBetter(now: number): Promise<void> {
+  async #probeBetterEndpoints(now: number): Promise<void> {
     const { network, probes } = this.#shared
     if (network === null) return
-    this.#probeAt = Number.POSITIVE_INFINITY
+
+    this.#nextProbeAt = Number.POSITIVE_INFINITY
     try {
       const answering = await probes.firstAnswering(network, this.peer, this.preferred.better)
       const move = this.preferred.probed(answering, performance.now())
-      if (move !== null) await this.#ports.move(this, move)
+      if (move !== null) await this.#options.move(this, move)
     } catch (error) {
-      this.#ports.log('warn', 'mesh.path.move-failed', { id: this.peer.id, message: errorText(error) })
+      this.#options.log('warn', 'mesh.path.move-failed', { id: this.peer.id, message: errorText(error) })
     }
-    this.#probeAt = now + BETTER_PROBE_MS
+    this.#nextProbeAt = now + BETTER_PROBE_MS
   }
 
   #updateTunnel(health: PathHealth, usesTunnel: boolean, now: number): void {
     const { tunnelNetwork } = this.#shared
-    const tcp = this.#tcpTunnel
-    const isMissing = health.path === 'none' && now - health.since >= TUNNEL_AFTER_MS
+    const tcpTunnel = this.#tcpTunnel
+    const isUnreachable = health.path === 'none' && now - health.since >= TUNNEL_AFTER_MS
     const isUnanswered = isUnresponsive(health)
-    if (tcp?.isOpen !== true && (usesTunnel || isMissing || isUnanswered)) {
+
+    if (tcpTunnel?.isOpen !== true && (usesTunnel || isUnreachable || isUnanswered)) {
       if (tunnelNetwork !== null) this.#ensureTunnel(tunnelNetwork).want(now)
-    } else if (tcp?.isOpen === true && isPunchingDue(health, now)) {
+    } else if (tcpTunnel?.isOpen === true && isPunchingDue(health, now)) {
       this.#health = afterPunching(health, now)
-      if (this.#tunnel?.isLeading === true) this.#ensurePunching(tcp).begin()
+      if (this.#tunnel?.isLeading === true) this.#ensurePunching(tcpTunnel).begin()
       // Only the machine with the smaller ID, here the peer, may start hole punching. Ask the peer to start, because it
       // may not have noticed that the direct path broke, for example when its router got a new public IP.
-      else if (isUnanswered || health.failures === 0) tcp.send({ kind: 'please' })
-    } else if (health.path === 'direct' && tcp?.isIdle(now) === true) {
+      else if (isUnanswered || health.failures === 0) tcpTunnel.send({ kind: 'please' })
+    } else if (health.path === 'direct' && tcpTunnel?.isIdle(now) === true) {
       this.endTunnel()
     }
   }
 
-  #routeOf(kind: PathKind, endpoint: string | null, why: string): DatagramRoute {
-    if (kind !== 'relayed') return { by: kind, endpoint, via: null, why, obstacle: null }
+  #describeRoute(kind: PathKind, endpoint: string | null, reason: string): DatagramRoute {
+    if (kind !== 'relayed') return { by: kind, endpoint, via: null, why: reason, obstacle: null }
     const by = this.#tcpTunnel?.isByUdp === true ? 'relay' : 'tcp'
     const via = this.#shared.network?.routeTo(this.peer.id)?.via ?? null
-    return { by, endpoint, via, why, obstacle: this.#whyRelayed }
+    return { by, endpoint, via, why: reason, obstacle: this.#relayReason }
   }
 
-  #report(kind: PathKind, seen: WireguardPeer | null): void {
+  #logPathChange(kind: PathKind, observed: WireguardPeer | null): void {
     const event = `mesh.path.${kind === 'none' ? 'lost' : kind}`
-    this.#ports.count(event)
-    this.#ports.log('info', event, { id: this.peer.id, endpoint: seen?.endpoint ?? null })
+    this.#options.count(event)
+    this.#options.log('info', event, { id: this.peer.id, endpoint: observed?.endpoint ?? null })
   }
 
   #ensureTunnel(network: TunnelNetwork): PeerTunnel {
     if (this.#tunnel !== null && !this.#tunnel.isOver) return this.#tunnel
+
     const { id } = this.peer
-    const { wireguardPort, count, log, onNews } = this.#ports
+    const { wireguardPort, count, log, onNews } = this.#options
     const tunnel: PeerTunnel = new PeerTunnel(id, {
       network,
       wireguardPort,
       count,
       onControlMessage: (message) => {
-        const tcp = this.#tcpTunnel
-        if (tcp === null) return
-        if (message.kind !== 'please') this.#ensurePunching(tcp).take(message)
-        else if (tunnel.isLeading) this.#ensurePunching(tcp).begin()
+        const tcpTunnel = this.#tcpTunnel
+        if (tcpTunnel === null) return
+        if (message.kind !== 'please') this.#ensurePunching(tcpTunnel).take(message)
+        else if (tunnel.isLeading) this.#ensurePunching(tcpTunnel).begin()
       },
       onChange: () => {
         // Hole punching is coordinated over the TCP tunnel, so stop it when the tunnel closes. Keep the `#punching`
@@ -310,13 +330,13 @@ export class PeerPath {
         if (this.#tcpTunnel?.isOpen !== true) this.#punching?.stop()
         onNews()
       },
-      onUdp: (isOpen) => {
-        const event = isOpen ? 'mesh.lane.open' : 'mesh.lane.lost'
+      onUdp: (isUdpWorking) => {
+        const event = isUdpWorking ? 'mesh.lane.open' : 'mesh.lane.lost'
         count(event)
         log('info', event, { id })
         // If UDP through the relay has stopped working, the relay may be down. The libp2p connection to the peer uses
         // the same relay, so probe that connection.
-        if (!isOpen) this.#shared.network?.suspect(id)
+        if (!isUdpWorking) this.#shared.network?.suspect(id)
         onNews()
       },
       onFailed: () => this.#shared.onUnconnected(this),
@@ -325,52 +345,53 @@ export class PeerPath {
     return tunnel
   }
 
-  #ensurePunching(tcp: TcpTunnel): HolePunching {
+  #ensurePunching(tcpTunnel: TcpTunnel): HolePunching {
     this.#punching ??= new HolePunching(
-      tcp,
-      this.#wireguard(),
+      tcpTunnel,
+      this.#endpointControl(),
       () => this.#candidates.slice(0, PUNCHED_ENDPOINTS_MAX),
-      (found) => this.#punched(found),
+      (result) => this.#onPunchingFinished(result),
     )
     return this.#punching
   }
 
-  #wireguard(): EndpointControl {
+  #endpointControl(): EndpointControl {
     const { id } = this.peer
-    const { setEndpoint, endpoint } = this.#ports
+    const { setEndpoint, endpoint } = this.#options
     return {
-      probe: async (endpoints, back) => {
-        for (const each of endpoints) {
-          await setEndpoint(id, each, true)
+      probe: async (endpoints, tunnelEndpoint) => {
+        for (const candidate of endpoints) {
+          await setEndpoint(id, candidate, true)
           await sleep(PUNCH_PROBE_MS)
         }
-        await setEndpoint(id, back, false)
+        await setEndpoint(id, tunnelEndpoint, false)
       },
       answer: () => setEndpoint(id, null, true),
       endpoint: () => endpoint(id),
     }
   }
 
-  #punched({ direct, heard }: PunchingResult): void {
+  #onPunchingFinished({ direct, heard }: PunchingResult): void {
     const { id } = this.peer
     const isSymmetric = [null, id].some((machine) => this.#shared.natOf(machine) === 'symmetric')
-    const own = addressesOn((name) => name !== this.#ports.interfaceName && !isVirtualOrTunnel(name))
-    const isApart = !heard && !haveCommonIpVersion(this.#candidates, own)
-    if (isApart) this.#whyRelayed = 'ip-version'
-    else if (isSymmetric) this.#whyRelayed = 'symmetric-nat'
-    else this.#whyRelayed = heard ? 'one-way' : 'blocked'
-    this.#ports.count(direct ? 'mesh.search.direct' : 'mesh.search.vain')
-    this.#ports.log('debug', 'mesh.search', { id, direct, heard })
-    this.#ports.onNews()
+    const localIps = addressesOn((name) => name !== this.#options.interfaceName && !isVirtualOrTunnel(name))
+    const hasNoCommonIpVersion = !heard && !haveCommonIpVersion(this.#candidates, localIps)
+    if (hasNoCommonIpVersion) this.#relayReason = 'ip-version'
+    else if (isSymmetric) this.#relayReason = 'symmetric-nat'
+    else this.#relayReason = heard ? 'one-way' : 'blocked'
+
+    this.#options.count(direct ? 'mesh.search.direct' : 'mesh.search.vain')
+    this.#options.log('debug', 'mesh.search', { id, direct, heard })
+    this.#options.onNews()
   }
 }
 
 /**
- * Returns the likely reason why two machines have no direct path. If UDP through their relay works (`isOpen`), UDP is
- * not blocked, so their NAT routers are the cause. Otherwise a firewall blocks UDP, either at the rendezvous server or
- * at one of the machines.
+ * Returns the likely reason why two machines have no direct path. If UDP through their relay works, UDP is not
+ * blocked, so their NAT routers are the cause. Otherwise a firewall blocks UDP, either at the rendezvous server or at
+ * one of the machines.
  */
-function blockedBy(via: RelayFacts['via'], isOpen: boolean): RelayFacts['obstacle'] {
-  if (isOpen) return 'routers'
+function diagnoseObstacle(via: RelayFacts['via'], isUdpWorking: boolean): RelayFacts['obstacle'] {
+  if (isUdpWorking) return 'routers'
   return via === RENDEZVOUS ? 'rendezvous' : 'blocked'
 }

@@ -21,12 +21,12 @@ import type { UsablePeer } from './usable-peers.ts'
  * cluster after a power cut, although most paths recover without a tunnel.
  */
 const DIALS_PER_SECOND = 1
-const DIALS_AT_ONCE = 32
+const DIALS_BURST = 32
 
 export class PeerPaths implements SharedPathState {
-  readonly #ports: PeerPathOptions
-  #all: ReadonlyMap<NodeId, PeerPath> = new Map()
-  readonly #dials = new RateLimit(DIALS_PER_SECOND, DIALS_AT_ONCE, performance.now())
+  readonly #options: PeerPathOptions
+  #paths: ReadonlyMap<NodeId, PeerPath> = new Map()
+  readonly #dialRateLimit = new RateLimit(DIALS_PER_SECOND, DIALS_BURST, performance.now())
   /**
    * Whether TCP tunnels may be opened. Tunnels deliver datagrams to WireGuard's local UDP port, so this is false until
    * WireGuard has bound that port. Otherwise another program could receive the datagrams.
@@ -34,24 +34,24 @@ export class PeerPaths implements SharedPathState {
   #mayTunnel = false
   network: TunnelNetwork | null = null
   natOf: NatTypeOf = () => null
-  readonly probes = new EndpointProbes(() => this.#ports.onNews())
+  readonly probes = new EndpointProbes(() => this.#options.onNews())
   readonly roundTrips: SharedPathState['roundTrips']
 
-  constructor(ports: PeerPathOptions) {
-    this.#ports = ports
+  constructor(options: PeerPathOptions) {
+    this.#options = options
     this.roundTrips = new RoundTrips(async ({ address }) => {
       // Measure the round trip by connecting to a closed TCP port, which the peer's kernel answers at once with a
       // reset.
-      if (!(await answersTcp(address, ports.wireguardPort))) throw new Error('nobody answers')
+      if (!(await answersTcp(address, options.wireguardPort))) throw new Error('nobody answers')
     })
   }
 
   get all(): readonly PeerPath[] {
-    return [...this.#all.values()]
+    return [...this.#paths.values()]
   }
 
   to(peer: NodeId): PeerPath | null {
-    return this.#all.get(peer) ?? null
+    return this.#paths.get(peer) ?? null
   }
 
   kindOf(peer: NodeId): PathKind | null {
@@ -75,7 +75,7 @@ export class PeerPaths implements SharedPathState {
   }
 
   get changes(): ReadonlyMap<NodeId, readonly RouteChange[]> {
-    return new Map([...this.#all].map(([id, path]) => [id, path.changes]))
+    return new Map([...this.#paths].map(([id, path]) => [id, path.changes]))
   }
 
   /** Reports a peer's path when the mesh is disabled, using the round-trip time of the libp2p connection. */
@@ -92,7 +92,7 @@ export class PeerPaths implements SharedPathState {
       const path = this.#mayTunnel ? this.to(from) : null
       path?.accept(stream, network)
       if (path !== null) return
-      this.#ports.count('mesh.relay.stranger')
+      this.#options.count('mesh.relay.stranger')
       stream.abort(new Error('not a member of the mesh'))
     }
 
@@ -101,19 +101,22 @@ export class PeerPaths implements SharedPathState {
   }
 
   /** Replaces the set of peers. A peer whose key or address has changed is treated as a new machine. */
-  admit(peers: readonly UsablePeer[], order: MeshOrder): void {
-    const sessions = new Map(order.peers.map(({ id, session }) => [id, session]))
-    const before = this.#all
-    this.#all = new Map(
+  admit(peers: readonly UsablePeer[], spec: MeshOrder): void {
+    const sessions = new Map(spec.peers.map(({ id, session }) => [id, session]))
+    const previousPaths = this.#paths
+    this.#paths = new Map(
       peers.map((peer) => {
-        const known = before.get(peer.id)
-        const isSame = known?.peer.publicKey === peer.publicKey && known.peer.address === peer.address
-        const path = isSame ? known : new PeerPath(peer, sessions.get(peer.id) ?? null, this.#ports, this)
+        const existing = previousPaths.get(peer.id)
+        const isSame = existing?.peer.publicKey === peer.publicKey && existing.peer.address === peer.address
+        const path = isSame
+          ? existing
+          : new PeerPath(peer, sessions.get(peer.id) ?? null, this.#options, this)
         path.peer = peer
         return [peer.id, path]
       }),
     )
-    for (const [id, path] of before) if (this.#all.get(id) !== path) path.endTunnel()
+
+    for (const [id, path] of previousPaths) if (this.#paths.get(id) !== path) path.endTunnel()
   }
 
   allowTunnels(mayTunnel: boolean): void {
@@ -128,13 +131,14 @@ export class PeerPaths implements SharedPathState {
   onUnconnected(path: PeerPath): void {
     const now = performance.now()
     path.unconnectedSince ??= now
-    const waiting = this.all.flatMap((each) =>
-      each.unconnectedSince === null ? [] : [{ path: each, since: each.unconnectedSince }],
+
+    const waiting = this.all.flatMap((candidate) =>
+      candidate.unconnectedSince === null ? [] : [{ path: candidate, since: candidate.unconnectedSince }],
     )
-    for (const { path: next } of waiting.sort((a, b) => a.since - b.since)) {
-      if (!this.#dials.take(1, now)) return
-      next.unconnectedSince = null
-      this.network?.dial(next.peer.id, [])
+    for (const { path: waitingPath } of waiting.sort((a, b) => a.since - b.since)) {
+      if (!this.#dialRateLimit.take(1, now)) return
+      waitingPath.unconnectedSince = null
+      this.network?.dial(waitingPath.peer.id, [])
     }
   }
 

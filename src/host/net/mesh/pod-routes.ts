@@ -9,10 +9,10 @@ import { readTextOrNull } from '../../base/files/read.ts'
 /** Maps a peer's mesh address to its sorted pod ranges. */
 export type PodRoutes = ReadonlyMap<string, readonly string[]>
 
-const ROUTES = '/proc/self/net/route'
+const ROUTE_TABLE_PATH = '/proc/self/net/route'
 
 /** Reads the main routing table from /proc, which is cheaper than running `ip`. */
-export const readKernelRoutes = (): string => readFileSync(ROUTES, 'utf8')
+export const readKernelRoutes = (): string => readFileSync(ROUTE_TABLE_PATH, 'utf8')
 
 interface KernelRoute {
   readonly device: string
@@ -35,29 +35,33 @@ export const parseKernelRoutes = (table: string): KernelRoute[] =>
 export const isZero = (hex: string): boolean => /^0*$/.test(hex)
 
 /** Finds the ranges routed via each peer. Ranges that overlap the mesh range `cidr` are ignored. */
-export function podRoutesIn(table: string, name: string, cidr: string): PodRoutes {
-  const mesh = ipaddr.IPv4.parseCIDR(cidr)
-  const behind = new Map<string, string[]>()
-  const seen = new Set<string>()
+export function podRoutesIn(table: string, interfaceName: string, cidr: string): PodRoutes {
+  const meshRange = ipaddr.IPv4.parseCIDR(cidr)
+  const rangesByPeer = new Map<string, string[]>()
+  const assignedRanges = new Set<string>()
+
   for (const { device, destination, gateway, mask } of parseKernelRoutes(table)) {
-    if (device !== name || isZero(gateway) || isZero(mask)) continue
-    const length = addressIn(mask)?.prefixLengthFromSubnetMask() ?? null
-    const range = addressIn(destination)
-    const via = addressIn(gateway)
-    if (length === null || range === null || via === null || !via.match(mesh)) continue
-    if (length >= mesh[1] ? range.match(mesh) : mesh[0].match([range, length])) continue
-    const text = `${range.toString()}/${length}`
+    if (device !== interfaceName || isZero(gateway) || isZero(mask)) continue
+
+    const prefixLength = parseHexAddress(mask)?.prefixLengthFromSubnetMask() ?? null
+    const range = parseHexAddress(destination)
+    const via = parseHexAddress(gateway)
+    if (prefixLength === null || range === null || via === null || !via.match(meshRange)) continue
+    if (prefixLength >= meshRange[1] ? range.match(meshRange) : meshRange[0].match([range, prefixLength]))
+      continue
+
+    const rangeCidr = `${range.toString()}/${prefixLength}`
     // WireGuard allows a pod range in the allowed IPs of only one peer. If several routes lead to the same range, take
     // the first, which is the route that the kernel uses.
-    if (seen.has(text)) continue
-    seen.add(text)
-    behind.set(via.toString(), [...(behind.get(via.toString()) ?? []), text].sort())
+    if (assignedRanges.has(rangeCidr)) continue
+    assignedRanges.add(rangeCidr)
+    rangesByPeer.set(via.toString(), [...(rangesByPeer.get(via.toString()) ?? []), rangeCidr].sort())
   }
-  return behind
+  return rangesByPeer
 }
 
 /** Parses an address from /proc/net/route, which is hexadecimal in host byte order: 00012A0A is 10.42.1.0. */
-function addressIn(hex: string): ipaddr.IPv4 | null {
+function parseHexAddress(hex: string): ipaddr.IPv4 | null {
   if (!/^[0-9A-F]{8}$/i.test(hex)) return null
   return new ipaddr.IPv4([...Buffer.from(hex, 'hex')].reverse())
 }
@@ -75,12 +79,14 @@ export const uplinksIn = (table: string): Uplink[] =>
     .filter(({ destination }) => destination === '00000000')
     .map(({ device, gateway, mask }) => ({
       device,
-      gateway: isZero(gateway) ? null : (addressIn(gateway)?.toString() ?? null),
+      gateway: isZero(gateway) ? null : (parseHexAddress(gateway)?.toString() ?? null),
       isDefault: isZero(mask),
     }))
 
 /** Maps each interface to the metric of its best default route, or else to the metric set on its subnet's route. */
-export function interfaceMetrics(table: string = readTextOrNull(ROUTES) ?? ''): ReadonlyMap<string, number> {
+export function interfaceMetrics(
+  table: string = readTextOrNull(ROUTE_TABLE_PATH) ?? '',
+): ReadonlyMap<string, number> {
   const routes = parseKernelRoutes(table)
   const defaults = routes.filter(({ mask }) => mask === '00000000')
   const subnets = routes.filter(({ gateway, metric }) => isZero(gateway) && metric > 0)
@@ -92,7 +98,7 @@ export function interfaceMetrics(table: string = readTextOrNull(ROUTES) ?? ''): 
 }
 
 export const defaultRoutes = (): Uplink[] =>
-  uplinksIn(readTextOrNull(ROUTES) ?? '').filter(({ isDefault }) => isDefault)
+  uplinksIn(readTextOrNull(ROUTE_TABLE_PATH) ?? '').filter(({ isDefault }) => isDefault)
 
 /** Returns the IPv4 address of the default route's gateway, or null if there is none. */
 export const defaultGateway = (): string | null =>

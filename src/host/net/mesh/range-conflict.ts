@@ -10,22 +10,34 @@ import { rangeOverlap } from './mesh-problems.ts'
 import { hasAddress, linkNamed, type NetworkSurvey, surveyNetwork } from './network-survey.ts'
 import { readDump, removeInterface } from './wireguard-interface.ts'
 
-export async function freeMeshRange(order: MeshOrder, name: string, ownKey: string): Promise<NetworkSurvey> {
-  const { cidr, address } = order
-  const seen = await surveyNetwork()
-  const link = linkNamed(seen, name)
-  if (link !== null && hasAddress(link, address, cidr)) return seen
-  const [conflict] = findConflicts([{ purpose: 'mesh', cidr }], localNetworks(seen.routes, name), 'formed')
-  if (conflict === undefined) return seen
+export async function freeMeshRange(
+  spec: MeshOrder,
+  interfaceName: string,
+  localPublicKey: string,
+): Promise<NetworkSurvey> {
+  const { cidr, address } = spec
+  const scan = await surveyNetwork()
+  const link = linkNamed(scan, interfaceName)
+  if (link !== null && hasAddress(link, address, cidr)) return scan
+
+  const [conflict] = findConflicts(
+    [{ purpose: 'mesh', cidr }],
+    localNetworks(scan.routes, interfaceName),
+    'formed',
+  )
+  if (conflict === undefined) return scan
+
   const { device } = conflict.use
-  if (device === undefined || !(await isOwn(device, ownKey))) throw rangeOverlap(conflict)
+  if (device === undefined || !(await isManagedInterface(device, localPublicKey)))
+    throw rangeOverlap(conflict)
   await removeInterface(device)
   // The interface stays if its wireguard-go is not visible to muster, for example in another PID namespace.
   if (linkNamed(await surveyNetwork(), device) !== null) throw rangeOverlap(conflict)
+
   // Also remove the host names that muster added to /etc/hosts for the mesh interface that it just deleted.
   await writeHostNames(HOSTS_FILE, device, []).catch(() => undefined)
-  return await freeMeshRange(order, name, ownKey)
+  return await freeMeshRange(spec, interfaceName, localPublicKey)
 }
 
-const isOwn = async (name: string, ownKey: string): Promise<boolean> =>
-  (await readDump(name).catch(() => null))?.publicKey === ownKey
+const isManagedInterface = async (interfaceName: string, localPublicKey: string): Promise<boolean> =>
+  (await readDump(interfaceName).catch(() => null))?.publicKey === localPublicKey

@@ -7,14 +7,14 @@ import { type Interfaces, isPodInterface } from '../p2p/addresses/interfaces.ts'
 import { ROAMING_INTERVAL_MS } from './mesh-timing.ts'
 
 export class Roaming {
-  readonly #onMoved: () => void
+  readonly #onAddressChange: () => void
   #addresses: string | null = null
   #connected: readonly string[] = []
-  #isNew = false
+  #isNotificationPending = false
   #notifiedAt = Number.NEGATIVE_INFINITY
 
-  constructor(onMoved: () => void) {
-    this.#onMoved = onMoved
+  constructor(onAddressChange: () => void) {
+    this.#onAddressChange = onAddressChange
   }
 
   /**
@@ -24,13 +24,16 @@ export class Roaming {
    */
   isDue(addresses: string, connected: readonly string[], now: number): boolean {
     const hasMoved = this.#addresses !== null && this.#addresses !== addresses
-    if (hasMoved) this.#onMoved()
-    const there = new Set(connected)
-    if (hasMoved || this.#connected.some((peer) => !there.has(peer))) this.#isNew = true
+    if (hasMoved) this.#onAddressChange()
+
+    const connectedNow = new Set(connected)
+    if (hasMoved || this.#connected.some((peer) => !connectedNow.has(peer)))
+      this.#isNotificationPending = true
     this.#addresses = addresses
     this.#connected = connected
-    if (!this.#isNew || now - this.#notifiedAt < ROAMING_INTERVAL_MS) return false
-    this.#isNew = false
+
+    if (!this.#isNotificationPending || now - this.#notifiedAt < ROAMING_INTERVAL_MS) return false
+    this.#isNotificationPending = false
     this.#notifiedAt = now
     return true
   }
@@ -38,13 +41,17 @@ export class Roaming {
 
 /** Lists the local addresses, excluding cluster-internal and link-local ones, which change with every pod. */
 export const addressesOutsideMesh = (
-  name: string,
+  meshInterface: string,
   interfaces: Interfaces,
-  isInside: IsClusterInternal,
+  isClusterInternal: IsClusterInternal,
 ): string =>
   Object.entries(interfaces)
-    .flatMap(([other, entries = []]) => (other === name || isPodInterface(other) ? [] : entries))
-    .filter(({ internal, address }) => !internal && !address.startsWith('fe80:') && !isInside(address))
+    .flatMap(([nicName, entries = []]) =>
+      nicName === meshInterface || isPodInterface(nicName) ? [] : entries,
+    )
+    .filter(
+      ({ internal, address }) => !internal && !address.startsWith('fe80:') && !isClusterInternal(address),
+    )
     .map(({ address }) => address)
     .sort()
     .join()

@@ -18,36 +18,42 @@ export interface UsablePeers {
   readonly refused: readonly { readonly id: NodeId; readonly reason: string }[]
 }
 
-export function usablePeers(order: MeshOrder, ownKey: string, isInside: IsClusterInternal): UsablePeers {
-  const range = ipaddr.IPv4.parseCIDR(order.cidr)
-  ipaddr.IPv4.parse(order.address)
-  const keys = new Set([ownKey])
-  const addresses = new Set([order.address])
+export function usablePeers(
+  spec: MeshOrder,
+  localPublicKey: string,
+  isClusterInternal: IsClusterInternal,
+): UsablePeers {
+  const range = ipaddr.IPv4.parseCIDR(spec.cidr)
+  ipaddr.IPv4.parse(spec.address)
+  const usedKeys = new Set([localPublicKey])
+  const usedAddresses = new Set([spec.address])
   const peers: UsablePeer[] = []
   const refused: { id: NodeId; reason: string }[] = []
-  for (const { id, address, wireguardKey, endpoints } of order.peers) {
+
+  for (const { id, address, wireguardKey, endpoints } of spec.peers) {
     const publicKey = keyText(wireguardKey)
     const reason =
       wireguardKey.length !== 32
         ? 'its key is not 32 bytes long'
         : !ipaddr.IPv4.isValidFourPartDecimal(address) || !ipaddr.IPv4.parse(address).match(range)
-          ? `its address is not in ${order.cidr}`
-          : keys.has(publicKey)
+          ? `its address is not in ${spec.cidr}`
+          : usedKeys.has(publicKey)
             ? 'another node has the same key'
-            : addresses.has(address)
+            : usedAddresses.has(address)
               ? 'another node has the same address'
               : null
     if (reason !== null) {
       refused.push({ id, reason })
       continue
     }
-    keys.add(publicKey)
-    addresses.add(address)
-    const usable = endpoints
-      .map((endpoint) => parseEndpoint(endpoint, order.cidr))
-      .filter((text) => text !== null)
-      .filter((text) => !isInside(hostOfEndpoint(text)))
-    peers.push({ id, publicKey, address, candidates: [...new Set(usable)] })
+
+    usedKeys.add(publicKey)
+    usedAddresses.add(address)
+    const usableEndpoints = endpoints
+      .map((endpoint) => parseEndpoint(endpoint, spec.cidr))
+      .filter((endpoint) => endpoint !== null)
+      .filter((endpoint) => !isClusterInternal(hostOfEndpoint(endpoint)))
+    peers.push({ id, publicKey, address, candidates: [...new Set(usableEndpoints)] })
   }
   return { peers, refused }
 }

@@ -31,21 +31,22 @@ export const peerTrafficSchema = z.object({
 })
 export type PeerTraffic = Readonly<z.infer<typeof peerTrafficSchema>>
 
-const NOTHING = new Set(['', '(none)', 'off'])
+const EMPTY_FIELD_VALUES = new Set(['', '(none)', 'off'])
 
 const textOrNull = (field: string | undefined): string | null =>
-  field === undefined || NOTHING.has(field) ? null : field
+  field === undefined || EMPTY_FIELD_VALUES.has(field) ? null : field
 
-const count = (field: string | undefined): number => {
+const parseCount = (field: string | undefined): number => {
   const value = Number(textOrNull(field) ?? 0)
   return Number.isSafeInteger(value) && value >= 0 ? value : 0
 }
 
 /** Parses `wg show … dump` (see wg(8)), omitting private and preshared keys. */
 export function parseDump(text: string): WireguardDump | null {
-  const [head, ...lines] = text.split('\n').filter((line) => line !== '')
-  const own = head?.split('\t')
-  if (own?.length !== 4) return null
+  const [interfaceLine, ...lines] = text.split('\n').filter((line) => line !== '')
+  const interfaceFields = interfaceLine?.split('\t')
+  if (interfaceFields?.length !== 4) return null
+
   const peers = new Map<string, WireguardPeer>()
   for (const line of lines) {
     const fields = line.split('\t')
@@ -54,13 +55,13 @@ export function parseDump(text: string): WireguardDump | null {
     peers.set(publicKey, {
       endpoint: textOrNull(endpoint),
       allowedIps: textOrNull(allowedIps)?.split(',') ?? [],
-      handshakeS: count(handshake) || null,
-      keepaliveS: count(keepalive),
-      receivedBytes: count(received),
-      sentBytes: count(sent),
+      handshakeS: parseCount(handshake) || null,
+      keepaliveS: parseCount(keepalive),
+      receivedBytes: parseCount(received),
+      sentBytes: parseCount(sent),
     })
   }
-  return { publicKey: textOrNull(own[1]), listenPort: count(own[2]), peers }
+  return { publicKey: textOrNull(interfaceFields[1]), listenPort: parseCount(interfaceFields[2]), peers }
 }
 
 export interface WantedPeer {
@@ -98,51 +99,68 @@ export interface WgSetArguments {
   readonly needsKey: boolean
 }
 
-export function wgSetArguments(wanted: WantedInterface, actual: WireguardDump): WgSetArguments {
+export function wgSetArguments(desired: WantedInterface, actual: WireguardDump): WgSetArguments {
   const args: string[] = []
-  const needsKey = actual.publicKey !== wanted.publicKey
+  const needsKey = actual.publicKey !== desired.publicKey
   if (needsKey) args.push('private-key', '/proc/self/fd/0')
-  if (actual.listenPort !== wanted.listenPort) args.push('listen-port', `${wanted.listenPort}`)
-  const keys = new Set([...wanted.peers.map((peer) => peer.publicKey), ...(wanted.beacons ?? [])])
-  for (const key of wanted.probeKeys ?? []) {
+  if (actual.listenPort !== desired.listenPort) args.push('listen-port', `${desired.listenPort}`)
+
+  const keysToKeep = new Set([...desired.peers.map((peer) => peer.publicKey), ...(desired.beacons ?? [])])
+  for (const key of desired.probeKeys ?? []) {
     // Any member can submit any key, so a probe key may belong to a revoked machine. Its peer is replaced by an empty one.
     const hasEmptyPeer = actual.peers.get(key)?.allowedIps.length === 0
-    if (!keys.has(key) && !hasEmptyPeer) args.push('peer', key, 'remove', 'peer', key)
-    keys.add(key)
+    if (!keysToKeep.has(key) && !hasEmptyPeer) args.push('peer', key, 'remove', 'peer', key)
+    keysToKeep.add(key)
   }
+
   // Remove old peers first, so that their addresses can be assigned to other peers.
-  for (const key of actual.peers.keys()) if (!keys.has(key)) args.push('peer', key, 'remove')
-  for (const peer of wanted.peers) args.push(...peerChange(peer, actual.peers.get(peer.publicKey)))
+  for (const key of actual.peers.keys()) if (!keysToKeep.has(key)) args.push('peer', key, 'remove')
+  for (const peer of desired.peers) args.push(...peerArguments(peer, actual.peers.get(peer.publicKey)))
   return { args, needsKey }
 }
 
-function peerChange(wanted: WantedPeer, actual: WireguardPeer | undefined): string[] {
-  if (wanted.isAnew === true && wanted.endpoint !== null && actual !== undefined) {
-    return ['peer', wanted.publicKey, 'remove', ...peerChange(wanted, undefined)]
+function peerArguments(desired: WantedPeer, actual: WireguardPeer | undefined): string[] {
+  if (desired.isAnew === true && desired.endpoint !== null && actual !== undefined) {
+    return ['peer', desired.publicKey, 'remove', ...peerArguments(desired, undefined)]
   }
+
   const args: string[] = []
-  const allowed = [`${wanted.address}/32`, ...wanted.behind]
-  if (actual === undefined || !isSame(allowed, actual.allowedIps)) args.push('allowed-ips', allowed.join())
-  if (wanted.endpoint !== null && wanted.endpoint !== actual?.endpoint) args.push('endpoint', wanted.endpoint)
+  const allowedIps = [`${desired.address}/32`, ...desired.behind]
+  if (actual === undefined || !haveSameItems(allowedIps, actual.allowedIps))
+    args.push('allowed-ips', allowedIps.join())
+  if (desired.endpoint !== null && desired.endpoint !== actual?.endpoint)
+    args.push('endpoint', desired.endpoint)
+
   // Enable keepalives only after the endpoint is set, because enabling them triggers a handshake. Without an endpoint
   // that handshake is lost, and WireGuard waits five seconds before it retries.
-  const isReachable = wanted.endpoint !== null || (actual?.endpoint ?? null) !== null
-  if (isReachable && actual?.keepaliveS !== KEEPALIVE_S) args.push('persistent-keepalive', `${KEEPALIVE_S}`)
-  return args.length === 0 ? [] : ['peer', wanted.publicKey, ...args]
+  const hasEndpoint = desired.endpoint !== null || (actual?.endpoint ?? null) !== null
+  if (hasEndpoint && actual?.keepaliveS !== KEEPALIVE_S) args.push('persistent-keepalive', `${KEEPALIVE_S}`)
+  return args.length === 0 ? [] : ['peer', desired.publicKey, ...args]
 }
 
 /** Compares two lists regardless of order, because `wg` reorders allowed IPs. */
-const isSame = (some: readonly string[], others: readonly string[]): boolean =>
-  [...some].sort().join() === [...others].sort().join()
+const haveSameItems = (left: readonly string[], right: readonly string[]): boolean =>
+  [...left].sort().join() === [...right].sort().join()
 
 /**
- * Builds the `wg set` arguments that change a peer's endpoint (null keeps the current endpoint). `isNow` also turns
- * keepalives off and on again, which makes WireGuard send a packet immediately.
+ * Builds the `wg set` arguments that change a peer's endpoint (null keeps the current endpoint). `sendsImmediately`
+ * also turns keepalives off and on again, which makes WireGuard send a packet immediately.
  */
-export function endpointArguments(publicKey: string, endpoint: string | null, isNow: boolean): string[] {
+export function endpointArguments(
+  publicKey: string,
+  endpoint: string | null,
+  sendsImmediately: boolean,
+): string[] {
   const args = ['peer', publicKey, ...(endpoint === null ? [] : ['endpoint', endpoint])]
-  const again = ['persistent-keepalive', '0', 'peer', publicKey, 'persistent-keepalive', `${KEEPALIVE_S}`]
-  return isNow ? [...args, ...again] : args
+  const keepaliveToggle = [
+    'persistent-keepalive',
+    '0',
+    'peer',
+    publicKey,
+    'persistent-keepalive',
+    `${KEEPALIVE_S}`,
+  ]
+  return sendsImmediately ? [...args, ...keepaliveToggle] : args
 }
 
 /**
@@ -166,6 +184,7 @@ export function parseEndpoint(text: string, cidr: string | null): string | null 
   if (match?.[1] === undefined ? !ipaddr.IPv4.isValidFourPartDecimal(host) : !ipaddr.IPv6.isValid(host)) {
     return null
   }
+
   const address = ipaddr.process(host)
   const scope = address.range()
   if (['unspecified', 'loopback', 'multicast', 'broadcast'].includes(scope)) return null

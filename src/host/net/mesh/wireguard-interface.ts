@@ -42,12 +42,12 @@ export function readPacketCounters(name: string): PacketCounters {
   const lines = readFileSync('/proc/self/net/dev', 'utf8').split('\n')
   const counters = lines.find((line) => line.trimStart().startsWith(`${name}:`))?.split(':')[1]
   const columns = counters?.trim().split(/\s+/).map(Number) ?? []
-  return { received: columns[RECEIVED_PACKETS] ?? 0, sent: columns[SENT_PACKETS] ?? 0 }
+  return { received: columns[RECEIVED_PACKETS_COLUMN] ?? 0, sent: columns[SENT_PACKETS_COLUMN] ?? 0 }
 }
 
 /** Column indexes in /proc/net/dev after the interface name: eight receive columns, then the transmit columns. */
-const RECEIVED_PACKETS = 1
-const SENT_PACKETS = 9
+const RECEIVED_PACKETS_COLUMN = 1
+const SENT_PACKETS_COLUMN = 9
 
 export async function readDump(name: string): Promise<WireguardDump | null> {
   const outcome = await runNetworkTool('wg', ['show', name, 'dump'])
@@ -64,15 +64,16 @@ export async function makeInterface(
     const kind = link.linkinfo?.info_kind ?? 'none'
     if (kind === 'wireguard') return { kind: 'kernel', fresh: false }
     if (kind !== 'tun') throw nameTaken(name, kind)
-    if ((await readDumpOf(name)) !== null) return { kind: 'userspace', fresh: false }
-    if ((await findUserspace(name)) === null) throw nameTaken(name, kind)
+    if ((await readDumpUnlessHung(name)) !== null) return { kind: 'userspace', fresh: false }
+    if ((await findUserspacePid(name)) === null) throw nameTaken(name, kind)
     await removeInterface(name)
   }
-  const added = await runNetworkTool('ip', ['link', 'add', 'dev', name, 'type', 'wireguard'])
-  if (added.ok) return { kind: 'kernel', fresh: true }
+
+  const addOutcome = await runNetworkTool('ip', ['link', 'add', 'dev', name, 'type', 'wireguard'])
+  if (addOutcome.ok) return { kind: 'kernel', fresh: true }
   // `ip link add` fails with "File exists" if another program has just created an interface with this name. After any
   // other error, assume that the kernel lacks WireGuard and fall back to wireguard-go.
-  if (added.stderr.includes('File exists')) throw toolFailed('ip link add', added.stderr)
+  if (addOutcome.stderr.includes('File exists')) throw toolFailed('ip link add', addOutcome.stderr)
   await startUserspace(name, onExit)
   return { kind: 'userspace', fresh: true }
 }
@@ -81,12 +82,13 @@ export async function makeInterface(
 export async function removeInterface(name: string): Promise<void> {
   const link = linkNamed(await surveyNetwork(), name)
   const kind = link?.linkinfo?.info_kind
-  const pid = await findUserspace(name)
+  const pid = await findUserspacePid(name)
+
   if (kind === 'wireguard' || (kind === 'tun' && pid !== null)) {
-    const deleted = await runNetworkTool('ip', ['link', 'delete', 'dev', name])
+    const deleteOutcome = await runNetworkTool('ip', ['link', 'delete', 'dev', name])
     // A TUN device disappears with its wireguard-go, so only a kernel interface can be left behind.
-    if (!deleted.ok && kind === 'wireguard' && linkNamed(await surveyNetwork(), name) !== null) {
-      throw toolFailed('ip link delete', deleted.stderr)
+    if (!deleteOutcome.ok && kind === 'wireguard' && linkNamed(await surveyNetwork(), name) !== null) {
+      throw toolFailed('ip link delete', deleteOutcome.stderr)
     }
     for (const { family, local, prefixlen } of link?.addr_info ?? []) {
       if (family === 'inet') {
@@ -94,7 +96,8 @@ export async function removeInterface(name: string): Promise<void> {
       }
     }
   }
-  if (pid !== null) await endUserspace(name, pid)
+
+  if (pid !== null) await stopUserspace(name, pid)
 }
 
 /** Removes the mesh interface. If `ip` is not installed, muster never created the interface, so this does nothing. */
@@ -105,7 +108,7 @@ export async function removeInterfaceIfThere(name: string): Promise<void> {
 }
 
 /** Like `readDump`, but returns null instead of throwing if wireguard-go hangs. */
-async function readDumpOf(name: string): Promise<WireguardDump | null> {
+async function readDumpUnlessHung(name: string): Promise<WireguardDump | null> {
   try {
     return await readDump(name)
   } catch (error) {
@@ -114,18 +117,19 @@ async function readDumpOf(name: string): Promise<WireguardDump | null> {
   }
 }
 
-const socketOf = (name: string): string => `/var/run/wireguard/${name}.sock`
+const controlSocketPath = (name: string): string => `/var/run/wireguard/${name}.sock`
 
 async function startUserspace(name: string, onExit: () => void): Promise<void> {
   await probeTun()
-  const socket = socketOf(name)
+  const socket = controlSocketPath(name)
   if (await isListening(socket)) {
     // An earlier wireguard-go process still listens on this interface's control socket. Stop that process if it runs in
     // our network namespace. Otherwise it is not ours, so report the conflict.
-    const pid = await findUserspace(name)
+    const pid = await findUserspacePid(name)
     if (pid === null) throw socketTaken(socket)
-    await endUserspace(name, pid)
+    await stopUserspace(name, pid)
   }
+
   // Do not give wireguard-go pipes, because it outlives the daemon and would die on writing to a broken pipe.
   const child = startProgram('wireguard-go', ['-f', name], {
     env: { ...toolEnvironment(), LOG_LEVEL: 'silent' },
@@ -134,25 +138,27 @@ async function startUserspace(name: string, onExit: () => void): Promise<void> {
     detached: true,
   })
   child.unref()
-  let ended: Error | null = null
-  const watched = child.ended.then(({ startError, signal, exitCode }) => {
-    ended =
+
+  let exitError: Error | null = null
+  const exited = child.ended.then(({ startError, signal, exitCode }) => {
+    exitError =
       startError?.code === 'ENOENT'
         ? noWireguard()
         : startError?.code === 'EACCES'
           ? permissionError('wireguard-go', 'wireguard-go', startError.code)
           : userspaceFailed(name, `exited with ${signal ?? `exit code ${exitCode}`}`)
   })
+
   const deadline = performance.now() + USERSPACE_START_MS
   while (!(await isListening(socket))) {
-    if (ended !== null) throw ended
+    if (exitError !== null) throw exitError
     if (performance.now() > deadline) {
       child.kill('SIGKILL')
       throw userspaceFailed(name, `did not answer in ${USERSPACE_START_MS / 1_000} s`)
     }
-    await Promise.race([sleep(10), watched])
+    await Promise.race([sleep(10), exited])
   }
-  void watched.then(onExit)
+  void exited.then(onExit)
 }
 
 /** Checks that /dev/net/tun is usable, in order to give a clearer error than wireguard-go does. */
@@ -178,20 +184,21 @@ function isListening(path: string): Promise<boolean> {
 }
 
 /** Returns the PID of the wireguard-go that serves the interface in this network namespace. */
-const findUserspace = (name: string): Promise<number | null> => findProcess((pid) => isUserspace(pid, name))
+const findUserspacePid = (name: string): Promise<number | null> =>
+  findProcess((pid) => isUserspaceProcess(pid, name))
 
-async function isUserspace(pid: number, name: string): Promise<boolean> {
-  const line = await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')
-  const words = line.split('\0').filter((word) => word !== '')
+async function isUserspaceProcess(pid: number, name: string): Promise<boolean> {
+  const commandLine = await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')
+  const args = commandLine.split('\0').filter((arg) => arg !== '')
   // `wireguard-go` is not always argv[0]: the bundled copy is started as an argument of the dynamic loader.
-  return words.at(-1) === name && words.some((word) => basename(word) === 'wireguard-go')
+  return args.at(-1) === name && args.some((arg) => basename(arg) === 'wireguard-go')
 }
 
-async function endUserspace(name: string, pid: number): Promise<void> {
+async function stopUserspace(name: string, pid: number): Promise<void> {
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
     const deadline = performance.now() + USERSPACE_END_MS
     // Before each signal, check that the PID still belongs to wireguard-go, because the kernel reuses PIDs.
-    while (await isUserspace(pid, name)) {
+    while (await isUserspaceProcess(pid, name)) {
       if (performance.now() > deadline) break
       signalIfThere(pid, signal)
       await sleep(20)

@@ -5,10 +5,10 @@
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { Network } from './types.ts'
 
-type JoinNetwork = (network: Network) => Promise<void>
+type OpenCallback = (network: Network) => Promise<void>
 
 export class NetworkHandle {
-  readonly #joining: JoinNetwork[] = []
+  readonly #openCallbacks: OpenCallback[] = []
   #revoked: readonly NodeId[] = []
   #network: Network | null = null
 
@@ -16,14 +16,14 @@ export class NetworkHandle {
     return this.#network
   }
 
-  onOpen(join: JoinNetwork): void {
-    this.#joining.push(join)
+  onOpen(callback: OpenCallback): void {
+    this.#openCallbacks.push(callback)
   }
 
   async open(network: Network): Promise<void> {
     this.#network = network
     network.setRevoked(this.#revoked)
-    for (const join of this.#joining) await join(network)
+    for (const callback of this.#openCallbacks) await callback(network)
   }
 
   // The methods below forward to the libp2p network. They are safe to call before the network has started.

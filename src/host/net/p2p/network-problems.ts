@@ -12,14 +12,14 @@ import { multicastProblem, socketProblem } from './discovery/mdns-problems.ts'
 import type { NetworkCallbacks } from './network-callbacks.ts'
 
 /** How often the network interfaces are checked for changes. A check takes less than a millisecond. */
-const CHECK_MS = 10_000
+const CHECK_INTERVAL_MS = 10_000
 /** How often this machine's addresses are recomputed even if the network interfaces have not changed. */
-const FULL_CHECK_MS = 60_000
+const FULL_CHECK_INTERVAL_MS = 60_000
 /** The grace period before an unreachable address is reported, because that machine may still be booting. */
 const UNREACHABLE_GRACE_MS = 30_000
 /** The delay before reporting a token mismatch, because a peer that restarts mid-handshake causes the same error. */
 const REFUSED_GRACE_MS = 10_000
-const NAMED_MAX = 8
+const LISTED_ADDRESSES_MAX = 8
 
 export interface NetworkProblems {
   all(): HostProblem[]
@@ -50,69 +50,76 @@ interface NetworkProblemsOptions {
 
 export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkProblems {
   const { addresses, labels, multicast, redial, cluster, onAddresses, onMoved } = options
-  let reported: string | null = null
+  let reportedKey: string | null = null
   let networkKey: string | null = null
   let renewedAt = performance.now()
-  let found: HostProblem | null = null
-  let foundAt = 0
-  let stopped = false
+  let mdnsProblem: HostProblem | null = null
+  let mdnsProblemSince = 0
+  let isStopped = false
 
-  let seen = ''
-  let seenAt = Number.NEGATIVE_INFINITY
+  let lastSnapshot = ''
+  let lastSnapshotAt = Number.NEGATIVE_INFINITY
 
   const check = async (isForced: boolean): Promise<void> => {
     const now = performance.now()
-    const local = networkInterfaces()
-    const ranked = rankedInterfaces(local)
-    const interfaces = JSON.stringify([hostname(), local, ranked, multicast?.error()?.message])
+    const nics = networkInterfaces()
+    const rankedNics = rankedInterfaces(nics)
+    const snapshot = JSON.stringify([hostname(), nics, rankedNics, multicast?.error()?.message])
     // Recompute this machine's advertised addresses only if its network interfaces changed or a full check is due.
     // Recomputing costs ten times as much CPU time as comparing the interfaces.
-    if (!isForced && interfaces === seen && now - seenAt < FULL_CHECK_MS) return
-    seen = interfaces
-    seenAt = now
-    const own = addresses()
-    const names = labels()
-    const text = [...names, ...ranked, ...own.map(String).sort()].join()
-    if (text !== reported) onAddresses(own)
-    reported = text
+    if (!isForced && snapshot === lastSnapshot && now - lastSnapshotAt < FULL_CHECK_INTERVAL_MS) return
+
+    lastSnapshot = snapshot
+    lastSnapshotAt = now
+
+    const localAddresses = addresses()
+    const nicLabels = labels()
+    const addressesKey = [...nicLabels, ...rankedNics, ...localAddresses.map(String).sort()].join()
+    if (addressesKey !== reportedKey) onAddresses(localAddresses)
+    reportedKey = addressesKey
+
     // Ignore virtual interfaces when deciding whether this machine has moved to another network. Docker's bridge
     // address, for example, appears and disappears as containers start and stop.
-    const inner = addressesOn(isVirtualInterface)
-    const outer = own.filter((address) => !inner.has(ipOf(address) ?? ''))
-    const before = networkKey
-    networkKey = [...names, ...outer.map(String).sort()].join()
-    const hasMoved = before !== null && networkKey !== before
+    const virtualIps = addressesOn(isVirtualInterface)
+    const lanAddresses = localAddresses.filter((address) => !virtualIps.has(ipOf(address) ?? ''))
+    const previousNetworkKey = networkKey
+    networkKey = [...nicLabels, ...lanAddresses.map(String).sort()].join()
+    const hasMoved = previousNetworkKey !== null && networkKey !== previousNetworkKey
     if (hasMoved) onMoved()
+
     if (multicast === null) return
-    const shouldReopen = multicast.error() !== null && now - renewedAt >= FULL_CHECK_MS
+    const shouldReopen = multicast.error() !== null && now - renewedAt >= FULL_CHECK_INTERVAL_MS
     if (hasMoved || shouldReopen) {
       renewedAt = now
       await multicast.renew()
-      seen = ''
+      lastSnapshot = ''
       if (shouldReopen) return
     }
+
     const error = multicast.error()
-    const ips = own.map(ipOf).filter((ip) => ip !== null)
+    const ips = localAddresses.map(ipOf).filter((ip) => ip !== null)
     const problem = error === null ? multicastProblem(ips) : socketProblem(error)
-    if (problem?.code !== found?.code) foundAt = performance.now()
-    found = problem
+    if (problem?.code !== mdnsProblem?.code) mdnsProblemSince = performance.now()
+    mdnsProblem = problem
   }
 
   const checkSafely = (isForced: boolean): void => {
-    if (!stopped) check(isForced).catch(() => undefined)
+    if (!isStopped) check(isForced).catch(() => undefined)
   }
 
-  const stopPolling = pollEvery(CHECK_MS, () => checkSafely(false))
+  const stopPolling = pollEvery(CHECK_INTERVAL_MS, () => checkSafely(false))
 
   return {
     // Delay warnings about a missing or unusable network interface, which may still be waiting for a DHCP lease.
     all: () => [
-      ...(found === null || performance.now() - foundAt < UNREACHABLE_GRACE_MS ? [] : [found]),
+      ...(mdnsProblem === null || performance.now() - mdnsProblemSince < UNREACHABLE_GRACE_MS
+        ? []
+        : [mdnsProblem]),
       ...peerProblems(redial.failing(), cluster),
     ],
     refresh: () => checkSafely(true),
     stop: () => {
-      stopped = true
+      isStopped = true
       stopPolling()
     },
   }
@@ -123,22 +130,26 @@ export function peerProblems(
   cluster: ExpectedMachines,
   now = Date.now(),
 ): HostProblem[] {
-  const lasts = ({ since }: FailingAddress, ms: number): boolean => now - since.getTime() >= ms
-  const refused = failing.filter((each) => each.failure.kind === 'refused' && lasts(each, REFUSED_GRACE_MS))
-  const unreachable = failing.filter(
-    (each) =>
-      each.failure.kind !== 'refused' &&
-      lasts(each, UNREACHABLE_GRACE_MS) &&
-      // Do not warn about an unreachable address of a cluster member. `muster status` already shows the member as down.
-      !(each.peer !== null && cluster.isMember(each.peer)) &&
-      ![...each.hosts].some((host) => cluster.isOutside(host)),
+  const hasLasted = ({ since }: FailingAddress, durationMs: number): boolean =>
+    now - since.getTime() >= durationMs
+  const refused = failing.filter(
+    (address) => address.failure.kind === 'refused' && hasLasted(address, REFUSED_GRACE_MS),
   )
+  const unreachable = failing.filter(
+    (address) =>
+      address.failure.kind !== 'refused' &&
+      hasLasted(address, UNREACHABLE_GRACE_MS) &&
+      // Do not warn about an unreachable address of a cluster member. `muster status` already shows the member as down.
+      !(address.peer !== null && cluster.isMember(address.peer)) &&
+      ![...address.hosts].some((host) => cluster.isOutside(host)),
+  )
+
   const problems: HostProblem[] = []
   if (refused.length > 0) {
     problems.push({
       code: 'network.peer-refused',
       severity: 'warning',
-      message: `no machine with this network token responds at ${listed(refused)}`,
+      message: `no machine with this network token responds at ${formatFailures(refused)}`,
       hint: 'configure the machine at that address with the same token, or correct the address under muster.discovery.peers',
     })
   }
@@ -147,7 +158,7 @@ export function peerProblems(
     problems.push({
       code: 'network.peer-unreachable',
       severity: isWhole ? 'info' : 'warning',
-      message: `cannot reach ${listed(unreachable)}${isWhole ? ', although all machines of the cluster are connected' : ''}`,
+      message: `cannot reach ${formatFailures(unreachable)}${isWhole ? ', although all machines of the cluster are connected' : ''}`,
       hint: isWhole
         ? 'this is harmless for this site’s own public address, which may work only from outside. If the address belongs to another machine, check that muster runs there'
         : 'check that muster runs there, that the port is open, and that the address under muster.discovery.peers is correct',
@@ -156,10 +167,13 @@ export function peerProblems(
   return problems
 }
 
-function listed(failing: readonly FailingAddress[]): string {
-  const named = failing
-    .slice(0, NAMED_MAX)
-    .map(({ written, failure, since }) => `${written} (${failure.text}, since ${since.toISOString()})`)
-  const more = failing.length - named.length
-  return more > 0 ? `${named.join(', ')} and ${more} more` : named.join(', ')
+function formatFailures(failing: readonly FailingAddress[]): string {
+  const descriptions = failing
+    .slice(0, LISTED_ADDRESSES_MAX)
+    .map(
+      ({ written: configuredAs, failure, since }) =>
+        `${configuredAs} (${failure.text}, since ${since.toISOString()})`,
+    )
+  const omittedCount = failing.length - descriptions.length
+  return omittedCount > 0 ? `${descriptions.join(', ')} and ${omittedCount} more` : descriptions.join(', ')
 }

@@ -27,44 +27,48 @@ import { createSwarm } from './swarm.ts'
 import type { Network, NetworkOptions } from './types.ts'
 
 export async function startNetwork(options: NetworkOptions): Promise<Network> {
-  const { isInside, members = () => 0, knownWhileForming = () => null } = options
+  const {
+    isInside: isClusterInternal,
+    members: memberCount = () => 0,
+    knownWhileForming = () => null,
+  } = options
   const pathTo = (peer: string) => options.pathTo?.(nodeId(peer)) ?? null
   const listen = options.listen.map((text) => parseAddress(text))
   const configured = options.peers.map((text) => ({ text, address: parseAddress(text) }))
-  const parts = new DisposableStack()
+  const cleanup = new DisposableStack()
 
-  const gate = createGatekeeper(options)
-  const store = new DhtStore()
-  const former = (options.former ?? []).map(({ mdnsTag }) => mdnsTag)
+  const gatekeeper = createGatekeeper(options)
+  const dhtStore = new DhtStore()
+  const formerTags = (options.former ?? []).map(({ mdnsTag }) => mdnsTag)
   const swarm = await createSwarm({
     ...options,
-    gate,
-    store,
+    gate: gatekeeper,
+    store: dhtStore,
     listen,
     rules: options.dht ? options.rules : null,
-    multicast: options.mdns ? { tag: options.mdnsTag, former } : null,
+    multicast: options.mdns ? { tag: options.mdnsTag, former: formerTags } : null,
   })
-  store.keepPeer(swarm.peerId)
+  dhtStore.keepPeer(swarm.peerId)
   const self = swarm.peerId.toString()
 
   const connections = watchConnections(swarm)
-  parts.defer(connections.stop)
-  const revocation = startAccessRevocation(gate, swarm, connections)
-  parts.defer(revocation.stop)
+  cleanup.defer(connections.stop)
+  const revocation = startAccessRevocation(gatekeeper, swarm, connections)
+  cleanup.defer(revocation.stop)
   const roundTrips = new RoundTrips(pingConnection)
-  const distances = watchFarPeers({
+  const farPeers = watchFarPeers({
     connections,
     roundTrips,
     meshMs: (peer) => {
       const path = pathTo(peer)
       return path?.relay === undefined ? (path?.rttMs ?? null) : null
     },
-    tell: (far) => options.onDistances?.(far),
+    tell: (peers) => options.onDistances?.(peers),
   })
-  connections.watch(distances)
-  parts.defer(distances.stop)
+  connections.watch(farPeers)
+  cleanup.defer(farPeers.stop)
   const dialling = startDialling(swarm, connections, options)
-  parts.defer(dialling.stop)
+  cleanup.defer(dialling.stop)
   const messages = await startMessages({
     node: swarm,
     connections,
@@ -76,27 +80,27 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
       revocation.block(peer, reason)
     },
   })
-  parts.defer(messages.stop)
+  cleanup.defer(messages.stop)
   const peers = trackConnectedPeers(connections, roundTrips, options)
   const relay = await startRelay({
     node: swarm,
     connections,
     targets: dialling.targets,
     count: options.count,
-    isBlocked: gate.isBlocked,
-    isGreeting: gate.strangers.isGreeting,
+    isBlocked: gatekeeper.isBlocked,
+    isGreeting: gatekeeper.strangers.isGreeting,
     isOverTcp: (peer) => pathTo(peer)?.relay?.udp === false,
     roundTripOf: (connection) => roundTrips.of(connection, performance.now()),
   })
-  parts.defer(relay.stop)
-  parts.defer(limitConnections(swarm.services.connectionManager, members))
+  cleanup.defer(relay.stop)
+  cleanup.defer(limitConnections(swarm.services.connectionManager, memberCount))
   const leader = (): string | null => options.leader?.() ?? null
-  parts.defer(closeIdleConnections({ self, connections, targets: dialling.targets, leader }))
+  cleanup.defer(closeIdleConnections({ self, connections, targets: dialling.targets, leader }))
 
   try {
     await swarm.start()
   } catch (error) {
-    parts.dispose()
+    cleanup.dispose()
     throw listenError(error, listen)
   }
   const listeners = listen.map((listener) => withChosenPort(listener, ownAddresses(swarm)))
@@ -106,7 +110,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
   dialling.begin(configured, options.remembered)
 
   const addresses = (): Multiaddr[] =>
-    announcedAddresses(ownAddresses(swarm), isInside).map((address) => withoutPeerId(address))
+    announcedAddresses(ownAddresses(swarm), isClusterInternal).map((address) => withoutPeerId(address))
 
   const { multicast = null, dht = null } = swarm.services
   const problems = watchNetworkProblems({
@@ -114,7 +118,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     multicast,
     redial: dialling,
     onAddresses: options.onAddresses,
-    labels: () => interfaceLabels(isInside),
+    labels: () => interfaceLabels(isClusterInternal),
     cluster: {
       isMember: (peer) => options.isMember(nodeId(peer)),
       isWhole: () => options.isWhole?.() ?? false,
@@ -122,10 +126,10 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     },
     onMoved: () => messages.suspect(null),
   })
-  parts.defer(problems.stop)
+  cleanup.defer(problems.stop)
   swarm.addEventListener('self:peer:update', problems.refresh)
-  const records = dht && startDhtClient(dht, store, options)
-  parts.defer(() => records?.stop())
+  const dhtClient = dht && startDhtClient(dht, dhtStore, options)
+  cleanup.defer(() => dhtClient?.stop())
   await multicast?.begin({
     onPeer: (peer, announced) => {
       dialling.heard(peer, announced)
@@ -135,7 +139,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     },
     peers: () => connections.peers().length,
     isConnected: (peer) => connections.direct(peer) !== null,
-    members: () => knownWhileForming()?.size ?? members(),
+    members: () => knownWhileForming()?.size ?? memberCount(),
     isForming: () => knownWhileForming() !== null,
   })
   problems.refresh()
@@ -161,12 +165,12 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
       messages.suspect(peer)
       if (peer === null) problems.refresh()
     },
-    publish: (key, value) => records?.publish(key, value),
-    lookup: async (key, signal) => (await records?.lookup(key, signal)) ?? [],
+    publish: (key, value) => dhtClient?.publish(key, value),
+    lookup: async (key, signal) => (await dhtClient?.lookup(key, signal)) ?? [],
     streams: streamsOf(swarm, connections),
     problems: () => [...problems.all(), ...relay.problems(), ...revocation.problems()],
     stop: async () => {
-      parts.dispose()
+      cleanup.dispose()
       await multicast?.end()
       await swarm.stop()
     },

@@ -21,9 +21,9 @@ import { createMdnsDiscovery, type MdnsDiscovery } from './discovery/mdns.ts'
 import type { NetworkCallbacks } from './network-callbacks.ts'
 
 /** The connect timeout, for addresses that drop packets. Even satellite links connect within a second. */
-const TCP_DIAL: TCPSocketOptions & { readonly timeout: number } = { timeout: 4_000 }
+const TCP_DIAL_OPTIONS: TCPSocketOptions & { readonly timeout: number } = { timeout: 4_000 }
 /** The handshake timeout. It is long, because handshakes take several seconds when many machines boot together. */
-const HANDSHAKE_MS = 10_000
+const HANDSHAKE_TIMEOUT_MS = 10_000
 
 const CONNECTION_LIMITS = {
   maxConnections: NON_MEMBER_CONNECTIONS_MAX,
@@ -34,9 +34,9 @@ const CONNECTION_LIMITS = {
    * Time out inbound handshakes, because data from a host without the token decrypts to random bytes, which can look
    * like the start of a long message that never completes.
    */
-  inboundUpgradeTimeout: HANDSHAKE_MS,
+  inboundUpgradeTimeout: HANDSHAKE_TIMEOUT_MS,
   /** The timeout for dialling one of a peer's addresses, after which libp2p tries the next address. */
-  addressDialTimeout: HANDSHAKE_MS,
+  addressDialTimeout: HANDSHAKE_TIMEOUT_MS,
   // Disable libp2p's reconnection and address sorting, because redial.ts does both.
   reconnectRetries: 0,
   addressSorter: (): 0 => 0,
@@ -78,17 +78,20 @@ export async function createSwarm(options: SwarmOptions): Promise<Swarm> {
     privateKey: privateKeyFromProtobuf(options.privateKey),
     addresses: {
       listen: options.listen.map(String),
-      announceFilter: (own) =>
-        announcedAddresses([...own, ...linkLocalAddresses(options.listen, own)], options.isInside),
+      announceFilter: (listenAddresses) =>
+        announcedAddresses(
+          [...listenAddresses, ...linkLocalAddresses(options.listen, listenAddresses)],
+          options.isInside,
+        ),
     },
     datastore: options.store,
-    transports: [tcp({ dialOpts: TCP_DIAL })],
+    transports: [tcp({ dialOpts: TCP_DIAL_OPTIONS })],
     connectionProtector: withRemoteIp(options.gate.protector),
     connectionEncrypters: [noise()],
     streamMuxers: [createYamux()],
     connectionManager: CONNECTION_LIMITS,
     connectionMonitor: { enabled: false },
-    connectionGater: gater(options),
+    connectionGater: createConnectionGater(options),
     services: {
       identify: identify(),
       ping: ping(),
@@ -105,18 +108,18 @@ export async function createSwarm(options: SwarmOptions): Promise<Swarm> {
 }
 
 /** Rejects blocked peers and cluster-internal addresses, including in the dials that libp2p makes for the DHT. */
-function gater(options: SwarmOptions): ConnectionGater {
-  const leadsInside = (address: Multiaddr): boolean => options.isInside(ipOf(address) ?? '')
+function createConnectionGater(options: SwarmOptions): ConnectionGater {
+  const isClusterInternal = (address: Multiaddr): boolean => options.isInside(ipOf(address) ?? '')
 
-  const isUnwanted = (peer: { toString(): string }, connection: { readonly timeline: object }): boolean =>
+  const isDenied = (peer: { toString(): string }, connection: { readonly timeline: object }): boolean =>
     options.gate.isDenied(peer.toString(), connection)
 
   return {
     denyDialPeer: (peer) => options.gate.isBlocked(peer.toString()),
     // Check the peer ID again after the handshake, because it may be unknown when a configured address is dialled.
-    denyOutboundEncryptedConnection: isUnwanted,
-    denyInboundEncryptedConnection: isUnwanted,
-    denyDialMultiaddr: leadsInside,
-    filterMultiaddrForPeer: (_peer, address) => !leadsInside(address),
+    denyOutboundEncryptedConnection: isDenied,
+    denyInboundEncryptedConnection: isDenied,
+    denyDialMultiaddr: isClusterInternal,
+    filterMultiaddrForPeer: (_peer, address) => !isClusterInternal(address),
   }
 }

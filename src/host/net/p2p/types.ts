@@ -18,6 +18,7 @@ export interface NetworkOptions extends NetworkCallbacks {
   readonly privateKey: Uint8Array
   /** The secret 32-byte pre-shared key of the private network. */
   readonly psk: Uint8Array
+  /** The keys of old network tokens, oldest first. */
   readonly former?: readonly { readonly psk: Uint8Array; readonly mdnsTag: string }[]
   /** Whether the token was rotated and this machine has not yet received the new one. */
   readonly isOutdated?: boolean
@@ -42,7 +43,7 @@ export interface NetworkOptions extends NetworkCallbacks {
   /** Whether the IP is this machine's public address, as other machines see it. */
   isOutside?(ip: string): boolean
   /** Reports the high-latency peers. A new peer is listed with unknown latency before `onConnected` is called. */
-  onDistances?(far: readonly FarPeer[]): void
+  onDistances?(farPeers: readonly FarPeer[]): void
   pathTo?(peer: NodeId): Pick<MeshFacts['peers'][number], 'rttMs' | 'relay'> | null
   /** Called when a clone is detected: another machine that has this machine's private key. */
   onCloneDetected?(ip: string): void
@@ -64,7 +65,7 @@ export interface Network {
    * null if the connection to the peer is not relayed.
    */
   relayTicket(peer: NodeId): Promise<RelayTicket | null>
-  useRendezvous(outsider: RendezvousRelay): void
+  useRendezvous(rendezvous: RendezvousRelay): void
   /** Upgrades a stream relayed by a rendezvous server to a connection. `peer` is the expected ID, or null for any. */
   upgradeStream(stream: Stream, peer: string | null): Promise<void>
   /** Probes whether the connection to a peer is still alive. With null, probes a sample of all connections. */

@@ -37,30 +37,30 @@ export function findConflicts(
   uses: readonly AddressUse[],
   cluster: 'new' | 'formed',
 ): RangeConflict[] {
-  const conflicts = (range: ClusterRange, { kind, cidr }: AddressUse): boolean => {
+  const overlaps = (range: ClusterRange, { kind, cidr }: AddressUse): boolean => {
     if (kind !== 'network') return contains(range.cidr, cidr)
     return startsIn(range.cidr, cidr) || (cluster === 'new' && contains(cidr, range.cidr))
   }
 
-  const isLost = (use: AddressUse): boolean => ranges.some((range) => conflicts(range, use))
+  const isUnreachable = (use: AddressUse): boolean => ranges.some((range) => overlaps(range, use))
 
   const cutsOff = ({ purpose }: ClusterRange, { kind, role }: AddressUse): boolean => {
-    if (kind === 'server') return uses.filter((use) => use.role === role).every(isLost)
+    if (kind === 'server') return uses.filter((use) => use.role === role).every(isUnreachable)
     // A route within the mesh range diverts the traffic to other members.
     return kind === 'network' || (kind === 'route' && purpose === 'mesh')
   }
 
   return ranges.flatMap((range) =>
-    uses.filter((use) => conflicts(range, use)).map((use) => ({ range, use, cutsOff: cutsOff(range, use) })),
+    uses.filter((use) => overlaps(range, use)).map((use) => ({ range, use, cutsOff: cutsOff(range, use) })),
   )
 }
 
 /** Whether the address of `cidr` is in `range`. An invalid range matches nothing, because k3s or k0s reports it. */
 function startsIn(range: string, cidr: string): boolean {
   if (!ipaddr.isValidCIDR(range) || !ipaddr.isValidCIDR(cidr)) return false
-  const outer = ipaddr.parseCIDR(range)
+  const parsedRange = ipaddr.parseCIDR(range)
   const [address] = ipaddr.parseCIDR(cidr)
-  return address.kind() === outer[0].kind() && address.match(outer)
+  return address.kind() === parsedRange[0].kind() && address.match(parsedRange)
 }
 
 export const contains = (outer: string, inner: string): boolean =>
@@ -70,6 +70,6 @@ export const asCidr = (address: string): string =>
   address.includes('/') ? address : `${address}/${address.includes(':') ? 128 : 32}`
 
 export function conflictText({ range, use: { role, cidr, device } }: RangeConflict): string {
-  const through = device === undefined ? '' : ` through ${device}`
-  return `the ${range.purpose} range ${range.cidr} overlaps the ${role} ${cidr.replace(/\/32$/, '')}${through}`
+  const deviceText = device === undefined ? '' : ` through ${device}`
+  return `the ${range.purpose} range ${range.cidr} overlaps the ${role} ${cidr.replace(/\/32$/, '')}${deviceText}`
 }

@@ -30,14 +30,14 @@ const TIME_SERVER_FILES = [
   '{etc/chrony/sources.d,run/chrony-dhcp}/*.sources',
 ]
 /** Matches the hosts in those files. A pool that is given by name is left out, because it is a public default. */
-const TIME_SERVERS = /(?<=^NTP *=)[^#\n]*|(?<=^server\s+)\S+|(?<=^pool\s+)[\d.]+(?!\S)/gm
+const TIME_SERVER_PATTERN = /(?<=^NTP *=)[^#\n]*|(?<=^server\s+)\S+|(?<=^pool\s+)[\d.]+(?!\S)/gm
 /** Matches the hosts in /etc/fstab (`HOST:/PATH` and `//HOST/SHARE`) and in the options of mounted shares. */
-const FILE_SERVERS = /^[\w.-]+(?=:\/)|(?<=^\/\/)[\w.-]+|(?<=,addr=)[\d.]+/gm
+const FILE_SERVER_PATTERN = /^[\w.-]+(?=:\/)|(?<=^\/\/)[\w.-]+|(?<=,addr=)[\d.]+/gm
 /** Matches the endpoints of the registry mirrors in k3s' registries.yaml. */
-const REGISTRY_MIRRORS = /(?<=^[^#\n]*https?:\/\/)[\w.-]+/gm
+const REGISTRY_MIRROR_PATTERN = /(?<=^[^#\n]*https?:\/\/)[\w.-]+/gm
 
 /** Returns the hosts, except those on loopback, that the pattern matches in the files. */
-const hostsIn = (root: string, files: readonly string[], pattern: RegExp): string[] =>
+const findHostsInFiles = (root: string, files: readonly string[], pattern: RegExp): string[] =>
   files
     .flatMap((file) => readTextOrNull(join(root, file))?.match(pattern) ?? [])
     .flatMap((part) => part.trim().split(/\s+/))
@@ -46,36 +46,41 @@ const hostsIn = (root: string, files: readonly string[], pattern: RegExp): strin
 const isAddress = (host: string): boolean => isIP(host) !== 0
 
 export const nameServers = (root: string): string[] =>
-  hostsIn(root, RESOLVER_FILES, /(?<=^nameserver\s+)\S+/gm).filter(isAddress)
+  findHostsInFiles(root, RESOLVER_FILES, /(?<=^nameserver\s+)\S+/gm).filter(isAddress)
 
 export function systemHosts(root: string): KnownHost[] {
   const timeServerFiles = globSync(TIME_SERVER_FILES, { cwd: root })
-  const entries = hostsIn(root, ['etc/hosts'], /^(?!.*\.muster\b)\S+/gm).filter(isAddress)
+  const hostsFileEntries = findHostsInFiles(root, ['etc/hosts'], /^(?!.*\.muster\b)\S+/gm).filter(isAddress)
   return [
     ...hostsAs('server', 'name server', nameServers(root)),
-    ...hostsAs('optional', 'time server', hostsIn(root, timeServerFiles, TIME_SERVERS)),
-    ...hostsAs('optional', 'file server', hostsIn(root, ['etc/fstab', 'proc/self/mountinfo'], FILE_SERVERS)),
+    ...hostsAs('optional', 'time server', findHostsInFiles(root, timeServerFiles, TIME_SERVER_PATTERN)),
+    ...hostsAs(
+      'optional',
+      'file server',
+      findHostsInFiles(root, ['etc/fstab', 'proc/self/mountinfo'], FILE_SERVER_PATTERN),
+    ),
     ...hostsAs(
       'optional',
       'registry mirror',
-      hostsIn(root, ['etc/rancher/k3s/registries.yaml'], REGISTRY_MIRRORS),
+      findHostsInFiles(root, ['etc/rancher/k3s/registries.yaml'], REGISTRY_MIRROR_PATTERN),
     ),
-    ...hostsAs('optional', '/etc/hosts entry', entries),
+    ...hostsAs('optional', '/etc/hosts entry', hostsFileEntries),
   ]
 }
 
 /** Lists the other ends of the established IPv4 TCP connections, such as an operator's SSH session. */
 export function connectedHosts(root: string): KnownHost[] {
   // The kernel prints each address as a little-endian number. The state 01 means established.
-  const numbers = readTextOrNull(join(root, 'proc/net/tcp'))?.match(/[\dA-F]{8}(?=:[\dA-F]{4} 01 )/g) ?? []
-  const addresses = numbers.map((number) => Buffer.from(number, 'hex').reverse().join('.'))
+  const hexAddresses =
+    readTextOrNull(join(root, 'proc/net/tcp'))?.match(/[\dA-F]{8}(?=:[\dA-F]{4} 01 )/g) ?? []
+  const addresses = hexAddresses.map((hex) => Buffer.from(hex, 'hex').reverse().join('.'))
   return hostsAs('optional', 'connected host', addresses)
 }
 
-const LOOKUP_MS = 1_000
+const LOOKUP_TIMEOUT_MS = 1_000
 
 const lookUpInDns = (name: string): Promise<string[]> =>
-  new Resolver({ timeout: LOOKUP_MS, tries: 1 }).resolve4(name)
+  new Resolver({ timeout: LOOKUP_TIMEOUT_MS, tries: 1 }).resolve4(name)
 
 /** Returns the hosts' addresses. A name that does not resolve is left out. */
 export async function resolveHosts(hosts: readonly KnownHost[], lookUp = lookUpInDns): Promise<AddressUse[]> {

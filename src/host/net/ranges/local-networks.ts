@@ -9,9 +9,9 @@ export function localNetworks(
   meshInterface: string,
   interfaces: Interfaces = networkInterfaces(),
 ): AddressUse[] {
-  const isOfCluster = (device: string): boolean => device === meshInterface || isPodInterface(device)
-  const addresses = Object.entries(interfaces)
-    .filter(([device]) => !isOfCluster(device))
+  const isClusterDevice = (device: string): boolean => device === meshInterface || isPodInterface(device)
+  const addressUses = Object.entries(interfaces)
+    .filter(([device]) => !isClusterDevice(device))
     .flatMap(([device, infos = []]) =>
       infos.map(({ address, cidr }): AddressUse => {
         if (cidr === null || device === 'lo' || isVirtualOrTunnel(device)) {
@@ -20,8 +20,11 @@ export function localNetworks(
         return { kind: 'network', role: 'local network', cidr, device }
       }),
     )
-  const others = routes.filter((route) => route.table !== 'local' && !devicesOf(route).some(isOfCluster))
-  return [...addresses, ...others.flatMap(usesOfRoute)]
+
+  const externalRoutes = routes.filter(
+    (route) => route.table !== 'local' && !devicesOf(route).some(isClusterDevice),
+  )
+  return [...addressUses, ...externalRoutes.flatMap(usesOfRoute)]
 }
 
 function usesOfRoute({ dst, dev: device, gateway, table = 'main' }: IpRoute): AddressUse[] {

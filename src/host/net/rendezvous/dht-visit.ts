@@ -25,19 +25,24 @@ import { groupByRendezvous } from './rendezvous-addresses.ts'
  * The total timeout for publishing and looking up addresses in the DHT. It is long, because a query in the public DHT
  * contacts ten or more nodes, and some of them are unreachable.
  */
-const VISIT_MS = 60_000
+const VISIT_TIMEOUT_MS = 60_000
 /** The dial timeout per address. A rendezvous server's addresses are tried one after another. */
-const DIAL_MS = 5_000
-const DIALS = { maxConnections: 100, reconnectRetries: 0, addressDialTimeout: DIAL_MS } as const
+const DIAL_TIMEOUT_MS = 5_000
+const CONNECTION_LIMITS = {
+  maxConnections: 100,
+  reconnectRetries: 0,
+  addressDialTimeout: DIAL_TIMEOUT_MS,
+} as const
 /**
  * Limits the results of a DHT lookup, because anyone who sees the lookup key can add any number of entries under it.
  */
-const FOUND_MAX = 256
+const RESULTS_MAX = 256
 
 export interface VisitOptions extends ProxyAccess {
   readonly protocol: string
   /** The temporary libp2p node's identity key, which authenticates this machine's DHT entry. */
   readonly key: PrivateKey
+  /** This machine's identity keys for the adjacent days, whose entries are left out of the results. */
   readonly former: readonly PrivateKey[]
   /** The DHT key under which this machine publishes its addresses. */
   readonly place: Uint8Array
@@ -66,50 +71,68 @@ interface ContactResult {
 }
 
 export async function visitDht(options: VisitOptions): Promise<VisitResult> {
-  const { isInside, own } = options
-  const signal = AbortSignal.any([options.signal, AbortSignal.timeout(VISIT_MS)])
-  const gate = new DhtConnectionGater(options.rendezvous, isInside)
+  const { isInside: isClusterInternal, own: localAddresses } = options
+  const signal = AbortSignal.any([options.signal, AbortSignal.timeout(VISIT_TIMEOUT_MS)])
+  const gate = new DhtConnectionGater(options.rendezvous, isClusterInternal)
+
   // The addresses that libp2p announces. The list is filled only while the DHT provider record is built, so that
   // libp2p's identify protocol never sends them. go-libp2p servers forget an address after 15 minutes if they learned
   // it through identify, and this machine republishes only once an hour.
-  let forRecord: readonly Multiaddr[] = []
+  let announcedAddresses: readonly Multiaddr[] = []
   const node = await startPublicNode({
     privateKey: options.key,
     proxy: options,
-    addresses: { announceFilter: () => [...forRecord] },
-    connectionManager: DIALS,
+    addresses: { announceFilter: () => [...announcedAddresses] },
+    connectionManager: CONNECTION_LIMITS,
     connectionGater: gate,
     dht: { protocol: options.protocol, clientMode: true, initialQuerySelfInterval: 0 },
   })
+
   try {
     const statuses = await contactAll(node, options.rendezvous, options.protocol, signal)
     if (statuses.every(({ failure }) => failure !== null)) {
       return { statuses, seen: null, keepers: 0, found: [] }
     }
-    const views = new Map(statuses.map((status) => [peerIdOf(multiaddr(status.address)), status.seen]))
-    const outside = observedIps([...views.values()].flatMap((ip) => ip ?? []))
-    const { seen } = outside
-    gate.open(seen)
-    const advertised = advertisedAddresses(own, outside)
+
+    const observedIpByServer = new Map(
+      statuses.map((status) => [peerIdOf(multiaddr(status.address)), status.seen]),
+    )
+    const observed = observedIps([...observedIpByServer.values()].flatMap((ip) => ip ?? []))
+    const { seen: observedIp } = observed
+    gate.open(observedIp)
+    const advertised = advertisedAddresses(localAddresses, observed)
+
     // Publish our addresses in the DHT before looking up other machines. If two machines start at the same time, at
     // least one of them then finds the other.
-    forRecord = advertised
-    const provided = advertised.length === 0 ? 0 : provide(node.services.dht, options.place, signal)
+    announcedAddresses = advertised
+    const publishing =
+      advertised.length === 0 ? 0 : publishProviderRecord(node.services.dht, options.place, signal)
     // Our addresses are now in the DHT record, so hide them from libp2p again. libp2p would otherwise also send them in
     // its identify protocol, and DHT servers forget addresses learned that way after 15 minutes.
-    forRecord = []
-    const keepers = await provided
-    const selves = [options.key, ...options.former].map(peerIdFromPrivateKey)
+    announcedAddresses = []
+    const storedCount = await publishing
+
+    const localPeerIds = [options.key, ...options.former].map(peerIdFromPrivateKey)
     const answers = await Promise.all(
-      options.places.map((dhtKey) => providers(node.services.dht, dhtKey, selves, signal)),
+      options.places.map((dhtKey) => findProviders(node.services.dht, dhtKey, localPeerIds, signal)),
     )
-    const ours = new Set(advertised.map(String))
-    const useful = answers
+
+    const advertisedTexts = new Set(advertised.map(String))
+    const dialable = answers
       .flat()
-      .map((theirs) => usefulAddresses(theirs, seen, isInside).filter((address) => !ours.has(address)))
-      .filter((theirs) => theirs.length > 0)
-    const found = new Map(useful.map((theirs) => [theirs.join(), theirs]))
-    return { statuses, seen, keepers, found: [...found.values()].slice(0, FOUND_MAX) }
+      .map((addresses) =>
+        usefulAddresses(addresses, observedIp, isClusterInternal).filter(
+          (address) => !advertisedTexts.has(address),
+        ),
+      )
+      .filter((addresses) => addresses.length > 0)
+    const uniqueResults = new Map(dialable.map((addresses) => [addresses.join(), addresses]))
+    return {
+      statuses,
+      seen: observedIp,
+      keepers: storedCount,
+      found: [...uniqueResults.values()].slice(0, RESULTS_MAX),
+    }
   } finally {
     await node.stop()
   }
@@ -123,12 +146,12 @@ export async function testRendezvous(
   const node = await startPublicNode({
     privateKey: await generateKeyPair('Ed25519'),
     proxy: { rendezvous, env },
-    connectionManager: DIALS,
+    connectionManager: CONNECTION_LIMITS,
     connectionGater: new DhtConnectionGater(rendezvous, () => false),
     dht: { protocol, clientMode: true },
   })
   try {
-    return await contactAll(node, rendezvous, protocol, AbortSignal.timeout(VISIT_MS))
+    return await contactAll(node, rendezvous, protocol, AbortSignal.timeout(VISIT_TIMEOUT_MS))
   } finally {
     await node.stop()
   }
@@ -161,21 +184,22 @@ async function contact(
   signal: AbortSignal,
 ): Promise<ContactResult> {
   try {
-    const timeout = AbortSignal.any([signal, AbortSignal.timeout(DIAL_MS * (addresses.length + 1))])
+    const timeout = AbortSignal.any([signal, AbortSignal.timeout(DIAL_TIMEOUT_MS * (addresses.length + 1))])
     const connection = await node.dial([...addresses], { signal: timeout })
     const { protocols, observedAddr } = await node.services.identify.identify(connection, {
       signal: timeout,
     })
+
     const failure = protocols.includes(protocol) ? null : `it does not serve the DHT ${protocol}`
-    const seen = observedAddr === undefined ? null : ipOf(observedAddr)
-    return { failure, seen, relays: protocols.includes(ROOM_PROTOCOL) }
+    const observedIp = observedAddr === undefined ? null : ipOf(observedAddr)
+    return { failure, seen: observedIp, relays: protocols.includes(ROOM_PROTOCOL) }
   } catch (error) {
     const { kind, text } = dialFailure(error)
     // A server that closes the connection may have reached its limit: public DHT servers accept only eight connections
     // per client IP. The error message therefore names that cause too.
-    const busy =
+    const refusedText =
       'it closed the connection: it is not a libp2p server, or has too many connections from this address'
-    const failure = kind === 'refused' ? busy : text
+    const failure = kind === 'refused' ? refusedText : text
     return { failure, seen: null, relays: false }
   }
 }
@@ -183,35 +207,35 @@ async function contact(
 /** Wraps a DHT key in a CID. The key is already a hash, so it is used directly as the digest. */
 const cidOf = (dhtKey: Uint8Array): CID => CID.createV1(raw.code, Digest.create(sha256.code, dhtKey))
 
-async function provide(dht: KadDHT, dhtKey: Uint8Array, signal: AbortSignal): Promise<number> {
-  let keepers = 0
+async function publishProviderRecord(dht: KadDHT, dhtKey: Uint8Array, signal: AbortSignal): Promise<number> {
+  let storedCount = 0
   try {
     for await (const event of dht.provide(cidOf(dhtKey), { signal })) {
-      if (event.name === 'PEER_RESPONSE' && event.messageName === 'ADD_PROVIDER') keepers += 1
+      if (event.name === 'PEER_RESPONSE' && event.messageName === 'ADD_PROVIDER') storedCount += 1
     }
   } catch {
     // Publishing to the DHT timed out. Return the number of DHT nodes that have stored the record so far.
   }
-  return keepers
+  return storedCount
 }
 
-async function providers(
+async function findProviders(
   dht: KadDHT,
   dhtKey: Uint8Array,
-  selves: readonly PeerId[],
+  localPeerIds: readonly PeerId[],
   signal: AbortSignal,
 ): Promise<(readonly Multiaddr[])[]> {
-  const found: (readonly Multiaddr[])[] = []
+  const providerAddresses: (readonly Multiaddr[])[] = []
   try {
     for await (const event of dht.findProviders(cidOf(dhtKey), { signal })) {
       if (event.name === 'PROVIDER') {
         for (const { id, multiaddrs } of event.providers) {
-          if (!selves.some((self) => id.equals(self))) found.push(multiaddrs)
+          if (!localPeerIds.some((self) => id.equals(self))) providerAddresses.push(multiaddrs)
         }
       }
     }
   } catch {
     // The DHT lookup timed out. Return the addresses that were found so far.
   }
-  return found
+  return providerAddresses
 }

@@ -20,14 +20,14 @@ import type { Network } from '../p2p/types.ts'
 import { startRequest, viaConnection } from '../rpc/exchange.ts'
 import { PORT_MS, PORT_PROTOCOL } from './protocol.ts'
 
-const PORT = { ...relayRequest(PORT_PROTOCOL), timeoutMs: PORT_MS }
-const POLL_MS = 1_000
-const PAUSE_MIN_MS = KEEPALIVE_S * 1_000
+const PORT_REQUEST = { ...relayRequest(PORT_PROTOCOL), timeoutMs: PORT_MS }
+const POLL_INTERVAL_MS = 1_000
+const BACKOFF_MIN_MS = KEEPALIVE_S * 1_000
 /**
  * The maximum backoff between failed attempts to learn our public WireGuard port from a rendezvous server. It is long,
  * because a firewall may block UDP permanently.
  */
-const PAUSE_MAX_MS = 10 * 60_000
+const BACKOFF_MAX_MS = 10 * 60_000
 
 interface ObservedPortOptions {
   readonly mesh: Pick<Mesh, 'beacon' | 'facts'>
@@ -44,47 +44,55 @@ interface ObservedPortOptions {
  * It asks only while some peer is reachable solely through a rendezvous server's relay.
  */
 export async function watchObservedPort(
-  { mesh, network, rooms, outside }: ObservedPortOptions,
-  ending: AbortSignal,
+  { mesh, network, rooms: relayGroups, outside: observedAddress }: ObservedPortOptions,
+  stopSignal: AbortSignal,
 ): Promise<void> {
-  const isWanted = (): boolean => {
+  const isDiscoveryNeeded = (): boolean => {
     const { up, peers } = mesh.facts()
     return up && peers.some(({ id, path }) => path !== 'direct' && network.routeTo(id)?.via === RENDEZVOUS)
   }
 
-  let before = ''
+  let previousNetworkKey = ''
   let failures = 0
-  let askedAt = Number.NEGATIVE_INFINITY
-  while (!ending.aborted) {
+  let queriedAt = Number.NEGATIVE_INFINITY
+  while (!stopSignal.aborted) {
     const now = performance.now()
     // Detect changes in this machine's IP addresses or rendezvous connections. The machine may then be behind another
     // NAT router, and must discover its public WireGuard port again.
-    const networkKey = isWanted()
-      ? [...network.addresses().map(String), ...rooms.connections].sort().join()
+    const networkKey = isDiscoveryNeeded()
+      ? [...network.addresses().map(String), ...relayGroups.connections].sort().join()
       : ''
-    if (networkKey !== before) failures = 0
-    const pauseMs = backOffMs(failures + 1, PAUSE_MIN_MS, PAUSE_MAX_MS)
-    if (networkKey !== '' && (networkKey !== before || now - askedAt >= pauseMs)) {
-      askedAt = now
-      const seen = await rooms.ports(mesh)
-      failures = seen.size > 0 ? 0 : failures + 1
-      if (seen.size > 0) outside.sighted(seen)
+    if (networkKey !== previousNetworkKey) failures = 0
+
+    const delayMs = backOffMs(failures + 1, BACKOFF_MIN_MS, BACKOFF_MAX_MS)
+    if (networkKey !== '' && (networkKey !== previousNetworkKey || now - queriedAt >= delayMs)) {
+      queriedAt = now
+      const observedEndpoints = await relayGroups.ports(mesh)
+      failures = observedEndpoints.size > 0 ? 0 : failures + 1
+      if (observedEndpoints.size > 0) observedAddress.sighted(observedEndpoints)
     }
-    before = networkKey
-    await sleep(POLL_MS, null, { signal: ending }).catch(() => undefined)
+
+    previousNetworkKey = networkKey
+    await sleep(POLL_INTERVAL_MS, null, { signal: stopSignal }).catch(() => undefined)
   }
 }
 
 /** Returns the `ip:port` at which a rendezvous server sees this machine's WireGuard packets. */
 export async function requestObservedPort(
-  through: Connection,
+  serverConnection: Connection,
   configured: readonly Multiaddr[],
   mesh: Pick<Mesh, 'beacon'>,
 ): Promise<string> {
-  const endpoint = await ipv4Endpoint([through.remoteAddr, ...configured])
+  const endpoint = await ipv4Endpoint([serverConnection.remoteAddr, ...configured])
   const key = keyText(randomBytes(32))
   const signal = AbortSignal.timeout(PORT_MS)
-  const { response: answer, conversation } = await startRequest(viaConnection(through), PORT, key, signal)
+  const { response: answer, conversation } = await startRequest(
+    viaConnection(serverConnection),
+    PORT_REQUEST,
+    key,
+    signal,
+  )
+
   try {
     if (answer !== 'yes') throw new Error('the rendezvous server is full')
     await mesh.beacon(key, endpoint)
@@ -101,8 +109,8 @@ async function ipv4Endpoint(addresses: readonly Multiaddr[]): Promise<string> {
   for (const address of addresses) {
     const [host, port] = address.getComponents()
     if (host?.value === undefined || port?.name !== 'tcp') continue
-    const found = await lookup(host.value, { family: 4 }).catch(() => null)
-    if (found?.family === 4) return endpointAt(found.address, Number(port.value))
+    const resolved = await lookup(host.value, { family: 4 }).catch(() => null)
+    if (resolved?.family === 4) return endpointAt(resolved.address, Number(port.value))
   }
   throw new Error('the rendezvous server has no IPv4 address')
 }

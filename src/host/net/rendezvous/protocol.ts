@@ -1,7 +1,7 @@
 /**
- * Defines the protocol of a relaying rendezvous server. Machines with the same token share a room. On the wire, `table`
- * is the room ID and `seat` is a machine's ID in the room. A session is a long-lived stream whose first frame carries
- * both IDs. Each later frame requests the list of other machines.
+ * Defines the protocol of a relaying rendezvous server. Machines with the same token form a relay group. On the wire,
+ * `table` is the group's ID and `seat` is a machine's ID in the group. A session is a long-lived stream whose first
+ * frame carries both IDs. Each later frame requests the list of other machines.
  *
  * To learn its public WireGuard endpoint, a machine sends a public key on another stream and receives `yes`. Its
  * WireGuard then sends a handshake for that key to the server's port by UDP, and the server replies with `ip:port`.
@@ -10,12 +10,12 @@ import * as z from 'zod'
 
 export const ROOM_PROTOCOL = '/muster/seat/1'
 /**
- * The ID of a machine, or of a room (the machines that share a token on a rendezvous server). Both kinds of ID are
- * derived from the network token in core/base/token.ts.
+ * The ID of a machine, or of a relay group (the machines that share a token on a rendezvous server). Both kinds of ID
+ * are derived from the network token in core/base/token.ts.
  */
-const name = z.string().regex(/^[0-9a-f]{32}$/)
+const idSchema = z.string().regex(/^[0-9a-f]{32}$/)
 
-export const roomPlaceSchema = z.object({ table: name, seat: name })
+export const roomPlaceSchema = z.object({ table: idSchema, seat: idSchema })
 export type RoomPlace = z.infer<typeof roomPlaceSchema>
 
 /** The maximum number of machines that a rendezvous server lists for a client. Clients connect to fewer than this. */
@@ -27,7 +27,7 @@ export const OTHERS_BYTES_MAX = 2 * 1024
  * reached.
  */
 export const othersSchema = z.object({
-  others: z.array(name).max(OTHERS_MAX).nullable(),
+  others: z.array(idSchema).max(OTHERS_MAX).nullable(),
   limit: z
     .string()
     .regex(/^[\w -]{1,80}$/)

@@ -10,7 +10,7 @@ import { connectWithProxyFallback } from '../../base/outbound/proxy-connection.t
 import type { Variables } from '../../base/outbound/settings.ts'
 
 /** The head start is long, because only a direct connection reveals the address that NAT traversal needs. */
-const HEAD_START_MS = 2_000
+const DIRECT_HEAD_START_MS = 2_000
 
 export interface ProxyAccess {
   readonly env: Variables
@@ -21,29 +21,36 @@ export interface ProxyAccess {
 export const tcpWithProxyFallback =
   ({ env, rendezvous }: ProxyAccess) =>
   (components: TCPComponents): Transport => {
-    const direct = tcp()(components)
+    const directTransport = tcp()(components)
     return {
       [transportSymbol]: true,
       [Symbol.toStringTag]: 'tcp-with-proxy-fallback',
-      createListener: (options) => direct.createListener(options),
-      listenFilter: (addresses) => direct.listenFilter(addresses),
-      dialFilter: (addresses) => direct.dialFilter(addresses),
+      createListener: (options) => directTransport.createListener(options),
+      listenFilter: (addresses) => directTransport.listenFilter(addresses),
+      dialFilter: (addresses) => directTransport.dialFilter(addresses),
       dial(address, options) {
-        if (!rendezvous.some((each) => multiaddr(each).equals(address))) return direct.dial(address, options)
+        if (!rendezvous.some((server) => multiaddr(server).equals(address)))
+          return directTransport.dial(address, options)
+
         const { host, port = 0 } = getNetConfig(address)
         return connectWithProxyFallback({
           target: { host, port },
           env,
           signal: options.signal,
-          headStartMs: HEAD_START_MS,
+          headStartMs: DIRECT_HEAD_START_MS,
           discard: (connection) => connection.abort(new Error('another connection was faster')),
           async connect(tunnel, signal) {
-            if (tunnel === null) return await direct.dial(address, { ...options, signal })
-            const raw = new TunnelConnection(tunnel, address, components.logger.forComponent('muster:proxy'))
+            if (tunnel === null) return await directTransport.dial(address, { ...options, signal })
+
+            const rawConnection = new TunnelConnection(
+              tunnel,
+              address,
+              components.logger.forComponent('muster:proxy'),
+            )
             return await options.upgrader
-              .upgradeOutbound(raw, { ...options, signal })
+              .upgradeOutbound(rawConnection, { ...options, signal })
               .catch((error: unknown) => {
-                raw.abort(asError(error))
+                rawConnection.abort(asError(error))
                 throw error
               })
           },

@@ -12,30 +12,34 @@ const ADDRESSES_HINT =
   'correct the addresses under muster.discovery.rendezvous, and let this machine connect to their ports; `muster doctor` tests each one'
 
 export function rendezvousProblems(
-  { statuses, keepers, found, met }: VisitOutcome,
+  { statuses, keepers: storedCount, found: discovered, met: connectedCount }: VisitOutcome,
   hasCluster: boolean,
 ): HostProblem[] {
-  const unreached = statuses.filter(({ failure }) => failure !== null)
-  const reached = `${countOf(statuses) - countOf(unreached)} of ${countOf(statuses)} rendezvous servers answer`
-  if (unreached.length === statuses.length) {
-    const message = `no rendezvous server answers, so machines at other sites cannot find this one: ${listed(unreached)}`
+  const unreachable = statuses.filter(({ failure }) => failure !== null)
+  const summary = `${countServers(statuses) - countServers(unreachable)} of ${countServers(statuses)} rendezvous servers answer`
+
+  if (unreachable.length === statuses.length) {
+    const message = `no rendezvous server answers, so machines at other sites cannot find this one: ${formatFailures(unreachable)}`
     return [{ code: 'rendezvous.unreached', severity: 'warning', message, hint: ADDRESSES_HINT }]
   }
-  if (keepers === 0) {
-    const message = `${reached}, but none of them stores the address of this machine`
+
+  if (storedCount === 0) {
+    const message = `${summary}, but none of them stores the address of this machine`
     return [{ code: 'rendezvous.unkept', severity: 'warning', message, hint: ADDRESSES_HINT }]
   }
-  if (hasCluster) return unreached.length === 0 ? [] : [someUnreached(reached, unreached)]
-  if (met === 0 && found.length > 0) {
-    const message = `${reached}, and know ${found.length} other machine${found.length === 1 ? '' : 's'} with this token, but this machine reaches none of them`
+
+  if (hasCluster) return unreachable.length === 0 ? [] : [partialOutageProblem(summary, unreachable)]
+  if (connectedCount === 0 && discovered.length > 0) {
+    const message = `${summary}, and know ${discovered.length} other machine${discovered.length === 1 ? '' : 's'} with this token, but this machine reaches none of them`
     const hint = statuses.some(({ relays }) => relays)
       ? 'the other machines registered within the last two days: power them on, and check with `muster status` there whether they reach the rendezvous servers'
       : 'open 7946/tcp between the machines; if their routers block incoming connections, add a server that runs `muster rendezvous` of this release to muster.discovery.rendezvous, so that it relays their traffic'
     return [{ code: 'rendezvous.unmet', severity: 'warning', message, hint }]
   }
+
   // Count only the machines that answered. An unreachable address in the DHT does not prove that another machine
   // exists, because it may be an old address of a machine that is already connected.
-  const message = `${reached}, and know ${met === 0 ? 'no other machine with this token yet' : 'no machines with this token besides the connected ones'}`
+  const message = `${summary}, and know ${connectedCount === 0 ? 'no other machine with this token yet' : 'no machines with this token besides the connected ones'}`
   const hint =
     'start the other machines with the same token and the same rendezvous servers, and check that their clocks are correct to within a day'
   return [{ code: 'rendezvous.alone', severity: 'info', message, hint }]
@@ -49,17 +53,17 @@ export const limitProblem = (limits: readonly string[]): HostProblem => ({
 })
 
 /** Reports a partial outage of the rendezvous servers, which would otherwise go unnoticed until all have failed. */
-const someUnreached = (reached: string, unreached: readonly RendezvousStatus[]): HostProblem => ({
+const partialOutageProblem = (summary: string, unreachable: readonly RendezvousStatus[]): HostProblem => ({
   code: 'rendezvous.shut',
   severity: 'info',
-  message: `${reached}, but these rendezvous servers are unreachable: ${listed(unreached)}`,
+  message: `${summary}, but these rendezvous servers are unreachable: ${formatFailures(unreachable)}`,
   hint: ADDRESSES_HINT,
 })
 
-const countOf = (statuses: readonly RendezvousStatus[]): number =>
+const countServers = (statuses: readonly RendezvousStatus[]): number =>
   groupByRendezvous(statuses.map(({ address }) => address)).size
 
-const listed = (statuses: readonly RendezvousStatus[]): string =>
+const formatFailures = (statuses: readonly RendezvousStatus[]): string =>
   statuses
     .slice(0, 4)
     .map(({ address, failure }) => `${address} (${failure})`)

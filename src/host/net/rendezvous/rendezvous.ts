@@ -25,8 +25,8 @@ import { VisitSchedule } from './visit-schedule.ts'
 const DAY_MS = 24 * 60 * 60_000
 const today = (): number => Math.floor(Date.now() / DAY_MS)
 /** The grace period before a rendezvous failure is reported, to ignore brief uplink outages. */
-const FAILURE_REPORTED_MS = 15_000
-const POLL_MS = 2_500
+const FAILURE_GRACE_MS = 15_000
+const POLL_INTERVAL_MS = 2_500
 /** The pause before a background loop restarts after an error, such as a lack of file descriptors. */
 const RESTART_DELAY_MS = 10_000
 /**
@@ -34,8 +34,8 @@ const RESTART_DELAY_MS = 10_000
  * addresses of the others.
  */
 const DIALS_MAX = 24
-const DIALS_AT_ONCE = 4
-const HEAD_START_MS = 1_000
+const CONCURRENT_DIALS = 4
+const DIRECT_HEAD_START_MS = 1_000
 
 export interface RendezvousOptions extends Pick<NetworkCallbacks, 'log' | 'count'> {
   /** The rendezvous servers, as multiaddrs with peer IDs. */
@@ -104,20 +104,25 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
       dialDiscovered(network, seen.found, ending.signal),
       joinRooms(seen, ending.signal),
     ])
-    const met = byAddress + byRoom
-    outcome = { ...seen, met }
+    const connectedCount = byAddress + byRoom
+    outcome = { ...seen, met: connectedCount }
     connected = network.connected().length
     const open = seen.statuses.filter(({ failure }) => failure === null).length
     failingSince = open > 0 && seen.keepers > 0 ? null : (failingSince ?? performance.now())
     options.count('rendezvous.visit', { reached: open > 0 ? 'yes' : 'no' })
-    options.log('debug', 'rendezvous.visit', { open, keepers: seen.keepers, found: seen.found.length, met })
+    options.log('debug', 'rendezvous.visit', {
+      open,
+      keepers: seen.keepers,
+      found: seen.found.length,
+      met: connectedCount,
+    })
     return seen
   }
 
   const joinRooms = async ({ statuses }: VisitResult, signal: AbortSignal): Promise<number> => {
     rooms.joinAt(statuses.flatMap(({ address, relays }) => (relays ? [address] : [])))
     // Give direct dials time to succeed before connecting through the relay.
-    await sleep(HEAD_START_MS, null, { signal })
+    await sleep(DIRECT_HEAD_START_MS, null, { signal })
     // Connect to the machines that the rendezvous servers list only while this machine has not found its cluster. After
     // that, it learns peer addresses from the cluster, and new machines dial it themselves.
     return schedule.hasCluster(performance.now()) ? 0 : await rooms.meet()
@@ -167,7 +172,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
       // Add jitter, so that machines that boot together do not all query at the same time.
       const jitter = 0.75 + Math.random() / 2
       for (let now = since; now - since < schedule.pauseMs(now) * jitter; now = updateSchedule()) {
-        await sleep(POLL_MS, null, { signal: ending.signal })
+        await sleep(POLL_INTERVAL_MS, null, { signal: ending.signal })
       }
     }
   }
@@ -182,7 +187,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
       // Suppress the warning that the last rendezvous lookup reached no other machine if this machine has since found
       // its cluster or connected to another peer.
       const isSettled = schedule.hasCluster(performance.now()) || network.connected().length > connected
-      const isBrief = failingSince !== null && performance.now() - failingSince < FAILURE_REPORTED_MS
+      const isBrief = failingSince !== null && performance.now() - failingSince < FAILURE_GRACE_MS
       const isReachable = outcome?.statuses.some(({ failure }) => failure === null) ?? true
       if (isReachable && rooms.limits.length > 0) return [limitProblem(rooms.limits)]
       return outcome === null || isBrief ? [] : rendezvousProblems(outcome, isSettled)
@@ -198,25 +203,32 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
 
 async function dialDiscovered(
   network: RendezvousOptions['network'],
-  found: VisitResult['found'],
+  discovered: VisitResult['found'],
   signal: AbortSignal,
 ): Promise<number> {
-  const connected = new Set<string>(network.connected())
-  const reached = new Set(
-    network.known().flatMap(({ id, addresses }) => (connected.has(id) ? addresses : [])),
+  const connectedPeers = new Set<string>(network.connected())
+  const connectedAddresses = new Set(
+    network.known().flatMap(({ id, addresses }) => (connectedPeers.has(id) ? addresses : [])),
   )
-  const others = found.filter((theirs) => !theirs.some((address) => reached.has(address)))
-  let met = found.length - others.length
-  const waiting = shuffled(others).slice(0, DIALS_MAX)
 
-  const work = async (): Promise<void> => {
-    for (let next = waiting.pop(); next !== undefined && !signal.aborted; next = waiting.pop()) {
-      if (await network.dialUnverified(next, signal)) met += 1
+  const unconnected = discovered.filter(
+    (machineAddresses) => !machineAddresses.some((address) => connectedAddresses.has(address)),
+  )
+  let connectedCount = discovered.length - unconnected.length
+  const dialQueue = shuffled(unconnected).slice(0, DIALS_MAX)
+
+  const dialFromQueue = async (): Promise<void> => {
+    for (
+      let addresses = dialQueue.pop();
+      addresses !== undefined && !signal.aborted;
+      addresses = dialQueue.pop()
+    ) {
+      if (await network.dialUnverified(addresses, signal)) connectedCount += 1
     }
   }
 
-  await Promise.all(Array.from({ length: DIALS_AT_ONCE }, work))
-  return met
+  await Promise.all(Array.from({ length: CONCURRENT_DIALS }, dialFromQueue))
+  return connectedCount
 }
 
 /**

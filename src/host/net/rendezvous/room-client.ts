@@ -2,9 +2,9 @@
  * Keeps sessions with relaying rendezvous servers, through which machines connect when direct dials fail. The sessions
  * use libp2p nodes outside the private network, with ephemeral keys.
  *
- * A server groups the machines with the same token into a "room". A session never changes rooms, because that would
- * close its relayed connections. After a token rotation this machine joins the new token's room, and stays in the old
- * room for members that missed the rotation.
+ * On a server, the machines with the same token form a relay group. A session never changes groups, because that would
+ * close its relayed connections. After a token rotation this machine joins the new token's group, and stays in the old
+ * group for members that missed the rotation.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { generateKeyPair } from '@libp2p/crypto/keys'
@@ -45,28 +45,28 @@ import { groupByRendezvous } from './rendezvous-addresses.ts'
  * How many relaying rendezvous servers to stay connected to. Every machine picks the first ones in its list, so that
  * machines have servers in common.
  */
-const RENDEZVOUS_MAX = 3
+const SERVERS_MAX = 3
 /**
  * After token rotations, this machine stays registered at the rendezvous servers under this many old tokens, so that
  * members that missed a rotation can find it. The token in the configuration file is kept in addition.
  */
-const OLD_ROOMS_MAX = 1
+const OLD_GROUPS_MAX = 1
 /** How many of the machines listed by a rendezvous server are dialled. They supply the addresses of the others. */
 const DIALS_MAX = 8
 /**
  * The timeout for a rendezvous server's response. It is long, because a timeout closes all connections relayed there.
  */
-const ANSWER_MS = 20_000
-const PAUSE_MIN_MS = 1_000
+const RESPONSE_TIMEOUT_MS = 20_000
+const BACKOFF_MIN_MS = 1_000
 /**
  * The maximum backoff for reconnecting to a rendezvous server. It is short, because that server may be a site's only
  * route to the cluster.
  */
-const PAUSE_MAX_MS = 30_000
+const BACKOFF_MAX_MS = 30_000
 /** How long `muster status` reports that a rendezvous server refused to relay a connection because of a limit. */
-const REFUSAL_REPORTED_MS = 120_000
+const REFUSAL_TTL_MS = 120_000
 
-interface RoomClientOptions {
+interface RelayGroupClientOptions {
   /** Returns the known network tokens, newest first. */
   readonly tokens: () => readonly Token[]
   readonly network: Pick<Network, 'id' | 'connected' | 'upgradeStream'>
@@ -74,35 +74,37 @@ interface RoomClientOptions {
 }
 
 export class RoomClient implements RendezvousRelay {
-  readonly #options: RoomClientOptions
-  readonly #rendezvous = new Map<string, readonly Multiaddr[]>()
+  readonly #options: RelayGroupClientOptions
+  readonly #servers = new Map<string, readonly Multiaddr[]>()
   /** The rendezvous sessions of each network token, keyed by an ID derived from the token. The newest is last. */
-  readonly #rooms = new Map<string, Room>()
-  #isOver = false
+  readonly #groups = new Map<string, RelayGroup>()
+  #isStopped = false
 
-  constructor(options: RoomClientOptions) {
+  constructor(options: RelayGroupClientOptions) {
     this.#options = options
   }
 
   joinAt(addresses: readonly string[]): void {
-    for (const [id, each] of groupByRendezvous(addresses)) {
-      if (this.#rendezvous.size < RENDEZVOUS_MAX) this.#rendezvous.set(id, each)
+    for (const [id, serverAddresses] of groupByRendezvous(addresses)) {
+      if (this.#servers.size < SERVERS_MAX) this.#servers.set(id, serverAddresses)
     }
     this.joinNewRooms()
   }
 
   joinNewRooms(): void {
-    if (this.#isOver || this.#rendezvous.size === 0) return
+    if (this.#isStopped || this.#servers.size === 0) return
+
     const tokens = new Map(this.#options.tokens().map((token) => [tableName(token, null), token]))
-    for (const [name, token] of [...tokens].reverse()) {
-      const room = this.#rooms.get(name) ?? new Room(token, this.#options)
-      this.#rooms.set(name, room)
-      room.joinAt(this.#rendezvous)
+    for (const [groupId, token] of [...tokens].reverse()) {
+      const group = this.#groups.get(groupId) ?? new RelayGroup(token, this.#options)
+      this.#groups.set(groupId, group)
+      group.joinAt(this.#servers)
     }
-    const oldRooms = [...this.#rooms].filter(([name]) => !tokens.has(name))
-    for (const [name, room] of oldRooms.slice(0, -OLD_ROOMS_MAX)) {
-      this.#rooms.delete(name)
-      void room.stop().catch(() => undefined)
+
+    const oldGroups = [...this.#groups].filter(([groupId]) => !tokens.has(groupId))
+    for (const [groupId, group] of oldGroups.slice(0, -OLD_GROUPS_MAX)) {
+      this.#groups.delete(groupId)
+      void group.stop().catch(() => undefined)
     }
   }
 
@@ -115,14 +117,15 @@ export class RoomClient implements RendezvousRelay {
     return this.#newestFirst()[0]?.sessions.flatMap(({ limit }) => limit ?? []) ?? []
   }
 
+  /** Connects to the machines that the servers list, and returns how many of them are connected. */
   async meet(): Promise<number> {
-    let met = 0
-    for (const room of this.#newestFirst()) met += await room.meet()
-    return met
+    let connectedCount = 0
+    for (const group of this.#newestFirst()) connectedCount += await group.meet()
+    return connectedCount
   }
 
   reach(peer: string): Promise<Stream> {
-    return this.#first(peer, (session, name) => session.reach(name))
+    return this.#trySessions(peer, (session, machineId) => session.reach(machineId))
   }
 
   /**
@@ -130,7 +133,7 @@ export class RoomClient implements RendezvousRelay {
    * that they choose the same server.
    */
   relayTicket(peer: string): Promise<RelayTicket> {
-    return this.#first(peer, (session, name) => session.relayTicket(name))
+    return this.#trySessions(peer, (session, machineId) => session.relayTicket(machineId))
   }
 
   get connections(): readonly string[] {
@@ -141,32 +144,35 @@ export class RoomClient implements RendezvousRelay {
 
   async ports(mesh: Pick<Mesh, 'beacon'>): Promise<ReadonlyMap<string, string>> {
     const sessions = this.#newestFirst()[0]?.sessions ?? []
-    const asked = await Promise.allSettled(sessions.map((session) => session.port(mesh)))
-    return new Map(asked.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : [])))
+    const results = await Promise.allSettled(sessions.map((session) => session.port(mesh)))
+    return new Map(results.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : [])))
   }
 
   async stop(): Promise<void> {
-    this.#isOver = true
-    await Promise.all(this.#newestFirst().map((room) => room.stop()))
+    this.#isStopped = true
+    await Promise.all(this.#newestFirst().map((group) => group.stop()))
   }
 
-  async #first<T>(peer: string, ask: (seat: RoomSession, name: string) => Promise<T>): Promise<T> {
-    let reason: unknown = new Error('no rendezvous server relays connections')
+  async #trySessions<T>(
+    peer: string,
+    request: (session: ServerSession, machineId: string) => Promise<T>,
+  ): Promise<T> {
+    let lastError: unknown = new Error('no rendezvous server relays connections')
     for (const { token, sessions } of this.#newestFirst()) {
-      const name = tableName(token, nodeId(peer))
+      const machineId = tableName(token, nodeId(peer))
       for (const session of sessions) {
         try {
-          return await ask(session, name)
+          return await request(session, machineId)
         } catch (error) {
-          reason = error
+          lastError = error
         }
       }
     }
-    throw reason
+    throw lastError
   }
 
-  #newestFirst(): readonly Room[] {
-    return [...this.#rooms.values()].reverse()
+  #newestFirst(): readonly RelayGroup[] {
+    return [...this.#groups.values()].reverse()
   }
 }
 
@@ -174,54 +180,58 @@ export class RoomClient implements RendezvousRelay {
  * Holds the rendezvous sessions for one token. Each token needs its own libp2p node, because a node has one connection
  * per server and a connection carries only one session.
  */
-class Room {
+class RelayGroup {
   readonly token: Token
-  readonly #network: RoomClientOptions['network']
+  readonly #network: RelayGroupClientOptions['network']
   readonly #node: Promise<Libp2p>
-  readonly #sessions = new Map<string, RoomSession>()
-  readonly #ending = new AbortController()
+  readonly #sessions = new Map<string, ServerSession>()
+  readonly #stopping = new AbortController()
 
-  constructor(token: Token, { network, proxy }: RoomClientOptions) {
+  constructor(token: Token, { network, proxy }: RelayGroupClientOptions) {
     this.token = token
     this.#network = network
     this.#node = this.#start(proxy)
   }
 
-  get sessions(): readonly RoomSession[] {
+  get sessions(): readonly ServerSession[] {
     return [...this.#sessions.values()]
   }
 
-  joinAt(rendezvous: ReadonlyMap<string, readonly Multiaddr[]>): void {
-    const place = { table: tableName(this.token, null), seat: tableName(this.token, this.#network.id) }
-    for (const [id, addresses] of rendezvous) {
+  joinAt(servers: ReadonlyMap<string, readonly Multiaddr[]>): void {
+    const registration = { table: tableName(this.token, null), seat: tableName(this.token, this.#network.id) }
+    for (const [id, addresses] of servers) {
       if (!this.#sessions.has(id)) {
-        this.#sessions.set(id, new RoomSession(this.#node, addresses, place, this.#ending.signal))
+        this.#sessions.set(id, new ServerSession(this.#node, addresses, registration, this.#stopping.signal))
       }
     }
   }
 
   async meet(): Promise<number> {
     const network = this.#network
-    const known = new Set([network.id, ...network.connected()].map((peer) => tableName(this.token, peer)))
-    let met = 0
+    const connectedIds = new Set(
+      [network.id, ...network.connected()].map((peer) => tableName(this.token, peer)),
+    )
+    let connectedCount = 0
+
     for (const session of this.sessions) {
-      const others = await session.others().catch(() => [])
-      const unconnected = others.filter((name) => !known.has(name))
-      met += others.length - unconnected.length
+      const listedIds = await session.others().catch(() => [])
+      const unconnected = listedIds.filter((machineId) => !connectedIds.has(machineId))
+      connectedCount += listedIds.length - unconnected.length
+
       const dials = shuffled(unconnected)
         .slice(0, DIALS_MAX)
-        .map(async (name) => {
-          await network.upgradeStream(await session.reach(name), null)
-          known.add(name)
-          met += 1
+        .map(async (machineId) => {
+          await network.upgradeStream(await session.reach(machineId), null)
+          connectedIds.add(machineId)
+          connectedCount += 1
         })
       await Promise.allSettled(dials)
     }
-    return met
+    return connectedCount
   }
 
   async stop(): Promise<void> {
-    this.#ending.abort()
+    this.#stopping.abort()
     await (await this.#node).stop()
   }
 
@@ -232,16 +242,16 @@ class Room {
       connectionManager: { reconnectRetries: 0 },
     })
 
-    const take = async (stream: Stream): Promise<void> => {
-      await acceptOrReject(stream, async (offered, signal) => {
-        await offered.receive(textSchema, signal)
+    const acceptRelayed = async (stream: Stream): Promise<void> => {
+      await acceptOrReject(stream, async (offer, signal) => {
+        await offer.receive(textSchema, signal)
         // Accept every connection that the rendezvous server relays to us. That is safe, because the libp2p handshake
         // that follows verifies that the other machine has the network token.
-        return () => void this.#network.upgradeStream(offered.frames.unwrap(), null).catch(() => undefined)
+        return () => void this.#network.upgradeStream(offer.frames.unwrap(), null).catch(() => undefined)
       })
     }
 
-    await node.handle(RELAYED_PROTOCOL, take, { maxInboundStreams: RELAYED_MAX })
+    await node.handle(RELAYED_PROTOCOL, acceptRelayed, { maxInboundStreams: RELAYED_MAX })
     return node
   }
 }
@@ -252,20 +262,25 @@ interface OpenSession {
   lost: () => void
 }
 
-class RoomSession {
+class ServerSession {
   readonly #node: Promise<Libp2p>
   readonly #addresses: readonly Multiaddr[]
-  readonly #place: RoomPlace
+  readonly #registration: RoomPlace
   #sessionLimit: string | null = null
   #refusal: { readonly limit: string; readonly until: number } | null = null
   #current: OpenSession | null = null
-  #last: Promise<readonly string[]> = Promise.resolve([])
+  #lastQuery: Promise<readonly string[]> = Promise.resolve([])
 
-  constructor(node: Promise<Libp2p>, addresses: readonly Multiaddr[], place: RoomPlace, ending: AbortSignal) {
+  constructor(
+    node: Promise<Libp2p>,
+    addresses: readonly Multiaddr[],
+    registration: RoomPlace,
+    stopSignal: AbortSignal,
+  ) {
     this.#node = node
     this.#addresses = addresses
-    this.#place = place
-    void this.#run(ending)
+    this.#registration = registration
+    void this.#run(stopSignal)
   }
 
   get isOpen(): boolean {
@@ -284,50 +299,50 @@ class RoomSession {
   }
 
   others(): Promise<readonly string[]> {
-    this.#last = this.#last.catch(() => []).then(() => this.#ask())
-    return this.#last
+    this.#lastQuery = this.#lastQuery.catch(() => []).then(() => this.#queryMachines())
+    return this.#lastQuery
   }
 
-  async reach(name: string): Promise<Stream> {
-    const connection = this.#connection()
+  async reach(machineId: string): Promise<Stream> {
+    const connection = this.#requireConnection()
     try {
-      return await requestRelay(name, connection, RELAYED_MAX)
+      return await requestRelay(machineId, connection, RELAYED_MAX)
     } catch (error) {
       // The rendezvous server did not answer, so a NAT may have dropped our connection to it. Test the connection by
       // requesting the list of other machines. If that request fails too, the client reconnects.
       if (!(error instanceof RelayRefusedError)) {
         void this.others().catch(() => undefined)
       } else if (error.limit !== null) {
-        this.#refusal = { limit: error.limit, until: performance.now() + REFUSAL_REPORTED_MS }
+        this.#refusal = { limit: error.limit, until: performance.now() + REFUSAL_TTL_MS }
       }
       throw error
     }
   }
 
-  async relayTicket(name: string): Promise<RelayTicket> {
-    return await requestTicket(name, this.#connection())
+  async relayTicket(machineId: string): Promise<RelayTicket> {
+    return await requestTicket(machineId, this.#requireConnection())
   }
 
   async port(mesh: Pick<Mesh, 'beacon'>): Promise<readonly [string, string]> {
-    const connection = this.#connection()
+    const connection = this.#requireConnection()
     return [connection.remotePeer.toString(), await requestObservedPort(connection, this.#addresses, mesh)]
   }
 
-  #connection(): Connection {
+  #requireConnection(): Connection {
     if (this.#current === null) throw new Error('there is no session with the rendezvous server')
     return this.#current.connection
   }
 
-  async #run(ending: AbortSignal): Promise<void> {
-    for (let failures = 0; !ending.aborted; failures += 1) {
+  async #run(stopSignal: AbortSignal): Promise<void> {
+    for (let failures = 0; !stopSignal.aborted; failures += 1) {
       try {
         for (; ; failures = 0) {
           await this.others()
-          await this.#pause()
+          await this.#waitForKeepalive()
         }
       } catch {
-        const pauseMs = backOffMs(failures + 1, PAUSE_MIN_MS, PAUSE_MAX_MS) * (0.75 + Math.random() / 2)
-        await sleep(pauseMs, null, { signal: ending }).catch(() => undefined)
+        const delayMs = backOffMs(failures + 1, BACKOFF_MIN_MS, BACKOFF_MAX_MS) * (0.75 + Math.random() / 2)
+        await sleep(delayMs, null, { signal: stopSignal }).catch(() => undefined)
       }
     }
   }
@@ -336,32 +351,33 @@ class RoomSession {
    * Waits until a keepalive is due or the session is lost. It avoids `Promise.race`, which leaks memory when it is
    * called repeatedly with a long-lived promise.
    */
-  #pause(): Promise<void> {
+  #waitForKeepalive(): Promise<void> {
     return new Promise((resolve) => {
-      const opened = this.#current
-      if (opened === null) return resolve()
+      const session = this.#current
+      if (session === null) return resolve()
       const timer = setTimeout(resolve, ROOM_KEEPALIVE_MS)
-      opened.lost = () => {
+      session.lost = () => {
         clearTimeout(timer)
         resolve()
       }
     })
   }
 
-  async #ask(): Promise<readonly string[]> {
-    const signal = AbortSignal.timeout(ANSWER_MS)
+  async #queryMachines(): Promise<readonly string[]> {
+    const signal = AbortSignal.timeout(RESPONSE_TIMEOUT_MS)
     try {
       const isNew = this.#current === null
       const { conversation } = this.#current ?? (await this.#open(signal))
-      await conversation.send(isNew ? JSON.stringify(this.#place) : 'who is here?')
-      const { others, limit = 'the number of machines' } = othersSchema.parse(
+      await conversation.send(isNew ? JSON.stringify(this.#registration) : 'who is here?')
+
+      const { others: listedIds, limit = 'the number of machines' } = othersSchema.parse(
         JSON.parse(await conversation.receive(textSchema, signal)),
       )
-      this.#sessionLimit = others === null ? limit : null
-      if (others === null) throw new Error('the rendezvous server is full')
-      return others
+      this.#sessionLimit = listedIds === null ? limit : null
+      if (listedIds === null) throw new Error('the rendezvous server is full')
+      return listedIds
     } catch (error) {
-      this.#leave()
+      this.#closeSession()
       throw error
     }
   }
@@ -374,22 +390,24 @@ class RoomSession {
       connection.abort(asError(error))
       throw error
     })
-    const opened: OpenSession = {
+
+    const session: OpenSession = {
       connection,
       conversation: new TypedStream(stream, { ...RELAY_CODEC, frameBytesMax: OTHERS_BYTES_MAX }),
       lost: () => undefined,
     }
     connection.addEventListener('close', () => {
-      if (this.#current === opened) this.#current = null
-      opened.lost()
+      if (this.#current === session) this.#current = null
+      session.lost()
     })
-    this.#current = opened
+
+    this.#current = session
     this.#refusal = null
-    return opened
+    return session
   }
 
   /** Closes a failed session, along with all connections that are relayed through it. */
-  #leave(): void {
+  #closeSession(): void {
     this.#current?.connection.abort(new Error('the rendezvous session failed'))
     this.#current = null
   }

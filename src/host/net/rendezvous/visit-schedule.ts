@@ -20,8 +20,8 @@ export const LOST_MS = 15_000
  * The rate limit for republishing this machine's addresses ahead of schedule. Losing a peer triggers republishing in
  * case our public IP has changed, but usually the peer was just powered off.
  */
-const EARLY_PER_SECOND = 1 / 600
-const EARLY_AT_ONCE = 3
+const EARLY_VISITS_PER_SECOND = 1 / 600
+const EARLY_VISITS_BURST = 3
 
 export interface Reachability {
   readonly hasMoved: boolean
@@ -31,33 +31,35 @@ export interface Reachability {
 }
 
 export class VisitSchedule {
-  #settledAt = Number.NEGATIVE_INFINITY
+  #leaderSeenAt = Number.NEGATIVE_INFINITY
   #failures = 0
   #isPublished = false
   #isReached = true
-  readonly #callers = new Set<string>()
+  readonly #inboundPeers = new Set<string>()
   /**
    * When a peer that had dialled this machine became unreachable, or null. The peer may be unable to reconnect because
    * our public IP has changed, so a long absence makes this machine republish its addresses.
    */
-  #missedSince: number | null = null
-  readonly #early = new RateLimit(EARLY_PER_SECOND, EARLY_AT_ONCE, 0)
+  #peerMissingSince: number | null = null
+  readonly #earlyVisitLimit = new RateLimit(EARLY_VISITS_PER_SECOND, EARLY_VISITS_BURST, 0)
   #mustRepublish = false
 
-  sees(isSettled: boolean, now: number): void {
-    if (isSettled) this.#settledAt = now
+  sees(hasLeader: boolean, now: number): void {
+    if (hasLeader) this.#leaderSeenAt = now
   }
 
-  stands({ hasMoved, callers, isUnreachable }: Reachability, now: number): void {
-    for (const caller of callers) this.#callers.add(caller)
-    const isMissed = [...this.#callers].some(isUnreachable)
-    this.#missedSince = isMissed ? (this.#missedSince ?? now) : null
-    const isLong = this.#missedSince !== null && now - this.#missedSince >= LOST_MS
-    if (!this.#mustRepublish && (hasMoved || isLong)) this.#mustRepublish = this.#early.take(1, now)
+  stands({ hasMoved, callers: inboundPeers, isUnreachable }: Reachability, now: number): void {
+    for (const peer of inboundPeers) this.#inboundPeers.add(peer)
+    const isPeerMissing = [...this.#inboundPeers].some(isUnreachable)
+    this.#peerMissingSince = isPeerMissing ? (this.#peerMissingSince ?? now) : null
+
+    const isMissingForLong = this.#peerMissingSince !== null && now - this.#peerMissingSince >= LOST_MS
+    if (!this.#mustRepublish && (hasMoved || isMissingForLong))
+      this.#mustRepublish = this.#earlyVisitLimit.take(1, now)
   }
 
   hasCluster(now: number): boolean {
-    return now - this.#settledAt < LOST_MS
+    return now - this.#leaderSeenAt < LOST_MS
   }
 
   /** Records a rendezvous lookup's result: whether our addresses were published, and whether any server answered. */
@@ -65,8 +67,8 @@ export class VisitSchedule {
     this.#isPublished = isPublished
     this.#isReached = isReached
     this.#mustRepublish = false
-    this.#missedSince = null
-    this.#callers.clear()
+    this.#peerMissingSince = null
+    this.#inboundPeers.clear()
     this.#failures = isPublished && this.hasCluster(now) ? 0 : this.#failures + 1
   }
 
@@ -77,7 +79,7 @@ export class VisitSchedule {
   pauseMs(now: number): number {
     if (this.#mustRepublish) return PAUSE_MIN_MS
     if (this.#isPublished && this.hasCluster(now)) return SETTLED_PAUSE_MS
-    const longestMs = this.#isReached || this.hasCluster(now) ? PAUSE_MAX_MS : UNREACHED_MAX_MS
-    return backOffMs(Math.max(this.#failures, 1), PAUSE_MIN_MS, longestMs)
+    const backoffMaxMs = this.#isReached || this.hasCluster(now) ? PAUSE_MAX_MS : UNREACHED_MAX_MS
+    return backOffMs(Math.max(this.#failures, 1), PAUSE_MIN_MS, backoffMaxMs)
   }
 }

@@ -36,19 +36,23 @@ export interface DedicatedCall<Request, Response> extends RequestType<Request, R
 export const peerCall = <Request, Item>(call: PeerCall<Request, Item>): PeerCall<Request, Item> => call
 
 /** An RPC handler. `signal` aborts when the caller stops waiting for the response. */
-type Run<Request, Result> = (request: Request, signal: AbortSignal, from: NodeId) => Result
+type HandlerFunction<Request, Result> = (request: Request, signal: AbortSignal, from: NodeId) => Result
 type Items<Item> = AsyncIterable<Item> | Iterable<Item> | Promise<Iterable<Item>>
 
-export type SharedHandler = PeerCall<unknown, unknown> & { readonly run: Run<never, Items<unknown>> }
-export type DedicatedHandler = DedicatedCall<unknown, unknown> & { readonly run: Run<never, unknown> }
+export type SharedHandler = PeerCall<unknown, unknown> & {
+  readonly run: HandlerFunction<never, Items<unknown>>
+}
+export type DedicatedHandler = DedicatedCall<unknown, unknown> & {
+  readonly run: HandlerFunction<never, unknown>
+}
 export type PeerCallHandler = SharedHandler | DedicatedHandler
 
 export const handleCall = <Request, Item>(
   call: PeerCall<Request, Item>,
-  run: Run<Request, Items<NoInfer<Item>>>,
+  run: HandlerFunction<Request, Items<NoInfer<Item>>>,
 ): PeerCallHandler => ({ ...call, run })
 
 export const handleDedicated = <Request, Response>(
   call: DedicatedCall<Request, Response>,
-  run: Run<Request, NoInfer<Response> | Promise<NoInfer<Response>>>,
+  run: HandlerFunction<Request, NoInfer<Response> | Promise<NoInfer<Response>>>,
 ): PeerCallHandler => ({ ...call, run })

@@ -16,35 +16,36 @@ export async function askMember(
   request: PeerRequest,
   signal: AbortSignal,
 ): Promise<AsyncGenerator<unknown, void, undefined>> {
-  const begun = startRequest(viaPeer(streams, id), PEER_CALLS, request, signal)
-  const { response: first, conversation } = await begun.catch((error: Error) => {
+  const started = startRequest(viaPeer(streams, id), PEER_CALLS, request, signal)
+  const { response: firstReply, conversation } = await started.catch((error: Error) => {
     throw error.name === 'UnexpectedEOFError' ? interruptedError(name) : unreachableError(name)
   })
-  const end = (): void => conversation.stream.abort(new Error('the call is over'))
-  if (first.k !== 'begin' || signal.aborted) {
-    end()
-    throw first.k === 'error' ? refusedBy(name, first) : interruptedError(name)
-  }
-  signal.addEventListener('abort', end)
 
-  async function* items(): AsyncGenerator<unknown, void, undefined> {
+  const abortStream = (): void => conversation.stream.abort(new Error('the call is over'))
+  if (firstReply.k !== 'begin' || signal.aborted) {
+    abortStream()
+    throw firstReply.k === 'error' ? refusalError(name, firstReply) : interruptedError(name)
+  }
+  signal.addEventListener('abort', abortStream)
+
+  async function* readItems(): AsyncGenerator<unknown, void, undefined> {
     try {
       for (;;) {
         const reply = await conversation.receive(replySchema)
         if (reply.k === 'item') yield reply.item
         else if (reply.k === 'end') return
-        else if (reply.k === 'error') throw refusedBy(name, reply)
+        else if (reply.k === 'error') throw refusalError(name, reply)
       }
     } catch (error) {
       if (signal.aborted) return
       throw error instanceof PeerCallError ? error : interruptedError(name)
     } finally {
-      signal.removeEventListener('abort', end)
-      end()
+      signal.removeEventListener('abort', abortStream)
+      abortStream()
     }
   }
 
-  return items()
+  return readItems()
 }
 
 const olderReleaseError = (name: string): PeerCallError =>
@@ -64,7 +65,7 @@ export const unreachableError = (name: string): PeerCallError =>
 const interruptedError = (name: string): PeerCallError =>
   new PeerCallError('MUSTER_E_BROKE_OFF', `${name} stopped in the middle of its answer`, 'try again')
 
-const refusedBy = (name: string, reply: { code: string; message: string; hint: string }): PeerCallError =>
+const refusalError = (name: string, reply: { code: string; message: string; hint: string }): PeerCallError =>
   reply.code === 'MUSTER_E_OLDER'
     ? olderReleaseError(name)
     : new PeerCallError(reply.code, `${name}: ${reply.message}`, reply.hint)

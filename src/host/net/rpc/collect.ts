@@ -4,24 +4,24 @@ import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
 import type { PeerCall } from './call.ts'
 import type { AskPeer } from './peers.ts'
 
-const TIMEOUT_MS = 8_000
+const DEFAULT_TIMEOUT_MS = 8_000
 
 /** Returns a member's whole response, or null after any failure, including a timeout and an unknown call. */
 export async function itemsFrom<Request extends object, Item>(
-  ask: AskPeer,
+  callPeer: AskPeer,
   id: string,
   call: PeerCall<Request, Item>,
   request: NoInfer<Request>,
-  ending?: AbortSignal,
+  abortSignal?: AbortSignal,
 ): Promise<Item[] | null> {
-  const { item, itemsMax = 1, timeoutMs = TIMEOUT_MS } = call
-  const signal = AbortSignal.any([AbortSignal.timeout(timeoutMs), ...(ending ? [ending] : [])])
+  const { item: itemSchema, itemsMax = 1, timeoutMs = DEFAULT_TIMEOUT_MS } = call
+  const signal = AbortSignal.any([AbortSignal.timeout(timeoutMs), ...(abortSignal ? [abortSignal] : [])])
 
-  const read = async (): Promise<Item[] | null> => {
+  const readItems = async (): Promise<Item[] | null> => {
     const items: Item[] = []
-    for await (const each of await ask(id, call, request, signal)) {
+    for await (const rawItem of await callPeer(id, call, request, signal)) {
       if (items.length >= itemsMax) break
-      items.push(item.parse(each))
+      items.push(itemSchema.parse(rawItem))
     }
     // Discard the items if the RPC was aborted, because the response then ends early without an error.
     return signal.aborted ? null : items
@@ -33,7 +33,7 @@ export async function itemsFrom<Request extends object, Item>(
   const onAbort = (): void => resolve(null)
   signal.addEventListener('abort', onAbort)
   try {
-    return signal.aborted ? null : await Promise.race([read().catch(() => null), aborted])
+    return signal.aborted ? null : await Promise.race([readItems().catch(() => null), aborted])
   } finally {
     signal.removeEventListener('abort', onAbort)
   }
@@ -73,13 +73,13 @@ export interface ClusterCaller {
 
 /** Returns the response of the first server that responds, trying this machine first. */
 export function itemsFromAnyServer<Request extends object, Item>(
-  { status, ask }: ClusterCaller,
+  { status, ask: callPeer }: ClusterCaller,
   call: PeerCall<Request, Item>,
   request: NoInfer<Request>,
-  ending?: AbortSignal,
+  abortSignal?: AbortSignal,
 ): Promise<Item[] | null> {
   const { self, nodes } = status()
   return firstResponse(liveServers(nodes, { first: self.id }), (id) =>
-    itemsFrom(ask, id, call, request, ending),
+    itemsFrom(callPeer, id, call, request, abortSignal),
   )
 }

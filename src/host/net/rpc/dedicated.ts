@@ -22,47 +22,49 @@ export function serveDedicated(
   handler: DedicatedHandler,
   mayCall: (id: NodeId) => boolean,
 ): Promise<void> {
-  const limits = handler.rate && new KeyedRateLimits(handler.rate.perSecond, handler.rate.burst)
+  const rateLimits = handler.rate && new KeyedRateLimits(handler.rate.perSecond, handler.rate.burst)
   return streams.handle(handler.protocol, handler.streamsMax, (from, stream) => {
     if (!mayCall(from)) stream.abort(new Error('not allowed'))
-    else if (limits?.take(from, performance.now()) === false) stream.abort(new Error('too many requests'))
-    else serve(stream, handler, from).catch((error: unknown) => stream.abort(asError(error)))
+    else if (rateLimits?.take(from, performance.now()) === false) stream.abort(new Error('too many requests'))
+    else serveStream(stream, handler, from).catch((error: unknown) => stream.abort(asError(error)))
   })
 }
 
-async function serve(stream: Stream, handler: DedicatedHandler, from: NodeId): Promise<void> {
+async function serveStream(stream: Stream, handler: DedicatedHandler, from: NodeId): Promise<void> {
   const { keepaliveMs, timeoutMs } = handler
   const cancelled = new AbortController()
   const cancel = (): void => cancelled.abort(new Error('the caller is no longer waiting'))
   stream.addEventListener('close', cancel)
 
-  const run = async (request: unknown): Promise<unknown> =>
+  const runHandler = async (request: unknown): Promise<unknown> =>
     handler.run(request as never, cancelled.signal, from)
 
-  if (keepaliveMs === undefined) return await respond(stream, handler, run)
+  if (keepaliveMs === undefined) return await respond(stream, handler, runHandler)
+
   const conversation = new TypedStream(stream, handler.codec)
   const request = await conversation.receive(handler.request, AbortSignal.timeout(timeoutMs))
   const keepalives = setInterval(() => conversation.send(KEEPALIVE).catch(cancel), keepaliveMs)
-  await conversation.send(await run(request).finally(() => clearInterval(keepalives)))
+  await conversation.send(await runHandler(request).finally(() => clearInterval(keepalives)))
   await closedByPeer(stream, timeoutMs)
 }
 
 export async function sendLongRequest<Request, Response>(
-  open: OpenStream,
+  openStream: OpenStream,
   call: DedicatedCall<Request, Response>,
   request: Request,
   signal: AbortSignal,
 ): Promise<Response> {
   const timeout = new AbortController()
   const timer = setTimeout(() => timeout.abort(), call.timeoutMs)
-  const ended = AbortSignal.any([signal, timeout.signal])
+  const combinedSignal = AbortSignal.any([signal, timeout.signal])
+
   let stream: Stream | null = null
   try {
-    stream = await open(call.protocol, call.streamsMax, ended)
+    stream = await openStream(call.protocol, call.streamsMax, combinedSignal)
     const conversation = new TypedStream(stream, call.codec)
     await conversation.send(request)
     for (;;) {
-      const message = await conversation.receive(z.unknown(), ended)
+      const message = await conversation.receive(z.unknown(), combinedSignal)
       if (!keepaliveSchema.safeParse(message).success) return call.response.parse(message)
       timer.refresh()
     }

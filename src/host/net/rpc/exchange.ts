@@ -33,13 +33,14 @@ export const viaConnection =
     connection.newStream(protocol, { signal, maxOutboundStreams })
 
 export async function sendRequest<Request, Response>(
-  open: OpenStream,
+  openStream: OpenStream,
   type: RequestType<Request, Response>,
   request: Request,
-  ending?: AbortSignal,
+  abortSignal?: AbortSignal,
 ): Promise<Response> {
-  const { response, conversation } = await startRequest(open, type, request, ending)
+  const { response, conversation } = await startRequest(openStream, type, request, abortSignal)
   const { stream } = conversation
+
   // Close the stream once the response has arrived. libp2p limits open streams, so a leak would block later requests.
   await stream
     .close({ signal: AbortSignal.timeout(type.timeoutMs) })
@@ -55,20 +56,21 @@ export interface StartedResponse<Response> {
 
 /** Sends a request and reads the first response message. The caller reads the rest, and closes the stream. */
 export async function startRequest<Request, Response>(
-  open: OpenStream,
+  openStream: OpenStream,
   { protocol, codec, response: schema, streamsMax, timeoutMs }: RequestType<Request, Response>,
   request: Request,
-  ending?: AbortSignal,
+  abortSignal?: AbortSignal,
 ): Promise<StartedResponse<Response>> {
   const timeout = AbortSignal.timeout(timeoutMs)
-  const signal = ending === undefined ? timeout : AbortSignal.any([ending, timeout])
-  const stream = await open(protocol, streamsMax, signal)
+  const signal = abortSignal === undefined ? timeout : AbortSignal.any([abortSignal, timeout])
+  const stream = await openStream(protocol, streamsMax, signal)
+
   try {
     const conversation = new TypedStream(stream, codec)
-    const askedAt = performance.now()
+    const sentAt = performance.now()
     await conversation.send(request)
     const response = await conversation.receive(schema, signal)
-    return { response, conversation, roundTripMs: performance.now() - askedAt }
+    return { response, conversation, roundTripMs: performance.now() - sentAt }
   } catch (error) {
     stream.abort(asError(error))
     throw error
@@ -78,12 +80,12 @@ export async function startRequest<Request, Response>(
 export async function respond<Request, Response>(
   stream: Stream,
   { codec, request: schema, timeoutMs }: RequestType<Request, Response>,
-  run: (request: Request) => Response | Promise<Response>,
+  handle: (request: Request) => Response | Promise<Response>,
 ): Promise<void> {
   const signal = AbortSignal.timeout(timeoutMs)
   try {
     const conversation = new TypedStream(stream, codec)
-    await conversation.send(await run(await conversation.receive(schema, signal)))
+    await conversation.send(await handle(await conversation.receive(schema, signal)))
     await stream.close({ signal })
   } catch (error) {
     stream.abort(asError(error))

@@ -51,12 +51,12 @@ export interface Peers extends PeerClient {
 
 export function startPeers(options: PeersOptions): Peers {
   const { self, handlers, isMember, isServer } = options
-  const dedicated = (): DedicatedHandler[] => handlers().filter((each) => 'protocol' in each)
-  const served = servePeerCalls(options)
+  const dedicatedHandlers = (): DedicatedHandler[] => handlers().filter((handler) => 'protocol' in handler)
+  const server = servePeerCalls(options)
   let network: MemberNetwork | null = null
 
-  async function* answerLocally(given: PeerRequest, signal: AbortSignal): AsyncIterable<unknown> {
-    const { handler, request } = findHandler(handlers(), given)
+  async function* answerLocally(rawRequest: PeerRequest, signal: AbortSignal): AsyncIterable<unknown> {
+    const { handler, request } = findHandler(handlers(), rawRequest)
     yield* await handler.run(request as never, signal, self)
   }
 
@@ -71,37 +71,40 @@ export function startPeers(options: PeersOptions): Peers {
       return askMember(network.streams, member, request, signal)
     },
     async send(id, call, request, signal) {
-      const local = id === self && dedicated().find(({ protocol }) => protocol === call.protocol)
-      if (local) return (await local.run(request as never, signal, self)) as never
+      const localHandler =
+        id === self && dedicatedHandlers().find(({ protocol }) => protocol === call.protocol)
+      if (localHandler) return (await localHandler.run(request as never, signal, self)) as never
+
       if (network === null) throw new Error('it is not connected')
-      const open = viaPeer(network.streams, id as NodeId)
+      const openStream = viaPeer(network.streams, id as NodeId)
       // Long-running RPCs (those with keepalives) use only an existing connection, and fail at once without one.
-      if (call.keepaliveMs !== undefined) return await sendLongRequest(open, call, request, signal)
+      if (call.keepaliveMs !== undefined) return await sendLongRequest(openStream, call, request, signal)
       if (!(await connectSoon(network, id as NodeId, signal))) throw new Error('it is not connected')
-      return await sendRequest(open, call, request, signal)
+      return await sendRequest(openStream, call, request, signal)
     },
-    async join(joined) {
-      network = joined
-      await joined.streams.handle(PEER_CALLS.protocol, PEER_CALLS.streamsMax, served.take)
-      for (const handler of dedicated()) {
-        await serveDedicated(joined.streams, handler, handler.isForServers ? isServer : isMember)
+    async join(memberNetwork) {
+      network = memberNetwork
+      await memberNetwork.streams.handle(PEER_CALLS.protocol, PEER_CALLS.streamsMax, server.take)
+      for (const handler of dedicatedHandlers()) {
+        await serveDedicated(memberNetwork.streams, handler, handler.isForServers ? isServer : isMember)
       }
     },
-    stop: async () => served.stop(),
+    stop: async () => server.stop(),
   }
 }
 
 /** Finds a machine by name or ID prefix. Throws a PeerCallError unless exactly one machine matches. */
-export function nodeNamed(word: string, nodes: readonly NamedNode[]): NamedMember {
-  const named = nodes.filter(({ name }) => name === word)
-  const found = named.length > 0 ? named : nodes.filter(({ id }) => id.startsWith(word))
-  const [node] = found
-  if (node !== undefined && found.length === 1) return { id: node.id as NodeId, name: node.name }
+export function nodeNamed(nameOrId: string, nodes: readonly NamedNode[]): NamedMember {
+  const nameMatches = nodes.filter(({ name }) => name === nameOrId)
+  const matches = nameMatches.length > 0 ? nameMatches : nodes.filter(({ id }) => id.startsWith(nameOrId))
+  const [node] = matches
+  if (node !== undefined && matches.length === 1) return { id: node.id as NodeId, name: node.name }
+
   throw new PeerCallError(
     'MUSTER_E_NO_NODE',
     node === undefined
-      ? `no machine is called ${JSON.stringify(word)}`
-      : `${JSON.stringify(word)} is ambiguous: it could be ${found.map(({ id }) => id).join(' or ')}`,
+      ? `no machine is called ${JSON.stringify(nameOrId)}`
+      : `${JSON.stringify(nameOrId)} is ambiguous: it could be ${matches.map(({ id }) => id).join(' or ')}`,
     'see `muster node list` for names and IDs',
   )
 }

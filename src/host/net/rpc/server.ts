@@ -11,20 +11,20 @@ import type { PeerCallHandler, SharedHandler } from './call.ts'
 import { PEER_CALLS, PeerCallError, type PeerReply, peerRequestSchema } from './protocol.ts'
 
 /** How long the caller gets to read the end of the response and close the stream. */
-const CLOSE_MS = 10_000
+const CLOSE_TIMEOUT_MS = 10_000
 const REQUEST_CODEC = { ...PEER_CALLS.codec, frameBytesMax: 4 * 1024 }
-const OPEN_MAX = 32
+const CONCURRENT_CALLS_MAX = 32
 /** The request rate limit for each calling member. */
 const REQUESTS_PER_SECOND = 1
 const REQUESTS_BURST = 30
-const REQUEST_MS = 10_000
+const REQUEST_TIMEOUT_MS = 10_000
 /** The bandwidth limit for RPC responses, which keeps large log transfers from saturating the network link. */
 const BYTES_PER_SECOND = 2 * 1024 * 1024
 const BYTES_BURST = 8 * 1024 * 1024
 /** The timeout for sending an RPC response, enough for a long log on a slow link. Following a log has no timeout. */
-const ANSWER_MS = 10 * 60_000
+const RESPONSE_TIMEOUT_MS = 10 * 60_000
 const WARNING_INTERVAL_MS = 60_000
-const MEMBERSHIP_CHECK_MS = 1_000
+const MEMBERSHIP_CHECK_INTERVAL_MS = 1_000
 
 export interface PeerCallServerOptions {
   isMember(peer: NodeId): boolean
@@ -40,7 +40,7 @@ export interface PeerCallServer {
 }
 
 export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
-  const { isMember, isServer, log, answerMs = ANSWER_MS } = options
+  const { isMember, isServer, log, answerMs = RESPONSE_TIMEOUT_MS } = options
   const requests = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
   const bytes = new RateLimit(BYTES_PER_SECOND, BYTES_BURST, performance.now())
   const open = new Set<AbortController>()
@@ -66,7 +66,7 @@ export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
     conversation: TypedStream,
     ending: AbortController,
   ): Promise<void> => {
-    const received = await conversation.receive(z.unknown(), AbortSignal.timeout(REQUEST_MS))
+    const received = await conversation.receive(z.unknown(), AbortSignal.timeout(REQUEST_TIMEOUT_MS))
     const { handler, request } = findHandler(options.handlers(), received)
     if (!handler.isRoutine) log('info', 'inquiry.answered', { peer: from, about: handler.about })
     const isEndless = request.follow === true
@@ -75,7 +75,7 @@ export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
       : setTimeout(() => conversation.stream.abort(new Error('took too long')), answerMs)
     try {
       await reply(conversation, { k: 'begin' })
-      if (handler.isForServers && !isServer(from)) throw NOT_SERVER
+      if (handler.isForServers && !isServer(from)) throw NOT_SERVER_ERROR
       for await (const item of await handler.run(request as never, ending.signal, from)) {
         if (ending.signal.aborted) return
         await reply(conversation, { k: 'item', item })
@@ -94,10 +94,10 @@ export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
     stream.addEventListener('close', end)
     const membershipCheck = setInterval(() => {
       if (!isMember(from)) stream.abort(new Error('the caller is no longer a member'))
-    }, MEMBERSHIP_CHECK_MS)
+    }, MEMBERSHIP_CHECK_INTERVAL_MS)
     try {
       await dispatch(from, conversation, ending)
-      await ended(stream)
+      await waitForClose(stream)
     } catch (error) {
       if (!(error instanceof PeerCallError) && !ending.signal.aborted) {
         warnOnce(from, 'inquiry.failed', { message: errorText(error) })
@@ -115,9 +115,9 @@ export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
     take(from, stream) {
       if (!isMember(from)) return stream.abort(new Error('no member'))
       const conversation = new TypedStream(stream, REQUEST_CODEC)
-      if (open.size >= OPEN_MAX || !requests.take(from, performance.now())) {
+      if (open.size >= CONCURRENT_CALLS_MAX || !requests.take(from, performance.now())) {
         warnOnce(from, 'inquiry.refused')
-        return void refuse(conversation, BUSY).then(() => stream.abort(new Error('too many requests')))
+        return void refuse(conversation, BUSY_ERROR).then(() => stream.abort(new Error('too many requests')))
       }
       void serve(from, conversation).catch(() => undefined)
     },
@@ -130,12 +130,15 @@ export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
 /** Finds the handler for an incoming peer RPC by name, and validates the request against the handler's schema. */
 export function findHandler(
   handlers: readonly PeerCallHandler[],
-  given: unknown,
+  rawRequest: unknown,
 ): { handler: SharedHandler; request: Record<string, unknown> } {
-  const about = peerRequestSchema.safeParse(given).data?.about
-  const handler = handlers.find((each): each is SharedHandler => 'about' in each && each.about === about)
-  const request = handler?.request.safeParse(given).data
+  const about = peerRequestSchema.safeParse(rawRequest).data?.about
+  const handler = handlers.find(
+    (candidate): candidate is SharedHandler => 'about' in candidate && candidate.about === about,
+  )
+  const request = handler?.request.safeParse(rawRequest).data
   if (handler && request) return { handler, request: { ...request } }
+
   throw new PeerCallError(
     'MUSTER_E_OLDER',
     'the machine runs an older muster, which does not support this request',
@@ -143,12 +146,12 @@ export function findHandler(
   )
 }
 
-const NOT_SERVER = new PeerCallError(
+const NOT_SERVER_ERROR = new PeerCallError(
   'MUSTER_E_NOT_SERVER',
   'the request was refused: only a server may ask another machine for this information or action',
   'run the command on a server',
 )
-const BUSY = new PeerCallError(
+const BUSY_ERROR = new PeerCallError(
   'MUSTER_E_BUSY',
   'the machine is already answering too many requests',
   'try again in a minute, or stop some of the running `muster logs --follow` commands',
@@ -157,12 +160,12 @@ const BUSY = new PeerCallError(
 async function refuse(conversation: TypedStream, error: unknown): Promise<void> {
   const { code, message, hint } = refusalOf(error)
   await conversation.send({ k: 'error', code, message, hint } satisfies PeerReply).catch(() => undefined)
-  await ended(conversation.stream)
+  await waitForClose(conversation.stream)
 }
 
 /** Waits for the RPC client to close the stream. Returns at once if the client has already closed its sending side. */
-const ended = async (stream: Stream): Promise<void> => {
-  if (stream.remoteWriteStatus !== 'closed') await closedByPeer(stream, CLOSE_MS)
+const waitForClose = async (stream: Stream): Promise<void> => {
+  if (stream.remoteWriteStatus !== 'closed') await closedByPeer(stream, CLOSE_TIMEOUT_MS)
 }
 
 const refusalOf = (error: unknown): Pick<PeerCallError, 'code' | 'message' | 'hint'> =>

@@ -37,8 +37,8 @@ export class AddressConflicts {
   }
 
   /** Probes the LAN for the virtual IP, and starts backing off if another machine answers. */
-  async isTaken(address: string, card: string): Promise<boolean> {
-    const mac = await resolveMacAddress(address, card)
+  async isTaken(address: string, nic: string): Promise<boolean> {
+    const mac = await resolveMacAddress(address, nic)
     if (mac !== null) this.#backOff(address, mac)
     return mac !== null
   }
@@ -47,16 +47,18 @@ export class AddressConflicts {
    * Checks whether another machine uses the virtual IP. Returns `refused` if the kernel's duplicate address detection
    * failed, or `moved` if this server has released the address in the meantime.
    */
-  async checkForDuplicate(held: HeldAddress): Promise<'held' | 'refused' | 'moved'> {
-    const mine = held.placed
-    if (mine === null) return 'moved'
-    const { address, card } = mine
-    const isNotOurs = await isRefused(address, card)
-    const rival = await findDuplicateMac(address, card)
-    if (held.placed !== mine) return 'moved'
-    if (isNotOurs) this.#backOff(address, null)
-    this.#duplicateProblems = rival === null ? [] : [contested(address, rival)]
-    return isNotOurs ? 'refused' : 'held'
+  async checkForDuplicate(heldAddress: HeldAddress): Promise<'held' | 'refused' | 'moved'> {
+    const assigned = heldAddress.placed
+    if (assigned === null) return 'moved'
+
+    const { address, card: nic } = assigned
+    const hasDadFailed = await isRefused(address, nic)
+    const duplicateMac = await findDuplicateMac(address, nic)
+    if (heldAddress.placed !== assigned) return 'moved'
+
+    if (hasDadFailed) this.#backOff(address, null)
+    this.#duplicateProblems = duplicateMac === null ? [] : [contested(address, duplicateMac)]
+    return hasDadFailed ? 'refused' : 'held'
   }
 
   forgetStranger(): void {
@@ -69,7 +71,7 @@ export class AddressConflicts {
 
   #backOff(address: string, mac: string | null): void {
     const now = performance.now()
-    const until = now + 2 * BACKOFF_MS
-    this.#conflict = { freeUntil: now + BACKOFF_MS, until, problems: [taken(address, mac)] }
+    const reportedUntil = now + 2 * BACKOFF_MS
+    this.#conflict = { freeUntil: now + BACKOFF_MS, until: reportedUntil, problems: [taken(address, mac)] }
   }
 }

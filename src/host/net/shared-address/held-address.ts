@@ -12,13 +12,13 @@ import { keptFile, type PlacedAddress } from './kept-address.ts'
 import { announce, Renewals, removeAddress, setAddress } from './network-interface.ts'
 
 /** The delays after which the ARP announcement is repeated, because a broadcast may be lost. */
-const AGAIN_MS = [1_000, 2_000, 4_000, 8_000] as const
+const REANNOUNCE_DELAYS_MS = [1_000, 2_000, 4_000, 8_000] as const
 /** The kernel removes expired addresses in batches, up to this long after they expire. */
-const KERNEL_MS = 250
+const KERNEL_EXPIRY_DELAY_MS = 250
 /** The longest time that deleting stale conntrack entries may delay the return of an expired address. */
-const CLEANUP_MS = 200
+const CLEANUP_TIMEOUT_MS = 200
 
-type Outcome =
+type HoldOutcome =
   /** Nothing was assigned, because the virtual IP is already present or this server's lease on it is about to end. */
   | { readonly kind: 'unchanged' }
   /** The virtual IP was assigned. `isLate` means that the lease expired meanwhile, so no ARP announcement was sent. */
@@ -28,59 +28,64 @@ type Outcome =
 export class HeldAddress {
   readonly #log: WriteLog
   readonly #bundledTools: string
-  readonly #kept: ReturnType<typeof keptFile>
+  readonly #addressRecord: ReturnType<typeof keptFile>
   readonly #renewals = new Renewals()
   #announcements: NodeJS.Timeout[] = []
   /** Whether the virtual IP was assigned too late to be announced. The next renewal then announces it. */
   #isUnannounced = false
-  #placed: PlacedAddress | null
+  #assigned: PlacedAddress | null
 
   constructor(stateDirectory: string, bundledTools: string, log: WriteLog) {
     this.#bundledTools = bundledTools
     this.#log = log
-    this.#kept = keptFile(stateDirectory)
-    this.#placed = this.#kept.read()
+    this.#addressRecord = keptFile(stateDirectory)
+    this.#assigned = this.#addressRecord.read()
   }
 
   /** The virtual IP that this or an earlier daemon run assigned. The kernel may have expired it since. */
   get placed(): PlacedAddress | null {
-    return this.#placed
+    return this.#assigned
   }
 
   get isOn(): boolean {
-    return this.#placed !== null && isOn(this.#placed.address)
+    return this.#assigned !== null && isOn(this.#assigned.address)
   }
 
   /** Starts managing a virtual IP that is still assigned to a network interface from before the daemon restarted. */
-  adopt(found: PlacedAddress): void {
-    this.#placed ??= found
+  adopt(assigned: PlacedAddress): void {
+    this.#assigned ??= assigned
   }
 
-  /**
-   * Assigns or renews the virtual IP on the interface named `card`. `until` is the lease's end on the monotonic clock.
-   */
-  async hold(address: string, card: string, until: number): Promise<Outcome> {
-    const wasOn = this.isOn
-    const hasExpired = this.#placed !== null && !wasOn
+  /** Assigns or renews the virtual IP on a network interface. `leaseEnd` is a time on the monotonic clock. */
+  async hold(address: string, nic: string, leaseEnd: number): Promise<HoldOutcome> {
+    const wasAssigned = this.isOn
+    const hasExpired = this.#assigned !== null && !wasAssigned
     if (hasExpired) {
-      await Promise.race([deleteStaleConnections(address, 'tcp', this.#bundledTools), sleep(CLEANUP_MS)])
+      await Promise.race([
+        deleteStaleConnections(address, 'tcp', this.#bundledTools),
+        sleep(CLEANUP_TIMEOUT_MS),
+      ])
     }
-    const leftMs = until - KERNEL_MS - performance.now()
-    const seconds = until === NEVER ? 'forever' : Math.floor(leftMs / 1_000)
-    if (seconds === 'forever') await this.#kept.note({ address, card })
-    else if (seconds < 1) return { kind: 'unchanged' }
-    if (wasOn || this.isOn) {
-      this.#renewals.renew(address, card, seconds)
+
+    const remainingMs = leaseEnd - KERNEL_EXPIRY_DELAY_MS - performance.now()
+    const lifetimeS = leaseEnd === NEVER ? 'forever' : Math.floor(remainingMs / 1_000)
+    if (lifetimeS === 'forever') await this.#addressRecord.note({ address, card: nic })
+    else if (lifetimeS < 1) return { kind: 'unchanged' }
+
+    if (wasAssigned || this.isOn) {
+      this.#renewals.renew(address, nic, lifetimeS)
       if (this.#isUnannounced) this.#startServing(address)
       return { kind: 'unchanged' }
     }
-    const error = await setAddress(address, card, seconds)
+
+    const error = await setAddress(address, nic, lifetimeS)
     if (error !== null) return { kind: 'failed', error }
-    this.#placed = { address, card }
-    this.#log('info', 'address.set', { address, card })
+    this.#assigned = { address, card: nic }
+    this.#log('info', 'address.set', { address, card: nic })
+
     // If this server's lease on the virtual IP expired while `ip` was running, send no ARP announcement, because
     // another server may hold the address now.
-    this.#isUnannounced = performance.now() >= until
+    this.#isUnannounced = performance.now() >= leaseEnd
     if (this.#isUnannounced) return { kind: 'set', isLate: true }
     this.#startServing(address)
     return { kind: 'set', isLate: false }
@@ -89,8 +94,11 @@ export class HeldAddress {
   #startServing(address: string): void {
     this.#isUnannounced = false
     this.announce()
-    this.#endAnnouncements()
-    this.#announcements = AGAIN_MS.map((ms) => setTimeout(() => this.announce(), ms).unref())
+    this.#cancelAnnouncements()
+    this.#announcements = REANNOUNCE_DELAYS_MS.map((delayMs) =>
+      setTimeout(() => this.announce(), delayMs).unref(),
+    )
+
     // Stale conntrack entries can appear until the address is assigned. Their clients retransmit after a second.
     void deleteStaleConnections(address, 'tcp', this.#bundledTools)
     void deleteStaleConnections(address, 'udp', this.#bundledTools)
@@ -102,34 +110,34 @@ export class HeldAddress {
   }
 
   async #announceIfAssigned(): Promise<void> {
-    if (this.#placed !== null && this.isOn) await announce(this.#placed.address, this.#placed.card)
+    if (this.#assigned !== null && this.isOn) await announce(this.#assigned.address, this.#assigned.card)
   }
 
   async remove(): Promise<void> {
     await this.leave()
-    if (this.#placed !== null) await removeAddress(this.#placed.address, this.#placed.card)
-    this.#placed = null
-    await this.#kept.forget()
+    if (this.#assigned !== null) await removeAddress(this.#assigned.address, this.#assigned.card)
+    this.#assigned = null
+    await this.#addressRecord.forget()
   }
 
   /** Stops renewing and announcing the virtual IP. The address stays on the interface until its lease expires. */
   async leave(): Promise<void> {
-    this.#endAnnouncements()
+    this.#cancelAnnouncements()
     await this.#renewals.stop()
   }
 
-  #endAnnouncements(): void {
+  #cancelAnnouncements(): void {
     for (const timer of this.#announcements.splice(0)) clearTimeout(timer)
   }
 }
 
 /** Whether the IP address is assigned to one of this machine's network interfaces whose link is up. */
 export const isOn = (address: string, interfaces: Interfaces = networkInterfaces()): boolean =>
-  Object.values(interfaces).some((list) => list?.some((each) => each.address === address))
+  Object.values(interfaces).some((entries) => entries?.some((entry) => entry.address === address))
 
-const TIMEOUT_MS = 5_000
+const CONNTRACK_TIMEOUT_MS = 5_000
 
-const FILTERS = { tcp: ['--proto', 'tcp', '--state', 'SYN_SENT'], udp: ['--proto', 'udp'] } as const
+const CONNTRACK_FILTERS = { tcp: ['--proto', 'tcp', '--state', 'SYN_SENT'], udp: ['--proto', 'udp'] } as const
 
 /**
  * Deletes the conntrack entries of packets that reached this server while it did not have the virtual IP.
@@ -142,15 +150,15 @@ const FILTERS = { tcp: ['--proto', 'tcp', '--state', 'SYN_SENT'], udp: ['--proto
  */
 async function deleteStaleConnections(
   address: string,
-  protocol: keyof typeof FILTERS,
+  protocol: keyof typeof CONNTRACK_FILTERS,
   bundledTools: string,
 ): Promise<void> {
   const env = toolEnvironment()
   // An entry without DNAT expects its replies from the virtual IP itself.
-  const args = ['--delete', '--orig-dst', address, '--reply-src', address, ...FILTERS[protocol]]
+  const args = ['--delete', '--orig-dst', address, '--reply-src', address, ...CONNTRACK_FILTERS[protocol]]
   await runProgram('conntrack', args, {
     env: { ...env, PATH: `${env.PATH}:${bundledTools}` },
     isEnvWhole: true,
-    timeoutMs: TIMEOUT_MS,
+    timeoutMs: CONNTRACK_TIMEOUT_MS,
   })
 }

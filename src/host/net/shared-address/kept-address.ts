@@ -10,31 +10,32 @@ import { writeDurably } from '../../base/files/durable-file.ts'
 import { readJsonFile } from '../../base/files/json.ts'
 import { removeAddress } from './network-interface.ts'
 
-const keptSchema = z.strictObject({ address: z.string(), card: z.string() })
-export type PlacedAddress = Readonly<z.infer<typeof keptSchema>>
+/** The stored record. `card` is the name of the network interface. */
+const recordSchema = z.strictObject({ address: z.string(), card: z.string() })
+export type PlacedAddress = Readonly<z.infer<typeof recordSchema>>
 
 /** Removes the recorded virtual IP from its interface. Returns the address, or null if none is recorded. */
 export async function removeKeptAddress(stateDirectory: string): Promise<string | null> {
-  const kept = keptFile(stateDirectory).read()
-  if (kept !== null) await removeAddress(kept.address, kept.card)
-  return kept?.address ?? null
+  const recorded = keptFile(stateDirectory).read()
+  if (recorded !== null) await removeAddress(recorded.address, recorded.card)
+  return recorded?.address ?? null
 }
 
 /** Reads and writes address.json, which records a permanently assigned virtual IP so that it can be removed later. */
 export function keptFile(directory: string) {
   const path = join(directory, 'address.json')
-  let known: PlacedAddress | null = readJsonFile(path, keptSchema)
+  let recorded: PlacedAddress | null = readJsonFile(path, recordSchema)
   return {
-    read: () => known,
-    note: async (next: PlacedAddress): Promise<void> => {
-      if (isDeepStrictEqual(known, next)) return
-      await writeDurably(path, JSON.stringify(next))
-      known = next
+    read: () => recorded,
+    note: async (assigned: PlacedAddress): Promise<void> => {
+      if (isDeepStrictEqual(recorded, assigned)) return
+      await writeDurably(path, JSON.stringify(assigned))
+      recorded = assigned
     },
     forget: async (): Promise<void> => {
-      if (known === null) return
+      if (recorded === null) return
       await rm(path, { force: true })
-      known = null
+      recorded = null
     },
   }
 }

@@ -1,8 +1,8 @@
 /** Defines the problems that a server reports about the shared address (the cluster's virtual IP). */
 import type { Explanation, HostProblem } from '../../../core/base/problem.ts'
 
-const OTHER = 'choose another free address with `muster config set address IP`'
-const KUBE_VIP =
+const CHOOSE_ANOTHER_HINT = 'choose another free address with `muster config set address IP`'
+const KUBE_VIP_HINT =
   'If kube-vip on a server uses the address, run `muster config unset distribution.kubevip`, wait until `muster rollout status` says done, then run `kubectl -n kube-system delete daemonset kube-vip`'
 
 /** Reports that another machine already uses the cluster's virtual IP. `mac` is null if unknown. */
@@ -10,14 +10,14 @@ export const taken = (address: string, mac: string | null): HostProblem => ({
   code: 'address.taken',
   severity: 'error',
   message: `another machine${mac === null ? '' : ` (${mac})`} already uses the shared address ${address}, so no server claims the address`,
-  hint: `find that machine and give it another address, or ${OTHER}. ${KUBE_VIP}`,
+  hint: `find that machine and give it another address, or ${CHOOSE_ANOTHER_HINT}. ${KUBE_VIP_HINT}`,
 })
 
 export const contested = (address: string, mac: string): HostProblem => ({
   code: 'address.contested',
   severity: 'error',
   message: `another machine (${mac}) also uses the shared address ${address}, so some clients reach that machine instead`,
-  hint: `find that machine and give it another address, or ${OTHER}. ${KUBE_VIP}`,
+  hint: `find that machine and give it another address, or ${CHOOSE_ANOTHER_HINT}. ${KUBE_VIP_HINT}`,
 })
 
 export const outside = (address: string, route: Explanation | null): HostProblem => ({
@@ -26,19 +26,21 @@ export const outside = (address: string, route: Explanation | null): HostProblem
   message: route
     ? `this server cannot hold the shared address ${address}, because ${route.message}`
     : `this server is not in the network of the shared address ${address}, so it cannot hold that address`,
-  hint: route?.hint ?? `connect the server to that network; if no server is in that network, ${OTHER}`,
+  hint:
+    route?.hint ??
+    `connect the server to that network; if no server is in that network, ${CHOOSE_ANOTHER_HINT}`,
 })
 
 export const ownAddress = (address: string, device: string): HostProblem => ({
   code: 'address.own',
   severity: 'error',
   message: `the shared address ${address} is this machine’s own address (${device})`,
-  hint: `give this machine another address, or ${OTHER}. ${KUBE_VIP}`,
+  hint: `give this machine another address, or ${CHOOSE_ANOTHER_HINT}. ${KUBE_VIP_HINT}`,
 })
 
-export const notSet = (address: string, why: string): HostProblem => ({
+export const notSet = (address: string, reason: string): HostProblem => ({
   code: 'address.not-set',
   severity: 'error',
-  message: `cannot set or remove the shared address ${address} on this machine: ${why}`,
+  message: `cannot set or remove the shared address ${address} on this machine: ${reason}`,
   hint: 'fix this error, so that this server can hold the virtual IP address again. Meanwhile, another server takes it over',
 })

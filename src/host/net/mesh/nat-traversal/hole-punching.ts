@@ -30,10 +30,8 @@ import type { TunnelMessage } from './tunnel-frames.ts'
 const TURNS_MAX = 6
 
 export interface EndpointControl {
-  /**
-   * Makes WireGuard send a hole punching packet to each of `endpoints`, and then sets the peer's endpoint to `back`.
-   */
-  probe(endpoints: readonly string[], back: string): Promise<void>
+  /** Makes WireGuard send a hole punching packet to each of `endpoints`, and then switch back to the tunnel. */
+  probe(endpoints: readonly string[], tunnelEndpoint: string): Promise<void>
   answer(): Promise<void>
   endpoint(): Promise<string | null>
 }
@@ -49,6 +47,7 @@ export interface PunchingTunnel {
 
 export interface PunchingResult {
   readonly direct: boolean
+  /** Whether a packet arrived directly in at least one direction. */
   readonly heard: boolean
 }
 
@@ -56,26 +55,26 @@ export class HolePunching {
   readonly #tunnel: PunchingTunnel
   readonly #wireguard: EndpointControl
   readonly #candidates: () => readonly string[]
-  readonly #onOver: (found: PunchingResult) => void
+  readonly #onFinished: (result: PunchingResult) => void
   #timer: NodeJS.Timeout | null = null
   #isSettling = false
-  #heard = false
+  #anyPacketArrived = false
   readonly #queue = new SerialQueue()
-  #steps = 0
+  #pendingSteps = 0
   /** The sequence number of the peer's last hole punching message, or Infinity once the peer has ended the attempt. */
   #lastTurn = 0
-  #begunAt = Number.NEGATIVE_INFINITY
+  #startedAt = Number.NEGATIVE_INFINITY
 
   constructor(
     tunnel: PunchingTunnel,
     wireguard: EndpointControl,
     candidates: () => readonly string[],
-    onOver: (found: PunchingResult) => void,
+    onFinished: (result: PunchingResult) => void,
   ) {
     this.#tunnel = tunnel
     this.#wireguard = wireguard
     this.#candidates = candidates
-    this.#onOver = onOver
+    this.#onFinished = onFinished
   }
 
   get isUnderWay(): boolean {
@@ -85,7 +84,8 @@ export class HolePunching {
   /** Starts a hole punching attempt. Only the machine with the smaller ID calls this, to avoid collisions. */
   begin(): void {
     if (this.isUnderWay || !this.#mayBegin(PUNCH_INTERVAL_MIN_MS)) return
-    this.#wait()
+
+    this.#restartTimeout()
     this.#enqueue(async () => {
       await this.#wireguard.probe([], this.#tunnel.endpoint)
       this.#handOver(1, false)
@@ -97,15 +97,16 @@ export class HolePunching {
     const turn = message.kind === 'turn' ? message.turn : Number.POSITIVE_INFINITY
     // Rate-limit the hole punching attempts that the peer starts. Enforce only half of the interval that the peer keeps
     // between attempts, because network jitter can make them arrive closer together.
-    const isTimely =
+    const isExpected =
       turn === 1 ? this.#mayBegin(PUNCH_INTERVAL_MIN_MS / 2) : this.isUnderWay && turn > this.#lastTurn
-    if (!isTimely) return
+    if (!isExpected) return
+
     this.#lastTurn = turn
     if (message.kind === 'turn') {
-      this.#wait()
-      this.#enqueue(() => this.#turn(message.turn, message.heard))
+      this.#restartTimeout()
+      this.#enqueue(() => this.#takeTurn(message.turn, message.heard))
     } else {
-      this.#enqueue(() => this.#end(message.direct))
+      this.#enqueue(() => this.#finish(message.direct))
     }
   }
 
@@ -113,55 +114,59 @@ export class HolePunching {
     if (this.#timer !== null) clearTimeout(this.#timer)
     this.#timer = null
     this.#isSettling = false
-    this.#heard = false
+    this.#anyPacketArrived = false
     this.#tunnel.release(false)
   }
 
   #mayBegin(intervalMs: number): boolean {
     const now = performance.now()
-    if (this.#steps > 0 || now - this.#begunAt < intervalMs) return false
-    this.#begunAt = now
+
+    if (this.#pendingSteps > 0 || now - this.#startedAt < intervalMs) return false
+    this.#startedAt = now
     this.#lastTurn = 0
     return true
   }
 
-  async #turn(turn: number, wasHeard: boolean): Promise<void> {
+  async #takeTurn(turn: number, peerReceived: boolean): Promise<void> {
     // If the peer's hole punching packet got through, WireGuard now shows the peer's real address as its endpoint. Do
     // not check in the first step of the exchange, because the peer has not sent a packet yet.
-    const hears = turn > 1 && (await this.#receivedDirectly(wasHeard ? PUNCH_LISTENS : 1))
+    const hasReceived = turn > 1 && (await this.#receivedDirectly(peerReceived ? PUNCH_LISTENS : 1))
     if (!this.isUnderWay) return
-    this.#heard ||= hears || wasHeard
-    if ((hears && wasHeard) || turn >= TURNS_MAX) {
-      const direct = hears && wasHeard
+
+    this.#anyPacketArrived ||= hasReceived || peerReceived
+    if ((hasReceived && peerReceived) || turn >= TURNS_MAX) {
+      const direct = hasReceived && peerReceived
       this.#tunnel.send({ kind: 'over', direct })
-      return await this.#end(direct)
+      return await this.#finish(direct)
     }
-    await (hears
+
+    await (hasReceived
       ? this.#wireguard.answer()
       : this.#wireguard.probe(this.#candidates(), this.#tunnel.endpoint))
-    this.#handOver(turn + 1, hears)
+    this.#handOver(turn + 1, hasReceived)
   }
 
   /** Tells the peer to send its hole punching probes next, and restarts the timeout. */
   #handOver(turn: number, heard: boolean): void {
     if (!this.isUnderWay) return
-    this.#wait()
+    this.#restartTimeout()
     this.#tunnel.send({ kind: 'turn', turn, heard })
   }
 
-  async #receivedDirectly(times: number): Promise<boolean> {
+  async #receivedDirectly(checksMax: number): Promise<boolean> {
     for (let i = 1; ; i++) {
       if ((await this.#wireguard.endpoint()) !== this.#tunnel.endpoint) return true
-      if (i >= times) return false
+      if (i >= checksMax) return false
       await new Promise((resolve) => setTimeout(resolve, PUNCH_LISTEN_MS))
     }
   }
 
-  async #end(direct: boolean): Promise<void> {
+  async #finish(direct: boolean): Promise<void> {
     if (!this.isUnderWay) return
     if (this.#timer !== null) clearTimeout(this.#timer)
-    const heard = this.#heard
-    this.#heard = false
+
+    const heard = this.#anyPacketArrived
+    this.#anyPacketArrived = false
     if (direct) {
       // The direct path works. Briefly drop datagrams from the TCP tunnel, or WireGuard would switch back to the
       // tunnel.
@@ -172,27 +177,27 @@ export class HolePunching {
       this.#timer = null
       this.#tunnel.release(true)
     }
-    this.#onOver({ direct, heard })
+    this.#onFinished({ direct, heard })
   }
 
-  #wait(): void {
+  #restartTimeout(): void {
     this.#tunnel.hold()
     this.#isSettling = false
     if (this.#timer !== null) clearTimeout(this.#timer)
-    this.#timer = setTimeout(() => this.#enqueue(() => this.#end(false)), PUNCH_STEP_MS)
+    this.#timer = setTimeout(() => this.#enqueue(() => this.#finish(false)), PUNCH_STEP_MS)
   }
 
   #enqueue(step: () => Promise<void>): void {
     // Queue one step of hole punching. If the step throws, abandon the attempt without logging the error, because the
     // mesh controller (mesh.ts) already reports failures of `wg`.
-    this.#steps += 1
+    this.#pendingSteps += 1
     void this.#queue.run(async () => {
       try {
         await step()
       } catch {
         this.stop()
       } finally {
-        this.#steps -= 1
+        this.#pendingSteps -= 1
       }
     })
   }

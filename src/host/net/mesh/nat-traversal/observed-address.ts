@@ -23,28 +23,28 @@ import {
 } from './observed-endpoints.ts'
 import { Observers } from './observers.ts'
 
-const ROUND_MS = 3_000
+const QUERY_INTERVAL_MS = 3_000
 /** The advertised public endpoints change at most once in five minutes, because every member reacts to each change. */
 const CHANGES_PER_SECOND = 1 / 300
-const CHANGES_AT_ONCE = 3
+const CHANGES_BURST = 3
 /** How long the peers' WireGuard endpoints are cached, because many peers may ask at once and a refresh runs `wg`. */
-const CACHE_MS = 1_000
+const CACHE_TTL_MS = 1_000
 /** The shorter lifetime of the cached `wg show` output that applies when a lookup finds no endpoint for a peer. */
-const CACHE_MISS_MS = 200
-const FIRST_PATH_MS = 200
+const CACHE_MISS_TTL_MS = 200
+const FIRST_PATH_POLL_INTERVAL_MS = 200
 
-const nat = z.enum(['steady', 'symmetric']).nullable().catch(null)
-const questionSchema = z.object({ nat })
-const answerSchema = z.object({
-  nat,
+const natTypeSchema = z.enum(['steady', 'symmetric']).nullable().catch(null)
+const requestSchema = z.object({ nat: natTypeSchema })
+const responseSchema = z.object({
+  nat: natTypeSchema,
   endpoint: z.string().max(64).nullable(),
   dialled: z.union([z.ipv4(), z.ipv6()]).nullable(),
 })
-const OBSERVED_ADDRESS: RequestType<z.infer<typeof questionSchema>, z.infer<typeof answerSchema>> = {
+const OBSERVED_ADDRESS: RequestType<z.infer<typeof requestSchema>, z.infer<typeof responseSchema>> = {
   protocol: '/muster/seen/1',
   codec: jsonCodec({ frameBytesMax: 512 }),
-  request: questionSchema,
-  response: answerSchema,
+  request: requestSchema,
+  response: responseSchema,
   streamsMax: 2,
   timeoutMs: 5_000,
 }
@@ -53,7 +53,7 @@ export interface ObservedAddressWatch {
   moved(addresses: readonly Multiaddr[]): void
   seenAt(ip: string): void
   /** Records the `ip:port` at which each rendezvous server, keyed by peer ID, sees this machine. */
-  sighted(seen: ReadonlyMap<string, string>): void
+  sighted(observedEndpoints: ReadonlyMap<string, string>): void
   join(network: Pick<Network, 'streams' | 'connected' | 'dialledAt'>): Promise<void>
   isAt(ip: string): boolean
   /** Returns the NAT type of a peer, or of this machine if `peer` is null. */
@@ -66,56 +66,61 @@ export function watchObservedAddress(
   meshPort: number,
   onAddresses: (event: Event) => void,
 ): ObservedAddressWatch {
-  const ending = new AbortController()
-  const nats = new Map<NodeId, NatType | null>()
+  const stopping = new AbortController()
+  const peerNatTypes = new Map<NodeId, NatType | null>()
   const observations = new ObservedEndpoints()
-  const changes = new RateLimit(CHANGES_PER_SECOND, CHANGES_AT_ONCE, performance.now())
-  let outside = NO_PUBLIC_ENDPOINTS
+  const changeRateLimit = new RateLimit(CHANGES_PER_SECOND, CHANGES_BURST, performance.now())
+  let advertised = NO_PUBLIC_ENDPOINTS
   const observers = new Observers()
   let addresses: readonly Multiaddr[] = []
   /** Maps this machine's former endpoints to the time until which peers may still report them. */
-  const former = new Map<string, number>()
+  const formerEndpoints = new Map<string, number>()
   let seenIp: string | null = null
-  const announce = (): void => onAddresses(addressesEvent(addresses, meshPort, outside.endpoints))
+  const announce = (): void => onAddresses(addressesEvent(addresses, meshPort, advertised.endpoints))
   let cached = { at: Number.NEGATIVE_INFINITY, seen: mesh.endpoints() }
 
-  const endpointSeenOf = async (peer: NodeId): Promise<string | undefined> => {
+  const observedEndpointOf = async (peer: NodeId): Promise<string | undefined> => {
     const ageMs = performance.now() - cached.at
-    if (ageMs > CACHE_MS || (ageMs > CACHE_MISS_MS && !(await cached.seen).has(peer))) {
+    if (ageMs > CACHE_TTL_MS || (ageMs > CACHE_MISS_TTL_MS && !(await cached.seen).has(peer))) {
       cached = { at: performance.now(), seen: mesh.endpoints() }
     }
     return (await cached.seen).get(peer)
   }
 
-  const observationOf = async (
+  const answerQuery = async (
     from: NodeId,
-    theirs: NatType | null,
+    peerNatType: NatType | null,
     { dialledAt }: Pick<Network, 'dialledAt'>,
-  ): Promise<z.infer<typeof answerSchema>> => {
-    nats.set(from, theirs)
-    const endpoint = await endpointSeenOf(from)
+  ): Promise<z.infer<typeof responseSchema>> => {
+    peerNatTypes.set(from, peerNatType)
+    const endpoint = await observedEndpointOf(from)
     const isValid = endpoint !== undefined && parseEndpoint(endpoint, null) !== null
     const address = dialledAt(from)
     const dialled = address === null ? null : ipOf(address)
-    return { nat: outside.nat, endpoint: isValid ? endpoint : null, dialled }
+    return { nat: advertised.nat, endpoint: isValid ? endpoint : null, dialled }
   }
 
-  const askPeer = async (peer: NodeId, { streams }: Pick<Network, 'streams'>): Promise<ObservedEndpoint> => {
+  const queryPeer = async (
+    peer: NodeId,
+    { streams }: Pick<Network, 'streams'>,
+  ): Promise<ObservedEndpoint> => {
     const response = await sendRequest(
       viaPeer(streams, peer),
       OBSERVED_ADDRESS,
-      { nat: outside.nat },
-      ending.signal,
+      { nat: advertised.nat },
+      stopping.signal,
     )
-    nats.set(peer, response.nat)
+
+    peerNatTypes.set(peer, response.nat)
     const endpoint = response.endpoint === null ? null : parseEndpoint(response.endpoint, null)
     return { endpoint, dialled: response.dialled }
   }
 
-  const askSome = async (peers: readonly NodeId[], network: Pick<Network, 'streams'>): Promise<void> => {
+  const queryPeers = async (peers: readonly NodeId[], network: Pick<Network, 'streams'>): Promise<void> => {
     const answers = await Promise.all(
-      peers.map(async (peer) => ({ peer, observation: await askPeer(peer, network).catch(() => null) })),
+      peers.map(async (peer) => ({ peer, observation: await queryPeer(peer, network).catch(() => null) })),
     )
+
     const now = performance.now()
     for (const { peer, observation } of answers) {
       if (observation !== null) observations.add(peer, observation, now)
@@ -125,57 +130,62 @@ export function watchObservedAddress(
   }
 
   const updateEndpoints = (now: number): void => {
-    for (const [endpoint, until] of former) if (now >= until) former.delete(endpoint)
-    const own = new Set([...endpointsAt(addresses, meshPort), ...former.keys()])
-    const { endpoints, nat } = publicEndpoints(observations.all(now), own, meshPort, seenIp)
-    const isNew = endpoints.join() !== outside.endpoints.join() && changes.take(1, now)
-    outside = { endpoints: isNew ? endpoints : outside.endpoints, nat }
+    for (const [endpoint, expiresAt] of formerEndpoints)
+      if (now >= expiresAt) formerEndpoints.delete(endpoint)
+    const localEndpoints = new Set([...endpointsAt(addresses, meshPort), ...formerEndpoints.keys()])
+    const { endpoints, nat } = publicEndpoints(observations.all(now), localEndpoints, meshPort, seenIp)
+
+    const isNew = endpoints.join() !== advertised.endpoints.join() && changeRateLimit.take(1, now)
+    advertised = { endpoints: isNew ? endpoints : advertised.endpoints, nat }
     if (!isNew) return
     observers.restart()
     announce()
   }
 
-  const direct = (): ReadonlySet<NodeId> =>
+  const directPeers = (): ReadonlySet<NodeId> =>
     new Set(mesh.facts().peers.flatMap(({ id, path }) => (path === 'direct' ? id : [])))
 
-  const untilNextRound = async (): Promise<void> => {
-    const hasPath = (): boolean => direct().size > 0
-    const until = performance.now() + ROUND_MS
+  const waitForNextRound = async (): Promise<void> => {
+    const hasPath = (): boolean => directPeers().size > 0
+    const deadline = performance.now() + QUERY_INTERVAL_MS
     if (!observers.isEager || hasPath()) {
-      await coalescedSleep(ROUND_MS, ending.signal)
+      await coalescedSleep(QUERY_INTERVAL_MS, stopping.signal)
     } else {
-      while (performance.now() < until && !ending.signal.aborted && !hasPath()) {
-        await coalescedSleep(FIRST_PATH_MS, ending.signal)
+      while (performance.now() < deadline && !stopping.signal.aborted && !hasPath()) {
+        await coalescedSleep(FIRST_PATH_POLL_INTERVAL_MS, stopping.signal)
       }
     }
   }
 
   const run = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
     let lastPeers = ''
-    while (!ending.signal.aborted) {
+    while (!stopping.signal.aborted) {
       const peers = network.connected()
-      for (const peer of nats.keys()) if (!peers.includes(peer)) nats.delete(peer)
-      const now = peers.toSorted().join()
+      for (const peer of peerNatTypes.keys()) if (!peers.includes(peer)) peerNatTypes.delete(peer)
+
+      const currentPeers = peers.toSorted().join()
       // If no peer has told us our public endpoint yet, start asking again whenever the set of peers changes. Once the
       // endpoint is known, ignore such changes, because they happen constantly in a large cluster.
-      if (now !== lastPeers && observations.all(performance.now()).length === 0) observers.restart()
-      lastPeers = now
-      const hasRouter = outside.endpoints.length > 0 || outside.nat !== null
-      const asked = mesh.isUnwanted() ? [] : observers.next(peers, hasRouter, direct())
-      if (asked.length > 0) await askSome(asked, network)
-      await untilNextRound()
+      if (currentPeers !== lastPeers && observations.all(performance.now()).length === 0) observers.restart()
+      lastPeers = currentPeers
+
+      const isBehindNat = advertised.endpoints.length > 0 || advertised.nat !== null
+      const selectedPeers = mesh.isUnwanted() ? [] : observers.next(peers, isBehindNat, directPeers())
+      if (selectedPeers.length > 0) await queryPeers(selectedPeers, network)
+      await waitForNextRound()
     }
   }
 
   return {
-    moved: (own) => {
+    moved: (newAddresses) => {
       // Remember the previous local addresses, because peers keep reporting for a while that they see us there. muster
       // would otherwise mistake such an address for our NAT's public address, and advertise an endpoint that is dead.
       for (const endpoint of endpointsAt(addresses, meshPort)) {
-        former.set(endpoint, performance.now() + KEPT_MS)
+        formerEndpoints.set(endpoint, performance.now() + KEPT_MS)
       }
-      for (const endpoint of endpointsAt(own, meshPort)) former.delete(endpoint)
-      addresses = own
+      for (const endpoint of endpointsAt(newAddresses, meshPort)) formerEndpoints.delete(endpoint)
+
+      addresses = newAddresses
       observers.restart()
       announce()
     },
@@ -183,21 +193,23 @@ export function watchObservedAddress(
       seenIp = ip
       updateEndpoints(performance.now())
     },
-    sighted: (seen) => {
+    sighted: (observedEndpoints) => {
       const now = performance.now()
-      for (const [observer, endpoint] of seen) {
+      for (const [observer, endpoint] of observedEndpoints) {
         observations.add(observer, { endpoint: parseEndpoint(endpoint, null), dialled: null }, now)
       }
       updateEndpoints(now)
     },
     async join(network) {
       await network.streams.handle(OBSERVED_ADDRESS.protocol, OBSERVED_ADDRESS.streamsMax, (from, stream) => {
-        void respond(stream, OBSERVED_ADDRESS, ({ nat: theirs }) => observationOf(from, theirs, network))
+        void respond(stream, OBSERVED_ADDRESS, ({ nat: peerNatType }) =>
+          answerQuery(from, peerNatType, network),
+        )
       })
       void run(network)
     },
-    isAt: (ip) => outside.endpoints.some((endpoint) => hostOfEndpoint(endpoint) === ip),
-    natOf: (peer) => (peer === null ? outside.nat : (nats.get(peer) ?? null)),
-    stop: () => ending.abort(),
+    isAt: (ip) => advertised.endpoints.some((endpoint) => hostOfEndpoint(endpoint) === ip),
+    natOf: (peer) => (peer === null ? advertised.nat : (peerNatTypes.get(peer) ?? null)),
+    stop: () => stopping.abort(),
   }
 }

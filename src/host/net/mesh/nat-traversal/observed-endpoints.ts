@@ -29,7 +29,7 @@ const ENDPOINTS_MAX = 4
  * large cluster is asked only rarely.
  */
 export const KEPT_MS = 2 * 60 * 60_000
-const KEPT_MAX = 512
+const OBSERVERS_MAX = 512
 
 /**
  * Stores the endpoint at which each peer last saw this machine. Reports are kept across query rounds, because the few
@@ -52,70 +52,87 @@ export class ObservedEndpoints {
   }
 }
 
-interface SeenAddress {
+interface AddressReport {
   readonly place: string
   readonly at: number
   readonly former: string | null
 }
 
 class LatestByObserver {
-  readonly #seen = new Map<string, SeenAddress>()
+  readonly #reports = new Map<string, AddressReport>()
 
   /**
-   * Records the endpoint (`place`) at which a peer sees this machine. If `place` is null, the peer's previous report is
+   * Records the address at which a peer sees this machine. If the address is null, the peer's previous report is
    * kept, because the peer may only have switched to a path on which it cannot see our public endpoint.
    */
-  add(peer: string, place: string | null, now: number): void {
-    if (place === null) return
-    const before = this.#seen.get(peer) ?? null
-    const former = before === null || before.place === place ? (before?.former ?? null) : before.place
-    this.#seen.delete(peer)
+  add(peer: string, address: string | null, now: number): void {
+    if (address === null) return
+    const previous = this.#reports.get(peer) ?? null
+    const former =
+      previous === null || previous.place === address ? (previous?.former ?? null) : previous.place
+    this.#reports.delete(peer)
+
     // Peers report our public `ip:port`. When it changes, drop the reports of the old value (`former`) once a second
     // peer confirms the change, because one peer could lie. A single old report is dropped without confirmation,
     // because its sender may be offline for hours.
-    const isConfirmed = former !== null && [...this.#seen.values()].some((seen) => seen.former === former)
-    const past = [...this.#seen].filter(([, seen]) => seen.place === former && seen.at < now)
-    if (isConfirmed || past.length === 1) for (const [other] of past) this.#seen.delete(other)
-    setBounded(this.#seen, peer, { place, at: now, former }, KEPT_MAX)
+    const isConfirmed =
+      former !== null && [...this.#reports.values()].some((report) => report.former === former)
+    const outdatedReports = [...this.#reports].filter(
+      ([, report]) => report.place === former && report.at < now,
+    )
+    if (isConfirmed || outdatedReports.length === 1)
+      for (const [observer] of outdatedReports) this.#reports.delete(observer)
+
+    setBounded(this.#reports, peer, { place: address, at: now, former }, OBSERVERS_MAX)
   }
 
   all(now: number): string[] {
-    for (const [peer, { at }] of this.#seen) if (now - at > KEPT_MS) this.#seen.delete(peer)
-    return [...this.#seen.values()].map(({ place }) => place)
+    for (const [peer, { at }] of this.#reports) if (now - at > KEPT_MS) this.#reports.delete(peer)
+    return [...this.#reports.values()].map(({ place: address }) => address)
   }
 }
 
 /** Computes the public endpoints. `seenIp` is this machine's IP address as seen from outside the cluster. */
 export function publicEndpoints(
   observations: readonly ObservedEndpoint[],
-  own: ReadonlySet<string>,
+  localEndpoints: ReadonlySet<string>,
   meshPort: number,
   seenIp: string | null = null,
 ): PublicEndpoints {
-  const seen = observations.flatMap(({ endpoint }) =>
-    endpoint === null || own.has(endpoint) ? [] : [endpoint],
+  const reportedEndpoints = observations.flatMap(({ endpoint }) =>
+    endpoint === null || localEndpoints.has(endpoint) ? [] : [endpoint],
   )
-  const byEndpoint = counted(seen)
-  const byIp = counted(seen.map(ipIn))
+  const countByEndpoint = countOccurrences(reportedEndpoints)
+  const countByIp = countOccurrences(reportedEndpoints.map(ipIn))
+
   // Peers report the public `ip:port` at which they see this machine. For each IP, accept only a port that a majority
   // of the reports name, so that a single wrong report has no effect.
-  const steady = seen.filter((each) => 2 * (byEndpoint.get(each) ?? 0) > (byIp.get(ipIn(each)) ?? 0))
+  const majorityEndpoints = reportedEndpoints.filter(
+    (endpoint) => 2 * (countByEndpoint.get(endpoint) ?? 0) > (countByIp.get(ipIn(endpoint)) ?? 0),
+  )
+
   // If a peer could dial our libp2p TCP port at a public IP, our router has port forwarding. Assume that it forwards
   // the WireGuard UDP port too, and list that port on the same IP as an endpoint.
-  const opened = observations.flatMap(({ dialled }) =>
+  const forwardedEndpoints = observations.flatMap(({ dialled }) =>
     dialled === null ? [] : [endpointAt(dialled, meshPort)],
   )
+
   // If only the public IP address is known, guess the port: most NATs preserve the source port.
-  const guessed =
-    seenIp === null || byIp.has(ipIn(endpointAt(seenIp, 0))) ? [] : [endpointAt(seenIp, meshPort)]
-  const endpoints = new Set([...opened, ...steady, ...guessed])
+  const guessedEndpoints =
+    seenIp === null || countByIp.has(ipIn(endpointAt(seenIp, 0))) ? [] : [endpointAt(seenIp, meshPort)]
+
+  const endpoints = new Set([...forwardedEndpoints, ...majorityEndpoints, ...guessedEndpoints])
   return {
     endpoints: [...endpoints]
-      .filter((endpoint) => !own.has(endpoint))
+      .filter((endpoint) => !localEndpoints.has(endpoint))
       .sort()
       .slice(0, ENDPOINTS_MAX),
     nat:
-      2 * steady.length <= seen.length && seen.length > 0 ? 'symmetric' : seen.length > 1 ? 'steady' : null,
+      2 * majorityEndpoints.length <= reportedEndpoints.length && reportedEndpoints.length > 0
+        ? 'symmetric'
+        : reportedEndpoints.length > 1
+          ? 'steady'
+          : null,
   }
 }
 
@@ -123,7 +140,7 @@ export const endpointAt = (ip: string, port: number): string => `${isIPv6(ip) ? 
 
 const ipIn = (endpoint: string): string => endpoint.slice(0, endpoint.lastIndexOf(':'))
 
-function counted(texts: readonly string[]): ReadonlyMap<string, number> {
+function countOccurrences(texts: readonly string[]): ReadonlyMap<string, number> {
   const counts = new Map<string, number>()
   for (const text of texts) counts.set(text, (counts.get(text) ?? 0) + 1)
   return counts

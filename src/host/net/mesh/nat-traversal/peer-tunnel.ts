@@ -1,7 +1,7 @@
 /**
  * Manages the TCP tunnel to one peer. Either side may open the stream. Lost streams are reopened with backoff.
  *
- *     wanted ─▶ opening ─▶ open ◀─▶ lost ─▶ over
+ *     requested ─▶ opening ─▶ open ◀─▶ lost ─▶ closed
  */
 import type { Stream } from '@libp2p/interface'
 import { backOffMs } from '../../../../core/base/back-off.ts'
@@ -23,7 +23,7 @@ export type TunnelNetwork = Pick<
   'id' | 'streams' | 'connected' | 'dial' | 'routeTo' | 'relayTicket' | 'suspect'
 >
 
-interface PeerTunnelPorts {
+interface PeerTunnelOptions {
   readonly network: TunnelNetwork
   readonly wireguardPort: number
   onControlMessage(message: Exclude<TunnelMessage, { kind: 'ping' | 'pong' | 'udp' }>): void
@@ -36,10 +36,10 @@ interface PeerTunnelPorts {
 
 export class PeerTunnel {
   readonly #peer: NodeId
-  readonly #ports: PeerTunnelPorts
-  readonly #made: Promise<TcpTunnel>
+  readonly #options: PeerTunnelOptions
+  readonly #tunnelReady: Promise<TcpTunnel>
   #tunnel: TcpTunnel | null = null
-  #isOver = false
+  #isClosed = false
   #isOpening = false
   #failures = 0
   #retryAt = 0
@@ -47,35 +47,35 @@ export class PeerTunnel {
   #isUnconnected = false
   #openedAt = Number.NEGATIVE_INFINITY
 
-  constructor(peer: NodeId, ports: PeerTunnelPorts) {
+  constructor(peer: NodeId, options: PeerTunnelOptions) {
     this.#peer = peer
-    this.#ports = ports
-    this.#made = TcpTunnel.open({
-      wireguardPort: ports.wireguardPort,
+    this.#options = options
+    this.#tunnelReady = TcpTunnel.open({
+      wireguardPort: options.wireguardPort,
       onControlMessage: (message) => this.#handleMessage(message),
       onLost: (wasUsed) => {
         if (!wasUsed) this.#backOff()
-        ports.onChange()
+        options.onChange()
       },
-      onUdp: () => ports.onUdp(this.#tunnel?.isByUdp ?? false),
-      count: ports.count,
+      onUdp: () => options.onUdp(this.#tunnel?.isByUdp ?? false),
+      count: options.count,
     })
-    this.#made.then(
+    this.#tunnelReady.then(
       (tunnel) => {
         this.#tunnel = tunnel
       },
       () => {
-        this.#isOver = true
+        this.#isClosed = true
       },
     )
   }
 
   get isOver(): boolean {
-    return this.#isOver
+    return this.#isClosed
   }
 
   get line(): TcpTunnel | null {
-    return this.#isOver ? null : this.#tunnel
+    return this.#isClosed ? null : this.#tunnel
   }
 
   /**
@@ -83,54 +83,57 @@ export class PeerTunnel {
    * stream is kept if both sides open a tunnel at once.
    */
   get isLeading(): boolean {
-    return this.#ports.network.id < this.#peer
+    return this.#options.network.id < this.#peer
   }
 
   want(now: number): void {
-    if (this.#isOver || this.#isOpening || this.#tunnel?.isOpen === true) return
-    const isConnected = this.#ports.network.routeTo(this.#peer) !== null
+    if (this.#isClosed || this.#isOpening || this.#tunnel?.isOpen === true) return
+    const isConnected = this.#options.network.routeTo(this.#peer) !== null
     if (now < this.#retryAt && !(this.#isUnconnected && isConnected)) return
+
     this.#isUnconnected = !isConnected
     void this.#open()
   }
 
   async accept(stream: Stream): Promise<void> {
     try {
-      const tunnel = await this.#made
-      const isOwnNew = tunnel.isOpen && performance.now() - this.#openedAt < SIMULTANEOUS_MS
-      if (this.#isOver || (isOwnNew && this.isLeading)) {
+      const tunnel = await this.#tunnelReady
+      const hasJustOpenedStream = tunnel.isOpen && performance.now() - this.#openedAt < SIMULTANEOUS_MS
+      if (this.#isClosed || (hasJustOpenedStream && this.isLeading)) {
         stream.abort(new Error('there is another tunnel'))
         return
       }
-      this.#use(tunnel, stream)
+      this.#attachStream(tunnel, stream)
     } catch (error) {
       stream.abort(error as Error)
     }
   }
 
   end(): void {
-    this.#isOver = true
-    void this.#made.then((tunnel) => tunnel.close()).catch(() => undefined)
+    this.#isClosed = true
+    void this.#tunnelReady.then((tunnel) => tunnel.close()).catch(() => undefined)
   }
 
   async #open(): Promise<void> {
-    const { network, onFailed } = this.#ports
+    const { network, onFailed } = this.#options
     this.#isOpening = true
     const signal = AbortSignal.timeout(TUNNEL_OPEN_MS)
+
     try {
-      const tunnel = await this.#made
+      const tunnel = await this.#tunnelReady
       const stream = await network.streams.open(this.#peer, TUNNEL_PROTOCOL, TUNNEL_STREAMS_MAX, signal)
       // If two peers open a tunnel to each other at once, both keep the one opened by the peer with the smaller node
       // ID.
-      if (this.#isOver || (tunnel.isOpen && !this.isLeading)) {
+      if (this.#isClosed || (tunnel.isOpen && !this.isLeading)) {
         stream.abort(new Error('there is another tunnel'))
         return
       }
+
       this.#openedAt = performance.now()
-      this.#use(tunnel, stream)
+      this.#attachStream(tunnel, stream)
     } catch {
       if (signal.aborted) network.suspect(this.#peer)
-      if (!this.#isOver) onFailed()
+      if (!this.#isClosed) onFailed()
       this.#backOff()
     } finally {
       this.#isOpening = false
@@ -138,19 +141,19 @@ export class PeerTunnel {
   }
 
   #backOff(): void {
-    this.#ports.count('mesh.relay.unopened')
+    this.#options.count('mesh.relay.unopened')
     this.#retryAt =
       performance.now() + backOffMs(this.#failures + 1, TUNNEL_RETRY_MIN_MS, TUNNEL_RETRY_MAX_MS)
     this.#failures += 1
   }
 
-  #use(tunnel: TcpTunnel, stream: Stream): void {
+  #attachStream(tunnel: TcpTunnel, stream: Stream): void {
     widenWindow(stream)
     tunnel.use(stream)
     // Ping the peer through the new tunnel stream. Its reply is the confirmation that it has accepted the stream.
     tunnel.send({ kind: 'ping', token: 0 })
-    tunnel.relayByUdp(() => this.#ports.network.relayTicket(this.#peer))
-    this.#ports.onChange()
+    tunnel.relayByUdp(() => this.#options.network.relayTicket(this.#peer))
+    this.#options.onChange()
   }
 
   #handleMessage(message: TunnelMessage): void {
@@ -158,6 +161,6 @@ export class PeerTunnel {
     this.#retryAt = 0
     if (message.kind === 'ping') this.#tunnel?.send({ kind: 'pong', token: message.token })
     else if (message.kind === 'udp') this.#tunnel?.wakeUdp()
-    else if (message.kind !== 'pong') this.#ports.onControlMessage(message)
+    else if (message.kind !== 'pong') this.#options.onControlMessage(message)
   }
 }

@@ -29,7 +29,7 @@ import type { RelayTicket } from './udp-relay-tickets.ts'
 
 const LOOPBACK = '127.0.0.1'
 
-interface TcpTunnelPorts {
+interface TcpTunnelOptions {
   readonly wireguardPort: number
   onControlMessage(message: TunnelMessage): void
   /**
@@ -43,31 +43,31 @@ interface TcpTunnelPorts {
 export class TcpTunnel {
   readonly endpoint: string
   readonly #socket: Socket
-  readonly #ports: TcpTunnelPorts
+  readonly #options: TcpTunnelOptions
   #stream: Stream | null = null
-  #udp: UdpRelayClient | null = null
+  #udpRelay: UdpRelayClient | null = null
   #queue: Uint8Array[] = []
   #queuedBytes = 0
   #flushedAt = Number.NEGATIVE_INFINITY
-  #isFlushing = false
+  #isFlushScheduled = false
   /** The incoming datagrams buffered by {@link hold}, or null when not buffering. */
-  #held: Uint8Array[] | null = null
+  #heldDatagrams: Uint8Array[] | null = null
   #heldBytes = 0
-  #usedAt = performance.now()
+  #lastUsedAt = performance.now()
   #lostAt = Number.NEGATIVE_INFINITY
 
-  private constructor(socket: Socket, ports: TcpTunnelPorts) {
+  private constructor(socket: Socket, options: TcpTunnelOptions) {
     this.#socket = socket
-    this.#ports = ports
+    this.#options = options
     this.endpoint = `${LOOPBACK}:${socket.address().port}`
-    socket.on('message', this.#toPeer)
+    socket.on('message', this.#sendToPeer)
     // Record socket errors in a metric without closing the tunnel. ECONNREFUSED is normal while WireGuard is not yet
     // listening on its port.
-    socket.on('error', () => ports.count('mesh.relay.refused'))
+    socket.on('error', () => options.count('mesh.relay.refused'))
   }
 
-  static async open(ports: TcpTunnelPorts): Promise<TcpTunnel> {
-    return new TcpTunnel(await socketFor(ports.wireguardPort), ports)
+  static async open(options: TcpTunnelOptions): Promise<TcpTunnel> {
+    return new TcpTunnel(await connectToWireguard(options.wireguardPort), options)
   }
 
   get isOpen(): boolean {
@@ -81,23 +81,23 @@ export class TcpTunnel {
 
   /** Whether the tunnel has carried no WireGuard datagrams recently. Control messages do not count. */
   isIdle(now: number): boolean {
-    return now - this.#usedAt > TUNNEL_IDLE_MS
+    return now - this.#lastUsedAt > TUNNEL_IDLE_MS
   }
 
   use(stream: Stream): void {
-    const before = this.#stream
+    const previousStream = this.#stream
     const reader = new FrameReader()
     let isUsed = false
     this.#stream = stream
-    this.#usedAt = performance.now()
+    this.#lastUsedAt = performance.now()
 
-    const lost = (): void => {
+    const handleClose = (): void => {
       if (this.#stream !== stream) return
       this.#stream = null
       if (isUsed) this.#lostAt = performance.now()
       this.#queue = []
       this.#queuedBytes = 0
-      this.#ports.onLost(isUsed)
+      this.#options.onLost(isUsed)
     }
 
     stream.addEventListener('message', ({ data }: StreamMessageEvent) => {
@@ -110,84 +110,85 @@ export class TcpTunnel {
         stream.abort(error as Error)
       }
     })
+
     // When backpressure ends, delay sending the queued datagrams by two microtasks. That gives libp2p time to mark the
     // stream as writable, and lets other streams on the connection write first, so that they are not starved.
     stream.addEventListener('drain', () => queueMicrotask(() => queueMicrotask(this.#flush)))
     stream.addEventListener('remoteCloseWrite', () => stream.abort(new Error('the peer ended the stream')))
-    stream.addEventListener('close', lost)
-    before?.abort(new Error('another stream took its place'))
-    if (stream.status !== 'open') lost()
+    stream.addEventListener('close', handleClose)
+
+    previousStream?.abort(new Error('another stream took its place'))
+    if (stream.status !== 'open') handleClose()
   }
 
   get isByUdp(): boolean {
-    return this.#udp?.isOpen ?? false
+    return this.#udpRelay?.isOpen ?? false
   }
 
-  /**
-   * Starts sending datagrams through a UDP relay, whose access tickets come from `ticket`. Null stops using the relay.
-   */
-  relayByUdp(ticket: (() => Promise<RelayTicket | null>) | null): void {
-    this.#udp?.close()
-    this.#udp =
-      ticket &&
+  /** Starts sending datagrams through a UDP relay, given a source of access tickets. Null stops using the relay. */
+  relayByUdp(requestTicket: (() => Promise<RelayTicket | null>) | null): void {
+    this.#udpRelay?.close()
+    this.#udpRelay =
+      requestTicket &&
       new UdpRelayClient({
-        ticket,
+        ticket: requestTicket,
         onTry: () => this.send({ kind: 'udp' }),
-        onChange: this.#ports.onUdp,
-        onDatagram: this.#toWireguard,
-        count: this.#ports.count,
+        onChange: this.#options.onUdp,
+        onDatagram: this.#sendToWireguard,
+        count: this.#options.count,
       })
   }
 
   wakeUdp(): void {
-    this.#udp?.wake()
+    this.#udpRelay?.wake()
   }
 
   send(message: TunnelMessage): void {
-    this.#add(encodeTunnelMessage(message))
+    this.#enqueue(encodeTunnelMessage(message))
   }
 
   /** Buffers incoming datagrams during hole punching, so that WireGuard does not roam back to the tunnel. */
   hold(): void {
-    this.#held ??= []
+    this.#heldDatagrams ??= []
   }
 
   /** Stops buffering. The buffered datagrams go to WireGuard if `deliver` is true, and are dropped otherwise. */
   release(deliver: boolean): void {
-    const held = this.#held ?? []
-    this.#held = null
+    const heldDatagrams = this.#heldDatagrams ?? []
+    this.#heldDatagrams = null
     this.#heldBytes = 0
-    if (deliver) for (const datagram of held) this.#socket.send(datagram)
+    if (deliver) for (const datagram of heldDatagrams) this.#socket.send(datagram)
   }
 
   close(): void {
     const stream = this.#stream
     this.#stream = null
     stream?.abort(new Error('the tunnel is not needed'))
-    this.#udp?.close()
+    this.#udpRelay?.close()
     this.#socket.close()
   }
 
-  readonly #toPeer = (datagram: Uint8Array): void => {
+  readonly #sendToPeer = (datagram: Uint8Array): void => {
     if (!isWireguardMessage(datagram)) return
-    this.#usedAt = performance.now()
-    if (this.#udp?.isOpen === true) this.#udp.send(datagram)
-    else if (this.#stream !== null) this.#add(datagram)
+    this.#lastUsedAt = performance.now()
+    if (this.#udpRelay?.isOpen === true) this.#udpRelay.send(datagram)
+    else if (this.#stream !== null) this.#enqueue(datagram)
   }
 
-  #add(frame: Uint8Array): void {
+  #enqueue(frame: Uint8Array): void {
     this.#queue.push(frame)
     this.#queuedBytes += frame.length
     while (this.#queuedBytes > QUEUE_BYTES_MAX) {
       this.#queuedBytes -= this.#queue.shift()?.length ?? 0
-      this.#ports.count('mesh.relay.dropped')
+      this.#options.count('mesh.relay.dropped')
     }
+
     if (this.#queuedBytes >= PIECE_BYTES) this.#flush()
-    if (this.#isFlushing || this.#queue.length === 0) return
-    this.#isFlushing = true
+    if (this.#isFlushScheduled || this.#queue.length === 0) return
+    this.#isFlushScheduled = true
 
     const flush = (): void => {
-      this.#isFlushing = false
+      this.#isFlushScheduled = false
       this.#flush()
     }
 
@@ -202,13 +203,14 @@ export class TcpTunnel {
     this.#flushedAt = performance.now()
     // Check `writeStatus`: a stream on a closing connection is still `open` but rejects writes.
     while (this.#queue.length > 0 && stream?.writeStatus === 'writable' && !stream.writableNeedsDrain) {
-      let bytes = 0
-      const end = this.#queue.findIndex((frame) => {
-        bytes += frame.length
-        return bytes > PIECE_BYTES
+      let batchBytes = 0
+      const batchLength = this.#queue.findIndex((frame) => {
+        batchBytes += frame.length
+        return batchBytes > PIECE_BYTES
       })
-      const frames = this.#queue.splice(0, end < 1 ? this.#queue.length : end)
+      const frames = this.#queue.splice(0, batchLength < 1 ? this.#queue.length : batchLength)
       for (const frame of frames) this.#queuedBytes -= frame.length
+
       try {
         stream.send(joinFrames(frames))
       } catch (error) {
@@ -222,27 +224,28 @@ export class TcpTunnel {
   #handleFrame(frame: Uint8Array): void {
     if (isTunnelMessage(frame)) {
       const message = decodeTunnelMessage(frame)
-      if (message !== null) this.#ports.onControlMessage(message)
+      if (message !== null) this.#options.onControlMessage(message)
       return
     }
+
     if (!isWireguardMessage(frame)) throw new RangeError('not a WireGuard message')
-    this.#toWireguard(frame)
+    this.#sendToWireguard(frame)
   }
 
-  readonly #toWireguard = (frame: Uint8Array): void => {
-    this.#usedAt = performance.now()
-    if (this.#held === null) {
+  readonly #sendToWireguard = (frame: Uint8Array): void => {
+    this.#lastUsedAt = performance.now()
+    if (this.#heldDatagrams === null) {
       this.#socket.send(frame)
     } else if (this.#heldBytes + frame.length <= HELD_BYTES_MAX) {
       // Copy the frame, because a view would keep the whole received buffer in memory.
-      this.#held.push(new Uint8Array(frame))
+      this.#heldDatagrams.push(new Uint8Array(frame))
       this.#heldBytes += frame.length
     }
   }
 }
 
 /** Opens a loopback UDP socket that is connected to WireGuard's port, so it ignores all other senders. */
-async function socketFor(wireguardPort: number): Promise<Socket> {
+async function connectToWireguard(wireguardPort: number): Promise<Socket> {
   const socket = createSocket({ type: 'udp4', recvBufferSize: RECEIVED_BYTES })
   try {
     socket.bind(0, LOOPBACK)

@@ -4,42 +4,45 @@
  */
 
 /** The largest UDP payload over IPv4. */
-const FRAME_MAX = 65_507
+const FRAME_BYTES_MAX = 65_507
 const LENGTH_BYTES = 2
 /** The size of a keepalive, which is WireGuard's smallest message. */
-const DATAGRAM_MIN = 32
+const DATAGRAM_BYTES_MIN = 32
 
 export type TunnelMessage =
   /**
    * Asks the peer to start NAT hole punching. To avoid collisions, only the machine with the smaller node ID starts it.
    */
   | { readonly kind: 'please' }
+  /** Hands the next hole punching turn to the peer. `heard` says whether the peer's last packet arrived directly. */
   | { readonly kind: 'turn'; readonly turn: number; readonly heard: boolean }
+  /** Ends a hole punching attempt and reports its result. */
   | { readonly kind: 'over'; readonly direct: boolean }
   | { readonly kind: 'ping'; readonly token: number }
   | { readonly kind: 'pong'; readonly token: number }
+  /** Tells the peer to start pinging through the UDP relay. */
   | { readonly kind: 'udp' }
 
-const PLEASE = 1
-const TURN = 2
-const OVER = 3
-const PING = 4
-const PONG = 5
-const UDP = 6
+const TYPE_PUNCH_REQUEST = 1
+const TYPE_PUNCH_TURN = 2
+const TYPE_PUNCH_RESULT = 3
+const TYPE_PING = 4
+const TYPE_PONG = 5
+const TYPE_UDP_RELAY = 6
 
 export function encodeTunnelMessage(message: TunnelMessage): Uint8Array {
   switch (message.kind) {
     case 'please':
-      return Uint8Array.of(0, PLEASE)
+      return Uint8Array.of(0, TYPE_PUNCH_REQUEST)
     case 'turn':
-      return Uint8Array.of(0, TURN, message.turn, Number(message.heard))
+      return Uint8Array.of(0, TYPE_PUNCH_TURN, message.turn, Number(message.heard))
     case 'over':
-      return Uint8Array.of(0, OVER, Number(message.direct))
+      return Uint8Array.of(0, TYPE_PUNCH_RESULT, Number(message.direct))
     case 'ping':
     case 'pong':
-      return Uint8Array.of(0, message.kind === 'ping' ? PING : PONG, message.token)
+      return Uint8Array.of(0, message.kind === 'ping' ? TYPE_PING : TYPE_PONG, message.token)
     case 'udp':
-      return Uint8Array.of(0, UDP)
+      return Uint8Array.of(0, TYPE_UDP_RELAY)
   }
 }
 
@@ -47,17 +50,17 @@ export function encodeTunnelMessage(message: TunnelMessage): Uint8Array {
 export function decodeTunnelMessage(frame: Uint8Array): TunnelMessage | null {
   const [, kind, first = 0, second = 0] = frame
   switch (kind) {
-    case PLEASE:
+    case TYPE_PUNCH_REQUEST:
       return { kind: 'please' }
-    case TURN:
+    case TYPE_PUNCH_TURN:
       return { kind: 'turn', turn: first, heard: second === 1 }
-    case OVER:
+    case TYPE_PUNCH_RESULT:
       return { kind: 'over', direct: first === 1 }
-    case PING:
+    case TYPE_PING:
       return { kind: 'ping', token: first }
-    case PONG:
+    case TYPE_PONG:
       return { kind: 'pong', token: first }
-    case UDP:
+    case TYPE_UDP_RELAY:
       return { kind: 'udp' }
     default:
       return null
@@ -66,41 +69,43 @@ export function decodeTunnelMessage(frame: Uint8Array): TunnelMessage | null {
 
 /** Whether a frame looks like a WireGuard message. Only such frames are forwarded to WireGuard's port. */
 export const isWireguardMessage = (frame: Uint8Array): boolean =>
-  frame.length >= DATAGRAM_MIN && (frame[0] ?? 0) >= 1 && (frame[0] ?? 0) <= 4
+  frame.length >= DATAGRAM_BYTES_MIN && (frame[0] ?? 0) >= 1 && (frame[0] ?? 0) <= 4
 
 export const isTunnelMessage = (frame: Uint8Array): boolean => frame.length > 1 && frame[0] === 0
 
 /** Encodes several frames into one buffer, so that they can be sent with a single stream write. */
 export function joinFrames(frames: readonly Uint8Array[]): Uint8Array {
-  const bytes = frames.reduce((sum, frame) => sum + LENGTH_BYTES + frame.length, 0)
-  const chunk = Buffer.allocUnsafe(bytes)
-  let at = 0
+  const totalBytes = frames.reduce((sum, frame) => sum + LENGTH_BYTES + frame.length, 0)
+  const chunk = Buffer.allocUnsafe(totalBytes)
+  let offset = 0
   for (const frame of frames) {
-    chunk.writeUInt16BE(frame.length, at)
-    chunk.set(frame, at + LENGTH_BYTES)
-    at += LENGTH_BYTES + frame.length
+    chunk.writeUInt16BE(frame.length, offset)
+    chunk.set(frame, offset + LENGTH_BYTES)
+    offset += LENGTH_BYTES + frame.length
   }
   return chunk
 }
 
 export class FrameReader {
-  #rest: Buffer = Buffer.alloc(0)
+  #incompleteFrame: Buffer = Buffer.alloc(0)
 
   read(chunk: Uint8Array): Uint8Array[] {
     const bytes = Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength)
-    const all = this.#rest.length === 0 ? bytes : Buffer.concat([this.#rest, bytes])
+    const buffer = this.#incompleteFrame.length === 0 ? bytes : Buffer.concat([this.#incompleteFrame, bytes])
     const frames: Uint8Array[] = []
-    let at = 0
-    while (all.length - at >= LENGTH_BYTES) {
-      const length = all.readUInt16BE(at)
-      if (length === 0 || length > FRAME_MAX) throw new RangeError(`a frame of ${length} bytes`)
-      const end = at + LENGTH_BYTES + length
-      if (end > all.length) break
-      frames.push(all.subarray(at + LENGTH_BYTES, end))
-      at = end
+
+    let offset = 0
+    while (buffer.length - offset >= LENGTH_BYTES) {
+      const length = buffer.readUInt16BE(offset)
+      if (length === 0 || length > FRAME_BYTES_MAX) throw new RangeError(`a frame of ${length} bytes`)
+      const end = offset + LENGTH_BYTES + length
+      if (end > buffer.length) break
+      frames.push(buffer.subarray(offset + LENGTH_BYTES, end))
+      offset = end
     }
+
     // Copy the incomplete frame, because a view would keep the whole chunk in memory.
-    this.#rest = Buffer.from(all.subarray(at))
+    this.#incompleteFrame = Buffer.from(buffer.subarray(offset))
     return frames
   }
 }

@@ -25,7 +25,7 @@ import { UDP_QUIET_MS } from './udp-relay.ts'
 import { pingKind, pingWith, pongTo, ticketIn } from './udp-relay-pings.ts'
 import type { RelayTicket } from './udp-relay-tickets.ts'
 
-interface UdpRelayClientPorts {
+interface UdpRelayClientOptions {
   /**
    * Asks the machine that relays our connection to the peer for a credential to relay UDP traffic too. Returns null if
    * the connection is direct. Throws if the relaying machine does not support UDP.
@@ -39,15 +39,15 @@ interface UdpRelayClientPorts {
 }
 
 export class UdpRelayClient {
-  readonly #ports: UdpRelayClientPorts
-  readonly #ending = new AbortController()
-  #waking = new AbortController()
+  readonly #options: UdpRelayClientOptions
+  readonly #closing = new AbortController()
+  #backoffInterrupt = new AbortController()
   /** The UDP socket to the relay server. It is null unless the peer answers the pings sent through that relay. */
   #socket: Socket | null = null
-  #isUsed = false
+  #hasSentData = false
 
-  constructor(ports: UdpRelayClientPorts) {
-    this.#ports = ports
+  constructor(options: UdpRelayClientOptions) {
+    this.#options = options
     void this.#run()
   }
 
@@ -56,7 +56,7 @@ export class UdpRelayClient {
   }
 
   send(datagram: Uint8Array): void {
-    this.#isUsed = true
+    this.#hasSentData = true
     this.#socket?.send(datagram)
   }
 
@@ -64,25 +64,27 @@ export class UdpRelayClient {
    * Retries the UDP relay without waiting for the backoff. Called when the peer has started pinging through the relay.
    */
   wake(): void {
-    this.#waking.abort()
+    this.#backoffInterrupt.abort()
   }
 
   close(): void {
-    this.#ending.abort()
-    this.#waking.abort()
+    this.#closing.abort()
+    this.#backoffInterrupt.abort()
   }
 
   async #run(): Promise<void> {
-    for (let failures = 0; !this.#ending.signal.aborted; failures += 1) {
-      const openMs = await this.#try().catch(() => 0)
+    for (let failures = 0; !this.#closing.signal.aborted; failures += 1) {
+      const openMs = await this.#tryRelay().catch(() => 0)
       // `openMs` is null if the peer is not connected through a relay server, so there is none to send UDP through.
       // Check again later, because the peer may reconnect through a relay server.
-      if (openMs === null) await coalescedSleep(UDP_RELAY_MS, this.#ending.signal)
+      if (openMs === null) await coalescedSleep(UDP_RELAY_MS, this.#closing.signal)
       if (openMs === null || openMs > UDP_STABLE_MS) failures = 0
-      await this.#sleep(UDP_RETRY_MIN_MS, this.#ending.signal)
-      this.#waking = new AbortController()
-      const more = backOffMs(failures + 1, UDP_RETRY_MIN_MS, UDP_RETRY_MAX_MS) - UDP_RETRY_MIN_MS
-      if (!this.#ending.signal.aborted) await this.#sleep(more, this.#waking.signal)
+
+      await this.#sleep(UDP_RETRY_MIN_MS, this.#closing.signal)
+      this.#backoffInterrupt = new AbortController()
+      const remainingBackoffMs =
+        backOffMs(failures + 1, UDP_RETRY_MIN_MS, UDP_RETRY_MAX_MS) - UDP_RETRY_MIN_MS
+      if (!this.#closing.signal.aborted) await this.#sleep(remainingBackoffMs, this.#backoffInterrupt.signal)
     }
   }
 
@@ -91,59 +93,66 @@ export class UdpRelayClient {
   }
 
   /** Uses the UDP relay until it fails. Returns how many milliseconds it worked, or null if there is no relay. */
-  async #try(): Promise<number | null> {
-    const relay = await this.#ports.ticket()
+  async #tryRelay(): Promise<number | null> {
+    const relay = await this.#options.ticket()
     if (relay === null) return null
-    if (this.#ending.signal.aborted) return 0
+    if (this.#closing.signal.aborted) return 0
+
     const socket = await connectToRelay(relay)
     try {
-      return await this.#use(socket, relay)
+      return await this.#runSession(socket, relay)
     } finally {
       this.#socket = null
       socket.close()
     }
   }
 
-  async #use(socket: Socket, relay: RelayTicket): Promise<number> {
-    const { signal } = this.#ending
+  async #runSession(socket: Socket, relay: RelayTicket): Promise<number> {
+    const { signal } = this.#closing
     const ticket = ticketIn(pingWith(relay.ticket))
-    const seen = { openedAt: null as number | null, missed: 0 }
+    const session = { openedAt: null as number | null, missed: 0 }
+
     socket.on('message', (datagram) => {
       if (signal.aborted) return
-      if (isWireguardMessage(datagram)) return this.#ports.onDatagram(datagram)
+      if (isWireguardMessage(datagram)) return this.#options.onDatagram(datagram)
+
       const kind = pingKind(datagram)
       if (kind === 'ping') socket.send(pongTo(datagram))
       if (kind !== 'pong' || ticketIn(datagram) !== ticket) return
-      seen.missed = 0
-      if (seen.openedAt !== null) return
-      seen.openedAt = performance.now()
+
+      session.missed = 0
+      if (session.openedAt !== null) return
+      session.openedAt = performance.now()
       this.#socket = socket
-      this.#ports.onChange()
+      this.#options.onChange()
     })
+
     // Stop using the UDP relay after a socket error, which usually means that the relay or the network is down.
     socket.on('error', (error) => {
-      this.#ports.count('mesh.lane.unsent')
+      this.#options.count('mesh.lane.unsent')
       // EMSGSIZE only reports a smaller path MTU. The kernel fragments subsequent datagrams.
       if (errorCode(error) === 'EMSGSIZE') return
-      seen.missed = Number.POSITIVE_INFINITY
+      session.missed = Number.POSITIVE_INFINITY
     })
-    this.#ports.onTry()
-    let pingedAt = Number.NEGATIVE_INFINITY
-    while (seen.missed < (seen.openedAt === null ? UDP_TRIES : UDP_MISSED_MAX) && !signal.aborted) {
+
+    this.#options.onTry()
+    let lastPingAt = Number.NEGATIVE_INFINITY
+    while (session.missed < (session.openedAt === null ? UDP_TRIES : UDP_MISSED_MAX) && !signal.aborted) {
       const now = performance.now()
-      const isOpen = seen.openedAt !== null
-      if (!isOpen || seen.missed > 0 || this.#isUsed || now - pingedAt >= UDP_QUIET_MS) {
-        this.#isUsed = false
-        pingedAt = now
-        seen.missed += 1
+      const isOpen = session.openedAt !== null
+      if (!isOpen || session.missed > 0 || this.#hasSentData || now - lastPingAt >= UDP_QUIET_MS) {
+        this.#hasSentData = false
+        lastPingAt = now
+        session.missed += 1
         socket.send(pingWith(relay.ticket))
       }
       await this.#sleep(UDP_PING_MS, signal)
     }
+
     this.#socket = null
-    if (seen.openedAt === null) return 0
-    this.#ports.onChange()
-    return performance.now() - seen.openedAt
+    if (session.openedAt === null) return 0
+    this.#options.onChange()
+    return performance.now() - session.openedAt
   }
 }
 

@@ -4,31 +4,31 @@
  * attacks.
  */
 
-const PING = 1
-const PONG = 2
+const TYPE_PING = 1
+const TYPE_PONG = 2
 export const TICKET_BYTES = 16
-const HEAD_BYTES = 2 + TICKET_BYTES
+const HEADER_BYTES = 2 + TICKET_BYTES
 
 export type PingKind = 'ping' | 'pong'
 
 export function pingWith(ticket: Uint8Array): Buffer {
-  const ping = Buffer.alloc(HEAD_BYTES)
-  ping[1] = PING
+  const ping = Buffer.alloc(HEADER_BYTES)
+  ping[1] = TYPE_PING
   ping.set(ticket, 2)
   return ping
 }
 
 export function pongTo(ping: Uint8Array): Buffer {
   const pong = Buffer.from(ping)
-  pong[1] = PONG
+  pong[1] = TYPE_PONG
   return pong
 }
 
 /** Classifies a datagram as ping or pong. Returns null for anything else, including types from newer releases. */
 export function pingKind(datagram: Uint8Array): PingKind | null {
-  if (datagram.length < HEAD_BYTES || datagram[0] !== 0) return null
-  return datagram[1] === PING ? 'ping' : datagram[1] === PONG ? 'pong' : null
+  if (datagram.length < HEADER_BYTES || datagram[0] !== 0) return null
+  return datagram[1] === TYPE_PING ? 'ping' : datagram[1] === TYPE_PONG ? 'pong' : null
 }
 
 export const ticketIn = (datagram: Uint8Array): string =>
-  Buffer.from(datagram.subarray(2, HEAD_BYTES)).toString('hex')
+  Buffer.from(datagram.subarray(2, HEADER_BYTES)).toString('hex')

@@ -25,7 +25,7 @@ export interface UdpRelaySockets {
 
 interface UdpRelaySocketsOptions {
   readonly relay: UdpRelay
-  readonly count: (name: string) => void
+  readonly count: (socketKey: string) => void
   readonly onStray?: (datagram: Uint8Array, from: UdpAddress, now: number) => void
   readonly interfaces?: () => Interfaces
 }
@@ -36,11 +36,11 @@ export async function openUdpRelaySockets(
 ): Promise<UdpRelaySockets> {
   const { interfaces = networkInterfaces } = options
   const sockets = new Map<string, Socket>()
-  let taken: readonly number[] = []
+  let portsInUse: readonly number[] = []
   const renewals = new SerialQueue()
   let isClosed = false
 
-  const open = async ({ address, port }: UdpAddress): Promise<Socket> => {
+  const bindSocket = async ({ address, port }: UdpAddress): Promise<Socket> => {
     const socket = newSocket(address.includes(':') ? 'udp6' : 'udp4')
     try {
       const listening = once(socket, 'listening')
@@ -54,26 +54,31 @@ export async function openUdpRelaySockets(
   }
 
   const renew = async (): Promise<void> => {
-    const wanted = new Map(bindAddresses(listeners, interfaces()).map((local) => [textOf(local), local]))
-    for (const [name, socket] of sockets) {
-      if (wanted.has(name)) continue
-      sockets.delete(name)
+    const desiredAddresses = new Map(
+      bindAddresses(listeners, interfaces()).map((localAddress) => [addressKey(localAddress), localAddress]),
+    )
+
+    for (const [socketKey, socket] of sockets) {
+      if (desiredAddresses.has(socketKey)) continue
+      sockets.delete(socketKey)
       socket.close()
     }
-    const refused = new Set<number>()
-    for (const [name, local] of wanted) {
-      if (sockets.has(name)) continue
+
+    const conflictingPorts = new Set<number>()
+    for (const [socketKey, localAddress] of desiredAddresses) {
+      if (sockets.has(socketKey)) continue
       try {
-        const socket = await open(local)
+        const socket = await bindSocket(localAddress)
         if (isClosed) return void socket.close()
-        sockets.set(name, socket)
-        serve(socket, name, sockets, options)
+        sockets.set(socketKey, socket)
+        forwardDatagrams(socket, socketKey, sockets, options)
       } catch (error) {
         // Report a failed UDP bind only if the port is in use. The TCP listener on this address reports other errors.
-        if (errorCode(error) === 'EADDRINUSE') refused.add(local.port)
+        if (errorCode(error) === 'EADDRINUSE') conflictingPorts.add(localAddress.port)
       }
     }
-    taken = [...refused]
+
+    portsInUse = [...conflictingPorts]
   }
 
   const close = (): void => {
@@ -86,11 +91,11 @@ export async function openUdpRelaySockets(
   return {
     renew: async () => {
       await renewals.run(renew)
-      const [first] = sockets.values()
-      return first?.address().port ?? null
+      const [firstSocket] = sockets.values()
+      return firstSocket?.address().port ?? null
     },
     get problems() {
-      return taken.map(portTaken)
+      return portsInUse.map(portTakenProblem)
     },
     close,
   }
@@ -98,21 +103,25 @@ export async function openUdpRelaySockets(
 
 /** Expands `0.0.0.0` and `::` to the local addresses, excluding pod interfaces and IPv6 link-local addresses. */
 function bindAddresses(listeners: readonly Multiaddr[], interfaces: Interfaces): UdpAddress[] {
-  const all = Object.entries(interfaces)
-    .flatMap(([name, list = []]) => (isPodInterface(name) ? [] : list))
+  const localIps = Object.entries(interfaces)
+    .flatMap(([nicName, list = []]) => (isPodInterface(nicName) ? [] : list))
     .map(({ address }) => address)
     .filter((address) => !(address.includes(':') && isLinkLocal(address)))
-  return listeners.flatMap((local) => {
-    const address = ipOf(local)
-    const port = portOf(local)
+
+  return listeners.flatMap((listener) => {
+    const address = ipOf(listener)
+    const port = portOf(listener)
     if (address === null || port === null) return []
-    const isAny = address === '0.0.0.0' || address === '::'
-    const own = isAny ? all.filter((each) => each.includes(':') === address.includes(':')) : [address]
-    return own.map((each) => ({ address: each, port }))
+
+    const isWildcard = address === '0.0.0.0' || address === '::'
+    const bindIps = isWildcard
+      ? localIps.filter((ip) => ip.includes(':') === address.includes(':'))
+      : [address]
+    return bindIps.map((ip) => ({ address: ip, port }))
   })
 }
 
-const textOf = ({ address, port }: UdpAddress): string => `${address} ${port}`
+const addressKey = ({ address, port }: UdpAddress): string => `${address} ${port}`
 
 /** Creates a UDP socket that skips Node's address lookup, which would add 50% to the cost of each send. */
 const newSocket = (type: 'udp4' | 'udp6'): Socket =>
@@ -123,9 +132,9 @@ const newSocket = (type: 'udp4' | 'udp6'): Socket =>
     lookup: (address, _options, callback) => callback(null, address, type === 'udp6' ? 6 : 4),
   })
 
-function serve(
+function forwardDatagrams(
   socket: Socket,
-  name: string,
+  socketKey: string,
   sockets: ReadonlyMap<string, Socket>,
   { relay, count, onStray }: UdpRelaySocketsOptions,
 ): void {
@@ -134,17 +143,19 @@ function serve(
   socket.on('message', (datagram, { address, port }) => {
     // Ignore source port 0, because Node throws when sending to it.
     if (port === 0) return
+
     const now = performance.now()
     const kind = pingKind(datagram)
     if (kind === null && !isWireguardMessage(datagram)) return
-    if (kind === 'ping') relay.locate(ticketIn(datagram), { address, port, socket: name }, now)
-    const to = relay.onward({ address, port }, datagram.length, now)
-    if (to === null) onStray?.(datagram, { address, port }, now)
-    else sockets.get(to.socket)?.send(datagram, to.port, to.address)
+    if (kind === 'ping') relay.locate(ticketIn(datagram), { address, port, socket: socketKey }, now)
+
+    const destination = relay.onward({ address, port }, datagram.length, now)
+    if (destination === null) onStray?.(datagram, { address, port }, now)
+    else sockets.get(destination.socket)?.send(datagram, destination.port, destination.address)
   })
 }
 
-const portTaken = (port: number): HostProblem => ({
+const portTakenProblem = (port: number): HostProblem => ({
   code: 'network.relay-port-taken',
   severity: 'warning',
   message: `UDP port ${port} is taken by another program, so this machine relays traffic for other machines over TCP, which is slower`,

@@ -7,7 +7,7 @@ import { TICKET_BYTES } from './udp-relay-pings.ts'
 
 export const TICKET_REQUEST = relayRequest('/muster/lane/1')
 
-const answerSchema = z.object({
+const ticketResponseSchema = z.object({
   port: z.number().int().min(1).max(65_535),
   ticket: z.hex().length(2 * TICKET_BYTES),
 })
@@ -26,26 +26,29 @@ export interface RelayTicket {
 export const issueTicket = (
   stream: Stream,
   port: number | null,
-  issue: (other: string) => string | null,
+  issue: (peerId: string) => string | null,
 ): Promise<void> =>
-  respond(stream, TICKET_REQUEST, (other) =>
-    JSON.stringify({ port, ticket: port === null ? null : issue(other) }),
+  respond(stream, TICKET_REQUEST, (peerId) =>
+    JSON.stringify({ port, ticket: port === null ? null : issue(peerId) }),
   )
 
-export async function requestTicket(name: string, through: Connection): Promise<RelayTicket> {
-  const { port, ticket } = answerSchema.parse(
-    JSON.parse(await sendRequest(viaConnection(through), TICKET_REQUEST, name)),
+export async function requestTicket(peerId: string, relayConnection: Connection): Promise<RelayTicket> {
+  const { port, ticket } = ticketResponseSchema.parse(
+    JSON.parse(await sendRequest(viaConnection(relayConnection), TICKET_REQUEST, peerId)),
   )
-  return { ...relayAddress(through, port), ticket: Buffer.from(ticket, 'hex') }
+  return { ...relayAddress(relayConnection, port), ticket: Buffer.from(ticket, 'hex') }
 }
 
 /**
  * Returns a relay's UDP address. If we dialled the relay, use that TCP port number instead of the port that the relay
  * reports, because the relay may be behind a router that forwards a different external port.
  */
-function relayAddress({ direction, remoteAddr }: Connection, reported: number): Omit<RelayTicket, 'ticket'> {
+function relayAddress(
+  { direction, remoteAddr }: Connection,
+  reportedPort: number,
+): Omit<RelayTicket, 'ticket'> {
   const [host, tcp] = remoteAddr.getComponents()
   if (host?.value === undefined) throw new Error('the relay has no address')
-  const port = direction === 'outbound' ? Number(tcp?.value) : reported
+  const port = direction === 'outbound' ? Number(tcp?.value) : reportedPort
   return { host: host.value, port }
 }

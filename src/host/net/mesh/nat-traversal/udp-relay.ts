@@ -34,8 +34,8 @@ interface RelayClient {
   heardAt: number
 }
 
-const nameOf = (owner: string, other: string): string => `${owner} ${other}`
-const textOf = ({ address, port }: UdpAddress): string => `${address} ${port}`
+const clientKey = (owner: string, peer: string): string => `${owner} ${peer}`
+const addressKey = ({ address, port }: UdpAddress): string => `${address} ${port}`
 
 interface UdpRelayOptions {
   readonly allowance: Pick<RelayBudget, 'share'>
@@ -45,64 +45,78 @@ interface UdpRelayOptions {
 }
 
 export class UdpRelay {
-  readonly #rules: UdpRelayOptions
+  readonly #options: UdpRelayOptions
   readonly #clients = new Map<string, RelayClient>()
   readonly #byTicket = new Map<string, RelayClient>()
   readonly #byAddress = new Map<string, RelayClient>()
 
-  constructor(rules: UdpRelayOptions) {
-    this.#rules = rules
+  constructor(options: UdpRelayOptions) {
+    this.#options = options
   }
 
-  issue(owner: string, other: string, now: number): string | null {
-    const { allowance, perOwner, isBlocked } = this.#rules
-    if (isBlocked(owner) || isBlocked(other)) return null
-    for (const [name, end] of this.#clients) if (now - end.heardAt > CLIENT_TIMEOUT_MS) this.#drop(name, end)
-    const name = nameOf(owner, other)
-    const before = this.#clients.get(name)
-    if (before !== undefined) this.#drop(name, before)
-    const owned = [...this.#clients.values()].filter((end) => end.owner === owner).length
-    if (this.#clients.size >= CLIENTS_MAX || owned >= perOwner) return null
+  issue(owner: string, peer: string, now: number): string | null {
+    const { allowance, perOwner, isBlocked } = this.#options
+    if (isBlocked(owner) || isBlocked(peer)) return null
+
+    for (const [key, client] of this.#clients)
+      if (now - client.heardAt > CLIENT_TIMEOUT_MS) this.#removeClient(key, client)
+    const key = clientKey(owner, peer)
+    const existingClient = this.#clients.get(key)
+    if (existingClient !== undefined) this.#removeClient(key, existingClient)
+
+    const ownerClientCount = [...this.#clients.values()].filter((client) => client.owner === owner).length
+    if (this.#clients.size >= CLIENTS_MAX || ownerClientCount >= perOwner) return null
+
     const ticket = randomBytes(TICKET_BYTES).toString('hex')
-    const share = allowance.share([owner, other].sort().join())
-    const end: RelayClient = { owner, ticket, share, other: nameOf(other, owner), place: null, heardAt: now }
-    this.#clients.set(name, end)
-    this.#byTicket.set(ticket, end)
+    const share = allowance.share([owner, peer].sort().join())
+    const client: RelayClient = {
+      owner,
+      ticket,
+      share,
+      other: clientKey(peer, owner),
+      place: null,
+      heardAt: now,
+    }
+    this.#clients.set(key, client)
+    this.#byTicket.set(ticket, client)
     return ticket
   }
 
-  locate(ticket: string, place: RelayClientAddress, now: number): void {
-    const end = this.#byTicket.get(ticket)
-    if (end === undefined) return
-    end.heardAt = now
-    this.#forgetAddress(end)
-    end.place = place
-    this.#byAddress.set(textOf(place), end)
+  locate(ticket: string, address: RelayClientAddress, now: number): void {
+    const client = this.#byTicket.get(ticket)
+    if (client === undefined) return
+
+    client.heardAt = now
+    this.#forgetAddress(client)
+    client.place = address
+    this.#byAddress.set(addressKey(address), client)
   }
 
+  /** Returns the address to which a datagram is forwarded, or null if the datagram must be dropped. */
   onward(from: UdpAddress, bytes: number, now: number): RelayClientAddress | null {
-    const end = this.#byAddress.get(textOf(from))
-    const to = end === undefined ? null : this.#other(end, now)
-    if (end === undefined || to === null) return null
-    if (end.share.mayPass(bytes)) return to.place
-    this.#rules.count('network.lane.refused')
+    const client = this.#byAddress.get(addressKey(from))
+    const receiver = client === undefined ? null : this.#findReceiver(client, now)
+    if (client === undefined || receiver === null) return null
+
+    if (client.share.mayPass(bytes)) return receiver.place
+    this.#options.count('network.lane.refused')
     return null
   }
 
-  #other(end: RelayClient, now: number): RelayClient | null {
-    const to = this.#clients.get(end.other)
-    if (to === undefined || now - to.heardAt > CLIENT_TIMEOUT_MS) return null
-    return this.#rules.isBlocked(end.owner) || this.#rules.isBlocked(to.owner) ? null : to
+  #findReceiver(client: RelayClient, now: number): RelayClient | null {
+    const receiver = this.#clients.get(client.other)
+    if (receiver === undefined || now - receiver.heardAt > CLIENT_TIMEOUT_MS) return null
+    return this.#options.isBlocked(client.owner) || this.#options.isBlocked(receiver.owner) ? null : receiver
   }
 
-  #drop(name: string, end: RelayClient): void {
-    this.#clients.delete(name)
-    this.#byTicket.delete(end.ticket)
-    this.#forgetAddress(end)
+  #removeClient(key: string, client: RelayClient): void {
+    this.#clients.delete(key)
+    this.#byTicket.delete(client.ticket)
+    this.#forgetAddress(client)
   }
 
-  #forgetAddress({ ticket, place }: RelayClient): void {
-    const text = place === null ? '' : textOf(place)
-    if (this.#byAddress.get(text)?.ticket === ticket) this.#byAddress.delete(text)
+  #forgetAddress({ ticket, place: address }: RelayClient): void {
+    const key = address === null ? '' : addressKey(address)
+    if (this.#byAddress.get(key)?.ticket === ticket) this.#byAddress.delete(key)
   }
 }

@@ -19,27 +19,27 @@ import { hostOfEndpoint, type UsablePeer } from '../usable-peers.ts'
 import { initiationAt, isResponseTo } from './initiation.ts'
 import { lanOf, readLans } from './lans.ts'
 
-const ANSWER_MS = 1_000
+const PROBE_TIMEOUT_MS = 1_000
 /** Outlasts the longest pause between a peer's probes, because the first probe with a new key can arrive too early. */
-const KEY_KEPT_MS = 2 * POLL_QUIET_MS
-const key = z.hex().length(64)
+const PROBE_KEY_TTL_MS = 2 * POLL_QUIET_MS
+const keySchema = z.hex().length(64)
 /** `reached` is the receiver's endpoint that has answered. It asks for a probe in the other direction. */
-const requestSchema = z.object({ key, reached: z.string().max(64).nullable() })
-const responseSchema = z.object({ key, isReachedBack: z.boolean() })
+const requestSchema = z.object({ key: keySchema, reached: z.string().max(64).nullable() })
+const responseSchema = z.object({ key: keySchema, isReachedBack: z.boolean() })
 export const PROBE: RequestType<z.infer<typeof requestSchema>, z.infer<typeof responseSchema>> = {
   protocol: '/muster/endpoint-probe/1',
   codec: jsonCodec({ frameBytesMax: 512 }),
   request: requestSchema,
   response: responseSchema,
   streamsMax: 2,
-  timeoutMs: 3 * ANSWER_MS,
+  timeoutMs: 3 * PROBE_TIMEOUT_MS,
 }
 
 export class EndpointProbes {
   readonly #keys = wireguardKeys(randomBytes(32))
   /** Probes that a peer asks for have their own key, because WireGuard ignores a second initiation within 20 ms. */
   readonly #reverseKeys = wireguardKeys(randomBytes(32))
-  readonly #accepted = new Map<string, { readonly key: string; readonly at: number }>()
+  readonly #acceptedKeys = new Map<string, { readonly key: string; readonly at: number }>()
   readonly #onNewKey: () => void
 
   constructor(onNewKey: () => void) {
@@ -48,18 +48,20 @@ export class EndpointProbes {
 
   /** Returns the probe keys of other members that this machine's WireGuard must answer. */
   acceptedKeys(now: number): string[] {
-    for (const [owner, { at }] of this.#accepted) if (now - at > KEY_KEPT_MS) this.#accepted.delete(owner)
-    return [...this.#accepted.values()].map(({ key }) => keyText(Buffer.from(key, 'hex')))
+    for (const [owner, { at }] of this.#acceptedKeys)
+      if (now - at > PROBE_KEY_TTL_MS) this.#acceptedKeys.delete(owner)
+    return [...this.#acceptedKeys.values()].map(({ key }) => keyText(Buffer.from(key, 'hex')))
   }
 
   async serve({ streams }: TunnelNetwork, peerOf: (id: NodeId) => UsablePeer | undefined): Promise<void> {
     await streams.handle(PROBE.protocol, PROBE.streamsMax, (from, stream) => {
-      void respond(stream, PROBE, async ({ key, reached }) => {
+      void respond(stream, PROBE, async ({ key, reached: reachedEndpoint }) => {
         const peer = peerOf(from)
         if (peer === undefined) throw new Error('not a member of the mesh')
-        this.#accept(from, key)
-        const isReachedBack = reached !== null && (await this.#probeBack(peer, reached))
-        return { key: hexOf(this.#reverseKeys), isReachedBack }
+
+        this.#acceptKey(from, key)
+        const isReachedBack = reachedEndpoint !== null && (await this.#probeBack(peer, reachedEndpoint))
+        return { key: publicKeyHex(this.#reverseKeys), isReachedBack }
       })
     })
   }
@@ -72,36 +74,46 @@ export class EndpointProbes {
   ): Promise<string | null> {
     if (network.routeTo(peer.id) === null) network.dial(peer.id, [])
 
-    const ask = (reached: string | null) =>
-      sendRequest(viaPeer(network.streams, peer.id), PROBE, { key: hexOf(this.#keys), reached }).catch(
-        () => null,
-      )
+    const sendProbeRequest = (reachedEndpoint: string | null) =>
+      sendRequest(viaPeer(network.streams, peer.id), PROBE, {
+        key: publicKeyHex(this.#keys),
+        reached: reachedEndpoint,
+      }).catch(() => null)
 
-    const response = await ask(null)
+    const response = await sendProbeRequest(null)
     if (response === null) return null
-    this.#accept(`${peer.id} reverse`, response.key)
+
+    this.#acceptKey(`${peer.id} reverse`, response.key)
     for (const endpoint of endpoints) {
-      if ((await answers(this.#keys, peer, endpoint)) && (await ask(endpoint))?.isReachedBack) return endpoint
+      if (
+        (await answersHandshake(this.#keys, peer, endpoint)) &&
+        (await sendProbeRequest(endpoint))?.isReachedBack
+      )
+        return endpoint
     }
     return null
   }
 
-  #accept(owner: string, key: string): void {
-    if (this.#accepted.get(owner)?.key !== key) this.#onNewKey()
-    this.#accepted.set(owner, { key, at: performance.now() })
+  #acceptKey(owner: string, key: string): void {
+    if (this.#acceptedKeys.get(owner)?.key !== key) this.#onNewKey()
+    this.#acceptedKeys.set(owner, { key, at: performance.now() })
   }
 
-  async #probeBack(peer: UsablePeer, reached: string): Promise<boolean> {
+  async #probeBack(peer: UsablePeer, reachedEndpoint: string): Promise<boolean> {
     const lans = readLans([], networkInterfaces())
-    const lan = lanOf(reached, lans)
-    const endpoint = lan && peer.candidates.find((each) => lanOf(each, lans) === lan)
-    return endpoint !== undefined && (await answers(this.#reverseKeys, peer, endpoint))
+    const lan = lanOf(reachedEndpoint, lans)
+    const endpoint = lan && peer.candidates.find((candidate) => lanOf(candidate, lans) === lan)
+    return endpoint !== undefined && (await answersHandshake(this.#reverseKeys, peer, endpoint))
   }
 }
 
-const hexOf = ({ publicKey }: WireguardKeys): string => Buffer.from(publicKey).toString('hex')
+const publicKeyHex = ({ publicKey }: WireguardKeys): string => Buffer.from(publicKey).toString('hex')
 
-async function answers(keys: WireguardKeys, { publicKey }: UsablePeer, endpoint: string): Promise<boolean> {
+async function answersHandshake(
+  keys: WireguardKeys,
+  { publicKey }: UsablePeer,
+  endpoint: string,
+): Promise<boolean> {
   const socket = createSocket(endpoint.startsWith('[') ? 'udp6' : 'udp4')
   try {
     // WireGuard only requires that a key's timestamps increase, so the monotonic clock will do.
@@ -109,8 +121,9 @@ async function answers(keys: WireguardKeys, { publicKey }: UsablePeer, endpoint:
     // A connected socket ignores a reply from another of the peer's addresses, to which WireGuard would roam.
     socket.connect(Number(endpoint.split(':').at(-1)), hostOfEndpoint(endpoint))
     await once(socket, 'connect')
+
     socket.send(initiation)
-    const [reply] = await once(socket, 'message', { signal: AbortSignal.timeout(ANSWER_MS) })
+    const [reply] = await once(socket, 'message', { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) })
     return isResponseTo(initiation, reply)
   } catch {
     return false

@@ -27,10 +27,11 @@ export function rankedInterfaces(
   const names = Object.keys(interfaces).filter(
     (name) => name !== 'lo' && !name.startsWith('zt') && !isVirtualOrTunnel(name) && !isTunnelDevice(name),
   )
-  const sorted = names
+
+  const sortedByMetric = names
     .filter((name) => metrics.has(name))
     .sort((a, b) => (metrics.get(a) ?? 0) - (metrics.get(b) ?? 0))
-  return names.map((name) => (metrics.has(name) ? (sorted.shift() ?? name) : name))
+  return names.map((name) => (metrics.has(name) ? (sortedByMetric.shift() ?? name) : name))
 }
 
 /** Lists the local networks, best first. Networks on which muster does not listen come last. */
@@ -50,23 +51,29 @@ export const lanOf = (endpoint: string, lans: readonly Lan[]): Lan | undefined =
   lans.find(({ cidrs }) => cidrs.some((cidr) => isInCidr(hostOfEndpoint(endpoint), cidr)))
 
 /**
- * Returns the peer's endpoints that are on a better local network than `used`. The peer lists its best endpoint first.
- * Both machines must prefer an endpoint, or they would move their path back and forth.
+ * Returns the peer's endpoints that are on a better local network than the current one. The peer lists its best
+ * endpoint first. Both machines must prefer an endpoint, or they would move their path back and forth.
  */
-export function betterEndpoints(used: string, candidates: readonly string[], lans: readonly Lan[]): string[] {
-  const usedLan = lanOf(used, lans)
-  if (usedLan === undefined) return []
-  if (!usedLan.isListening) return candidates.filter((each) => lanOf(each, lans)?.isListening)
-  const position = candidates.map(hostOfEndpoint).indexOf(hostOfEndpoint(used))
+export function betterEndpoints(
+  currentEndpoint: string,
+  candidates: readonly string[],
+  lans: readonly Lan[],
+): string[] {
+  const currentLan = lanOf(currentEndpoint, lans)
+  if (currentLan === undefined) return []
+  if (!currentLan.isListening) return candidates.filter((candidate) => lanOf(candidate, lans)?.isListening)
+
+  const position = candidates.map(hostOfEndpoint).indexOf(hostOfEndpoint(currentEndpoint))
   const preferredByPeer = position === -1 ? candidates : candidates.slice(0, position)
-  return preferredByPeer.filter((each) => {
-    const lan = lanOf(each, lans)
-    if (lan !== usedLan) return lan !== undefined && lans.indexOf(lan) < lans.indexOf(usedLan)
+  return preferredByPeer.filter((candidate) => {
+    const lan = lanOf(candidate, lans)
+    if (lan !== currentLan) return lan !== undefined && lans.indexOf(lan) < lans.indexOf(currentLan)
+
     // Within one network, only a second private IPv4 address suggests that the peer has a second interface.
-    const siblings = [...new Set([...candidates, used])].filter(
-      (one) => isPrivateIpv4(one) && lanOf(one, lans) === lan,
+    const siblings = [...new Set([...candidates, currentEndpoint])].filter(
+      (endpoint) => isPrivateIpv4(endpoint) && lanOf(endpoint, lans) === lan,
     )
-    return siblings.length > 1 && each === siblings[0]
+    return siblings.length > 1 && candidate === siblings[0]
   })
 }
 

@@ -10,9 +10,9 @@ import { NetworkError } from '../errors.ts'
 /** The default peer-to-peer port. memberlist and Serf use the same port, so existing firewall presets cover it. */
 export const DEFAULT_PORT = 7946
 
-const ADDRESS_TEXT_MAX = 512
+const ADDRESS_LENGTH_MAX = 512
 /** Matches a host name. The last label cannot be numeric (RFC 3696 §2), so mistyped IPs like `10.0.0` fail. */
-const HOST_NAME =
+const HOST_NAME_PATTERN =
   /^(?=.{1,253}$)(?:[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?\.)*(?!\d+$)[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?$/
 
 /**
@@ -21,13 +21,13 @@ const HOST_NAME =
  */
 export function parseAddress(text: string, defaultPort: number = DEFAULT_PORT): Multiaddr {
   try {
-    if (text.length > ADDRESS_TEXT_MAX) throw new Error(`longer than ${ADDRESS_TEXT_MAX} characters`)
-    return text.startsWith('/') ? parseMultiaddr(text) : parsePlain(text, defaultPort)
+    if (text.length > ADDRESS_LENGTH_MAX) throw new Error(`longer than ${ADDRESS_LENGTH_MAX} characters`)
+    return text.startsWith('/') ? parseMultiaddr(text) : parseHostPort(text, defaultPort)
   } catch (error) {
-    const why = errorText(error)
+    const reason = errorText(error)
     throw new NetworkError(
       'MUSTER_E_ADDRESS',
-      `${JSON.stringify(text.slice(0, 80))} is not a valid address: ${why}`,
+      `${JSON.stringify(text.slice(0, 80))} is not a valid address: ${reason}`,
       `use IP, IP:PORT, HOST:PORT, or a multiaddr such as /ip4/192.0.2.1/tcp/${DEFAULT_PORT}`,
     )
   }
@@ -36,7 +36,7 @@ export function parseAddress(text: string, defaultPort: number = DEFAULT_PORT): 
 /** Parses a TCP multiaddr. Returns null if the text is not a dialable address. */
 export function readMultiaddr(text: string): Multiaddr | null {
   try {
-    return text.length > ADDRESS_TEXT_MAX ? null : parseMultiaddr(text)
+    return text.length > ADDRESS_LENGTH_MAX ? null : parseMultiaddr(text)
   } catch {
     return null
   }
@@ -51,27 +51,31 @@ function parseMultiaddr(text: string): Multiaddr {
   if (shape !== 'host/tcp' && shape !== 'host/tcp/p2p') {
     throw new Error('not of the form /host/tcp/port[/p2p/id]')
   }
+
   const id = peerIdOf(address)
   if (id !== null) peerIdFromString(id)
   return address
 }
 
-function parsePlain(text: string, defaultPort: number): Multiaddr {
+function parseHostPort(text: string, defaultPort: number): Multiaddr {
   const { host, port } = splitHostPort(text, defaultPort)
   const family = isIP(host)
-  if (family === 0 && !HOST_NAME.test(host)) {
+  if (family === 0 && !HOST_NAME_PATTERN.test(host)) {
     throw new Error(`${JSON.stringify(host)} is neither an IP nor a host name`)
   }
+
   const protocol = family === 4 ? 'ip4' : family === 6 ? 'ip6' : 'dns'
   return multiaddr(`/${protocol}/${host}/tcp/${port}`)
 }
 
 function splitHostPort(text: string, defaultPort: number): { host: string; port: number } {
   if (isIP(text) !== 0) return { host: text, port: defaultPort }
+
   const match = /^(?:\[([^\]]+)\]|([^:[\]]+))(?::(\d{1,5}))?$/.exec(text)
   const host = match?.[1] ?? match?.[2]
   if (host === undefined) throw new Error('neither HOST nor HOST:PORT')
   if (match?.[1] !== undefined && isIP(host) !== 6) throw new Error('only an IPv6 address goes into brackets')
+
   const port = match?.[3] === undefined ? defaultPort : Number(match[3])
   if (port > 65_535) throw new Error(`port ${port} is above 65535`)
   return { host, port }
@@ -84,15 +88,15 @@ export function formatAddress(address: Multiaddr): string {
 }
 
 export function ipOf(address: Multiaddr): string | null {
-  const part = address
+  const component = address
     .getComponents()
     .find((component) => component.name === 'ip4' || component.name === 'ip6')
-  return part?.value ?? null
+  return component?.value ?? null
 }
 
 export function portOf(address: Multiaddr): number | null {
-  const part = address.getComponents().find((component) => component.name === 'tcp')
-  return part?.value === undefined ? null : Number(part.value)
+  const component = address.getComponents().find((component) => component.name === 'tcp')
+  return component?.value === undefined ? null : Number(component.value)
 }
 
 export function peerIdOf(address: Multiaddr): string | null {
@@ -123,12 +127,12 @@ export function isInCidr(ip: string, cidr: string): boolean {
  */
 export function dialableAddresses(
   addresses: readonly Multiaddr[],
-  isInside: (ip: string) => boolean,
+  isClusterInternal: (ip: string) => boolean,
   isHidden: (ip: string) => boolean = () => false,
 ): Multiaddr[] {
-  const useful = addresses.filter((address) => {
+  const candidates = addresses.filter((address) => {
     const ip = ipOf(address)
-    return ip === null || !(isInside(ip) || (ip.includes(':') && isLinkLocal(ip)))
+    return ip === null || !(isClusterInternal(ip) || (ip.includes(':') && isLinkLocal(ip)))
   })
 
   const rank = (address: Multiaddr): number => {
@@ -136,27 +140,30 @@ export function dialableAddresses(
     return isLoopback(ip) ? 2 : isLinkLocal(ip) ? 1 : 0
   }
 
-  const needed = Math.min(
-    ...useful.filter((address) => !isHidden(ipOf(address) ?? '')).map(rank),
-    useful.some((address) => rank(address) < 2) ? 1 : 2,
+  const worstAcceptedRank = Math.min(
+    ...candidates.filter((address) => !isHidden(ipOf(address) ?? '')).map(rank),
+    candidates.some((address) => rank(address) < 2) ? 1 : 2,
   )
+
   // Sort addresses that are not on the LAN, such as those of container bridges, last. Peers dial only the first few
   // addresses that a machine advertises.
-  const isLast = (address: Multiaddr): number => Number(isHidden(ipOf(address) ?? ''))
-  return useful.filter((address) => rank(address) <= needed).sort((a, b) => isLast(a) - isLast(b))
+  const hiddenRank = (address: Multiaddr): number => Number(isHidden(ipOf(address) ?? ''))
+  return candidates
+    .filter((address) => rank(address) <= worstAcceptedRank)
+    .sort((a, b) => hiddenRank(a) - hiddenRank(b))
 }
 
 export function isOnLocalNetwork(ip: string): boolean {
   // Strip the IPv6 zone, as in `fe80::1%eth0.100`, because ipaddr.js rejects dots and hyphens in it.
-  const bare = ip.replace(/%.*/, '')
+  const ipWithoutZone = ip.replace(/%.*/, '')
   return Object.values(networkInterfaces())
     .flat()
-    .some((own) => typeof own?.cidr === 'string' && isInCidr(bare, own.cidr))
+    .some((nic) => typeof nic?.cidr === 'string' && isInCidr(ipWithoutZone, nic.cidr))
 }
 
 export const isLinkLocal = (ip: string): boolean =>
   ipaddr.isValid(ip) && ipaddr.process(ip).range() === 'linkLocal'
 
 /** Replaces port 0 with the one that the kernel chose. */
-export const withChosenPort = (listen: Multiaddr, own: readonly Multiaddr[]): Multiaddr =>
-  portOf(listen) === 0 ? (own.find((each) => ipOf(each) === ipOf(listen)) ?? listen) : listen
+export const withChosenPort = (listen: Multiaddr, boundAddresses: readonly Multiaddr[]): Multiaddr =>
+  portOf(listen) === 0 ? (boundAddresses.find((address) => ipOf(address) === ipOf(listen)) ?? listen) : listen

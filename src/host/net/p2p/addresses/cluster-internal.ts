@@ -25,23 +25,27 @@ export function clusterInternalBy(
   interfaces: () => Interfaces = networkInterfaces,
 ): IsClusterInternal {
   const { vpnMode, vpnCidr, k3s, address } = settings
-  const never = [
+  const alwaysInternal = [
     ...(vpnMode === 'none' ? [] : [vpnCidr]),
     ...(k3s?.kubevip ? [hostRange(k3s.kubevip.eip)] : []),
     ...(address === undefined ? [] : [hostRange(address)]),
   ]
-  const ranges = Object.values(cidrsOf(settings)).flat()
+  const podAndServiceRanges = Object.values(cidrsOf(settings)).flat()
+
   return (ip) =>
-    never.some((cidr) => isInCidr(ip, cidr)) ||
-    ranges.some((range) => isInCidr(ip, range) && !isOwnLan(range, interfaces()))
+    alwaysInternal.some((cidr) => isInCidr(ip, cidr)) ||
+    podAndServiceRanges.some((range) => isInCidr(ip, range) && !overlapsLocalLan(range, interfaces()))
 }
 
-export function clusterInternalNow(newest: () => PlannedSettings, cidrsOf: CidrsOf): IsClusterInternal {
-  let known: { readonly index: number; readonly isInside: IsClusterInternal } | null = null
+export function clusterInternalNow(
+  latestSettings: () => PlannedSettings,
+  cidrsOf: CidrsOf,
+): IsClusterInternal {
+  let cached: { readonly index: number; readonly isInside: IsClusterInternal } | null = null
   return (ip) => {
-    const { index, settings } = newest()
-    if (known?.index !== index) known = { index, isInside: clusterInternalBy(settings, cidrsOf) }
-    return known.isInside(ip)
+    const { index, settings } = latestSettings()
+    if (cached?.index !== index) cached = { index, isInside: clusterInternalBy(settings, cidrsOf) }
+    return cached.isInside(ip)
   }
 }
 
@@ -51,18 +55,19 @@ interface PlannedSettings {
 }
 
 export function announcedAddresses(
-  own: readonly Multiaddr[],
-  isInside: IsClusterInternal,
+  localAddresses: readonly Multiaddr[],
+  isClusterInternal: IsClusterInternal,
   interfaces: Interfaces = networkInterfaces(),
 ): Multiaddr[] {
   // Also recognise pod addresses by interface name, because the ranges of a user-installed CNI are unknown.
-  const ofPods = addressesOn(isPodInterface, interfaces)
-  const floating = virtualIps(interfaces)
-  const hidden = addressesOn(isVirtualOrTunnel, interfaces)
+  const podIps = addressesOn(isPodInterface, interfaces)
+  const floatingIps = virtualIps(interfaces)
+  const virtualOrTunnelIps = addressesOn(isVirtualOrTunnel, interfaces)
+
   return dialableAddresses(
-    own,
-    (ip) => ofPods.has(ip) || floating.has(ip) || isInside(ip),
-    (ip) => hidden.has(ip),
+    localAddresses,
+    (ip) => podIps.has(ip) || floatingIps.has(ip) || isClusterInternal(ip),
+    (ip) => virtualOrTunnelIps.has(ip),
   )
 }
 
@@ -70,9 +75,9 @@ export function announcedAddresses(
  * Finds virtual IPs like those of kube-vip or keepalived: /32 addresses within a subnet that their interface also has.
  */
 function virtualIps(interfaces: Interfaces): Set<string> {
-  const found = Object.values(interfaces).flatMap((list = []) => {
-    const networks = list.flatMap(({ cidr }) => (cidr === null || isHostRoute(cidr) ? [] : [cidr]))
-    return list.filter(
+  const virtualEntries = Object.values(interfaces).flatMap((entries = []) => {
+    const networks = entries.flatMap(({ cidr }) => (cidr === null || isHostRoute(cidr) ? [] : [cidr]))
+    return entries.filter(
       ({ address, cidr, internal }) =>
         !internal &&
         cidr !== null &&
@@ -80,7 +85,7 @@ function virtualIps(interfaces: Interfaces): Set<string> {
         networks.some((network) => isInCidr(address, network)),
     )
   })
-  return new Set(found.map(({ address }) => address))
+  return new Set(virtualEntries.map(({ address }) => address))
 }
 
 /**
@@ -93,9 +98,10 @@ const isHostRoute = (cidr: string): boolean => cidr.endsWith('/32') && !cidr.inc
  * Whether one of this machine's LAN addresses lies in the given pod or Service range, which is a misconfiguration.
  * Addresses in these ranges are normally never dialled, but here that would cut the machine off from its LAN peers.
  */
-const isOwnLan = (range: string, interfaces: Interfaces): boolean =>
+const overlapsLocalLan = (range: string, interfaces: Interfaces): boolean =>
   Object.entries(interfaces).some(
-    ([name, list]) => !isVirtualInterface(name) && list?.some(({ address }) => isInCidr(address, range)),
+    ([name, entries]) =>
+      !isVirtualInterface(name) && entries?.some(({ address }) => isInCidr(address, range)),
   )
 
 const hostRange = (ip: string): string => `${ip}/${ip.includes(':') ? 128 : 32}`

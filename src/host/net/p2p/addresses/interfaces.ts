@@ -26,10 +26,10 @@ export const isVirtualOrTunnel = (name: string): boolean =>
 
 export function addressesOn(
   matches: (name: string) => boolean,
-  all: Interfaces = networkInterfaces(),
+  interfaces: Interfaces = networkInterfaces(),
 ): Set<string> {
-  const found = Object.entries(all).filter(([name]) => matches(name))
-  return new Set(found.flatMap(([, list]) => list?.map(({ address }) => address) ?? []))
+  const matchingNics = Object.entries(interfaces).filter(([name]) => matches(name))
+  return new Set(matchingNics.flatMap(([, entries]) => entries?.map(({ address }) => address) ?? []))
 }
 
 export function interfaceAttribute(name: string, file: 'type' | 'mtu' | 'ifindex'): string | null {
@@ -49,8 +49,8 @@ export interface LanAddress {
 export const lanAddresses = (): LanAddress[] =>
   Object.entries(networkInterfaces())
     .filter(([device]) => !isVirtualOrTunnel(device) && !isTunnelDevice(device))
-    .flatMap(([device, list = []]) =>
-      list.flatMap(({ family, internal, address, cidr }) =>
+    .flatMap(([device, entries = []]) =>
+      entries.flatMap(({ family, internal, address, cidr }) =>
         family === 'IPv4' && !internal && cidr !== null && !cidr.endsWith('/32')
           ? { device, address, cidr }
           : [],

@@ -5,26 +5,28 @@ import { NetworkError } from '../errors.ts'
 import { formatAddress, portOf } from './addresses.ts'
 
 export function listenError(error: unknown, listen: readonly Multiaddr[]): NetworkError {
-  const text = errorText(error)
+  const message = errorText(error)
   // Find the addresses that could not be bound. libp2p's error message lists each of them on its own line.
-  const failed = listen.filter((address) => text.includes(`  ${address.toString()}: `))
-  const addresses = (failed.length > 0 ? failed : listen).map(formatAddress).join(', ')
-  if (text.includes('EADDRINUSE')) {
-    const ports = [...new Set((failed.length > 0 ? failed : listen).map(portOf))].join(', ')
+  const failedAddresses = listen.filter((address) => message.includes(`  ${address.toString()}: `))
+  const addresses = (failedAddresses.length > 0 ? failedAddresses : listen).map(formatAddress).join(', ')
+
+  if (message.includes('EADDRINUSE')) {
+    const ports = [...new Set((failedAddresses.length > 0 ? failedAddresses : listen).map(portOf))].join(', ')
     return new NetworkError(
       'MUSTER_E_PORT_TAKEN',
       `cannot listen on ${addresses}: TCP port ${ports} is taken by another program`,
       `check whether muster is already running: \`ss -ltnp sport = :${ports}\` shows which program uses the port. Stop that program, or choose another port under muster.listen or with --listen`,
     )
   }
-  const why = text.includes('EADDRNOTAVAIL')
+
+  const reason = message.includes('EADDRNOTAVAIL')
     ? 'this machine does not have that address'
-    : text.includes('EACCES')
+    : message.includes('EACCES')
       ? 'only root may use that port'
-      : text
+      : message
   return new NetworkError(
     'MUSTER_E_LISTEN',
-    `cannot listen on ${addresses}: ${why}`,
+    `cannot listen on ${addresses}: ${reason}`,
     'set muster.listen or --listen to an address of this machine, and a port of 1024 or higher',
   )
 }

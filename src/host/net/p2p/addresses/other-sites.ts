@@ -6,19 +6,19 @@ import type { Network } from '../types.ts'
 import { ipOf } from './addresses.ts'
 
 /** Address ranges that are not globally unique, so other sites may use them for other machines. */
-const LOCAL: ReadonlySet<string> = new Set(['private', 'carrierGradeNat', 'uniqueLocal', 'loopback'])
+const PRIVATE_RANGES: ReadonlySet<string> = new Set(['private', 'carrierGradeNat', 'uniqueLocal', 'loopback'])
 
 export const isPrivateIp = (ip: string): boolean =>
-  ipaddr.isValid(ip) && LOCAL.has(ipaddr.process(ip).range())
+  ipaddr.isValid(ip) && PRIVATE_RANGES.has(ipaddr.process(ip).range())
 
 /**
  * How long to wait after startup for servers to connect, because they may still be booting after a power cut. Until
  * then, muster assumes that a server that has never connected is on this machine's LAN.
  */
-const RETURN_MS = 10 * 60_000
+const STARTUP_GRACE_MS = 10 * 60_000
 
 export class ServersElsewhere {
-  readonly #elsewhere = new Map<NodeId, boolean>()
+  readonly #isRemoteByServer = new Map<NodeId, boolean>()
   #firstCheckAt: number | null = null
 
   /**
@@ -32,20 +32,23 @@ export class ServersElsewhere {
     now = performance.now(),
   ): boolean {
     this.#firstCheckAt ??= now
-    const unseen = now - this.#firstCheckAt < RETURN_MS ? [false] : []
+    const unseenServerVerdict = now - this.#firstCheckAt < STARTUP_GRACE_MS ? [false] : []
+
     const servers = nodes.filter(({ id, role }) => role === 'server' && id !== self.id)
-    const remote = servers.flatMap(({ id }) => {
+    const verdicts = servers.flatMap(({ id }) => {
       const server = nodeId(id)
-      if (network.routeTo(server) !== null) this.#elsewhere.set(server, isElsewhere(network, server))
-      return this.#elsewhere.get(server) ?? unseen
+      if (network.routeTo(server) !== null)
+        this.#isRemoteByServer.set(server, isAtAnotherSite(network, server))
+      return this.#isRemoteByServer.get(server) ?? unseenServerVerdict
     })
-    return remote.length > 0 && remote.every(Boolean)
+
+    return verdicts.length > 0 && verdicts.every(Boolean)
   }
 }
 
 type NetworkRoutes = Pick<Network, 'routeTo' | 'dialledAt'>
 
-function isElsewhere({ routeTo, dialledAt }: NetworkRoutes, peer: NodeId): boolean {
+function isAtAnotherSite({ routeTo, dialledAt }: NetworkRoutes, peer: NodeId): boolean {
   // A peer without a direct connection counts as being at another site, because LAN peers can connect directly.
   if (routeTo(peer)?.via !== null) return true
   const dialled = dialledAt(peer)

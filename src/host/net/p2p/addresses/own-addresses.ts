@@ -31,18 +31,19 @@ export function ownAddresses(node: Libp2p<{ readonly ownAddresses: AddressManage
 /** Returns the node's link-local IPv4 multiaddrs, or none unless the node listens on 0.0.0.0. */
 export function linkLocalAddresses(
   listen: readonly Multiaddr[],
-  own: readonly Multiaddr[],
+  localAddresses: readonly Multiaddr[],
   interfaces: Interfaces = networkInterfaces(),
 ): Multiaddr[] {
   // Take the port and peer ID from any of this node's IPv4 multiaddrs, such as `/ip4/127.0.0.1/tcp/7946/p2p/12D3…`.
-  const [, family, , ...rest] =
-    own
+  const [, family, , ...portAndPeerId] =
+    localAddresses
       .map(String)
       .find((text) => text.startsWith('/ip4/'))
       ?.split('/') ?? []
-  if (family === undefined || !listen.some((place) => ipOf(place) === '0.0.0.0')) return []
+  if (family === undefined || !listen.some((listener) => ipOf(listener) === '0.0.0.0')) return []
+
   return Object.values(interfaces)
-    .flatMap((list = []) => list)
+    .flatMap((entries = []) => entries)
     .filter((info) => info.family === 'IPv4' && isLinkLocal(info.address))
-    .map((info) => multiaddr(['', family, info.address, ...rest].join('/')))
+    .map((info) => multiaddr(['', family, info.address, ...portAndPeerId].join('/')))
 }

@@ -8,8 +8,8 @@ import { multiaddr } from '@multiformats/multiaddr'
 import ipaddr from 'ipaddr.js'
 
 /** Wraps the connection protector, the first hook that sees every connection, to record the remote IP. */
-export const withRemoteIp = (make: () => ConnectionProtector) => (): ConnectionProtector => {
-  const protector = make()
+export const withRemoteIp = (createProtector: () => ConnectionProtector) => (): ConnectionProtector => {
+  const protector = createProtector()
   return {
     protect: async (connection, options) => {
       setRemoteIp(connection as unknown as MultiaddrConnection)
@@ -19,10 +19,11 @@ export const withRemoteIp = (make: () => ConnectionProtector) => (): ConnectionP
 }
 
 function setRemoteIp(connection: MultiaddrConnection & { readonly socket?: Socket }): void {
-  const [host, ...rest] = connection.remoteAddr.getComponents()
+  const [host, ...otherComponents] = connection.remoteAddr.getComponents()
   const { remoteAddress } = connection.socket ?? {}
   if (host?.name.startsWith('dns') !== true || remoteAddress === undefined) return
+
   const ip = ipaddr.process(remoteAddress.replace(/%.*$/, ''))
-  const ends = rest.map(({ name, value }) => `/${name}/${value}`).join('')
-  connection.remoteAddr = multiaddr(`/${ip.kind() === 'ipv6' ? 'ip6' : 'ip4'}/${ip.toString()}${ends}`)
+  const suffix = otherComponents.map(({ name, value }) => `/${name}/${value}`).join('')
+  connection.remoteAddr = multiaddr(`/${ip.kind() === 'ipv6' ? 'ip6' : 'ip4'}/${ip.toString()}${suffix}`)
 }

@@ -27,22 +27,23 @@ export function startAccessRevocation(
   connections: Connections,
 ): AccessRevocation {
   const timers = new Set<NodeJS.Timeout>()
-  swarm.addEventListener('connection:open', ({ detail }) => strangers.admitted(detail))
-  swarm.addEventListener('connection:close', ({ detail }) => {
+
+  swarm.addEventListener('connection:open', ({ detail: connection }) => strangers.admitted(connection))
+  swarm.addEventListener('connection:close', ({ detail: connection }) => {
     // A peer that rejects this machine's outdated token sends no error. Infer the rejection from a connection that
     // closes right after it opened.
-    const { open, close = Date.now() } = detail.timeline
-    const isRejected = close - open < REJECTED_WITHIN_MS && !connections.has(detail.remotePeer.toString())
-    if (isRejected) formerToken.recordRejectedBy(remoteIp(detail), performance.now())
-    else formerToken.met(remoteIp(detail))
+    const { open, close = Date.now() } = connection.timeline
+    const isRejected = close - open < REJECTED_WITHIN_MS && !connections.has(connection.remotePeer.toString())
+    if (isRejected) formerToken.recordRejectedBy(remoteIp(connection), performance.now())
+    else formerToken.met(remoteIp(connection))
   })
 
   /** Returns the IPs of connected peers. Omits very new connections, where the peer may still reject our token. */
   const connectedIps = (): Set<string> => {
-    const lasting = swarm
+    const establishedConnections = swarm
       .getConnections()
       .filter(({ timeline }) => Date.now() - timeline.open >= REJECTED_WITHIN_MS)
-    return new Set(lasting.map(remoteIp))
+    return new Set(establishedConnections.map(remoteIp))
   }
 
   const closeOutdated = (): void => {

@@ -4,12 +4,13 @@
 export const BLOCKED_MS = 10_000
 
 export class BlockedPeers {
-  readonly #until = new Map<string, number>()
+  readonly #blockedUntil = new Map<string, number>()
   #revoked: ReadonlySet<string> = new Set()
 
   add(peer: string, now: number): void {
-    for (const [other, until] of this.#until) if (until <= now) this.#until.delete(other)
-    this.#until.set(peer, now + BLOCKED_MS)
+    for (const [blockedPeer, until] of this.#blockedUntil)
+      if (until <= now) this.#blockedUntil.delete(blockedPeer)
+    this.#blockedUntil.set(peer, now + BLOCKED_MS)
   }
 
   setRevoked(peers: readonly string[]): void {
@@ -21,6 +22,6 @@ export class BlockedPeers {
   }
 
   has(peer: string, now: number): boolean {
-    return this.#revoked.has(peer) || (this.#until.get(peer) ?? 0) > now
+    return this.#revoked.has(peer) || (this.#blockedUntil.get(peer) ?? 0) > now
   }
 }

@@ -35,6 +35,7 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
   for (const { psk } of options.former ?? []) keyring.renew(psk)
   keyring.renew(options.psk)
   if (options.isOutdated === true) keyring.outdate()
+
   const blocked = new BlockedPeers()
   const formerToken = new FormerTokenDetector()
   const strangers = watchHandshakes(options, (connection, ip, error) => {
@@ -44,6 +45,7 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
     // with older tokens, and those handshakes are expected to fail.
     else if (keyring.isNewest(connection)) formerToken.recordRejectedBy(ip, performance.now())
   })
+
   const isBlocked = (peer: string): boolean => blocked.has(peer, performance.now())
 
   const hasFormerToken = (peer: string, connection: Handshake): boolean =>
@@ -58,9 +60,9 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
     hasFormerToken,
     protector: strangers.watch(encryptWithToken(keyring)),
     isDenied: (peer, connection) => {
-      const hasFormer = hasFormerToken(peer, connection)
-      if (hasFormer) formerToken.recordRejected(remoteIp(connection), performance.now())
-      if (!hasFormer && !isBlocked(peer)) return false
+      const usesFormerToken = hasFormerToken(peer, connection)
+      if (usesFormerToken) formerToken.recordRejected(remoteIp(connection), performance.now())
+      if (!usesFormerToken && !isBlocked(peer)) return false
       strangers.denied(connection)
       return true
     },

@@ -5,7 +5,7 @@ import { MISSED_ROTATIONS_MAX } from '../../../../core/base/token.ts'
 import { writeDurably } from '../../../base/files/durable-file.ts'
 import { readJsonFile } from '../../../base/files/json.ts'
 
-const FILE = 'former-keys.json'
+const FILE_NAME = 'former-keys.json'
 /** The number of old tokens' keys to keep. It is small, because an incoming connection may be tested against each. */
 export const KEYS_MAX = MISSED_ROTATIONS_MAX + 1
 
@@ -15,7 +15,7 @@ export interface NetworkKey {
   readonly mdnsTag: string
 }
 
-const schema = z.array(
+const storedKeysSchema = z.array(
   z.strictObject({
     psk: z.string().regex(/^[0-9a-f]{64}$/),
     mdnsTag: z.string().regex(/^_m[0-9a-f]{12}\._udp\.local$/),
@@ -24,12 +24,12 @@ const schema = z.array(
 
 /** Returns the stored keys, oldest first, or none if the file is missing or damaged. */
 export function readFormerKeys(directory: string): NetworkKey[] {
-  const stored = readJsonFile(join(directory, FILE), schema) ?? []
-  return stored.map(({ psk, mdnsTag }) => ({ psk: Buffer.from(psk, 'hex'), mdnsTag }))
+  const storedKeys = readJsonFile(join(directory, FILE_NAME), storedKeysSchema) ?? []
+  return storedKeys.map(({ psk, mdnsTag }) => ({ psk: Buffer.from(psk, 'hex'), mdnsTag }))
 }
 
 export async function saveFormerKeys(directory: string, keys: readonly NetworkKey[]): Promise<void> {
-  const texts = new Map(keys.map(({ psk, mdnsTag }) => [Buffer.from(psk).toString('hex'), mdnsTag]))
-  const kept = [...texts].map(([psk, mdnsTag]) => ({ psk, mdnsTag })).slice(-KEYS_MAX)
-  await writeDurably(join(directory, FILE), JSON.stringify(kept))
+  const tagsByPsk = new Map(keys.map(({ psk, mdnsTag }) => [Buffer.from(psk).toString('hex'), mdnsTag]))
+  const newestKeys = [...tagsByPsk].map(([psk, mdnsTag]) => ({ psk, mdnsTag })).slice(-KEYS_MAX)
+  await writeDurably(join(directory, FILE_NAME), JSON.stringify(newestKeys))
 }

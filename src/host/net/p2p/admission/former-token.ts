@@ -3,30 +3,30 @@ import { setBounded } from '../../../../core/base/bounded-map.ts'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 
 /** How long a connection rejected for an old token is remembered. Each further attempt restarts this time. */
-const REMEMBERED_MS = 60_000
+const REJECTION_TTL_MS = 60_000
 /**
  * The number of rejected connections before an outdated token is reported, because one failure may have other causes.
  */
 const REJECTIONS_MIN = 3
 const MACHINES_MAX = 64
 
-interface TimesSeen {
+interface RejectionCount {
   times: number
   at: number
 }
 
 export class FormerTokenDetector {
   /** The machines that this machine rejected for using an old token, by IP address. */
-  readonly #rejected = new Map<string, TimesSeen>()
+  readonly #rejected = new Map<string, RejectionCount>()
   /** The peers that rejected this machine because its network token is outdated, by IP address. */
-  readonly #rejectedBy = new Map<string, TimesSeen>()
+  readonly #rejectedBy = new Map<string, RejectionCount>()
 
   recordRejected(ip: string, now: number): void {
-    note(this.#rejected, ip, now)
+    countRejection(this.#rejected, ip, now)
   }
 
   recordRejectedBy(ip: string, now: number): void {
-    note(this.#rejectedBy, ip, now)
+    countRejection(this.#rejectedBy, ip, now)
   }
 
   met(ip: string): void {
@@ -40,37 +40,43 @@ export class FormerTokenDetector {
    */
   problems(now: number, connected: ReadonlySet<string>): HostProblem[] {
     const problems: HostProblem[] = []
-    const outdated = recent(this.#rejected, 1, now)
-    if (outdated.length > 0) {
+    const outdatedIps = recentIps(this.#rejected, 1, now)
+    if (outdatedIps.length > 0) {
       problems.push({
         code: 'token.former-there',
         severity: 'warning',
-        message: `${outdated.join(', ')} still ${outdated.length === 1 ? 'has' : 'have'} an old token of this network, so this machine rejects ${outdated.length === 1 ? 'it' : 'them'}`,
+        message: `${outdatedIps.join(', ')} still ${outdatedIps.length === 1 ? 'has' : 'have'} an old token of this network, so this machine rejects ${outdatedIps.length === 1 ? 'it' : 'them'}`,
         hint: 'if the rejected machine is yours, print the current token with `muster token pin`, write it into that machine’s configuration, and restart muster there',
       })
     }
-    const rejecting = recent(this.#rejectedBy, REJECTIONS_MIN, now).filter((ip) => !connected.has(ip))
-    if (rejecting.length > 0) {
+
+    const rejectingIps = recentIps(this.#rejectedBy, REJECTIONS_MIN, now).filter((ip) => !connected.has(ip))
+    if (rejectingIps.length > 0) {
       problems.push({
         code: 'token.refused',
         severity: 'error',
-        message: `this machine has an old token, or was revoked, so ${rejecting.join(', ')} ${rejecting.length === 1 ? 'rejects' : 'reject'} its connections`,
+        message: `this machine has an old token, or was revoked, so ${rejectingIps.join(', ')} ${rejectingIps.length === 1 ? 'rejects' : 'reject'} its connections`,
         hint: 'on a server of the cluster, `muster token pin` prints the current token: write it into this machine’s configuration, and restart muster',
       })
     }
+
     return problems
   }
 }
 
-function note(seen: Map<string, TimesSeen>, ip: string, now: number): void {
-  const known = seen.get(ip)
-  const isOld = known === undefined || now - known.at > REMEMBERED_MS
-  setBounded(seen, ip, { times: isOld ? 1 : known.times + 1, at: now }, MACHINES_MAX)
+function countRejection(rejections: Map<string, RejectionCount>, ip: string, now: number): void {
+  const previous = rejections.get(ip)
+  const isExpired = previous === undefined || now - previous.at > REJECTION_TTL_MS
+  setBounded(rejections, ip, { times: isExpired ? 1 : previous.times + 1, at: now }, MACHINES_MAX)
 }
 
-const recent = (seen: ReadonlyMap<string, TimesSeen>, times: number, now: number): string[] =>
-  [...seen]
-    .filter(([, one]) => one.times >= times && now - one.at <= REMEMBERED_MS)
+const recentIps = (
+  rejections: ReadonlyMap<string, RejectionCount>,
+  minCount: number,
+  now: number,
+): string[] =>
+  [...rejections]
+    .filter(([, rejection]) => rejection.times >= minCount && now - rejection.at <= REJECTION_TTL_MS)
     .map(([ip]) => ip)
     .sort()
 

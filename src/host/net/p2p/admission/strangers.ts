@@ -7,14 +7,14 @@ import type { NetworkCallbacks } from '../network-callbacks.ts'
 
 export interface Strangers {
   isGreeting(ip: string): boolean
-  watch(make: () => ConnectionProtector): () => ConnectionProtector
+  watch(createProtector: () => ConnectionProtector): () => ConnectionProtector
   admitted(connection: Connection): void
   denied(connection: { readonly timeline: object }): void
 }
 
 /** Tracks handshakes. Calls `onLost` if a connection closes mid-handshake without this machine rejecting it. */
 export function watchHandshakes(
-  ports: Pick<NetworkCallbacks, 'log' | 'count'>,
+  callbacks: Pick<NetworkCallbacks, 'log' | 'count'>,
   onLost: (connection: { readonly timeline: object }, ip: string, error: unknown) => void,
 ): Strangers {
   // Identify connections by their `timeline` property, which stays the same object when libp2p wraps a connection.
@@ -22,21 +22,23 @@ export function watchHandshakes(
   const denied = new WeakSet<object>()
   const throttle = new LogThrottle()
   const handshaking = new Map<object, string>()
+
   return {
     isGreeting: (ip) => [...handshaking.values()].includes(ip),
-    watch: (make) => () => {
-      const protector = make()
+    watch: (createProtector) => () => {
+      const protector = createProtector()
       return {
         protect: async (connection, options) => {
           handshaking.set(connection.timeline, remoteIp(connection))
           connection.addEventListener('close', ({ error }) => {
             handshaking.delete(connection.timeline)
             if (admitted.has(connection.timeline)) return
+
             const ip = remoteIp(connection)
             if (!denied.has(connection.timeline)) onLost(connection, ip, error)
             if (connection.direction === 'outbound') return
-            ports.count('network.stranger')
-            if (throttle.mayLog(ip, performance.now())) ports.log('info', 'network.stranger', { ip })
+            callbacks.count('network.stranger')
+            if (throttle.mayLog(ip, performance.now())) callbacks.log('info', 'network.stranger', { ip })
           })
           return await protector.protect(connection, options)
         },

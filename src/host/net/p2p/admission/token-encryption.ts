@@ -14,7 +14,7 @@ const NONCE_BYTES = 24
 const BLOCK_BYTES = 64
 
 /** The multistream-select header that every dialler sends first. This known plaintext identifies the key in use. */
-const GREETING = new TextEncoder().encode('\x13/multistream/1.0.0\n')
+const MULTISTREAM_HEADER = new TextEncoder().encode('\x13/multistream/1.0.0\n')
 /**
  * How many bytes of an inbound connection are decrypted with each pre-shared key to find the key that the peer uses.
  * The right key yields libp2p's fixed protocol header. At this length, a chance match is negligible.
@@ -24,22 +24,24 @@ const PROBE_BYTES = 12
 export function encryptWithToken(keyring: Keyring): () => ConnectionProtector {
   return () => ({
     protect: async (connection, options) => {
-      const own = crypto.getRandomValues(new Uint8Array(NONCE_BYTES))
-      keyring.sends(own)
+      const localNonce = crypto.getRandomValues(new Uint8Array(NONCE_BYTES))
+      keyring.sends(localNonce)
+
       const bytes = byteStream(connection)
-      const [theirs] = await Promise.all([
+      const [remoteNonce] = await Promise.all([
         bytes.read({ ...options, bytes: NONCE_BYTES }),
-        bytes.write(own, options),
+        bytes.write(localNonce, options),
       ])
-      const nonces = { own, theirs: theirs.subarray() }
+      const nonces = { own: localNonce, theirs: remoteNonce.subarray() }
       keyring.receives(connection, nonces.theirs)
-      const isDialled = connection.direction === 'outbound'
+
+      const isOutbound = connection.direction === 'outbound'
       const address = addressOf(connection)
-      const keys = isDialled ? ([keyring.forDial(address)] as const) : keyring.keys
+      const keys = isOutbound ? ([keyring.forDial(address)] as const) : keyring.keys
       return new PrivateStream(bytes.unwrap(), nonces, keys, (key, isMatch) => {
         if (!isMatch) return
         keyring.note(connection, key)
-        if (isDialled) keyring.hasWorked(address)
+        if (isOutbound) keyring.hasWorked(address)
       })
     },
   })
@@ -53,7 +55,7 @@ type Bytes = Uint8Array | Parameters<AbstractMessageStream['sendData']>[0]
 export class XSalsa20 {
   readonly #key: Uint8Array
   readonly #nonce: Uint8Array
-  #done = 0
+  #processedBytes = 0
 
   constructor(key: Uint8Array, nonce: Uint8Array) {
     this.#key = key
@@ -62,16 +64,17 @@ export class XSalsa20 {
 
   /** Encrypts or decrypts the next bytes of the stream. Throws when the block counter overflows after 256 GiB. */
   update(data: Bytes): Uint8Array {
-    const begun = this.#done % BLOCK_BYTES
-    const out = new Uint8Array(begun + data.byteLength)
-    let at = begun
+    const blockOffset = this.#processedBytes % BLOCK_BYTES
+    const buffer = new Uint8Array(blockOffset + data.byteLength)
+    let offset = blockOffset
     for (const chunk of data instanceof Uint8Array ? [data] : data) {
-      out.set(chunk, at)
-      at += chunk.length
+      buffer.set(chunk, offset)
+      offset += chunk.length
     }
-    xsalsa20(this.#key, this.#nonce, out, out, Math.floor(this.#done / BLOCK_BYTES))
-    this.#done += data.byteLength
-    return out.subarray(begun)
+
+    xsalsa20(this.#key, this.#nonce, buffer, buffer, Math.floor(this.#processedBytes / BLOCK_BYTES))
+    this.#processedBytes += data.byteLength
+    return buffer.subarray(blockOffset)
   }
 }
 
@@ -87,7 +90,7 @@ class PrivateStream extends AbstractMessageStream {
   readonly #nonces: Nonces
   readonly #keys: Keys
   readonly #onKey: (key: Uint8Array, isMatch: boolean) => void
-  #held = new Uint8Array()
+  #bufferedBytes = new Uint8Array()
   #inbound: XSalsa20 | null = null
   #outbound: XSalsa20 | null = null
 
@@ -106,8 +109,9 @@ class PrivateStream extends AbstractMessageStream {
     this.#nonces = nonces
     this.#keys = keys
     this.#onKey = onKey
+
     inner.addEventListener('message', ({ data }) => {
-      for (const chunk of data instanceof Uint8Array ? [data] : data) this.#take(chunk)
+      for (const chunk of data instanceof Uint8Array ? [data] : data) this.#handleChunk(chunk)
     })
     inner.addEventListener('drain', () => this.onMuxerDrain())
     inner.addEventListener('close', ({ error, local }) => {
@@ -117,24 +121,28 @@ class PrivateStream extends AbstractMessageStream {
     })
   }
 
-  #take(chunk: Uint8Array): void {
+  #handleChunk(chunk: Uint8Array): void {
     if (this.#inbound !== null) {
       this.onData(this.#inbound.update(chunk))
       return
     }
-    this.#held = Buffer.concat([this.#held, chunk])
-    if (this.#held.length < PROBE_BYTES) return
-    const matching = this.#keys.find((key) => this.#isGreeting(key))
-    const key = matching ?? this.#keys[0]
-    this.#onKey(key, matching !== undefined)
+
+    this.#bufferedBytes = Buffer.concat([this.#bufferedBytes, chunk])
+    if (this.#bufferedBytes.length < PROBE_BYTES) return
+    const matchingKey = this.#keys.find((key) => this.#decryptsHeader(key))
+    const key = matchingKey ?? this.#keys[0]
+    this.#onKey(key, matchingKey !== undefined)
+
     this.#inbound = new XSalsa20(key, this.#nonces.theirs)
     this.#outbound ??= new XSalsa20(key, this.#nonces.own)
-    this.onData(this.#inbound.update(this.#held))
+    this.onData(this.#inbound.update(this.#bufferedBytes))
   }
 
-  #isGreeting(key: Uint8Array): boolean {
-    const start = new XSalsa20(key, this.#nonces.theirs).update(this.#held.subarray(0, PROBE_BYTES))
-    return Buffer.compare(start, GREETING.subarray(0, PROBE_BYTES)) === 0
+  #decryptsHeader(key: Uint8Array): boolean {
+    const plaintext = new XSalsa20(key, this.#nonces.theirs).update(
+      this.#bufferedBytes.subarray(0, PROBE_BYTES),
+    )
+    return Buffer.compare(plaintext, MULTISTREAM_HEADER.subarray(0, PROBE_BYTES)) === 0
   }
 
   override sendData(data: Exclude<Bytes, Uint8Array>): SendResult {

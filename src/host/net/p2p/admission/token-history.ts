@@ -12,72 +12,74 @@ type Rotation = Omit<Extract<Effect, { kind: 'network-secret' }>, 'kind'>
 type KeyedNetwork = Pick<Network, 'renew' | 'markTokenOutdated'>
 
 export class TokenHistory {
-  readonly #configured: Token
+  readonly #configuredToken: Token
   readonly #networkId: Digest
   readonly #directory: string
-  readonly #former: readonly NetworkKey[]
+  readonly #formerKeys: readonly NetworkKey[]
   /** The keys to store, oldest first. Each rotation adds one. */
-  readonly #kept: NetworkKey[]
+  readonly #keysToStore: NetworkKey[]
   /** The latest token rotation, or null if there was none. `token` is null if this machine has not received it. */
-  #rotated: { readonly generation: number; readonly token: Token | null } | null = null
+  #rotation: { readonly generation: number; readonly token: Token | null } | null = null
   #network: KeyedNetwork | null = null
 
   constructor(configured: Token, networkId: Digest, stateDirectory: string) {
-    this.#configured = configured
+    this.#configuredToken = configured
     this.#networkId = networkId
     this.#directory = stateDirectory
-    const stored = readFormerKeys(stateDirectory)
-    this.#former = [...stored, keyOf(configured)]
+
+    const storedKeys = readFormerKeys(stateDirectory)
+    this.#formerKeys = [...storedKeys, keyOf(configured)]
     // The configured token may be older than all stored keys, so it must not displace one of them.
-    this.#kept = stored.length < KEYS_MAX ? [...this.#former] : stored
+    this.#keysToStore = storedKeys.length < KEYS_MAX ? [...this.#formerKeys] : storedKeys
   }
 
   newest(): Token | null {
-    return this.#rotated === null ? this.#configured : this.#rotated.token
+    return this.#rotation === null ? this.#configuredToken : this.#rotation.token
   }
 
   known(): Token {
-    return this.newest() ?? this.#configured
+    return this.newest() ?? this.#configuredToken
   }
 
   /** Returns the newest known token and the configured token, which are equal until a rotation. */
   all(): [newest: Token, configured: Token] {
-    return [this.known(), this.#configured]
+    return [this.known(), this.#configuredToken]
   }
 
   shown(): { readonly generation: number; readonly token: string | null } {
-    const { generation, token } = this.#rotated ?? { generation: 0, token: null }
+    const { generation, token } = this.#rotation ?? { generation: 0, token: null }
     return { generation, token: token && encodeToken(token) }
   }
 
   keys(): Pick<NetworkOptions, 'psk' | 'mdnsTag' | 'former' | 'isOutdated'> {
-    return { ...keyOf(this.known()), former: this.#former, isOutdated: this.newest() === null }
+    return { ...keyOf(this.known()), former: this.#formerKeys, isOutdated: this.newest() === null }
   }
 
   async join(network: KeyedNetwork): Promise<void> {
     this.#network = network
-    await this.#renew()
+    await this.#applyRotation()
   }
 
   rotate({ generation, genesis, secret }: Rotation): void {
-    const token = secret && rotatedToken(this.#configured, secret.reveal(), genesis, this.#networkId)
-    this.#rotated = { generation, token }
-    void this.#renew()
+    const token = secret && rotatedToken(this.#configuredToken, secret.reveal(), genesis, this.#networkId)
+    this.#rotation = { generation, token }
+    void this.#applyRotation()
   }
 
   problems(): HostProblem[] {
-    const isFormer = Buffer.compare(this.known().secret.reveal(), this.#configured.secret.reveal()) !== 0
+    const isFormer = Buffer.compare(this.known().secret.reveal(), this.#configuredToken.secret.reveal()) !== 0
     return isFormer ? [FORMER_TOKEN] : []
   }
 
-  async #renew(): Promise<void> {
-    if (this.#rotated === null) return
-    const { token } = this.#rotated
+  async #applyRotation(): Promise<void> {
+    if (this.#rotation === null) return
+    const { token } = this.#rotation
     if (token === null) return this.#network?.markTokenOutdated()
+
     const { psk, mdnsTag } = keyOf(token)
-    this.#kept.push({ psk, mdnsTag })
+    this.#keysToStore.push({ psk, mdnsTag })
     // Ignore a failure to save the network keys. A disk problem is reported when the node's state file is saved.
-    void saveFormerKeys(this.#directory, this.#kept).catch(() => undefined)
+    void saveFormerKeys(this.#directory, this.#keysToStore).catch(() => undefined)
     await this.#network?.renew(psk, mdnsTag)
   }
 }

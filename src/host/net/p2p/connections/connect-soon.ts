@@ -5,16 +5,16 @@ import type { Network } from '../types.ts'
 
 export type MemberNetwork = Pick<Network, 'streams' | 'dial' | 'connected'>
 
-const CONNECT_MS = 5_000
-const POLL_MS = 100
+const CONNECT_TIMEOUT_MS = 5_000
+const POLL_INTERVAL_MS = 100
 
 /** Dials a member and waits briefly for the connection. Returns whether the member is connected. */
 export async function connectSoon(network: MemberNetwork, id: NodeId, signal: AbortSignal): Promise<boolean> {
-  const until = performance.now() + CONNECT_MS
+  const deadline = performance.now() + CONNECT_TIMEOUT_MS
   network.dial(id, [])
   while (!network.connected().includes(id)) {
-    if (signal.aborted || performance.now() > until) return false
-    await sleep(POLL_MS)
+    if (signal.aborted || performance.now() > deadline) return false
+    await sleep(POLL_INTERVAL_MS)
   }
   return true
 }

@@ -12,30 +12,31 @@ import type { Connections } from './connections.ts'
 export function trackConnectedPeers(
   connections: Connections,
   roundTrips: RoundTrips<Connection>,
-  ports: Pick<NetworkCallbacks, 'onConnected' | 'onDisconnected'>,
+  callbacks: Pick<NetworkCallbacks, 'onConnected' | 'onDisconnected'>,
 ): Pick<Network, 'connected' | 'inboundPeers' | 'routeTo' | 'dialledAt'> {
-  const inbound = new Set<string>()
+  const inboundPeers = new Set<string>()
   connections.watch({
     opened: (peer, { direct, direction, remoteAddr }) => {
       // The source address of an inbound connection from another subnet may belong to a NAT router, not the peer.
       const isPeerAddress = direct && (direction === 'outbound' || isOnLocalNetwork(ipOf(remoteAddr) ?? ''))
-      if (direct && !isPeerAddress) inbound.add(peer)
-      ports.onConnected(nodeId(peer), isPeerAddress ? [withoutPeerId(remoteAddr).toString()] : [])
+      if (direct && !isPeerAddress) inboundPeers.add(peer)
+      callbacks.onConnected(nodeId(peer), isPeerAddress ? [withoutPeerId(remoteAddr).toString()] : [])
     },
     closed: (peer) => {
-      inbound.delete(peer)
-      ports.onDisconnected(nodeId(peer))
+      inboundPeers.delete(peer)
+      callbacks.onDisconnected(nodeId(peer))
     },
   })
+
   return {
     connected: () => connections.peers().map(nodeId),
-    inboundPeers: () => [...inbound].map(nodeId),
+    inboundPeers: () => [...inboundPeers].map(nodeId),
     routeTo: (peer) => {
       const connection = connections.to(peer)
       if (connection === null) return null
-      const through = relayOf(connection.remoteAddr)
+      const relay = relayOf(connection.remoteAddr)
       const rttMs = roundTrips.of(connection, performance.now())
-      return { via: through === null || through === RENDEZVOUS ? through : nodeId(through), rttMs }
+      return { via: relay === null || relay === RENDEZVOUS ? relay : nodeId(relay), rttMs }
     },
     dialledAt: (peer) => {
       const connection = connections.direct(peer)

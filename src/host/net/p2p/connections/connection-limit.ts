@@ -16,11 +16,11 @@ export const CONNECTIONS_KEPT = 32
  * create any number of peer IDs.
  */
 export const NON_MEMBER_CONNECTIONS_MAX = 300
-const ADJUST_MS = 5_000
+const ADJUST_INTERVAL_MS = 5_000
 
-export function limitConnections(counter: ConnectionCounter, members: () => number): () => void {
-  return pollEvery(ADJUST_MS, () => {
-    const limit = NON_MEMBER_CONNECTIONS_MAX + members()
+export function limitConnections(counter: ConnectionCounter, memberCount: () => number): () => void {
+  return pollEvery(ADJUST_INTERVAL_MS, () => {
+    const limit = NON_MEMBER_CONNECTIONS_MAX + memberCount()
     if (limit !== counter.getMaxConnections()) counter.setMaxConnections(limit)
   })
 }

@@ -5,7 +5,7 @@ import { asError } from '../../../base/as-error.ts'
 import { relayOf } from '../relay/relayed-connection.ts'
 import { DEAD_MS } from './liveness.ts'
 
-const SIMULTANEOUS_MS = 3_000
+const SIMULTANEOUS_DIAL_WINDOW_MS = 3_000
 /**
  * If two machines have duplicate connections, the machine with the smaller ID closes the extra one after this delay.
  * The delay lets messages in flight arrive.
@@ -15,14 +15,14 @@ const CLOSE_AFTER_MS = 500
  * Of two machines with duplicate connections, the one with the smaller node ID normally closes the extra connection. If
  * it has not done so after this delay, the other machine does.
  */
-const CLOSE_BACKUP_MS = 3_000
+const CLOSE_FALLBACK_AFTER_MS = 3_000
 /**
  * The timeout for pinging a peer's existing connection after the peer has reconnected through a relay, which suggests
  * that the existing connection is dead. We keep replying on the existing connection until the ping fails, so this
  * timeout must be shorter than the peer's timeout for our replies ({@link DEAD_MS}).
  */
 export const SUSPECT_MS = DEAD_MS / 2
-const CLOSE_SUSPECT_MS = DEAD_MS + 2_000
+const CLOSE_SUSPECT_AFTER_MS = DEAD_MS + 2_000
 
 export interface Connections {
   /** Returns the preferred connection to a peer. Both sides choose the same one. */
@@ -46,51 +46,56 @@ interface ConnectionWatcher {
 export function watchConnections(node: Libp2p): Connections {
   const self = node.peerId.toString()
   const watchers: ConnectionWatcher[] = []
-  const open = new Map<string, Connection[]>()
+  const connectionsByPeer = new Map<string, Connection[]>()
   const timers = new Set<NodeJS.Timeout>()
 
   node.addEventListener('connection:open', ({ detail: connection }) => {
     const peer = connection.remotePeer.toString()
-    const known = open.get(peer) ?? []
-    open.set(peer, [...known, connection])
-    if (known.length === 0) {
+    const existing = connectionsByPeer.get(peer) ?? []
+    connectionsByPeer.set(peer, [...existing, connection])
+    if (existing.length === 0) {
       for (const watcher of watchers) watcher.opened?.(peer, connection)
       return
     }
-    const isDetour = known.every((other) => relayCost(other) < relayCost(connection))
-    if (isDetour) for (const watcher of watchers) watcher.suspected?.(peer)
-    closeSpareSoon(peer, isDetour ? CLOSE_SUSPECT_MS : self < peer ? CLOSE_AFTER_MS : CLOSE_BACKUP_MS)
+
+    const isWorseRoute = existing.every((other) => relayCost(other) < relayCost(connection))
+    if (isWorseRoute) for (const watcher of watchers) watcher.suspected?.(peer)
+    scheduleDuplicateCleanup(
+      peer,
+      isWorseRoute ? CLOSE_SUSPECT_AFTER_MS : self < peer ? CLOSE_AFTER_MS : CLOSE_FALLBACK_AFTER_MS,
+    )
   })
+
   node.addEventListener('connection:close', ({ detail: connection }) => {
     const peer = connection.remotePeer.toString()
-    const rest = (open.get(peer) ?? []).filter((other) => other !== connection)
-    if (rest.length > 0) {
-      open.set(peer, rest)
-    } else if (open.delete(peer)) {
+    const remaining = (connectionsByPeer.get(peer) ?? []).filter((other) => other !== connection)
+    if (remaining.length > 0) {
+      connectionsByPeer.set(peer, remaining)
+    } else if (connectionsByPeer.delete(peer)) {
       for (const watcher of watchers) watcher.closed?.(peer)
     }
   })
 
-  const closeSpareSoon = (peer: string, afterMs: number): void => {
+  const scheduleDuplicateCleanup = (peer: string, delayMs: number): void => {
     const timer = setTimeout(() => {
       timers.delete(timer)
-      const all = open.get(peer) ?? []
-      const kept = preferredConnection(self, peer, all)
-      for (const connection of all) if (connection !== kept) void closeGracefully(connection)
-    }, afterMs)
+      const openConnections = connectionsByPeer.get(peer) ?? []
+      const preferred = preferredConnection(self, peer, openConnections)
+      for (const connection of openConnections) if (connection !== preferred) void closeGracefully(connection)
+    }, delayMs)
     timers.add(timer)
   }
 
   return {
-    to: (peer) => preferredConnection(self, peer, open.get(peer) ?? []),
-    has: (peer) => open.has(peer),
+    to: (peer) => preferredConnection(self, peer, connectionsByPeer.get(peer) ?? []),
+    has: (peer) => connectionsByPeer.has(peer),
     direct: (peer) => {
-      const connection = preferredConnection(self, peer, open.get(peer) ?? [])
+      const connection = preferredConnection(self, peer, connectionsByPeer.get(peer) ?? [])
       return connection?.direct === true ? connection : null
     },
-    peers: () => [...open.keys()],
+    peers: () => [...connectionsByPeer.keys()],
     abort: (peer, reason) => {
-      for (const connection of open.get(peer) ?? []) connection.abort(reason)
+      for (const connection of connectionsByPeer.get(peer) ?? []) connection.abort(reason)
     },
     watch: (watcher) => void watchers.push(watcher),
     stop: () => {
@@ -116,20 +121,22 @@ export function preferredConnection<
   C extends Pick<Connection, 'status' | 'direction' | 'timeline' | 'direct'> &
     Partial<Pick<Connection, 'remoteAddr'>>,
 >(self: string, peer: string, connections: readonly C[]): C | null {
-  const all = connections.filter((connection) => connection.status === 'open')
+  const openConnections = connections.filter((connection) => connection.status === 'open')
   // Skip the sorting if there is only one connection or none, because this function runs for every message sent.
-  if (all.length < 2) return all[0] ?? null
-  const best = Math.min(...all.map(relayCost))
-  const usable = all
-    .filter((connection) => relayCost(connection) === best)
+  if (openConnections.length < 2) return openConnections[0] ?? null
+
+  const lowestCost = Math.min(...openConnections.map(relayCost))
+  const cheapest = openConnections
+    .filter((connection) => relayCost(connection) === lowestCost)
     .sort((a, b) => b.timeline.open - a.timeline.open)
-  const newest = usable[0]
+  const newest = cheapest[0]
   if (newest === undefined) return null
-  const smaller = self < peer ? 'outbound' : 'inbound'
-  const together = usable.filter(
-    (connection) => newest.timeline.open - connection.timeline.open < SIMULTANEOUS_MS,
+
+  const smallerIdDirection = self < peer ? 'outbound' : 'inbound'
+  const simultaneous = cheapest.filter(
+    (connection) => newest.timeline.open - connection.timeline.open < SIMULTANEOUS_DIAL_WINDOW_MS,
   )
-  return together.find((connection) => connection.direction === smaller) ?? newest
+  return simultaneous.find((connection) => connection.direction === smallerIdDirection) ?? newest
 }
 
 const relayCost = ({

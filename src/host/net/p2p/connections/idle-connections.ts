@@ -11,13 +11,13 @@ import { MESSAGE_PROTOCOLS } from '../streams/messages.ts'
 import { CONNECTIONS_KEPT } from './connection-limit.ts'
 import { type Connections, closeGracefully } from './connections.ts'
 
-const ROUND_MS = 30_000
+const CHECK_INTERVAL_MS = 30_000
 /**
  * Idle direct connections are closed only while a node has more than this many. A node dials new peers when it has
  * fewer than CONNECTIONS_KEPT, so the gap between the two limits prevents a cycle of closing and redialling.
  */
-const DIRECT_MAX = 2 * CONNECTIONS_KEPT
-const RELAYED_MAX = 2 * RELAYED_KEPT
+const DIRECT_CONNECTIONS_MAX = 2 * CONNECTIONS_KEPT
+const RELAYED_CONNECTIONS_MAX = 2 * RELAYED_KEPT
 
 interface IdleConnectionsOptions {
   readonly self: string
@@ -32,36 +32,41 @@ export function closeIdleConnections({
   targets,
   leader,
 }: IdleConnectionsOptions): () => void {
-  const round = (): void => {
-    const all = connections.peers().flatMap((peer) => connections.to(peer) ?? [])
-    const direct = all.filter(isDirect)
-    const relayed = all.filter((connection) => !isDirect(connection))
-    if (direct.length <= DIRECT_MAX && relayed.length <= RELAYED_MAX) return
-    const leading = leader()
-    if (leading === self) return
+  const closeExcessConnections = (): void => {
+    const openConnections = connections.peers().flatMap((peer) => connections.to(peer) ?? [])
+    const direct = openConnections.filter(isDirect)
+    const relayed = openConnections.filter((connection) => !isDirect(connection))
+    if (direct.length <= DIRECT_CONNECTIONS_MAX && relayed.length <= RELAYED_CONNECTIONS_MAX) return
+
+    const leaderId = leader()
+    if (leaderId === self) return
+
     const now = performance.now()
-    const wanted = new Set(
+    const requestedPeers = new Set(
       targets
         .all()
         .flatMap(({ peer, written, wantedUntil }) => (written !== null || wantedUntil > now ? [peer] : [])),
     )
 
-    const isSpare = (connection: Connection): boolean => {
+    const isClosable = (connection: Connection): boolean => {
       const peer = connection.remotePeer.toString()
-      return peer !== leading && !wanted.has(peer) && isIdle(connection)
+      return peer !== leaderId && !requestedPeers.has(peer) && isIdle(connection)
     }
 
-    for (const [some, most] of [
-      [direct, DIRECT_MAX],
-      [relayed, RELAYED_MAX],
+    for (const [group, limit] of [
+      [direct, DIRECT_CONNECTIONS_MAX],
+      [relayed, RELAYED_CONNECTIONS_MAX],
     ] as const) {
-      for (const connection of shuffled(some.filter(isSpare)).slice(0, Math.max(some.length - most, 0))) {
+      for (const connection of shuffled(group.filter(isClosable)).slice(
+        0,
+        Math.max(group.length - limit, 0),
+      )) {
         void closeGracefully(connection)
       }
     }
   }
 
-  return pollEvery(ROUND_MS, round)
+  return pollEvery(CHECK_INTERVAL_MS, closeExcessConnections)
 }
 
 const isDirect = ({ direct }: Connection): boolean => direct

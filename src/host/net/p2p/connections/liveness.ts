@@ -21,19 +21,19 @@ export const IDLE_MS = 60_000
 /** An idle connection counts as dead after two missed keepalives. */
 export const IDLE_DEAD_MS = 150_000
 
-const LATE_MS = 50
+const STALL_THRESHOLD_MS = 50
 /**
  * After this process stalls, for example under CPU overload, peer timeouts are extended by the length of the stall plus
  * at most this margin. The cap lets an overloaded machine still detect a dead peer within 20 s.
  */
-const EXCUSED_MAX_MS = 750
+const STALL_GRACE_MAX_MS = 750
 
 /**
  * Returns the extra time that peers get to reply after this process was stalled for `lateMs`. The result exceeds the
  * stall, because peers in VMs or containers on the same overloaded host may have stalled too.
  */
 export const stallGraceMs = (lateMs: number): number =>
-  lateMs < LATE_MS ? 0 : lateMs + Math.min(4 * lateMs, EXCUSED_MAX_MS)
+  lateMs < STALL_THRESHOLD_MS ? 0 : lateMs + Math.min(4 * lateMs, STALL_GRACE_MAX_MS)
 
 interface PeerTimes {
   sentAt: number
@@ -67,59 +67,64 @@ export class Liveness {
   sent(peer: string, isEmpty: boolean, now: number): void {
     const times = this.#peers.get(peer)
     if (times === undefined) return
-    const isAnswer = times.wasAskedAt !== null
+
+    const isReply = times.wasAskedAt !== null
     times.sentAt = now
     times.wasAskedAt = null
     times.wasAnsweredAt = null
+
     if (isEmpty) return
-    if (isAnswer) times.answeredAt ??= now
+    if (isReply) times.answeredAt ??= now
     else times.askedAt ??= now
   }
 
   heard(peer: string, isEmpty: boolean, now: number): void {
     const times = this.#peers.get(peer)
     if (times === undefined) return
-    const isAnswer = times.askedAt !== null
+
+    const isReply = times.askedAt !== null
     times.heardAt = now
     times.askedAt = null
     times.answeredAt = null
+
     if (isEmpty) return
-    if (isAnswer) times.wasAnsweredAt ??= now
+    if (isReply) times.wasAnsweredAt ??= now
     else times.wasAskedAt ??= now
   }
 
   owed(now: number): string[] {
-    return this.#filter(
+    return this.#peersWhere(
       ({ wasAskedAt, wasAnsweredAt, sentAt }) =>
-        isPast(wasAskedAt, ANSWER_MS, now) ||
-        isPast(wasAnsweredAt, LATER_ANSWER_MS, now) ||
-        isPast(sentAt, IDLE_MS, now),
+        hasElapsed(wasAskedAt, ANSWER_MS, now) ||
+        hasElapsed(wasAnsweredAt, LATER_ANSWER_MS, now) ||
+        hasElapsed(sentAt, IDLE_MS, now),
     )
   }
 
   dead(now: number): string[] {
-    return this.#filter(
+    return this.#peersWhere(
       ({ askedAt, answeredAt, heardAt }) =>
-        isPast(askedAt, DEAD_MS, now) ||
-        isPast(answeredAt, LATER_DEAD_MS, now) ||
-        isPast(heardAt, IDLE_DEAD_MS, now),
+        hasElapsed(askedAt, DEAD_MS, now) ||
+        hasElapsed(answeredAt, LATER_DEAD_MS, now) ||
+        hasElapsed(heardAt, IDLE_DEAD_MS, now),
     )
   }
 
-  excuse(ms: number): void {
-    if (ms === 0) return
+  excuse(durationMs: number): void {
+    if (durationMs === 0) return
     for (const times of this.#peers.values()) {
-      times.heardAt += ms
-      if (times.askedAt !== null) times.askedAt += ms
-      if (times.answeredAt !== null) times.answeredAt += ms
+      times.heardAt += durationMs
+      if (times.askedAt !== null) times.askedAt += durationMs
+      if (times.answeredAt !== null) times.answeredAt += durationMs
     }
   }
 
-  #filter(test: (times: PeerTimes) => boolean): string[] {
-    const found: string[] = []
-    for (const [peer, times] of this.#peers) if (test(times)) found.push(peer)
-    return found
+  #peersWhere(predicate: (times: PeerTimes) => boolean): string[] {
+    const matchingPeers: string[] = []
+    for (const [peer, times] of this.#peers) if (predicate(times)) matchingPeers.push(peer)
+    return matchingPeers
   }
 }
 
-const isPast = (since: number | null, ms: number, now: number): boolean => since !== null && now - since >= ms
+const hasElapsed = (since: number | null, durationMs: number, now: number): boolean =>
+  since !== null && now - since >= durationMs

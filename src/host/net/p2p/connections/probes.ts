@@ -10,12 +10,12 @@ import type { Connections } from './connections.ts'
 import { DEAD_MS } from './liveness.ts'
 
 /** How many other connections are probed when one is found dead, since failures often share a cause. */
-const OTHERS_MAX = 16
+const SAMPLE_PROBES_MAX = 16
 /**
  * When one connection dies, some of the others are pinged with this timeout. It is long, because pings are slow on an
  * overloaded machine, and each false timeout would close a healthy connection and trigger more pings.
  */
-const OTHERS_MS = 3 * DEAD_MS
+const SAMPLE_PROBE_TIMEOUT_MS = 3 * DEAD_MS
 
 export class ConnectionProbes {
   readonly #connections: Pick<Connections, 'to' | 'peers'>
@@ -31,32 +31,36 @@ export class ConnectionProbes {
   probe(peer: string, now: number, timeoutMs = DEAD_MS): void {
     const connection = this.#connections.to(peer)
     const relay = relayOf(connection?.remoteAddr)
-    for (const each of [connection, relay === null ? null : this.#connections.to(relay)]) {
-      if (each !== null) this.#startProbe(each, now + timeoutMs)
+    for (const target of [connection, relay === null ? null : this.#connections.to(relay)]) {
+      if (target !== null) this.#startProbe(target, now + timeoutMs)
     }
   }
 
   probeSome(now: number): void {
-    for (const peer of shuffled(this.#connections.peers()).slice(0, OTHERS_MAX)) {
-      this.probe(peer, now, OTHERS_MS)
+    for (const peer of shuffled(this.#connections.peers()).slice(0, SAMPLE_PROBES_MAX)) {
+      this.probe(peer, now, SAMPLE_PROBE_TIMEOUT_MS)
     }
   }
 
-  excuse(ms: number): void {
-    for (const [connection, until] of this.#deadlines) this.#deadlines.set(connection, until + ms)
+  excuse(extensionMs: number): void {
+    for (const [connection, deadline] of this.#deadlines)
+      this.#deadlines.set(connection, deadline + extensionMs)
   }
 
   /** Returns the connections whose probe has timed out since the last call. */
   dead(now: number): Connection[] {
-    const late = [...this.#deadlines].filter(([{ status }, until]) => status !== 'open' || now >= until)
-    for (const [connection] of late) this.#deadlines.delete(connection)
-    return late.flatMap(([connection]) => (connection.status === 'open' ? [connection] : []))
+    const finished = [...this.#deadlines].filter(
+      ([{ status }, deadline]) => status !== 'open' || now >= deadline,
+    )
+    for (const [connection] of finished) this.#deadlines.delete(connection)
+    return finished.flatMap(([connection]) => (connection.status === 'open' ? [connection] : []))
   }
 
-  #startProbe(connection: Connection, until: number): void {
-    const before = this.#deadlines.get(connection)
-    this.#deadlines.set(connection, Math.min(before ?? until, until))
-    if (before !== undefined) return
+  #startProbe(connection: Connection, deadline: number): void {
+    const existingDeadline = this.#deadlines.get(connection)
+    this.#deadlines.set(connection, Math.min(existingDeadline ?? deadline, deadline))
+    if (existingDeadline !== undefined) return
+
     onNextBytes(connection, () => this.#deadlines.delete(connection))
     this.#ping(connection)
   }

@@ -26,14 +26,16 @@ interface StreamWindow {
   readonly recvWindowCapacity: number
 }
 
-const { sendWindowUpdate: update } = YamuxStream.prototype
+const { sendWindowUpdate: originalSendWindowUpdate } = YamuxStream.prototype
 
 /** Creates the yamux muxer. Changes go on the YamuxStream prototype, because the muxer cannot be given a subclass. */
 export function createYamux(): ReturnType<typeof yamux> {
   YamuxStream.prototype.sendWindowUpdate = function (this: YamuxStream): void {
     const { state, recvWindow, recvWindowCapacity } = this as unknown as StreamWindow
-    if (UNBATCHED_STATES.has(state) || recvWindowCapacity < recvWindow / 2) update.call(this)
+    if (UNBATCHED_STATES.has(state) || recvWindowCapacity < recvWindow / 2)
+      originalSendWindowUpdate.call(this)
   }
+
   // yamux keepalives are off because liveness.ts detects dead connections.
   return yamux({ enableKeepAlive: false, streamOptions: { maxStreamWindowSize: WINDOW_BYTES_MAX } })
 }

@@ -6,35 +6,40 @@ export interface AdaptivePolling {
   stop(): void
 }
 
-/** Calls `round` repeatedly: after `busyMs` if it returned true (more work is due), and otherwise after `idleMs`. */
-export function startAdaptivePolling(round: () => boolean, busyMs: number, idleMs: number): AdaptivePolling {
+/** Calls `poll` repeatedly: after the busy interval if it returned true (more work is due), else after the idle one. */
+export function startAdaptivePolling(
+  poll: () => boolean,
+  busyIntervalMs: number,
+  idleIntervalMs: number,
+): AdaptivePolling {
   let isStopped = false
   let isBusy = true
-  let stopWaiting = (): void => undefined
+  let cancelTimer = (): void => undefined
 
-  const next = (hasWork: boolean): void => {
-    stopWaiting()
+  const scheduleNext = (hasWork: boolean): void => {
+    cancelTimer()
     if (isStopped) return
+
     isBusy = hasWork
-    const take = (): void => next(round())
+    const runPoll = (): void => scheduleNext(poll())
     if (hasWork) {
-      const timer = setTimeout(take, busyMs)
-      stopWaiting = () => clearTimeout(timer)
+      const timer = setTimeout(runPoll, busyIntervalMs)
+      cancelTimer = () => clearTimeout(timer)
     } else {
-      stopWaiting = pollEvery(idleMs, take)
+      cancelTimer = pollEvery(idleIntervalMs, runPoll)
     }
   }
 
-  next(true)
+  scheduleNext(true)
   return {
     wake: () => {
       // Switch from the idle to the short polling interval. If the short interval is already in use, do not restart its
       // timer, because frequent calls would then postpone the poll forever.
-      if (!isBusy) next(true)
+      if (!isBusy) scheduleNext(true)
     },
     stop: () => {
       isStopped = true
-      stopWaiting()
+      cancelTimer()
     },
   }
 }

@@ -23,6 +23,7 @@ export function dialFailure(error: unknown): DialFailure {
   if (error instanceof AggregateError && error.errors.length > 0) {
     return mostSpecific(error.errors.map(dialFailure))
   }
+
   const { name, message } = asError(error)
   const code = errorCode(error) ?? name
   if (message.includes('dial self')) return { kind: 'self', text: 'this machine itself' }
@@ -37,8 +38,8 @@ export function dialFailure(error: unknown): DialFailure {
 
 /** Of the dial failures for a peer's addresses, picks the one from the attempt that came closest to connecting. */
 function mostSpecific(failures: readonly DialFailure[]): DialFailure {
-  const found = (['refused', 'other', 'self'] as const)
+  const specificFailure = (['refused', 'other', 'self'] as const)
     .map((kind) => failures.find((failure) => failure.kind === kind))
     .find((failure) => failure !== undefined)
-  return found ?? failures[0] ?? { kind: 'unreachable', text: 'no answer' }
+  return specificFailure ?? failures[0] ?? { kind: 'unreachable', text: 'no answer' }
 }

@@ -8,7 +8,7 @@ import type { Network, NetworkOptions } from '../types.ts'
 import { type KnownPeer, PeerStore } from './peer-store.ts'
 import { type Redial, startRedial } from './redial.ts'
 
-const STRANGER_DIAL_MS = 10_000
+const UNVERIFIED_DIAL_TIMEOUT_MS = 10_000
 
 export interface Dialling
   extends Pick<Network, 'dial' | 'dialUnverified' | 'known'>,
@@ -16,7 +16,7 @@ export interface Dialling
   readonly targets: PeerStore
   heard(peer: string, addresses: readonly string[]): void
   begin(
-    written: readonly { readonly text: string; readonly address: Multiaddr }[],
+    configured: readonly { readonly text: string; readonly address: Multiaddr }[],
     remembered: readonly KnownPeer[],
   ): void
 }
@@ -27,54 +27,57 @@ export function startDialling(
   options: Pick<NetworkOptions, 'isInside' | 'count'>,
 ): Dialling {
   const self = swarm.peerId.toString()
-  const targets = new PeerStore(self, connections.has, options.isInside)
-  const redial = startRedial(swarm, connections, targets, options)
-  const clones = startCloneDetector(swarm)
+  const peerStore = new PeerStore(self, connections.has, options.isInside)
+  const redial = startRedial(swarm, connections, peerStore, options)
+  const cloneDetector = startCloneDetector(swarm)
+
   swarm.addEventListener('peer:discovery', ({ detail }) => {
     redial.learn(detail.id.toString(), detail.multiaddrs.map(String))
   })
+
   swarm.addEventListener('peer:identify', ({ detail }) => {
     const peer = detail.peerId.toString()
     const { direct, direction, remoteAddr } = detail.connection
-    const own = dialableAddresses(detail.listenAddrs, options.isInside).map(String)
-    const reached = direct && direction === 'outbound' ? withoutPeerId(remoteAddr).toString() : null
-    redial.learn(peer, reached === null ? own : [reached, ...own])
-    if (reached !== null) targets.prove(peer, reached)
+    const announcedAddresses = dialableAddresses(detail.listenAddrs, options.isInside).map(String)
+    const reachedAddress = direct && direction === 'outbound' ? withoutPeerId(remoteAddr).toString() : null
+    redial.learn(peer, reachedAddress === null ? announcedAddresses : [reachedAddress, ...announcedAddresses])
+    if (reachedAddress !== null) peerStore.prove(peer, reachedAddress)
   })
+
   return {
-    targets,
+    targets: peerStore,
     want: redial.want,
     postpone: redial.postpone,
     failing: redial.failing,
     heard: (peer, addresses) => {
-      if (peer === self) clones.seek(addresses)
+      if (peer === self) cloneDetector.seek(addresses)
       else redial.learn(peer, addresses, { answered: true })
     },
-    dial: (peer, texts) => {
-      if (peer === self) return clones.seek(texts)
-      redial.learn(peer, texts)
+    dial: (peer, addresses) => {
+      if (peer === self) return cloneDetector.seek(addresses)
+      redial.learn(peer, addresses)
       redial.want(peer)
     },
-    dialUnverified: async (texts, ending) => {
-      const multiaddrs = texts.flatMap((text) => readMultiaddr(text) ?? [])
+    dialUnverified: async (addresses, abortSignal) => {
+      const multiaddrs = addresses.flatMap((text) => readMultiaddr(text) ?? [])
       try {
-        const signal = AbortSignal.any([ending, AbortSignal.timeout(STRANGER_DIAL_MS)])
+        const signal = AbortSignal.any([abortSignal, AbortSignal.timeout(UNVERIFIED_DIAL_TIMEOUT_MS)])
         const { remotePeer } = await swarm.dial(multiaddrs, { signal })
-        redial.learn(remotePeer.toString(), texts)
+        redial.learn(remotePeer.toString(), addresses)
         return true
       } catch {
         return false
       }
     },
-    known: () => targets.known(),
-    begin: (written, remembered) => {
-      for (const { text, address } of written) targets.write(text, address)
+    known: () => peerStore.known(),
+    begin: (configured, remembered) => {
+      for (const { text, address } of configured) peerStore.write(text, address)
       redial.begin()
-      for (const known of remembered) redial.remember(known)
+      for (const knownPeer of remembered) redial.remember(knownPeer)
     },
     stop: () => {
       redial.stop()
-      clones.stop()
+      cloneDetector.stop()
     },
   }
 }

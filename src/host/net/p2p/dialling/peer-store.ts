@@ -7,9 +7,9 @@ import type { DialFailure } from './dial-failure.ts'
 /** Bounds the peer store, because anyone with the token can announce any number of peers. */
 const PEERS_MAX = 4_096
 const ADDRESSES_MAX = 16
-const FORGET_UNSEEN_MS = 10 * 60_000
-const FORGET_SEEN_MS = 24 * 60 * 60_000
-const REMEMBERED_MAX = 256
+const UNSEEN_PEER_TTL_MS = 10 * 60_000
+const SEEN_PEER_TTL_MS = 24 * 60 * 60_000
+const REMEMBERED_PEERS_MAX = 256
 export const WANTED_MS = 5 * 60_000
 
 interface StoredAddress {
@@ -48,13 +48,13 @@ export interface KnownPeer {
 export class PeerStore {
   readonly #self: string
   readonly #isConnected: (peer: string) => boolean
-  readonly #isInside: IsClusterInternal
+  readonly #isClusterInternal: IsClusterInternal
   readonly #targets = new Map<string, StoredPeer>()
 
-  constructor(self: string, isConnected: (peer: string) => boolean, isInside: IsClusterInternal) {
+  constructor(self: string, isConnected: (peer: string) => boolean, isClusterInternal: IsClusterInternal) {
     this.#self = self
     this.#isConnected = isConnected
-    this.#isInside = isInside
+    this.#isClusterInternal = isClusterInternal
   }
 
   all(): StoredPeer[] {
@@ -76,14 +76,18 @@ export class PeerStore {
       (other) =>
         other.peer !== this.#self &&
         this.isConnected(other) &&
-        [...other.addresses.values()].some(({ address }) => hosts.has(hostIn(address))),
+        [...other.addresses.values()].some(({ address }) => hosts.has(hostOfAddress(address))),
     )
   }
 
   write(text: string, address: Multiaddr): void {
-    const target = this.#make(`written ${text}`, peerIdOf(address), text)
-    const plain = withoutPeerId(address)
-    target.addresses.set(plain.toString(), { address: plain, failedAt: 0, toldAt: performance.now() })
+    const target = this.#createPeer(`written ${text}`, peerIdOf(address), text)
+    const bareAddress = withoutPeerId(address)
+    target.addresses.set(bareAddress.toString(), {
+      address: bareAddress,
+      failedAt: 0,
+      toldAt: performance.now(),
+    })
   }
 
   learn(
@@ -91,19 +95,24 @@ export class PeerStore {
     texts: readonly string[],
   ): { readonly target: StoredPeer; readonly isNew: boolean } | null {
     if (peer === this.#self) return null
-    const addresses = texts.slice(0, ADDRESSES_MAX).flatMap((text) => this.#useful(text) ?? [])
+    const addresses = texts.slice(0, ADDRESSES_MAX).flatMap((text) => this.#parseDialable(text) ?? [])
     if (addresses.length === 0) return null
-    const target = this.#targets.get(peer) ?? this.#make(peer, peer, null)
+
+    const target = this.#targets.get(peer) ?? this.#createPeer(peer, peer, null)
     if (this.#isConnected(peer)) target.seenAt = performance.now()
-    const toldAt = performance.now()
+
+    const announcedAt = performance.now()
     let isNew = false
     for (const address of addresses) {
-      const known = target.addresses.get(address.toString())
-      isNew ||= known === undefined
-      if (known === undefined) target.addresses.set(address.toString(), { address, failedAt: 0, toldAt })
-      else known.toldAt = toldAt
+      const existing = target.addresses.get(address.toString())
+      isNew ||= existing === undefined
+      if (existing === undefined)
+        target.addresses.set(address.toString(), { address, failedAt: 0, toldAt: announcedAt })
+      else existing.toldAt = announcedAt
     }
-    for (const former of latestOf(target).slice(ADDRESSES_MAX)) target.addresses.delete(former)
+
+    for (const oldAddress of addressesByRecency(target).slice(ADDRESSES_MAX))
+      target.addresses.delete(oldAddress)
     return { target, isNew }
   }
 
@@ -116,46 +125,51 @@ export class PeerStore {
   /** Requests a connection to a peer until the given time. The peer needs no known address, as a relay may reach it. */
   want(peer: string, until: number): readonly StoredPeer[] {
     if (peer === this.#self) return []
-    const known = this.of(peer)
-    const wanted = known.length > 0 ? known : [this.#make(peer, peer, null)]
-    for (const target of wanted) target.wantedUntil = until
-    return wanted
+    const existingTargets = this.of(peer)
+    const requestedTargets =
+      existingTargets.length > 0 ? existingTargets : [this.#createPeer(peer, peer, null)]
+    for (const target of requestedTargets) target.wantedUntil = until
+    return requestedTargets
   }
 
   forget(now: number): void {
     for (const [key, target] of this.#targets) {
       if (target.written !== null || target.dialling || this.isConnected(target)) continue
-      const keepMs = target.seenAt === null ? FORGET_UNSEEN_MS : FORGET_SEEN_MS
-      if (now - target.absentSince > keepMs && target.wantedUntil < now) this.#targets.delete(key)
+      const ttlMs = target.seenAt === null ? UNSEEN_PEER_TTL_MS : SEEN_PEER_TTL_MS
+      if (now - target.absentSince > ttlMs && target.wantedUntil < now) this.#targets.delete(key)
     }
   }
 
   known(): KnownPeer[] {
-    const found = new Map<string, { readonly seenAt: number; readonly addresses: string[] }>()
+    const peersById = new Map<string, { readonly seenAt: number; readonly addresses: string[] }>()
     for (const target of this.all()) {
       const { peer, seenAt } = target
       if (peer === null || peer === this.#self || seenAt === null) continue
-      const others = found.get(peer)?.addresses ?? []
-      const all = [...new Set([...others, ...latestOf(target)])]
-      found.set(peer, { seenAt: this.#isConnected(peer) ? Number.POSITIVE_INFINITY : seenAt, addresses: all })
+      const earlierAddresses = peersById.get(peer)?.addresses ?? []
+      const mergedAddresses = [...new Set([...earlierAddresses, ...addressesByRecency(target)])]
+      peersById.set(peer, {
+        seenAt: this.#isConnected(peer) ? Number.POSITIVE_INFINITY : seenAt,
+        addresses: mergedAddresses,
+      })
     }
-    return [...found]
+
+    return [...peersById]
       .sort(([, a], [, b]) => (a.seenAt === b.seenAt ? 0 : b.seenAt - a.seenAt))
-      .slice(0, REMEMBERED_MAX)
+      .slice(0, REMEMBERED_PEERS_MAX)
       .map(([id, { addresses }]) => ({ id, addresses }))
   }
 
-  #useful(text: string): Multiaddr | null {
+  #parseDialable(text: string): Multiaddr | null {
     const address = readMultiaddr(text)
-    return address === null || this.#isInside(ipOf(address) ?? '') ? null : withoutPeerId(address)
+    return address === null || this.#isClusterInternal(ipOf(address) ?? '') ? null : withoutPeerId(address)
   }
 
-  #make(key: string, peer: string | null, written: string | null): StoredPeer {
-    if (this.#targets.size >= PEERS_MAX) this.#forgetOne()
+  #createPeer(key: string, peer: string | null, configuredAs: string | null): StoredPeer {
+    if (this.#targets.size >= PEERS_MAX) this.#evictOne()
     const now = performance.now()
     const target: StoredPeer = {
       peer,
-      written,
+      written: configuredAs,
       addresses: new Map(),
       proven: null,
       dialling: false,
@@ -168,12 +182,13 @@ export class PeerStore {
       resolved: [],
       failingSince: null,
     }
-    if (written !== null) target.nextAt = now
+
+    if (configuredAs !== null) target.nextAt = now
     this.#targets.set(key, target)
     return target
   }
 
-  #forgetOne(): void {
+  #evictOne(): void {
     const expendable = [...this.#targets].filter(
       ([, target]) => target.written === null && !this.isConnected(target),
     )
@@ -187,25 +202,26 @@ export class PeerStore {
  * last working address and local subnets, then to the newest, because many ISPs renumber a site every night.
  */
 export function dialOrder(target: StoredPeer): Multiaddr[] {
-  const latest = latestOf(target)
+  const byRecency = addressesByRecency(target)
   return [...target.addresses]
     .map(([text, entry]) => ({
       ...entry,
       isFar: text !== target.proven && !isOnLocalNetwork(ipOf(entry.address) ?? ''),
-      rank: latest.indexOf(text),
+      rank: byRecency.indexOf(text),
     }))
     .sort((a, b) => a.failedAt - b.failedAt || Number(a.isFar) - Number(b.isFar) || a.rank - b.rank)
     .map(({ address }) => address)
 }
 
-const latestOf = ({ addresses, proven }: StoredPeer): string[] =>
+const addressesByRecency = ({ addresses, proven }: StoredPeer): string[] =>
   [...addresses]
     .sort(
-      ([a, { toldAt }], [b, other]) => Number(b === proven) - Number(a === proven) || other.toldAt - toldAt,
+      ([a, { toldAt: announcedAt }], [b, other]) =>
+        Number(b === proven) - Number(a === proven) || other.toldAt - announcedAt,
     )
     .map(([text]) => text)
 
 export const hostsOf = ({ addresses, resolved }: StoredPeer): ReadonlySet<string> =>
-  new Set([...[...addresses.values()].map(({ address }) => hostIn(address)), ...resolved])
+  new Set([...[...addresses.values()].map(({ address }) => hostOfAddress(address)), ...resolved])
 
-const hostIn = (address: Multiaddr): string => address.getComponents()[0]?.value ?? ''
+const hostOfAddress = (address: Multiaddr): string => address.getComponents()[0]?.value ?? ''

@@ -21,31 +21,31 @@ import {
   WANTED_MS,
 } from './peer-store.ts'
 
-const ROUND_MS = 250
+const ROUND_INTERVAL_MS = 250
 /** How often to look for peers to redial while all known peers are connected directly. */
-const QUIET_ROUND_MS = 5_000
-const FORGET_MS = 60_000
+const IDLE_ROUND_INTERVAL_MS = 5_000
+const FORGET_INTERVAL_MS = 60_000
 /** A connection that closes sooner than this counts as rejected and does not reset the backoff. */
-const SHORT_LIVED_MS = 5_000
+const STABLE_AFTER_MS = 5_000
 /** The timeout for dialling a peer. It allows for two addresses that drop packets and a slow handshake at a third. */
 const DIAL_TIMEOUT_MS = 20_000
-const PAUSE_MIN_MS = 500
-const PAUSE_MAX_MS = 10_000
+const BACKOFF_MIN_MS = 500
+const BACKOFF_MAX_MS = 10_000
 /** The maximum backoff for direct dials to a peer that is already connected through a relay. */
-const RELAYED_PAUSE_MAX_MS = 60_000
+const RELAYED_BACKOFF_MAX_MS = 60_000
 /** The redial delay as a fraction of the time for which the peer has been unreachable. */
 const BACKOFF_RATIO = 1 / 8
 /** The maximum redial backoff grows by this much per unreachable peer, which limits the total to two dials a second. */
-const PAUSE_PER_TARGET_MS = 500
+const BACKOFF_PER_TARGET_MS = 500
 /** The machine with the larger ID delays its dial, so that two machines do not dial each other simultaneously. */
-const LARGER_ID_WAITS_MS = 400
-const DIALS_AT_ONCE = 16
-const DIALS_BESIDE_RELAYED = 8
+const LARGER_ID_DELAY_MS = 400
+const CONCURRENT_DIALS_MAX = 16
+const CONCURRENT_UPGRADE_DIALS_MAX = 8
 /**
  * How long to wait before redialling a configured peer address that turned out to be this machine's own. The address
  * may be a DNS name that later points to another machine.
  */
-const SELF_PAUSE_MS = 10 * 60_000
+const SELF_REDIAL_DELAY_MS = 10 * 60_000
 
 export interface FailingAddress {
   readonly written: string
@@ -58,7 +58,7 @@ export interface FailingAddress {
 export interface Redial {
   /** Adds addresses for a peer. `answered` means that the peer has just announced itself, so dial it now. */
   learn(peer: string, addresses: readonly string[], options?: { readonly answered?: boolean }): void
-  remember(known: KnownPeer): void
+  remember(knownPeer: KnownPeer): void
   /** Requests a connection to the peer, even if this node already has enough connections. */
   want(peer: string): void
   begin(): void
@@ -82,7 +82,7 @@ export function startRedial(
     rounds.wake()
   }
 
-  const tieBreakMs = (peer: string): number => (self < peer ? 0 : LARGER_ID_WAITS_MS)
+  const tieBreakMs = (peer: string): number => (self < peer ? 0 : LARGER_ID_DELAY_MS)
 
   const dial = async (target: StoredPeer): Promise<void> => {
     target.dialling = true
@@ -103,11 +103,11 @@ export function startRedial(
     // When dialling a configured address, accept any peer ID, because reinstalling a machine changes its ID.
     if (target.peer === null || target.written !== null) return await node.dial(dialOrder(target), { signal })
     // Skip peer addresses that this machine also has, such as Docker's 172.17.0.1, because it would dial itself.
-    const own = new Set(node.getMultiaddrs().map((address) => withoutPeerId(address).toString()))
-    const others = dialOrder(target).filter((address) => !own.has(address.toString()))
-    if (others.length === 0) throw new Error('all its addresses are addresses of this machine too')
+    const localAddresses = new Set(node.getMultiaddrs().map((address) => withoutPeerId(address).toString()))
+    const remoteAddresses = dialOrder(target).filter((address) => !localAddresses.has(address.toString()))
+    if (remoteAddresses.length === 0) throw new Error('all its addresses are addresses of this machine too')
     return await node.dial(
-      others.map((address) => address.encapsulate(`/p2p/${target.peer}`)),
+      remoteAddresses.map((address) => address.encapsulate(`/p2p/${target.peer}`)),
       { signal },
     )
   }
@@ -126,7 +126,7 @@ export function startRedial(
     const now = performance.now()
     if (failure.kind === 'self' && target.written !== null) {
       target.peer = self
-      target.nextAt = now + SELF_PAUSE_MS
+      target.nextAt = now + SELF_REDIAL_DELAY_MS
       return
     }
     ports.count('network.dial.failed', { kind: failure.kind })
@@ -144,19 +144,22 @@ export function startRedial(
 
   const resolve = async (target: StoredPeer): Promise<void> => {
     const names = [...hostsOf(target)].filter((host) => isIP(host) === 0)
-    const found = names.map((name) => lookup(name, { all: true }).catch(() => []))
-    target.resolved = (await Promise.all(found)).flat().map(({ address }) => address)
+    const lookups = names.map((name) => lookup(name, { all: true }).catch(() => []))
+    target.resolved = (await Promise.all(lookups)).flat().map(({ address }) => address)
   }
 
   const isReached = ({ peer }: StoredPeer): boolean =>
     peer !== null && (peer === self || connections.direct(peer) !== null)
 
   const pauseOf = (target: StoredPeer, now: number): number => {
-    const absent = targets.all().filter((other) => !targets.isConnected(other)).length
-    const max = targets.isConnected(target) ? RELAYED_PAUSE_MAX_MS : PAUSE_MAX_MS
-    const longest = Math.max(max, absent * PAUSE_PER_TARGET_MS)
-    const pause = Math.min(Math.max((now - target.absentSince) * BACKOFF_RATIO, PAUSE_MIN_MS), longest)
-    return pause * (0.75 + Math.random() / 2)
+    const absentCount = targets.all().filter((other) => !targets.isConnected(other)).length
+    const baseMaxMs = targets.isConnected(target) ? RELAYED_BACKOFF_MAX_MS : BACKOFF_MAX_MS
+    const backoffMaxMs = Math.max(baseMaxMs, absentCount * BACKOFF_PER_TARGET_MS)
+    const delayMs = Math.min(
+      Math.max((now - target.absentSince) * BACKOFF_RATIO, BACKOFF_MIN_MS),
+      backoffMaxMs,
+    )
+    return delayMs * (0.75 + Math.random() / 2)
   }
 
   const round = (): void => {
@@ -169,21 +172,21 @@ export function startRedial(
     // Also redial configured peer addresses that led to this machine itself last time, because a DNS name may now point
     // to another machine.
     for (const target of due) if (target.peer === self) target.peer = null
-    const absent = due.filter((target) => !isReached(target))
-    const chosen = choosePeers(absent, {
+    const unreached = due.filter((target) => !isReached(target))
+    const chosen = choosePeers(unreached, {
       room: CONNECTIONS_KEPT - connections.peers().length - dialling,
-      relayedRoom: DIALS_BESIDE_RELAYED - dialling,
+      relayedRoom: CONCURRENT_UPGRADE_DIALS_MAX - dialling,
       isRelayed: (target) => targets.isConnected(target),
       now,
     })
-    for (const target of chosen.slice(0, Math.max(DIALS_AT_ONCE - dialling, 0))) void dial(target)
+    for (const target of chosen.slice(0, Math.max(CONCURRENT_DIALS_MAX - dialling, 0))) void dial(target)
   }
 
   let forgottenAt = performance.now()
 
   const forget = (): void => {
     const now = performance.now()
-    if (now - forgottenAt < FORGET_MS) return
+    if (now - forgottenAt < FORGET_INTERVAL_MS) return
     forgottenAt = now
     targets.forget(now)
   }
@@ -194,8 +197,8 @@ export function startRedial(
       forget()
       return targets.all().some((target) => target.addresses.size > 0 && !isReached(target))
     },
-    ROUND_MS,
-    QUIET_ROUND_MS,
+    ROUND_INTERVAL_MS,
+    IDLE_ROUND_INTERVAL_MS,
   )
 
   const learn: Redial['learn'] = (peer, addresses, { answered = false } = {}) => {
@@ -220,17 +223,17 @@ export function startRedial(
       // This machine had no connections until now, so a network outage has probably just ended. Redial all other peers
       // soon instead of waiting for their backoff.
       for (const target of targets.all()) {
-        if (!targets.isConnected(target)) sooner(target, now + Math.random() * PAUSE_MIN_MS)
+        if (!targets.isConnected(target)) sooner(target, now + Math.random() * BACKOFF_MIN_MS)
       }
     },
     closed: (peer) => {
       const now = performance.now()
       for (const target of targets.of(peer)) {
         target.seenAt = now
-        const isShortLived = now - target.connectedAt < SHORT_LIVED_MS
+        const isShortLived = now - target.connectedAt < STABLE_AFTER_MS
         if (!isShortLived) target.absentSince = now
-        const pause = isShortLived ? pauseOf(target, now) : tieBreakMs(peer) + Math.random() * 100
-        if (target.nextAt <= now) target.nextAt = now + pause
+        const delayMs = isShortLived ? pauseOf(target, now) : tieBreakMs(peer) + Math.random() * 100
+        if (target.nextAt <= now) target.nextAt = now + delayMs
       }
       rounds.wake()
     },
@@ -279,17 +282,24 @@ interface DialBudget<T> {
 }
 
 export function choosePeers<T extends Pick<StoredPeer, 'written' | 'wantedUntil' | 'failure'>>(
-  absent: readonly T[],
-  { room, relayedRoom, isRelayed, now }: DialBudget<T>,
+  candidates: readonly T[],
+  { room: freeSlots, relayedRoom: freeUpgradeSlots, isRelayed, now }: DialBudget<T>,
 ): T[] {
-  const isNamed = (target: T): boolean => target.written !== null || target.wantedUntil > now
-  const away = absent.filter((target) => !isRelayed(target))
+  const isRequested = (target: T): boolean => target.written !== null || target.wantedUntil > now
+  const disconnected = candidates.filter((target) => !isRelayed(target))
+
   // A node connects to only some of its peers. Pick them at random, because a fixed order could split a large network
   // into groups that connect only among themselves.
-  const others = shuffled(away.filter((target) => !isNamed(target))).slice(0, Math.max(room, 0))
-  const relayed = shuffled(absent.filter(isRelayed)).slice(0, Math.max(relayedRoom, 0))
+  const randomPeers = shuffled(disconnected.filter((target) => !isRequested(target))).slice(
+    0,
+    Math.max(freeSlots, 0),
+  )
+  const relayed = shuffled(candidates.filter(isRelayed)).slice(0, Math.max(freeUpgradeSlots, 0))
+
   // Sort the configured and explicitly requested peers so that those with a failed dial come last. They may still be
   // powered off, and would hold up the dials to reachable peers.
-  const named = away.filter(isNamed).sort((a, b) => Number(a.failure !== null) - Number(b.failure !== null))
-  return [...named, ...others, ...relayed]
+  const requested = disconnected
+    .filter(isRequested)
+    .sort((a, b) => Number(a.failure !== null) - Number(b.failure !== null))
+  return [...requested, ...randomPeers, ...relayed]
 }

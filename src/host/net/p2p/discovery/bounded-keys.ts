@@ -7,46 +7,48 @@ export type DatastoreKey = Parameters<MemoryDatastore['put']>[0]
 export const PEER_BYTES_MAX = 4 * 1024
 
 export class BoundedKeys {
-  readonly #max: number
+  readonly #capacity: number
   readonly #keys = new Map<string, DatastoreKey>()
-  readonly #kept = new Set<string>()
+  readonly #pinned = new Set<string>()
 
-  constructor(max: number) {
-    this.#max = max
+  constructor(capacity: number) {
+    this.#capacity = capacity
   }
 
-  keep(text: string): void {
-    this.#kept.add(text)
+  keep(keyText: string): void {
+    this.#pinned.add(keyText)
   }
 
-  isKept(text: string): boolean {
-    return this.#kept.has(text)
+  isKept(keyText: string): boolean {
+    return this.#pinned.has(keyText)
   }
 
-  add(text: string, key: DatastoreKey): DatastoreKey | undefined {
-    this.#keys.delete(text)
-    this.#keys.set(text, key)
-    if (this.#keys.size <= this.#max) return undefined
-    for (const [other, oldest] of this.#keys) {
-      if (this.#kept.has(other)) continue
-      this.#keys.delete(other)
-      return oldest
+  /** Adds or refreshes a key. Returns the key that was evicted to make space, if any. */
+  add(keyText: string, key: DatastoreKey): DatastoreKey | undefined {
+    this.#keys.delete(keyText)
+    this.#keys.set(keyText, key)
+    if (this.#keys.size <= this.#capacity) return undefined
+
+    for (const [oldestText, oldestKey] of this.#keys) {
+      if (this.#pinned.has(oldestText)) continue
+      this.#keys.delete(oldestText)
+      return oldestKey
     }
     return undefined
   }
 
-  remove(text: string): void {
-    this.#keys.delete(text)
+  remove(keyText: string): void {
+    this.#keys.delete(keyText)
   }
 
-  has(text: string): boolean {
-    return this.#keys.has(text)
+  has(keyText: string): boolean {
+    return this.#keys.has(keyText)
   }
 
   /** Returns the keys that start with the prefix, oldest first. */
   below(prefix: string): DatastoreKey[] {
-    const found: DatastoreKey[] = []
-    for (const [text, key] of this.#keys) if (text.startsWith(prefix)) found.push(key)
-    return found
+    const matchingKeys: DatastoreKey[] = []
+    for (const [keyText, key] of this.#keys) if (keyText.startsWith(prefix)) matchingKeys.push(key)
+    return matchingKeys
   }
 }

@@ -3,21 +3,22 @@ import { MemoryDatastore } from 'datastore-core/memory'
 import type { BoundedKeys, DatastoreKey } from './bounded-keys.ts'
 
 export abstract class BoundedStore extends MemoryDatastore {
-  protected abstract takes(text: string, value: Uint8Array): boolean
-  protected abstract roomOf(text: string): BoundedKeys | null
+  protected abstract takes(keyText: string, value: Uint8Array): boolean
+  protected abstract roomOf(keyText: string): BoundedKeys | null
 
   override put(key: DatastoreKey, value: Uint8Array): DatastoreKey {
-    const text = key.toString()
-    if (!this.takes(text, value)) return key
-    const dropped = this.roomOf(text)?.add(text, key)
-    if (dropped !== undefined) super.delete(dropped)
+    const keyText = key.toString()
+    if (!this.takes(keyText, value)) return key
+
+    const evictedKey = this.roomOf(keyText)?.add(keyText, key)
+    if (evictedKey !== undefined) super.delete(evictedKey)
     super.put(key, value)
     return key
   }
 
   override delete(key: DatastoreKey): void {
-    const text = key.toString()
-    this.roomOf(text)?.remove(text)
+    const keyText = key.toString()
+    this.roomOf(keyText)?.remove(keyText)
     super.delete(key)
   }
 }

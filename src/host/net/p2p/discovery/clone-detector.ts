@@ -13,7 +13,7 @@ import { readMultiaddr, withoutPeerId } from '../addresses/addresses.ts'
  * How often to dial a suspected clone, which is a machine with a copy of this machine's private key. The clone warning
  * expires unless a dial confirms it, so this interval must be shorter than the warning's lifetime.
  */
-const PROBE_MS = 10_000
+const PROBE_INTERVAL_MS = 10_000
 const SUSPECTS_MAX = 16
 const FAILURES_MAX = 3
 
@@ -29,26 +29,36 @@ export function startCloneDetector(node: Pick<Libp2p, 'dial' | 'getMultiaddrs'>)
   const probe = async (text: string): Promise<void> => {
     const suspect = suspects.get(text)
     if (suspect === undefined) return
-    const hasOwnKey = await node.dial(suspect.address, { signal: AbortSignal.timeout(PROBE_MS / 2) }).then(
-      () => false,
-      (error: unknown) => isDialSelf(error),
-    )
-    suspect.vain = hasOwnKey ? 0 : suspect.vain + 1
+
+    const hasSameKey = await node
+      .dial(suspect.address, { signal: AbortSignal.timeout(PROBE_INTERVAL_MS / 2) })
+      .then(
+        () => false,
+        (error: unknown) => isDialSelf(error),
+      )
+    suspect.vain = hasSameKey ? 0 : suspect.vain + 1
     if (suspect.vain >= FAILURES_MAX) suspects.delete(text)
   }
 
-  const stop = pollEvery(PROBE_MS, () => {
+  const stop = pollEvery(PROBE_INTERVAL_MS, () => {
     for (const text of suspects.keys()) void probe(text)
   })
+
   return {
     seek: (addresses) => {
-      const own = new Set(node.getMultiaddrs().map((address) => withoutPeerId(address).toString()))
+      const localAddresses = new Set(node.getMultiaddrs().map((address) => withoutPeerId(address).toString()))
       for (const text of addresses) {
         const address = readMultiaddr(text)
-        const plain = address === null ? null : withoutPeerId(address)
-        const key = plain?.toString() ?? ''
-        if (plain === null || own.has(key) || suspects.has(key) || suspects.size >= SUSPECTS_MAX) continue
-        suspects.set(key, { address: plain, vain: 0 })
+        const bareAddress = address === null ? null : withoutPeerId(address)
+        const key = bareAddress?.toString() ?? ''
+        if (
+          bareAddress === null ||
+          localAddresses.has(key) ||
+          suspects.has(key) ||
+          suspects.size >= SUSPECTS_MAX
+        )
+          continue
+        suspects.set(key, { address: bareAddress, vain: 0 })
         void probe(key)
       }
     },

@@ -9,37 +9,47 @@ export const RECORDS_MAX = 64
 /** The limit on peer entries, of about 1 KiB each. It is several times the largest supported network. */
 export const PEERS_MAX = 4_096
 
-const RECORDS = '/dht/record/'
-const PROVIDERS = '/dht/provider/'
-const PEERS = '/peers/'
-const OURS = '/muster/'
+const RECORDS_PREFIX = '/dht/record/'
+const PROVIDERS_PREFIX = '/dht/provider/'
+const PEERS_PREFIX = '/peers/'
+const MUSTER_KEY_PREFIX = '/muster/'
 
 export class DhtStore extends BoundedStore {
   readonly #records = new BoundedKeys(RECORDS_MAX)
   readonly #peers = new BoundedKeys(PEERS_MAX)
 
   keep(key: string): void {
-    this.#records.keep(`${RECORDS}${base32.baseEncode(new TextEncoder().encode(key))}`)
+    this.#records.keep(`${RECORDS_PREFIX}${base32.baseEncode(new TextEncoder().encode(key))}`)
   }
 
   keepPeer(peer: PeerId): void {
-    this.#peers.keep(`${PEERS}${peer.toCID().toString(base32)}`)
+    this.#peers.keep(`${PEERS_PREFIX}${peer.toCID().toString(base32)}`)
   }
 
-  protected override takes(text: string, value: Uint8Array): boolean {
-    if (text.startsWith(PROVIDERS) || (text.startsWith(RECORDS) && !isOurs(text))) return false
-    const isTooLarge = text.startsWith(PEERS) && value.length > PEER_BYTES_MAX
-    return !isTooLarge || this.#peers.isKept(text)
+  protected override takes(keyText: string, value: Uint8Array): boolean {
+    if (
+      keyText.startsWith(PROVIDERS_PREFIX) ||
+      (keyText.startsWith(RECORDS_PREFIX) && !isMusterRecord(keyText))
+    )
+      return false
+    const isTooLarge = keyText.startsWith(PEERS_PREFIX) && value.length > PEER_BYTES_MAX
+    return !isTooLarge || this.#peers.isKept(keyText)
   }
 
-  protected override roomOf(text: string): BoundedKeys | null {
-    return text.startsWith(RECORDS) ? this.#records : text.startsWith(PEERS) ? this.#peers : null
+  protected override roomOf(keyText: string): BoundedKeys | null {
+    return keyText.startsWith(RECORDS_PREFIX)
+      ? this.#records
+      : keyText.startsWith(PEERS_PREFIX)
+        ? this.#peers
+        : null
   }
 }
 
-function isOurs(text: string): boolean {
+function isMusterRecord(keyText: string): boolean {
   try {
-    return new TextDecoder().decode(base32.baseDecode(text.slice(RECORDS.length))).startsWith(OURS)
+    return new TextDecoder()
+      .decode(base32.baseDecode(keyText.slice(RECORDS_PREFIX.length)))
+      .startsWith(MUSTER_KEY_PREFIX)
   } catch {
     return false
   }

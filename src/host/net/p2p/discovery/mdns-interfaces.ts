@@ -8,41 +8,44 @@ import type { IsClusterInternal } from '../addresses/cluster-internal.ts'
 import { type Interfaces, interfaceAttribute, isVirtualInterface } from '../addresses/interfaces.ts'
 
 export function ipv4Interfaces(
-  isInside: IsClusterInternal,
+  isClusterInternal: IsClusterInternal,
   interfaces: Interfaces = networkInterfaces(),
 ): ReadonlyMap<string, string> {
   return new Map(
-    Object.entries(interfaces).flatMap(([name, list = []]) => {
+    Object.entries(interfaces).flatMap(([name, entries = []]) => {
       if (isVirtualInterface(name)) return []
-      const found = list.find(
-        ({ address, family, internal }) => family === 'IPv4' && !internal && !isInside(address),
+      const usableEntry = entries.find(
+        ({ address, family, internal }) => family === 'IPv4' && !internal && !isClusterInternal(address),
       )
-      return found === undefined ? [] : [[name, found.address] as const]
+      return usableEntry === undefined ? [] : [[name, usableEntry.address] as const]
     }),
   )
 }
 
 export const ipv6Interfaces = (
-  isInside: IsClusterInternal,
+  isClusterInternal: IsClusterInternal,
   interfaces: Interfaces = networkInterfaces(),
 ): string[] =>
-  Object.entries(interfaces).flatMap(([name, list = []]) => {
+  Object.entries(interfaces).flatMap(([name, entries = []]) => {
     // Skip the mesh interface, which is recognised by having only cluster-internal IPv4 addresses. With wireguard-go it
     // also has an IPv6 link-local address, so it would otherwise be used for IPv6 mDNS.
-    const four = list.filter(({ family }) => family === 'IPv4')
-    if (isVirtualInterface(name) || (four.length > 0 && four.every(({ address }) => isInside(address)))) {
+    const ipv4Entries = entries.filter(({ family }) => family === 'IPv4')
+    if (
+      isVirtualInterface(name) ||
+      (ipv4Entries.length > 0 && ipv4Entries.every(({ address }) => isClusterInternal(address)))
+    ) {
       return []
     }
-    return list.some(({ family, internal }) => family === 'IPv6' && !internal) ? [name] : []
+    return entries.some(({ family, internal }) => family === 'IPv6' && !internal) ? [name] : []
   })
 
 /**
  * Lists the host name and a label for each network interface. If the list changes, the mDNS sockets must be reopened.
  */
-export const interfaceLabels = (isInside: IsClusterInternal): string[] => [
+export const interfaceLabels = (isClusterInternal: IsClusterInternal): string[] => [
   hostname(),
   // Include the ifindex to detect a recreated interface, which has lost its multicast group memberships.
-  ...[...ipv4Interfaces(isInside).keys(), ...ipv6Interfaces(isInside)].map(
+  ...[...ipv4Interfaces(isClusterInternal).keys(), ...ipv6Interfaces(isClusterInternal)].map(
     (name) => `${name} ${interfaceAttribute(name, 'ifindex')}`,
   ),
 ]
@@ -55,17 +58,21 @@ export interface MulticastInterfaces {
 }
 
 export function multicastInterfaces(
-  isInside: IsClusterInternal,
+  isClusterInternal: IsClusterInternal,
   interfaces: Interfaces = networkInterfaces(),
 ): MulticastInterfaces {
-  const links = ipv4Interfaces(isInside, interfaces)
-  const anySix = ipv6Interfaces(isInside, interfaces)
-  return { four: [...links.values()], six: anySix.filter((name) => !links.has(name)), anySix }
+  const ipv4Links = ipv4Interfaces(isClusterInternal, interfaces)
+  const allIpv6 = ipv6Interfaces(isClusterInternal, interfaces)
+  return {
+    four: [...ipv4Links.values()],
+    six: allIpv6.filter((name) => !ipv4Links.has(name)),
+    anySix: allIpv6,
+  }
 }
 
 export function sendFromEach(
   addresses: readonly string[],
-  send: (socket: multicastDNS.MulticastDNS, sent: () => void) => void,
+  send: (socket: multicastDNS.MulticastDNS, onSent: () => void) => void,
 ): void {
   for (const address of addresses) {
     // Open a temporary socket to send from this address. Enable multicast loopback only for the first address, so that

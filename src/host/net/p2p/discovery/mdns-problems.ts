@@ -9,15 +9,15 @@ import { MDNS_PORT } from './mdns-ipv6.ts'
 const PEERS_HINT = 'or list other machines under muster.discovery.peers'
 
 export function multicastProblem(
-  listening: readonly string[],
+  listenIps: readonly string[],
   interfaces: Interfaces = networkInterfaces(),
 ): HostProblem | null {
   // List the addresses through which mDNS could reach the LAN. The link state needs no check, because Node's
   // `networkInterfaces()` omits interfaces whose link is down.
-  const outward = Object.entries(interfaces).flatMap(([name, list = []]) =>
-    isVirtualInterface(name) || name === MESH_INTERFACE ? [] : list.filter(({ internal }) => !internal),
+  const lanEntries = Object.entries(interfaces).flatMap(([name, entries = []]) =>
+    isVirtualInterface(name) || name === MESH_INTERFACE ? [] : entries.filter(({ internal }) => !internal),
   )
-  if (outward.length === 0) {
+  if (lanEntries.length === 0) {
     return {
       code: 'network.no-interface',
       severity: 'warning',
@@ -25,15 +25,17 @@ export function multicastProblem(
       hint: `check the network cable and the switch, ${PEERS_HINT}`,
     }
   }
-  if (outward.every(({ address, family }) => family === 'IPv6' && isLinkLocal(address))) {
+
+  if (lanEntries.every(({ address, family }) => family === 'IPv6' && isLinkLocal(address))) {
     return {
       code: 'network.no-address',
       severity: 'warning',
-      message: `this machine has only a link-local address, ${outward[0]?.address}, which other machines cannot reach`,
+      message: `this machine has only a link-local address, ${lanEntries[0]?.address}, which other machines cannot reach`,
       hint: 'run a DHCP server on this LAN, or let each machine choose an address itself (systemd-networkd: LinkLocalAddressing=yes)',
     }
   }
-  if (listening.every(isLoopback)) {
+
+  if (listenIps.every(isLoopback)) {
     return {
       code: 'network.loopback-only',
       severity: 'warning',

@@ -14,34 +14,34 @@ import { type MulticastInterfaces, multicastInterfaces, sendFromEach } from './m
 import { mdnsGroupOn, openIpv6Mdns } from './mdns-ipv6.ts'
 
 /** The longest interval that a timer supports. It disables libp2p's periodic mDNS queries, as muster sends its own. */
-const NEVER_MS = 2 ** 31 - 1
+const TIMER_MAX_MS = 2 ** 31 - 1
 /** The first mDNS query is repeated quickly, because machines that start together may not be listening yet. */
-const FIRST_PAUSE_MS = 250
+const FIRST_QUERY_INTERVAL_MS = 250
 /**
  * The maximum mDNS query interval while this node has no peers. It is short, because unanswered queries cost little.
  */
-const NO_PEERS_PAUSE_MS = 5_000
+const NO_PEERS_QUERY_INTERVAL_MS = 5_000
 /**
  * The maximum mDNS query interval once this node has peers. It can be long because new machines send their own queries.
  */
-const LAST_PAUSE_MS = 300_000
+const QUERY_INTERVAL_MAX_MS = 300_000
 /**
  * The maximum mDNS query interval while this node and its peers may form a cluster. Machines behind a late link must be
  * found within STABLE_DISCOVERY_MS, or they form a second cluster.
  */
-const FORMING_PAUSE_MS = 1_000
-const DUPLICATE_MS = 100
-const NAME_BYTES = 8
+const FORMING_QUERY_INTERVAL_MS = 1_000
+const DUPLICATE_QUERY_WINDOW_MS = 100
+const PEER_NAME_BYTES = 8
 /** Limits an mDNS response to one unfragmented datagram. */
 const ANSWER_BYTES_MAX = 1_400
-const ANSWER_HEAD_BYTES = 13
+const ANSWER_HEADER_BYTES = 13
 /** With this many peers, mDNS queries drop to the slowest rate, because those peers know all the other machines. */
 const ENOUGH_PEERS = 16
 /**
  * The target number of responses per mDNS query. It is low, because parsing a response from every node dominated the
  * CPU cost of forming a cluster of a hundred nodes.
  */
-const ANSWERS_WANTED = 6
+const TARGET_ANSWERS = 6
 
 export interface MdnsDiscovery {
   begin(listener: MdnsListener): Promise<void>
@@ -70,17 +70,17 @@ const NO_LISTENER: MdnsListener = {
 }
 
 /**
- * Decides at random whether to answer an mDNS query, so that about ANSWERS_WANTED of the running nodes answer. The
+ * Decides at random whether to answer an mDNS query, so that about TARGET_ANSWERS of the running nodes answer. The
  * number of running nodes is estimated as `peers` (the connected ones), or as `members` once this node has so many
  * connections that it has stopped opening more.
  */
 export const shouldAnswer = (peers: number, members: number, random: number): boolean =>
-  random * (peers < CONNECTIONS_KEPT ? peers : members) < ANSWERS_WANTED
+  random * (peers < CONNECTIONS_KEPT ? peers : members) < TARGET_ANSWERS
 
-export function nextPauseMs(pauseMs: number, peers: number, isForming: boolean): number {
-  if (isForming && peers > 0) return nextBackOffMs(pauseMs, FORMING_PAUSE_MS)
-  if (peers >= ENOUGH_PEERS) return LAST_PAUSE_MS
-  return nextBackOffMs(pauseMs, peers === 0 ? NO_PEERS_PAUSE_MS : LAST_PAUSE_MS)
+export function nextPauseMs(intervalMs: number, peers: number, isForming: boolean): number {
+  if (isForming && peers > 0) return nextBackOffMs(intervalMs, FORMING_QUERY_INTERVAL_MS)
+  if (peers >= ENOUGH_PEERS) return QUERY_INTERVAL_MAX_MS
+  return nextBackOffMs(intervalMs, peers === 0 ? NO_PEERS_QUERY_INTERVAL_MS : QUERY_INTERVAL_MAX_MS)
 }
 
 /** Exposes the internal socket of @libp2p/mdns, which has no public method for sending a query on demand. */
@@ -96,7 +96,7 @@ interface MdnsService extends PeerDiscovery, Startable {
     removeListener(event: 'query', listener: QueryListener): void
     on(event: 'error', listener: (error: Error) => void): void
     respond(answers: readonly MdnsAnswer[], to?: RemoteInfo): void
-    emit(event: string, ...heard: readonly unknown[]): boolean
+    emit(event: string, ...args: readonly unknown[]): boolean
   }
 }
 
@@ -122,103 +122,104 @@ interface MdnsAnswer {
 /** Adds the public addresses that @libp2p/mdns omits from a response, because some LANs use only public addresses. */
 export function withAllAddresses(
   answers: readonly MdnsAnswer[],
-  own: readonly string[],
+  localAddresses: readonly string[],
 ): readonly MdnsAnswer[] {
-  const [named] = answers
-  if (named === undefined) return answers
-  const all = [...answers]
-  let bytes = all.reduce((sum, answer) => sum + bytesOf(answer), 0)
-  for (const address of own) {
+  const [pointerRecord] = answers
+  if (pointerRecord === undefined) return answers
+
+  const allAnswers = [...answers]
+  let bytes = allAnswers.reduce((sum, answer) => sum + bytesOf(answer), 0)
+  for (const address of localAddresses) {
     const data = `dnsaddr=${address}`
-    const answer: MdnsAnswer = { name: named.data, type: 'TXT', class: 'IN', ttl: 120, data }
-    if (all.some((known) => known.data === data)) continue
+    const answer: MdnsAnswer = { name: pointerRecord.data, type: 'TXT', class: 'IN', ttl: 120, data }
+    if (allAnswers.some((existing) => existing.data === data)) continue
     bytes += bytesOf(answer)
     if (bytes > ANSWER_BYTES_MAX) break
-    all.push(answer)
+    allAnswers.push(answer)
   }
-  return all
+  return allAnswers
 }
 
 /** The peer ID in an address record: `dnsaddr=/ip4/192.0.2.1/tcp/7946/p2p/12D3…`. */
-const peerIn = (data: unknown): string => String(data).split('/p2p/')[1] ?? ''
+const peerIdInRecord = (data: unknown): string => String(data).split('/p2p/')[1] ?? ''
 
 const questionFor = (tag: string): MdnsQuestion => ({ questions: [{ name: tag, type: 'PTR' }] })
 
-const bytesOf = ({ name, data }: MdnsAnswer): number => ANSWER_HEAD_BYTES + name.length + data.length
+const bytesOf = ({ name, data }: MdnsAnswer): number => ANSWER_HEADER_BYTES + name.length + data.length
 
 /** Creates the mDNS service. libp2p does not start it: the caller calls `begin` once the node is listening. */
 export function createMdnsDiscovery(
   tag: string,
-  former: readonly string[],
-  isInside: IsClusterInternal,
+  formerTags: readonly string[],
+  isClusterInternal: IsClusterInternal,
 ): (components: MulticastDNSComponents) => MdnsDiscovery {
-  const peerName = Buffer.from(crypto.getRandomValues(new Uint8Array(NAME_BYTES))).toString('hex')
+  const peerName = Buffer.from(crypto.getRandomValues(new Uint8Array(PEER_NAME_BYTES))).toString('hex')
   return (components) => {
-    const make = (serviceTag: string): MdnsService =>
-      mdns({ serviceTag, interval: NEVER_MS, peerName })(components) as MdnsService
+    const createService = (serviceTag: string): MdnsService =>
+      mdns({ serviceTag, interval: TIMER_MAX_MS, peerName })(components) as MdnsService
 
-    const own: OwnAddresses = {
+    const local: LocalAddresses = {
       addresses: () => components.addressManager.getAddresses().map(String),
-      ways: () => multicastInterfaces(isInside),
+      ways: () => multicastInterfaces(isClusterInternal),
     }
-    const asking = new MdnsQuerier(make, own, former[0] ?? tag)
-    for (const next of [...former.slice(1), tag]) void asking.retag(next)
-    return asking
+    const querier = new MdnsQuerier(createService, local, formerTags[0] ?? tag)
+    for (const newerTag of [...formerTags.slice(1), tag]) void querier.retag(newerTag)
+    return querier
   }
 }
 
-interface OwnAddresses {
+interface LocalAddresses {
   addresses(): readonly string[]
   ways(): MulticastInterfaces
 }
 
 class MdnsQuerier implements MdnsDiscovery {
-  readonly #make: (tag: string) => MdnsService
-  readonly #own: OwnAddresses
+  readonly #createService: (tag: string) => MdnsService
+  readonly #local: LocalAddresses
   #service: MdnsService
   #tag: string
   /**
    * The mDNS services for old network tokens, by service name. They let a machine that missed a rotation find the
    * network, which then either admits the machine or rejects its token.
    */
-  readonly #former = new Map<string, MdnsService>()
+  readonly #formerServices = new Map<string, MdnsService>()
   #listener = NO_LISTENER
-  #pause = FIRST_PAUSE_MS
-  #askedAt = 0
+  #queryIntervalMs = FIRST_QUERY_INTERVAL_MS
+  #lastQueryAt = 0
   #timer: NodeJS.Timeout | undefined
   #error: Error | null = null
-  #running = false
-  readonly #adapted = new Map<MdnsSocket, MulticastDNS>()
+  #isRunning = false
+  readonly #ipv6Sockets = new Map<MdnsSocket, MulticastDNS>()
 
-  constructor(make: (tag: string) => MdnsService, own: OwnAddresses, tag: string) {
-    this.#make = make
-    this.#own = own
+  constructor(createService: (tag: string) => MdnsService, local: LocalAddresses, tag: string) {
+    this.#createService = createService
+    this.#local = local
     this.#service = this.#serviceFor(tag)
     this.#tag = tag
   }
 
   async begin(listener: MdnsListener): Promise<void> {
     this.#listener = listener
-    this.#running = true
+    this.#isRunning = true
     await this.#startQuerying()
   }
 
   async renew(): Promise<void> {
-    if (!this.#running) return
+    if (!this.#isRunning) return
     await this.#stopAll()
-    if (this.#running) await this.#startQuerying()
+    if (this.#isRunning) await this.#startQuerying()
   }
 
   async retag(tag: string): Promise<void> {
     if (tag === this.#tag) return
-    this.#former.set(this.#tag, this.#service)
+    this.#formerServices.set(this.#tag, this.#service)
     this.#tag = tag
     this.#service = this.#serviceFor(tag)
-    if (this.#running) await this.#startQuerying()
+    if (this.#isRunning) await this.#startQuerying()
   }
 
   #serviceFor(tag: string): MdnsService {
-    const service = this.#make(tag)
+    const service = this.#createService(tag)
     service.addEventListener('peer', ({ detail }) => {
       this.#listener.onPeer(detail.id.toString(), detail.multiaddrs.map(String))
     })
@@ -228,10 +229,10 @@ class MdnsQuerier implements MdnsDiscovery {
   /** Sends an mDNS query and schedules a quick repeat, because the first may be lost or sent before a route exists. */
   async #startQuerying(): Promise<void> {
     clearTimeout(this.#timer)
-    this.#pause = FIRST_PAUSE_MS
+    this.#queryIntervalMs = FIRST_QUERY_INTERVAL_MS
     await this.#open()
     clearTimeout(this.#timer)
-    if (this.#running) this.#scheduleQuery()
+    if (this.#isRunning) this.#scheduleQuery()
   }
 
   error(): Error | null {
@@ -239,46 +240,49 @@ class MdnsQuerier implements MdnsDiscovery {
   }
 
   async end(): Promise<void> {
-    this.#running = false
+    this.#isRunning = false
     clearTimeout(this.#timer)
     await this.#stopAll()
   }
 
   async #stopAll(): Promise<void> {
-    for (const six of this.#adapted.values()) six.destroy()
-    this.#adapted.clear()
-    for (const service of [this.#service, ...this.#former.values()]) await service.stop()
+    for (const ipv6Socket of this.#ipv6Sockets.values()) ipv6Socket.destroy()
+    this.#ipv6Sockets.clear()
+    for (const service of [this.#service, ...this.#formerServices.values()]) await service.stop()
   }
 
   async #open(): Promise<void> {
     this.#error = null
     // Each network token, old or current, has its own socket on the mDNS port. Open the current token's socket last,
     // because the kernel delivers unicast responses only to the socket that was bound last.
-    for (const [tag, service] of [...this.#former, [this.#tag, this.#service] as const]) {
+    for (const [tag, service] of [...this.#formerServices, [this.#tag, this.#service] as const]) {
       await service.start()
-      this.#adapt(service, tag)
+      this.#adaptService(service, tag)
     }
-    this.#askedAt = performance.now()
+
+    this.#lastQueryAt = performance.now()
     this.#service.mdns?.on('query', ({ questions }) => {
-      if (questions.some(({ name }) => name === this.#tag)) this.#askedAt = performance.now()
+      if (questions.some(({ name }) => name === this.#tag)) this.#lastQueryAt = performance.now()
     })
     this.#service.mdns?.on('error', (error) => {
       this.#error = error
     })
   }
 
-  #adapt({ mdns }: MdnsService, tag: string): void {
-    if (mdns === undefined || this.#adapted.has(mdns)) return
-    const six = openIpv6Mdns(this.#own.ways().anySix)
+  #adaptService({ mdns }: MdnsService, tag: string): void {
+    if (mdns === undefined || this.#ipv6Sockets.has(mdns)) return
+
+    const ipv6Socket = openIpv6Mdns(this.#local.ways().anySix)
     for (const event of ['packet', 'query', 'response']) {
-      six.on(event, (...heard: readonly unknown[]) => mdns.emit(event, ...heard))
+      ipv6Socket.on(event, (...args: readonly unknown[]) => mdns.emit(event, ...args))
     }
-    this.#adapted.set(mdns, six)
+    this.#ipv6Sockets.set(mdns, ipv6Socket)
     this.#filterIncoming(mdns, tag)
-    this.#sendOnAllInterfaces(mdns, six)
+    this.#sendOnAllInterfaces(mdns, ipv6Socket)
+
     // @libp2p/mdns sent its initial query only on the interface of the IPv4 default route. If this machine has other
     // interfaces, repeat the query on all of them.
-    const interfaces = this.#own.ways()
+    const interfaces = this.#local.ways()
     if (interfaces.four.length > 1 || interfaces.six.length > 0) mdns.query(questionFor(tag))
   }
 
@@ -290,32 +294,37 @@ class MdnsQuerier implements MdnsDiscovery {
   #filterIncoming(mdns: MdnsSocket, tag: string): void {
     let isAnswered = false
     let wasAnswered = false
-    let askedAt = Number.NEGATIVE_INFINITY
+    let lastQueryAt = Number.NEGATIVE_INFINITY
     /**
      * The IP that sent the last mDNS query. A machine also responds to its own query, which must not count as an
      * answer.
      */
     let querier = ''
-    for (const read of mdns.listeners('response')) {
-      mdns.removeListener('response', read)
+
+    for (const handleResponse of mdns.listeners('response')) {
+      mdns.removeListener('response', handleResponse)
       mdns.on('response', (packet, from) => {
         if (from.address !== querier && packet.answers.some(({ name }) => name === tag)) isAnswered = true
-        if (!packet.answers.some(({ data }) => this.#listener.isConnected(peerIn(data)))) read(packet, from)
+        if (!packet.answers.some(({ data }) => this.#listener.isConnected(peerIdInRecord(data))))
+          handleResponse(packet, from)
       })
     }
-    for (const answer of mdns.listeners('query')) {
-      mdns.removeListener('query', answer)
+
+    for (const handleQuery of mdns.listeners('query')) {
+      mdns.removeListener('query', handleQuery)
       mdns.on('query', (packet, from) => {
         if (!packet.questions.some(({ name }) => name === tag)) return
+
         const now = performance.now()
         // Note whether any node answered the previous mDNS query. Skip this if that query came only moments ago,
         // because it is then the same query arriving over both IPv4 and IPv6, and nobody could have answered yet.
-        if (now - askedAt >= DUPLICATE_MS) wasAnswered = isAnswered
-        askedAt = now
+        if (now - lastQueryAt >= DUPLICATE_QUERY_WINDOW_MS) wasAnswered = isAnswered
+        lastQueryAt = now
         isAnswered = false
         querier = from.address
+
         const { peers, members } = this.#listener
-        if (!wasAnswered || shouldAnswer(peers(), members(), Math.random())) answer(packet, from)
+        if (!wasAnswered || shouldAnswer(peers(), members(), Math.random())) handleQuery(packet, from)
       })
     }
   }
@@ -324,45 +333,53 @@ class MdnsQuerier implements MdnsDiscovery {
    * Sends queries and responses on all interfaces. Responses also go to the querier by unicast, because some switches
    * and access points lose group memberships, so that a machine can send multicast but not receive it.
    */
-  #sendOnAllInterfaces(mdns: MdnsSocket, six: MulticastDNS): void {
+  #sendOnAllInterfaces(mdns: MdnsSocket, ipv6Socket: MulticastDNS): void {
     let querier: RemoteInfo | null = null
     mdns.on('packet', (_, from) => {
       querier = from
     })
+
     const query = mdns.query.bind(mdns)
     const respond = mdns.respond.bind(mdns)
+
     mdns.query = (question) => {
-      const interfaces = this.#own.ways()
+      const interfaces = this.#local.ways()
       if (interfaces.four.length === 0) query(question)
-      sendFromEach(interfaces.four, (socket, sent) => socket.query(question, sent))
+      sendFromEach(interfaces.four, (socket, onSent) => socket.query(question, onSent))
       // If IPv4 has found no peers, query over IPv6 on all interfaces, because the peers may have only IPv6.
-      const isUnheard = this.#pause > FIRST_PAUSE_MS && this.#listener.peers() === 0
-      for (const link of isUnheard ? interfaces.anySix : interfaces.six) {
-        six.query(question, mdnsGroupOn(link))
+      const hasFoundNoPeers = this.#queryIntervalMs > FIRST_QUERY_INTERVAL_MS && this.#listener.peers() === 0
+      for (const nic of hasFoundNoPeers ? interfaces.anySix : interfaces.six) {
+        ipv6Socket.query(question, mdnsGroupOn(nic))
       }
     }
-    mdns.respond = (few) => {
-      const answers = withAllAddresses(few, this.#own.addresses())
-      const interfaces = this.#own.ways()
+
+    mdns.respond = (baseAnswers) => {
+      const answers = withAllAddresses(baseAnswers, this.#local.addresses())
+      const interfaces = this.#local.ways()
       if (interfaces.four.length === 0) respond(answers)
-      sendFromEach(interfaces.four, (socket, sent) => socket.respond([...answers], sent))
-      for (const link of interfaces.six) six.respond([...answers], mdnsGroupOn(link))
+      sendFromEach(interfaces.four, (socket, onSent) => socket.respond([...answers], onSent))
+      for (const nic of interfaces.six) ipv6Socket.respond([...answers], mdnsGroupOn(nic))
+
       // Send unicast responses only to local subnets, because the source address may be spoofed.
       if (querier === null || !isOnLocalNetwork(querier.address)) return
-      if (querier.family === 'IPv6') six.respond([...answers], querier)
+      if (querier.family === 'IPv6') ipv6Socket.respond([...answers], querier)
       else respond(answers, querier)
     }
   }
 
   #scheduleQuery(): void {
-    const pause = this.#pause * (0.75 + Math.random() / 2)
+    const delayMs = this.#queryIntervalMs * (0.75 + Math.random() / 2)
     this.#timer = setTimeout(() => {
       // Skip this mDNS query if another node sent one recently. Responses are multicast, so we received them too.
-      if (performance.now() - this.#askedAt >= this.#pause / 2) {
+      if (performance.now() - this.#lastQueryAt >= this.#queryIntervalMs / 2) {
         this.#service.mdns?.query(questionFor(this.#tag))
       }
-      this.#pause = nextPauseMs(this.#pause, this.#listener.peers(), this.#listener.isForming())
+      this.#queryIntervalMs = nextPauseMs(
+        this.#queryIntervalMs,
+        this.#listener.peers(),
+        this.#listener.isForming(),
+      )
       this.#scheduleQuery()
-    }, pause)
+    }, delayMs)
   }
 }

@@ -12,15 +12,15 @@ import { relayOf } from '../relay/relayed-connection.ts'
 import { kernelRoundTrips } from './kernel-round-trips.ts'
 import type { RoundTrips } from './round-trips.ts'
 
-const NEAR_MS = 50
-const ROUND_MS = 30_000
+const NEAR_RTT_MAX_MS = 50
+const CHECK_INTERVAL_MS = 30_000
 /** A peer counts as high-latency after this many consecutive slow pings, even if no other measurement confirms them. */
-const LATE_ROUNDS = 20
+const SLOW_PINGS_MIN = 20
 /**
  * A peer counts as high-latency after this many slow measurements over the mesh. Few are needed, because the peer's
  * kernel answers these probes, so a busy daemon cannot delay them.
  */
-const LATE_ROUNDS_OF_MESH = 2
+const SLOW_MESH_PROBES_MIN = 2
 
 export interface FarPeer {
   readonly id: NodeId
@@ -37,53 +37,61 @@ interface FarPeersOptions {
   readonly connections: Pick<Connections, 'to' | 'peers'>
   readonly roundTrips: Pick<RoundTrips<Connection>, 'of' | 'pingNow'>
   meshMs(peer: string): number | null
-  tell(far: readonly FarPeer[]): void
+  tell(farPeers: readonly FarPeer[]): void
 }
 
-export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeersOptions): FarPeers {
-  const far = new Map<string, number | null>()
+export function watchFarPeers({
+  connections,
+  roundTrips,
+  meshMs: meshRttMs,
+  tell: onChange,
+}: FarPeersOptions): FarPeers {
+  const farPeers = new Map<string, number | null>()
   /** For each peer, the number of consecutive slow pings that the kernel's TCP round-trip time did not confirm. */
-  const late = new Map<string, number>()
-  let reported = '[]'
+  const slowPingCounts = new Map<string, number>()
+  let lastReport = '[]'
   let isStopped = false
 
   const report = (): void => {
-    const list = [...far].map(([id, ms]) => ({ id: nodeId(id), ms }))
+    const list = [...farPeers].map(([id, rttMs]) => ({ id: nodeId(id), ms: rttMs }))
     const text = JSON.stringify(list)
-    if (text === reported || isStopped) return
-    reported = text
-    tell(list)
+    if (text === lastReport || isStopped) return
+    lastReport = text
+    onChange(list)
   }
 
-  const note = (peer: string, ms: number): void => {
-    const before = far.get(peer) ?? null
-    if (ms <= NEAR_MS) far.delete(peer)
-    else if (before === null || hasChanged(before, ms)) far.set(peer, Math.round(ms))
+  const recordRtt = (peer: string, rttMs: number): void => {
+    const previousMs = farPeers.get(peer) ?? null
+    if (rttMs <= NEAR_RTT_MAX_MS) farPeers.delete(peer)
+    else if (previousMs === null || hasChanged(previousMs, rttMs)) farPeers.set(peer, Math.round(rttMs))
     report()
   }
 
   /** Returns a lower bound for the round-trip time in ms from the kernel's TCP statistics, or null if unknown. */
-  const kernelDistance = async (connection: Connection, pingMs: number): Promise<number | null> => {
+  const kernelLowerBound = async (connection: Connection, pingMs: number): Promise<number | null> => {
     const relay = relayOf(connection.remoteAddr)
     if (relay === null) return await kernelRoundTrip(connection)
+
     const toRelay = connections.to(relay)
     const toRelayMs = toRelay && (await kernelRoundTrip(toRelay))
     if (toRelayMs === null) return null
+
     // Estimate a lower bound for the direct round trip to a relayed peer. By the triangle inequality, it is our round
     // trip to the relay minus the relay's round trip to the peer, and the latter is at most `pingMs - toRelayMs`.
-    const leastMs = toRelayMs - (pingMs - toRelayMs)
-    return leastMs > NEAR_MS ? leastMs : null
+    const lowerBoundMs = toRelayMs - (pingMs - toRelayMs)
+    return lowerBoundMs > NEAR_RTT_MAX_MS ? lowerBoundMs : null
   }
 
   const evaluate = async (peer: string, connection: Connection, pingMs: number): Promise<void> => {
-    const byMesh = connection.direct ? null : meshMs(peer)
-    const ms = byMesh ?? pingMs
-    const proven = ms <= NEAR_MS ? ms : await kernelDistance(connection, pingMs)
+    const meshMs = connection.direct ? null : meshRttMs(peer)
+    const rttMs = meshMs ?? pingMs
+    const confirmedMs = rttMs <= NEAR_RTT_MAX_MS ? rttMs : await kernelLowerBound(connection, pingMs)
     if (connections.to(peer) === null) return
-    const rounds = proven === null ? (late.get(peer) ?? 0) + 1 : 0
-    late.set(peer, rounds)
-    const isLate = rounds >= (byMesh === null ? LATE_ROUNDS : LATE_ROUNDS_OF_MESH)
-    note(peer, proven ?? (isLate ? ms : (far.get(peer) ?? 0)))
+
+    const slowPings = confirmedMs === null ? (slowPingCounts.get(peer) ?? 0) + 1 : 0
+    slowPingCounts.set(peer, slowPings)
+    const isConsistentlySlow = slowPings >= (meshMs === null ? SLOW_PINGS_MIN : SLOW_MESH_PROBES_MIN)
+    recordRtt(peer, confirmedMs ?? (isConsistentlySlow ? rttMs : (farPeers.get(peer) ?? 0)))
   }
 
   const measure = async (peer: string): Promise<void> => {
@@ -92,23 +100,23 @@ export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeer
   }
 
   // Recheck the peers' latency periodically. This adds no pings, because it uses the cached round-trip times.
-  const stopPolling = pollEvery(ROUND_MS, () => {
+  const stopPolling = pollEvery(CHECK_INTERVAL_MS, () => {
     for (const peer of connections.peers()) {
       const connection = connections.to(peer)
-      const ms = connection === null ? null : roundTrips.of(connection, performance.now())
-      if (connection !== null && ms !== null) void evaluate(peer, connection, ms)
+      const rttMs = connection === null ? null : roundTrips.of(connection, performance.now())
+      if (connection !== null && rttMs !== null) void evaluate(peer, connection, rttMs)
     }
   })
 
   return {
     opened: (peer) => {
-      far.set(peer, null)
+      farPeers.set(peer, null)
       report()
       void measure(peer)
     },
     closed: (peer) => {
-      far.delete(peer)
-      late.delete(peer)
+      farPeers.delete(peer)
+      slowPingCounts.delete(peer)
       report()
     },
     stop: () => {
@@ -127,4 +135,5 @@ async function kernelRoundTrip({ direct, remoteAddr }: Connection): Promise<numb
 }
 
 /** Whether a round-trip time has changed by more than jitter. */
-const hasChanged = (before: number, now: number): boolean => Math.abs(now - before) > Math.max(before / 5, 10)
+const hasChanged = (previousMs: number, currentMs: number): boolean =>
+  Math.abs(currentMs - previousMs) > Math.max(previousMs / 5, 10)

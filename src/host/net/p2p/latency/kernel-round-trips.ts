@@ -2,38 +2,39 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { runTool } from '../../mesh/network-tools.ts'
 
-const TIMEOUT_MS = 5_000
+const SS_TIMEOUT_MS = 5_000
 /** Requests for round-trip times are batched for this long, so that one run of `ss` serves them all. */
-const GATHER_MS = 250
+const BATCH_WINDOW_MS = 250
 
 type KernelRoundTrips = ReadonlyMap<string, number>
 
-let running: Promise<KernelRoundTrips> | null = null
+let pendingRead: Promise<KernelRoundTrips> | null = null
 
 /** Returns the minimum round-trip time in ms for each remote `ip:port`. The map is empty if `ss` is missing. */
 export function kernelRoundTrips(): Promise<KernelRoundTrips> {
-  running ??= sleep(GATHER_MS)
+  pendingRead ??= sleep(BATCH_WINDOW_MS)
     .then(readRoundTrips)
     .finally(() => {
-      running = null
+      pendingRead = null
     })
-  return running
+  return pendingRead
 }
 
 async function readRoundTrips(): Promise<KernelRoundTrips> {
-  return roundTripsIn((await runTool('ss', ['-Htin'], TIMEOUT_MS)).stdout)
+  return roundTripsIn((await runTool('ss', ['-Htin'], SS_TIMEOUT_MS)).stdout)
 }
 
 export function roundTripsIn(text: string): KernelRoundTrips {
-  const found = new Map<string, number>()
+  const rttByPeer = new Map<string, number>()
   let peer = ''
   for (const line of text.split('\n')) {
     if (/^\S/.test(line)) {
-      const end = line.trimEnd().split(/\s+/).at(-1) ?? ''
-      peer = end.replace(/^\[(?:::ffff:)?(.*)\](?=:\d+$)/, '$1')
+      const remoteEndpoint = line.trimEnd().split(/\s+/).at(-1) ?? ''
+      peer = remoteEndpoint.replace(/^\[(?:::ffff:)?(.*)\](?=:\d+$)/, '$1')
     }
-    const shortest = /\bminrtt:([\d.]+)/.exec(line)?.[1]
-    if (shortest !== undefined) found.set(peer, Math.min(found.get(peer) ?? Infinity, Number(shortest)))
+
+    const minRtt = /\bminrtt:([\d.]+)/.exec(line)?.[1]
+    if (minRtt !== undefined) rttByPeer.set(peer, Math.min(rttByPeer.get(peer) ?? Infinity, Number(minRtt)))
   }
-  return found
+  return rttByPeer
 }

@@ -1,12 +1,12 @@
 /** Decides when to switch to another relay. Switching interrupts traffic, so the new relay must be clearly better. */
 
 /** To prevent flapping, muster switches relays only if the round-trip time drops to this fraction of its old value. */
-const SHORTER_SHARE = 2 / 3
+const RTT_RATIO_MAX = 2 / 3
 /** A new relay must also shorten the round-trip time by this many milliseconds. */
-const SHORTER_MS = 10
-const STEADY_MS = 60_000
+const RTT_GAIN_MIN_MS = 10
+const SWITCH_AFTER_MS = 60_000
 /** How long to avoid a relay through which UDP did not work. */
-const AVOIDED_MS = 12 * 60 * 60_000
+const AVOID_DURATION_MS = 12 * 60 * 60_000
 /** How many times to switch relays because UDP forwarding failed. After that, a local firewall is the likely cause. */
 const UDP_SWITCHES_MAX = 2
 
@@ -16,29 +16,36 @@ export interface RelayRoute {
 }
 
 export class RelayComparison {
-  #since: number | null = null
+  #betterSince: number | null = null
   /** Maps each avoided relay to the time at which it may be used again. */
-  readonly #avoided = new Map<string, number>()
+  readonly #avoidedUntil = new Map<string, number>()
 
+  /** Returns the relay to switch to, or null to keep the current one. */
   next(
-    { relay, ms }: { readonly relay: string; readonly ms: number | null },
-    others: readonly RelayRoute[],
+    { relay, ms: currentRttMs }: { readonly relay: string; readonly ms: number | null },
+    routes: readonly RelayRoute[],
     isOverTcp: boolean,
     now: number,
   ): string | null {
-    for (const [other, until] of this.#avoided) if (until <= now) this.#avoided.delete(other)
-    const mayLeave = isOverTcp && this.#avoided.size < UDP_SWITCHES_MAX
+    for (const [avoidedRelay, until] of this.#avoidedUntil)
+      if (until <= now) this.#avoidedUntil.delete(avoidedRelay)
+    const isUdpFailing = isOverTcp && this.#avoidedUntil.size < UDP_SWITCHES_MAX
 
     const isBetter = (route: RelayRoute): boolean =>
-      mayLeave || (ms !== null && route.ms < ms * SHORTER_SHARE && route.ms <= ms - SHORTER_MS)
+      isUdpFailing ||
+      (currentRttMs !== null &&
+        route.ms < currentRttMs * RTT_RATIO_MAX &&
+        route.ms <= currentRttMs - RTT_GAIN_MIN_MS)
 
-    const [best] = others
-      .filter((route) => route.relay !== relay && !this.#avoided.has(route.relay) && isBetter(route))
+    const [bestRoute] = routes
+      .filter((route) => route.relay !== relay && !this.#avoidedUntil.has(route.relay) && isBetter(route))
       .toSorted((a, b) => a.ms - b.ms)
-    this.#since = best === undefined ? null : (this.#since ?? now)
-    if (best === undefined || this.#since === null || now - this.#since < STEADY_MS) return null
-    this.#since = null
-    if (isOverTcp) this.#avoided.set(relay, now + AVOIDED_MS)
-    return best.relay
+    this.#betterSince = bestRoute === undefined ? null : (this.#betterSince ?? now)
+    if (bestRoute === undefined || this.#betterSince === null || now - this.#betterSince < SWITCH_AFTER_MS)
+      return null
+
+    this.#betterSince = null
+    if (isOverTcp) this.#avoidedUntil.set(relay, now + AVOID_DURATION_MS)
+    return bestRoute.relay
   }
 }

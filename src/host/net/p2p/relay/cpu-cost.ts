@@ -4,7 +4,7 @@
  */
 
 /** The interval for sampling CPU usage. It is long enough to span dozens of the kernel's CPU time updates. */
-const SAMPLE_MS = 100
+const SAMPLE_INTERVAL_MS = 100
 /**
  * The minimum number of relayed datagrams needed to estimate the CPU time per datagram. With fewer, the daemon's other
  * work would dominate the measurement.
@@ -16,33 +16,35 @@ const DATAGRAMS_MIN = 100
  */
 const COST_MAX_MS = 0.2
 const INITIAL_COST_MS = 0.02
-const WEIGHT = 1 / 8
+const SMOOTHING_WEIGHT = 1 / 8
 
 export class CpuCost {
-  readonly #spentMs: () => number
-  #ms = INITIAL_COST_MS
-  #datagrams = 0
+  readonly #readCpuMs: () => number
+  #costMs = INITIAL_COST_MS
+  #datagramCount = 0
   #sampledAt = Number.NEGATIVE_INFINITY
-  #spentAtSample = 0
+  #cpuMsAtSample = 0
 
-  constructor(spentMs: () => number) {
-    this.#spentMs = spentMs
+  constructor(readCpuMs: () => number) {
+    this.#readCpuMs = readCpuMs
   }
 
+  /** Counts one datagram, and returns its estimated CPU time in milliseconds. */
   next(now: number): number {
-    if (now - this.#sampledAt >= SAMPLE_MS) this.#sample(now)
-    this.#datagrams += 1
-    return this.#ms
+    if (now - this.#sampledAt >= SAMPLE_INTERVAL_MS) this.#sample(now)
+    this.#datagramCount += 1
+    return this.#costMs
   }
 
   #sample(now: number): void {
-    const spentMs = this.#spentMs()
-    if (this.#datagrams >= DATAGRAMS_MIN && now - this.#sampledAt < 2 * SAMPLE_MS) {
-      const seen = Math.min((spentMs - this.#spentAtSample) / this.#datagrams, COST_MAX_MS)
-      this.#ms += (seen - this.#ms) * WEIGHT
+    const cpuMs = this.#readCpuMs()
+    if (this.#datagramCount >= DATAGRAMS_MIN && now - this.#sampledAt < 2 * SAMPLE_INTERVAL_MS) {
+      const sampledCostMs = Math.min((cpuMs - this.#cpuMsAtSample) / this.#datagramCount, COST_MAX_MS)
+      this.#costMs += (sampledCostMs - this.#costMs) * SMOOTHING_WEIGHT
     }
-    this.#datagrams = 0
+
+    this.#datagramCount = 0
     this.#sampledAt = now
-    this.#spentAtSample = spentMs
+    this.#cpuMsAtSample = cpuMs
   }
 }

@@ -3,10 +3,10 @@ import type { Connection } from '@libp2p/interface'
 import { shuffled } from '../../../base/shuffled.ts'
 import type { Connections } from '../connections/connections.ts'
 
-const RELAYS_ASKED = 4
-const NEAREST_ASKED = 2
+const CANDIDATES_MAX = 4
+const NEAREST_CANDIDATES = 2
 /** Round-trip times are compared in buckets of this size, so that similarly close relays share the load. */
-const BUCKET_MS = 10
+const LATENCY_BUCKET_MS = 10
 
 export interface RelayNeighbours {
   readonly connections: Pick<Connections, 'to' | 'has' | 'direct' | 'peers'>
@@ -18,10 +18,10 @@ export function relayCandidates(
   peer: string,
   { connections, isBlocked, roundTripOf }: RelayNeighbours,
 ): readonly Connection[] {
-  const others = connections.peers().filter((other) => other !== peer && !isBlocked(other))
-  const direct = others.flatMap((other) => connections.direct(other) ?? [])
+  const otherPeers = connections.peers().filter((other) => other !== peer && !isBlocked(other))
+  const directConnections = otherPeers.flatMap((other) => connections.direct(other) ?? [])
   return rankRelays(
-    shuffled(direct).map((connection) => ({
+    shuffled(directConnections).map((connection) => ({
       connection,
       isDialled: connection.direction === 'outbound',
       ms: roundTripOf(connection),
@@ -36,12 +36,14 @@ export function relayCandidates(
 export function rankRelays<R extends { readonly isDialled: boolean; readonly ms: number | null }>(
   relays: readonly R[],
 ): R[] {
-  const latencyBucket = ({ ms }: R): number => (ms === null ? Number.MAX_VALUE : Math.floor(ms / BUCKET_MS))
+  const latencyBucket = ({ ms }: R): number =>
+    ms === null ? Number.MAX_VALUE : Math.floor(ms / LATENCY_BUCKET_MS)
   const ranked = relays.toSorted(
     (a, b) => Number(b.isDialled) - Number(a.isDialled) || latencyBucket(a) - latencyBucket(b),
   )
-  const nearest = ranked.slice(0, NEAREST_ASKED)
-  const others = relays.filter((relay) => !nearest.includes(relay))
-  const dialled = others.toSorted((a, b) => Number(b.isDialled) - Number(a.isDialled))
-  return [...nearest, ...dialled].slice(0, RELAYS_ASKED)
+
+  const nearest = ranked.slice(0, NEAREST_CANDIDATES)
+  const otherRelays = relays.filter((relay) => !nearest.includes(relay))
+  const dialledFirst = otherRelays.toSorted((a, b) => Number(b.isDialled) - Number(a.isDialled))
+  return [...nearest, ...dialledFirst].slice(0, CANDIDATES_MAX)
 }

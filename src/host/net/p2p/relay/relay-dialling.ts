@@ -10,36 +10,36 @@ import { startAdaptivePolling } from '../dialling/adaptive-polling.ts'
 import type { PeerStore, StoredPeer } from '../dialling/peer-store.ts'
 import { type RelayNeighbours, relayCandidates } from './relay-candidates.ts'
 
-const ROUND_MS = 500
+const ROUND_INTERVAL_MS = 500
 /** How long a direct dial gets before a relay is tried. A reachable peer is normally connected by then. */
-const HEAD_START_MS = 1_000
+const DIRECT_DIAL_GRACE_MS = 1_000
 /**
  * How long a direct handshake in progress may take before a relay is tried. The wait is long, because handshakes are
  * slow on a busy machine and a relayed connection would add more load.
  */
-const HANDSHAKE_MS = 10_000
+const HANDSHAKE_GRACE_MS = 10_000
 /**
  * When two machines lose their connection, the one with the larger node ID waits this much longer before it tries a
  * relay. Otherwise both would open a relayed connection at the same time.
  */
-const LARGER_ID_WAITS_MS = 1_500
-const PAUSE_MIN_MS = 1_000
-const PAUSE_MAX_MS = 30_000
+const LARGER_ID_DELAY_MS = 1_500
+const BACKOFF_MIN_MS = 1_000
+const BACKOFF_MAX_MS = 30_000
 /** The delay between attempts to reach a peer through a relay, as a fraction of how long it has been unreachable. */
 const BACKOFF_RATIO = 1 / 4
 /**
  * The maximum backoff for relayed dials grows by this much per unreachable peer, which bounds the total request rate.
  * Long delays do little harm, because most unreachable peers are powered off and will dial us when they boot.
  */
-const PAUSE_PER_TARGET_MS = 5_000
+const BACKOFF_PER_TARGET_MS = 5_000
 /**
  * The longest delay between attempts to reach a peer through a relay, however many peers are unreachable. It bounds how
  * long machines stay disconnected after a network partition has ended.
  */
-const PAUSE_OF_MANY_MAX_MS = 5 * 60_000
+const BACKOFF_CEILING_MS = 5 * 60_000
 /** How many relayed connections a node opens proactively. Without a limit, relay load would grow quadratically. */
 export const RELAYED_KEPT = 8
-const AT_ONCE = 8
+const CONCURRENT_DIALS_MAX = 8
 
 export interface RelayDialling {
   stop(): void
@@ -54,24 +54,25 @@ interface RelayDiallingOptions extends RelayNeighbours {
 
 export function startRelayDialling(options: RelayDiallingOptions): RelayDialling {
   const { self, connections, targets, relay, isBlocked, isGreeting } = options
-  const nextAt = new Map<string, number>()
-  let busy = 0
+  const nextAttemptAt = new Map<string, number>()
+  let activeDials = 0
 
   const connect = async (peer: string, absentSince: number): Promise<void> => {
-    nextAt.set(peer, Number.POSITIVE_INFINITY)
-    busy += 1
-    for (const through of [...relayCandidates(peer, options), null]) {
+    nextAttemptAt.set(peer, Number.POSITIVE_INFINITY)
+    activeDials += 1
+    for (const relayConnection of [...relayCandidates(peer, options), null]) {
       if (connections.has(peer)) break
-      await relay.connect(peer, through).catch(() => undefined)
+      await relay.connect(peer, relayConnection).catch(() => undefined)
     }
-    busy -= 1
+    activeDials -= 1
+
     const now = performance.now()
-    const absent = targets.all().filter((target) => !targets.isConnected(target)).length
-    nextAt.set(peer, now + pauseMs(now - absentSince, absent) * (0.75 + Math.random() / 2))
+    const absentCount = targets.all().filter((target) => !targets.isConnected(target)).length
+    nextAttemptAt.set(peer, now + pauseMs(now - absentSince, absentCount) * (0.75 + Math.random() / 2))
   }
 
   /** Whether the peer is still queued for its first direct connection attempt, as is common in a large cluster. */
-  const waitsForItsDial = ({ addresses, dialling, failure }: StoredPeer): boolean =>
+  const awaitsFirstDial = ({ addresses, dialling, failure }: StoredPeer): boolean =>
     addresses.size > 0 && !dialling && failure === null
 
   const isHandshaking = ({ addresses }: StoredPeer): boolean =>
@@ -79,47 +80,58 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
 
   const isDue = (target: StoredPeer, now: number): target is StoredPeer & { readonly peer: string } => {
     const { peer, absentSince } = target
-    if (peer === null || targets.isConnected(target) || isBlocked(peer) || waitsForItsDial(target)) {
+    if (peer === null || targets.isConnected(target) || isBlocked(peer) || awaitsFirstDial(target)) {
       return false
     }
-    const delayMs = HEAD_START_MS + (self < peer ? 0 : LARGER_ID_WAITS_MS)
-    if (now - absentSince < delayMs || (nextAt.get(peer) ?? 0) > now) return false
-    return now - absentSince >= HANDSHAKE_MS || !isHandshaking(target)
+
+    const delayMs = DIRECT_DIAL_GRACE_MS + (self < peer ? 0 : LARGER_ID_DELAY_MS)
+    if (now - absentSince < delayMs || (nextAttemptAt.get(peer) ?? 0) > now) return false
+    return now - absentSince >= HANDSHAKE_GRACE_MS || !isHandshaking(target)
   }
 
-  const round = (): void => {
+  const dialDuePeers = (): void => {
     const now = performance.now()
     const connected = connections.peers()
-    for (const [peer, at] of nextAt) if (at + PAUSE_MAX_MS < now) nextAt.delete(peer)
+    for (const [peer, attemptAt] of nextAttemptAt)
+      if (attemptAt + BACKOFF_MAX_MS < now) nextAttemptAt.delete(peer)
     if (connected.length === 0 && !relay.hasRendezvous) return
-    const relayed = connected.filter((peer) => connections.direct(peer) === null).length
-    const room = Math.min(RELAYED_KEPT - relayed, CONNECTIONS_KEPT - connected.length) - busy
-    const due = targets.all().filter((target) => isDue(target, now))
-    const wanted = due.filter(({ wantedUntil }) => wantedUntil > now)
-    const others = due.filter(({ wantedUntil }) => wantedUntil <= now).slice(0, Math.max(room, 0))
-    const peers = new Map([...wanted, ...others].map(({ peer, absentSince }) => [peer, absentSince]))
-    for (const [peer, absentSince] of [...peers].slice(0, Math.max(AT_ONCE - busy, 0))) {
+
+    const relayedCount = connected.filter((peer) => connections.direct(peer) === null).length
+    const freeSlots = Math.min(RELAYED_KEPT - relayedCount, CONNECTIONS_KEPT - connected.length) - activeDials
+    const dueTargets = targets.all().filter((target) => isDue(target, now))
+    const requestedTargets = dueTargets.filter(({ wantedUntil }) => wantedUntil > now)
+    const otherTargets = dueTargets
+      .filter(({ wantedUntil }) => wantedUntil <= now)
+      .slice(0, Math.max(freeSlots, 0))
+
+    const peers = new Map(
+      [...requestedTargets, ...otherTargets].map(({ peer, absentSince }) => [peer, absentSince]),
+    )
+    for (const [peer, absentSince] of [...peers].slice(0, Math.max(CONCURRENT_DIALS_MAX - activeDials, 0))) {
       void connect(peer as string, absentSince)
     }
   }
 
-  const isAnyAway = (): boolean =>
+  const isAnyDisconnected = (): boolean =>
     targets.all().some((target) => target.peer !== null && !targets.isConnected(target))
 
   return startAdaptivePolling(
     () => {
-      round()
-      return isAnyAway()
+      dialDuePeers()
+      return isAnyDisconnected()
     },
-    ROUND_MS,
+    ROUND_INTERVAL_MS,
     // The polling interval while all peers are connected. A longer one would delay the fallback to a relay.
-    HEAD_START_MS,
+    DIRECT_DIAL_GRACE_MS,
   )
 }
 
-export function pauseMs(absenceMs: number, absent: number): number {
-  const longest = Math.min(Math.max(PAUSE_MAX_MS, absent * PAUSE_PER_TARGET_MS), PAUSE_OF_MANY_MAX_MS)
-  return Math.min(Math.max(absenceMs * BACKOFF_RATIO, PAUSE_MIN_MS), longest)
+export function pauseMs(absenceMs: number, absentCount: number): number {
+  const backoffMaxMs = Math.min(
+    Math.max(BACKOFF_MAX_MS, absentCount * BACKOFF_PER_TARGET_MS),
+    BACKOFF_CEILING_MS,
+  )
+  return Math.min(Math.max(absenceMs * BACKOFF_RATIO, BACKOFF_MIN_MS), backoffMaxMs)
 }
 
 /** A rendezvous server used as a relay. It is not a cluster member, but the machines keep connections to it. */
@@ -130,11 +142,11 @@ export interface RendezvousRelay {
 }
 
 export interface Relay {
-  connect(peer: string, through: Connection | null): Promise<void>
+  connect(peer: string, relayConnection: Connection | null): Promise<void>
   useRendezvous(rendezvous: RendezvousRelay): void
   readonly hasRendezvous: boolean
   upgradeStream(stream: Stream, peer: string | null): Promise<void>
-  latencyFrom(peer: string, through: Connection): Promise<number | null>
+  latencyFrom(peer: string, relayConnection: Connection): Promise<number | null>
   relayTicket(peer: string): Promise<RelayTicket | null>
   listen(listeners: readonly Multiaddr[]): Promise<void>
   problems(): readonly HostProblem[]

@@ -18,21 +18,21 @@ export async function startRelayLatency({
   node,
   connections,
   roundTripOf,
-}: RelayLatencyOptions): Promise<(peer: string, through: Connection) => Promise<number | null>> {
-  const legTo = (name: string): string => {
-    const connection = connections.direct(peerIdFromString(name).toString())
+}: RelayLatencyOptions): Promise<(peer: string, relayConnection: Connection) => Promise<number | null>> {
+  const answerLatency = (peerId: string): string => {
+    const connection = connections.direct(peerIdFromString(peerId).toString())
     return String(connection && roundTripOf(connection))
   }
 
   await node.handle(
     LATENCY_REQUEST.protocol,
-    (stream) => respond(stream, LATENCY_REQUEST, legTo),
+    (stream) => respond(stream, LATENCY_REQUEST, answerLatency),
     streamLimits(LATENCY_REQUEST),
   )
 
-  return async (peer, through) => {
-    const response = await sendRequest(viaConnection(through), LATENCY_REQUEST, peer).catch(() => '')
-    const ms = Number.parseInt(response, 10)
-    return ms > 0 ? ms : null
+  return async (peer, relayConnection) => {
+    const response = await sendRequest(viaConnection(relayConnection), LATENCY_REQUEST, peer).catch(() => '')
+    const rttMs = Number.parseInt(response, 10)
+    return rttMs > 0 ? rttMs : null
   }
 }

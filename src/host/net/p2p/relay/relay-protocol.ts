@@ -40,44 +40,47 @@ export interface RelayTarget {
 
 export async function relayStream(
   stream: Stream,
-  choose: (asked: string) => RelayTarget | RelayRejection,
+  chooseTarget: (peerId: string) => RelayTarget | RelayRejection,
 ): Promise<boolean> {
-  return await acceptOrReject(stream, async (asked, signal) => {
-    const onward = choose(await asked.receive(textSchema, signal))
-    if (typeof onward === 'string') return onward
-    const other = await onward.to
+  return await acceptOrReject(stream, async (request, signal) => {
+    const target = chooseTarget(await request.receive(textSchema, signal))
+    if (typeof target === 'string') return target
+
+    const targetStream = await target.to
       .newStream(RELAYED_PROTOCOL, { signal, maxOutboundStreams: RELAYED_MAX })
       .catch(() => null)
-    if (other === null) {
-      onward.ended()
+    if (targetStream === null) {
+      target.ended()
       return 'absent'
     }
-    other.addEventListener('close', () => onward.ended())
-    closeTogether(stream, other)
-    for (const each of [stream, other]) keepWindowSmall(each)
-    const offered = new TypedStream(other, RELAY_CODEC)
-    await offered.send(onward.from)
-    if ((await offered.receive(textSchema, signal)) !== 'yes') {
-      other.abort(new Error('refused'))
+
+    targetStream.addEventListener('close', () => target.ended())
+    closeTogether(stream, targetStream)
+    for (const relayedStream of [stream, targetStream]) keepWindowSmall(relayedStream)
+
+    const offer = new TypedStream(targetStream, RELAY_CODEC)
+    await offer.send(target.from)
+    if ((await offer.receive(textSchema, signal)) !== 'yes') {
+      targetStream.abort(new Error('refused'))
       return 'no'
     }
-    return () => splice(asked.frames.unwrap(), offered.frames.unwrap(), onward.share)
+    return () => splice(request.frames.unwrap(), offer.frames.unwrap(), target.share)
   })
 }
 
 /** Answers a relay request. `decide` returns a rejection, or a function that takes over the accepted stream. */
 export async function acceptOrReject(
   stream: Stream,
-  decide: (asked: TypedStream, signal: AbortSignal) => Promise<RelayRejection | (() => void)>,
+  decide: (request: TypedStream, signal: AbortSignal) => Promise<RelayRejection | (() => void)>,
 ): Promise<boolean> {
   const signal = AbortSignal.timeout(ANSWER_MS)
-  const asked = new TypedStream(stream, RELAY_CODEC)
+  const request = new TypedStream(stream, RELAY_CODEC)
   try {
-    const decided = await decide(asked, signal)
-    await asked.send(typeof decided === 'string' ? decided : ('yes' satisfies RelayAnswer))
-    if (typeof decided === 'string') await stream.close({ signal })
-    else decided()
-    return typeof decided !== 'string'
+    const decision = await decide(request, signal)
+    await request.send(typeof decision === 'string' ? decision : ('yes' satisfies RelayAnswer))
+    if (typeof decision === 'string') await stream.close({ signal })
+    else decision()
+    return typeof decision !== 'string'
   } catch (error) {
     stream.abort(asError(error))
     return false
@@ -85,10 +88,19 @@ export async function acceptOrReject(
 }
 
 /** Opens a relayed stream. Throws RelayRefusedError if the relay refuses, and other errors if it does not answer. */
-export async function requestRelay(name: string, through: Connection, streamsMax: number): Promise<Stream> {
-  const kind = { ...relayRequest(RELAY_PROTOCOL), streamsMax }
-  const { response: answer, conversation } = await startRequest(viaConnection(through), kind, name)
+export async function requestRelay(
+  peerId: string,
+  relayConnection: Connection,
+  streamsMax: number,
+): Promise<Stream> {
+  const requestType = { ...relayRequest(RELAY_PROTOCOL), streamsMax }
+  const { response: answer, conversation } = await startRequest(
+    viaConnection(relayConnection),
+    requestType,
+    peerId,
+  )
   if (answer === 'yes') return conversation.frames.unwrap()
+
   const refusal = new RelayRefusedError(answer)
   conversation.stream.abort(refusal)
   throw refusal

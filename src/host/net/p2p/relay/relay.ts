@@ -33,7 +33,7 @@ import { peerIdSchema } from './relay-requests.ts'
 import { RelayedConnection, relayedAddress, relayOf, rendezvousAddress } from './relayed-connection.ts'
 
 const STREAMS_MAX = 64
-const UPGRADE_MS = 10_000
+const UPGRADE_TIMEOUT_MS = 10_000
 
 interface RelayOptions extends RelayNeighbours {
   readonly node: Swarm
@@ -46,26 +46,26 @@ interface RelayOptions extends RelayNeighbours {
 export async function startRelay(options: RelayOptions): Promise<Relay> {
   const { node, connections, isBlocked, count } = options
   const upgrader: Upgrader = node.services.upgrader
-  const allowance = new RelayBudget()
-  let carried = 0
-  const udpRelay = new UdpRelay({ allowance, perOwner: STREAMS_MAX, isBlocked, count })
+  const budget = new RelayBudget()
+  let carriedCount = 0
+  const udpRelay = new UdpRelay({ allowance: budget, perOwner: STREAMS_MAX, isBlocked, count })
   let sockets: UdpRelaySockets | null = null
   let rendezvous: RendezvousRelay | null = null
 
   /** Handles a request to act as the relay between two peers. */
   const serveRelay = async (stream: Stream, from: Connection): Promise<void> => {
-    const isCarried = await relayStream(stream, (asked) => {
-      const to = from.direct ? connections.direct(peerIdFromString(asked).toString()) : null
-      if (to === null) return 'absent'
-      if (carried >= RELAYED_MAX) return 'full'
-      carried += 1
-      const pair = [from.remotePeer, to.remotePeer].map(String).sort().join()
+    const isCarried = await relayStream(stream, (peerId) => {
+      const target = from.direct ? connections.direct(peerIdFromString(peerId).toString()) : null
+      if (target === null) return 'absent'
+      if (carriedCount >= RELAYED_MAX) return 'full'
+      carriedCount += 1
+      const pair = [from.remotePeer, target.remotePeer].map(String).sort().join()
       return {
-        to,
+        to: target,
         from: from.remotePeer.toString(),
-        share: allowance.share(pair),
+        share: budget.share(pair),
         ended: () => {
-          carried -= 1
+          carriedCount -= 1
         },
       }
     })
@@ -74,22 +74,22 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
 
   /** Accepts a stream that a relay offers, and treats it like an incoming TCP connection. */
   const acceptRelayed = async (stream: Stream, relay: Connection): Promise<void> => {
-    await acceptOrReject(stream, async (offered, signal) => {
-      const peer = await offered.receive(peerIdSchema, signal)
+    await acceptOrReject(stream, async (offer, signal) => {
+      const peer = await offer.receive(peerIdSchema, signal)
       if (!relay.direct || isBlocked(relay.remotePeer.toString()) || isBlocked(peer)) return 'no'
       const address = relayedAddress(relay.remotePeer.toString(), peer)
-      return () => void upgrade(offered.frames.unwrap(), address).catch(() => undefined)
+      return () => void upgrade(offer.frames.unwrap(), address).catch(() => undefined)
     })
   }
 
   const upgrade = async (stream: Stream, address: Multiaddr): Promise<void> => {
-    const raw = new RelayedConnection(stream, address)
-    const options = { signal: AbortSignal.timeout(UPGRADE_MS) }
+    const rawConnection = new RelayedConnection(stream, address)
+    const options = { signal: AbortSignal.timeout(UPGRADE_TIMEOUT_MS) }
     try {
-      if (stream.direction === 'inbound') await upgrader.upgradeInbound(raw, options)
-      else await upgrader.upgradeOutbound(raw, options)
+      if (stream.direction === 'inbound') await upgrader.upgradeInbound(rawConnection, options)
+      else await upgrader.upgradeOutbound(rawConnection, options)
     } catch (error) {
-      raw.abort(asError(error))
+      rawConnection.abort(asError(error))
       throw error
     }
   }
@@ -104,10 +104,12 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
   })
 
   const ticket = async (stream: Stream, from: Connection): Promise<void> => {
-    await issueTicket(stream, (await sockets?.renew()) ?? null, (name) => {
-      const other = peerIdFromString(name).toString()
-      const isBetween = from.direct && connections.direct(other) !== null
-      return isBetween ? udpRelay.issue(from.remotePeer.toString(), other, performance.now()) : null
+    await issueTicket(stream, (await sockets?.renew()) ?? null, (peerId) => {
+      const targetPeer = peerIdFromString(peerId).toString()
+      const reachesBothDirectly = from.direct && connections.direct(targetPeer) !== null
+      return reachesBothDirectly
+        ? udpRelay.issue(from.remotePeer.toString(), targetPeer, performance.now())
+        : null
     })
   }
 
@@ -119,8 +121,8 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
     relayTicket: async (peer) => {
       const relay = relayOf(connections.to(peer)?.remoteAddr)
       if (relay === RENDEZVOUS && rendezvous !== null) return await rendezvous.relayTicket(peer)
-      const through = relay === null ? null : connections.direct(relay)
-      return through && (await requestTicket(peer, through))
+      const relayConnection = relay === null ? null : connections.direct(relay)
+      return relayConnection && (await requestTicket(peer, relayConnection))
     },
     latencyFrom,
     upgradeStream,
@@ -139,10 +141,10 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
       endReplacements()
       sockets?.close()
     },
-    connect: async (peer, through) => {
-      if (through !== null) {
-        const address = relayedAddress(through.remotePeer.toString(), peer)
-        await upgrade(await requestRelay(peer, through, STREAMS_MAX), address)
+    connect: async (peer, relayConnection) => {
+      if (relayConnection !== null) {
+        const address = relayedAddress(relayConnection.remotePeer.toString(), peer)
+        await upgrade(await requestRelay(peer, relayConnection, STREAMS_MAX), address)
       } else if (rendezvous !== null) {
         await upgradeStream(await rendezvous.reach(peer), peer)
       }

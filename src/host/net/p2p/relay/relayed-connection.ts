@@ -28,11 +28,11 @@ export class RelayedConnection extends AbstractMultiaddrConnection {
 
     // libp2p emits `drain` when the whole connection becomes writable, even if this stream's send window is still full.
     // Pass the event on only if this stream can take more data.
-    const pass = (): void => {
+    const forwardDrain = (): void => {
       if (!stream.writableNeedsDrain) this.onMuxerDrain()
     }
 
-    stream.addEventListener('drain', () => queueMicrotask(pass))
+    stream.addEventListener('drain', () => queueMicrotask(forwardDrain))
     stream.addEventListener('end', () => void this.close().catch(() => undefined))
     stream.addEventListener('close', ({ error }) => this.onTransportClosed(error))
   }

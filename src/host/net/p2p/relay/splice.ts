@@ -4,48 +4,49 @@ import { asError } from '../../../base/as-error.ts'
 import { drained } from '../streams/backpressure.ts'
 import type { RelayShare } from './relay-budget.ts'
 
-const STALL_MS = 30_000
+const STALL_TIMEOUT_MS = 30_000
 
-export function closeTogether(one: Stream, other: Stream): void {
-  const follow = (from: Stream, to: Stream): void =>
-    from.addEventListener('close', ({ error }) => {
-      if (error !== undefined) to.abort(error)
+export function closeTogether(first: Stream, second: Stream): void {
+  const propagateAbort = (source: Stream, destination: Stream): void =>
+    source.addEventListener('close', ({ error }) => {
+      if (error !== undefined) destination.abort(error)
     })
 
-  follow(one, other)
-  follow(other, one)
+  propagateAbort(first, second)
+  propagateAbort(second, first)
 }
 
 /** Pipes two streams into each other. Call {@link closeTogether} first, so that an error on one also ends the other. */
-export function splice(one: Stream, other: Stream, share: RelayShare): void {
-  forward(one, other, share)
-  forward(other, one, share)
+export function splice(first: Stream, second: Stream, share: RelayShare): void {
+  forward(first, second, share)
+  forward(second, first, share)
 }
 
-function forward(from: Stream, to: Stream, share: RelayShare): void {
-  const fail = (error: unknown): void => to.abort(asError(error))
+function forward(source: Stream, destination: Stream, share: RelayShare): void {
+  const fail = (error: unknown): void => destination.abort(asError(error))
 
-  const wait = async (mayGoOn: boolean): Promise<void> => {
-    await drained(to, STALL_MS)
-    if (!mayGoOn) await share.waitForBudget()
-    if (from.readStatus === 'paused') from.resume()
+  const resumeWhenReady = async (isWithinBudget: boolean): Promise<void> => {
+    await drained(destination, STALL_TIMEOUT_MS)
+    if (!isWithinBudget) await share.waitForBudget()
+    if (source.readStatus === 'paused') source.resume()
   }
 
-  from.addEventListener('message', ({ data }) => {
+  source.addEventListener('message', ({ data }) => {
     try {
       const bytes = data.byteLength
-      const before = process.threadCpuUsage()
-      const isTaken = to.send(data)
-      const { user, system } = process.threadCpuUsage(before)
-      const mayGoOn = share.passed(bytes, (user + system) / 1_000)
-      if (isTaken && mayGoOn) return
-      if (from.readStatus === 'readable') from.pause()
-      wait(mayGoOn).catch(fail)
+      const cpuBefore = process.threadCpuUsage()
+      const canSendMore = destination.send(data)
+      const { user, system } = process.threadCpuUsage(cpuBefore)
+      const isWithinBudget = share.passed(bytes, (user + system) / 1_000)
+      if (canSendMore && isWithinBudget) return
+
+      if (source.readStatus === 'readable') source.pause()
+      resumeWhenReady(isWithinBudget).catch(fail)
     } catch (error) {
       fail(error)
     }
   })
-  from.addEventListener('end', () => {
-    if (to.status === 'open') to.close().catch(fail)
+  source.addEventListener('end', () => {
+    if (destination.status === 'open') destination.close().catch(fail)
   })
 }

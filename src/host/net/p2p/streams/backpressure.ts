@@ -7,14 +7,15 @@ export class UnreachablePeerError extends Error {
 }
 
 /**
- * Waits until a stream is writable, and fails if the peer reads nothing for `stallMs`. Writability is checked a
+ * Waits until a stream is writable, and fails if the peer reads nothing within the timeout. Writability is checked a
  * microtask after each `drain` event, because that event concerns the whole connection and this stream's send window
  * may still be full. libp2p's `stream.onDrain()` does not check that.
  */
-export function drained(stream: Stream, stallMs: number): Promise<void> {
+export function drained(stream: Stream, stallTimeoutMs: number): Promise<void> {
   if (!stream.writableNeedsDrain) return Promise.resolve()
+
   return new Promise((resolve, reject) => {
-    const end = (error?: Error): void => {
+    const finish = (error?: Error): void => {
       stream.removeEventListener('drain', onDrain)
       stream.removeEventListener('close', onClose)
       clearTimeout(timer)
@@ -22,20 +23,21 @@ export function drained(stream: Stream, stallMs: number): Promise<void> {
       else reject(error)
     }
 
-    let left = stream.writeBufferLength
+    let bufferedBytes = stream.writeBufferLength
 
     const check = (): void => {
-      if (!stream.writableNeedsDrain) end()
-      else if (stream.writeBufferLength < left) timer.refresh()
-      left = stream.writeBufferLength
+      if (!stream.writableNeedsDrain) finish()
+      else if (stream.writeBufferLength < bufferedBytes) timer.refresh()
+      bufferedBytes = stream.writeBufferLength
     }
 
     const onDrain = (): void => queueMicrotask(check)
-    const onClose = (): void => end(new Error('stream closed'))
+    const onClose = (): void => finish(new Error('stream closed'))
     const timer = setTimeout(
-      () => end(new UnreachablePeerError('cannot send more data, because the peer has stopped reading')),
-      stallMs,
+      () => finish(new UnreachablePeerError('cannot send more data, because the peer has stopped reading')),
+      stallTimeoutMs,
     )
+
     stream.addEventListener('drain', onDrain)
     stream.addEventListener('close', onClose)
   })

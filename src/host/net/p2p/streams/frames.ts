@@ -6,7 +6,7 @@ import { varint } from 'multiformats'
 import { drained } from './backpressure.ts'
 
 /** A write fails after this long without progress. This allows for 64 kbit/s, at which a 64 KiB frame takes 8 s. */
-const STALL_MS = 30_000
+const STALL_TIMEOUT_MS = 30_000
 /** The maximum size of the varint length prefix. Eight bytes encode lengths up to 2⁵⁶. */
 const LENGTH_BYTES_MAX = 8
 /** Extra buffer space, because one yamux window of data may still arrive after a stream is paused (see yamux.ts). */
@@ -31,14 +31,14 @@ export class FrameError extends Error {
 
 export class Frames {
   readonly stream: Stream
-  readonly #bytes: LengthPrefixedStream<Stream>
+  readonly #lengthPrefixed: LengthPrefixedStream<Stream>
   readonly #limits: FrameLimits
-  #buffered = 0
+  #bufferedBytes = 0
 
   constructor(stream: Stream, limits: FrameLimits) {
     this.stream = stream
     this.#limits = limits
-    this.#bytes = lpStream(stream, {
+    this.#lengthPrefixed = lpStream(stream, {
       maxDataLength: limits.frameBytesMax,
       maxLengthLength: LENGTH_BYTES_MAX,
       maxBufferSize: this.#highWaterMark + WINDOW_BYTES_MAX,
@@ -47,18 +47,18 @@ export class Frames {
   }
 
   async read(signal?: AbortSignal): Promise<Uint8Array> {
-    const frame = await this.#bytes.read(signal && { signal }).catch((error: Error) => {
-      throw asFrameError(error, this.#buffered > 0)
+    const frame = await this.#lengthPrefixed.read(signal && { signal }).catch((error: Error) => {
+      throw asFrameError(error, this.#bufferedBytes > 0)
     })
-    this.#buffered -= varint.encodingLength(frame.byteLength) + frame.byteLength
+    this.#bufferedBytes -= varint.encodingLength(frame.byteLength) + frame.byteLength
     this.#resume()
     return frame.subarray()
   }
 
   /** Stops reading for a while, which throttles the peer once the stream's window is full. */
-  async rest(ms: number): Promise<void> {
+  async rest(durationMs: number): Promise<void> {
     this.#pause()
-    await sleep(ms)
+    await sleep(durationMs)
     this.#resume()
   }
 
@@ -80,7 +80,7 @@ export class Frames {
   /** Returns the underlying stream, with any unread bytes pushed back into it. */
   unwrap(): Stream {
     this.stream.removeEventListener('message', this.#onMessage)
-    return this.#bytes.unwrap()
+    return this.#lengthPrefixed.unwrap()
   }
 
   get #lowWaterMark(): number {
@@ -92,8 +92,8 @@ export class Frames {
   }
 
   readonly #onMessage = ({ data }: { readonly data: { readonly byteLength: number } }): void => {
-    this.#buffered += data.byteLength
-    if (this.#buffered > this.#highWaterMark) this.#pause()
+    this.#bufferedBytes += data.byteLength
+    if (this.#bufferedBytes > this.#highWaterMark) this.#pause()
   }
 
   #pause(): void {
@@ -103,20 +103,24 @@ export class Frames {
   /** Resumes a stream that was paused for backpressure, once the buffered data has fallen below the low-water mark. */
   #resume(): void {
     const { status, readStatus } = this.stream
-    if (this.#buffered < this.#lowWaterMark && status === 'open' && readStatus === 'paused') {
+    if (this.#bufferedBytes < this.#lowWaterMark && status === 'open' && readStatus === 'paused') {
       this.stream.resume()
     }
   }
 }
 
-export async function writeFrame(stream: Stream, bytes: Uint8Array, stallMs = STALL_MS): Promise<void> {
+export async function writeFrame(
+  stream: Stream,
+  bytes: Uint8Array,
+  stallMs = STALL_TIMEOUT_MS,
+): Promise<void> {
   const prefix = varint.encodeTo(bytes.length, new Uint8Array(varint.encodingLength(bytes.length)))
   if (!stream.send(Buffer.concat([prefix, bytes]))) await drained(stream, stallMs)
 }
 
-function asFrameError(error: Error, isBegun: boolean): Error {
+function asFrameError(error: Error, hasPartialFrame: boolean): Error {
   if (error.name === 'InvalidDataLengthError') return new FrameError('oversized')
-  if (error.name === 'UnexpectedEOFError' && isBegun) return new FrameError('cut off')
+  if (error.name === 'UnexpectedEOFError' && hasPartialFrame) return new FrameError('cut off')
   const isMalformed = ['InvalidDataLengthLengthError', 'InvalidMessageLengthError'].includes(error.name)
   return isMalformed ? new FrameError('malformed') : error
 }

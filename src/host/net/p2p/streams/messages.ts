@@ -25,12 +25,12 @@ export const MESSAGE_PROTOCOL = '/muster/2'
 export const MESSAGE_PROTOCOLS = [MESSAGE_PROTOCOL, '/muster/1']
 
 /** A stream counts as dead if a write makes no progress for this long, even if the connection looks open. */
-const STALL_MS = 5_000
+const STALL_TIMEOUT_MS = 5_000
 const OPEN_TIMEOUT_MS = 5_000
 /** The limit on incoming message streams per connection. A peer uses one, but older ones may still be closing. */
 const INBOUND_STREAMS_MAX = 4
-const TICK_MS = 1_000
-const EMPTY = new Uint8Array(0)
+const TICK_INTERVAL_MS = 1_000
+const EMPTY_FRAME = new Uint8Array(0)
 
 interface PeerChannel {
   readonly outbox: SendQueue
@@ -172,7 +172,7 @@ export async function startMessages({
         const bytes = outbox.take()
         if (bytes === undefined) return
         liveness.sent(peer, bytes.length === 0, performance.now())
-        await writeFrame(stream, bytes, STALL_MS)
+        await writeFrame(stream, bytes, STALL_TIMEOUT_MS)
       }
     } catch (error) {
       const reason = asError(error)
@@ -204,7 +204,7 @@ export async function startMessages({
 
   const tick = (): void => {
     const now = performance.now()
-    const late = now - tickedAt - TICK_MS
+    const late = now - tickedAt - TICK_INTERVAL_MS
     tickedAt = now
     const excused = stallGraceMs(late)
     liveness.excuse(excused)
@@ -216,9 +216,9 @@ export async function startMessages({
       closeDead(peer, () => connection.abort(reason()))
       // The peer may be waiting for an acknowledgement that was lost with the dead connection. If we have a second
       // connection to the peer, acknowledge there with an empty frame, or the peer would close that connection too.
-      if (connections.to(peer) !== null) send(peer, EMPTY)
+      if (connections.to(peer) !== null) send(peer, EMPTY_FRAME)
     }
-    for (const peer of liveness.owed(now)) send(peer, EMPTY)
+    for (const peer of liveness.owed(now)) send(peer, EMPTY_FRAME)
     for (const [peer, channel] of channels) {
       if (channel.outbox.size > 0) expire(channel)
       if (channel.outbox.size === 0 && !connections.has(peer)) channels.delete(peer)
@@ -228,7 +228,7 @@ export async function startMessages({
     }
   }
 
-  const endTicks = pollEvery(TICK_MS, tick)
+  const endTicks = pollEvery(TICK_INTERVAL_MS, tick)
 
   const suspect: Messages['suspect'] = (peer, timeoutMs) => {
     const now = performance.now()

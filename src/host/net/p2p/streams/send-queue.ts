@@ -7,7 +7,7 @@ export const AGE_MAX_MS = 5_000
 
 export class SendQueue {
   readonly #frames: { readonly bytes: Uint8Array; readonly at: number }[] = []
-  #bytes = 0
+  #queuedBytes = 0
 
   get size(): number {
     return this.#frames.length
@@ -15,13 +15,14 @@ export class SendQueue {
 
   add(bytes: Uint8Array, now: number): number {
     this.#frames.push({ bytes, at: now })
-    this.#bytes += bytes.length
-    let dropped = 0
-    while (this.#frames.length > FRAMES_MAX || (this.#bytes > BYTES_MAX && this.#frames.length > 1)) {
+    this.#queuedBytes += bytes.length
+
+    let droppedCount = 0
+    while (this.#frames.length > FRAMES_MAX || (this.#queuedBytes > BYTES_MAX && this.#frames.length > 1)) {
       this.#shift()
-      dropped += 1
+      droppedCount += 1
     }
-    return dropped
+    return droppedCount
   }
 
   take(): Uint8Array | undefined {
@@ -29,17 +30,17 @@ export class SendQueue {
   }
 
   expire(now: number): number {
-    let expired = 0
+    let expiredCount = 0
     while (now - (this.#frames[0]?.at ?? now) > AGE_MAX_MS) {
       this.#shift()
-      expired += 1
+      expiredCount += 1
     }
-    return expired
+    return expiredCount
   }
 
   #shift(): Uint8Array | undefined {
     const frame = this.#frames.shift()
-    this.#bytes -= frame?.bytes.length ?? 0
+    this.#queuedBytes -= frame?.bytes.length ?? 0
     return frame?.bytes
   }
 }

@@ -9,12 +9,12 @@ export interface MessageCodec extends FrameLimits {
   decode(bytes: Uint8Array): unknown
 }
 
-const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes)
+const decodeText = (bytes: Uint8Array): string => new TextDecoder().decode(bytes)
 
 export const jsonCodec = (limits: FrameLimits): MessageCodec => ({
   ...limits,
   encode: (message) => Buffer.from(JSON.stringify(message)),
-  decode: (bytes) => JSON.parse(textOf(bytes)),
+  decode: (bytes) => JSON.parse(decodeText(bytes)),
 })
 
 export const cborCodec = (limits: FrameLimits): MessageCodec => ({ ...limits, encode, decode })
@@ -22,7 +22,7 @@ export const cborCodec = (limits: FrameLimits): MessageCodec => ({ ...limits, en
 export const textCodec = (limits: FrameLimits): MessageCodec => ({
   ...limits,
   encode: (message) => Buffer.from(String(message)),
-  decode: textOf,
+  decode: decodeText,
 })
 
 export class ProtocolViolation extends Error {
@@ -52,6 +52,7 @@ export class TypedStream {
       const isViolation = error instanceof FrameError && error.kind !== 'cut off'
       throw isViolation ? new ProtocolViolation(error.message) : error
     })
+
     try {
       return schema.parse(this.#codec.decode(frame))
     } catch (error) {
