@@ -1,11 +1,12 @@
 /**
  * Runs the real k3s with its defaults: kubelets, CoreDNS, local-path, ServiceLB, and Traefik from its Helm job. The
- * lab has no registry, so the images come from the release's archive.
+ * images come from the release's archive, either directly or through image-mirror.ts.
  */
 import { copyFileSync, cpSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { sha256Of } from '../../src/host/base/files/checksum.ts'
 import { writeImages } from '../kubernetes/images.ts'
+import { type LabHost, succeeded } from '../machines/host.ts'
 import type { Lab } from '../machines/lab.ts'
 import { k3sVersion } from './release.ts'
 
@@ -25,7 +26,7 @@ export const CONTAINERD =
 /** This file points to the machine itself. Otherwise CoreDNS would forward to a name server outside the lab. */
 export const RESOLVER_PATH = '/etc/resolv.lab.conf'
 
-/** muster does not use metrics-server, so the lab disables it. */
+/** muster does not use metrics-server, so most tests disable it to save CPU time. */
 export const WITHOUT_METRICS = '--disable=metrics-server'
 export const WITH_ADD_ONS = [
   WITHOUT_METRICS,
@@ -64,18 +65,22 @@ export async function supplyBuild(folder: string, program: string, images: strin
 /** Installs the add-on images before the daemons start. Each machine needs its own /etc and /var/lib. */
 export async function supplyAddOns(lab: Lab, images: string, hosts = lab.hosts): Promise<void> {
   const archives = await archivesFor(images, lab.directory)
+  const script = `mkdir -p ${IMAGES_PATH}
+    rm -f ${PAUSE_ARCHIVE}
+    cp "$@" ${IMAGES_PATH}
+    sync -f ${IMAGES_PATH} ${RESOLVER_PATH}`
   for (const host of hosts) {
-    const script = `mkdir -p ${IMAGES_PATH} $(dirname ${CONTAINERD_PATH})
-      cat >${CONTAINERD_PATH}
-      echo nameserver ${host.address} >${RESOLVER_PATH}
-      rm -f ${PAUSE_ARCHIVE}
-      # Like muster's OS image, the machine has no iptables, so k3s uses its bundled programs.
-      rm -f /etc/alternatives/ip*tables*
-      cp "$@" ${IMAGES_PATH}
-      sync -f ${IMAGES_PATH} ${RESOLVER_PATH}`
-    const { exitCode, stderr } = await host.exec(['sh', '-ec', script, 'sh', ...archives], {
-      input: CONTAINERD,
-    })
-    if (exitCode !== 0) throw new Error(`${host.name} did not take the images: ${stderr}`)
+    await prepareForAddOns(host)
+    await succeeded(host.exec(['sh', '-ec', script, 'sh', ...archives]))
   }
+}
+
+/** Prepares a machine for the flags in `WITH_ADD_ONS`, but gives it no images. */
+export async function prepareForAddOns(host: LabHost): Promise<void> {
+  const script = `mkdir -p $(dirname ${CONTAINERD_PATH})
+    cat >${CONTAINERD_PATH}
+    echo nameserver ${host.address} >${RESOLVER_PATH}
+    # Like muster's OS image, the machine has no iptables, so k3s uses its bundled programs.
+    rm -f /etc/alternatives/ip*tables*`
+  await succeeded(host.exec(['sh', '-ec', script], { input: CONTAINERD }))
 }

@@ -4,7 +4,18 @@ import { delimiter, isAbsolute, join } from 'node:path'
 import { execa } from 'execa'
 import * as z from 'zod'
 
-const PURPOSES = ['quick', 'lab', 'demo', 'bench', 'boot', 'compose', 'nemesis', 'pods', 'databases'] as const
+const PURPOSES = [
+  'quick',
+  'lab',
+  'demo',
+  'bench',
+  'boot',
+  'compose',
+  'nemesis',
+  'pods',
+  'registry',
+  'databases',
+] as const
 export type Purpose = (typeof PURPOSES)[number]
 
 export interface DebianPackage {

@@ -31,6 +31,7 @@ export interface ClusterOptions extends Partial<Omit<ConfigurationOptions, 'toke
   readonly hostName?: (index: number) => string
   /** See LabOptions. */
   readonly ownDirectories?: readonly string[]
+  readonly diskSize?: string
   readonly provision?: LabOptions['provision']
   readonly topology?: Topology
 }
@@ -63,7 +64,7 @@ export async function createCluster(options: ClusterOptions): Promise<Cluster> {
     expect: machines = hosts,
     ...others
   } = options
-  const { distribution = 'none', provision, ...rest } = others
+  const { distribution = 'none', provision, diskSize, ...rest } = others
   const token = await newToken(await cachedProgram(), machines)
   const common: ConfigurationOptions = {
     token,
@@ -78,6 +79,7 @@ export async function createCluster(options: ClusterOptions): Promise<Cluster> {
     program: await cachedProgram(),
     ownDirectories,
     provision,
+    ...(diskSize === undefined ? {} : { diskSize }),
     ...(hostName === undefined ? {} : { hostName }),
     ...(topology === undefined ? {} : { topology }),
   })
