@@ -10,7 +10,8 @@ export type ComposeOptions =
 export const USAGE = `usage: npm run test:compose -- [--short] [--official]
        npm run test:compose -- --distribution etcd|k3s [--k3s-bin PATH]
 
-The first runs docs/compose.md: on the fake k3s, or with K3S_BIN and K3S_IMAGES on the real one.
+The first runs docs/compose.md: on the fake k3s, or with K3S_BIN and K3S_IMAGES on the real one,
+whose machines pull the images from a local registry.
 
   --short               of the faults only the kill
   --official            with this machine's Docker and kubectl, and k3s and all images from the internet

@@ -43,7 +43,7 @@ async function main(options: ComposeOptions): Promise<boolean> {
         if (options.kind === 'lab') return await runLab(checks, engine, directory, options.k3s)
         const clone = new Clone(join(directory, 'clone'), engine)
         await clone.checkOut()
-        const hasPods = await prepareOffline(clone.directory, process.env)
+        const hasPods = await prepareOffline(clone.directory, directory, process.env)
         console.log(`with ${hasPods ? 'the real k3s' : 'the fake k3s, without pods'}`)
         await runWalkthrough(checks, clone, { isShort: options.isShort, hasPods })
       })
