@@ -213,8 +213,9 @@ const CLOCK_JUMP_THRESHOLD_MS = 1_000
  */
 function updateWallOffset(state: NodeState): void {
   const wallOffsetMs = Date.now() - clock()
-  if (Math.abs(wallOffsetMs - state.wallOffsetMs) >= CLOCK_JUMP_THRESHOLD_MS)
+  if (Math.abs(wallOffsetMs - state.wallOffsetMs) >= CLOCK_JUMP_THRESHOLD_MS) {
     state.wallOffsetMs = wallOffsetMs
+  }
 }
 
 /** Builds the document for `muster status`. Unexpected exceptions in the daemon are listed in it as problems. */
@@ -228,333 +229,452 @@ function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostPro
   return { ...status, problems: [...status.problems, ...displayedBugs] }
 }
 
-export function startCoreDriver(crypto: Crypto, machine: CoreHost, startOptions: NodeStart): CoreDriver {
-  const first = start(crypto, clock(), startOptions)
-  const { state } = first
-  // If the saved state has a rotated network token, apply it now, ahead of the asynchronous event loop. The daemon
-  // starts libp2p right after this function returns, and would otherwise use the old token.
-  for (const effect of first.effects) if (effect.kind === 'network-secret') machine.renewNetwork(effect)
-  const queue: Event[] = []
-  const asked = new Map<string, (answer: CommandAnswer) => void>()
-  const surveys = new Map<string, (survey: RecoverySurvey) => void>()
-  let requests = 0
-  let timer: NodeJS.Timeout | undefined
-  let running = true
-  let storeProblem: HostProblem | null = null
-  let wake: (() => void) | null = null
+/** Starts the core state machine from the saved state, and runs its event loop until the driver is stopped. */
+export function startCoreDriver(crypto: Crypto, host: CoreHost, startOptions: NodeStart): CoreDriver {
+  return new RunningCoreDriver(crypto, host, startOptions)
+}
 
-  const { bugs } = machine
+/**
+ * Owns the core's state and its event loop:
+ *
+ *     wait for an event or deadline ─▶ step through a batch ─▶ save and fsync ─▶ perform the effects ─▶ wait …
+ *
+ * The public members are arrow functions, because the daemon passes them to its components as callbacks.
+ */
+class RunningCoreDriver implements CoreDriver {
+  readonly #crypto: Crypto
+  readonly #host: CoreHost
+  readonly #bugs: Bugs
+  readonly #state: NodeState
 
-  const hostProblems = (): readonly HostProblem[] => [
-    ...(storeProblem === null ? [] : [storeProblem]),
-    ...guarded(bugs.note, 'status.problems.machine', () => machine.problems(), []),
-  ]
+  readonly #eventQueue: Event[] = []
+  /** Resolves when the event loop has ended. */
+  readonly #loopEnded: Promise<void>
+  #isRunning = true
+  /** Ends the event loop's wait. Null unless the loop is waiting. */
+  #wakeLoop: (() => void) | null = null
+  #deadlineTimer: NodeJS.Timeout | undefined
+  /** Why the state cannot be saved, or null. The event loop stays in the failing save for as long as this is set. */
+  #storeProblem: HostProblem | null = null
 
-  let shown: { readonly at: Millis; readonly status: StatusDocument } | null = null
-  let trackedAt = clock()
+  /** The callers that wait for the core's answer, by request ID. */
+  readonly #pendingCommands = new Map<string, (answer: CommandAnswer) => void>()
+  readonly #pendingSurveys = new Map<string, (survey: RecoverySurvey) => void>()
+  #requestCount = 0
 
-  /** Records when each host problem began, even if nobody requests the status. */
-  const trackHostProblems = (now: Millis): void => {
-    if (now - trackedAt < PROBLEMS_MS) return
-    trackedAt = now
-    noteHostProblems(state.since, [...hostProblems(), ...bugs.problems()], now)
+  #cachedStatus: { readonly at: Millis; readonly status: StatusDocument } | null = null
+  #problemsTrackedAt: Millis
+
+  constructor(crypto: Crypto, host: CoreHost, startOptions: NodeStart) {
+    const { state, effects: startEffects } = start(crypto, clock(), startOptions)
+    this.#crypto = crypto
+    this.#host = host
+    this.#state = state
+
+    // If the saved state has a rotated network token, apply it now, ahead of the asynchronous event loop. The daemon
+    // starts libp2p right after the constructor returns, and would otherwise use the old token.
+    for (const effect of startEffects) if (effect.kind === 'network-secret') host.renewNetwork(effect)
+
+    this.#bugs = host.bugs
+    this.#problemsTrackedAt = clock()
+    this.#loopEnded = this.#runLoop(startEffects).catch((error: unknown) => {
+      this.#isRunning = false
+      host.failed(error)
+    })
   }
 
-  const handle = (event: Event): void => {
-    // Drop incoming messages while the state cannot be saved, because no events are processed then and the queue would
-    // grow without limit. The senders retransmit.
-    if (storeProblem !== null && event.kind === 'message') return
-    if (storeProblem !== null) dropSuperseded(queue, event)
-    queue.push(event)
-    wake?.()
+  // Inputs to the state machine.
+
+  readonly handle: CoreDriver['handle'] = (event) => {
+    if (this.#storeProblem !== null) {
+      // Drop incoming messages while the state cannot be saved, because no events are processed then and the queue
+      // would grow without limit. The senders retransmit.
+      if (event.kind === 'message') return
+      dropSuperseded(this.#eventQueue, event)
+    }
+
+    this.#eventQueue.push(event)
+    this.#wakeLoop?.()
   }
 
-  const ask = (eventOf: (request: string) => Event): Promise<CommandAnswer> =>
+  readonly receive: CoreDriver['receive'] = (from, bytes) => {
+    let message: Message
+    try {
+      message = decodeMessage(bytes)
+    } catch (error) {
+      if (!(error instanceof ProtocolError)) throw error
+      this.#host.count('message.refused', { what: 'frame' })
+      this.#host.log('warn', 'message.refused', { from, what: 'frame', why: error.message })
+      return
+    }
+
+    this.#host.count('message.received', { kind: message.kind })
+    this.handle({ kind: 'message', from, message })
+  }
+
+  readonly command: CoreDriver['command'] = (command, issuer) =>
+    this.#submit((request) => ({ kind: 'command', request, command, ...issuer }))
+
+  readonly beginGuardedCommand: CoreDriver['beginGuardedCommand'] = (guardedCommand) =>
+    this.#submit((request) => ({ kind: 'errand.begin', request, ...guardedCommand }))
+
+  readonly recover: CoreDriver['recover'] = (generation, operator) =>
+    this.#submit((request) => ({ kind: 'recover', request, era: generation, operator }))
+
+  readonly survey: CoreDriver['survey'] = (from, { who, why }) =>
     new Promise((resolve) => {
-      if (!running) return resolve(STOPPED_ANSWER)
-      if (storeProblem !== null) {
-        return resolve({ ok: false, ...refusalWhileDiskFull(storeProblem), later: true })
+      if (!this.#isRunning) return resolve(STOPPED_SURVEY)
+      if (this.#storeProblem !== null) {
+        return resolve({ ...STOPPED_SURVEY, refused: refusalWhileDiskFull(this.#storeProblem) })
       }
-      requests += 1
-      const request = String(requests)
-      asked.set(request, resolve)
-      handle(eventOf(request))
+
+      const request = this.#nextRequestId()
+      this.#pendingSurveys.set(request, resolve)
+      this.handle({ kind: 'survey', request, from, who, why })
     })
 
-  const answerAll = (answer: CommandAnswer, survey: RecoverySurvey): void => {
-    for (const resolve of asked.values()) resolve(answer)
-    asked.clear()
-    for (const resolve of surveys.values()) resolve(survey)
-    surveys.clear()
+  readonly leaveCluster: CoreDriver['leaveCluster'] = async () => {
+    if (!mayLeave(this.#state, clock())) return
+
+    this.handle({ kind: 'leave' })
+    const deadline = clock() + LEAVE_TIMEOUT_MS
+    while (this.#isRunning && departureOf(this.#state) === undefined && clock() < deadline) {
+      await new Promise((resolve) => setTimeout(resolve, LEAVE_POLL_INTERVAL_MS))
+    }
   }
 
-  const loop = async (): Promise<void> => {
-    await carryOut(first.effects)
-    while (running) {
-      if (queue.length === 0) await nextEvent()
-      const effects: Effect[] = []
-      const now = clock()
-      trackHostProblems(now)
-      updateWallOffset(state)
-      const batch = queue.splice(0, BATCH_EVENTS_MAX)
-      shown = null
-      for (const [i, event] of batch.entries()) {
-        effects.push(...step(crypto, state, now, event, i < batch.length - 1))
-      }
-      await carryOut(effects)
+  readonly stop: CoreDriver['stop'] = async () => {
+    this.#isRunning = false
+    this.#wakeLoop?.()
+    await this.#loopEnded
+    this.#answerPendingRequests(STOPPED_ANSWER, STOPPED_SURVEY)
+  }
+
+  // Queries of the state.
+
+  readonly status: CoreDriver['status'] = () => {
+    const now = clock()
+    const cached = this.#cachedStatus
+    if (cached !== null && now - cached.at < STATUS_CACHE_TTL_MS) return cached.status
+
+    updateWallOffset(this.#state)
+    const status = statusWithBugs(this.#state, this.#bugs, this.#hostProblems())
+    this.#cachedStatus = { at: now, status }
+    return status
+  }
+
+  readonly settings: CoreDriver['settings'] = () => {
+    const committed = certifiedOf(this.#state)
+    if (committed === null) return null
+
+    const { index } = committed
+    const plan = fromOldPlan(committed.plan)
+    const replaced = replacedSettings(plan)
+    const before = replaced && withoutHeartbeat({ ...plan.settings, k3s: replaced }).k3s
+    return { index, settings: withoutHeartbeat(plan.settings), before }
+  }
+
+  readonly history: CoreDriver['history'] = () => historyOf(this.#state, this.#bugs.note)
+
+  readonly plan: CoreDriver['plan'] = () => planOf(this.#state)
+
+  readonly era = (): GenerationRoot | null => this.#state.root
+
+  readonly clusterMembers: CoreDriver['clusterMembers'] = () => clusterMembers(this.#state, clock())
+
+  readonly members: CoreDriver['members'] = () => otherMembers(this.#state, clock())
+
+  readonly skewContext: CoreDriver['skewContext'] = () => skewContext({ state: this.#state, now: clock() })
+
+  readonly knownWhileForming: CoreDriver['knownWhileForming'] = () =>
+    mayPromise(this.#state) ? this.#state.gossip.records : null
+
+  readonly isMember: CoreDriver['isMember'] = (id) => {
+    const plan = planOf(this.#state)
+    return plan !== null && memberOf(plan, id) !== undefined
+  }
+
+  readonly mayHaveManifests: CoreDriver['mayHaveManifests'] = (id) => {
+    const plan = planOf(this.#state)
+    return plan !== null && isServer(plan, id)
+  }
+
+  readonly resetMark: CoreDriver['resetMark'] = () => {
+    const plan = planOf(this.#state)
+    return plan && resetMarkOf(plan, this.#state.id)
+  }
+
+  readonly advertisedAddresses: CoreDriver['advertisedAddresses'] = (self) =>
+    [...this.#state.gossip.records.values()]
+      .flatMap(({ signed: { record } }) => (record.id === self ? [] : record.addresses))
+      .flatMap((address) => /^\/ip4\/([\d.]+)/.exec(address)?.[1] ?? [])
+
+  readonly targetsOf: CoreDriver['targetsOf'] = (command) => targetsOf(this.#state, command)
+
+  readonly previewDeparture: CoreDriver['previewDeparture'] = (command) =>
+    previewDeparture(this.#detachedStep(), command)
+
+  readonly mayDrainForReset: CoreDriver['mayDrainForReset'] = () => mayDrainForReset(this.#detachedStep())
+
+  // The event loop.
+
+  async #runLoop(startEffects: readonly Effect[]): Promise<void> {
+    await this.#persistThenPerform(startEffects)
+
+    while (this.#isRunning) {
+      if (this.#eventQueue.length === 0) await this.#waitForEvent()
+      const effects = this.#stepBatch()
+      await this.#persistThenPerform(effects)
       runDuePolls()
     }
   }
 
-  const nextEvent = (): Promise<void> =>
-    new Promise((resolve) => {
+  /** Waits until an event is queued or the driver stops. At the core's next deadline, queues a timer event. */
+  #waitForEvent(): Promise<void> {
+    return new Promise((resolve) => {
       const now = clock()
-      const { at } = nextDeadline(state, now)
+      const { at: deadline } = nextDeadline(this.#state, now)
 
-      const done = (): void => {
-        wake = null
-        clearTimeout(timer)
+      const wake = (): void => {
+        this.#wakeLoop = null
+        clearTimeout(this.#deadlineTimer)
         // Waking up late means that this process was stalled, so peers' replies may be waiting unread in its sockets.
         // Let Node process I/O first. Otherwise the state machine would time out peers that did reply.
-        if (clock() - at < STALL_THRESHOLD_MS) resolve()
+        if (clock() - deadline < STALL_THRESHOLD_MS) resolve()
         else setImmediate(resolve)
       }
 
-      wake = done
-      timer = setTimeout(
-        () => {
-          queue.push({ kind: 'timer' })
-          done()
-        },
-        Math.max(0, Math.min(at - now, SLEEP_MAX_MS)),
-      )
+      const delayMs = Math.max(0, Math.min(deadline - now, SLEEP_MAX_MS))
+      this.#wakeLoop = wake
+      this.#deadlineTimer = setTimeout(() => {
+        this.#eventQueue.push({ kind: 'timer' })
+        wake()
+      }, delayMs)
     })
-
-  const carryOut = async (effects: readonly Effect[]): Promise<void> => {
-    const founders = effects.findLast((effect) => effect.kind === 'bootstrap-levels')
-    if (founders !== undefined) await save(() => machine.saveBootstrapLevels(founders.levels))
-    const newest = effects.findLast((effect) => effect.kind === 'persist')
-    if (newest?.kind === 'persist') await save(() => machine.save(newest.durable))
-    for (const effect of effects) if (running) perform(effect)
   }
 
-  const save = async (write: () => Promise<void>): Promise<void> => {
-    const since = clock()
-    const isRunning = (): boolean => running
-    await saveUntilDone(write, isRunning, (problem) => {
-      if (storeProblem === null) machine.log('error', 'store.failed', { message: problem.message })
-      machine.count('store.failed')
-      storeProblem = problem
-      answerAll(unsavedCommand(problem), { ...STOPPED_SURVEY, refused: refusalWhileDiskFull(problem) })
-      trackHostProblems(clock())
-      const step = { now: clock(), crypto, state, effects: [], dirty: false }
-      const spec = rollbackWhileDiskFull(step, since, queue)
-      if (spec !== null) machine.orderOs(spec)
+  /** Feeds the next batch of queued events to the state machine, and returns their effects without performing them. */
+  #stepBatch(): Effect[] {
+    const now = clock()
+    this.#trackHostProblems(now)
+    updateWallOffset(this.#state)
+
+    const batch = this.#eventQueue.splice(0, BATCH_EVENTS_MAX)
+    this.#cachedStatus = null
+
+    const effects: Effect[] = []
+    for (const [index, event] of batch.entries()) {
+      const hasMoreEvents = index < batch.length - 1
+      effects.push(...step(this.#crypto, this.#state, now, event, hasMoreEvents))
+    }
+    return effects
+  }
+
+  /**
+   * Saves the newest state of a batch, and only then performs the batch's other effects. This order is a safety rule
+   * (rule 2 of docs/protocol.md): no peer may see a vote that this node could forget in a power cut.
+   */
+  async #persistThenPerform(effects: readonly Effect[]): Promise<void> {
+    const newestLevels = effects.findLast((effect) => effect.kind === 'bootstrap-levels')
+    if (newestLevels !== undefined) {
+      await this.#saveWithRetries(() => this.#host.saveBootstrapLevels(newestLevels.levels))
+    }
+
+    const newestState = effects.findLast((effect) => effect.kind === 'persist')
+    if (newestState !== undefined) await this.#saveWithRetries(() => this.#host.save(newestState.durable))
+
+    // A failing save also returns when the driver stops. Nothing may be performed then, because the state is unsaved.
+    for (const effect of effects) if (this.#isRunning) this.#perform(effect)
+  }
+
+  /** Returns once the write has succeeded, or the driver has stopped. */
+  async #saveWithRetries(write: () => Promise<void>): Promise<void> {
+    const startedAt = clock()
+    await saveUntilDone(
+      write,
+      () => this.#isRunning,
+      (problem) => this.#onSaveFailed(problem, startedAt),
+    )
+
+    if (this.#storeProblem === null || !this.#isRunning) return
+    this.#host.log('info', 'store.recovered', {})
+    this.#storeProblem = null
+  }
+
+  /** Handles each failed attempt of a save that began at `startedAt`. */
+  #onSaveFailed(problem: HostProblem, startedAt: Millis): void {
+    if (this.#storeProblem === null) this.#host.log('error', 'store.failed', { message: problem.message })
+    this.#host.count('store.failed')
+    this.#storeProblem = problem
+
+    this.#answerPendingRequests(unsavedCommand(problem), {
+      ...STOPPED_SURVEY,
+      refused: refusalWhileDiskFull(problem),
     })
-    if (storeProblem === null || !running) return
-    machine.log('info', 'store.recovered', {})
-    storeProblem = null
+    this.#trackHostProblems(clock())
+
+    // A new OS image may have filled the disk, so its rollback cannot wait for a successful save.
+    const rollbackSpec = rollbackWhileDiskFull(this.#detachedStep(), startedAt, this.#eventQueue)
+    if (rollbackSpec !== null) this.#host.orderOs(rollbackSpec)
   }
 
-  const probe = async ({ at, machines }: Extract<Effect, { kind: 'probe' }>): Promise<void> => {
-    const results = await Promise.all(machines.map(({ address }) => machine.isKubeletUnreachable(address)))
-    handle({ kind: 'probed', at, unanswered: machines.flatMap(({ id }, i) => (results[i] ? id : [])) })
-  }
+  /** Passes one effect to the host component that performs it. */
+  #perform(effect: Effect): void {
+    const host = this.#host
 
-  const perform = (effect: Effect): void => {
     switch (effect.kind) {
       case 'persist':
       case 'bootstrap-levels':
+        // `#persistThenPerform` has saved these already.
         return
       case 'send':
-        machine.count('message.sent', { kind: effect.message.kind })
-        machine.send(effect.to, encodeMessage(effect.message))
+        host.count('message.sent', { kind: effect.message.kind })
+        host.send(effect.to, encodeMessage(effect.message))
         return
       case 'dial':
-        machine.dial(effect.peer, effect.addresses)
+        host.dial(effect.peer, effect.addresses)
         return
       case 'mesh':
-        machine.orderMesh(effect.order)
+        host.orderMesh(effect.order)
         return
       case 'distribution':
-        machine.orderDistribution(effect.order)
+        host.orderDistribution(effect.order)
         return
       case 'manifests':
-        machine.orderManifests(effect.order)
+        host.orderManifests(effect.order)
         return
       case 'address':
-        machine.orderAddress(effect.order)
+        host.orderAddress(effect.order)
         return
       case 'failover':
-        machine.orderFailover(effect.order)
+        host.orderFailover(effect.order)
         return
       case 'probe':
-        void probe(effect)
+        void this.#probeKubelets(effect)
         return
       case 'ask-apps':
-        void machine.shortApps().then((lacking) => handle({ kind: 'apps', at: effect.at, lacking }))
+        void host.shortApps().then((lacking) => this.handle({ kind: 'apps', at: effect.at, lacking }))
         return
       case 'serving':
-        machine.orderServing(effect.order)
+        host.orderServing(effect.order)
         return
       case 'os':
-        machine.orderOs(effect.order)
+        host.orderOs(effect.order)
         return
       case 'answer': {
         const { kind: _, request, ...answer } = effect
-        asked.get(request)?.(answer)
-        asked.delete(request)
+        this.#pendingCommands.get(request)?.(answer)
+        this.#pendingCommands.delete(request)
         return
       }
       case 'signs':
-        machine.keepSigns(effect.signs)
+        host.keepSigns(effect.signs)
         return
       case 'downtime':
-        machine.saveDowntime(effect.downtime)
+        host.saveDowntime(effect.downtime)
         return
       case 'reached-members':
-        machine.saveReachedMembers(effect.reached)
+        host.saveReachedMembers(effect.reached)
         return
       case 'errand':
-        machine.watchGuardedCommand(effect.process)
+        host.watchGuardedCommand(effect.process)
         return
       case 'errand-order':
-        machine.orderGuardedCommand(effect.order)
+        host.orderGuardedCommand(effect.order)
         return
       case 'surveyed':
-        surveys.get(effect.request)?.(effect.survey)
-        surveys.delete(effect.request)
+        this.#pendingSurveys.get(effect.request)?.(effect.survey)
+        this.#pendingSurveys.delete(effect.request)
         return
       case 'shun':
-        machine.shun(effect.peers)
+        host.shun(effect.peers)
         return
       case 'network-secret':
-        machine.renewNetwork(effect)
+        host.renewNetwork(effect)
         return
       case 'publish':
-        machine.publish(leaderRecordKey(effect.record.era), encodeLeaderRecord(effect.record))
+        host.publish(leaderRecordKey(effect.record.era), encodeLeaderRecord(effect.record))
         return
       case 'lookup':
-        void lookUp(effect.era)
+        void this.#lookUpLeaderRecords(effect.era)
         return
       case 'bug':
-        bugs.note(effect.part, effect.error)
+        this.#bugs.note(effect.part, effect.error)
         return
       case 'log':
-        machine.count(effect.event)
-        machine.log(effect.level, effect.event, effect.fields)
+        host.count(effect.event)
+        host.log(effect.level, effect.event, effect.fields)
         return
       default:
         assertNever(effect)
     }
   }
 
-  const lookUp = async (generation: Digest): Promise<void> => {
+  async #probeKubelets({ at, machines }: Extract<Effect, { kind: 'probe' }>): Promise<void> {
+    const isUnreachable = await Promise.all(
+      machines.map(({ address }) => this.#host.isKubeletUnreachable(address)),
+    )
+    const unanswered = machines.flatMap(({ id }, index) => (isUnreachable[index] ? id : []))
+    this.handle({ kind: 'probed', at, unanswered })
+  }
+
+  async #lookUpLeaderRecords(generation: Digest): Promise<void> {
     try {
-      const values = await machine.lookup(leaderRecordKey(generation))
+      const values = await this.#host.lookup(leaderRecordKey(generation))
       const records = values
         .map(decodeLeaderRecord)
         .filter((record): record is LeaderRecord => record !== null)
-      if (records.length > 0) handle({ kind: 'leader-records', records })
+      if (records.length > 0) this.handle({ kind: 'leader-records', records })
     } catch (error) {
-      machine.log('debug', 'leader-record.lookup-failed', { message: String(error) })
+      this.#host.log('debug', 'leader-record.lookup-failed', { message: String(error) })
     }
   }
 
-  const readOnlyStep = (): Step => ({ state, crypto, now: clock(), effects: [], dirty: false })
-
-  const finished = loop().catch((error: unknown) => {
-    running = false
-    machine.failed(error)
-  })
-
-  return {
-    handle,
-    receive: (from, bytes) => {
-      let message: Message
-      try {
-        message = decodeMessage(bytes)
-      } catch (error) {
-        if (!(error instanceof ProtocolError)) throw error
-        machine.count('message.refused', { what: 'frame' })
-        machine.log('warn', 'message.refused', { from, what: 'frame', why: error.message })
-        return
+  /** Queues an event with a new request ID, and resolves with the core's answer to that request. */
+  #submit(buildEvent: (request: string) => Event): Promise<CommandAnswer> {
+    return new Promise((resolve) => {
+      if (!this.#isRunning) return resolve(STOPPED_ANSWER)
+      if (this.#storeProblem !== null) {
+        return resolve({ ok: false, ...refusalWhileDiskFull(this.#storeProblem), later: true })
       }
-      machine.count('message.received', { kind: message.kind })
-      handle({ kind: 'message', from, message })
-    },
-    status: () => {
-      const now = clock()
-      if (shown !== null && now - shown.at < STATUS_CACHE_TTL_MS) return shown.status
-      updateWallOffset(state)
-      shown = { at: now, status: statusWithBugs(state, bugs, hostProblems()) }
-      return shown.status
-    },
-    history: () => historyOf(state, bugs.note),
-    settings: () => {
-      const certified = certifiedOf(state)
-      if (certified === null) return null
-      const { index } = certified
-      const plan = fromOldPlan(certified.plan)
-      const k3s = replacedSettings(plan)
-      const before = k3s && withoutHeartbeat({ ...plan.settings, k3s }).k3s
-      return { index, settings: withoutHeartbeat(plan.settings), before }
-    },
-    plan: () => planOf(state),
-    clusterMembers: () => clusterMembers(state, clock()),
-    members: () => otherMembers(state, clock()),
-    skewContext: () => skewContext({ state, now: clock() }),
-    knownWhileForming: () => (mayPromise(state) ? state.gossip.records : null),
-    isMember: (id) => {
-      const plan = planOf(state)
-      return plan !== null && memberOf(plan, id) !== undefined
-    },
-    advertisedAddresses: (self) =>
-      [...state.gossip.records.values()]
-        .flatMap(({ signed: { record } }) => (record.id === self ? [] : record.addresses))
-        .flatMap((address) => /^\/ip4\/([\d.]+)/.exec(address)?.[1] ?? []),
-    targetsOf: (command) => targetsOf(state, command),
-    previewDeparture: (command) => previewDeparture(readOnlyStep(), command),
-    mayDrainForReset: () => mayDrainForReset(readOnlyStep()),
-    mayHaveManifests: (id) => {
-      const plan = planOf(state)
-      return plan !== null && isServer(plan, id)
-    },
-    command: (command, by) => ask((request) => ({ kind: 'command', request, command, ...by })),
-    beginGuardedCommand: (guardedCommand) =>
-      ask((request) => ({ kind: 'errand.begin', request, ...guardedCommand })),
-    recover: (generation, operator) =>
-      ask((request) => ({ kind: 'recover', request, era: generation, operator })),
-    survey: (from, { who, why }) =>
-      new Promise((resolve) => {
-        if (!running) return resolve(STOPPED_SURVEY)
-        if (storeProblem !== null) {
-          return resolve({ ...STOPPED_SURVEY, refused: refusalWhileDiskFull(storeProblem) })
-        }
-        requests += 1
-        const request = String(requests)
-        surveys.set(request, resolve)
-        handle({ kind: 'survey', request, from, who, why })
-      }),
-    leaveCluster: async () => {
-      if (!mayLeave(state, clock())) return
-      handle({ kind: 'leave' })
-      const until = clock() + LEAVE_TIMEOUT_MS
-      while (running && departureOf(state) === undefined && clock() < until) {
-        await new Promise((resolve) => setTimeout(resolve, LEAVE_POLL_INTERVAL_MS))
-      }
-    },
-    resetMark: () => {
-      const plan = planOf(state)
-      return plan && resetMarkOf(plan, state.id)
-    },
-    era: () => state.root,
-    stop: async () => {
-      running = false
-      wake?.()
-      await finished
-      answerAll(STOPPED_ANSWER, STOPPED_SURVEY)
-    },
+
+      const request = this.#nextRequestId()
+      this.#pendingCommands.set(request, resolve)
+      this.handle(buildEvent(request))
+    })
+  }
+
+  #nextRequestId(): string {
+    this.#requestCount += 1
+    return String(this.#requestCount)
+  }
+
+  #answerPendingRequests(answer: CommandAnswer, survey: RecoverySurvey): void {
+    for (const resolve of this.#pendingCommands.values()) resolve(answer)
+    this.#pendingCommands.clear()
+
+    for (const resolve of this.#pendingSurveys.values()) resolve(survey)
+    this.#pendingSurveys.clear()
+  }
+
+  #hostProblems(): readonly HostProblem[] {
+    return [
+      ...(this.#storeProblem === null ? [] : [this.#storeProblem]),
+      ...guarded(this.#bugs.note, 'status.problems.machine', () => this.#host.problems(), []),
+    ]
+  }
+
+  /** Records when each host problem began, even if nobody requests the status. */
+  #trackHostProblems(now: Millis): void {
+    if (now - this.#problemsTrackedAt < PROBLEMS_MS) return
+
+    this.#problemsTrackedAt = now
+    noteHostProblems(this.#state.since, [...this.#hostProblems(), ...this.#bugs.problems()], now)
+  }
+
+  /** Builds the context for calling the core outside the event loop. Effects that the core adds to it are discarded. */
+  #detachedStep(): Step {
+    return { state: this.#state, crypto: this.#crypto, now: clock(), effects: [], dirty: false }
   }
 }
 
