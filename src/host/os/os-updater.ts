@@ -98,179 +98,273 @@ const COMMIT_BASED_KINDS: ReadonlySet<SlotKind> = new Set(['ostree', 'rpm-ostree
 
 export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdater> {
   noteStarted(options.root)
-  const { directory, env, os, content, peers, log } = options
-  const shell = systemShell({ env: { ...process.env, ...env }, notes: options.notes, root: options.root })
+  const { directory, env, root } = options
+  const shell = systemShell({ env: { ...process.env, ...env }, notes: options.notes, root })
+
   // Sync the new directory, so that a power cut cannot lose it together with the upgrade state inside.
   await makeDirectoryDurably(directory)
-  const needed: Partial<Record<'images' | 'uploads' | 'layers', readonly string[]>> = {}
+  const storage = await ImageStorage.open(options)
 
-  const keep = async (what: keyof typeof needed, sha256s: readonly string[]): Promise<void> => {
-    needed[what] = sha256s
-    if (needed.images === undefined || needed.uploads === undefined || needed.layers === undefined) return
-    await content.keep(Object.values(needed).flat(), 'os').catch((error: unknown) => {
+  return new RunningOsUpdater(options, shell, storage)
+}
+
+/** Holds the OS images, layers and uploads that this machine stores, and protects them from garbage collection. */
+class ImageStorage {
+  readonly conversions: Conversions
+  readonly layerCache: LayerCache
+  readonly keptImages: KeptImages
+  readonly #options: OsUpdaterOptions
+  /** The checksums that each user of the content store needs. An entry is missing until that user has reported. */
+  readonly #neededFiles: Partial<Record<StorageUser, readonly string[]>> = {}
+  #openingUploads: Promise<Uploads>
+
+  private constructor(options: OsUpdaterOptions) {
+    const { directory, root, content, peers, log } = options
+    this.#options = options
+
+    const installedConversion = readJsonFile(join(root, layoutOf(KAIROS_PATHS).conversion), conversionSchema)
+    this.conversions = new Conversions(join(directory, 'conversions.json'), peers, installedConversion)
+    this.layerCache = new LayerCache({
+      path: join(directory, 'layers.json'),
+      content,
+      fetch: peers.fetch,
+      keep: (sha256s) => this.#keep('layers', sha256s),
+      log,
+    })
+    this.keptImages = new KeptImages(
+      join(directory, 'kept.json'),
+      (sha256s) => void this.#keep('images', sha256s),
+    )
+    this.#openingUploads = this.#openUploads()
+  }
+
+  static async open(options: OsUpdaterOptions): Promise<ImageStorage> {
+    const storage = new ImageStorage(options)
+    // A failure to open the uploads, such as a full disk, is retried later instead of stopping the updater, because
+    // the updater must still run the health checks of a newly booted OS image.
+    await storage.#openingUploads.catch(() => storage.#keep('uploads', []))
+    return storage
+  }
+
+  /** Returns the uploads. If their directory could not be opened before, tries again. */
+  uploads(): Promise<Uploads> {
+    this.#openingUploads = this.#openingUploads.catch(() => this.#openUploads())
+    return this.#openingUploads
+  }
+
+  stop(): Promise<void> {
+    return this.#openingUploads.then((uploads) => uploads.stop()).catch(() => undefined)
+  }
+
+  #openUploads(): Promise<Uploads> {
+    const { directory, content, root } = this.#options
+    return Uploads.open({
+      directory,
+      content,
+      similar: () => slotFiles(root),
+      keep: (sha256s) => this.#keep('uploads', sha256s),
+    })
+  }
+
+  /** Records the files that one user needs. Unneeded files are released only after all three users have reported. */
+  async #keep(user: StorageUser, sha256s: readonly string[]): Promise<void> {
+    const { content, log } = this.#options
+    this.#neededFiles[user] = sha256s
+
+    const { images, uploads, layers } = this.#neededFiles
+    if (images === undefined || uploads === undefined || layers === undefined) return
+
+    await content.keep(Object.values(this.#neededFiles).flat(), 'os').catch((error: unknown) => {
       log('warn', 'slots.not-cleared', { message: String(error) })
     })
   }
+}
 
-  const installed = readJsonFile(join(options.root, layoutOf(KAIROS_PATHS).conversion), conversionSchema)
-  const conversions = new Conversions(join(directory, 'conversions.json'), peers, installed)
-  const layerCache = new LayerCache({
-    path: join(directory, 'layers.json'),
-    content,
-    fetch: peers.fetch,
-    keep: (sha256s) => keep('layers', sha256s),
-    log,
-  })
-  const kept = new KeptImages(join(directory, 'kept.json'), (sha256s) => void keep('images', sha256s))
+type StorageUser = 'images' | 'uploads' | 'layers'
 
-  // Opens the directory for uploaded images. A failure, such as a full disk, is retried later instead of stopping the
-  // updater, because the updater must still run the health checks of a newly booted OS image.
-  const openUploads = () =>
-    Uploads.open({
-      directory,
-      content,
-      similar: () => slotFiles(options.root),
-      keep: (sha256s) => keep('uploads', sha256s),
-    })
+/** The public members are arrow functions, so that they can be passed as callbacks. */
+class RunningOsUpdater implements OsUpdater {
+  readonly #options: OsUpdaterOptions
+  readonly #shell: Shell
+  readonly #storage: ImageStorage
+  readonly #stopController = new AbortController()
 
-  let opening = openUploads()
-  await opening.catch(() => keep('uploads', []))
+  /** Resolves when the search for the slot engine has ended. The search continues while the slots are unreadable. */
+  readonly #engineSearch: Promise<void>
+  /** Resolves after the first attempt to find the slot engine, even if that attempt has failed. */
+  readonly #firstDetection = Promise.withResolvers<void>()
+  #slotKind: SlotKind = 'none'
+  #engine: SlotEngine | null = null
+  #slotError: SlotError | null = null
+  #slotController: SlotController | null = null
+  /** The latest spec, which is applied as soon as the slot engine has been found. */
+  #spec: OsOrder | null = null
 
-  const uploads = (): Promise<Uploads> => {
-    opening = opening.catch(openUploads)
-    return opening
-  }
-
-  const stopping = new AbortController()
-  let kind: SlotKind = 'none'
-  let engine: SlotEngine | null = null
-  let slotError: SlotError | null = null
-  let slots: SlotController | null = null
-  let ordered: OsOrder | null = null
-  const detected = Promise.withResolvers<void>()
-
-  const search = async (): Promise<void> => {
-    const found = await searchEngine({ shell, stateDirectory: directory, root: options.root }, os, {
-      signal: stopping.signal,
-      ...(options.againMs === undefined ? {} : { againMs: options.againMs }),
-      onError: (error) => {
-        slotError = error
-        log('warn', 'slots.unreadable', { message: error.message, hint: error.hint })
-        options.onFacts(unreadable(os.slots, error))
-        detected.resolve()
-      },
-    })
-    slotError = null
-    if (found === null) {
-      if (!stopping.signal.aborted) options.onFacts(null)
-    } else {
-      kind = found.kind
-      engine = found.engine
-      slots = createSlotController(found, shell, conversions, options)
-      if (ordered !== null) slots.apply(ordered)
-    }
-    detected.resolve()
-  }
-
-  const searching = search()
+  /** Prepares OS images for rollouts one at a time, because they all use the same download directory. */
+  readonly #offerQueue = new SerialQueue()
+  readonly #progressBySource = new Map<string, string>()
   /** The configuration of the container image from which each file system image was last offered, by digest. */
-  const configs = new Map<string, ImageConfig | undefined>()
+  readonly #imageConfigs = new Map<string, ImageConfig | undefined>()
 
-  const warnings = async ({ images }: ImageOffer): Promise<string[]> => {
-    const found: string[] = []
-    const running = filesInRoot(options.root)
-    for (const { digest, size } of kind === 'kairos' || kind === 'none' ? images : []) {
+  constructor(options: OsUpdaterOptions, shell: Shell, storage: ImageStorage) {
+    this.#options = options
+    this.#shell = shell
+    this.#storage = storage
+    this.#engineSearch = this.#findEngine()
+  }
+
+  readonly apply: OsUpdater['apply'] = (spec) => {
+    const { log } = this.#options
+    this.#spec = spec
+    this.#slotController?.apply(spec)
+
+    const digests = spec.target?.images.map(({ digest }) => digest) ?? []
+    this.#storage.keptImages
+      .order(digests)
+      .catch((error: unknown) => log('warn', 'slots.not-kept', { message: String(error) }))
+  }
+
+  readonly offer: OsUpdater['offer'] = (request, signal) => {
+    const offerSignal = AbortSignal.any([signal, this.#stopController.signal])
+    return this.#offerQueue.run(() =>
+      this.#prepareOffer(request, offerSignal).finally(() => this.#progressBySource.clear()),
+    )
+  }
+
+  readonly progressOf: OsUpdater['progressOf'] = (source) => this.#progressBySource.get(source) ?? null
+
+  readonly warnings: OsUpdater['warnings'] = async ({ images }) => {
+    const runningImage = filesInRoot(this.#options.root)
+    const usesFileSystemImages = this.#slotKind === 'kairos' || this.#slotKind === 'none'
+    if (!usesFileSystemImages) return []
+
+    const warnings: string[] = []
+    for (const { digest, size } of images) {
       if (size === null) {
-        found.push(...(await unreadImageWarnings(running)))
+        warnings.push(...(await unreadImageWarnings(runningImage)))
         continue
       }
+
       // A prepared image is missing from the store only if the machines run it already.
-      const path = await content.find(digest)
-      const next = path === null ? running : filesInImage(path)
-      if (path !== null) found.push(...(await upgradeWarnings(running, next)))
-      const config = configs.get(digest)
-      if (config !== undefined) found.push(...(await instructionWarnings(config, next)))
+      const path = await this.#options.content.find(digest)
+      const newImage = path === null ? runningImage : filesInImage(path)
+      if (path !== null) warnings.push(...(await upgradeWarnings(runningImage, newImage)))
+
+      const config = this.#imageConfigs.get(digest)
+      if (config !== undefined) warnings.push(...(await instructionWarnings(config, newImage)))
     }
-    return [...new Set(found)]
+    return [...new Set(warnings)]
   }
 
-  const checkSize = async ({ digest, size, arch }: SizedImage): Promise<void> => {
-    await detected.promise
+  readonly checkSize: OsUpdater['checkSize'] = async ({ digest, size, arch }) => {
+    await this.#firstDetection.promise
     const isForThisMachine = arch === null || arch === platformArchitecture()
-    if (isForThisMachine && size !== null) await engine?.checkSize?.(digest, size)
+    if (isForThisMachine && size !== null) await this.#engine?.checkSize?.(digest, size)
   }
 
-  const progress = new Map<string, string>()
-  const offers = new SerialQueue()
+  readonly conversions: OsUpdater['conversions'] = () => this.#storage.conversions.known
 
-  const offer = async (request: OfferRequest, signal: AbortSignal): Promise<ImageOffer> => {
-    await detected.promise
-    if (slotError !== null) throw slotError
-    const { registries } = os
-    const read: ImageConfig[] = []
+  readonly beginUpload: OsUpdater['beginUpload'] = async (request, isOnPeer) => {
+    const { os, log } = this.#options
+    if (request.form !== 'app') {
+      await this.#firstDetection.promise
+      if (this.#slotError !== null) throw this.#slotError
+      validateUpload(request, { kind: this.#slotKind, keys: signingKeysOf(os) })
+    }
+
+    log('info', 'slots.upload', { sha256: request.sha256, size: request.size })
+    const uploads = await this.#storage.uploads()
+    return await uploads.begin(request, isOnPeer)
+  }
+
+  readonly addToUpload: OsUpdater['addToUpload'] = async (chunk, compressed) =>
+    (await this.#storage.uploads()).add(chunk, compressed)
+
+  readonly compareBlocks: OsUpdater['compareBlocks'] = async (chunk, compressed) =>
+    (await this.#storage.uploads()).compare(chunk, compressed)
+
+  readonly stop: OsUpdater['stop'] = async () => {
+    this.#stopController.abort(new Error('the daemon stops'))
+    await Promise.all([this.#engineSearch, this.#offerQueue.idle(), this.#storage.stop()])
+    await this.#slotController?.stop()
+  }
+
+  /** Finds this machine's slot engine, and starts the controller that performs the steps of an upgrade with it. */
+  async #findEngine(): Promise<void> {
+    const options = this.#options
+    const { directory, root, os, log } = options
+    const { signal } = this.#stopController
+
+    const foundEngine = await searchEngine({ shell: this.#shell, stateDirectory: directory, root }, os, {
+      signal,
+      ...(options.againMs === undefined ? {} : { againMs: options.againMs }),
+      onError: (error) => {
+        this.#slotError = error
+        log('warn', 'slots.unreadable', { message: error.message, hint: error.hint })
+        options.onFacts(unreadable(os.slots, error))
+        this.#firstDetection.resolve()
+      },
+    })
+    this.#slotError = null
+
+    if (foundEngine === null) {
+      if (!signal.aborted) options.onFacts(null)
+    } else {
+      this.#slotKind = foundEngine.kind
+      this.#engine = foundEngine.engine
+      this.#slotController = createSlotController(
+        foundEngine,
+        this.#shell,
+        this.#storage.conversions,
+        options,
+      )
+      if (this.#spec !== null) this.#slotController.apply(this.#spec)
+    }
+    this.#firstDetection.resolve()
+  }
+
+  /** Prepares the images of an upgrade, checks that they fit, and keeps them for the other machines. */
+  async #prepareOffer(request: OfferRequest, signal: AbortSignal): Promise<ImageOffer> {
+    const { log } = this.#options
+    await this.#firstDetection.promise
+    if (this.#slotError !== null) throw this.#slotError
+
+    const configs: ImageConfig[] = []
     const imageOffer = await offerImage(request, {
-      onConfig: (config) => read.push(config),
-      onProgress: (step) => progress.set(request.source, step),
-      kind,
+      onConfig: (config) => configs.push(config),
+      onProgress: (step) => this.#progressBySource.set(request.source, step),
+      ...this.#offerOptions(signal),
+    })
+
+    for (const [index, image] of imageOffer.images.entries()) {
+      await this.checkSize(image)
+      this.#imageConfigs.set(image.digest, configs[index])
+    }
+    await this.#storage.keptImages.offer(imageOffer.images.map(({ digest }) => digest))
+
+    log('info', 'slots.offered', { source: request.source, images: imageOffer.images.length })
+    for (const message of await this.warnings(imageOffer)) log('warn', 'slots.image-warning', { message })
+    return imageOffer
+  }
+
+  #offerOptions(signal: AbortSignal): OfferOptions {
+    const { directory, env, os, content, bundled } = this.#options
+    const { conversions, layerCache } = this.#storage
+
+    return {
+      kind: this.#slotKind,
       directory,
       env,
-      registries,
+      registries: os.registries,
       content,
       conversions,
       layerCache,
       signal,
-      ...(options.bundled === undefined ? {} : { bundled: options.bundled }),
-      uploaded: async (sha256) => (await uploads()).whole(sha256, signal),
+      ...(bundled === undefined ? {} : { bundled }),
+      uploaded: async (sha256) => (await this.#storage.uploads()).whole(sha256, signal),
       keys: signingKeysOf(os),
-      ...(COMMIT_BASED_KINDS.has(kind) ? { pin: (ref) => pinBranch(shell, ref) } : {}),
-    })
-    for (const [index, image] of imageOffer.images.entries()) {
-      await checkSize(image)
-      configs.set(image.digest, read[index])
+      ...(COMMIT_BASED_KINDS.has(this.#slotKind) ? { pin: (ref) => pinBranch(this.#shell, ref) } : {}),
     }
-    await kept.offer(imageOffer.images.map(({ digest }) => digest))
-    log('info', 'slots.offered', { source: request.source, images: imageOffer.images.length })
-    for (const message of await warnings(imageOffer)) log('warn', 'slots.image-warning', { message })
-    return imageOffer
-  }
-
-  return {
-    warnings,
-    checkSize,
-    apply: (spec) => {
-      ordered = spec
-      slots?.apply(spec)
-      kept
-        .order(spec.target?.images.map(({ digest }) => digest) ?? [])
-        .catch((error: unknown) => log('warn', 'slots.not-kept', { message: String(error) }))
-    },
-    // Prepare OS images for rollouts one at a time, because they all use the same download directory.
-    offer: (request, signal) => {
-      const until = AbortSignal.any([signal, stopping.signal])
-      return offers.run(() => offer(request, until).finally(() => progress.clear()))
-    },
-    progressOf: (source) => progress.get(source) ?? null,
-    conversions: () => conversions.known,
-    beginUpload: async (request, isOnPeer) => {
-      if (request.form !== 'app') {
-        await detected.promise
-        if (slotError !== null) throw slotError
-        validateUpload(request, { kind, keys: signingKeysOf(os) })
-      }
-      log('info', 'slots.upload', { sha256: request.sha256, size: request.size })
-      return await (await uploads()).begin(request, isOnPeer)
-    },
-    addToUpload: async (chunk, compressed) => (await uploads()).add(chunk, compressed),
-    compareBlocks: async (chunk, compressed) => (await uploads()).compare(chunk, compressed),
-    stop: async () => {
-      stopping.abort(new Error('the daemon stops'))
-      await Promise.all([
-        searching,
-        offers.idle(),
-        opening.then((open) => open.stop()).catch(() => undefined),
-      ])
-      await slots?.stop()
-    },
   }
 }
 

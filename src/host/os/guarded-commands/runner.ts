@@ -33,9 +33,9 @@ export interface GuardedCommandRunnerOptions {
   begin(command: GuardedCommandBegin): Promise<CommandAnswer>
   onVerdict(attempt: number, failure: string | null): void
   withoutSecrets(text: string): string
-  drain(over: AbortSignal): Promise<void>
+  drain(signal: AbortSignal): Promise<void>
   /** Throws if this machine would not come back from a reboot by itself. `drain` already includes this check. */
-  beforeReboot?(over: AbortSignal): Promise<void>
+  beforeReboot?(signal: AbortSignal): Promise<void>
   watchHealth(): HealthChecks
   readonly pollMs?: number
   readonly isGoingDown?: () => Promise<boolean>
@@ -60,71 +60,99 @@ echo "$code" >"$0.new" && mv "$0.new" "$0"
 exit "$code"`
 
 export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions): GuardedCommandRunner {
-  const {
-    directory,
-    pollMs = POLL_INTERVAL_MS,
-    patienceMs = HEALTH_TIMEOUT_MS,
-    isGoingDown = isShuttingDown,
-  } = options
-  const stopped = new AbortController()
-  let current: { readonly attempt: number; readonly over: AbortController } | null = null
+  return new DetachedCommandRunner(options)
+}
 
-  const pathOf = (attempt: number, kind: 'log' | 'code' | 'command'): string =>
-    join(directory, `${attempt}.${kind}`)
+class DetachedCommandRunner implements GuardedCommandRunner {
+  readonly #options: GuardedCommandRunnerOptions
+  readonly #pollMs: number
+  readonly #healthTimeoutMs: number
+  readonly #isShuttingDown: () => Promise<boolean>
+  readonly #stopController = new AbortController()
+  /** The disruption lock of the current rollout step, and the controller that aborts when that step is over. */
+  #currentStep: { readonly lockId: number; readonly controller: AbortController } | null = null
 
-  const pause = (ms: number, signal: AbortSignal): Promise<void> =>
-    sleep(ms, undefined, { signal }).catch(() => undefined)
-
-  const run = async (spec: GuardedCommandOrder, over: AbortSignal): Promise<void> => {
-    const process = spec.process ?? (await begin(spec, over))
-    if (process !== null) await follow(spec, process)
+  constructor(options: GuardedCommandRunnerOptions) {
+    this.#options = options
+    this.#pollMs = options.pollMs ?? POLL_INTERVAL_MS
+    this.#healthTimeoutMs = options.patienceMs ?? HEALTH_TIMEOUT_MS
+    this.#isShuttingDown = options.isGoingDown ?? isShuttingDown
   }
 
-  const begin = async (
-    { attempt, words: argv, reboots, drains }: GuardedCommandOrder,
-    over: AbortSignal,
-  ): Promise<string | null> => {
+  readonly apply = (spec: GuardedCommandOrder | null): void => {
+    if (spec !== null && spec.attempt === this.#currentStep?.lockId) return
+
+    this.#currentStep?.controller.abort()
+    if (spec === null) {
+      this.#currentStep = null
+      return
+    }
+
+    const controller = new AbortController()
+    this.#currentStep = { lockId: spec.attempt, controller }
+    const signal = AbortSignal.any([controller.signal, this.#stopController.signal])
+    void this.#run(spec, signal).catch((error: unknown) => {
+      if (this.#isStopped()) return
+      this.#options.onVerdict(spec.attempt, `the command cannot be started: ${errorText(error)}`)
+    })
+  }
+
+  readonly stop = (): void => this.#stopController.abort()
+
+  /** Starts the command, unless the spec says that it was started before, and reports its result. */
+  async #run(spec: GuardedCommandOrder, signal: AbortSignal): Promise<void> {
+    const process = spec.process ?? (await this.#startCommand(spec, signal))
+    if (process !== null) await this.#reportResult(spec, process)
+  }
+
+  /** Starts the command once the core permits it. Returns the process's identity, or null if nothing was started. */
+  async #startCommand(
+    { attempt: lockId, words: argv, reboots, drains }: GuardedCommandOrder,
+    signal: AbortSignal,
+  ): Promise<string | null> {
+    const options = this.#options
     if (options.takesSignedOnly) {
       options.onVerdict(
-        attempt,
+        lockId,
         'this machine requires signed updates (os.keys), so it refuses commands from `muster run --all`',
       )
       return null
     }
 
-    rmSync(directory, { recursive: true, force: true })
-    mkdirSync(directory, { recursive: true, mode: 0o700 })
-    if (drains) await options.drain(over)
-    else if (reboots) await options.beforeReboot?.(over)
+    rmSync(options.directory, { recursive: true, force: true })
+    mkdirSync(options.directory, { recursive: true, mode: 0o700 })
+    if (drains) await options.drain(signal)
+    else if (reboots) await options.beforeReboot?.(signal)
 
-    const gated = await startGated(attempt, argv)
+    const gated = await this.#spawnGated(lockId, argv)
     if (gated === null) throw new Error('the shell that should run the command exited at once')
 
-    while (!over.aborted) {
-      const { ok } = await options.begin({ attempt, process: gated.process, reboots })
+    while (!signal.aborted) {
+      const { ok } = await options.begin({ attempt: lockId, process: gated.process, reboots })
       if (ok) {
         gated.open()
         return gated.process
       }
-      await pause(RETRY_DELAY_MS, over)
+      await pause(RETRY_DELAY_MS, signal)
     }
 
     gated.shut()
     return null
   }
 
-  const startGated = async (attempt: number, argv: readonly string[]): Promise<GatedProcess | null> => {
-    writeFileSync(pathOf(attempt, 'command'), shownCommand(argv))
-    const output = new OutputLog(pathOf(attempt, 'log')).open()
+  async #spawnGated(lockId: number, argv: readonly string[]): Promise<GatedProcess | null> {
+    writeFileSync(this.#pathOf(lockId, 'command'), shownCommand(argv))
+    const output = new OutputLog(this.#pathOf(lockId, 'log')).open()
+
     try {
       return await startGatedProcess(
-        ['/bin/sh', '-c', SAVE_EXIT_CODE_SCRIPT, pathOf(attempt, 'code'), ...argv],
+        ['/bin/sh', '-c', SAVE_EXIT_CODE_SCRIPT, this.#pathOf(lockId, 'code'), ...argv],
         ['ignore', output, output],
         // DEBIAN_FRONTEND disables dpkg's interactive prompts, because the command has no terminal.
         {
           cwd: '/',
           detached: true,
-          env: { HOME: '/root', ...options.env, DEBIAN_FRONTEND: 'noninteractive' },
+          env: { HOME: '/root', ...this.#options.env, DEBIAN_FRONTEND: 'noninteractive' },
         },
       )
     } finally {
@@ -132,76 +160,80 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
     }
   }
 
-  const follow = async (spec: GuardedCommandOrder, process: string): Promise<void> => {
-    const { attempt } = spec
-    const log = new OutputLog(pathOf(attempt, 'log'))
-    while (!stopped.signal.aborted) {
+  /** Waits until the command has ended, runs the health checks if it succeeded, and reports the result. */
+  async #reportResult(spec: GuardedCommandOrder, process: string): Promise<void> {
+    const { attempt: lockId } = spec
+    const log = new OutputLog(this.#pathOf(lockId, 'log'))
+
+    while (!this.#isStopped()) {
       // Check the process before reading the exit code file, or a command that exits in between would look killed.
       const isGone = !isProcessAlive(process)
-      const code = codeOf(attempt)
-      if (code !== null || (isGone && !(await isGoingDown()))) {
-        const failure = errorOf(spec, code, log) ?? (await failedCheckAfter())
-        if (!stopped.signal.aborted) options.onVerdict(attempt, failure)
+      const exitCode = this.#readExitCode(lockId)
+      const hasEnded = exitCode !== null || (isGone && !(await this.#isShuttingDown()))
+      if (hasEnded) {
+        const failure = this.#commandFailure(spec, exitCode, log) ?? (await this.#waitUntilHealthy())
+        if (!this.#isStopped()) this.#options.onVerdict(lockId, failure)
         return
       }
+
       log.rotate()
-      await pause(pollMs, stopped.signal)
+      await pause(this.#pollMs, this.#stopController.signal)
     }
   }
 
-  const failedCheckAfter = async (): Promise<string | null> => {
-    const health = options.watchHealth()
-    const deadline = performance.now() + patienceMs
+  /** Returns null once the health checks pass, or else the check that still fails at the timeout. */
+  async #waitUntilHealthy(): Promise<string | null> {
+    const health = this.#options.watchHealth()
+    const deadline = performance.now() + this.#healthTimeoutMs
+
     let failedCheck = health.failure()
-    while (failedCheck !== null && performance.now() < deadline && !stopped.signal.aborted) {
-      await pause(pollMs, stopped.signal)
+    while (failedCheck !== null && performance.now() < deadline && !this.#isStopped()) {
+      await pause(this.#pollMs, this.#stopController.signal)
       failedCheck = health.failure()
     }
     await health.stop()
-    return failedCheck === null
-      ? null
-      : options.withoutSecrets(`after the command, a health check fails: ${failedCheck}`)
+
+    if (failedCheck === null) return null
+    return this.#options.withoutSecrets(`after the command, a health check fails: ${failedCheck}`)
   }
 
-  const codeOf = (attempt: number): number | null => {
-    const code = Number.parseInt(readTextOrNull(pathOf(attempt, 'code')) ?? '', 10)
-    return Number.isNaN(code) ? null : code
-  }
-
-  const errorOf = (
+  /** Describes why the command failed, with the end of its output. Returns null if it counts as successful. */
+  #commandFailure(
     { hasBooted, reboots }: GuardedCommandOrder,
-    code: number | null,
+    exitCode: number | null,
     log: OutputLog,
-  ): string | null => {
-    if (code === 0) return null
+  ): string | null {
+    if (exitCode === 0) return null
     // Count the user's command as successful if a reboot killed it, because it may have run `reboot` itself.
-    if (hasBooted && (code === null ? reboots : code > SIGNAL_EXIT_BASE)) return null
+    const mayBeKilledByReboot = exitCode === null ? reboots : exitCode > SIGNAL_EXIT_BASE
+    if (hasBooted && mayBeKilledByReboot) return null
+
     const summary =
-      code === null
+      exitCode === null
         ? 'the command did not finish: the machine lost power or crashed, or something killed the command'
-        : `the command exited with code ${code}`
-    const tail = options.withoutSecrets(stripVTControlCharacters(log.lastWords())).replace(/\s+/g, ' ').trim()
-    return tail === ''
-      ? summary
-      : `${summary}: ${tail.length > OUTPUT_TAIL_LENGTH_MAX ? '…' : ''}${tail.slice(-OUTPUT_TAIL_LENGTH_MAX)}`
+        : `the command exited with code ${exitCode}`
+    const redactedOutput = this.#options.withoutSecrets(stripVTControlCharacters(log.lastWords()))
+    const output = redactedOutput.replace(/\s+/g, ' ').trim()
+    if (output === '') return summary
+
+    const ellipsis = output.length > OUTPUT_TAIL_LENGTH_MAX ? '…' : ''
+    return `${summary}: ${ellipsis}${output.slice(-OUTPUT_TAIL_LENGTH_MAX)}`
   }
 
-  return {
-    apply: (spec) => {
-      if (spec !== null && spec.attempt === current?.attempt) return
-      current?.over.abort()
-      if (spec === null) {
-        current = null
-        return
-      }
-      const over = new AbortController()
-      current = { attempt: spec.attempt, over }
-      void run(spec, AbortSignal.any([over.signal, stopped.signal])).catch((error: unknown) =>
-        stopped.signal.aborted
-          ? undefined
-          : options.onVerdict(spec.attempt, `the command cannot be started: ${errorText(error)}`),
-      )
-    },
-    stop: () => stopped.abort(),
+  #readExitCode(lockId: number): number | null {
+    const exitCode = Number.parseInt(readTextOrNull(this.#pathOf(lockId, 'code')) ?? '', 10)
+    return Number.isNaN(exitCode) ? null : exitCode
+  }
+
+  #pathOf(lockId: number, extension: 'log' | 'code' | 'command'): string {
+    return join(this.#options.directory, `${lockId}.${extension}`)
+  }
+
+  #isStopped(): boolean {
+    return this.#stopController.signal.aborted
   }
 }
+
+/** Sleeps, and resolves early on abort. */
+const pause = (ms: number, signal: AbortSignal): Promise<void> =>
+  sleep(ms, undefined, { signal }).catch(() => undefined)

@@ -16,6 +16,7 @@ import { parseChallenges } from './challenges.ts'
 import { PLAIN_REGISTRY, type RegistryPasswords, type RegistrySettings } from './reference.ts'
 
 const REDIRECTS_MAX = 8
+const REDIRECT_STATUSES: readonly number[] = [301, 302, 303, 307, 308]
 
 const tokenSchema = z.union([
   z.object({ token: z.string().min(1) }).transform(({ token }) => token),
@@ -23,6 +24,7 @@ const tokenSchema = z.union([
 ])
 
 export class RegistryError extends Error {
+  /** Whether a retry would fail in the same way. */
   readonly isFinal: boolean
   /** The delay that the registry requested with Retry-After, or null. */
   readonly restMs: number | null
@@ -48,74 +50,68 @@ interface LoginOptions {
   readonly signal: AbortSignal
 }
 
-export type RegistryRequest = (
-  url: string,
-  headers: Readonly<Record<string, string>>,
-  /** Selects the password, and the token's scope if the registry's challenge does not specify one. */
-  repository: string,
-) => Promise<IncomingMessage>
+type RequestHeaders = Readonly<Record<string, string>>
 
-export function authenticatedRequests({ registries, caFile, env, signal }: LoginOptions): RegistryRequest {
-  const settingsFor = (host: string): RegistrySettings => settingsOf(registries, host)
+/** Sends requests to registries, and logs in to each host that demands it. */
+export class RegistryClient {
+  readonly #options: LoginOptions
+  /** The Authorization header for each host to which this client has logged in. */
+  readonly #authorizations = new Map<string, string>()
 
-  const isAllowed = ({ protocol, host }: URL): boolean =>
-    protocol === 'https:' || (protocol === 'http:' && settingsFor(host).isPlainHttp === true)
+  constructor(options: LoginOptions) {
+    this.#options = options
+  }
 
-  const authorizations = new Map<string, string>()
-
-  const send: RegistryRequest = async (url, headers, repository) => {
+  /**
+   * Sends a GET request, and returns the response if it is successful.
+   * @param repository selects the password, and the token's scope if the registry's challenge does not specify one
+   * @throws RegistryError
+   */
+  async get(url: string, headers: RequestHeaders, repository: string): Promise<IncomingMessage> {
     const loggedInHosts = new Set<string>()
     for (;;) {
-      const { response, host } = await followRedirects(url, headers, (requestHost) =>
-        authorizations.get(requestHost),
+      const { response, host } = await this.#followRedirects(url, headers, (requestHost) =>
+        this.#authorizations.get(requestHost),
       )
       const { statusCode = 0 } = response
       if (statusCode === 200 || statusCode === 206) return response
 
       response.destroy()
-      if (statusCode === 401 && loggedInHosts.has(host) && basicAuthorizationFor(host, repository) === null) {
-        throw loginRequiredError(host)
+      if (statusCode !== 401) throw httpError(response)
+      if (loggedInHosts.has(host)) {
+        const isAnonymous = this.#basicAuthorizationFor(host, repository) === null
+        throw isAnonymous ? this.#loginRequiredError(host) : httpError(response)
       }
-      if (statusCode !== 401 || loggedInHosts.has(host) || loggedInHosts.size > REDIRECTS_MAX)
-        throw httpError(response)
+      if (loggedInHosts.size > REDIRECTS_MAX) throw httpError(response)
 
       // If the registry rejected a cached bearer token, drop the token and retry anonymously. Harbor sends the URL of
       // its token service only in response to anonymous requests.
-      if (authorizations.delete(host)) continue
+      if (this.#authorizations.delete(host)) continue
+
       loggedInHosts.add(host)
-      authorizations.set(host, await login(host, response.headers['www-authenticate'] ?? '', repository))
+      const challengeHeader = response.headers['www-authenticate'] ?? ''
+      this.#authorizations.set(host, await this.#logIn(host, challengeHeader, repository))
     }
   }
 
-  const loginRequiredError = (host: string): RegistryError => {
-    const reason = settingsFor(host).passwords?.reread() ?? `os.registries has none for ${host}`
-    return new RegistryError(`the registry requires credentials, and ${reason}`, true)
-  }
-
-  const basicAuthorizationFor = (host: string, repository: string): string | null => {
-    const { username, passwords } = settingsFor(host)
-    passwords?.reread()
-    const password = passwordFor(repository, passwords?.current ?? new Map())
-    if (username === null || password === undefined) return null
-    return `Basic ${Buffer.from(`${username}:${password.reveal()}`).toString('base64')}`
-  }
-
-  const login = async (host: string, challengeHeader: string, repository: string): Promise<string> => {
-    const basic = basicAuthorizationFor(host, repository)
+  /** Answers a registry's challenge, and returns the Authorization header for that host. */
+  async #logIn(host: string, challengeHeader: string, repository: string): Promise<string> {
+    const basic = this.#basicAuthorizationFor(host, repository)
     const challenges = parseChallenges(challengeHeader)
     const bearer = challenges.find(({ scheme }) => scheme === 'bearer')?.parameters
     const realm = bearer?.get('realm') ?? ''
 
-    if (bearer !== undefined && URL.canParse(realm) && isAllowed(new URL(realm))) {
+    if (bearer !== undefined && URL.canParse(realm) && this.#isAllowed(new URL(realm))) {
       const url = new URL(realm)
       const service = bearer.get('service')
       if (service !== undefined) url.searchParams.set('service', service)
       url.searchParams.set('scope', bearer.get('scope') ?? `repository:${repository}:pull`)
-      return `Bearer ${await fetchToken(url, host, basic)}`
+      return `Bearer ${await this.#fetchToken(url, host, basic)}`
     }
 
-    if (basic === null) throw loginRequiredError(host)
+    if (basic === null) throw this.#loginRequiredError(host)
     if (challenges.some(({ scheme }) => scheme === 'basic')) return basic
+
     const offeredSchemes = challenges.map((challenge) => challenge.scheme).join(', ') || 'none at all'
     throw new RegistryError(
       bearer === undefined
@@ -125,15 +121,17 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     )
   }
 
-  const fetchToken = async (url: URL, host: string, basic: string | null): Promise<string> => {
-    const { response } = await followRedirects(url.href, {}, (requestHost) =>
+  /** Requests a bearer token. The credentials go only to the token service's own host, not to a redirect target. */
+  async #fetchToken(url: URL, host: string, basic: string | null): Promise<string> {
+    const { response } = await this.#followRedirects(url.href, {}, (requestHost) =>
       requestHost === url.host && basic !== null ? basic : undefined,
     )
+
     const { statusCode = 0 } = response
     if (statusCode !== 200) {
       response.destroy()
       if (statusCode === 429) throw httpError(response)
-      if (basic === null && [401, 403].includes(statusCode)) throw loginRequiredError(host)
+      if (basic === null && [401, 403].includes(statusCode)) throw this.#loginRequiredError(host)
       const reason = `${redactedUrl(url.href)} did not return an access token (HTTP status ${statusCode})`
       throw new RegistryError(reason, FINAL_STATUS.has(statusCode))
     }
@@ -145,33 +143,26 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     return token.data
   }
 
-  const followRedirects = async (
+  /** Returns the first response that is not a redirect, and the host that sent it. */
+  async #followRedirects(
     url: string,
-    headers: Readonly<Record<string, string>>,
+    headers: RequestHeaders,
     authorizationFor: (host: string) => string | undefined,
-  ): Promise<{ response: IncomingMessage; host: string }> => {
+  ): Promise<{ response: IncomingMessage; host: string }> {
     let currentUrl = new URL(url)
     for (let redirects = 0; redirects <= REDIRECTS_MAX; redirects++) {
       const authorization = authorizationFor(currentUrl.host)
       const requestHeaders = authorization === undefined ? headers : { ...headers, authorization }
-      const outbound = { caFile: settingsFor(currentUrl.host).caFile ?? caFile, env }
-      const response = await sendRequest(currentUrl, { headers: requestHeaders, signal }, outbound).catch(
-        (cause: Error) => {
-          if (isWithoutTls(cause.cause)) throw noTlsError(currentUrl.host)
-          throw new RegistryError(cause.message, false, { cause })
-        },
-      )
+      const response = await this.#sendOnce(currentUrl, requestHeaders)
 
-      const { statusCode = 0, headers: responseHeaders } = response
-      if (![301, 302, 303, 307, 308].includes(statusCode) || responseHeaders.location === undefined) {
+      const { location } = response.headers
+      if (!REDIRECT_STATUSES.includes(response.statusCode ?? 0) || location === undefined) {
         return { response, host: currentUrl.host }
       }
 
       response.destroy()
-      const nextUrl = URL.canParse(responseHeaders.location, currentUrl.href)
-        ? new URL(responseHeaders.location, currentUrl)
-        : null
-      if (nextUrl === null || !isAllowed(nextUrl)) {
+      const nextUrl = URL.canParse(location, currentUrl.href) ? new URL(location, currentUrl) : null
+      if (nextUrl === null || !this.#isAllowed(nextUrl)) {
         throw new RegistryError(
           'the registry redirects to a URL that is not https, and whose host lacks plain_http',
           true,
@@ -179,10 +170,43 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       }
       currentUrl = nextUrl
     }
+
     throw new RegistryError(`the registry redirects more than ${REDIRECTS_MAX} times`, true)
   }
 
-  return send
+  #sendOnce(url: URL, headers: RequestHeaders): Promise<IncomingMessage> {
+    const { caFile, env, signal } = this.#options
+    const outbound = { caFile: this.#settingsFor(url.host).caFile ?? caFile, env }
+
+    return sendRequest(url, { headers, signal }, outbound).catch((cause: Error) => {
+      if (isWithoutTls(cause.cause)) throw noTlsError(url.host)
+      throw new RegistryError(cause.message, false, { cause })
+    })
+  }
+
+  /** Returns the header for HTTP basic authentication, or null if the host has no credentials. */
+  #basicAuthorizationFor(host: string, repository: string): string | null {
+    const { username, passwords } = this.#settingsFor(host)
+    passwords?.reread()
+
+    const password = passwordFor(repository, passwords?.current ?? new Map())
+    if (username === null || password === undefined) return null
+    return `Basic ${Buffer.from(`${username}:${password.reveal()}`).toString('base64')}`
+  }
+
+  #loginRequiredError(host: string): RegistryError {
+    const reason = this.#settingsFor(host).passwords?.reread() ?? `os.registries has none for ${host}`
+    return new RegistryError(`the registry requires credentials, and ${reason}`, true)
+  }
+
+  /** Whether a URL uses HTTPS, or belongs to a host for which plain HTTP is configured. */
+  #isAllowed({ protocol, host }: URL): boolean {
+    return protocol === 'https:' || (protocol === 'http:' && this.#settingsFor(host).isPlainHttp === true)
+  }
+
+  #settingsFor(host: string): RegistrySettings {
+    return settingsOf(this.#options.registries, host)
+  }
 }
 
 /** Finds a host's settings. As in URLs, the case and a default port do not matter. */

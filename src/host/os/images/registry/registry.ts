@@ -13,7 +13,7 @@ import { sha256Hex } from '../../../base/files/checksum.ts'
 import { reasonOf } from '../../../base/outbound/failure-reason.ts'
 import { SlotError, type SlotErrorCode } from '../../slot-engine.ts'
 import { hexDigestOf, type OciDescriptor } from '../oci.ts'
-import { authenticatedRequests, RegistryError, readBounded, settingsOf } from './authentication.ts'
+import { RegistryClient, RegistryError, readBounded, settingsOf } from './authentication.ts'
 import { checkFile, damaged, type ImageBlobs, requireSmall } from './blobs.ts'
 import { DOCKER_HUB, type ImageReference, PLAIN_REGISTRY, type RegistrySettings } from './reference.ts'
 
@@ -50,46 +50,174 @@ const mirrorPaths = (mirror: string): ReadonlySet<string> =>
   new Set([mirror.replace(/^([^/]+)\/v2(?=\/|$)/, '$1'), mirror])
 
 export function registryBlobs(options: RegistryOptions): ImageBlobs {
-  const { reference, registries, work, env, signal } = options
-  const { registry, repository, target, digest } = reference
-  const name = `${registry}/${repository}${digest === null ? `:${target}` : `@${digest}`}`
-  const { mirror, caFile } = registries.get(registry) ?? PLAIN_REGISTRY
-  const hosts = mirror === null ? [registry] : [...mirrorPaths(mirror), registry]
-  const send = authenticatedRequests({ registries, caFile, env, signal })
+  return new RegistryBlobs(options)
+}
 
-  /** The `ns` query parameter tells a mirror which upstream registry has the image, as in containerd. */
-  const upstreamQuery = `?ns=${registry === DOCKER_HUB ? 'docker.io' : registry}`
-
+/** Downloads the blobs of one image, from the registry's mirror if it has them, and otherwise from the registry. */
+class RegistryBlobs implements ImageBlobs {
+  readonly name: string
+  readonly #options: RegistryOptions
+  readonly #client: RegistryClient
+  /** The hosts to try, in order. The registry itself is always last. */
+  readonly #hosts: string[]
   /** Whether a mirror accepted the latest request, so that a broken or wrong response body is the mirror's fault. */
-  let isFromMirror = false
+  #isFromMirror = false
 
-  const withoutDamagedMirror = async <T>(action: () => Promise<T>): Promise<T> => {
+  constructor(options: RegistryOptions) {
+    const { reference, registries, env, signal } = options
+    const { registry, repository, target, digest } = reference
+    const { mirror, caFile } = registries.get(registry) ?? PLAIN_REGISTRY
+
+    this.name = `${registry}/${repository}${digest === null ? `:${target}` : `@${digest}`}`
+    this.#options = options
+    this.#hosts = mirror === null ? [registry] : [...mirrorPaths(mirror), registry]
+    this.#client = new RegistryClient({ registries, caFile, env, signal })
+  }
+
+  readonly root: ImageBlobs['root'] = () => this.#bypassingDamagedMirror(() => this.#fetchRoot())
+
+  readonly document: ImageBlobs['document'] = (descriptor) =>
+    this.#bypassingDamagedMirror(() => this.#fetchDocument(descriptor))
+
+  readonly file: ImageBlobs['file'] = (descriptor, onBytes) =>
+    this.#bypassingDamagedMirror(() => this.#fetchLayer(descriptor, onBytes))
+
+  /** Runs an action. If a mirror sent a bad response, stops using the mirror and runs the action again. */
+  async #bypassingDamagedMirror<T>(action: () => Promise<T>): Promise<T> {
     try {
       return await action()
     } catch (error) {
       const isDamaged = error instanceof SlotError && BAD_RESPONSE_CODES.has(error.code)
-      if (!isDamaged || !isFromMirror) throw error
-      hosts.splice(0, hosts.length - 1)
+      if (!isDamaged || !this.#isFromMirror) throw error
+
+      this.#hosts.splice(0, this.#hosts.length - 1)
       return await action()
     }
   }
 
-  const get = async (path: string, headers: Record<string, string>): Promise<IncomingMessage> => {
+  async #fetchRoot(): Promise<Uint8Array> {
+    const { target, digest } = this.#options.reference
+    const bytes = await this.#getBytes(`manifests/${target}`, { accept: ACCEPTED_MEDIA_TYPES })
+
+    const actualDigest = `sha256:${sha256Hex(bytes)}`
+    if (digest !== null && actualDigest !== digest) throw damaged(this.name, digest)
+    return bytes
+  }
+
+  async #fetchDocument(descriptor: OciDescriptor): Promise<Uint8Array> {
+    requireSmall(descriptor, this.name)
+    const isManifest = /(manifest|index)/.test(descriptor.mediaType ?? '')
+    const path = isManifest ? `manifests/${descriptor.digest}` : `blobs/${descriptor.digest}`
+    const bytes = await this.#getBytes(path, isManifest ? { accept: ACCEPTED_MEDIA_TYPES } : {})
+
+    const actualDigest = `sha256:${sha256Hex(bytes)}`
+    if (actualDigest !== descriptor.digest) throw damaged(this.name, descriptor.digest)
+    return bytes
+  }
+
+  /** Returns the path of a verified layer, after downloading whatever part of it is not cached. */
+  async #fetchLayer(descriptor: OciDescriptor, onBytes?: (bytes: number) => void): Promise<string> {
+    const { work: workDirectory } = this.#options
+    const path = join(workDirectory, hexDigestOf(descriptor))
+    if (existsSync(path)) {
+      // Verify the cached layer again, because a power cut may have truncated it.
+      const isIntact = await checkFile(path, descriptor).then(
+        () => true,
+        () => false,
+      )
+      if (isIntact) return path
+      await rm(path)
+    }
+
+    await mkdir(workDirectory, { recursive: true, mode: 0o700 })
+    const partPath = `${path}.part`
+    let resumeOffset = existsSync(partPath) ? (await stat(partPath)).size : 0
+    if (resumeOffset > descriptor.size) {
+      await rm(partPath)
+      resumeOffset = 0
+    }
+
+    await this.#downloadRest(descriptor, partPath, resumeOffset, onBytes)
+
+    try {
+      await checkFile(partPath, descriptor)
+    } catch (error) {
+      await rm(partPath, { force: true })
+      // The earlier part may come from a damaged mirror, or may have been corrupted by a power cut.
+      if (resumeOffset > 0) return await this.#fetchLayer(descriptor, onBytes)
+      throw error
+    }
+
+    await rename(partPath, path)
+    return path
+  }
+
+  /** Completes a partial file that has `offset` bytes. Each retry resumes where the previous attempt ended. */
+  #downloadRest(
+    { digest, size }: OciDescriptor,
+    partPath: string,
+    offset: number,
+    onBytes?: (bytes: number) => void,
+  ): Promise<void> {
+    let receivedBytes = offset
+
+    const download = async (): Promise<void> => {
+      if (receivedBytes === size) return
+
+      const range: Record<string, string> = receivedBytes > 0 ? { range: `bytes=${receivedBytes}-` } : {}
+      const response = await this.#getFromAnyHost(`blobs/${digest}`, range)
+      // A server that ignores the range sends the whole layer.
+      if (response.statusCode === 200) receivedBytes = 0
+
+      await saveResponse(response, partPath, receivedBytes, size, (count) => {
+        receivedBytes += count
+        onBytes?.(receivedBytes)
+      })
+      if (receivedBytes < size) throw new RegistryError('the connection broke', false)
+    }
+
+    return this.#withRetries(`a layer of ${this.name}`, download, () => receivedBytes)
+  }
+
+  #getBytes(path: string, headers: Record<string, string>): Promise<Uint8Array> {
+    return this.#withRetries(this.name, async () => readBounded(await this.#getFromAnyHost(path, headers)))
+  }
+
+  /** Retries an action with back-off. The count of failures starts again whenever `progress` has increased. */
+  async #withRetries<T>(subject: string, action: () => Promise<T>, progress = () => 0): Promise<T> {
+    const { signal, backoffMs = RETRY_BACKOFF_MS } = this.#options
+    let failures = 0
+    for (;;) {
+      const progressBefore = progress()
+      try {
+        return await action()
+      } catch (error) {
+        signal.throwIfAborted()
+        if (!(error instanceof RegistryError)) throw error
+
+        failures = progress() > progressBefore ? 1 : failures + 1
+        const requestedDelayMs = error.restMs ?? 0
+        const givesUp = error.isFinal || failures >= ATTEMPTS_MAX || requestedDelayMs > RETRY_DELAY_MAX_MS
+        if (givesUp) throw downloadError(subject, error)
+
+        const delayMs = Math.max(requestedDelayMs, backOffMs(failures + 1, backoffMs))
+        await sleep(delayMs, undefined, { signal })
+      }
+    }
+  }
+
+  /** Returns the response of the first host that succeeds, or throws an error that combines those of all hosts. */
+  async #getFromAnyHost(path: string, headers: Record<string, string>): Promise<IncomingMessage> {
     const errors: string[] = []
     const delays: number[] = []
     let isFinal = true
     let isRateLimited = false
-    isFromMirror = false
+    this.#isFromMirror = false
 
-    for (const host of hosts) {
+    for (const host of this.#hosts) {
       try {
-        // A mirror may serve images under a path prefix, as Harbor's proxy projects do.
-        const [domain = '', ...prefixSegments] = host.split('/')
-        const name = [...prefixSegments, repository].join('/')
-        const scheme = settingsOf(registries, domain).isPlainHttp ? 'http' : 'https'
-        const url = `${scheme}://${domain}/v2/${name}/${path}${host === registry ? '' : upstreamQuery}`
-        const response = await send(url, headers, name)
-        isFromMirror = host !== registry
+        const response = await this.#getFromHost(host, path, headers)
+        this.#isFromMirror = host !== this.#options.reference.registry
         return response
       } catch (error) {
         if (!(error instanceof RegistryError)) throw error
@@ -106,111 +234,19 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     })
   }
 
-  const withRetries = async <T>(
-    subject: string,
-    action: () => Promise<T>,
-    progress = () => 0,
-  ): Promise<T> => {
-    let failures = 0
-    for (;;) {
-      const progressBefore = progress()
-      try {
-        return await action()
-      } catch (error) {
-        signal.throwIfAborted()
-        if (!(error instanceof RegistryError)) throw error
+  #getFromHost(host: string, path: string, headers: Record<string, string>): Promise<IncomingMessage> {
+    const { reference, registries } = this.#options
 
-        failures = progress() > progressBefore ? 1 : failures + 1
-        const retryDelayMs = error.restMs ?? 0
-        if (error.isFinal || failures >= ATTEMPTS_MAX || retryDelayMs > RETRY_DELAY_MAX_MS)
-          throw downloadError(subject, error)
-        await sleep(
-          Math.max(retryDelayMs, backOffMs(failures + 1, options.backoffMs ?? RETRY_BACKOFF_MS)),
-          undefined,
-          {
-            signal,
-          },
-        )
-      }
-    }
-  }
+    // A mirror may serve images under a path prefix, as Harbor's proxy projects do.
+    const [domain = '', ...prefixSegments] = host.split('/')
+    const repository = [...prefixSegments, reference.repository].join('/')
+    const scheme = settingsOf(registries, domain).isPlainHttp ? 'http' : 'https'
 
-  const getDocument = (path: string, headers: Record<string, string>): Promise<Uint8Array> =>
-    withRetries(name, async () => readBounded(await get(path, headers)))
+    // The `ns` query parameter tells a mirror which upstream registry has the image, as in containerd.
+    const upstream = reference.registry === DOCKER_HUB ? 'docker.io' : reference.registry
+    const query = host === reference.registry ? '' : `?ns=${upstream}`
 
-  const file: ImageBlobs['file'] = async (descriptor, onBytes) => {
-    const hex = hexDigestOf(descriptor)
-    const path = join(work, hex)
-    if (existsSync(path)) {
-      // Verify the cached layer again, because a power cut may have truncated it.
-      const isIntact = await checkFile(path, descriptor).then(
-        () => true,
-        () => false,
-      )
-      if (isIntact) return path
-      await rm(path)
-    }
-
-    await mkdir(work, { recursive: true, mode: 0o700 })
-    const partPath = `${path}.part`
-    let receivedBytes = existsSync(partPath) ? (await stat(partPath)).size : 0
-    if (receivedBytes > descriptor.size) {
-      await rm(partPath)
-      receivedBytes = 0
-    }
-    const isResumed = receivedBytes > 0
-
-    await withRetries(
-      `a layer of ${name}`,
-      async () => {
-        if (receivedBytes === descriptor.size) return
-        const range: Record<string, string> = receivedBytes > 0 ? { range: `bytes=${receivedBytes}-` } : {}
-        const response = await get(`blobs/${descriptor.digest}`, range)
-        if (response.statusCode === 200) receivedBytes = 0
-        await saveResponse(response, partPath, receivedBytes, descriptor.size, (count) => {
-          receivedBytes += count
-          onBytes?.(receivedBytes)
-        })
-        if (receivedBytes < descriptor.size) throw new RegistryError('the connection broke', false)
-      },
-      () => receivedBytes,
-    )
-
-    try {
-      await checkFile(partPath, descriptor)
-    } catch (error) {
-      await rm(partPath, { force: true })
-      // The earlier part may come from a damaged mirror, or may have been corrupted by a power cut.
-      if (isResumed) return await file(descriptor, onBytes)
-      throw error
-    }
-
-    await rename(partPath, path)
-    return path
-  }
-
-  const root = async (): Promise<Uint8Array> => {
-    const bytes = await getDocument(`manifests/${target}`, { accept: ACCEPTED_MEDIA_TYPES })
-    const actualDigest = `sha256:${sha256Hex(bytes)}`
-    if (digest !== null && actualDigest !== digest) throw damaged(name, digest)
-    return bytes
-  }
-
-  const document = async (descriptor: OciDescriptor): Promise<Uint8Array> => {
-    requireSmall(descriptor, name)
-    const isManifest = /(manifest|index)/.test(descriptor.mediaType ?? '')
-    const path = isManifest ? `manifests/${descriptor.digest}` : `blobs/${descriptor.digest}`
-    const bytes = await getDocument(path, isManifest ? { accept: ACCEPTED_MEDIA_TYPES } : {})
-    const actualDigest = `sha256:${sha256Hex(bytes)}`
-    if (actualDigest !== descriptor.digest) throw damaged(name, descriptor.digest)
-    return bytes
-  }
-
-  return {
-    name,
-    root: () => withoutDamagedMirror(root),
-    document: (descriptor) => withoutDamagedMirror(() => document(descriptor)),
-    file: (descriptor, onBytes) => withoutDamagedMirror(() => file(descriptor, onBytes)),
+    return this.#client.get(`${scheme}://${domain}/v2/${repository}/${path}${query}`, headers, repository)
   }
 }
 
