@@ -22,8 +22,9 @@ export function createBugs(log: WriteLog, withoutSecrets: (text: string) => stri
   const bugsByPart = new Map<string, { readonly problem: HostProblem; lastAt: number }>()
 
   const forgetExpiredBugs = (): void => {
-    for (const [part, { lastAt }] of bugsByPart)
+    for (const [part, { lastAt }] of bugsByPart) {
       if (performance.now() - lastAt >= BUG_SHOWN_MS) bugsByPart.delete(part)
+    }
   }
 
   return {

@@ -3,9 +3,12 @@ export function shuffled<T>(items: readonly T[]): T[] {
   const result = [...items]
   for (let i = result.length - 1; i > 0; i--) {
     const j = Math.floor(Math.random() * (i + 1))
-    const a = result[i]
-    const b = result[j]
-    if (a !== undefined && b !== undefined) [result[i], result[j]] = [b, a]
+    const current = result[i]
+    const chosen = result[j]
+    if (current !== undefined && chosen !== undefined) {
+      result[i] = chosen
+      result[j] = current
+    }
   }
   return result
 }

@@ -51,8 +51,9 @@ export function settingsIn(text: string, format: FileFormat): Setting[] {
     }
 
     const isOtherVariable = name !== '' && !/^[a-z]+_proxy$/i.test(name)
-    if (!isOtherVariable)
+    if (!isOtherVariable) {
       straySettings.push(...findStrayProxies(isUsed ? line.slice(assignmentPrefix.length) : line, index + 1))
+    }
   }
 
   const isSet = (name: string): boolean =>

@@ -73,10 +73,11 @@ function readEnvironmentFile(format: FileFormat, root: string): EnvironmentFile 
   for (const { name, value, line, flaw } of settings) {
     const isAsWritten = exact.get(name)?.trim() === value
     const effectiveFlaw = flaw ?? (isAsWritten ? null : misreadFlaw(name, format.reader))
-    if (effectiveFlaw !== null)
+    if (effectiveFlaw !== null) {
       file.warnings.push(
         ignoredSettingWarning(`${path}:${line}: ${effectiveFlaw.message}`, effectiveFlaw.hint),
       )
+    }
 
     if (value === null) continue
     if (OUTBOUND_NAMES.includes(name)) file.outbound[name] = value

@@ -81,9 +81,11 @@ export function sopsParts(text: string): SopsPart[] {
   const parts: SopsPart[] = []
   for (const part of text.split(BEFORE_SEPARATOR).map(classifyDocument)) {
     const previousPart = parts.at(-1)
-    if (previousPart?.mac === part.mac)
+    if (previousPart?.mac === part.mac) {
       parts.splice(-1, 1, { ...previousPart, text: previousPart.text + part.text })
-    else parts.push(part)
+    } else {
+      parts.push(part)
+    }
   }
   return parts
 }
@@ -101,8 +103,9 @@ function classifyDocument(text: string): SopsPart {
 
   if (isRecord(value)) {
     const { sops, ...content } = value
-    if (!isRecord(sops) || typeof sops.mac !== 'string' || content.kind === DECRYPTED_IN_CLUSTER)
+    if (!isRecord(sops) || typeof sops.mac !== 'string' || content.kind === DECRYPTED_IN_CLUSTER) {
       return plainPart
+    }
     const isBinary = Object.keys(content).length === 1 && typeof content.data === 'string'
     return { text: json, format: isBinary ? 'binary' : 'json', mac: sops.mac }
   }

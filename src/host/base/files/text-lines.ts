@@ -4,9 +4,8 @@ export async function* textLines(stream: AsyncIterable<Uint8Array | string>): As
   let currentLineParts: string[] = []
 
   for await (const chunk of stream) {
-    const [continuation = '', ...newLines] = (
-      typeof chunk === 'string' ? chunk : decoder.decode(chunk, { stream: true })
-    ).split('\n')
+    const text = typeof chunk === 'string' ? chunk : decoder.decode(chunk, { stream: true })
+    const [continuation = '', ...newLines] = text.split('\n')
     currentLineParts.push(continuation)
 
     for (const lineStart of newLines) {

@@ -43,8 +43,9 @@ export function viaProxy(target: URL, env: Variables): string {
 /** Like `proxyFor`, but returns the error of an unusable setting instead of throwing it. */
 export function configuredProxy(target: URL, env: Variables): HttpProxy | ProxyError | null {
   const variable = proxyVariableFor(target.protocol.slice(0, -1), env)
-  if (variable === undefined || noProxyEntries(env).some((entry) => matchesNoProxyEntry(entry, target)))
+  if (variable === undefined || noProxyEntries(env).some((entry) => matchesNoProxyEntry(entry, target))) {
     return null
+  }
   return readProxy(variable, env)
 }
 

@@ -42,8 +42,9 @@ export function possibleBuckets(address: string): BucketAddress[] {
   })
 
   const awsMatch = AWS_HOST.exec(hostname)?.groups
-  if (awsMatch?.bucket !== undefined)
+  if (awsMatch?.bucket !== undefined) {
     return [buildAddress(awsMatch.host ?? '', awsMatch.bucket, pathSegments, true)]
+  }
 
   const [bucket, ...prefixSegments] = pathSegments
   const [firstLabel = '', ...domain] = hostname.split('.')
@@ -56,12 +57,10 @@ export function possibleBuckets(address: string): BucketAddress[] {
   // If the S3 URL has no path, the bucket can only be in the host name, as in `bucket.region.example.com`. A host name
   // with fewer than four labels is assumed to contain no bucket.
   if (bucket === undefined) return domain.length > 2 ? bucketInHost : []
+
   const pathStyle = buildAddress(hostname, bucket, prefixSegments, false)
-  return [
-    pathStyle,
-    ...(!isPathOnly && DNS_LABEL.test(bucket) ? [{ ...pathStyle, isByHost: true }] : []),
-    ...bucketInHost,
-  ]
+  const virtualHosted = !isPathOnly && DNS_LABEL.test(bucket) ? [{ ...pathStyle, isByHost: true }] : []
+  return [pathStyle, ...virtualHosted, ...bucketInHost]
 }
 
 export const regionIn = (address: string): string | null =>

@@ -65,8 +65,9 @@ export function parseKeys(text: string, path: string, desiredProfile?: string): 
   }
 
   if (chosenProfile !== undefined || name === null) return resultWith(null)
-  if (isNamed)
+  if (isNamed) {
     return resultWith(`${path} lacks the profile ${desiredProfile}, so muster uses its only key: ${name}`)
+  }
   if (profilesWithKeys.length === 1 || name === 'default') return resultWith(null)
   return resultWith(
     `${path} has the keys of ${profilesWithKeys.length} profiles, and muster uses the first: ${name}`,
@@ -187,10 +188,13 @@ function parseAssignments(text: string): Profile[] {
     const [, name = '', rawValue = ''] = section === undefined ? (ASSIGNMENT.exec(line) ?? []) : []
     const value = unquoted(rawValue)
     const { values } = profiles.at(-1) ?? { values: new Map() }
-    if (name === 'unset')
+    if (name === 'unset') {
       for (const unsetName of rawValue.split(/\s+/)) values.delete(normaliseName(unsetName))
-    else if (value === '') values.delete(normaliseName(name))
-    else values.set(normaliseName(name), value)
+    } else if (value === '') {
+      values.delete(normaliseName(name))
+    } else {
+      values.set(normaliseName(name), value)
+    }
   }
   return profiles
 }

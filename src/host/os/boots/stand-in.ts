@@ -44,10 +44,8 @@ export function readStandIn(root: string): StandIn | null {
   const detail = toPrintable(
     readOrEmpty(slot === 'passive' ? bootError : RECOVERY_BOOT_ERROR_FILE).toString(),
   )
-  const reason =
-    trigger === undefined
-      ? null
-      : `${TRIGGER_DESCRIPTIONS[trigger]}${detail === '' || trigger !== 'boots' ? '' : ` (${detail})`}`
+  const detailSuffix = trigger === 'boots' && detail !== '' ? ` (${detail})` : ''
+  const reason = trigger === undefined ? null : `${TRIGGER_DESCRIPTIONS[trigger]}${detailSuffix}`
 
   if (slot === 'passive') return reason === null ? null : passiveBootWarning(reason)
   const partitions = readOrEmpty(PARTITIONS_FILE).toString()
@@ -84,12 +82,7 @@ const parsePartitions = (text: string): Partition[] =>
  * selected recovery in the boot menu, or if the GRUB configuration is too old to record a reason.
  */
 function recoveryBootWarning(reason: string | null, partitions: readonly Partition[]): StandIn {
-  const partitionProblems = partitions
-    .filter(({ state }) => state !== 'sound')
-    .map(
-      ({ label, state }) =>
-        `${label} ${state === 'repaired' ? 'was' : 'is'} ${state === 'shut' ? 'locked' : state}`,
-    )
+  const partitionProblems = partitions.filter(({ state }) => state !== 'sound').map(describePartition)
   const diskSummary =
     partitionProblems.length === 0 ? 'its file systems are intact' : partitionProblems.join(', ')
 
@@ -98,6 +91,11 @@ function recoveryBootWarning(reason: string | null, partitions: readonly Partiti
     message: `this machine is in recovery${reason === null ? '' : `, because its system ${reason}`}; ${diskSummary}`,
     hint: recoveryHint(reason !== null, partitions),
   }
+}
+
+function describePartition({ label, state }: Partition): string {
+  if (state === 'repaired') return `${label} was repaired`
+  return `${label} is ${state === 'shut' ? 'locked' : state}`
 }
 
 function recoveryHint(isAutomaticFallback: boolean, partitions: readonly Partition[]): string {

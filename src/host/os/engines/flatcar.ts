@@ -165,8 +165,9 @@ export class FlatcarTool implements SlotTool {
     await selectingNextBoot(this.#shell, this, () =>
       runOrThrow(this.#shell, 'cgpt', ['prioritize', previousPartition.device]),
     )
-    if (!previousPartition.successful)
+    if (!previousPartition.successful) {
       await runOrThrow(this.#shell, 'cgpt', ['add', '-T', '1', previousPartition.device])
+    }
     if (operation === STATUS_NEEDS_REBOOT) await this.#withdrawRebootRequest()
   }
 

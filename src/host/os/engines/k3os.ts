@@ -84,8 +84,9 @@ export class K3osTool implements SlotTool {
 
   async undoStage(): Promise<void> {
     const savedComponents = readJsonFile(this.#savedComponentsPath, componentsSchema)
-    if (savedComponents !== null && savedComponents.k3os === (await this.#runningRelease()))
+    if (savedComponents !== null && savedComponents.k3os === (await this.#runningRelease())) {
       await this.#selectComponents(savedComponents)
+    }
   }
 
   async confirm(): Promise<void> {

@@ -170,8 +170,9 @@ export class KairosAgentTool implements SlotTool {
 
       for (const entry of await this.#listDirectory(ENTRIES_DIRECTORY)) {
         const name = /^(active.*)\+[\d-]+\.conf$/.exec(entry)?.[1]
-        if (name !== undefined)
+        if (name !== undefined) {
           await this.#run('mv', `${ENTRIES_DIRECTORY}/${entry}`, `${ENTRIES_DIRECTORY}/${name}.conf`)
+        }
       }
     } finally {
       await this.#run('mount', '-o', 'remount,ro', EFI_MOUNT_POINT)

@@ -28,7 +28,7 @@ const statusSchema = z.object({
 
 interface RaucSlot {
   readonly name: string
-  readonly is: z.infer<typeof slotSchema>
+  readonly details: z.infer<typeof slotSchema>
 }
 
 export class RaucTool implements SlotTool {
@@ -54,15 +54,16 @@ export class RaucTool implements SlotTool {
 
   async facts(): Promise<ToolFacts> {
     const { primary, slots } = await this.#status()
-    const booted = slots.find(({ is }) => is.state === 'booted')
+    const booted = slots.find(({ details }) => details.state === 'booted')
     return {
       booted: booted?.name ?? null,
       next: { slot: primary, once: false },
-      slots: slots.map(({ name, is }) => ({
+      slots: slots.map(({ name, details }) => ({
         slot: name,
-        digest: is.slot_status?.checksum?.sha256 ?? null,
-        version: is.slot_status?.bundle?.version ?? null,
-        state: is.boot_status === 'good' || is.boot_status === 'bad' ? is.boot_status : 'unknown',
+        digest: details.slot_status?.checksum?.sha256 ?? null,
+        version: details.slot_status?.bundle?.version ?? null,
+        state:
+          details.boot_status === 'good' || details.boot_status === 'bad' ? details.boot_status : 'unknown',
       })),
     }
   }
@@ -80,14 +81,14 @@ export class RaucTool implements SlotTool {
     await runOrThrow(this.#shell, 'rauc', ['install', ...this.#options, bundle], { timeoutMs: STAGE_MS })
     const { slots } = await this.#status()
     const writtenSlot = slots
-      .filter(({ is }) => is.state !== 'booted')
+      .filter(({ details }) => details.state !== 'booted')
       .sort((a, b) => installTimeOf(b).localeCompare(installTimeOf(a)))
       .at(0)
     return writtenSlot?.name ?? 'no slot'
   }
 
   async rootOf(slot: string): Promise<string | null> {
-    return (await this.#status()).slots.find(({ name }) => name === slot)?.is.device ?? null
+    return (await this.#status()).slots.find(({ name }) => name === slot)?.details.device ?? null
   }
 
   async arm({ slot }: ArmedSlot): Promise<void> {
@@ -100,7 +101,7 @@ export class RaucTool implements SlotTool {
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
     const { primary, slots } = await this.#status()
-    if (slots.find(({ name }) => name === slot)?.is.boot_status === 'bad') {
+    if (slots.find(({ name }) => name === slot)?.details.boot_status === 'bad') {
       return { reason: 'died', evidence: `rauc marked ${slot} as bad: it did not finish booting` }
     }
 
@@ -123,10 +124,13 @@ export class RaucTool implements SlotTool {
     )
 
     const allSlots = slots.flatMap((slotsByName) =>
-      Object.entries(slotsByName).map(([name, is]) => ({ name, is })),
+      Object.entries(slotsByName).map(([name, details]) => ({ name, details })),
     )
-    return { primary: boot_primary ?? null, slots: allSlots.filter(({ is }) => (is.bootname ?? '') !== '') }
+    return {
+      primary: boot_primary ?? null,
+      slots: allSlots.filter(({ details }) => (details.bootname ?? '') !== ''),
+    }
   }
 }
 
-const installTimeOf = ({ is }: RaucSlot): string => is.slot_status?.installed?.timestamp ?? ''
+const installTimeOf = ({ details }: RaucSlot): string => details.slot_status?.installed?.timestamp ?? ''

@@ -225,8 +225,9 @@ export class SnapperTool implements SlotTool {
     if (from === null || (await this.facts()).next.slot !== from) {
       await selectingNextBoot(this.#shell, this, () => this.#makeDefault(from))
     }
-    if (this.declares.confirmsItself)
+    if (this.declares.confirmsItself) {
       await runOrThrow(this.#shell, 'sh', ['-c', MARK_WORKING_SCRIPT, HEALTH_CHECKER_STATE])
+    }
   }
 
   async #makeDefault(slot: string | null): Promise<void> {

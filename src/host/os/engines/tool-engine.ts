@@ -134,8 +134,9 @@ export class ToolEngine implements SlotEngine {
 
   async begin(): Promise<void> {
     // The system's update tool does the boot counting. Only clean up after an interrupted staging or a fallback.
-    if (this.#tool.undoStage !== undefined && !isPending(await this.#readState()))
+    if (this.#tool.undoStage !== undefined && !isPending(await this.#readState())) {
       await this.#tool.undoStage()
+    }
   }
 
   async status(): Promise<SlotStatus> {
@@ -364,8 +365,9 @@ export class ToolEngine implements SlotEngine {
     // marks a partly written slot as bad. With a tool that reboots as soon as it selects an image (`armReboots`),
     // muster may have had no time to record the selection, so assume that it happened.
     const isSet = armed.isSet || this.declares.armReboots
-    const cause =
-      (isSet ? await this.#tool.why(armed) : null) ?? (armed.isSet ? UNKNOWN_CAUSE : NEVER_ARMED_CAUSE)
+    const reportedCause = isSet ? await this.#tool.why(armed) : null
+    const defaultCause = armed.isSet ? UNKNOWN_CAUSE : NEVER_ARMED_CAUSE
+    const cause = reportedCause ?? defaultCause
     return { from: armed.digest, attempt: armed.attempt, ...cause }
   }
 

@@ -43,8 +43,8 @@ export function startGuardedCommandDrain({
   pollMs = POLL_INTERVAL_MS,
 }: GuardedCommandDrainOptions): GuardedCommandDrain {
   let currentRequest: {
-    readonly attempt: number
-    readonly over: AbortController
+    readonly lockId: number
+    readonly controller: AbortController
     answer: CommandAnswer
   } | null = null
   /** The most recent node drain. Await it before uncordoning, or it could cordon the node again afterwards. */
@@ -55,7 +55,7 @@ export function startGuardedCommandDrain({
       if (!existsSync(markerPath)) return IDLE_INTERVAL_MS
 
       const heldLockId = heldLock()
-      if (heldLockId !== currentRequest?.attempt) currentRequest?.over.abort()
+      if (heldLockId !== currentRequest?.lockId) currentRequest?.controller.abort()
       if (heldLockId !== null) return pollMs
 
       await lastDrain
@@ -84,13 +84,13 @@ export function startGuardedCommandDrain({
           'repeat the `muster run` command to request a new lock',
         )
       }
-      if (currentRequest?.attempt === lockId) return currentRequest.answer
+      if (currentRequest?.lockId === lockId) return currentRequest.answer
 
-      currentRequest?.over.abort()
-      const request = { attempt: lockId, over: new AbortController(), answer: DRAINING_ANSWER }
+      currentRequest?.controller.abort()
+      const request = { lockId, controller: new AbortController(), answer: DRAINING_ANSWER }
       currentRequest = request
 
-      drain(request.over.signal).then(
+      drain(request.controller.signal).then(
         () => {
           request.answer = yes('this machine is drained')
         },

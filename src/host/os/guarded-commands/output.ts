@@ -50,13 +50,8 @@ export async function readGuardedCommandOutput(
   const isTruncated = log.size() + new OutputLog(`${log.path}.1`).size() > Buffer.byteLength(text)
 
   // Drop the first line of truncated output, because it may start in the middle of a secret and escape redaction.
-  const allLines =
-    text === ''
-      ? []
-      : text
-          .replace(/\n$/, '')
-          .split('\n')
-          .slice(isTruncated ? 1 : 0)
+  const outputLines = text === '' ? [] : text.replace(/\n$/, '').split('\n')
+  const allLines = isTruncated ? outputLines.slice(1) : outputLines
   const lines = allLines.map((line) => withoutSecrets(line).slice(0, LINE_LENGTH_MAX)).slice(-LINES_MAX)
 
   const exitCode = Number.parseInt((await readSiblingFile('code')) ?? '', 10)

@@ -47,8 +47,9 @@ export async function archiveBlobs(
       }
 
       const dockerManifest = storedBlobs.get('manifest.json')
-      if (dockerManifest === undefined)
+      if (dockerManifest === undefined) {
         throw badArchiveError(name, 'it has neither index.json nor manifest.json')
+      }
       return convertDockerManifest(await readFile(blobPath(dockerManifest.digest)), storedBlobs, name)
     },
     document: async (descriptor) => readFile(await blobFile(requireSmall(descriptor, name))),

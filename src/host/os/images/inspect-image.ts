@@ -52,8 +52,9 @@ export async function inspectImage(path: string, arch: string = process.arch): P
   }
 
   const initrdFinding = await staleInitrd(filesInImage(path))
-  if (initrdFinding !== null)
+  if (initrdFinding !== null) {
     throw new SlotError('MUSTER_E_SLOT_KERNEL', initrdFinding.message, initrdFinding.hint)
+  }
 
   const missingPoint = await missingMountPoint(path)
   if (missingPoint !== null) {

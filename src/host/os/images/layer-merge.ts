@@ -96,8 +96,9 @@ async function applyWhiteouts(layer: ExtractedLayer, directory: string, hasLower
     if (!statOf(child)?.isDirectory()) continue
     await applyWhiteouts(layer, path, hasLower && addsToLower(layer, path))
     // A whiteout does not create its parent directories.
-    if (!layer.directories.has(fromByteString(path)) && (await readdir(child)).length === 0)
+    if (!layer.directories.has(fromByteString(path)) && (await readdir(child)).length === 0) {
       await rmdir(child)
+    }
   }
 }
 

@@ -26,8 +26,9 @@ export async function addMountPoints(image: string): Promise<void> {
   for (const [path, mode] of Object.entries(MOUNT_POINTS)) {
     if (await hasName(image, path)) continue
     requests.push(`mkdir "${path}"`)
-    if (mode !== 0o755)
+    if (mode !== 0o755) {
       requests.push(`set_inode_field "${path}" mode 0${(DIRECTORY_MODE_BIT | mode).toString(8)}`)
+    }
   }
 
   if (requests.length > 0) await changeImage(image, requests)

@@ -64,8 +64,9 @@ async function findSection(
   await file.read(head, 0, PE_HEADERS_BYTES, 0)
 
   const peOffset = head.readUInt32LE(60)
-  if (peOffset > PE_HEADERS_BYTES - 24 || head.toString('latin1', peOffset, peOffset + 4) !== 'PE\0\0')
+  if (peOffset > PE_HEADERS_BYTES - 24 || head.toString('latin1', peOffset, peOffset + 4) !== 'PE\0\0') {
     throw notUkiError(path)
+  }
 
   const sectionTableOffset = peOffset + 24 + head.readUInt16LE(peOffset + 20)
   for (let i = 0; i < head.readUInt16LE(peOffset + 6); i++) {
@@ -95,8 +96,9 @@ class ByteReader {
   }
 
   async take(bytes: number): Promise<Buffer> {
-    while (this.#buffered.length < bytes)
+    while (this.#buffered.length < bytes) {
       this.#buffered = Buffer.concat([this.#buffered, await this.#nextChunk()])
+    }
     const taken = this.#buffered.subarray(0, bytes)
     this.#buffered = this.#buffered.subarray(bytes)
     return taken

@@ -123,8 +123,9 @@ async function readGrowableEntry({ disk, device, start, sectorBytes }: Partition
   const { label, partitions } = tableSchema.parse(JSON.parse(text)).partitiontable
 
   const lastPartition = partitions.toSorted((a, b) => a.start - b.start).at(-1)
-  if (label !== 'gpt' || lastPartition?.node !== device || lastPartition.start * sectorBytes !== start)
+  if (label !== 'gpt' || lastPartition?.node !== device || lastPartition.start * sectorBytes !== start) {
     return null
+  }
   return { start, bytes: lastPartition.size * sectorBytes }
 }
 

@@ -264,16 +264,12 @@ function buildProblem(
     clusterRebooters.length === 0 ? [] : formatCommands(clusterRebooters),
   ].flat()
   const affectedMachines = localRebooters.length === 0 ? 'the cluster’s machines' : 'this machine'
+  const descriptions = [...localRebooters, ...clusterRebooters].map(({ unit, does }) => `${unit} ${does}`)
 
   return {
     code: 'os.others-reboot',
     severity: 'warning',
-    message: `muster is not the only program that reboots ${affectedMachines}, and the other programs do not check that enough servers stay online: ${[
-      ...localRebooters,
-      ...clusterRebooters,
-    ]
-      .map(({ unit, does }) => `${unit} ${does}`)
-      .join('; ')}`,
+    message: `muster is not the only program that reboots ${affectedMachines}, and the other programs do not check that enough servers stay online: ${descriptions.join('; ')}`,
     hint: hints.join('; '),
   }
 }

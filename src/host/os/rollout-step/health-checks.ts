@@ -111,11 +111,8 @@ async function waitForOutcome(
   killGroup(child)
   if (killReason !== null) return killReason
   if (startError !== null) return `does not run: ${startError.message}`
-  return exitCode === 0
-    ? 'good'
-    : exitCode === null
-      ? `was killed by ${killedBy}`
-      : `exited with code ${exitCode}`
+  if (exitCode === null) return `was killed by ${killedBy}`
+  return exitCode === 0 ? 'good' : `exited with code ${exitCode}`
 }
 
 function killGroup({ pid }: StartedProgram): void {

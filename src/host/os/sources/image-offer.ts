@@ -171,8 +171,9 @@ export function validateUpload(
   { kind, keys }: Pick<OfferOptions, 'kind' | 'keys'>,
 ): void {
   const usesFileSystemImages = kind === 'kairos' || kind === 'none'
-  if (form === 'container' && !usesFileSystemImages && !ARCHIVE_KINDS.has(kind))
+  if (form === 'container' && !usesFileSystemImages && !ARCHIVE_KINDS.has(kind)) {
     throw needsRegistryError(kind)
+  }
   if (form === 'other' && (usesFileSystemImages || ARCHIVE_KINDS.has(kind))) {
     throw new SlotError(
       'MUSTER_E_SLOT_UNSUPPORTED',
@@ -180,7 +181,8 @@ export function validateUpload(
       'if the file is compressed with xz, bzip2 or zip, unpack it first: muster unpacks only gzip and zstd',
     )
   }
-  if (form !== 'container' && !(usesFileSystemImages ? form === 'file-system' : FILE_KINDS.has(kind))) {
+  const acceptsFile = usesFileSystemImages ? form === 'file-system' : FILE_KINDS.has(kind)
+  if (form !== 'container' && !acceptsFile) {
     throw unsupportedSource(kind, 'a file of this type')
   }
 

@@ -51,8 +51,9 @@ export function imagePeers(
     }),
     async fetch(sha256, size, signal) {
       const localPath = await content.find(sha256)
-      if (localPath !== null || !(await isOnAnotherMember(sha256, cluster.status(), askPeer)))
+      if (localPath !== null || !(await isOnAnotherMember(sha256, cluster.status(), askPeer))) {
         return localPath
+      }
 
       const abortOnProblem = new AbortController()
       try {

@@ -97,10 +97,9 @@ export class Uploads {
       const isStoredLocally = (await this.#options.content.find(sha256)) !== null
       const isComplete = isStoredLocally || (await isOnPeer())
       const part = isComplete ? null : await this.#openPartialFile(sha256)
-      const neededBytes =
-        (form === 'container' ? CONTAINER_SPACE_FACTOR : 1) * size -
-        (isStoredLocally ? size : (part?.bytes ?? 0))
-      await this.#ensureFreeSpace(upload, neededBytes)
+      const totalBytes = form === 'container' ? CONTAINER_SPACE_FACTOR * size : size
+      const storedBytes = isStoredLocally ? size : (part?.bytes ?? 0)
+      await this.#ensureFreeSpace(upload, totalBytes - storedBytes)
 
       return part === null ? size : await this.#finishIfComplete(upload, part)
     })

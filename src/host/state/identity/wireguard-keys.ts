@@ -9,10 +9,15 @@ export interface WireguardKeys {
 
 export function wireguardKeys(random: Uint8Array): WireguardKeys {
   if (random.length !== 32) throw new RangeError(`32 random bytes are needed, not ${random.length}`)
-  const privateKey = Uint8Array.from(random, (byte, index) =>
-    index === 0 ? byte & 0xf8 : index === 31 ? (byte & 0x7f) | 0x40 : byte,
-  )
+  const privateKey = Uint8Array.from(random, clampByte)
   return { privateKey, publicKey: wireguardPublicKey(privateKey) }
+}
+
+/** Clamps an X25519 scalar: clears its three lowest bits and its highest bit, and sets the second highest bit. */
+function clampByte(byte: number, index: number): number {
+  if (index === 0) return byte & 0xf8
+  if (index === 31) return (byte & 0x7f) | 0x40
+  return byte
 }
 
 export const wireguardPublicKey = (privateKey: Uint8Array): Uint8Array => x25519PublicKey(privateKey)

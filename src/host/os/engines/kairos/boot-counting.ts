@@ -86,8 +86,9 @@ export function afterBoot(
     }
     return { changes, isAgain: lastFallbackSlot === undefined }
   }
-  if (slot === 'passive')
+  if (slot === 'passive') {
     return { changes: { [PASSIVE_FAILED_BOOTS]: null, [LAST_FALLBACK_SLOT]: null }, isAgain: false }
+  }
 
   // GRUB fell back to the recovery system. Leave its failed-boot counters unchanged, because GRUB has already set them
   // to give each of the two normal slots one more attempt.

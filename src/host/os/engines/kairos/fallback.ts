@@ -56,8 +56,9 @@ export function fallbackOf({
 
   const grubReason = assessment.get(WHY)
   const tries = triesLeft(assessment)
-  if (grubReason === 'unreadable')
+  if (grubReason === 'unreadable') {
     return buildFallback('unreadable', 'GRUB could not load kernel or initrd of the active slot')
+  }
   if (booted.isAfterFailure || grubReason === 'tries' || tries === 0) {
     return buildFallback('died', 'it booted, but never became healthy; GRUB booted the passive slot')
   }
