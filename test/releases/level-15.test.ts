@@ -5,6 +5,7 @@ import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { succeeded } from '../../lab/machines/host.ts'
 import { installRelease, LEVEL_15_RELEASE, release } from '../../lab/machines/released.ts'
+import { KUBELET_PORT } from '../../src/host/distribution/kubernetes/paths.ts'
 import {
   cachedProgram,
   genesisOf,
@@ -93,6 +94,8 @@ it('a cluster that was updated from muster 0.2.0 and raised to the newest format
   expect(downgraded.exitCode).not.toBe(0)
   expect(downgraded.stderr).toContain('start the newer muster')
   expect(stored()).toEqual(storedBefore)
+  // The server recognises a running machine by its kubelet's port, on which the fake k3s does not listen.
+  agent.spawn([process.execPath, '-e', `require('net').createServer().listen(${KUBELET_PORT})`])
   await untilReported(server, /muster there is stopped.*too old for format level 19: boot its newer system/)
   await update(agent)
 
