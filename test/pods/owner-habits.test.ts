@@ -5,6 +5,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
 import { type LabHost, outputOf } from '../../lab/machines/host.ts'
+import { until } from '../../lab/machines/until.ts'
 import { type Cluster, logged, startAll } from '../e2e/cluster.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
 import { TIMEOUT_MS } from '../k3s/machines.ts'
@@ -148,7 +149,11 @@ describeNeeds(['containerd', 'images'], 'muster names the cause, and its remedy 
   }
 
   const untilSchedulable = () =>
-    expect.poll(() => shell('kubectl get nodes -o json'), SOON).not.toContain('"taints"')
+    until(
+      'both Nodes are schedulable',
+      async () => !(await shell('kubectl get nodes -o json')).includes('"taints"'),
+      { timeoutMs: SOON.timeout, everyMs: SOON.interval },
+    )
 
   beforeAll(async () => {
     cluster = await createK3sCluster({
