@@ -66,7 +66,7 @@ const listFrameSchema = z.union([
 type ListFrame = z.infer<typeof listFrameSchema>
 
 const POLL_INTERVAL_MS = 5_000
-const QUERY_INTERVAL_MS = { open: 10_000, applied: 5 * 60_000 } as const
+const QUERY_INTERVAL_MS = { unapplied: 10_000, applied: 5 * 60_000 } as const
 /** The minimum delay between two peer RPCs to a server, which accepts one call per second from each member. */
 const PEER_CALL_DELAY_MS = 1_500
 /** Concurrent commands on one member share the server's rate limit, so a single call can fail. */
@@ -111,60 +111,214 @@ export function rethrowForClient(error: unknown): never {
     : error
 }
 
-export function startApps(options: FeatureContext & ReadBackOptions): Apps {
-  const { self, driver, members, status, ask, clock } = options
-  const manifests = (): readonly PlannedManifest[] => driver.settings()?.settings.k3s?.manifests ?? []
-  const readBack = new ReadBack(options)
-  let cachedStates: readonly AppState[] = []
-  let lastQueriedAt = Number.NEGATIVE_INFINITY
-  let refreshing: Promise<void> | null = null
-  let lastError = ''
+type AppsOptions = FeatureContext & ReadBackOptions
 
-  const currentStates = (): AppState[] =>
-    manifests().map(
-      ({ name, sha256 }) =>
-        cachedStates.find((cached) => cached.name === name && cached.sha256 === sha256) ?? {
-          name,
-          sha256,
-          state: 'pending',
-          reason: null,
-        },
-    )
+export function startApps(options: AppsOptions): Apps {
+  const monitor = new AppMonitor(options)
+  return {
+    list: (withObjects, checked) => monitor.list(withObjects, checked),
+    peerCalls: monitor.peerCalls(),
+    applyAgain: (app) => monitor.applyAgain(app),
+    release: (request) => monitor.release(request),
+    hasLeftovers: (name) => monitor.hasLeftovers(name),
+    problems: () => monitor.problems(),
+    stop: pollEvery(POLL_INTERVAL_MS, () => void monitor.refresh(false)),
+  }
+}
 
-  const withApi = async <T>(use: (kind: KubernetesKind, api: Requests) => Promise<T>): Promise<T> => {
-    const kind = options.distribution()?.kind ?? 'none'
-    if (!isKubernetes(kind) || !runsControlPlane(options)) throw noApiHere()
-    return await withOwnApi(options, (api) => use(kind, api))
+/** Caches the state of each app, and refreshes it from the local Kubernetes API or from a server. See `Apps`. */
+class AppMonitor {
+  readonly #options: AppsOptions
+  readonly #tracker: ReadBack
+  #cachedStates: readonly AppState[] = []
+  #lastQueriedAt = Number.NEGATIVE_INFINITY
+  #refreshing: Promise<void> | null = null
+  #lastError = ''
+
+  constructor(options: AppsOptions) {
+    this.#options = options
+    this.#tracker = new ReadBack(options)
   }
 
-  const localStates = (): AppState[] =>
-    readBack.states().map((app) => ({
-      ...app,
-      reason: app.reason && options.withoutSecrets(app.reason).slice(0, REASON_MAX),
-    }))
+  async list(withObjects: boolean, checked?: string): Promise<AppReport[]> {
+    await this.#refreshBriefly()
+    // The plan may have changed during the refresh.
+    this.#tracker.follow(this.#manifests())
 
-  const refreshFromLocalApi = async (): Promise<void> => {
+    const apps: AppReport[] = []
+    for (const app of this.#currentStates()) apps.push(await this.#localReport(app, withObjects, checked))
+
+    const areObjectsMissing = withObjects && apps.some(({ objects }) => objects === null)
+    const isCheckMissing = checked !== undefined && apps.length > 0 && !runsControlPlane(this.#options)
+    if (!areObjectsMissing && !isCheckMissing) return apps
+
+    const remoteReports = (await this.#queryServers(withObjects, checked)) ?? []
+    return apps.map((app) => {
+      const remoteReport = remoteReports.find(
+        ({ name, sha256 }) => name === app.name && sha256 === app.sha256,
+      )
+      return {
+        ...app,
+        objects: app.objects ?? remoteReport?.objects ?? null,
+        strays: app.strays ?? remoteReport?.strays,
+      }
+    })
+  }
+
+  async applyAgain({ name, sha256 }: PlannedManifest): Promise<boolean> {
+    if (!this.#isServer()) return false
+    this.#reapplyLocally({ name, sha256 })
+
+    // With k0s, forward the reapply request to all other servers, because only k0s' elected leader applies manifests.
+    // With k3s, this server can apply the manifest itself.
+    const { ask } = this.#options
+    const otherServerIds = this.#options.distribution()?.kind === 'k0s' ? this.#otherServers() : []
+    await Promise.all(otherServerIds.map((id) => itemsFrom(ask, id, APPLY_AGAIN_CALL, { name, sha256 })))
+    return true
+  }
+
+  async release(request: ReleaseRequest): Promise<ReleaseReport> {
+    if (!this.#isServer()) throw noApiHere()
+    return await withOwnApi(this.#options, (api) =>
+      releaseReport(api, request, this.#tracker.helmErrorOf(request.name)),
+    ).catch(rethrowForClient)
+  }
+
+  hasLeftovers(name: string): Promise<boolean | null> {
+    return this.#readLocalLeftovers(name).catch(() => this.#queryLeftovers(name))
+  }
+
+  problems(): HostProblem[] {
+    return this.#currentStates().flatMap((app) => (app.state === 'refused' ? [refusedAppProblem(app)] : []))
+  }
+
+  /** Returns the handlers with which this machine answers the peer RPCs of other members. */
+  peerCalls(): PeerCallHandler[] {
+    return [
+      handleCall(LIST_CALL, ({ objects, checked }) => this.#streamList(objects, checked)),
+      handleCall(APPLY_AGAIN_CALL, (app) => {
+        this.#reapplyLocally(app)
+        return []
+      }),
+      handleCall(LEFTOVERS_CALL, async ({ name }) => [
+        { hasLeftovers: await this.#readLocalLeftovers(name) },
+      ]),
+    ]
+  }
+
+  /**
+   * Refreshes the cached states if that is due. Concurrent callers share one refresh, and its errors are only logged.
+   * @param isRequested true if someone is waiting for the result
+   */
+  refresh(isRequested: boolean): Promise<void> {
+    this.#refreshing ??= this.#refreshOnce(isRequested)
+      .then(() => '', errorText)
+      .then((message) => {
+        const isNewError = message !== '' && message !== this.#lastError
+        if (isNewError) this.#options.log('warn', 'apps.not-read', { message })
+        this.#lastError = message
+        this.#refreshing = null
+      })
+    return this.#refreshing
+  }
+
+  #refreshBriefly(): Promise<unknown> {
+    return Promise.race([this.refresh(true), sleep(LIST_REFRESH_TIMEOUT_MS, null, { ref: false })])
+  }
+
+  async #refreshOnce(isRequested: boolean): Promise<void> {
+    const isDue = this.#tracker.follow(this.#manifests())
+    if (!isDue) return
+    if (runsControlPlane(this.#options)) return await this.#refreshFromLocalApi()
+
+    const { clock } = this.#options
+    const intervalMs = queryIntervalMs(this.#currentStates(), isRequested)
+    if (this.#manifests().length === 0 || clock.monotonic() - this.#lastQueriedAt < intervalMs) return
+
+    this.#lastQueriedAt = clock.monotonic()
+    const reports = await this.#queryServers(false)
+    this.#cachedStates = reports?.map(({ objects: _, ...app }) => app) ?? this.#cachedStates
+  }
+
+  async #refreshFromLocalApi(): Promise<void> {
+    const { status } = this.#options
     try {
-      await withApi((kind, api) =>
-        readBack.check({ kind, api, node: status().self.name, isLeader: leadsControlPlane(options) }),
+      await this.#withApi((kind, api) =>
+        this.#tracker.check({
+          kind,
+          api,
+          node: status().self.name,
+          isLeader: leadsControlPlane(this.#options),
+        }),
       )
     } finally {
-      cachedStates = localStates()
+      this.#cachedStates = this.#localStates()
     }
   }
 
-  const otherServers = (): string[] =>
-    liveServers(members(), { first: status().cluster.leader, except: self })
+  #manifests(): readonly PlannedManifest[] {
+    return this.#options.driver.settings()?.settings.k3s?.manifests ?? []
+  }
 
-  const readLocalLeftovers = (name: string): Promise<boolean> =>
-    withApi((kind, api) => HAS_OBJECTS[kind](api, options.placeOf(kind, name).owner))
+  /** Returns a state for each manifest in the plan. A version without a cached state is pending. */
+  #currentStates(): AppState[] {
+    return this.#manifests().map(({ name, sha256 }) => {
+      const cached = this.#cachedStates.find((app) => app.name === name && app.sha256 === sha256)
+      return cached ?? { name, sha256, state: 'pending', reason: null }
+    })
+  }
 
-  const queryLeftovers = async (name: string): Promise<boolean | null> => {
+  #localStates(): AppState[] {
+    return this.#tracker.states().map((app) => ({
+      ...app,
+      reason: app.reason && this.#options.withoutSecrets(app.reason).slice(0, REASON_MAX),
+    }))
+  }
+
+  async #localReport(app: AppState, withObjects: boolean, checked?: string): Promise<AppReport> {
+    const objects = withObjects ? await this.#tracker.objectsOf(app.name) : null
+    const isChecked = checked === app.name || checked === ALL_APPS
+    if (app.state !== 'applied' || !isChecked) return { ...app, objects }
+
+    const kind = this.#options.distribution()?.kind ?? 'none'
+    if (!isKubernetes(kind) || !this.#isServer()) return { ...app, objects }
+
+    const readStrays = (api: Requests): Promise<Stray[]> => this.#tracker.straysOf(app.name, kind, api)
+    const strays = await withOwnApi(this.#options, readStrays).catch(() => undefined)
+    return { ...app, objects, strays }
+  }
+
+  async *#streamList(withObjects: boolean, checked?: string): AsyncGenerator<ListFrame> {
+    if (!withObjects && !runsControlPlane(this.#options)) throw noApiHere()
+    if (runsControlPlane(this.#options)) await this.#refreshBriefly()
+    this.#tracker.follow(this.#manifests())
+
+    for (const app of this.#currentStates()) {
+      const { objects, strays = [] } = await this.#localReport(app, withObjects, checked)
+      yield { app, hasObjects: objects !== null }
+      for (const object of objects ?? []) yield { object }
+      for (const stray of strays) yield { stray }
+    }
+  }
+
+  #reapplyLocally(app: PlannedManifest): void {
+    this.#tracker.follow(this.#manifests())
+    this.#tracker.applyAgain(app)
+    this.#cachedStates = this.#localStates()
+    void this.refresh(true)
+  }
+
+  #readLocalLeftovers(name: string): Promise<boolean> {
+    return this.#withApi((kind, api) => HAS_OBJECTS[kind](api, this.#options.placeOf(kind, name).owner))
+  }
+
+  async #queryLeftovers(name: string): Promise<boolean | null> {
+    const { ask, clock } = this.#options
     for (let attempt = 0; attempt < LEFTOVERS_ATTEMPTS; attempt++) {
       // Wait before calling a server. This member has probably just requested the app list, and a second call within
       // one second would exceed the server's rate limit.
       await clock.sleep(PEER_CALL_DELAY_MS)
-      const response = await firstResponse(otherServers(), (id) =>
+      const response = await firstResponse(this.#otherServers(), (id) =>
         itemFrom(ask, id, LEFTOVERS_CALL, { name }),
       )
       if (response !== null) return response.hasLeftovers
@@ -173,134 +327,43 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
   }
 
   /** Fetches the app reports from another server. Returns null if no server responds. */
-  const queryServers = async (objects: boolean, checked?: string): Promise<AppReport[] | null> => {
-    const call =
-      objects || checked !== undefined ? { ...LIST_CALL, timeoutMs: OBJECTS_TIMEOUT_MS } : LIST_CALL
-    const frames = await firstResponse(otherServers(), (id) => itemsFrom(ask, id, call, { objects, checked }))
+  async #queryServers(objects: boolean, checked?: string): Promise<AppReport[] | null> {
+    const { ask } = this.#options
+    const isSlow = objects || checked !== undefined
+    const call = isSlow ? { ...LIST_CALL, timeoutMs: OBJECTS_TIMEOUT_MS } : LIST_CALL
+
+    const frames = await firstResponse(this.#otherServers(), (id) =>
+      itemsFrom(ask, id, call, { objects, checked }),
+    )
     return frames === null || frames.length > LIST_FRAMES_MAX ? null : reportsFromFrames(frames)
   }
 
-  const refreshOnce = async (isRequested: boolean): Promise<void> => {
-    const isDue = readBack.follow(manifests())
-    if (!isDue) return
-    if (runsControlPlane(options)) return await refreshFromLocalApi()
-
-    const hasUnappliedApp = currentStates().some(({ state }) => state !== 'applied')
-    const intervalMs = isRequested
-      ? PEER_CALL_DELAY_MS
-      : hasUnappliedApp
-        ? QUERY_INTERVAL_MS.open
-        : QUERY_INTERVAL_MS.applied
-    if (manifests().length === 0 || clock.monotonic() - lastQueriedAt < intervalMs) return
-
-    lastQueriedAt = clock.monotonic()
-    cachedStates = (await queryServers(false))?.map(({ objects: _, ...app }) => app) ?? cachedStates
+  #otherServers(): string[] {
+    const { members, status, self } = this.#options
+    return liveServers(members(), { first: status().cluster.leader, except: self })
   }
-
-  const refresh = (isRequested: boolean): Promise<void> => {
-    refreshing ??= refreshOnce(isRequested)
-      .then(() => '', errorText)
-      .then((message) => {
-        if (message !== '' && message !== lastError) options.log('warn', 'apps.not-read', { message })
-        lastError = message
-        refreshing = null
-      })
-    return refreshing
-  }
-
-  const refreshBriefly = (): Promise<unknown> =>
-    Promise.race([refresh(true), sleep(LIST_REFRESH_TIMEOUT_MS, null, { ref: false })])
 
   /**
    * Whether this machine is a server, and so can query its own Kubernetes API. A server that is not ready also counts,
    * because it may only be overloaded, in which case its API usually still responds.
    */
-  const isServer = (): boolean => status().self.role === 'server'
-
-  const localReport = async (app: AppState, withObjects: boolean, checked?: string): Promise<AppReport> => {
-    const objects = withObjects ? await readBack.objectsOf(app.name) : null
-    if (app.state !== 'applied' || (checked !== app.name && checked !== ALL_APPS)) return { ...app, objects }
-
-    const kind = options.distribution()?.kind ?? 'none'
-    if (!isKubernetes(kind) || !isServer()) return { ...app, objects }
-
-    const readStrays = (api: Requests): Promise<Stray[]> => readBack.straysOf(app.name, kind, api)
-    const strays = await withOwnApi(options, readStrays).catch(() => undefined)
-    return { ...app, objects, strays }
+  #isServer(): boolean {
+    const { status } = this.#options
+    return status().self.role === 'server'
   }
 
-  const reapplyLocally = (app: PlannedManifest): void => {
-    readBack.follow(manifests())
-    readBack.applyAgain(app)
-    cachedStates = localStates()
-    void refresh(true)
+  async #withApi<T>(use: (kind: KubernetesKind, api: Requests) => Promise<T>): Promise<T> {
+    const kind = this.#options.distribution()?.kind ?? 'none'
+    if (!isKubernetes(kind) || !runsControlPlane(this.#options)) throw noApiHere()
+    return await withOwnApi(this.#options, (api) => use(kind, api))
   }
+}
 
-  return {
-    async list(withObjects, checked) {
-      await refreshBriefly()
-      // The plan may have changed during the refresh.
-      readBack.follow(manifests())
-
-      const apps: AppReport[] = []
-      for (const app of currentStates()) apps.push(await localReport(app, withObjects, checked))
-
-      const areObjectsMissing = withObjects && apps.some(({ objects }) => objects === null)
-      const isCheckMissing = checked !== undefined && apps.length > 0 && !runsControlPlane(options)
-      if (!areObjectsMissing && !isCheckMissing) return apps
-
-      const remoteReports = (await queryServers(withObjects, checked)) ?? []
-      return apps.map((app) => {
-        const remoteReport = remoteReports.find(
-          ({ name, sha256 }) => name === app.name && sha256 === app.sha256,
-        )
-        return {
-          ...app,
-          objects: app.objects ?? remoteReport?.objects ?? null,
-          strays: app.strays ?? remoteReport?.strays,
-        }
-      })
-    },
-    peerCalls: [
-      handleCall(LIST_CALL, async function* ({ objects: withObjects, checked }): AsyncGenerator<ListFrame> {
-        if (!withObjects && !runsControlPlane(options)) throw noApiHere()
-        if (runsControlPlane(options)) await refreshBriefly()
-        readBack.follow(manifests())
-
-        for (const app of currentStates()) {
-          const { objects, strays = [] } = await localReport(app, withObjects, checked)
-          yield { app, hasObjects: objects !== null }
-          for (const object of objects ?? []) yield { object }
-          for (const stray of strays) yield { stray }
-        }
-      }),
-      handleCall(APPLY_AGAIN_CALL, (app) => {
-        reapplyLocally(app)
-        return []
-      }),
-      handleCall(LEFTOVERS_CALL, async ({ name }) => [{ hasLeftovers: await readLocalLeftovers(name) }]),
-    ],
-    async applyAgain({ name, sha256 }) {
-      if (!isServer()) return false
-      reapplyLocally({ name, sha256 })
-
-      // With k0s, forward the reapply request to all other servers, because only k0s' elected leader applies manifests.
-      // With k3s, this server can apply the manifest itself.
-      const otherServerIds = options.distribution()?.kind === 'k0s' ? otherServers() : []
-      await Promise.all(otherServerIds.map((id) => itemsFrom(ask, id, APPLY_AGAIN_CALL, { name, sha256 })))
-      return true
-    },
-    async release(request) {
-      if (!isServer()) throw noApiHere()
-      return await withOwnApi(options, (api) =>
-        releaseReport(api, request, readBack.helmErrorOf(request.name)),
-      ).catch(rethrowForClient)
-    },
-    hasLeftovers: (name) => readLocalLeftovers(name).catch(() => queryLeftovers(name)),
-    problems: () =>
-      currentStates().flatMap((app) => (app.state === 'refused' ? [refusedAppProblem(app)] : [])),
-    stop: pollEvery(POLL_INTERVAL_MS, () => void refresh(false)),
-  }
+/** Returns the minimum time between two queries of a server for the states of the apps. */
+function queryIntervalMs(states: readonly AppState[], isRequested: boolean): number {
+  if (isRequested) return PEER_CALL_DELAY_MS
+  const hasUnappliedApp = states.some(({ state }) => state !== 'applied')
+  return hasUnappliedApp ? QUERY_INTERVAL_MS.unapplied : QUERY_INTERVAL_MS.applied
 }
 
 function reportsFromFrames(frames: readonly ListFrame[]): AppReport[] {

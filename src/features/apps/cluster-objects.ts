@@ -90,21 +90,21 @@ export class ClusterObjects {
 
     const isNew = (await this.stored(object)) === null
     // Check for resourceVersion here, because the API server rejects it in a real create but not in a dry run.
-    if (
-      isNew &&
-      (Reflect.get(Object(Reflect.get(object.value, 'metadata')), 'resourceVersion') ?? '') !== ''
-    ) {
+    const metadata: object = Object(Reflect.get(object.value, 'metadata'))
+    const hasResourceVersion = (Reflect.get(metadata, 'resourceVersion') ?? '') !== ''
+    if (isNew && hasResourceVersion) {
       return { reason: `${label}: resourceVersion should not be set on objects to be created` }
     }
 
     try {
       if (isNew) await this.#api.request('POST', `${paths.list}?dryRun=All`, object.value)
-      else
+      else {
         await this.#api.request(
           'PATCH',
           `${paths.object}?dryRun=All`,
           Object(buildMergePatch(previous, object.value)),
         )
+      }
       return null
     } catch (error) {
       if (!(error instanceof KubernetesApiError) || error.status === null) throw error
@@ -124,8 +124,9 @@ export class ClusterObjects {
       })
 
       for (const { name, kind, verbs } of resources) {
-        if (!verbs?.includes('delete') || !verbs.includes('list') || GENERATED_SERVICE_KINDS.includes(kind))
+        if (!verbs?.includes('delete') || !verbs.includes('list') || GENERATED_SERVICE_KINDS.includes(kind)) {
           continue
+        }
         const path = `${pathOf(apiVersion)}/${name}`
         const items = await listObjects(this.#api, path, storedObjectSchema, { labelSelector: label })
         const unowned = items.find(({ metadata }) => metadata.ownerReferences.length === 0)?.metadata

@@ -17,8 +17,9 @@ export interface Need {
 export function neededObjects(dropped: readonly AppObject[], desired: readonly DefinedObject[]): Need[] {
   const definedKeys = new Set(desired.map(objectKey))
   const usersByKey = new Map<string, AppObject>()
-  for (const user of desired)
+  for (const user of desired) {
     for (const reference of referencesOf(user)) usersByKey.set(objectKey(reference), user)
+  }
 
   // An operator or a chart may take over a Secret or ConfigMap, as when a SealedSecret replaces a Secret.
   const hasGenerator = desired.some((object) => isCustomResource(object) || object.kind === 'HelmChart')

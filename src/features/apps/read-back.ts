@@ -185,7 +185,8 @@ export class ReadBack {
     if (app === undefined) return
     app.verdict = PENDING
     app.isWantedAgain = true
-    app.dueAt = app.touchedAt = Number.NEGATIVE_INFINITY
+    app.touchedAt = Number.NEGATIVE_INFINITY
+    app.dueAt = Number.NEGATIVE_INFINITY
   }
 
   #find({ name, sha256 }: PlannedManifest): TrackedApp | undefined {

@@ -162,37 +162,11 @@ export function readinessOf(
       claims.map((name) => keyOf('PersistentVolumeClaim', { namespace, name })),
     ),
   )
+  const mountedClaims = cluster.objects.filter(({ key }) => mountedClaimKeys.has(key))
 
-  const blockers = [
-    ...new Set([...appObjects, ...cluster.objects.filter(({ key }) => mountedClaimKeys.has(key))]),
-  ].flatMap((object) => {
-    const reason = notReadyReason(object, cluster)
-    if (reason === null) return []
-    const candidates = (cluster.pods.get(object.key) ?? []).filter(
-      (pod) => !pod.isOver || !cluster.health.has(object.key),
-    )
-    const podLocation = ['Job', 'Pod'].includes(object.kind) ? placeOf(candidates) : ''
-    const [blocker = { reason: reason + podLocation }] = candidates.flatMap(podBlockers)
-    const isFinal = conditionOf(object.status.conditions, 'Failed', 'True') !== undefined
-    return {
-      ...blocker,
-      isFinal,
-      object: { kind: object.kind, namespace: object.metadata.namespace, name: object.metadata.name },
-      reason: `${objectText({ ...object.metadata, kind: object.kind })}: ${blocker.reason}`,
-    }
-  })
-
-  const missing = manifest
-    .filter(
-      (object) =>
-        object.group === 'apps' &&
-        object.kind in LIST_PATH_BY_KIND &&
-        !cluster.health.has(keyOf(object.kind, object)),
-    )
-    .map((object) => ({
-      reason: `${objectText(object)}: it does not exist`,
-      object: { kind: object.kind, namespace: object.namespace ?? 'default', name: object.name },
-    }))
+  const checkedObjects = [...new Set([...appObjects, ...mountedClaims])]
+  const blockers = checkedObjects.flatMap((object) => blockerOf(object, cluster) ?? [])
+  const missing = missingWorkloads(manifest, cluster)
 
   const sinceRestarts = pods
     .filter((pod) => pod.restarts > 0 && !pod.isOver)
@@ -214,6 +188,41 @@ export function readinessOf(
     urls: [...new Set(appObjects.flatMap(({ key }) => cluster.endpoints.get(key) ?? []))],
     restarts: pods.reduce((sum, { restarts }) => sum + restarts, 0),
   }
+}
+
+/** Returns why an object is not ready, or null if it is. The error of one of its pods takes precedence. */
+function blockerOf(object: LiveObject, cluster: ClusterState): Blocker | null {
+  const reason = notReadyReason(object, cluster)
+  if (reason === null) return null
+
+  const candidates = (cluster.pods.get(object.key) ?? []).filter(
+    (pod) => !pod.isOver || !cluster.health.has(object.key),
+  )
+  const podLocation = ['Job', 'Pod'].includes(object.kind) ? placeOf(candidates) : ''
+  const [blocker = { reason: reason + podLocation }] = candidates.flatMap(podBlockers)
+
+  const isFinal = conditionOf(object.status.conditions, 'Failed', 'True') !== undefined
+  return {
+    ...blocker,
+    isFinal,
+    object: { kind: object.kind, namespace: object.metadata.namespace, name: object.metadata.name },
+    reason: `${objectText({ ...object.metadata, kind: object.kind })}: ${blocker.reason}`,
+  }
+}
+
+/** Reports the workloads of the manifest that do not exist in Kubernetes. */
+function missingWorkloads(manifest: readonly AppObject[], cluster: ClusterState): Blocker[] {
+  return manifest
+    .filter(
+      (object) =>
+        object.group === 'apps' &&
+        object.kind in LIST_PATH_BY_KIND &&
+        !cluster.health.has(keyOf(object.kind, object)),
+    )
+    .map((object) => ({
+      reason: `${objectText(object)}: it does not exist`,
+      object: { kind: object.kind, namespace: object.namespace ?? 'default', name: object.name },
+    }))
 }
 
 function crashingRevisionOf(pods: readonly AppPod[], cluster: ClusterState): Readiness['crashingRevision'] {
@@ -307,26 +316,8 @@ function notReadyReason(object: LiveObject, cluster: ClusterState): string | nul
       if (service?.type !== 'LoadBalancer' || service.addresses.length > 0) return null
       return 'the load balancer has assigned no address (with k3s, each port can serve one Service, and Traefik uses 80 and 443)'
     }
-    case 'Ingress': {
-      const group = ingressGroupsOf(index).find(({ ingresses }) => ingresses.some(isThisObject))
-      if (!group?.isKnown) return null
-      if (group.controllers.length === 0) {
-        return (
-          traefikInstallation(index, group.className) ??
-          `the cluster has no Ingress controller for the class ${group.className ?? '(default)'}`
-        )
-      }
-      // Find the Ingress controller's LoadBalancer Services. The Ingress is unreachable until one of them has an
-      // address.
-      const balancers = index.read.services.filter(
-        (service) =>
-          service.type === 'LoadBalancer' &&
-          index.behind(service).some((workload) => group.controllers.includes(workload)),
-      )
-      return balancers.length > 0 && balancers.every(({ addresses }) => addresses.length === 0)
-        ? 'the load balancer of its Ingress controller has no address yet'
-        : null
-    }
+    case 'Ingress':
+      return ingressNotReadyReason(isThisObject, index)
     default: {
       // Ready pods of the previous version must not count as success.
       const workload = workloads.get(key)
@@ -334,6 +325,31 @@ function notReadyReason(object: LiveObject, cluster: ClusterState): string | nul
       return health.get(key)?.why ?? updating
     }
   }
+}
+
+function ingressNotReadyReason(
+  isThisIngress: (other: { namespace: string; name: string }) => boolean,
+  index: WorkloadIndex,
+): string | null {
+  const group = ingressGroupsOf(index).find(({ ingresses }) => ingresses.some(isThisIngress))
+  if (!group?.isKnown) return null
+  if (group.controllers.length === 0) {
+    return (
+      traefikInstallation(index, group.className) ??
+      `the cluster has no Ingress controller for the class ${group.className ?? '(default)'}`
+    )
+  }
+
+  // Find the Ingress controller's LoadBalancer Services. The Ingress is unreachable until one of them has an
+  // address.
+  const balancers = index.read.services.filter(
+    (service) =>
+      service.type === 'LoadBalancer' &&
+      index.behind(service).some((workload) => group.controllers.includes(workload)),
+  )
+  return balancers.length > 0 && balancers.every(({ addresses }) => addresses.length === 0)
+    ? 'the load balancer of its Ingress controller has no address yet'
+    : null
 }
 
 function podBlockers({ isReady, sandboxError, containerError, failure }: AppPod): Blocker[] {

@@ -1,7 +1,7 @@
 /** Implements the API routes that read or change an app's workloads and namespace in Kubernetes. */
 
 import * as z from 'zod'
-import { bindRoutes } from '../../host/api/routing.ts'
+import { type BoundRoute, bindRoutes } from '../../host/api/routing.ts'
 import { pollEvery } from '../../host/base/shared-timer.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { runsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
@@ -58,13 +58,7 @@ export function workloadRoutes(
     withOwnApi(context, use).catch(rethrowForClient)
 
   // A new ConfigMap or setting restarts no pod, so a change of the plan also ends an app's steady time.
-  let lastSeenPlan = { index: context.driver.settings()?.index, seenAt: context.clock.monotonic() }
-
-  const planAgeMs = (): number => {
-    const index = context.driver.settings()?.index
-    if (index !== lastSeenPlan.index) lastSeenPlan = { index, seenAt: context.clock.monotonic() }
-    return context.clock.monotonic() - lastSeenPlan.seenAt
-  }
+  const planAgeMs = trackPlanAge(context)
 
   const redactReason = <T extends { readonly reason: string }>(entry: T): T => ({
     ...entry,
@@ -101,43 +95,61 @@ export function workloadRoutes(
         { namespaces: await withApi((api) => terminatingNamespaces(api, names.split(','))) },
       ]),
     ],
-    routes: bindRoutes(WORKLOAD_ROUTES, {
-      readiness: async (request) => ({
-        apps: (await itemsFromAnyServer(context, READINESS_CALL, request)) ?? [],
-      }),
-      servedKinds: async () => ({ kinds: (await itemsFromAnyServer(context, KINDS_CALL, {})) ?? [] }),
-      async terminatingNamespaces(request) {
-        const [answer] = (await itemsFromAnyServer(context, NAMESPACES_CALL, request)) ?? []
-        if (answer === undefined) throw noApiHere('no server can list the namespaces')
-        return answer
-      },
-      async containerLog({ namespace, pod, container, previous }) {
-        const query = new URLSearchParams({
-          container,
-          previous: `${previous}`,
-          tailLines: '15',
-          limitBytes: '16384',
-        })
-        const log = await withApi((api) =>
-          api.request('GET', `${podPath({ namespace, name: pod })}/log?${query}`),
-        )
-        return { lines: context.withoutSecrets(log).match(/.+/g) ?? [] }
-      },
-      finishRollback: ({ images, keepCurrent, ...workload }) =>
-        withApi(async (api) => ({
-          isRestarted: await restartIfUsing(api, context.clock, workload, images),
-          pods:
-            workload.kind === 'StatefulSet'
-              ? await replaceStuckPods(api, context.clock, workload, keepCurrent)
-              : [],
-        })),
-      async createNamespace(metadata) {
-        const body = { apiVersion: 'v1', kind: 'Namespace', metadata }
-        const created = await withApi((api) =>
-          nullOnStatus(409, api.request('POST', '/api/v1/namespaces', body)),
-        )
-        return { isNew: created !== null }
-      },
-    }),
+    routes: bindWorkloadRoutes(context, withApi),
   }
+}
+
+/** Returns a function that tells how long ago it first saw the current plan. */
+function trackPlanAge(context: FeatureContext): () => number {
+  let lastSeenPlan = { index: context.driver.settings()?.index, seenAt: context.clock.monotonic() }
+
+  return () => {
+    const index = context.driver.settings()?.index
+    if (index !== lastSeenPlan.index) lastSeenPlan = { index, seenAt: context.clock.monotonic() }
+    return context.clock.monotonic() - lastSeenPlan.seenAt
+  }
+}
+
+function bindWorkloadRoutes(
+  context: FeatureContext,
+  withApi: <T>(use: (api: Requests) => Promise<T>) => Promise<T>,
+): BoundRoute[] {
+  return bindRoutes(WORKLOAD_ROUTES, {
+    readiness: async (request) => ({
+      apps: (await itemsFromAnyServer(context, READINESS_CALL, request)) ?? [],
+    }),
+    servedKinds: async () => ({ kinds: (await itemsFromAnyServer(context, KINDS_CALL, {})) ?? [] }),
+    async terminatingNamespaces(request) {
+      const [answer] = (await itemsFromAnyServer(context, NAMESPACES_CALL, request)) ?? []
+      if (answer === undefined) throw noApiHere('no server can list the namespaces')
+      return answer
+    },
+    async containerLog({ namespace, pod, container, previous }) {
+      const query = new URLSearchParams({
+        container,
+        previous: `${previous}`,
+        tailLines: '15',
+        limitBytes: '16384',
+      })
+      const log = await withApi((api) =>
+        api.request('GET', `${podPath({ namespace, name: pod })}/log?${query}`),
+      )
+      return { lines: context.withoutSecrets(log).match(/.+/g) ?? [] }
+    },
+    finishRollback: ({ images, keepCurrent, ...workload }) =>
+      withApi(async (api) => ({
+        isRestarted: await restartIfUsing(api, context.clock, workload, images),
+        pods:
+          workload.kind === 'StatefulSet'
+            ? await replaceStuckPods(api, context.clock, workload, keepCurrent)
+            : [],
+      })),
+    async createNamespace(metadata) {
+      const body = { apiVersion: 'v1', kind: 'Namespace', metadata }
+      const created = await withApi((api) =>
+        nullOnStatus(409, api.request('POST', '/api/v1/namespaces', body)),
+      )
+      return { isNew: created !== null }
+    },
+  })
 }

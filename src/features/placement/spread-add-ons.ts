@@ -193,8 +193,12 @@ export async function spreadIngress(api: Requests, nodes: Nodes): Promise<Scaled
   // Left unset, the policy would default to `reinstall`, which uninstalls Traefik after a failed upgrade.
   const { failurePolicy } = storedConfig?.spec.failurePolicy === 'abort' ? storedConfig.spec : chart.spec
   if (storedConfig === null && valuesContent === '') return []
-  if (storedConfig?.spec.valuesContent === valuesContent && storedConfig.spec.failurePolicy === failurePolicy)
+  if (
+    storedConfig?.spec.valuesContent === valuesContent &&
+    storedConfig.spec.failurePolicy === failurePolicy
+  ) {
     return []
+  }
 
   const metadata = { name: 'traefik', annotations: { [WRITTEN_ANNOTATION]: digestOf(valuesContent) } }
   const config = { metadata, spec: { valuesContent, failurePolicy } }

@@ -107,8 +107,9 @@ async function performSpreadAction(
     log('warn', 'app.not-spread', { pod: fullName(pod), message })
   }
 
-  if (kind === 'give-up')
+  if (kind === 'give-up') {
     return await annotateNotSpread('came-back', `the new pod was scheduled on ${pod.machine} again`)
+  }
   const refusal = await api.evict(pod)
   if (refusal === null) log('info', 'app.spreading', { pod: fullName(pod), from: pod.machine ?? '' })
   else await annotateNotSpread('refused', refusal)

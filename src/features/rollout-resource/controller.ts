@@ -135,8 +135,9 @@ class LeaderTerm {
       // Share one snapshot of the cluster state among all Rollout objects. Most of them are finished and change
       // nothing, so reading the state again for each object would be wasteful.
       const clusterState = this.#clusterState()
-      for (const name of [...this.#resources.keys()].sort())
+      for (const name of [...this.#resources.keys()].sort()) {
         await this.#reconcileResource(api, name, clusterState)
+      }
       await this.#options.clock.sleep(POLL_INTERVAL_MS, this.#signal).catch(() => undefined)
     }
   }

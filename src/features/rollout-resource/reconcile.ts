@@ -169,8 +169,9 @@ function desiredAction(
       if (status.began !== imagesHash(spec)) return 'upgrade'
       if (startedRollout === null) return null
       if (status.isBack === true) return 'upgrade'
-      if (isResumed(status, spec, startedRollout))
+      if (isResumed(status, spec, startedRollout)) {
         return startedRollout.state === 'aborted' ? 'upgrade' : 'resume'
+      }
       const isOver = startedRollout.state === 'aborted' || startedRollout.state === 'done'
       return !isOver && status.limits !== limitsHash(spec) ? 'limit' : null
     }
@@ -350,8 +351,9 @@ function withRolloutProgress(status: RolloutStatus, clusterState: RolloutCluster
       }
     }
     const isOver = status.phase === 'Done' || status.phase === 'Aborted'
-    if (isOver || clusterState.rollout?.kind !== 'os' || clusterState.rollout.number <= status.rollout)
+    if (isOver || clusterState.rollout?.kind !== 'os' || clusterState.rollout.number <= status.rollout) {
       return status
+    }
     return {
       ...status,
       phase: 'Superseded',

@@ -175,8 +175,9 @@ async function deployedObjects(
   requireDeployed(app, deployedRelease)
 
   // If the chart could not be rendered locally, check the --image archives against the objects that Helm deployed.
-  if (rendered === null)
+  if (rendered === null) {
     await archivesFor(options.image ?? [], deployedRelease.rendered, false, options, context)
+  }
 
   const unusedDataObjects = without(deployedRelease.withData, deployedRelease.objects)
   if (unusedDataObjects.length > 0) {

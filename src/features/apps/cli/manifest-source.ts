@@ -61,7 +61,7 @@ export async function manifestFrom(
       context.printNote(`warning: ${message} (${hint})`)
     }
 
-    joinedText += `${joinedText === '' ? '' : joinedText.endsWith('\n') ? '---\n' : '\n---\n'}${parsed.text}`
+    joinedText += `${separatorAfter(joinedText)}${parsed.text}`
     if (Buffer.byteLength(joinedText) > MANIFEST_BYTES_MAX) {
       throw new UsageError(`the app ${TOO_LARGE.message}`, 'split its files into several apps')
     }
@@ -81,6 +81,12 @@ export async function manifestFrom(
   const namingSource = parts.find(({ form }) => form === 'kustomization') ?? firstSource
   const fileName = namingSource === undefined || otherSources.length > 0 ? null : nameOf(namingSource)
   return { fileName, text: joinedText, objects: objects.map(appObjectOf), isDecrypted }
+}
+
+/** Returns the text that must follow `yaml` before another YAML document can begin. */
+function separatorAfter(yaml: string): string {
+  if (yaml === '') return ''
+  return yaml.endsWith('\n') ? '---\n' : '\n---\n'
 }
 
 const readPart = (part: ManifestPart, options: SourceOptions, context: Context): Promise<UserFile> =>

@@ -21,6 +21,12 @@ import { readLeftovers } from './manifest-requests.ts'
 import { appObjectOf } from './manifest-source.ts'
 import { scoped, servedKinds } from './namespace.ts'
 
+/** What a change of the manifests may delete, and the warnings that the user must confirm. */
+interface ManifestEffect {
+  readonly warnings: string[]
+  readonly atRisk: AppObject[]
+}
+
 export const manifestEffects: Required<CliFeature>['settingsEffects'] = async (
   current,
   desired,
@@ -50,7 +56,7 @@ export async function manifestWarnings(
   desired: ClusterSettings,
   localManifests: readonly LocalManifest[],
   client: DaemonClient,
-): Promise<{ warnings: string[]; atRisk: AppObject[] }> {
+): Promise<ManifestEffect> {
   const desiredManifests = desired.k3s?.manifests ?? []
   const changedManifests = (current.k3s?.manifests ?? []).filter(
     ({ name, sha256 }) =>
@@ -60,30 +66,12 @@ export async function manifestWarnings(
     ({ name }) => !current.k3s?.manifests?.some((manifest) => manifest.name === name),
   )
 
-  const warnings: string[] = []
-  const atRisk: AppObject[] = []
-  for (const { name } of addedManifests) {
-    const hasLeftovers = isKubernetes(current.distribution) && (await readLeftovers(name, client))
-    if (hasLeftovers === false) continue
-    warnings.push(leftoverDeletions(name, hasLeftovers === true))
-    atRisk.push(...wholeApp(name))
-  }
+  const effects = [
+    ...(await leftoverEffects(addedManifests, current, client)),
+    ...(await chartUpgradeEffects(localManifests, current, client)),
+  ]
+  if (changedManifests.length === 0) return mergeEffects(effects)
 
-  for (const { name, sha256, text, chart } of localManifests) {
-    if (chart === undefined || current.k3s?.manifests?.some((manifest) => manifest.sha256 === sha256))
-      continue
-    const release = await installableRelease({ name, namespace: chart.namespace }, client)
-    if (release.rendered === null) continue
-    warnings.push(`Helm upgrades the release ${name}, and deletes the objects that its chart no longer has.`)
-    atRisk.push(...unknownPreview('', release).atRisk)
-    if (release.hasValues && !hasValues(chartOfManifest(name, text)?.values ?? [])) {
-      warnings.push(
-        `The entry of ${name} has no values, so Helm keeps the previous ones. To reset them, set one value to its default.`,
-      )
-    }
-  }
-
-  if (changedManifests.length === 0) return { warnings, atRisk }
   const kinds = await servedKinds(client)
   const apps = await fetchAppsWithStrays(client)
 
@@ -100,51 +88,113 @@ export async function manifestWarnings(
   const unchangedApps = apps.filter(
     ({ name }) => !changedManifests.some((manifest) => manifest.name === name),
   )
-  const deletions = changedManifests.flatMap(({ name, sha256 }) => {
+  for (const { name, sha256 } of changedManifests) {
     const oldObjects = objectsOf(sha256)
     const successor = desiredManifests.find((manifest) => manifest.name === name)
     if (successor !== undefined) {
-      const newObjects = objectsOf(successor.sha256)
-      if (oldObjects === null || newObjects === null) atRisk.push(...(oldObjects ?? wholeApp(name)))
-      if (oldObjects === null) return [unknownDeletions(name)]
-      if (newObjects === null) {
-        return [`Objects that are no longer in the manifest ${name} will be deleted, with their volumes.`]
-      }
       const app = apps.find((report) => report.name === name)
-      const { deleted, lines } = fateOf(
-        without(oldObjects, newObjects),
-        app,
-        unchangedApps,
-        lacksHeading(name),
-      )
-      atRisk.push(...deleted)
-      return lines
+      effects.push(updateEffect(name, oldObjects, objectsOf(successor.sha256), app, unchangedApps))
+      continue
     }
 
+    effects.push(removalEffect(name, oldObjects, current, unchangedApps))
     const renamed = addedManifests.find(
       (manifest) =>
         withoutVersionSuffix(manifest.name) === withoutVersionSuffix(name) ||
         inBoth(oldObjects ?? [], objectsOf(manifest.sha256) ?? []).length > 0,
     )
-    const renameHint =
-      renamed === undefined
-        ? []
-        : [`If ${renamed.name} is the next version of ${name}, set \`name: ${name}\` in its entry.`]
-    if (current.distribution !== 'k0s') {
-      return [
-        `The manifest ${name} is removed, and k3s leaves its objects. \`muster app remove ${name}\` would delete them.`,
-        ...renameHint,
-      ]
+    if (renamed !== undefined) {
+      const hint = `If ${renamed.name} is the next version of ${name}, set \`name: ${name}\` in its entry.`
+      effects.push({ warnings: [hint], atRisk: [] })
     }
-    atRisk.push(...(oldObjects ?? wholeApp(name)))
-    const lines = deletionLines(oldObjects ?? [], unchangedApps)
-    return [
-      `The manifest ${name} is removed, and k0s deletes its objects${oldObjects === null ? ', with their volumes.' : ':'}`,
-      ...lines,
-      ...renameHint,
+  }
+  return mergeEffects(effects)
+}
+
+const mergeEffects = (effects: readonly ManifestEffect[]): ManifestEffect => ({
+  warnings: effects.flatMap(({ warnings }) => warnings),
+  atRisk: effects.flatMap(({ atRisk }) => atRisk),
+})
+
+/** A new manifest deletes the objects that an earlier app with the same name has left behind. */
+async function leftoverEffects(
+  addedManifests: readonly { readonly name: string }[],
+  current: ClusterSettings,
+  client: DaemonClient,
+): Promise<ManifestEffect[]> {
+  const effects: ManifestEffect[] = []
+  for (const { name } of addedManifests) {
+    const hasLeftovers = isKubernetes(current.distribution) && (await readLeftovers(name, client))
+    if (hasLeftovers === false) continue
+    effects.push({ warnings: [leftoverDeletions(name, hasLeftovers === true)], atRisk: wholeApp(name) })
+  }
+  return effects
+}
+
+/** A new or changed chart upgrades the Helm release with its name, if there is one. */
+async function chartUpgradeEffects(
+  localManifests: readonly LocalManifest[],
+  current: ClusterSettings,
+  client: DaemonClient,
+): Promise<ManifestEffect[]> {
+  const effects: ManifestEffect[] = []
+  for (const { name, sha256, text, chart } of localManifests) {
+    const isUnchanged = current.k3s?.manifests?.some((manifest) => manifest.sha256 === sha256)
+    if (chart === undefined || isUnchanged) continue
+
+    const release = await installableRelease({ name, namespace: chart.namespace }, client)
+    if (release.rendered === null) continue
+
+    const warnings = [
+      `Helm upgrades the release ${name}, and deletes the objects that its chart no longer has.`,
     ]
-  })
-  return { warnings: [...warnings, ...deletions], atRisk }
+    const atRisk = [...unknownPreview('', release).atRisk]
+    if (release.hasValues && !hasValues(chartOfManifest(name, text)?.values ?? [])) {
+      warnings.push(
+        `The entry of ${name} has no values, so Helm keeps the previous ones. To reset them, set one value to its default.`,
+      )
+    }
+    effects.push({ warnings, atRisk })
+  }
+  return effects
+}
+
+/** A changed manifest deletes the objects that it no longer has. A list of objects is null if it is unknown. */
+function updateEffect(
+  name: string,
+  oldObjects: readonly AppObject[] | null,
+  newObjects: readonly AppObject[] | null,
+  app: AppReport | undefined,
+  unchangedApps: readonly AppReport[],
+): ManifestEffect {
+  if (oldObjects === null) return { warnings: [unknownDeletions(name)], atRisk: wholeApp(name) }
+  if (newObjects === null) {
+    const warning = `Objects that are no longer in the manifest ${name} will be deleted, with their volumes.`
+    return { warnings: [warning], atRisk: [...oldObjects] }
+  }
+
+  const dropped = without(oldObjects, newObjects)
+  const { deleted, lines } = fateOf(dropped, app, unchangedApps, lacksHeading(name))
+  return { warnings: lines, atRisk: deleted }
+}
+
+/** k0s deletes the objects of a removed manifest, but k3s does not. */
+function removalEffect(
+  name: string,
+  oldObjects: readonly AppObject[] | null,
+  { distribution }: ClusterSettings,
+  unchangedApps: readonly AppReport[],
+): ManifestEffect {
+  if (distribution !== 'k0s') {
+    const warning = `The manifest ${name} is removed, and k3s leaves its objects. \`muster app remove ${name}\` would delete them.`
+    return { warnings: [warning], atRisk: [] }
+  }
+
+  const heading = `The manifest ${name} is removed, and k0s deletes its objects${oldObjects === null ? ', with their volumes.' : ':'}`
+  return {
+    warnings: [heading, ...deletionLines(oldObjects ?? [], unchangedApps)],
+    atRisk: [...(oldObjects ?? wholeApp(name))],
+  }
 }
 
 /** Returns no apps for a daemon that cannot list them. The objects of every manifest then count as unknown. */

@@ -56,8 +56,9 @@ export async function untilReady(
     lastError = null
 
     const [app] = reply.value.apps
-    if (app !== undefined && app.sha256 !== sha256 && lastReadiness !== undefined)
+    if (app !== undefined && app.sha256 !== sha256 && lastReadiness !== undefined) {
       throw changedMeanwhile(name)
+    }
     if (app?.sha256 !== sha256) continue
 
     stablePolls =

@@ -331,8 +331,9 @@ function trimmableVersions({ versions }: AppHistory, isReady: boolean): Version[
 
   const keptVersions = [versions.findLast(hasWorked), longestReady(versions)]
   const isOnProbation = current.outcome === 'ready'
-  if (!isReady || hasFailed(current) || isOnProbation)
+  if (!isReady || hasFailed(current) || isOnProbation) {
     keptVersions.push(earlier.at(-1), ...fallbacksIn(earlier))
+  }
   return earlier.filter((version) => !keptVersions.includes(version))
 }
 

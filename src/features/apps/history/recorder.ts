@@ -211,8 +211,13 @@ export class HistoryRecorder {
       plan?.settings.k3s?.manifests !== undefined ||
       this.#history.apps.length > 0
     const key = appsKeyOf(plan)
-    if (plan === null || !hasApps || (key === this.#lastPass.key && clock.monotonic() < this.#lastPass.until))
+    if (
+      plan === null ||
+      !hasApps ||
+      (key === this.#lastPass.key && clock.monotonic() < this.#lastPass.until)
+    ) {
       return
+    }
 
     await withOwnApi(this.#context, async (api) => {
       const observed = await this.#record(api, plan)

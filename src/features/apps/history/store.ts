@@ -55,12 +55,13 @@ const manifestsIn = ({ apps }: History): Map<string, { app: string; sha256: stri
 function parseHistory(stored: StoredHistory | null): History {
   if (stored === null) return NO_HISTORY
   const history = historySchema.safeParse(jsonOrNull(stored.data.history)).data
-  if (history === undefined)
+  if (history === undefined) {
     throw new PeerCallError(
       'MUSTER_E_APP_HISTORY',
       `the app history in the ConfigMap kube-system/${CONFIG_MAP_NAME} is damaged`,
       'repair that ConfigMap, or delete it to start a new history',
     )
+  }
 
   const progress = progressSchema.safeParse(jsonOrNull(stored.data.progress)).data ?? []
   const apps = history.apps.map((app) => {
@@ -104,15 +105,19 @@ export async function changeHistory(
     const history = change(before)
     if (isDeepStrictEqual(history, before) || (stored === null && history.apps.length === 0)) return history
 
-    const [oldManifests, newManifests] = [manifestsIn(before), manifestsIn(history)]
-    for (const [prefix, { app, sha256 }] of newManifests)
+    const oldManifests = manifestsIn(before)
+    const newManifests = manifestsIn(history)
+    for (const [prefix, { app, sha256 }] of newManifests) {
       if (!oldManifests.has(prefix)) await writeChunks(api, prefix, app, await manifestOf(sha256))
+    }
 
     const data = serializeHistory(history)
     try {
-      if (stored === null)
+      if (stored === null) {
         await api.request('POST', CONFIG_MAPS_PATH, { metadata: { name: CONFIG_MAP_NAME }, data })
-      else await patchObject(api, HISTORY_PATH, stored, { data })
+      } else {
+        await patchObject(api, HISTORY_PATH, stored, { data })
+      }
     } catch (error) {
       if (attempt < UPDATE_ATTEMPTS_MAX && hasStatus(error, 409)) continue
       throw error
@@ -125,22 +130,14 @@ export async function changeHistory(
 
 /** Compresses each chunk separately, so that chunks from servers with different zlib versions fit together. */
 async function writeChunks(api: Requests, prefix: string, app: string, manifest: Buffer): Promise<void> {
-  for (
-    let chunkIndex = 0;
-    chunkIndex * CHUNK_BYTES < Math.min(manifest.length, MANIFEST_BYTES_MAX);
-    chunkIndex++
-  ) {
-    const compressed = await promisify(gzip)(
-      manifest.subarray(chunkIndex * CHUNK_BYTES, (chunkIndex + 1) * CHUNK_BYTES),
-    )
-    const metadata = { name: `${prefix}.${chunkIndex}`, labels: { 'muster.dev/history': `${app}.app` } }
-    await nullOnStatus(
-      409,
-      api.request('POST', secretPath('kube-system'), {
-        metadata,
-        data: { part: compressed.toString('base64') },
-      }),
-    )
+  const storedBytes = Math.min(manifest.length, MANIFEST_BYTES_MAX)
+  for (let index = 0; index * CHUNK_BYTES < storedBytes; index++) {
+    const chunk = manifest.subarray(index * CHUNK_BYTES, (index + 1) * CHUNK_BYTES)
+    const compressed = await promisify(gzip)(chunk)
+
+    const metadata = { name: `${prefix}.${index}`, labels: { 'muster.dev/history': `${app}.app` } }
+    const data = { part: compressed.toString('base64') }
+    await nullOnStatus(409, api.request('POST', secretPath('kube-system'), { metadata, data }))
   }
 }
 
@@ -150,8 +147,9 @@ const chunkPaths = (prefix: string): string[] =>
   )
 
 async function deleteChunks(api: Requests, prefix: string): Promise<void> {
-  for (const path of chunkPaths(prefix))
+  for (const path of chunkPaths(prefix)) {
     if ((await nullOnStatus(404, api.request('DELETE', path))) === null) return
+  }
 }
 
 /** Returns a version's manifest, or null if its Secrets were deleted or changed. */

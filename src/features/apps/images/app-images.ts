@@ -247,8 +247,9 @@ export class AppImages {
     }
 
     const idEntries = storedImages.filter(isIdEntry).filter(losesAllNames)
-    if (removableImages.length > 0)
+    if (removableImages.length > 0) {
       await containerd.remove([...idEntries, ...removableImages].map(({ name }) => name))
+    }
     for (const { name } of removableImages) this.#options.log('info', 'app.image-removed', { name })
     return removableImages.length === unwantedImages.length
   }

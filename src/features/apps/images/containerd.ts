@@ -73,8 +73,9 @@ export function localContainerd(
       // Import the image without unpacking its layers. containerd unpacks them when the first pod starts, and then uses
       // the snapshotter that is configured for Kubernetes. power-cut/synced-images.ts makes that step durable.
       await ctr('images', 'import', '--no-unpack', path)
-      for (const name of images)
+      for (const name of images) {
         await ctr('images', 'label', name, PINNED_LABEL, `${ARCHIVE_LABEL}=${sha256}`)
+      }
     },
     remove: async (names) => void (await ctr('images', 'remove', '--sync', ...names)),
   }

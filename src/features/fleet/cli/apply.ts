@@ -205,8 +205,9 @@ class FleetRun {
 
     const isConfirmed = hasChanges || this.#options.yes === true
     await this.#urgentChanges.revoke(this.#sites, isConfirmed)
-    if (isConfirmed)
+    if (isConfirmed) {
       await this.#urgentChanges.replaceBucketKeys(this.#sites.filter((site) => this.#isInRun(site)))
+    }
 
     const outcome = await this.#runner.run()
     if (hasChanges) await this.#urgentChanges.revokeAtMissedSites()

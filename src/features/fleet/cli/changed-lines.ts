@@ -28,8 +28,9 @@ export async function replacementLines(app: WantedApp, change: AppChange, site: 
   const hiddenByDefault = isSecret ? 'all' : 'secrets'
   const hidden = site.options.showSecrets ? 'none' : hiddenByDefault
   const isAdoption = installedApp === undefined && target.chart?.release.rendered != null
-  if (isAdoption)
+  if (isAdoption) {
     lines.push(...discardedValues(deployedValues, desiredValues, hidden, site.options.diff === true))
+  }
   if (!site.options.diff) return lines
 
   const readCurrentYaml = async (): Promise<string | null> => {
@@ -39,7 +40,8 @@ export async function replacementLines(app: WantedApp, change: AppChange, site: 
 
   const currentYaml = await readCurrentYaml()
   const desiredYaml = target.chart ? target.chart.rendered : target.text
-  if (currentYaml === null || desiredYaml === null)
+  if (currentYaml === null || desiredYaml === null) {
     return [...lines, 'muster cannot show the changed lines of this app']
+  }
   return [...lines, ...changedLines(currentYaml, desiredYaml, hidden)]
 }

@@ -63,8 +63,9 @@ export async function appsOf({ layers }: PlacedSite, reader: FolderReader): Prom
     if (excluded.has(name) || retired.has(name)) continue
     const app = await loadApp(name, appLayers, reader)
     const [sharingWarning] = apps.flatMap((other) => sharedWith(other, app.objects) ?? [])
-    if (sharingWarning !== undefined)
+    if (sharingWarning !== undefined) {
       throw reader.mistake(appLayers.at(-1)?.path ?? [], sharingWarning, RENAME_HINT)
+    }
     apps.push(app)
   }
   return { apps, retired: [...retired] }

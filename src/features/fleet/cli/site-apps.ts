@@ -60,10 +60,12 @@ export async function readDrift({ apps, context }: Site): Promise<{ drift: strin
   if (apps.length === 0) return { drift: [], unknown: [] }
   const reply = await askDaemon(() => context.connect({}).routes(RELEASE_ROUTES).drift())
   const uncheckedNote = 'changes made with kubectl were not checked'
-  if (reply.kind === 'too-old')
+  if (reply.kind === 'too-old') {
     return { drift: [], unknown: [`${uncheckedNote}: the site’s muster is too old`] }
-  if (reply.kind === 'cannot-tell')
+  }
+  if (reply.kind === 'cannot-tell') {
     return { drift: [], unknown: [`${uncheckedNote}: ${reply.error.message}`] }
+  }
 
   const isListed = (name: string): boolean => apps.some((app) => app.name === name)
   return {

@@ -172,8 +172,9 @@ export class RemoteSite implements SiteAccess {
     for (const { reason } of this.omitted.values()) lines.push(reason)
     const { rollout, faults } = clusterHealth(status)
     const unfinished = [rollout ?? [], faults.filter(({ part }) => part !== null)].flat()
-    if (!this.#hasPreview)
+    if (!this.#hasPreview) {
       this.differences = [...lines, ...new Set(unfinished.map(({ why: reason }) => reason))]
+    }
     return { kind: 'compared', changes, failedImage }
   }
 
@@ -209,8 +210,9 @@ export class RemoteSite implements SiteAccess {
 
     const names = installedApps.map(({ name }) => name)
     const unlistedNames = names.filter((name) => !this.#comparisons.has(appPart(name)))
-    if (unlistedNames.length > 0)
+    if (unlistedNames.length > 0) {
       this.notes.add(`apps that the folder does not name: ${unlistedNames.join(', ')}`)
+    }
 
     const differingNames = apps
       .filter((app) => mayDiffer(app, installedApps, this.site))
@@ -284,12 +286,14 @@ export class RemoteSite implements SiteAccess {
       if (!(await approve(change))) return { kind: 'declined' }
 
       wasBusy = isBusy(status)
-      isSending = this.isChanged = true
+      this.isChanged = true
+      isSending = true
       const rollout = await difference
         .send()
         .catch((error: unknown) => this.#postponeIfBusy(part, difference, error))
-      if (rollout !== null)
+      if (rollout !== null) {
         this.#startedRollout = { part: rollout, planIndex: (status.cluster.planIndex ?? 0) + 1 }
+      }
       return { kind: 'sent' }
     } catch (error) {
       if (isAway(error)) return { kind: 'later', why: NO_ANSWER }

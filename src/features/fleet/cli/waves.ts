@@ -379,8 +379,9 @@ export class WaveRunner {
   async #readMarks(): Promise<boolean> {
     const answers = await this.#queryPilots((pilot) => pilot.readRecord())
     const records = answers.filter((record) => record !== null)
-    for (const record of records)
+    for (const record of records) {
       for (const key of record.keys()) if (!isPart(key)) this.#unconfirmedMarks.add(key)
+    }
     return records.length > 0
   }
 

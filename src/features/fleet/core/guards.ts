@@ -29,16 +29,18 @@ export function imageState(
   const isSame =
     latestRollout.digests?.some((digest) => isImageOf(release, digest)) ??
     (digestInName === undefined ? undefined : digestInName === shortDigest(release))
-  if (latestRollout.state === 'halted' || latestRollout.state === 'aborted')
+  if (latestRollout.state === 'halted' || latestRollout.state === 'aborted') {
     return isSame === false ? 'differs' : 'failed'
+  }
   return isSame ? 'under way' : 'differs'
 }
 
 /** Whether the rollout of this release has ended, but a machine that has just booted has not reported its image yet. */
 export function awaitsImageReport(status: StatusDocument, release: OsRelease): boolean {
   const latestRollout = osRolloutOf(status)
-  if (latestRollout?.state !== 'done' || latestRollout.isBack || countDone(latestRollout).all === 0)
+  if (latestRollout?.state !== 'done' || latestRollout.isBack || countDone(latestRollout).all === 0) {
     return false
+  }
   const isThisRelease = latestRollout.digests?.every((digest) => isImageOf(release, digest)) ?? true
   return isThisRelease && !runsImage(status, release)
 }

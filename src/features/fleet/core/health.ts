@@ -82,8 +82,9 @@ export function clusterHealth(status: StatusDocument): Pick<Health, 'rollout' | 
     if (state === 'stopped') {
       faults.push({ id: `${part}.${rollout.number}`, kind: 'broken', why: description, part })
     } else if (waitsForRepair(rollout, downMachines)) {
-      for (const name of downMachines)
+      for (const name of downMachines) {
         faults.push({ id: `machine.${name}`, kind: 'unknown', why: description, part })
+      }
     } else {
       openRollouts.push({ part, state, why: description })
     }

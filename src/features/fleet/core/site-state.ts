@@ -156,8 +156,9 @@ const inPhase = (site: SiteState, phase: Phase, reason = ''): SiteState => ({
 
 export function afterSurvey(site: SiteState, scanResult: Survey): SiteState {
   if (scanResult.kind === 'failed') return failed({ ...site, failedImage: null }, scanResult.problem)
-  if (scanResult.kind === 'unreachable')
+  if (scanResult.kind === 'unreachable') {
     return { ...inPhase(site, 'offline', scanResult.why), absence: scanResult }
+  }
 
   const { changes, failedImage } = scanResult
   const pending = changes.map(({ part }) => part)

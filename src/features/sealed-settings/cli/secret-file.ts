@@ -41,8 +41,9 @@ export async function readSecretFile(
   }
 
   const hint = `specify a text file with ${contentName}`
-  if (length > SECRET_FILE_BYTES_MAX)
+  if (length > SECRET_FILE_BYTES_MAX) {
     throw new UsageError(`${label} has more than ${SECRET_FILE_BYTES_MAX} bytes`, hint)
+  }
   const bytes = Buffer.concat(chunks)
   const content = decrypt(bytes, { env: io.env })
   if ('hint' in content) throw new UsageError(`${label} ${content.message}`, content.hint)

@@ -72,17 +72,22 @@ export async function packChart(files: readonly ChartFile[]): Promise<Buffer> {
 /** Returns values that change nothing. They repeat one of the chart's defaults, because its schema may allow no other key. */
 export async function neutralValues(source: Chart['source']): Promise<string> {
   const files = 'chart' in source ? [] : await chartFiles(source)
-  const [document] = yamlDocuments(
-    files.find(({ path }) => path === 'values.yaml')?.body.toString() ?? '',
-  ).filter((candidate) => 'value' in candidate && candidate.value !== null)
-  const defaults = Object.entries(
-    document && 'value' in document && isRecord(document.value) ? document.value : {},
-  )
+  const defaultsYaml = files.find(({ path }) => path === 'values.yaml')?.body.toString() ?? ''
+  const document = yamlDocuments(defaultsYaml).find((parsed) => 'value' in parsed && parsed.value !== null)
+  const defaults = document && 'value' in document && isRecord(document.value) ? document.value : {}
 
-  const mapEntry = defaults.find(([, value]) => isRecord(value))
-  const [key, value] = mapEntry
-    ? [mapEntry[0], {}]
-    : (defaults.find(([, defaultValue]) => ['string', 'boolean'].includes(typeof defaultValue)) ??
-      defaults.find(([, defaultValue]) => defaultValue !== null) ?? ['global', {}])
+  const [key, value] = neutralEntry(Object.entries(defaults))
   return stringify({ [key]: value }, { defaultStringType: 'QUOTE_DOUBLE' })
+}
+
+type ValuesEntry = readonly [key: string, value: unknown]
+
+/** Chooses a value that changes nothing. It prefers an empty map, which Helm merges with the default map. */
+function neutralEntry(defaults: readonly ValuesEntry[]): ValuesEntry {
+  const mapEntry = defaults.find(([, value]) => isRecord(value))
+  if (mapEntry !== undefined) return [mapEntry[0], {}]
+
+  const stringOrBooleanEntry = defaults.find(([, value]) => ['string', 'boolean'].includes(typeof value))
+  const nonNullEntry = defaults.find(([, value]) => value !== null)
+  return stringOrBooleanEntry ?? nonNullEntry ?? ['global', {}]
 }

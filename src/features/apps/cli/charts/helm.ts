@@ -62,8 +62,9 @@ async function runHelm(
   if (errno === 'ENOENT' || errno === 'EACCES') return null
   if (ok) return stdout
 
-  if (NO_SPACE_ERROR.test(errorOutput) && errorOutput.includes(runOptions.folder))
+  if (NO_SPACE_ERROR.test(errorOutput) && errorOutput.includes(runOptions.folder)) {
     throw new TemporaryDirectoryError('ENOSPC')
+  }
   const reason = withoutDecrypted(
     errorOutput.replace(/^Error: |\s*Use --debug flag.*/gm, ''),
     runOptions.values ?? [],

@@ -29,8 +29,9 @@ export async function releaseOf(request: ReleaseRequest, client: DaemonClient): 
   const failure = `cannot read the Helm release ${request.name}`
   const hint =
     'charts need a ready server with muster 0.4.0 or later: run the command there, or with --cluster and an operator’s key'
-  if (reply.kind === 'too-old')
+  if (reply.kind === 'too-old') {
     throw new CliError('MUSTER_E_OLDER', `${failure}: the daemon is too old`, hint)
+  }
   const { message } = reply.error
   if (isDaemonAway(reply.error)) throw reply.error
   throw new CliError('MUSTER_E_REFUSED', `${failure}: ${message}`, hint)

@@ -81,8 +81,9 @@ export async function chartTarget(
 
     const warning = `muster cannot preview the chart: ${reason}`
     const fallbackPreview = unknownPreview(warning, release)
-    if (fallbackPreview.lines.length === 0 && (options.dryRun || options.image))
+    if (fallbackPreview.lines.length === 0 && (options.dryRun || options.image)) {
       context.printNote(`warning: ${warning}`)
+    }
     return fallbackPreview
   }
 
