@@ -30,7 +30,12 @@ export async function deliveredByOthers(
   signal: AbortSignal,
 ): Promise<ReadonlySet<string>> {
   const { leader } = status().cluster
-  const rank = ({ id, role }: ClusterMember): number => (id === leader ? 0 : role === 'server' ? 1 : 2)
+
+  // The leader is most likely to have sent an event, followed by the other servers.
+  const rank = ({ id, role }: ClusterMember): number => {
+    if (id === leader) return 0
+    return role === 'server' ? 1 : 2
+  }
 
   const responses = members()
     .filter(({ id, alive }) => id !== self && alive)

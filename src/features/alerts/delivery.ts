@@ -15,8 +15,8 @@ import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { TestError } from '../sealed-settings/serve.ts'
 import { openAlerts } from './core/open-alerts.ts'
 import { newClusterEventsOf, type Outage } from './core/outages.ts'
-import { type OutboxEntry, openClusterEventOutbox } from './outbox.ts'
-import { refusalIn, testResult } from './receiver.ts'
+import { type ClusterEventOutbox, type OutboxEntry, openClusterEventOutbox } from './outbox.ts'
+import { type ReceiverAnswer, refusalIn, testResult } from './receiver.ts'
 import { postEvent, receiverHost, receiverId, type Webhook } from './webhook.ts'
 import type { EventDocument } from './webhook-payload.ts'
 
@@ -73,209 +73,261 @@ export interface EventDelivery {
   /** The outages that were stored on disk when the daemon started. */
   readonly storedOutages: readonly Outage[]
   recent(): readonly ClusterEvent[]
-  follow(listener: (notice: ClusterEvent) => void): () => void
+  /** Calls the listener for each new event. Returns a function that unsubscribes it. */
+  follow(listener: (event: ClusterEvent) => void): () => void
+  /** Returns those of the event IDs that this machine knows were delivered to the webhook. */
   delivered(ids: readonly string[]): string[]
   /** Sends a test event to this webhook, or by default to the one in effect. Returns the answer, or throws. */
-  test(hook?: Webhook): Promise<string>
+  test(webhook?: Webhook): Promise<string>
   problems(): HostProblem[]
   stop(): Promise<void>
 }
 
 export function startEventDelivery(options: EventDeliveryOptions): EventDelivery {
-  const { directory, status, history, webhook, deliveredByOthers, clock, log, onBug = rethrow } = options
-  const timings = { ...DEFAULT_TIMINGS, ...options.timings }
-  const outbox = openClusterEventOutbox(directory)
-  const listeners = new Set<(notice: ClusterEvent) => void>()
-  const ending = new AbortController()
+  return new EventDeliveryLoop(options)
+}
+
+class EventDeliveryLoop implements EventDelivery {
+  readonly storedOutages: readonly Outage[]
+  readonly #options: EventDeliveryOptions
+  readonly #timings: DeliveryTimings
+  readonly #outbox: ClusterEventOutbox
+  readonly #listeners = new Set<(event: ClusterEvent) => void>()
+  readonly #stopping = new AbortController()
+  /** Each member adds a random delay, so that the members do not all send the same event to the webhook at once. */
+  readonly #jitterMs: number
+  readonly #loop: Promise<void>
   /**
    * The state of the event that is next in line for the webhook: its ID, when it began to wait, and when to next ask
    * whether another member has delivered it.
    */
-  let waiting = { id: '', since: 0, askAt: 0 }
-  let failures = 0
-  let retryAt = 0
-  let why = ''
-  /** The webhook that `failures`, `retryAt` and `why` are about. */
-  let tried: Webhook | null = null
-  // Each member adds a random delay, so that the members do not all send the same event to the webhook at once.
-  const jitterMs = Math.random() * timings.othersMs
+  #nextEvent = { id: '', waitingSince: 0, queryOthersAt: 0 }
+  /** The webhook that `#failures`, `#retryAt` and `#lastError` are about. */
+  #lastWebhook: Webhook | null = null
+  #failures = 0
+  #retryAt = 0
+  #lastError = ''
 
-  const recent = (): ClusterEvent[] => outbox.entries.map(({ notice }) => notice)
+  constructor(options: EventDeliveryOptions) {
+    this.#options = options
+    this.#timings = { ...DEFAULT_TIMINGS, ...options.timings }
+    this.#outbox = openClusterEventOutbox(options.directory)
+    this.#jitterMs = Math.random() * this.#timings.othersMs
+    this.#loop = this.#run()
+    this.storedOutages = this.#outbox.outages
+  }
 
-  const checkStatus = async (): Promise<void> => {
-    if (options.isQuiet?.() === true) return
-    const current = status()
-    const hook = webhook()
-    const news = clusterEventsOf(outbox.told, current, history(), clock.now())
-    const outages = options.outages()
-    const recorded = new Set(outbox.entries.map(({ notice }) => notice.id))
-    const ofApps = newClusterEventsOf(outbox.outages, outages).filter(({ id }) => !recorded.has(id))
-    const events = [...news.events, ...ofApps]
-    await outbox.add({ ...news, events }, outages, hook !== null)
-    await outbox.useReceiver(hook && receiverId(hook), openAlerts(recent(), news.told, outages, current))
-    for (const notice of events) {
-      log('info', 'event.noticed', { event: notice.event, message: notice.message })
-      for (const listener of listeners) listener(notice)
+  recent(): ClusterEvent[] {
+    return this.#outbox.entries.map(({ notice }) => notice)
+  }
+
+  follow(listener: (event: ClusterEvent) => void): () => void {
+    this.#listeners.add(listener)
+    return () => this.#listeners.delete(listener)
+  }
+
+  delivered(ids: readonly string[]): string[] {
+    return this.#outbox.entries
+      .filter(({ notice, sentBy }) => ids.includes(notice.id) && (sentBy === 'here' || sentBy === 'another'))
+      .map(({ notice }) => notice.id)
+  }
+
+  async test(providedWebhook?: Webhook): Promise<string> {
+    const { status, clock } = this.#options
+    const webhook = providedWebhook ?? this.#options.webhook()
+    if (webhook === null) {
+      throw new TestError(
+        'no event webhook is configured on this machine',
+        'set a webhook for the whole cluster with `muster events webhook set`',
+      )
     }
+
+    const { name } = status().self
+    const now = new Date(clock.now()).toISOString()
+    const document = this.#buildDocument({
+      id: `${status().self.id}:test:${now}`,
+      at: now,
+      event: 'test',
+      severity: 'info',
+      hint: '',
+      message: `this is a test: ${name} can send you its events`,
+    })
+    return await testResult(receiverHost(webhook), this.#post(webhook, document), REFUSED_HINT)
   }
 
-  const shouldSend = ({ notice }: OutboxEntry, now: number): boolean => {
-    const { self, cluster } = status()
-    if (!notice.isShared || cluster.leader === self.id) return true
-    const delayMs = cluster.leader === null ? timings.othersMs + jitterMs : timings.leaderMs + jitterMs
-    return now - waiting.since >= delayMs
+  problems(): HostProblem[] {
+    const webhook = this.#lastWebhook
+    if (webhook === null || webhook !== this.#options.webhook()) return []
+    if (this.#failures < FAILURES_BEFORE_PROBLEM) return []
+
+    return [
+      {
+        code: 'events.untold',
+        severity: 'warning',
+        message: `cannot send events to ${receiverHost(webhook)}: ${this.#lastError}`,
+        hint: 'check the receiver, and the webhook in `muster events webhook show`; muster queues the events and retries automatically',
+      },
+    ]
   }
 
-  const documentOf = (
-    event: Pick<EventDocument, keyof ClusterEvent & keyof EventDocument>,
-  ): EventDocument => {
-    const { self, cluster } = status()
-    return {
-      apiVersion: 'muster/v1',
-      ...event,
-      cluster: { id: cluster.id, network: cluster.network },
-      machine: { id: self.id, name: self.name },
-      lost: outbox.lost,
-    }
+  async stop(): Promise<void> {
+    this.#stopping.abort()
+    await this.#loop
   }
 
-  const send = async (hook: Webhook, { number, notice }: OutboxEntry): Promise<boolean> => {
-    const { isShared: _, ...event } = notice
-    let askedMs = 0
-    try {
-      let answer = await postEvent(hook, documentOf(event), clock.now(), ending.signal)
-      if (failures >= FAILURES_BEFORE_GENERIC_TEXT && CONTENT_ERROR_STATUSES.includes(answer.status)) {
-        answer = await postEvent(hook, documentOf({ ...event, ...GENERIC_TEXT }), clock.now(), ending.signal)
+  async #run(): Promise<void> {
+    const { onBug = rethrow } = this.#options
+    const { signal } = this.#stopping
+
+    // A machine's very first check skips all past events, so a delay would lose the events of its first minute.
+    const isFirstStart = this.#outbox.told === null
+    await coalescedSleep(isFirstStart ? this.#timings.pollMs : this.#timings.beginMs, signal)
+
+    while (!signal.aborted) {
+      await this.#recordNewEvents().catch((error: unknown) => onBug('events.making', error))
+      const webhook = this.#options.webhook()
+      if (webhook !== null) {
+        await this.#deliverQueue(webhook).catch((error: unknown) => onBug('events.sending', error))
       }
-      askedMs = Math.min(answer.retryAfterMs ?? 0, timings.retryMaxMs)
-      const refusal = refusalIn(answer)
-      if (refusal !== null) throw new Error(refusal)
-    } catch (error) {
-      failures += 1
-      const pauseMs = backOffMs(failures, timings.retryMinMs, timings.retryMaxMs)
-      retryAt = clock.monotonic() + Math.max(askedMs, pauseMs * (0.75 + Math.random() / 2))
-      why = errorText(error)
-      if (!ending.signal.aborted) log('warn', 'event.untold', { event: notice.event, why, failures })
-      return false
+      await coalescedSleep(this.#timings.pollMs, signal)
     }
-    failures = 0
-    log('info', 'event.told', { event: notice.event })
-    await outbox.sent(number, 'here')
-    return true
   }
 
-  const wasSentByOthers = async (
-    { notice: { id }, isRequeued }: OutboxEntry,
-    isDue: boolean,
-    now: number,
-  ): Promise<boolean> => {
-    // A member that has not noticed the new webhook yet would answer for the previous one.
-    if (isRequeued && status().cluster.leader === status().self.id) return false
-    if (!isDue && now < waiting.askAt) return false
-    waiting.askAt = now + timings.othersMs
-    const ids = idsOfSame(id)
-    const told = await deliveredByOthers(ids, ending.signal)
-    return ids.some((same) => told.has(same))
-  }
+  /** Derives new events from the cluster status and the app outages, and adds them to the outbox. */
+  async #recordNewEvents(): Promise<void> {
+    if (this.#options.isQuiet?.() === true) return
 
-  /**
-   * Whether an event is obsolete: an alert that is already resolved, or the resolution of an alert that was never sent.
-   */
-  const isOver = ({ id }: ClusterEvent): boolean =>
-    outbox.entries.some(
-      ({ notice, sentBy }) => notice.id === endOf(id) || (endOf(notice.id) === id && sentBy === 'nobody'),
+    const { history, clock, log } = this.#options
+    const outbox = this.#outbox
+    const status = this.#options.status()
+    const webhook = this.#options.webhook()
+    const update = clusterEventsOf(outbox.told, status, history(), clock.now())
+
+    const outages = this.#options.outages()
+    const recordedIds = new Set(outbox.entries.map(({ notice }) => notice.id))
+    const appEvents = newClusterEventsOf(outbox.outages, outages).filter(({ id }) => !recordedIds.has(id))
+    const events = [...update.events, ...appEvents]
+
+    await outbox.add({ ...update, events }, outages, webhook !== null)
+    await outbox.useReceiver(
+      webhook && receiverId(webhook),
+      openAlerts(this.recent(), update.told, outages, status),
     )
 
-  const deliver = async (hook: Webhook): Promise<void> => {
-    if (hook !== tried) {
-      tried = hook
-      failures = 0
-      retryAt = 0
-      waiting.id = ''
+    for (const event of events) {
+      log('info', 'event.noticed', { event: event.event, message: event.message })
+      for (const listener of this.#listeners) listener(event)
     }
-    while (!ending.signal.aborted && hook === webhook() && clock.monotonic() >= retryAt) {
-      const next = outbox.entries.find(({ sentBy }) => sentBy === null)
-      if (next === undefined) return
-      const { notice, number } = next
+  }
+
+  /** Delivers the queued events in order, until one of them fails or must wait. */
+  async #deliverQueue(webhook: Webhook): Promise<void> {
+    const { clock } = this.#options
+    if (webhook !== this.#lastWebhook) {
+      this.#lastWebhook = webhook
+      this.#failures = 0
+      this.#retryAt = 0
+      this.#nextEvent.id = ''
+    }
+
+    const { signal } = this.#stopping
+    while (!signal.aborted && webhook === this.#options.webhook() && clock.monotonic() >= this.#retryAt) {
+      const entry = this.#outbox.entries.find(({ sentBy }) => sentBy === null)
+      if (entry === undefined) return
+
+      const { notice: event, number } = entry
       const now = clock.monotonic()
-      if (waiting.id !== notice.id) waiting = { id: notice.id, since: now, askAt: now + jitterMs }
-      const isDue = shouldSend(next, now)
-      const isPast = isOver(notice)
-      if (notice.isShared && (await wasSentByOthers(next, isDue || isPast, now))) {
-        await outbox.sent(number, 'another')
-      } else if (isPast) {
-        await outbox.sent(number, 'nobody')
-      } else if (!isDue || !(await send(hook, next))) {
+      if (this.#nextEvent.id !== event.id) {
+        this.#nextEvent = { id: event.id, waitingSince: now, queryOthersAt: now + this.#jitterMs }
+      }
+
+      const isDue = this.#isDue(event, now)
+      const isObsolete = this.#isObsolete(event)
+      if (event.isShared && (await this.#wasSentByOthers(entry, isDue || isObsolete, now))) {
+        await this.#outbox.sent(number, 'another')
+      } else if (isObsolete) {
+        await this.#outbox.sent(number, 'nobody')
+      } else if (!isDue || !(await this.#send(webhook, entry))) {
         return
       }
     }
   }
 
-  const run = async (): Promise<void> => {
-    // A machine's very first check skips all past events, so a delay would lose the events of its first minute.
-    const isFirstStart = outbox.told === null
-    await coalescedSleep(isFirstStart ? timings.pollMs : timings.beginMs, ending.signal)
-    while (!ending.signal.aborted) {
-      await checkStatus().catch((error: unknown) => onBug('events.making', error))
-      const hook = webhook()
-      if (hook !== null) await deliver(hook).catch((error: unknown) => onBug('events.sending', error))
-      await coalescedSleep(timings.pollMs, ending.signal)
-    }
+  /** Whether this machine should send the event now, instead of waiting for the leader or another member. */
+  #isDue(event: ClusterEvent, now: number): boolean {
+    const { self, cluster } = this.#options.status()
+    if (!event.isShared || cluster.leader === self.id) return true
+
+    const waitMs = cluster.leader === null ? this.#timings.othersMs : this.#timings.leaderMs
+    return now - this.#nextEvent.waitingSince >= waitMs + this.#jitterMs
   }
 
-  const running = run()
+  /** Whether the event is an alert that is already resolved, or the resolution of an alert that was never sent. */
+  #isObsolete({ id }: ClusterEvent): boolean {
+    return this.#outbox.entries.some(
+      ({ notice, sentBy }) => notice.id === endOf(id) || (endOf(notice.id) === id && sentBy === 'nobody'),
+    )
+  }
 
-  return {
-    storedOutages: outbox.outages,
-    recent,
-    follow(listener) {
-      listeners.add(listener)
-      return () => listeners.delete(listener)
-    },
-    delivered: (ids) =>
-      outbox.entries
-        .filter(
-          ({ notice, sentBy }) => ids.includes(notice.id) && (sentBy === 'here' || sentBy === 'another'),
-        )
-        .map(({ notice }) => notice.id),
-    async test(given) {
-      const hook = given ?? webhook()
-      if (hook === null) {
-        throw new TestError(
-          'no event webhook is configured on this machine',
-          'set a webhook for the whole cluster with `muster events webhook set`',
-        )
+  async #wasSentByOthers({ notice, isRequeued }: OutboxEntry, isDue: boolean, now: number): Promise<boolean> {
+    const { status, deliveredByOthers } = this.#options
+    // A member that has not noticed the new webhook yet would answer for the previous one.
+    if (isRequeued && status().cluster.leader === status().self.id) return false
+    if (!isDue && now < this.#nextEvent.queryOthersAt) return false
+
+    this.#nextEvent.queryOthersAt = now + this.#timings.othersMs
+    const equivalentIds = idsOfSame(notice.id)
+    const deliveredIds = await deliveredByOthers(equivalentIds, this.#stopping.signal)
+    return equivalentIds.some((id) => deliveredIds.has(id))
+  }
+
+  /** Sends one event, and returns whether the receiver accepted it. A failure schedules the next attempt. */
+  async #send(webhook: Webhook, { number, notice }: OutboxEntry): Promise<boolean> {
+    const { isShared: _, ...event } = notice
+    let retryAfterMs = 0
+    try {
+      let answer = await this.#post(webhook, this.#buildDocument(event))
+      if (this.#failures >= FAILURES_BEFORE_GENERIC_TEXT && CONTENT_ERROR_STATUSES.includes(answer.status)) {
+        answer = await this.#post(webhook, this.#buildDocument({ ...event, ...GENERIC_TEXT }))
       }
-      const { name } = status().self
-      const now = new Date(clock.now()).toISOString()
-      const event = documentOf({
-        id: `${status().self.id}:test:${now}`,
-        at: now,
-        event: 'test',
-        severity: 'info',
-        hint: '',
-        message: `this is a test: ${name} can send you its events`,
-      })
-      return await testResult(
-        receiverHost(hook),
-        postEvent(hook, event, clock.now(), ending.signal),
-        REFUSED_HINT,
-      )
-    },
-    problems: () =>
-      tried === null || tried !== webhook() || failures < FAILURES_BEFORE_PROBLEM
-        ? []
-        : [
-            {
-              code: 'events.untold',
-              severity: 'warning',
-              message: `cannot send events to ${receiverHost(tried)}: ${why}`,
-              hint: 'check the receiver, and the webhook in `muster events webhook show`; muster queues the events and retries automatically',
-            },
-          ],
-    async stop() {
-      ending.abort()
-      await running
-    },
+
+      retryAfterMs = Math.min(answer.retryAfterMs ?? 0, this.#timings.retryMaxMs)
+      const refusal = refusalIn(answer)
+      if (refusal !== null) throw new Error(refusal)
+    } catch (error) {
+      this.#recordFailure(notice, error, retryAfterMs)
+      return false
+    }
+
+    this.#failures = 0
+    this.#options.log('info', 'event.told', { event: notice.event })
+    await this.#outbox.sent(number, 'here')
+    return true
+  }
+
+  #recordFailure({ event }: ClusterEvent, error: unknown, retryAfterMs: number): void {
+    const { clock, log } = this.#options
+    this.#failures += 1
+    const backoffMs = backOffMs(this.#failures, this.#timings.retryMinMs, this.#timings.retryMaxMs)
+    this.#retryAt = clock.monotonic() + Math.max(retryAfterMs, backoffMs * (0.75 + Math.random() / 2))
+    this.#lastError = errorText(error)
+
+    if (this.#stopping.signal.aborted) return
+    log('warn', 'event.untold', { event, why: this.#lastError, failures: this.#failures })
+  }
+
+  #post(webhook: Webhook, document: EventDocument): Promise<ReceiverAnswer> {
+    return postEvent(webhook, document, this.#options.clock.now(), this.#stopping.signal)
+  }
+
+  #buildDocument(event: Pick<EventDocument, keyof ClusterEvent & keyof EventDocument>): EventDocument {
+    const { self, cluster } = this.#options.status()
+    return {
+      apiVersion: 'muster/v1',
+      ...event,
+      cluster: { id: cluster.id, network: cluster.network },
+      machine: { id: self.id, name: self.name },
+      lost: this.#outbox.lost,
+    }
   }
 }

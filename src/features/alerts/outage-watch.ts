@@ -12,6 +12,7 @@ import {
   mergeOutages,
   OUTAGES_MAX,
   type Outage,
+  type OutageState,
   outageSchema,
   outageStateOf,
   watchApps,
@@ -50,102 +51,119 @@ export const OUTAGES_CALL = peerCall({
 })
 
 export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
-  const { status, members, ask, clock, stored: storedOutages, onBug, pollMs = POLL_INTERVAL_MS } = options
-  let state = outageStateOf(storedOutages)
-  let unreportedRisks: RiskState['untold'] = new Map()
-  let lastFullPollAt = 0
-  /**
-   * How long the last three polls of the apps took. Slower polls are repeated less often, to limit the API load. Only
-   * the shortest duration counts, so that a single slow poll during an etcd election does not delay the next poll.
-   */
-  let pollDurationsMs = [0, 0, 0]
-  let ledTerm: number | null = null
-  let followedTerm: number | null = null
-
-  const pollAsLeader = async (signal: AbortSignal): Promise<void> => {
-    const currentStatus = status()
-    if (ledTerm !== currentStatus.cluster.term) {
-      // A new leader fetches the app outages that other servers know, because it may have been down when they began.
-      const otherServers = liveServers(members(), { except: currentStatus.self.id })
-      const outagesByServer = await Promise.all(
-        otherServers.map((id) => itemsFrom(ask, id, OUTAGES_CALL, { risks: true }, signal)),
-      )
-      state = outageStateOf(
-        mergeOutages([...state.outages, ...outagesByServer.flatMap((outages) => outages ?? [])]),
-      )
-      unreportedRisks = new Map()
-      ledTerm = currentStatus.cluster.term
-    }
-
-    if (options.isQuiet?.()) {
-      state = outageStateOf(state.outages)
-      unreportedRisks = new Map()
-      return
-    }
-
-    const isFullPoll = Math.abs(clock.now() - lastFullPollAt) >= FULL_POLL_INTERVAL_MS
-    const startedAt = clock.monotonic()
-    const apps = await firstResponse(liveServers(members(), { first: currentStatus.self.id }), (id) =>
-      itemsFrom(ask, id, APPS_CALL, { brief: !isFullPoll }, signal),
-    )
-    // No server could list the apps. Remember how long each app has been down, because restarting that count whenever
-    // the Kubernetes API fails would delay the app's alert.
-    if (apps === null) {
-      state = { ...state, recovering: new Map() }
-      return
-    }
-
-    pollDurationsMs = [clock.monotonic() - startedAt, ...pollDurationsMs.slice(0, -1)]
-    const appList = { apps, isWhole: apps.length < APPS_MAX }
-    state = watchApps(state, appList, status(), clock.now())
-
-    if (!isFullPoll) return
-    const risks = watchRisks(
-      { outages: state.outages, untold: unreportedRisks },
-      appList,
-      status(),
-      clock.now(),
-    )
-    state = { ...state, outages: risks.outages }
-    unreportedRisks = risks.untold
-    lastFullPollAt = clock.now()
-  }
-
-  const copyFromLeader = async (leader: string, signal: AbortSignal): Promise<void> => {
-    const leaderOutages = await itemsFrom(ask, leader, OUTAGES_CALL, { risks: true }, signal)
-    if (leaderOutages === null) return
-
-    // Replace this server's list of app outages with the leader's list. Right after a leader election, merge the two
-    // lists instead, because the new leader may not know all outages yet.
-    const { term } = status().cluster
-    state = outageStateOf(
-      followedTerm === term ? leaderOutages : mergeOutages([...state.outages, ...leaderOutages]),
-    )
-    followedTerm = term
-  }
-
+  const { onBug, pollMs = POLL_INTERVAL_MS } = options
+  const tracker = new OutageTracker(options)
   const loop = new ControllerLoop({
     isCoalesced: true,
-    async reconcile(signal) {
-      const currentStatus = status()
-      const { self, cluster } = currentStatus
-      if (self.role !== 'server') state = outageStateOf([])
-      if (self.role !== 'server' || cluster.leader === null || !hasKubernetes(currentStatus)) return pollMs
-
-      await (cluster.leader === self.id ? pollAsLeader(signal) : copyFromLeader(cluster.leader, signal))
-      const isUrgent = state.suspects.size > 0 || members().some(({ alive }) => !alive)
-      return Math.max(
-        pollMs,
-        Math.min(
-          POLL_DELAY_MAX_MS,
-          (isUrgent ? URGENT_POLL_DELAY_FACTOR : POLL_DELAY_FACTOR) * Math.min(...pollDurationsMs),
-        ),
-      )
-    },
+    reconcile: (signal) => tracker.reconcile(signal),
     onError(error) {
       onBug('events.apps', error)
       return pollMs
     },
   })
-  return { outages: () => state.outages, stop: () => loop.stop() }
+  return { outages: () => tracker.outages, stop: () => loop.stop() }
+}
+
+class OutageTracker {
+  readonly #options: OutageWatchOptions
+  #state: OutageState
+  #unreportedRisks: RiskState['untold'] = new Map()
+  #lastFullPollAt = 0
+  /**
+   * How long the last three polls of the apps took. Slower polls are repeated less often, to limit the API load. Only
+   * the shortest duration counts, so that a single slow poll during an etcd election does not delay the next poll.
+   */
+  #pollDurationsMs = [0, 0, 0]
+  /** The last term in which this server, as the leader, merged the other servers' outages. */
+  #ledTerm: number | null = null
+  /** The last term in which this server copied the leader's outages. */
+  #followedTerm: number | null = null
+
+  constructor(options: OutageWatchOptions) {
+    this.#options = options
+    this.#state = outageStateOf(options.stored)
+  }
+
+  get outages(): readonly Outage[] {
+    return this.#state.outages
+  }
+
+  /** Updates the list of outages, and returns the delay before the next update in milliseconds. */
+  async reconcile(signal: AbortSignal): Promise<number> {
+    const { members, pollMs = POLL_INTERVAL_MS } = this.#options
+    const status = this.#options.status()
+    const { self, cluster } = status
+    if (self.role !== 'server') this.#state = outageStateOf([])
+    if (self.role !== 'server' || cluster.leader === null || !hasKubernetes(status)) return pollMs
+
+    if (cluster.leader === self.id) await this.#pollAsLeader(signal)
+    else await this.#copyFromLeader(cluster.leader, signal)
+
+    const isUrgent = this.#state.suspects.size > 0 || members().some(({ alive }) => !alive)
+    const delayFactor = isUrgent ? URGENT_POLL_DELAY_FACTOR : POLL_DELAY_FACTOR
+    const delayMs = Math.min(POLL_DELAY_MAX_MS, delayFactor * Math.min(...this.#pollDurationsMs))
+    return Math.max(pollMs, delayMs)
+  }
+
+  async #pollAsLeader(signal: AbortSignal): Promise<void> {
+    const { status, members, ask, clock } = this.#options
+    const { self, cluster } = status()
+    if (this.#ledTerm !== cluster.term) {
+      // A new leader fetches the app outages that other servers know, because it may have been down when they began.
+      const otherServers = liveServers(members(), { except: self.id })
+      const outagesByServer = await Promise.all(
+        otherServers.map((id) => itemsFrom(ask, id, OUTAGES_CALL, { risks: true }, signal)),
+      )
+      const otherOutages = outagesByServer.flatMap((outages) => outages ?? [])
+      this.#resetTo(mergeOutages([...this.#state.outages, ...otherOutages]))
+      this.#ledTerm = cluster.term
+    }
+
+    if (this.#options.isQuiet?.()) {
+      this.#resetTo(this.#state.outages)
+      return
+    }
+
+    const isFullPoll = Math.abs(clock.now() - this.#lastFullPollAt) >= FULL_POLL_INTERVAL_MS
+    const startedAt = clock.monotonic()
+    const apps = await firstResponse(liveServers(members(), { first: self.id }), (id) =>
+      itemsFrom(ask, id, APPS_CALL, { brief: !isFullPoll }, signal),
+    )
+    // No server could list the apps. Remember how long each app has been down, because restarting that count whenever
+    // the Kubernetes API fails would delay the app's alert.
+    if (apps === null) {
+      this.#state = { ...this.#state, recovering: new Map() }
+      return
+    }
+
+    this.#pollDurationsMs = [clock.monotonic() - startedAt, ...this.#pollDurationsMs.slice(0, -1)]
+    const appList = { apps, isWhole: apps.length < APPS_MAX }
+    this.#state = watchApps(this.#state, appList, status(), clock.now())
+    if (!isFullPoll) return
+
+    const previousRisks: RiskState = { outages: this.#state.outages, untold: this.#unreportedRisks }
+    const risks = watchRisks(previousRisks, appList, status(), clock.now())
+    this.#state = { ...this.#state, outages: risks.outages }
+    this.#unreportedRisks = risks.untold
+    this.#lastFullPollAt = clock.now()
+  }
+
+  async #copyFromLeader(leader: string, signal: AbortSignal): Promise<void> {
+    const leaderOutages = await itemsFrom(this.#options.ask, leader, OUTAGES_CALL, { risks: true }, signal)
+    if (leaderOutages === null) return
+
+    // Replace this server's list of app outages with the leader's list. Right after a leader election, merge the two
+    // lists instead, because the new leader may not know all outages yet.
+    const { term } = this.#options.status().cluster
+    this.#state = outageStateOf(
+      this.#followedTerm === term ? leaderOutages : mergeOutages([...this.#state.outages, ...leaderOutages]),
+    )
+    this.#followedTerm = term
+  }
+
+  /** Keeps these outages, and restarts the timers of all apps that have not caused an alert yet. */
+  #resetTo(outages: readonly Outage[]): void {
+    this.#state = outageStateOf(outages)
+    this.#unreportedRisks = new Map()
+  }
 }

@@ -44,21 +44,6 @@ const outboxSchema = z.object({
 })
 type OutboxContent = z.infer<typeof outboxSchema>
 
-export interface ClusterEventOutbox {
-  readonly told: DeliveredEvents | null
-  readonly outages: readonly Outage[]
-  readonly entries: readonly OutboxEntry[]
-  readonly lost: number
-  /**
-   * Queues events for the webhook. If an undelivered alert turns out to be a false alarm, neither the alert nor its
-   * "resolved" event is kept.
-   */
-  add(news: ClusterEventUpdate, outages: readonly Outage[], isToBeSent: boolean): Promise<void>
-  /** Records the webhook in effect. If it is a new one, the alerts with these IDs are queued again. */
-  useReceiver(receiver: string | null, openAlertIds: readonly string[]): Promise<void>
-  sent(number: number, sender: Exclude<OutboxEntry['sentBy'], null>): Promise<void>
-}
-
 /** Forgets the open alerts whose events were merged into another or dropped, so that they are raised again. */
 const withoutMissingAlerts = (
   reportedState: DeliveredEvents,
@@ -68,88 +53,106 @@ const withoutMissingAlerts = (
   standing: reportedState.standing.filter(({ id }) => entries.some(({ notice: event }) => event.id === id)),
 })
 
-export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
-  const path = join(directory, OUTBOX_FILE)
-  let content: OutboxContent = readJsonFile(path, outboxSchema) ?? {
-    told: null,
-    outages: [],
-    entries: [],
-    lost: 0,
+export const openClusterEventOutbox = (directory: string): ClusterEventOutbox =>
+  new ClusterEventOutbox(join(directory, OUTBOX_FILE))
+
+export class ClusterEventOutbox {
+  readonly #path: string
+  #content: OutboxContent
+
+  constructor(path: string) {
+    this.#path = path
+    this.#content = readJsonFile(path, outboxSchema) ?? { told: null, outages: [], entries: [], lost: 0 }
+  }
+
+  get told(): DeliveredEvents | null {
+    return this.#content.told
+  }
+
+  get outages(): readonly Outage[] {
+    return this.#content.outages
+  }
+
+  get entries(): readonly OutboxEntry[] {
+    return this.#content.entries
+  }
+
+  get lost(): number {
+    return this.#content.lost
+  }
+
+  /**
+   * Queues events for the webhook. If an undelivered alert turns out to be a false alarm, neither the alert nor its
+   * "resolved" event is kept.
+   */
+  async add(
+    { told: reportedState, events: newEvents, mistaken: falseAlarmIds }: ClusterEventUpdate,
+    outages: readonly Outage[],
+    isToBeSent: boolean,
+  ): Promise<void> {
+    const isUnsentFalseAlarm = ({ notice: event, sentBy }: OutboxEntry): boolean =>
+      falseAlarmIds.includes(event.id) && (sentBy === null || sentBy === 'nobody')
+
+    const falseAlarmEndIds = this.#content.entries
+      .filter(isUnsentFalseAlarm)
+      .map(({ notice: event }) => endOf(event.id))
+    const events = newEvents.filter(({ id }) => !falseAlarmEndIds.includes(id))
+    const isStateUnchanged =
+      JSON.stringify([reportedState, outages]) === JSON.stringify([this.#content.told, this.#content.outages])
+    if (events.length === 0 && isStateUnchanged) return
+
+    const firstNumber = (this.#content.entries.at(-1)?.number ?? 0) + 1
+    const entries = [
+      ...this.#content.entries.filter((entry) => !isUnsentFalseAlarm(entry)),
+      ...events.map(
+        (event, index): OutboxEntry => ({
+          number: firstNumber + index,
+          notice: event,
+          sentBy: isToBeSent ? null : 'nobody',
+        }),
+      ),
+    ]
+    const droppedEntries = entries.slice(0, -ENTRIES_MAX).filter(({ sentBy }) => sentBy === null)
+    await this.#save({
+      ...this.#content,
+      told: reportedState,
+      outages: [...outages],
+      entries: entries.slice(-ENTRIES_MAX),
+      lost: this.#content.lost + droppedEntries.length,
+    })
+  }
+
+  /** Records the webhook in effect. If it is a new one, the alerts with these IDs are queued again. */
+  async useReceiver(receiver: string | null, openAlertIds: readonly string[]): Promise<void> {
+    if (receiver === this.#content.receiver) return
+
+    // An update of muster must not repeat the alerts that the older release has delivered.
+    const isMissed = ({ sentBy }: OutboxEntry): boolean =>
+      sentBy === 'nobody' || (sentBy !== null && this.#content.receiver !== undefined)
+
+    const entries = this.#content.entries.map((entry): OutboxEntry => {
+      const shouldRequeue = receiver !== null && openAlertIds.includes(entry.notice.id) && isMissed(entry)
+      return shouldRequeue ? { ...entry, sentBy: null, isRequeued: true } : entry
+    })
+
+    const isReplaced = receiver !== null && this.#content.receiver !== undefined
+    const reportedState =
+      isReplaced && this.#content.told
+        ? withoutMissingAlerts(this.#content.told, entries)
+        : this.#content.told
+    await this.#save({ ...this.#content, told: reportedState, entries, receiver })
+  }
+
+  async sent(number: number, sender: Exclude<OutboxEntry['sentBy'], null>): Promise<void> {
+    const entries = this.#content.entries.map((entry) =>
+      entry.number === number ? { ...entry, sentBy: sender } : entry,
+    )
+    await this.#save({ ...this.#content, entries, lost: sender === 'here' ? 0 : this.#content.lost })
   }
 
   /** Saves the event queue to disk. Write errors are ignored, because muster reports a failing disk separately. */
-  const save = async (newContent: OutboxContent): Promise<void> => {
-    content = newContent
-    await writeDurably(path, JSON.stringify(newContent)).catch(() => undefined)
-  }
-
-  return {
-    get told() {
-      return content.told
-    },
-    get outages() {
-      return content.outages
-    },
-    get entries() {
-      return content.entries
-    },
-    get lost() {
-      return content.lost
-    },
-    async add({ told: reportedState, events: newEvents, mistaken: falseAlarmIds }, outages, isToBeSent) {
-      const isUnsentFalseAlarm = ({ notice: event, sentBy }: OutboxEntry): boolean =>
-        falseAlarmIds.includes(event.id) && (sentBy === null || sentBy === 'nobody')
-
-      const falseAlarmEndIds = content.entries
-        .filter(isUnsentFalseAlarm)
-        .map(({ notice: event }) => endOf(event.id))
-      const events = newEvents.filter(({ id }) => !falseAlarmEndIds.includes(id))
-      const isStateUnchanged =
-        JSON.stringify([reportedState, outages]) === JSON.stringify([content.told, content.outages])
-      if (events.length === 0 && isStateUnchanged) return
-
-      const firstNumber = (content.entries.at(-1)?.number ?? 0) + 1
-      const entries = [
-        ...content.entries.filter((entry) => !isUnsentFalseAlarm(entry)),
-        ...events.map(
-          (event, index): OutboxEntry => ({
-            number: firstNumber + index,
-            notice: event,
-            sentBy: isToBeSent ? null : 'nobody',
-          }),
-        ),
-      ]
-      const droppedEntries = entries.slice(0, -ENTRIES_MAX).filter(({ sentBy }) => sentBy === null)
-      await save({
-        ...content,
-        told: reportedState,
-        outages: [...outages],
-        entries: entries.slice(-ENTRIES_MAX),
-        lost: content.lost + droppedEntries.length,
-      })
-    },
-    async useReceiver(receiver, openAlertIds) {
-      if (receiver === content.receiver) return
-
-      // An update of muster must not repeat the alerts that the older release has delivered.
-      const isMissed = ({ sentBy }: OutboxEntry): boolean =>
-        sentBy === 'nobody' || (sentBy !== null && content.receiver !== undefined)
-
-      const entries = content.entries.map((entry): OutboxEntry => {
-        const shouldRequeue = receiver !== null && openAlertIds.includes(entry.notice.id) && isMissed(entry)
-        return shouldRequeue ? { ...entry, sentBy: null, isRequeued: true } : entry
-      })
-
-      const isReplaced = receiver !== null && content.receiver !== undefined
-      const reportedState =
-        isReplaced && content.told ? withoutMissingAlerts(content.told, entries) : content.told
-      await save({ ...content, told: reportedState, entries, receiver })
-    },
-    async sent(number, sender) {
-      const entries = content.entries.map((entry) =>
-        entry.number === number ? { ...entry, sentBy: sender } : entry,
-      )
-      await save({ ...content, entries, lost: sender === 'here' ? 0 : content.lost })
-    },
+  async #save(content: OutboxContent): Promise<void> {
+    this.#content = content
+    await writeDurably(this.#path, JSON.stringify(content)).catch(() => undefined)
   }
 }

@@ -231,9 +231,15 @@ function renderApps(status: StatusDocument, health: ClusterHealth | null, showsN
 
   return html`<section id="apps" aria-labelledby="apps-title"${apps !== null || hasKubernetes(status) ? '' : html` hidden`}>
 <h2 id="apps-title">Apps</h2>
-${apps === null ? html`<p class="warn">App health is unknown, because no server has reported it.</p>` : showsNames ? renderAppDetails(apps) : renderAppCounts(apps)}
+${renderAppHealth(apps, showsNames)}
 ${health === null ? '' : renderWarnings(status, health, showsNames)}
 ${sharedAddress === undefined ? '' : html`<p><small>The cluster’s shared address is <code>${sharedAddress}</code>.</small></p>`}</section>`
+}
+
+function renderAppHealth(apps: Apps | null, showsNames: boolean): Html {
+  if (apps === null)
+    return html`<p class="warn">App health is unknown, because no server has reported it.</p>`
+  return showsNames ? renderAppDetails(apps) : renderAppCounts(apps)
 }
 
 function renderWarnings(status: StatusDocument, health: ClusterHealth, showsNames: boolean): Html {
@@ -280,27 +286,34 @@ function renderAppDetails({ people: userApps, kubernetes: systemApps }: Apps): H
 ${systemApps.length === 0 ? '' : html`<details id="apps-kubernetes"${areAllUp ? '' : html` open`}><summary>Kubernetes components: ${formatUpCount(systemApps)} up</summary>${renderAppList(systemApps)}</details>`}`
 }
 
+const APP_RANKS = { down: 0, degraded: 1, upWithEndpoints: 2, up: 3 } as const
+
+function appRank(app: AppHealth): number {
+  if (isUp(app)) return app.endpoints ? APP_RANKS.upWithEndpoints : APP_RANKS.up
+  return isDown(app) ? APP_RANKS.down : APP_RANKS.degraded
+}
+
 /** Lists all unhealthy apps first, then apps with endpoints, then the remaining apps. */
 function renderAppList(apps: readonly AppHealth[]): Html {
-  const rank = (app: AppHealth): number => (isUp(app) ? (app.endpoints ? 2 : 3) : isDown(app) ? 0 : 1)
   const displayedApps = apps
     .toSorted(
-      (a, b) => rank(a) - rank(b) || compareText(a.name, b.name) || compareText(a.namespace, b.namespace),
+      (a, b) =>
+        appRank(a) - appRank(b) || compareText(a.name, b.name) || compareText(a.namespace, b.namespace),
     )
-    .filter((app, index) => index < DISPLAYED_APPS_MAX || rank(app) < 3)
+    .filter((app, index) => index < DISPLAYED_APPS_MAX || appRank(app) < APP_RANKS.up)
 
   return html`<ul class="cards apps">${displayedApps.map(renderAppCard)}</ul>
 ${apps.length > displayedApps.length ? html`<p><small>and ${apps.length - displayedApps.length} more that are up</small></p>` : ''}`
 }
 
+function appBadge(app: AppHealth): { readonly tone: string; readonly state: string } {
+  if (isDown(app)) return { tone: 'bad', state: 'down' }
+  if (!isUp(app)) return { tone: 'warn', state: 'degraded' }
+  return app.wanted > 0 ? { tone: 'good', state: 'up' } : { tone: 'plain', state: 'off' }
+}
+
 function renderAppCard(app: AppHealth): Html {
-  const [tone, state] = isDown(app)
-    ? ['bad', 'down']
-    : !isUp(app)
-      ? ['warn', 'degraded']
-      : app.wanted > 0
-        ? ['good', 'up']
-        : ['plain', 'off']
+  const { tone, state } = appBadge(app)
   return html`<li class="${tone}"><strong>${app.name}</strong> <span class="${tone}">${state}</span>
 <div class="note">${app.namespace}, ${formatReplicaCount(app)}</div>${app.why === null ? '' : html`<p>${withCode(app.why)}</p>`}
 ${app.endpoints?.map((endpoint) => html`<p>${endpointLink(endpoint)}</p>`)}</li>`

@@ -44,7 +44,7 @@ const IDLE_TIMEOUT_MS = 30_000
 const WILDCARD_ADDRESSES = ['0.0.0.0', '::']
 
 export function startDashboardServer(options: DashboardOptions): DashboardServer {
-  const { port, listen, clock = SYSTEM_CLOCK } = options
+  const { clock = SYSTEM_CLOCK } = options
   const view: DashboardView = {
     status: () => publicStatus(options.view.status()),
     history: () => publicHistory(options.view.history()),
@@ -59,75 +59,104 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
   )
   addDashboardRoutes(routes, view, clock, options.onBug)
 
-  const servers = new Map<string, Server>()
-  const listenErrors = new Map<string, string>()
-  let meshAddress: string | null = null
-  let pendingRetry: Promise<void> | null = null
-  const closing = new AbortController()
+  const listeners = new DashboardListeners(routes, options, clock)
+  return {
+    follow: (address) => listeners.setMeshAddress(address),
+    problems: () => listeners.problems(),
+    close: () => listeners.close(),
+  }
+}
 
-  const desiredAddresses = (): string[] => {
-    if (port === 0 || closing.signal.aborted) return []
-    const configured = [...new Set(listen)]
-    // Do not listen separately on the mesh address if a wildcard address such as 0.0.0.0 already covers it.
-    return meshAddress === null ||
-      configured.some((address) => WILDCARD_ADDRESSES.includes(address)) ||
-      configured.includes(meshAddress)
-      ? configured
-      : [meshAddress, ...configured]
+/** Keeps one HTTP server listening on each configured address and on the mesh address. */
+class DashboardListeners {
+  readonly #routes: Routes
+  readonly #options: DashboardOptions
+  readonly #clock: Clock
+  readonly #servers = new Map<string, Server>()
+  /** The error code for each address that could not be bound. */
+  readonly #listenErrors = new Map<string, string>()
+  readonly #closing = new AbortController()
+  #meshAddress: string | null = null
+  #pendingRetry: Promise<void> | null = null
+
+  constructor(routes: Routes, options: DashboardOptions, clock: Clock) {
+    this.#routes = routes
+    this.#options = options
+    this.#clock = clock
+    this.#reconcile()
   }
 
-  const updateServers = (): void => {
-    const addresses = desiredAddresses()
-    for (const [address, server] of servers) {
+  setMeshAddress(address: string | null): void {
+    this.#meshAddress = address
+    this.#reconcile()
+  }
+
+  problems(): HostProblem[] {
+    return [...this.#listenErrors].map(([address, code]) => listenProblem(address, this.#options.port, code))
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort()
+    const openServers = [...this.#servers.values()]
+    this.#servers.clear()
+    await Promise.all(openServers.map(closeGently))
+  }
+
+  #desiredAddresses(): string[] {
+    const { port, listen } = this.#options
+    if (port === 0 || this.#closing.signal.aborted) return []
+
+    const configured = [...new Set(listen)]
+    const meshAddress = this.#meshAddress
+    if (meshAddress === null || configured.includes(meshAddress)) return configured
+
+    // Do not listen separately on the mesh address if a wildcard address such as 0.0.0.0 already covers it.
+    const hasWildcard = configured.some((address) => WILDCARD_ADDRESSES.includes(address))
+    return hasWildcard ? configured : [meshAddress, ...configured]
+  }
+
+  #reconcile(): void {
+    const addresses = this.#desiredAddresses()
+    for (const [address, server] of this.#servers) {
       if (addresses.includes(address)) continue
-      servers.delete(address)
-      listenErrors.delete(address)
+      this.#servers.delete(address)
+      this.#listenErrors.delete(address)
       void closeGently(server)
     }
-    for (const address of addresses) if (!servers.has(address)) openServer(address)
+
+    for (const address of addresses) if (!this.#servers.has(address)) this.#listen(address)
   }
 
-  const openServer = (address: string): void => {
-    const server = httpServer(routes)
+  #listen(address: string): void {
+    const { port } = this.#options
+    const server = httpServer(this.#routes)
     server.setTimeout(IDLE_TIMEOUT_MS)
-    servers.set(address, server)
+    this.#servers.set(address, server)
 
     server.once('listening', () => {
-      listenErrors.delete(address)
-      options.log('info', 'page.opened', { address, port })
+      this.#listenErrors.delete(address)
+      this.#options.log('info', 'page.opened', { address, port })
     })
     server.on('error', (error: NodeJS.ErrnoException) => {
-      if (servers.get(address) !== server) return
-      servers.delete(address)
+      if (this.#servers.get(address) !== server) return
+      this.#servers.delete(address)
       server.close()
-      listenErrors.set(address, error.code ?? error.message)
-
-      if (pendingRetry !== null) return
-      pendingRetry = clock.sleep(LISTEN_RETRY_DELAY_MS, closing.signal).then(
-        () => {
-          pendingRetry = null
-          updateServers()
-        },
-        () => undefined,
-      )
+      this.#listenErrors.set(address, error.code ?? error.message)
+      this.#scheduleRetry()
     })
 
     server.listen({ host: address, port, ipv6Only: address.includes(':') })
   }
 
-  updateServers()
-  return {
-    follow(address) {
-      meshAddress = address
-      updateServers()
-    },
-    problems: () => [...listenErrors].map(([address, code]) => listenProblem(address, port, code)),
-    async close() {
-      closing.abort()
-      const openServers = [...servers.values()]
-      servers.clear()
-      await Promise.all(openServers.map(closeGently))
-    },
+  #scheduleRetry(): void {
+    if (this.#pendingRetry !== null) return
+    this.#pendingRetry = this.#clock.sleep(LISTEN_RETRY_DELAY_MS, this.#closing.signal).then(
+      () => {
+        this.#pendingRetry = null
+        this.#reconcile()
+      },
+      () => undefined,
+    )
   }
 }
 

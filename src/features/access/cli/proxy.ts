@@ -85,7 +85,8 @@ export async function ensureProxy(host: string, cluster: string): Promise<void> 
   const toolPid = process.ppid
   if ((await registerWithProxy(host, toolPid)) !== null) return
 
-  const [binary = '', ...args] = [...ownCommandLine(), '--cluster', cluster, 'api-proxy', host]
+  const commandLine = [...ownCommandLine(), '--cluster', cluster, 'api-proxy', host]
+  const [binary = '', ...args] = commandLine
   const child = startProgram(binary, args, { detached: true, stdio: ['ignore', 'ignore', 'ignore'] })
   child.unref()
 

@@ -80,16 +80,12 @@ function rolloutLinks(rollout: StatusRollout): ActionLink[] {
   const prefilled: Record<string, string> = kind === 'os' ? { os: 'on' } : {}
   if (state === 'done') return []
 
-  const pauseOrResume: ActionLink[] =
-    state === 'running'
-      ? [['rollout pause', 'pause', prefilled]]
-      : state === 'aborted'
-        ? []
-        : [['rollout resume', 'resume', prefilled]]
+  const resume: ActionLink[] = state === 'aborted' ? [] : [['rollout resume', 'resume', prefilled]]
+  const pauseOrResume: ActionLink[] = state === 'running' ? [['rollout pause', 'pause', prefilled]] : resume
   const abort: ActionLink[] = state === 'aborted' ? [] : [['rollout abort', 'abort', prefilled]]
-  const rollback: ActionLink[] = isBack
-    ? []
-    : [['rollout rollback', 'roll back', kind === 'os' ? prefilled : { settings: 'on' }]]
+  const rollbackValues = kind === 'os' ? prefilled : { settings: 'on' }
+  const rollback: ActionLink[] = isBack ? [] : [['rollout rollback', 'roll back', rollbackValues]]
+
   if (kind === 'command') return [...pauseOrResume, ...abort]
   return kind === 'os' ? [...pauseOrResume, ...abort, ...rollback] : [...pauseOrResume, ...rollback]
 }

@@ -29,17 +29,11 @@ function renderClusterRow(site: SiteSummary, base: string, now: Date): Html {
     seenAt,
     fault: errorMessage,
   } = site
-  const tone =
-    !isReachable || state === 'degraded' || state === 'conflict'
-      ? 'bad'
-      : state === 'formed'
-        ? 'good'
-        : 'warn'
+  const tone = isReachable ? stateTone(state) : 'bad'
+  const lastSeen = seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`
   // An error from the rendezvous has a more recent time than this computer's last contact.
   const unreachableText =
-    site.offlineMs !== undefined
-      ? errorMessage
-      : `${errorMessage ?? ''}; last seen ${seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`}`
+    site.offlineMs !== undefined ? errorMessage : `${errorMessage ?? ''}; last seen ${lastSeen}`
   const worstProblem =
     problem === null
       ? ''
@@ -50,4 +44,9 @@ function renderClusterRow(site: SiteSummary, base: string, now: Date): Html {
 <td data-name="alive">${isReachable ? `${alive} of ${machines}` : ''}</td>
 <td data-name="rollout">${rollout ?? ''}</td>
 <td data-name="problem">${isReachable ? worstProblem : unreachableText}</td></tr>`
+}
+
+function stateTone(state: SiteSummary['state']): 'good' | 'warn' | 'bad' {
+  if (state === 'degraded' || state === 'conflict') return 'bad'
+  return state === 'formed' ? 'good' : 'warn'
 }

@@ -73,96 +73,117 @@ function listVolumes(client: DaemonClient, base: string): Promise<Listing | null
   return listing
 }
 
-export function clusterRoutes({
-  base,
-  token,
-  options,
-  answers: results,
-  leaving: interruptSignal,
-  ...page
-}: ClusterPage): Hono {
+export function clusterRoutes(page: ClusterPage): Hono {
+  const { base } = page
   const routes = new Hono()
-  const context = withAbortSignal(page.context, interruptSignal)
-  const client = context.connect(options)
-
-  const renderPage = (title: string, body: Html, isRunning = false): Html =>
-    smallPage(title, base, body, isRunning)
-
-  const buildFormTarget = (path: string, status: StatusDocument): FormTarget => ({
-    path,
-    token,
-    status,
-    cluster: context.cluster() ?? status.cluster.network,
-  })
+  const context = withAbortSignal(page.context, page.leaving)
+  const handlers = new ClusterPageHandlers({ ...page, context })
 
   addAssets(routes, base, STYLE, SCRIPT)
-
-  routes.get(`${base}/`, async (request) => {
-    const [status, history, health, volumes] = await Promise.all([
-      client.status(),
-      client.history(),
-      client.health(),
-      listVolumes(client, base),
-    ])
-    return request.html(
-      renderDashboard({ status, health, history, volumes }, context.io.now(), actionLinks(base)),
-    )
-  })
+  routes.get(`${base}/`, async (request) => request.html(await handlers.renderOverview()))
 
   for (const [command, action] of DASHBOARD_ACTIONS) {
     const path = `${base}/${formPath(command)}`
     routes.get(path, async (request) => {
       const formValues = new URL(request.req.url).searchParams
-      const isIncomplete = action.fields.some(
-        ({ name, isOptional }) => !isOptional && !formValues.get(name)?.trim(),
-      )
-      if (isIncomplete) {
-        return request.html(
-          renderPage(action.title, renderEntryForm(action, formValues, path, (await client.status()).nodes)),
-        )
-      }
-
-      const status = await client.status()
-      const prepared = await action.prepare(formValues, options, context)
-      return request.html(
-        renderPage(
-          action.title,
-          renderConfirmationForm(action, prepared, formValues, buildFormTarget(path, status)),
-        ),
-      )
+      return request.html(await handlers.renderForm({ action, path, formValues }))
     })
-
     routes.post(path, async (request) => {
       const formValues = new URLSearchParams(await request.req.text())
-      const submittedId = formValues.get('answer') ?? ''
-      const id = FORM_ID_PATTERN.test(submittedId) ? submittedId : randomUUID()
-      if (!results.has(id)) {
-        const actionResult: ActionResult = { title: action.title, result: null }
-        results.set(id, actionResult)
-        for (const oldId of [...results.keys()].slice(0, -RESULTS_MAX)) results.delete(oldId)
-        await Promise.race([execute(action, formValues, path, actionResult), sleep(RESULT_WAIT_TIMEOUT_MS)])
-      }
-      return request.redirect(`${base}/answers/${id}`, 303)
+      const resultId = await handlers.submitForm({ action, path, formValues })
+      return request.redirect(`${base}/answers/${resultId}`, 303)
     })
   }
 
-  async function execute(
-    action: DashboardAction,
-    formValues: URLSearchParams,
-    path: string,
-    actionResult: ActionResult,
-  ): Promise<void> {
+  routes.get(`${base}/answers/:id`, (request) => {
+    const actionResult = page.answers.get(request.req.param('id'))
+    if (actionResult === undefined) {
+      const body = html`<p>The history shows what was done.</p>`
+      return request.html(smallPage('This result is no longer available', base, body), 404)
+    }
+
+    const { title, result } = actionResult
+    if (result !== null) return request.html(smallPage(title, base, result))
+    return request.html(smallPage(title, base, html`<p role="status">In progress.</p>`, true))
+  })
+
+  addErrorPages(routes, base, context.cluster())
+  return routes
+}
+
+/** An action's form, with the values that the user has entered so far. */
+interface ActionForm {
+  readonly action: DashboardAction
+  readonly path: string
+  readonly formValues: URLSearchParams
+}
+
+class ClusterPageHandlers {
+  readonly #page: ClusterPage
+  readonly #client: DaemonClient
+
+  constructor(page: ClusterPage) {
+    this.#page = page
+    this.#client = page.context.connect(page.options)
+  }
+
+  async renderOverview(): Promise<Html> {
+    const { base, context } = this.#page
+    const [status, history, health, volumes] = await Promise.all([
+      this.#client.status(),
+      this.#client.history(),
+      this.#client.health(),
+      listVolumes(this.#client, base),
+    ])
+    return renderDashboard({ status, health, history, volumes }, context.io.now(), actionLinks(base))
+  }
+
+  /** Asks for the action's arguments, or for confirmation once all required arguments are present. */
+  async renderForm(form: ActionForm): Promise<Html> {
+    const { base, options, context } = this.#page
+    const { action, path, formValues } = form
+    const isIncomplete = action.fields.some(
+      ({ name, isOptional }) => !isOptional && !formValues.get(name)?.trim(),
+    )
+
+    const status = await this.#client.status()
+    if (isIncomplete)
+      return smallPage(action.title, base, renderEntryForm(action, formValues, path, status.nodes))
+
+    const prepared = await action.prepare(formValues, options, context)
+    return smallPage(action.title, base, this.#renderConfirmation(form, prepared, status))
+  }
+
+  /** Starts the action, unless this form was submitted before. Returns the ID of its result. */
+  async submitForm(form: ActionForm): Promise<string> {
+    const { answers: results } = this.#page
+    const submittedId = form.formValues.get('answer') ?? ''
+    const id = FORM_ID_PATTERN.test(submittedId) ? submittedId : randomUUID()
+    if (results.has(id)) return id
+
+    const actionResult: ActionResult = { title: form.action.title, result: null }
+    results.set(id, actionResult)
+    for (const oldId of [...results.keys()].slice(0, -RESULTS_MAX)) results.delete(oldId)
+
+    await Promise.race([this.#execute(form, actionResult), sleep(RESULT_WAIT_TIMEOUT_MS)])
+    return id
+  }
+
+  /** Runs the action, and stores its outcome in `actionResult`. */
+  async #execute(form: ActionForm, actionResult: ActionResult): Promise<void> {
+    const { options, context } = this.#page
+    const { action, formValues } = form
     const reason = formValues.get('why')?.trim()
     let prepared: PreparedAction | null = null
+
     try {
       prepared = await action.prepare(formValues, options, context)
-      const status = await client.status()
-      if (
-        formValues.has('subject') &&
-        formValues.get('subject') !== formSubject(action, formValues, status)
-      ) {
+      const status = await this.#client.status()
+      const hasSubjectChanged =
+        formValues.has('subject') && formValues.get('subject') !== formSubject(action, formValues, status)
+      if (hasSubjectChanged) {
         actionResult.result = html`<p role="alert" class="warn">Nothing was done, because the machine or rollout has changed since you opened the form. Check and confirm again.</p>
-${renderConfirmationForm(action, prepared, formValues, buildFormTarget(path, status))}`
+${this.#renderConfirmation(form, prepared, status)}`
         return
       }
 
@@ -174,20 +195,15 @@ ${renderConfirmationForm(action, prepared, formValues, buildFormTarget(path, sta
     }
   }
 
-  routes.get(`${base}/answers/:id`, (request) => {
-    const actionResult = results.get(request.req.param('id'))
-    if (actionResult === undefined) {
-      return request.html(
-        renderPage('This result is no longer available', html`<p>The history shows what was done.</p>`),
-        404,
-      )
-    }
-    if (actionResult.result !== null) return request.html(renderPage(actionResult.title, actionResult.result))
-    return request.html(renderPage(actionResult.title, html`<p role="status">In progress.</p>`, true))
-  })
-
-  addErrorPages(routes, base, context.cluster())
-  return routes
+  #renderConfirmation(
+    { action, path, formValues }: ActionForm,
+    prepared: PreparedAction,
+    status: StatusDocument,
+  ): Html {
+    const { token, context } = this.#page
+    const cluster = context.cluster() ?? status.cluster.network
+    return renderConfirmationForm(action, prepared, formValues, { path, token, status, cluster })
+  }
 }
 
 const renderEntryForm = (
