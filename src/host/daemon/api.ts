@@ -56,7 +56,7 @@ export async function openApi(context: DaemonContext, view: DaemonView): Promise
 
 export function viewOf(context: DaemonContext, parts: Parts, ask: AskPeer): DaemonView {
   const { bugs, config, features, log, metrics, token, opened: cleanup, keep: keepServices, end } = context
-  const { mesh, content, distribution, commandWatch, driver } = parts
+  const { mesh, distribution, driver } = parts
 
   const previousSettings = trackPreviousSettings(config.stateDirectory, driver.settings, (error) =>
     log.write('warn', 'settings.not-remembered', { message: stackOf(error) }),
@@ -97,35 +97,10 @@ export function viewOf(context: DaemonContext, parts: Parts, ask: AskPeer): Daem
     checkDeparture: async ({ allowUnchecked, ...departure }) =>
       (await refusalToLeave(features, departure, allowUnchecked)) ??
       yes('the safety checks allow this machine to leave the cluster'),
-    pastUpgrades: () => pastUpgrades(driver, ask),
-    image: async (request, signal) =>
-      offeredImage((await parts.slots).offer(request, signal), request.source, content),
-    imageProgress: async (source) => (await parts.slots).progressOf(source),
-    checkImageSize: async (image) => withRefusal((await parts.slots).checkSize(image).then(() => ({}))),
-    imageWarnings: async (release) => (await parts.slots).warnings(release),
-    upload: async (request) => {
-      const isOnPeer = () => isOnAnotherMember(request.sha256, driver.status(), ask)
-      return await uploadedBytes((await parts.slots).beginUpload(request, isOnPeer))
-    },
-    uploadPiece: async ({ body, ...chunk }) => uploadedBytes((await parts.slots).addToUpload(chunk, body)),
-    compareBlocks: async ({ body, ...chunk }) => withRefusal((await parts.slots).compareBlocks(chunk, body)),
-    takeFile: ({ path }) => storedFile(content.adoptLocal(path, UPLOAD_KEPT_MS)),
-    takeManifest: async ({ name, text }) => {
-      const stored = await storedFile(content.adoptText(name, text, UPLOAD_KEPT_MS))
-      const servers = { status: driver.status(), ask }
-      return stored.ok ? await spreadManifest({ name, sha256: stored.sha256 }, servers) : stored
-    },
+    ...fileHandlers(parts, ask),
     askPeer: ask,
     featureRoutes: () => features.flatMap(({ routes = [] }) => routes),
-    beginGuardedCommand: driver.beginGuardedCommand,
-    async drainForGuardedCommand({ attempt: lockId }) {
-      driver.handle({ kind: 'errand.wanted', attempt: lockId })
-      const answer = parts.guardedCommandDrain.ask(lockId)
-      const waiting = driver.status().nodes.find(({ id }) => id === context.identity.id)?.serving?.waiting
-      return answer.later && waiting !== undefined ? { ...answer, message: waiting } : answer
-    },
-    cancelGuardedCommand: (lockId) => driver.handle({ kind: 'errand.cancel', attempt: lockId }),
-    endGuardedCommand: commandWatch.ended,
+    ...guardedCommandHandlers(context, parts),
     survey: ({ from, ...issuer }) => driver.survey(from, issuer),
     recover: driver.recover,
     departureWarnings: async ({ leaving }) => ({
@@ -142,4 +117,46 @@ export function viewOf(context: DaemonContext, parts: Parts, ask: AskPeer): Daem
         }).finally(() => end('reset')),
       ),
   }
+}
+
+/** The handlers for OS images, uploads and manifests. */
+function fileHandlers({ content, driver, slots }: Parts, ask: AskPeer) {
+  return {
+    pastUpgrades: () => pastUpgrades(driver, ask),
+    image: async (request, signal) =>
+      offeredImage((await slots).offer(request, signal), request.source, content),
+    imageProgress: async (source) => (await slots).progressOf(source),
+    checkImageSize: async (image) => withRefusal((await slots).checkSize(image).then(() => ({}))),
+    imageWarnings: async (release) => (await slots).warnings(release),
+    upload: async (request) => {
+      const isOnPeer = () => isOnAnotherMember(request.sha256, driver.status(), ask)
+      return await uploadedBytes((await slots).beginUpload(request, isOnPeer))
+    },
+    uploadPiece: async ({ body, ...chunk }) => uploadedBytes((await slots).addToUpload(chunk, body)),
+    compareBlocks: async ({ body, ...chunk }) => withRefusal((await slots).compareBlocks(chunk, body)),
+    takeFile: ({ path }) => storedFile(content.adoptLocal(path, UPLOAD_KEPT_MS)),
+    takeManifest: async ({ name, text }) => {
+      const stored = await storedFile(content.adoptText(name, text, UPLOAD_KEPT_MS))
+      const servers = { status: driver.status(), ask }
+      return stored.ok ? await spreadManifest({ name, sha256: stored.sha256 }, servers) : stored
+    },
+  } satisfies Partial<DaemonView>
+}
+
+/** The handlers through which `muster run` coordinates its command with the disruption lock. */
+function guardedCommandHandlers(
+  { identity }: DaemonContext,
+  { driver, commandWatch, guardedCommandDrain }: Parts,
+) {
+  return {
+    beginGuardedCommand: driver.beginGuardedCommand,
+    async drainForGuardedCommand({ attempt: lockId }) {
+      driver.handle({ kind: 'errand.wanted', attempt: lockId })
+      const answer = guardedCommandDrain.ask(lockId)
+      const waiting = driver.status().nodes.find(({ id }) => id === identity.id)?.serving?.waiting
+      return answer.later && waiting !== undefined ? { ...answer, message: waiting } : answer
+    },
+    cancelGuardedCommand: (lockId) => driver.handle({ kind: 'errand.cancel', attempt: lockId }),
+    endGuardedCommand: commandWatch.ended,
+  } satisfies Partial<DaemonView>
 }

@@ -44,6 +44,7 @@ import { type GuardedCommandRunner, startGuardedCommandRunner } from '../os/guar
 import { type GuardedCommandWatch, startGuardedCommandWatch } from '../os/guarded-commands/watch.ts'
 import { type OsUpdater, startOsUpdater } from '../os/os-updater.ts'
 import { type RebooterWatch, watchRebooters } from '../os/rebooters/rebooters.ts'
+import type { CarriedConfig } from '../os/rollout-step/actions.ts'
 import { startHealthChecks } from '../os/rollout-step/health-checks.ts'
 import { systemShell } from '../os/shell.ts'
 import { imagePeers } from '../os/sources/image-peers.ts'
@@ -123,8 +124,8 @@ export async function startFileParts(context: DaemonContext): Promise<FileParts>
   })
   cleanup.defer(() => content.stop())
   network.onOpen((openedNetwork) => {
-    const { members: members, isMember, mayHaveManifests } = core.driver
-    return content.join({ ...openedNetwork, members: members, isMember, mayHaveManifests })
+    const { members, isMember, mayHaveManifests } = core.driver
+    return content.join({ ...openedNetwork, members, isMember, mayHaveManifests })
   })
 
   const manifests = new ManifestReconciler({
@@ -245,23 +246,13 @@ export interface SystemParts {
 }
 
 export function startSystemParts(
-  {
-    config,
-    report,
-    core,
-    durable,
-    damaged,
-    redactor,
-    opened: cleanup,
-    problems,
-    features,
-    identity,
-    members: peerClient,
-  }: DaemonContext,
+  context: DaemonContext,
   { content }: FileParts,
   distribution: Distribution,
   serving: Serving,
 ): SystemParts {
+  const { config, report, core, durable, damaged, redactor, features, identity, opened: cleanup } = context
+
   const beforeReboot = (signal: AbortSignal): Promise<void> =>
     requireRebootAllowed(features, identity.id, signal)
 
@@ -275,28 +266,10 @@ export function startSystemParts(
   }
 
   const { env } = originOptionsOf(config)
-  // Users' commands get no proxy from /etc/environment, which would divert their requests to local services.
-  const inheritedEnv = outboundVariables(process.env)
   const notesPath = notesOf(config)
   const slots = startOsUpdater({
     directory: join(config.stateDirectory, 'os'),
-    carried: {
-      admit: (system) => {
-        for (const feature of features) feature.checkImage?.(system)
-      },
-      // An image that lacks a configured file must fall back, because it might be unable to pull its successor.
-      check: () =>
-        config.optionalFiles.unusable()?.message ??
-        carriedError(
-          '/',
-          core.driver.status().nodes.filter(({ role, path }) => role !== 'pending' && path !== 'self'),
-        ),
-      keep: () => keepCarried('/'),
-      undo: () => {
-        undoCarried('/')
-        updateUnencryptedCopy('/')
-      },
-    },
+    carried: carriedFileHooks(context),
     root: '/',
     env,
     os: config.os,
@@ -305,7 +278,7 @@ export function startSystemParts(
     content,
     peers: imagePeers(
       { plan: () => core.driver.plan(), status: () => core.driver.status() },
-      askOnceStarted(peerClient),
+      askOnceStarted(context.members),
       content,
     ),
     bundled: async (name) =>
@@ -324,8 +297,38 @@ export function startSystemParts(
     log: report.log,
   })
   cleanup.defer(() => rebooters.stop())
-  problems.push(rebooters.problems)
+  context.problems.push(rebooters.problems)
 
+  return { serving, slots, rebooters, ...startGuardedCommands(context, drainer, beforeReboot) }
+}
+
+/** Returns the hooks with which the OS updater checks the files that are carried over to a new OS image. */
+function carriedFileHooks({ config, core, features }: DaemonContext): CarriedConfig {
+  return {
+    admit: (system) => {
+      for (const feature of features) feature.checkImage?.(system)
+    },
+    // An image that lacks a configured file must fall back, because it might be unable to pull its successor.
+    check: () =>
+      config.optionalFiles.unusable()?.message ??
+      carriedError(
+        '/',
+        core.driver.status().nodes.filter(({ role, path }) => role !== 'pending' && path !== 'self'),
+      ),
+    keep: () => keepCarried('/'),
+    undo: () => {
+      undoCarried('/')
+      updateUnencryptedCopy('/')
+    },
+  }
+}
+
+/** Starts the components that run the commands of `muster run` under the disruption lock. */
+function startGuardedCommands(
+  { config, core, redactor, opened: cleanup }: DaemonContext,
+  drainer: NodeDrainer,
+  beforeReboot: (signal: AbortSignal) => Promise<void>,
+): Omit<SystemParts, 'serving' | 'slots' | 'rebooters'> {
   const commandWatch = startGuardedCommandWatch({
     onOver: (process, code) => core.report({ kind: 'errand.over', process, code }),
   })
@@ -341,6 +344,8 @@ export function startSystemParts(
   })
   cleanup.defer(guardedCommandDrain.stop)
 
+  // Users' commands get no proxy from /etc/environment, which would divert their requests to local services.
+  const inheritedEnv = outboundVariables(process.env)
   const guardedCommandRunner = startGuardedCommandRunner({
     directory: guardedCommandDirectory(config.stateDirectory),
     env: { ...inheritedEnv, PATH: process.env.PATH },
@@ -354,14 +359,7 @@ export function startSystemParts(
   })
   cleanup.defer(() => guardedCommandRunner.stop())
 
-  return {
-    serving,
-    slots,
-    rebooters,
-    commandWatch,
-    guardedCommandDrain,
-    guardedCommandOrders: guardedCommandRunner,
-  }
+  return { commandWatch, guardedCommandDrain, guardedCommandOrders: guardedCommandRunner }
 }
 
 export interface Parts extends MeshParts, FileParts, SystemParts {

@@ -117,10 +117,8 @@ export const knownSecrets = async ({
 ]
 
 /** Returns the peer RPC handlers for logs, health and support archives. Secrets are removed from the responses. */
-function createDiagnosticHandlers(
-  context: DaemonContext,
-  { driver, distribution, mesh }: Parts,
-): PeerCallHandler[] {
+function createDiagnosticHandlers(context: DaemonContext, parts: Parts): PeerCallHandler[] {
+  const { driver, mesh } = parts
   const { config, core, features } = context
   const secrets = (): Promise<string[]> => knownSecrets(context)
   const journal = startJournal({
@@ -131,6 +129,43 @@ function createDiagnosticHandlers(
   })
   context.opened.defer(() => journal.stop())
 
+  const healthHandlers = createHealthHandlers(context, parts)
+
+  const runSupportChecks = async (): Promise<CheckResult[]> => {
+    const { cluster } = config.settings
+    const pendingChecks = CHECKS_WHILE_RUNNING.map((name) =>
+      reportCheck(name, { ...config, cluster, mayServe: true }),
+    )
+    return [...(await Promise.all(pendingChecks)), ...(await checkEnvironment({ cluster, peers: [] }))]
+  }
+
+  return [
+    handleCall(LOGS_CALL, (query, signal) => journal.read(query, signal)),
+    ...healthHandlers,
+    handleCall(MACHINE_FILE_CALL, () => machineOutline('/')),
+    handleCall(COMMAND_OUTPUT_CALL, async () => {
+      const redactor = new Redactor(await secrets())
+      const directory = guardedCommandDirectory(config.stateDirectory)
+      return await readGuardedCommandOutput(directory, (line) => redactor.redactLine('output', line))
+    }),
+    handleCall(SUPPORT_CALL, async function* (_, signal) {
+      const sources = {
+        version: context.version,
+        censor: new Redactor(await secrets()),
+        status: driver.status(),
+        history: driver.history(),
+        events: features.flatMap((feature) => feature.recentEvents?.() ?? []),
+        paths: () => Object.fromEntries(mesh.routes()),
+        settings: () => settingsAsFiles(config, core.planned()?.settings ?? null),
+      }
+      yield* supportFiles({ ...sources, checks: runSupportChecks, journal }, signal)
+    }),
+  ]
+}
+
+/** Returns the peer RPC handlers for the health of this machine, and of the cluster's apps and volumes. */
+function createHealthHandlers(context: DaemonContext, { driver, distribution }: Parts): PeerCallHandler[] {
+  const { config, core, features } = context
   const health = localHealth({
     ...controlPlaneOf(context, distribution),
     directory: config.stateDirectory,
@@ -154,21 +189,12 @@ function createDiagnosticHandlers(
     const cached = appsCache.get(isBrief)
     if (cached !== undefined && isDeepStrictEqual(cached.apps, apps)) return cached.redacted
 
-    const redacted = new Redactor(await secrets()).redactAll(apps)
+    const redacted = new Redactor(await knownSecrets(context)).redactAll(apps)
     appsCache.set(isBrief, { apps, redacted })
     return redacted
   }
 
-  const runSupportChecks = async (): Promise<CheckResult[]> => {
-    const { cluster } = config.settings
-    const pendingChecks = CHECKS_WHILE_RUNNING.map((name) =>
-      reportCheck(name, { ...config, cluster, mayServe: true }),
-    )
-    return [...(await Promise.all(pendingChecks)), ...(await checkEnvironment({ cluster, peers: [] }))]
-  }
-
   return [
-    handleCall(LOGS_CALL, (query, signal) => journal.read(query, signal)),
     handleCall(HEALTH_CALL, async () => {
       const { problems } = driver.status()
       const machineProblems = problems.filter(isOfMachine).slice(0, MACHINE_PROBLEMS_MAX)
@@ -184,23 +210,5 @@ function createDiagnosticHandlers(
     handleCall(APPS_CALL, ({ brief }) => redactedApps(brief)),
     handleCall(APP_WARNINGS_CALL, async () => [await health.appWarnings()]),
     handleCall(VOLUMES_CALL, () => health.volumes()),
-    handleCall(MACHINE_FILE_CALL, () => machineOutline('/')),
-    handleCall(COMMAND_OUTPUT_CALL, async () => {
-      const redactor = new Redactor(await secrets())
-      const directory = guardedCommandDirectory(config.stateDirectory)
-      return await readGuardedCommandOutput(directory, (line) => redactor.redactLine('output', line))
-    }),
-    handleCall(SUPPORT_CALL, async function* (_, signal) {
-      const sources = {
-        version: context.version,
-        censor: new Redactor(await secrets()),
-        status: driver.status(),
-        history: driver.history(),
-        events: features.flatMap((feature) => feature.recentEvents?.() ?? []),
-        paths: () => Object.fromEntries(mesh.routes()),
-        settings: () => settingsAsFiles(config, core.planned()?.settings ?? null),
-      }
-      yield* supportFiles({ ...sources, checks: runSupportChecks, journal }, signal)
-    }),
   ]
 }

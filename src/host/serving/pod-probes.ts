@@ -58,6 +58,9 @@ Promise.all(Object.entries(probes).map(async ([name, probe]) => [name, await pro
 const probeErrorsSchema = z.record(z.string(), z.string().nullable())
 type ProbeErrors = z.infer<typeof probeErrorsSchema>
 
+const parseProbeErrors = (stdout: string): ProbeErrors | undefined =>
+  probeErrorsSchema.safeParse(jsonOrNull(stdout)).data
+
 export type PodNetwork = Pick<
   Outcomes,
   'service' | 'cross-node' | 'packet-size' | 'dns' | 'same-node' | 'egress'
@@ -111,11 +114,9 @@ export async function probeFromPod(
     neighbour,
   }
 
-  const [nodeBinary = '', ...args] = [
-    ...ownCommandLine().slice(0, -1 - process.execArgv.length),
-    '-e',
-    PROBE_SCRIPT,
-  ]
+  const nodeCommand = ownCommandLine().slice(0, -1 - process.execArgv.length)
+  const commandLine = [...nodeCommand, '-e', PROBE_SCRIPT]
+  const [nodeBinary = '', ...args] = commandLine
   const runOptions = { timeoutMs: 20_000 }
   const [podRun, machineRun] = await Promise.all([
     runProgram('nsenter', ['-t', pid, '-n', '--', nodeBinary, ...args, JSON.stringify(targets)], runOptions),
@@ -123,9 +124,8 @@ export async function probeFromPod(
   ])
   if (podRun.errno === 'ENOENT') return wholePodNetwork(unknown('nsenter is not installed'))
 
-  const [errors, machineErrors = {}] = [podRun, machineRun].map(
-    (run) => probeErrorsSchema.safeParse(jsonOrNull(run?.stdout ?? '')).data,
-  )
+  const errors = parseProbeErrors(podRun.stdout)
+  const machineErrors = parseProbeErrors(machineRun?.stdout ?? '') ?? {}
   if (errors === undefined) {
     return wholePodNetwork(failed(`the probe did not run: ${podRun.why.slice(0, 100)}`))
   }

@@ -3,10 +3,10 @@
  * the cluster's operator keys or read-only keys is rejected before any request is read.
  */
 
-import type { Server as HttpServer } from 'node:http'
+import type { Server as HttpServer, IncomingMessage } from 'node:http'
 import { createServer, isIPv6, type Server, type Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { createServer as createTlsServer, type TLSSocket } from 'node:tls'
+import { createServer as createTlsServer, type TLSSocket, type Server as TlsServer } from 'node:tls'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { Listener } from '../../base/host-port.ts'
@@ -55,150 +55,217 @@ const REJECTION_GRACE_MS = 1_000
 const RECHECK_INTERVAL_MS = 500
 
 export function startRemoteApi(options: RemoteOptions): RemoteApi {
-  const { port, listen, view, credentials, log } = options
-  const { handshakeMs = HANDSHAKE_TIMEOUT_MS, firstRequestMs = FIRST_REQUEST_TIMEOUT_MS } = options
+  const connections = new ClientConnections(options)
+  const listeners = new TcpListeners(options, (socket) => connections.accept(socket))
+  const recheckTimer = setInterval(() => {
+    connections.closeUnauthorized()
+    listeners.followSharedAddress()
+  }, RECHECK_INTERVAL_MS).unref()
 
-  const roleOf = (id: NodeId): RemoteCaller | null => {
-    const planned = view.settings()
+  return {
+    accept: (socket, from) => connections.accept(socket, from),
+    problems: () => listeners.problems(),
+    async close() {
+      clearInterval(recheckTimer)
+      const listenersClosed = listeners.close()
+      connections.destroyAll()
+      await listenersClosed
+    },
+  }
+}
+
+/** Authenticates incoming connections, and passes each to the HTTP server for its client's role. */
+class ClientConnections {
+  readonly #options: RemoteOptions
+  readonly #httpServers: Readonly<Record<RemoteCaller, HttpServer>>
+  readonly #tlsServer: TlsServer
+  readonly #rateLimits = new KeyedRateLimits(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST)
+  readonly #handshakes = new Handshakes(HANDSHAKES_MAX)
+  readonly #clients = new Map<TLSSocket, { readonly id: NodeId; readonly role: RemoteCaller }>()
+  /** The connections whose request may remove their own key. They stay open long enough to deliver the answer. */
+  readonly #configuringSockets = new WeakSet<Socket>()
+
+  constructor(options: RemoteOptions) {
+    const { credentials, handshakeMs = HANDSHAKE_TIMEOUT_MS } = options
+    this.#options = options
+
+    this.#httpServers = {
+      operator: httpServer(allRoutes(options, 'operator')),
+      reader: httpServer(allRoutes(options, 'reader')),
+    }
+    for (const server of Object.values(this.#httpServers)) {
+      server.on('request', (request) => this.#onRequest(request))
+    }
+
+    this.#tlsServer = createTlsServer(
+      {
+        ...credentials,
+        minVersion: 'TLSv1.3',
+        handshakeTimeout: handshakeMs,
+        requestCert: true,
+        // Client certificates are self-signed, so `#authenticate` checks the public key instead.
+        rejectUnauthorized: false,
+      },
+      (socket) => this.#authenticate(socket),
+    )
+    // Node does not close the connection after a failed handshake.
+    this.#tlsServer.on('tlsClientError', (_, socket) => socket.destroy())
+  }
+
+  /** Starts the TLS handshake on a new connection, unless its source has exceeded a limit. */
+  accept(socket: Socket, source = networkOf(rateLimitKey(socket.remoteAddress ?? ''))): void {
+    socket.on('error', () => undefined)
+    if (
+      this.#handshakes.countOf(source) >= HANDSHAKES_PER_IP ||
+      !this.#rateLimits.take(source, performance.now())
+    ) {
+      socket.destroy()
+      return
+    }
+
+    this.#handshakes.add(socket, source)
+    this.#tlsServer.emit('connection', socket)
+  }
+
+  /** Closes the connections of clients whose key was removed or has changed its role. */
+  closeUnauthorized(): void {
+    for (const [socket, { id, role }] of this.#clients) {
+      if (this.#roleOf(id) === role) continue
+      if (this.#configuringSockets.has(socket)) setTimeout(() => socket.destroy(), REJECTION_GRACE_MS).unref()
+      else socket.destroy()
+    }
+  }
+
+  destroyAll(): void {
+    this.#handshakes.destroyAll()
+    for (const socket of this.#clients.keys()) socket.destroy()
+  }
+
+  #roleOf(id: NodeId): RemoteCaller | null {
+    const planned = this.#options.view.settings()
     if (planned === null) return null
+
     const { operators, readers = [] } = planned.settings
     if (operators.includes(id)) return 'operator'
     return readers.includes(id) ? 'reader' : null
   }
 
-  const httpServers: Readonly<Record<RemoteCaller, HttpServer>> = {
-    operator: httpServer(allRoutes(options, 'operator')),
-    reader: httpServer(allRoutes(options, 'reader')),
-  }
-  const clients = new Map<TLSSocket, { readonly id: NodeId; readonly role: RemoteCaller }>()
-
-  const admit = (socket: TLSSocket): void => {
+  #authenticate(socket: TLSSocket): void {
+    const { view, firstRequestMs = FIRST_REQUEST_TIMEOUT_MS } = this.#options
     socket.on('error', () => undefined)
+
     const key = socket.getPeerX509Certificate()?.publicKey
     const id = key === undefined ? null : peerIdOf(key)
-    const role = id === null ? null : roleOf(id)
+    const role = id === null ? null : this.#roleOf(id)
     if (id === null || role === null) {
       rejectClient(socket, view.settings() === null ? NO_PLAN_ERROR : UNKNOWN_KEY_ERROR)
       return
     }
-    if ([...clients.values()].filter((client) => client.id === id).length >= CONNECTIONS_PER_KEY) {
+
+    const connectionCount = [...this.#clients.values()].filter((client) => client.id === id).length
+    if (connectionCount >= CONNECTIONS_PER_KEY) {
       rejectClient(socket, TOO_MANY_CONNECTIONS_ERROR)
       return
     }
-    handshakes.finish(socket)
-    clients.set(socket, { id, role })
-    socket.once('close', () => clients.delete(socket))
+
+    this.#handshakes.finish(socket)
+    this.#clients.set(socket, { id, role })
+    socket.once('close', () => this.#clients.delete(socket))
     socket.setTimeout(firstRequestMs, () => socket.destroy())
-    httpServers[role].emit('connection', socket)
+    this.#httpServers[role].emit('connection', socket)
   }
 
-  /** The connections whose request may remove their own key. They stay open long enough to deliver the answer. */
-  const configuring = new WeakSet<Socket>()
-  for (const each of Object.values(httpServers)) {
-    each.on('request', (request) => {
-      const { socket, headers } = request
-      if (request.url === '/v1/commands/config') configuring.add(socket)
-      else configuring.delete(socket)
-      const hasBody = headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) > 0
-      // Disable the idle timeout once the request is complete, because the response may take hours.
-      if (hasBody) request.once('end', () => socket.setTimeout(0))
-      else socket.setTimeout(0)
-    })
+  #onRequest(request: IncomingMessage): void {
+    const { socket, headers } = request
+    if (request.url === '/v1/commands/config') this.#configuringSockets.add(socket)
+    else this.#configuringSockets.delete(socket)
+
+    // Disable the idle timeout once the request is complete, because the response may take hours.
+    const hasBody = headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) > 0
+    if (hasBody) request.once('end', () => socket.setTimeout(0))
+    else socket.setTimeout(0)
   }
-  const recheck = setInterval(() => {
-    for (const [socket, { id, role }] of clients) {
-      if (roleOf(id) === role) continue
-      if (configuring.has(socket)) setTimeout(() => socket.destroy(), REJECTION_GRACE_MS).unref()
-      else socket.destroy()
+}
+
+/** Listens on the configured addresses and on the cluster's virtual IP, and retries addresses that cannot be bound. */
+class TcpListeners {
+  readonly #options: RemoteOptions
+  readonly #onConnection: (socket: Socket) => void
+  readonly #servers = new Map<string, Server>()
+  /** The error code for each address that could not be bound. */
+  readonly #listenErrors = new Map<string, string>()
+  readonly #retryTimers = new Set<NodeJS.Timeout>()
+  /** The virtual IP that has its own listener, if any. */
+  #servedSharedAddress: string | null = null
+
+  constructor(options: RemoteOptions, onConnection: (socket: Socket) => void) {
+    this.#options = options
+    this.#onConnection = onConnection
+    for (const address of new Set(options.listen)) this.#listen(address)
+  }
+
+  /** Adds or removes the listener for the cluster's virtual IP, after that address has changed or moved. */
+  followSharedAddress(): void {
+    const address = this.#sharedAddress()
+    const needsListener = address !== null && sharesInterfaceWith(this.#options.listen, address)
+    const desiredAddress = needsListener ? address : null
+    const previousAddress = this.#servedSharedAddress
+    if (desiredAddress === previousAddress) return
+
+    if (previousAddress !== null) {
+      this.#servers.get(previousAddress)?.close()
+      this.#servers.delete(previousAddress)
+      this.#listenErrors.delete(previousAddress)
     }
-    followShared()
-  }, RECHECK_INTERVAL_MS).unref()
 
-  const secure = createTlsServer(
-    {
-      ...credentials,
-      minVersion: 'TLSv1.3',
-      handshakeTimeout: handshakeMs,
-      requestCert: true,
-      // Client certificates are self-signed, so `admit` checks the public key instead.
-      rejectUnauthorized: false,
-    },
-    admit,
-  )
-  // Node does not close the connection after a failed handshake.
-  secure.on('tlsClientError', (_, socket) => socket.destroy())
-  const connections = new KeyedRateLimits(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST)
-  const handshakes = new Handshakes(HANDSHAKES_MAX)
-
-  const accept = (socket: Socket, from = networkOf(rateLimitKey(socket.remoteAddress ?? ''))): void => {
-    socket.on('error', () => undefined)
-    if (handshakes.countOf(from) >= HANDSHAKES_PER_IP || !connections.take(from, performance.now())) {
-      socket.destroy()
-      return
-    }
-    handshakes.add(socket, from)
-    secure.emit('connection', socket)
+    this.#servedSharedAddress = desiredAddress
+    if (desiredAddress !== null) this.#listen(desiredAddress)
   }
 
-  const sharedAddress = (): string | null => view.settings()?.settings.address ?? null
-  const servers = new Map<string, Server>()
-  const listenErrors = new Map<string, string>()
-  const timers = new Set<NodeJS.Timeout>()
+  problems(): HostProblem[] {
+    return [...this.#listenErrors].map(([address, code]) => listenProblem(address, this.#options.port, code))
+  }
 
-  const listenAt = (address: string): void => {
-    const server = createServer({ keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS }, accept)
-    servers.set(address, server)
+  /** Stops accepting connections at once. Resolves when all open connections have ended. */
+  async close(): Promise<void> {
+    for (const timer of this.#retryTimers) clearTimeout(timer)
+    const closings = [...this.#servers.values()].map(
+      (server) => new Promise<void>((resolve) => server.close(() => resolve())),
+    )
+    await Promise.all(closings)
+  }
+
+  #sharedAddress(): string | null {
+    return this.#options.view.settings()?.settings.address ?? null
+  }
+
+  #listen(address: string): void {
+    const { port, log } = this.#options
+    const server = createServer({ keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS }, this.#onConnection)
+    this.#servers.set(address, server)
+
     server.once('listening', () => {
-      listenErrors.delete(address)
+      this.#listenErrors.delete(address)
       log('info', 'remote.opened', { address, port })
     })
-    server.once('error', ({ code, message }: NodeJS.ErrnoException) => {
-      // Ignore a failure to listen on `::` if the machine has no IPv6.
-      if (address === '::' && (code === 'EAFNOSUPPORT' || code === 'EADDRNOTAVAIL')) return
-      // Failing to bind the cluster's virtual IP is expected while another server holds that address.
-      const isAway = address === sharedAddress() && code === 'EADDRNOTAVAIL'
-      if (isAway) listenErrors.delete(address)
-      else listenErrors.set(address, code ?? message)
-      const timer = setTimeout(() => {
-        timers.delete(timer)
-        if (servers.get(address) === server) listenAt(address)
-      }, LISTEN_RETRY_DELAY_MS).unref()
-      timers.add(timer)
-    })
+    server.once('error', (error: NodeJS.ErrnoException) => this.#onListenError(address, server, error))
     server.listen({ host: address, port, ipv6Only: address.includes(':') })
   }
 
-  for (const address of new Set(listen)) listenAt(address)
+  #onListenError(address: string, server: Server, { code, message }: NodeJS.ErrnoException): void {
+    // Ignore a failure to listen on `::` if the machine has no IPv6.
+    if (address === '::' && (code === 'EAFNOSUPPORT' || code === 'EADDRNOTAVAIL')) return
 
-  let followed: string | null = null
+    // Failing to bind the cluster's virtual IP is expected while another server holds that address.
+    const isHeldElsewhere = address === this.#sharedAddress() && code === 'EADDRNOTAVAIL'
+    if (isHeldElsewhere) this.#listenErrors.delete(address)
+    else this.#listenErrors.set(address, code ?? message)
 
-  const followShared = (): void => {
-    const address = sharedAddress()
-    const isServed = address !== null && sharesInterfaceWith(listen, address)
-    const next = isServed ? address : null
-    if (next === followed) return
-    if (followed !== null) {
-      servers.get(followed)?.close()
-      servers.delete(followed)
-      listenErrors.delete(followed)
-    }
-    followed = next
-    if (next !== null) listenAt(next)
-  }
-
-  return {
-    accept,
-    problems: () => [...listenErrors].map(([address, code]) => listenProblem(address, port, code)),
-    async close() {
-      clearInterval(recheck)
-      for (const timer of timers) clearTimeout(timer)
-      const closing = [...servers.values()].map(
-        (server) => new Promise<void>((resolve) => server.close(() => resolve())),
-      )
-      handshakes.destroyAll()
-      for (const socket of clients.keys()) socket.destroy()
-      await Promise.all(closing)
-    },
+    const timer = setTimeout(() => {
+      this.#retryTimers.delete(timer)
+      if (this.#servers.get(address) === server) this.#listen(address)
+    }, LISTEN_RETRY_DELAY_MS).unref()
+    this.#retryTimers.add(timer)
   }
 }
 

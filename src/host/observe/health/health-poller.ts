@@ -99,96 +99,116 @@ const unreachableIds = ({ nodes }: StatusDocument): string =>
     .map(({ id }) => id)
     .join()
 
+const waitAtMost = (timeoutMs: number, work: Promise<unknown>): Promise<unknown> =>
+  Promise.race([work, sleep(timeoutMs, null, { ref: false })])
+
 export function startHealthPoller(cluster: ClusterCaller): HealthPoller {
-  const { status } = cluster
-  const machineReports = new Map<string, Timestamped<MachineHealthReport>>()
-  let apps: Timestamped<Pick<ClusterHealth, 'apps' | 'remarks'>> = {
+  const cache = new HealthCache(cluster)
+  return { poll: () => cache.poll() }
+}
+
+/** Caches the health reports of machines and apps, and refreshes them when they are requested. */
+class HealthCache {
+  readonly #cluster: ClusterCaller
+  readonly #machineReports = new Map<string, Timestamped<MachineHealthReport>>()
+  #apps: Timestamped<Pick<ClusterHealth, 'apps' | 'remarks'>> = {
     value: null,
     atMs: Number.NEGATIVE_INFINITY,
   }
-  let lastPoll = { atMs: Number.NEGATIVE_INFINITY, unreachable: '' }
-  let machinesPoll: Promise<unknown> = Promise.resolve()
-  let appsPoll: Promise<unknown> = Promise.resolve()
+  /** When the last poll began, and the IDs of the members that were unreachable then. */
+  #lastPoll = { atMs: Number.NEGATIVE_INFINITY, unreachable: '' }
+  #machinesPoll: Promise<unknown> = Promise.resolve()
+  #appsPoll: Promise<unknown> = Promise.resolve()
 
-  const pollMachine = async ({ id }: StatusNode): Promise<void> => {
-    const value = await itemFrom(cluster.ask, id, HEALTH_CALL, {})
-    machineReports.set(id, { value, atMs: performance.now() })
+  constructor(cluster: ClusterCaller) {
+    this.#cluster = cluster
   }
 
-  const pollApps = async (): Promise<void> => {
-    const startingPoll = lastPoll
-    const [value, warnings] = await Promise.all([
-      itemsFromAnyServer(cluster, APPS_CALL, { brief: false }),
-      itemsFromAnyServer(cluster, APP_WARNINGS_CALL, {}),
+  /** Starts a new poll if the cache is outdated, waits briefly for it, and returns what is known by then. */
+  async poll(): Promise<ClusterHealth> {
+    const currentStatus = this.#cluster.status()
+    const thisPoll = { atMs: performance.now(), unreachable: unreachableIds(currentStatus) }
+    const hasReachabilityChanged = thisPoll.unreachable !== this.#lastPoll.unreachable
+
+    // Cached app health becomes invalid when a machine turns unreachable or comes back.
+    if (hasReachabilityChanged) this.#apps = { value: null, atMs: Number.NEGATIVE_INFINITY }
+    if (hasReachabilityChanged || thisPoll.atMs - this.#lastPoll.atMs >= RESULT_TTL_MS) {
+      this.#lastPoll = thisPoll
+      this.#machinesPoll = this.#pollMachines(currentStatus)
+      if (hasKubernetes(currentStatus)) this.#appsPoll = this.#pollApps()
+    }
+
+    const appsWaitMs =
+      thisPoll.atMs - this.#apps.atMs < 2 * RESULT_TTL_MS ? POLL_WAIT_TIMEOUT_MS : FIRST_POLL_WAIT_TIMEOUT_MS
+    await Promise.all([
+      waitAtMost(POLL_WAIT_TIMEOUT_MS, this.#machinesPoll),
+      waitAtMost(appsWaitMs, this.#appsPoll),
     ])
-    if (startingPoll.unreachable !== lastPoll.unreachable) return
-    apps = { value: { apps: value, ...(warnings?.[0] && { remarks: warnings[0] }) }, atMs: performance.now() }
+    return withFullImageDisks(this.#buildHealth(), currentStatus)
   }
 
-  const pollMachines = async ({ nodes }: StatusDocument): Promise<void> => {
+  async #pollMachines({ nodes }: StatusDocument): Promise<void> {
     const admitted = nodes.filter(({ role }) => role !== 'pending')
     const admittedIds = new Set(admitted.map(({ id }) => id))
-    for (const id of machineReports.keys()) if (!admittedIds.has(id)) machineReports.delete(id)
+    for (const id of this.#machineReports.keys()) if (!admittedIds.has(id)) this.#machineReports.delete(id)
 
     const reportedAt = ({ id }: StatusNode): number =>
-      machineReports.get(id)?.atMs ?? Number.NEGATIVE_INFINITY
+      this.#machineReports.get(id)?.atMs ?? Number.NEGATIVE_INFINITY
     const oldestFirst = admitted
       .filter(({ alive }) => alive)
       .sort((a, b) => (reportedAt(a) < reportedAt(b) ? -1 : 1))
-    await Promise.all(oldestFirst.slice(0, MACHINES_PER_POLL_MAX).map(pollMachine))
+    await Promise.all(oldestFirst.slice(0, MACHINES_PER_POLL_MAX).map((node) => this.#pollMachine(node)))
   }
 
-  const buildHealth = (): ClusterHealth => {
+  async #pollMachine({ id }: StatusNode): Promise<void> {
+    const value = await itemFrom(this.#cluster.ask, id, HEALTH_CALL, {})
+    this.#machineReports.set(id, { value, atMs: performance.now() })
+  }
+
+  async #pollApps(): Promise<void> {
+    const startingPoll = this.#lastPoll
+    const [value, warnings] = await Promise.all([
+      itemsFromAnyServer(this.#cluster, APPS_CALL, { brief: false }),
+      itemsFromAnyServer(this.#cluster, APP_WARNINGS_CALL, {}),
+    ])
+
+    // Discard the result if a machine has turned unreachable or come back in the meantime.
+    if (startingPoll.unreachable !== this.#lastPoll.unreachable) return
+    this.#apps = {
+      value: { apps: value, ...(warnings?.[0] && { remarks: warnings[0] }) },
+      atMs: performance.now(),
+    }
+  }
+
+  #buildHealth(): ClusterHealth {
     const now = performance.now()
-    const batchCount = Math.max(1, Math.ceil(machineReports.size / MACHINES_PER_POLL_MAX))
+    const batchCount = Math.max(1, Math.ceil(this.#machineReports.size / MACHINES_PER_POLL_MAX))
     const valueIfFresh = <T>({ value, atMs }: Timestamped<T>): T | null =>
       now - atMs < batchCount * REPORT_TTL_MS ? value : null
-    const reports = [...machineReports].flatMap(([id, report]) => {
+    const reports = [...this.#machineReports].flatMap(([id, report]) => {
       const value = valueIfFresh(report)
       return value === null ? [] : [{ id, ...value }]
     })
 
     const backups = reports.flatMap(({ backup }) => backup ?? [])
     const backupProblems = reports.flatMap((machine) => machine.backupProblems ?? [])
-    const newestBackupAt = Math.max(...backups.map(({ at }) => at ?? 0))
 
     return {
       apiVersion: 'muster/v1',
       machines: reports.map(({ backup, backupProblems: _, ...machine }) => machine),
       ...(backupProblems.length > 0 && { backupProblems }),
       apps: null,
-      ...valueIfFresh(apps),
-      backup:
-        backups.length === 0
-          ? null
-          : { at: newestBackupAt === 0 ? null : new Date(newestBackupAt).toISOString() },
+      ...valueIfFresh(this.#apps),
+      backup: newestBackupOf(backups),
     }
   }
+}
 
-  return {
-    async poll() {
-      const currentStatus = status()
-      const thisPoll = { atMs: performance.now(), unreachable: unreachableIds(currentStatus) }
-      const hasReachabilityChanged = thisPoll.unreachable !== lastPoll.unreachable
-
-      // Cached app health becomes invalid when a machine turns unreachable or comes back.
-      if (hasReachabilityChanged) apps = { value: null, atMs: Number.NEGATIVE_INFINITY }
-      if (hasReachabilityChanged || thisPoll.atMs - lastPoll.atMs >= RESULT_TTL_MS) {
-        lastPoll = thisPoll
-        machinesPoll = pollMachines(currentStatus)
-        if (hasKubernetes(currentStatus)) appsPoll = pollApps()
-      }
-
-      const appsWaitMs =
-        thisPoll.atMs - apps.atMs < 2 * RESULT_TTL_MS ? POLL_WAIT_TIMEOUT_MS : FIRST_POLL_WAIT_TIMEOUT_MS
-
-      const waitAtMost = (timeoutMs: number, work: Promise<unknown>) =>
-        Promise.race([work, sleep(timeoutMs, null, { ref: false })])
-
-      await Promise.all([waitAtMost(POLL_WAIT_TIMEOUT_MS, machinesPoll), waitAtMost(appsWaitMs, appsPoll)])
-      return withFullImageDisks(buildHealth(), currentStatus)
-    },
-  }
+/** Returns null if no server has reported on backups. `at` is null if no backup exists yet. */
+function newestBackupOf(backups: readonly { readonly at: number | null }[]): ClusterHealth['backup'] {
+  if (backups.length === 0) return null
+  const newestAt = Math.max(...backups.map(({ at }) => at ?? 0))
+  return { at: newestAt === 0 ? null : new Date(newestAt).toISOString() }
 }
 
 /** Adds the reason why machines lack images, if their own reports show it. */

@@ -59,33 +59,7 @@ export function localHealth({
   volumeAges,
   ...controlPlane
 }: LocalHealthOptions): LocalHealth {
-  let cache: { readonly read: Promise<Workloads>; until: number } | null = null
-
-  const areAllReachable = (): boolean => !controlPlane.status().nodes.some(isUnreachableMember)
-
-  const readNow = (isBrief: boolean): Promise<Workloads> =>
-    readForPeer(controlPlane, ({ api, watchedList }) =>
-      readWorkloads(api, isBrief, areAllReachable() ? watchedList : undefined),
-    )
-
-  const readCached = (): Promise<Workloads> => {
-    const startedAt = performance.now()
-    if (cache !== null && startedAt < cache.until) return cache.read
-
-    const cacheEntry = {
-      read: readNow(false),
-      until: Number.POSITIVE_INFINITY,
-    }
-
-    const setExpiry = (): void => {
-      const now = performance.now()
-      cacheEntry.until = now + Math.max(CACHE_TTL_MIN_MS, CACHE_TTL_FACTOR * (now - startedAt))
-    }
-
-    cacheEntry.read.then(setExpiry, setExpiry)
-    cache = cacheEntry
-    return cacheEntry.read
-  }
+  const reader = new WorkloadReader(controlPlane)
 
   const buildIndex = (workloads: Workloads): WorkloadIndex =>
     new WorkloadIndex(workloads, controlPlane.status().nodes, Date.now())
@@ -93,7 +67,7 @@ export function localHealth({
   return {
     machine: async () => ({ ...(await machineHealth(directory, imageDirectory())), backup: newestBackup() }),
     async apps(isBrief) {
-      const workloads = await (isBrief && areAllReachable() ? readNow(true) : readCached())
+      const workloads = await (isBrief ? reader.readBrief() : reader.readCached())
       const index = buildIndex(workloads)
       const apps = judgeApps(index, Date.now()).slice(0, APPS_MAX)
       if (isBrief) return apps
@@ -103,7 +77,7 @@ export function localHealth({
     },
     async appWarnings() {
       const [workloads, jobs] = await Promise.all([
-        readCached(),
+        reader.readCached(),
         readForPeer(controlPlane, ({ api }) => readJobs(api)),
       ])
       const index = buildIndex(workloads)
@@ -131,10 +105,8 @@ export function localHealth({
       const goodReplicas = new Map(replicated.map((volume) => [volume.name, volume.good]))
 
       return volumes.map((volume) => {
-        const [backupAt = null, replicas] = [
-          backupTimes.get(volume.claim ?? ''),
-          goodReplicas.get(volume.name),
-        ]
+        const backupAt = backupTimes.get(volume.claim ?? '') ?? null
+        const replicas = goodReplicas.get(volume.name)
         return {
           ...volume,
           ...(backupAt !== null && { backupAgeMs: Date.now() - backupAt }),
@@ -142,6 +114,47 @@ export function localHealth({
         }
       })
     },
+  }
+}
+
+/** Reads the cluster's workloads from the local API server, and shares each full read among callers for a while. */
+class WorkloadReader {
+  readonly #controlPlane: LocalControlPlane
+  #cache: { readonly workloads: Promise<Workloads>; expiresAt: number } | null = null
+
+  constructor(controlPlane: LocalControlPlane) {
+    this.#controlPlane = controlPlane
+  }
+
+  /** Skips the pods and nodes if possible. While a member is unreachable, it returns a full read instead. */
+  readBrief(): Promise<Workloads> {
+    return this.#areAllReachable() ? this.#read(true) : this.readCached()
+  }
+
+  readCached(): Promise<Workloads> {
+    const startedAt = performance.now()
+    if (this.#cache !== null && startedAt < this.#cache.expiresAt) return this.#cache.workloads
+
+    const entry = { workloads: this.#read(false), expiresAt: Number.POSITIVE_INFINITY }
+
+    const setExpiry = (): void => {
+      const now = performance.now()
+      entry.expiresAt = now + Math.max(CACHE_TTL_MIN_MS, CACHE_TTL_FACTOR * (now - startedAt))
+    }
+
+    entry.workloads.then(setExpiry, setExpiry)
+    this.#cache = entry
+    return entry.workloads
+  }
+
+  #read(isBrief: boolean): Promise<Workloads> {
+    return readForPeer(this.#controlPlane, ({ api, watchedList }) =>
+      readWorkloads(api, isBrief, this.#areAllReachable() ? watchedList : undefined),
+    )
+  }
+
+  #areAllReachable(): boolean {
+    return !this.#controlPlane.status().nodes.some(isUnreachableMember)
   }
 }
 

@@ -1,5 +1,6 @@
 /** Reads, merges and redacts this machine's logs: those of muster, and those of k3s, k0s or etcd. */
 import { setImmediate as breathe } from 'node:timers/promises'
+import { compareText } from '../../../core/base/ids.ts'
 import type { Log } from '../../base/log/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { journalReader } from './journald.ts'
@@ -97,7 +98,7 @@ function mergeByTime(logs: readonly (readonly LogLine[])[], since: number | null
       })
     })
     .filter(({ at }) => at >= earliest)
-    .sort((a, b) => (a.at < b.at ? -1 : a.at > b.at ? 1 : 0))
+    .sort((a, b) => compareText(a.at, b.at))
     .map(({ line }) => line)
 }
 

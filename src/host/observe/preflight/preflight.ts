@@ -66,6 +66,8 @@ export interface PreflightOptions {
   readonly routes?: () => string
 }
 
+type PeerNetwork = Pick<Network, 'streams' | 'connected'>
+
 export interface Preflight {
   problems(): HostProblem[]
   /**
@@ -73,189 +75,280 @@ export interface Preflight {
    * state machine learns of the peer, because it could otherwise form a cluster despite an overlap.
    */
   connected(peer: NodeId, addresses: readonly string[]): void
-  join(network: Pick<Network, 'streams' | 'connected'>): Promise<void>
+  join(network: PeerNetwork): Promise<void>
   stop(): Promise<void>
 }
 
 export function startPreflight(options: PreflightOptions): Preflight {
-  const { prospect, first, status, planned, traffic, onProblems, log, routes = networkFingerprint } = options
-  const isFormed = (): boolean => planned() !== null
-  const { meshPort, interfaceName } = prospect
-  const hasMesh = prospect.cluster.vpnMode !== 'none'
-  const neighbours = new Neighbours()
-  const addresses = new Map<NodeId, string>()
-  const received = new Map<NodeId, { readonly bytes: number; readonly grewAt: number }>()
-  /** The peers that have answered a TCP connection through the mesh since they connected. */
-  const verified = new Set<NodeId>()
-  const ending = new AbortController()
-  let own: readonly HostProblem[] = []
-  let later: readonly HostProblem[] = []
-  let ownAddresses = stableAddresses(interfaceName)
-  let routesThen = first.routes
+  const localChecks = new LocalChecks(options)
+  const peerChecks = new PeerChecks(options, localChecks)
+  const stopping = new AbortController()
   let loop: Promise<void> = Promise.resolve()
-  let round = 0
 
-  const setProblems = (found: readonly HostProblem[]): void => {
-    for (const { code, message } of found) {
-      if (!own.some((known) => known.code === code)) log('warn', 'preflight.problem', { code, message })
+  const runLoop = async (network: PeerNetwork): Promise<void> => {
+    while (!stopping.signal.aborted) {
+      // Rerun the preflight checks only while they report problems. They briefly bind ports, which could make a
+      // starting service fail with "address already in use".
+      if (localChecks.hasFailures()) await localChecks.rerun()
+      await localChecks.checkNewRoutes()
+      await peerChecks.runRound(network, stopping.signal)
+      await coalescedSleep(ROUND_INTERVAL_MS, stopping.signal)
     }
-    own = found
   }
 
-  const reportProblems = (more: readonly string[] = []): void =>
-    onProblems([...own.map(({ code }) => code), ...more])
+  return {
+    problems: () => [...localChecks.problems(), ...peerChecks.problems()],
+    connected(peer, addresses) {
+      void localChecks.checkNewRoutes()
+      peerChecks.onConnected(peer, addresses)
+    },
+    async join(network) {
+      await peerChecks.serve(network)
+      loop = runLoop(network)
+    },
+    async stop() {
+      stopping.abort()
+      await loop
+    },
+  }
+}
 
-  const recheck = async (): Promise<void> => {
-    const found = isFormed() ? null : await runChecks(prospect)
-    routesThen = found?.routes ?? routesThen
-    setProblems(found?.problems ?? [])
-    reportProblems()
+/** Repeats the checks of this machine: all of them before the bootstrap, and only the IP range check afterwards. */
+class LocalChecks {
+  readonly #options: PreflightOptions
+  #preflightProblems: readonly HostProblem[] = []
+  /** The overlaps with the cluster's IP ranges that were found after the bootstrap. */
+  #rangeProblems: readonly HostProblem[] = []
+  /** The fingerprint of the routes and name servers at the last check. */
+  #checkedRoutes: string
+
+  constructor(options: PreflightOptions) {
+    this.#options = options
+    this.#checkedRoutes = options.first.routes
+    this.#setProblems(options.first.problems)
+  }
+
+  problems(): HostProblem[] {
+    return [...this.bootstrapProblems(), ...this.#rangeProblems]
+  }
+
+  /** Returns the problems that may delay the bootstrap, or none once the cluster has formed. */
+  bootstrapProblems(): readonly HostProblem[] {
+    return this.#isFormed() ? [] : this.#preflightProblems
+  }
+
+  hasFailures(): boolean {
+    return this.#preflightProblems.length > 0
+  }
+
+  async rerun(): Promise<void> {
+    const result = this.#isFormed() ? null : await runChecks(this.#options.prospect)
+    this.#checkedRoutes = result?.routes ?? this.#checkedRoutes
+    this.#setProblems(result?.problems ?? [])
+    this.#reportProblems()
   }
 
   /** Rechecks the IP ranges if the routes or name servers changed, as after a late DHCP lease. */
-  const checkNewRoutes = async (): Promise<void> => {
-    const routesNew = routes()
-    if (routesNew === routesThen) return
-    routesThen = routesNew
+  async checkNewRoutes(): Promise<void> {
+    const { prospect: config, planned, memberAddresses, routes = networkFingerprint } = this.#options
+    const currentRoutes = routes()
+    if (currentRoutes === this.#checkedRoutes) return
+    this.#checkedRoutes = currentRoutes
+
     const cluster = planned()
     if (cluster !== null) {
-      later = await formedClusterRangeProblems({ ...prospect, cluster }, options.memberAddresses()).catch(
-        () => later,
-      )
+      const rangeCheck = formedClusterRangeProblems({ ...config, cluster }, memberAddresses())
+      this.#rangeProblems = await rangeCheck.catch(() => this.#rangeProblems)
       return
     }
-    reportProblems([POSSIBLE_OVERLAP])
-    const found = await runCheck('ranges', prospect)
-    setProblems([...own.filter((problem) => !isRangeOverlap(problem)), ...found])
-    reportProblems()
+
+    this.#reportProblems([POSSIBLE_OVERLAP])
+    const overlapProblems = await runCheck('ranges', config)
+    const otherProblems = this.#preflightProblems.filter((problem) => !isRangeOverlap(problem))
+    this.#setProblems([...otherProblems, ...overlapProblems])
+    this.#reportProblems()
   }
 
-  const beforeBootstrap = (): readonly HostProblem[] => (isFormed() ? [] : own)
+  #isFormed(): boolean {
+    return this.#options.planned() !== null
+  }
 
-  const reportFor = (peer: NodeId): NeighbourReport => {
-    const { self, cluster } = status()
-    const problems = beforeBootstrap().map(({ code, message, hint }) => ({
+  /** Replaces the list of problems, and logs those that are new. */
+  #setProblems(problems: readonly HostProblem[]): void {
+    for (const { code, message } of problems) {
+      const isNew = !this.#preflightProblems.some((previous) => previous.code === code)
+      if (isNew) this.#options.log('warn', 'preflight.problem', { code, message })
+    }
+    this.#preflightProblems = problems
+  }
+
+  #reportProblems(extraCodes: readonly string[] = []): void {
+    this.#options.onProblems([...this.#preflightProblems.map(({ code }) => code), ...extraCodes])
+  }
+}
+
+/** Exchanges reports with connected peers, and probes the network paths to them for firewalls. */
+class PeerChecks {
+  readonly #options: PreflightOptions
+  readonly #localChecks: LocalChecks
+  readonly #hasMesh: boolean
+  readonly #neighbours = new Neighbours()
+  readonly #peerAddresses = new Map<NodeId, string>()
+  /** For each peer, WireGuard's count of received bytes, and the time at which that count last grew. */
+  readonly #receivedTraffic = new Map<NodeId, { readonly bytes: number; readonly grewAt: number }>()
+  /** The peers that have answered a TCP connection through the mesh since they connected. */
+  readonly #verifiedPeers = new Set<NodeId>()
+  #localAddresses: string
+  #round = 0
+
+  constructor(options: PreflightOptions, localChecks: LocalChecks) {
+    this.#options = options
+    this.#localChecks = localChecks
+    this.#hasMesh = options.prospect.cluster.vpnMode !== 'none'
+    this.#localAddresses = stableAddresses(options.prospect.interfaceName)
+  }
+
+  problems(): HostProblem[] {
+    const { meshPort, interfaceName } = this.#options.prospect
+    return this.#neighbours.problems(performance.now(), meshPort, interfaceName)
+  }
+
+  onConnected(peer: NodeId, multiaddrs: readonly string[]): void {
+    this.#neighbours.changed(peer)
+    const address = multiaddrs
+      .map((text) => /^\/ip[46]\/([^/]+)/.exec(text)?.[1])
+      .find((ip) => ip !== undefined)
+    if (address !== undefined) this.#peerAddresses.set(peer, address)
+  }
+
+  /** Starts answering the reports of peers. */
+  async serve(network: PeerNetwork): Promise<void> {
+    await network.streams.handle(NEIGHBOUR_PROTOCOL, STREAMS_MAX, (from, stream) => {
+      const answer = async (): Promise<void> => {
+        const report = await readReport(stream)
+        this.#recordReport(from, report)
+        await sendReport(stream, this.#buildReport(from))
+        // Probe the network path to the peer that has just contacted us. This machine stops its periodic probes once
+        // it is ready, so it would otherwise never test the path to a peer that joins later.
+        await this.#probePaths(from, report)
+      }
+
+      answer().catch((error: unknown) =>
+        stream.abort(error instanceof Error ? error : new Error('no report received')),
+      )
+    })
+  }
+
+  /** Exchanges reports with the next batch of peers. */
+  async runRound(network: PeerNetwork, signal: AbortSignal): Promise<void> {
+    const peers = network.connected()
+    this.#dropStaleResults(peers)
+    await Promise.all(
+      this.#selectPeers(peers).map((peer) =>
+        this.#exchangeReports(peer, network, signal).catch(() => undefined),
+      ),
+    )
+  }
+
+  /** Forgets disconnected peers. If this machine's addresses have changed, it also forgets all probe failures. */
+  #dropStaleResults(peers: readonly NodeId[]): void {
+    const connectedPeers = new Set(peers)
+    this.#neighbours.retainOnly(connectedPeers)
+
+    const currentAddresses = stableAddresses(this.#options.prospect.interfaceName)
+    if (currentAddresses !== this.#localAddresses) {
+      for (const peer of peers) this.#neighbours.changed(peer)
+    }
+    this.#localAddresses = currentAddresses
+
+    for (const byPeer of [this.#peerAddresses, this.#receivedTraffic, this.#verifiedPeers]) {
+      for (const peer of byPeer.keys()) if (!connectedPeers.has(peer)) byPeer.delete(peer)
+    }
+  }
+
+  #selectPeers(peers: readonly NodeId[]): NodeId[] {
+    // Keep probing peers with known problems, to notice when an operator has fixed them.
+    const suspects = peers.filter((peer) => this.#neighbours.isDoubted(peer)).slice(0, PEERS_PER_ROUND_MAX)
+
+    // A machine without a datastore is ready before any traffic has crossed the mesh.
+    const { self, nodes } = this.#options.status()
+    const directPeers = new Set(
+      nodes.flatMap(({ id, path }) => (this.#hasMesh && path === 'direct' ? id : [])),
+    )
+    const duePeers = peers.filter(
+      (peer) => self.stage !== 'ready' || (directPeers.has(peer) && !this.#verifiedPeers.has(peer)),
+    )
+
+    return [...new Set([...suspects, ...this.#nextBatch(duePeers)])]
+  }
+
+  /** Takes a different batch of the peers in each round. */
+  #nextBatch(peers: readonly NodeId[]): NodeId[] {
+    const offset = peers.length === 0 ? 0 : (this.#round * PEERS_PER_ROUND_MAX) % peers.length
+    this.#round += 1
+    return [...peers.slice(offset), ...peers.slice(0, offset)].slice(0, PEERS_PER_ROUND_MAX)
+  }
+
+  async #exchangeReports(peer: NodeId, network: PeerNetwork, stopSignal: AbortSignal): Promise<void> {
+    const signal = AbortSignal.any([stopSignal, AbortSignal.timeout(EXCHANGE_TIMEOUT_MS)])
+    const stream = await network.streams.open(peer, NEIGHBOUR_PROTOCOL, STREAMS_MAX, signal)
+    signal.addEventListener('abort', () => stream.abort(new Error('no answer in time')), { once: true })
+
+    await sendReport(stream, this.#buildReport(peer))
+    const report = await readReport(stream)
+    this.#recordReport(peer, report)
+    await this.#probePaths(peer, report)
+  }
+
+  #buildReport(peer: NodeId): NeighbourReport {
+    const { self, cluster } = this.#options.status()
+    const problems = this.#localChecks.bootstrapProblems().map(({ code, message, hint }) => ({
       code: code.slice(0, 40),
       message: message.slice(0, 400),
       hint: hint.slice(0, 400),
     }))
+
     return {
       name: self.name,
       now: Date.now(),
-      idlePort: cluster.id === null && hasMesh ? meshPort : null,
-      lost: neighbours.lostTo(peer, performance.now()),
+      idlePort: cluster.id === null && this.#hasMesh ? this.#options.prospect.meshPort : null,
+      lost: this.#neighbours.lostTo(peer, performance.now()),
       problems: problems.slice(0, REPORTED_PROBLEMS_MAX),
     }
   }
 
-  const recordReport = (peer: NodeId, report: NeighbourReport): void =>
-    neighbours.hear(peer, report, Date.now(), performance.now())
+  #recordReport(peer: NodeId, report: NeighbourReport): void {
+    this.#neighbours.hear(peer, report, Date.now(), performance.now())
+  }
 
-  const probePaths = async (peer: NodeId, { idlePort }: NeighbourReport): Promise<void> => {
-    const address = addresses.get(peer)
+  async #probePaths(peer: NodeId, { idlePort }: NeighbourReport): Promise<void> {
+    const recordProbe = (path: NeighbourPath, hasArrived: boolean): void =>
+      this.#neighbours.tried(peer, path, hasArrived, performance.now())
+
     // The firewall probe expects "port unreachable" from the peer's WireGuard port, so it works only while that port is
     // unbound. Probe only peers on the LAN, because a NAT router would drop the probe just as a firewall does.
-    const isIdle = idlePort !== null && address !== undefined && isOnLocalNetwork(address)
+    const address = this.#peerAddresses.get(peer)
+    const canProbeUdp = idlePort !== null && address !== undefined && isOnLocalNetwork(address)
+    recordProbe('udp', !canProbeUdp || (await isUdpRefused(address, idlePort)))
 
-    const tried = (path: NeighbourPath, arrives: boolean): void =>
-      neighbours.tried(peer, path, arrives, performance.now())
-
-    tried('udp', !isIdle || (await isUdpRefused(address, idlePort)))
-    const { self, nodes } = status()
+    const { self, nodes } = this.#options.status()
     const node = nodes.find(({ id }) => id === peer)
-    const isMeshed = hasMesh && self.address !== null && node?.path === 'direct' && node.address !== null
-    const arrives = !isMeshed || (await answersTcp(node.address, ETCD_PEER_PORT))
-    if (isMeshed && arrives) verified.add(peer)
-    tried('mesh', arrives || !(await isTunnelUp(peer)))
+    const canProbeMesh =
+      this.#hasMesh && self.address !== null && node?.path === 'direct' && node.address !== null
+    const hasArrived = !canProbeMesh || (await answersTcp(node.address, ETCD_PEER_PORT))
+    if (canProbeMesh && hasArrived) this.#verifiedPeers.add(peer)
+    recordProbe('mesh', hasArrived || !(await this.#isTunnelUp(peer)))
   }
 
   /** Whether WireGuard recently received data from the peer. If not, the tunnel is down rather than firewalled. */
-  const isTunnelUp = async (peer: NodeId): Promise<boolean> => {
-    const bytes = (await traffic()).find(({ id }) => id === peer)?.receivedBytes ?? 0
+  async #isTunnelUp(peer: NodeId): Promise<boolean> {
+    const bytes = (await this.#options.traffic()).find(({ id }) => id === peer)?.receivedBytes ?? 0
     const now = performance.now()
-    const known = received.get(peer)
-    const hasGrown = known !== undefined && bytes > known.bytes
-    const grewAt = hasGrown ? now : (known?.grewAt ?? Number.NEGATIVE_INFINITY)
-    received.set(peer, { bytes, grewAt })
+
+    const previous = this.#receivedTraffic.get(peer)
+    const hasGrown = previous !== undefined && bytes > previous.bytes
+    const grewAt = hasGrown ? now : (previous?.grewAt ?? Number.NEGATIVE_INFINITY)
+    this.#receivedTraffic.set(peer, { bytes, grewAt })
     return now - grewAt <= TUNNEL_IDLE_TIMEOUT_MS
-  }
-
-  const exchange = async (peer: NodeId, network: Pick<Network, 'streams'>): Promise<void> => {
-    const signal = AbortSignal.any([ending.signal, AbortSignal.timeout(EXCHANGE_TIMEOUT_MS)])
-    const stream = await network.streams.open(peer, NEIGHBOUR_PROTOCOL, STREAMS_MAX, signal)
-    signal.addEventListener('abort', () => stream.abort(new Error('no answer in time')), { once: true })
-    await sendReport(stream, reportFor(peer))
-    const report = await readReport(stream)
-    recordReport(peer, report)
-    await probePaths(peer, report)
-  }
-
-  const nextPeers = (peers: readonly NodeId[]): NodeId[] => {
-    const first = peers.length === 0 ? 0 : (round * PEERS_PER_ROUND_MAX) % peers.length
-    round += 1
-    return [...peers.slice(first), ...peers.slice(0, first)].slice(0, PEERS_PER_ROUND_MAX)
-  }
-
-  const runLoop = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
-    while (!ending.signal.aborted) {
-      // Rerun the preflight checks only while they report problems. They briefly bind ports, which could make a
-      // starting service fail with "address already in use".
-      if (own.length > 0) await recheck()
-      await checkNewRoutes()
-      const peers = network.connected()
-      const here = new Set(peers)
-      neighbours.retainOnly(here)
-      const addressesNow = stableAddresses(interfaceName)
-      if (addressesNow !== ownAddresses) for (const peer of peers) neighbours.changed(peer)
-      ownAddresses = addressesNow
-      for (const peer of addresses.keys()) if (!here.has(peer)) addresses.delete(peer)
-      for (const peer of received.keys()) if (!here.has(peer)) received.delete(peer)
-      for (const peer of verified) if (!here.has(peer)) verified.delete(peer)
-      // Keep probing peers with known problems, to notice when an operator has fixed them.
-      const suspects = peers.filter((peer) => neighbours.isDoubted(peer)).slice(0, PEERS_PER_ROUND_MAX)
-      // A machine without a datastore is ready before any traffic has crossed the mesh.
-      const { self, nodes } = status()
-      const direct = new Set(nodes.flatMap(({ id, path }) => (hasMesh && path === 'direct' ? id : [])))
-      const due = peers.filter((peer) => self.stage !== 'ready' || (direct.has(peer) && !verified.has(peer)))
-      const asked = new Set([...suspects, ...nextPeers(due)])
-      await Promise.all([...asked].map((peer) => exchange(peer, network).catch(() => undefined)))
-      await coalescedSleep(ROUND_INTERVAL_MS, ending.signal)
-    }
-  }
-
-  setProblems(first.problems)
-  return {
-    problems: () => [
-      ...beforeBootstrap(),
-      ...later,
-      ...neighbours.problems(performance.now(), meshPort, interfaceName),
-    ],
-    connected: (peer, seen) => {
-      void checkNewRoutes()
-      neighbours.changed(peer)
-      const address = seen.map((text) => /^\/ip[46]\/([^/]+)/.exec(text)?.[1]).find((ip) => ip !== undefined)
-      if (address !== undefined) addresses.set(peer, address)
-    },
-    async join(network) {
-      await network.streams.handle(NEIGHBOUR_PROTOCOL, STREAMS_MAX, (from, stream) => {
-        const answer = async (): Promise<void> => {
-          const report = await readReport(stream)
-          recordReport(from, report)
-          await sendReport(stream, reportFor(from))
-          // Probe the network path to the peer that has just contacted us. This machine stops its periodic probes once
-          // it is ready, so it would otherwise never test the path to a peer that joins later.
-          await probePaths(from, report)
-        }
-
-        answer().catch((error: unknown) =>
-          stream.abort(error instanceof Error ? error : new Error('no report received')),
-        )
-      })
-      loop = runLoop(network)
-    },
-    async stop() {
-      ending.abort()
-      await loop
-    },
   }
 }

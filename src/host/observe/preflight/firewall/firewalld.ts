@@ -59,12 +59,14 @@ async function zoneRules(zone: string, binding: Pick<Rule, 'from' | 'device'>): 
     if (/"ipv6"| NOT |icmp-type|source-port|protocol value/.test(text)) continue
     const service = /service name="(.*?)"/.exec(text)?.[1]
     const port = /port port="(.*?)" protocol="(.*?)"/.exec(text)?.slice(1).join('/')
+    const listedPorts = port === undefined ? undefined : [port]
+
     richRules.push({
       ...baseRule,
       allows: action === 'accept',
       from: /source \w+="(.*?)"/.exec(text)?.[1] ?? binding.from,
       to: /destination \w+="(.*?)"/.exec(text)?.[1],
-      ports: service !== undefined ? await servicePorts(service) : port === undefined ? undefined : [port],
+      ports: service === undefined ? listedPorts : await servicePorts(service),
       fix: (traffic) => [
         ...(traffic.port === undefined ? [] : [`${zoneCommand} --remove-rich-rule=${shellQuoted(text)}`]),
         ...fix(traffic),

@@ -32,32 +32,35 @@ function ufwCommand({ direction, port, device, from, to }: Traffic, action: stri
   return `ufw ${direction === 'routed' ? 'route ' : ''}${action} ${selector}`
 }
 
-function parseUfwRules(userRules: string, defaults: string): Rule[] {
-  const rangeOrAny = (text?: string): string | undefined => (text === '0.0.0.0/0' ? undefined : text)
-  const rules = [...userRules.matchAll(/^### tuple ### (.*?)(?: comment=.*)?$/gm)].flatMap(
-    ([, line = '']): Rule[] => {
-      const [action = '', protocol, ports = '', to, sourcePort, from, ...otherFields] = line.split(' ')
-      const [, side, device] = /^(in|out)(?:_([^!]+))?/.exec(otherFields.at(-1) ?? '') ?? []
-      if (sourcePort !== 'any') return []
+const rangeOrAny = (text?: string): string | undefined => (text === '0.0.0.0/0' ? undefined : text)
 
-      const portRanges = ports.replace('any', '1:65535').split(',')
-      return [
-        {
-          allows: /allow|limit/.test(action),
-          direction: action.startsWith('route:') ? 'routed' : side === 'out' ? 'out' : 'in',
-          ports:
-            ports === 'any' && protocol === 'any'
-              ? undefined
-              : portRanges.map((portRange) => `${portRange}/${protocol}`),
-          device,
-          from: rangeOrAny(from),
-          to: rangeOrAny(to),
-          // ufw does not prepend a rule while it has one for the same traffic. The first two commands remove that rule.
-          fix: (traffic) =>
-            ['allow', 'delete allow', 'prepend allow'].map((ufwAction) => ufwCommand(traffic, ufwAction)),
-        },
-      ]
+/** Parses one `### tuple ###` line of user.rules. A rule for a specific source port is ignored. */
+function parseRuleTuple(line: string): Rule[] {
+  const [action = '', protocol, ports = '', to, sourcePort, from, ...otherFields] = line.split(' ')
+  const [, side, device] = /^(in|out)(?:_([^!]+))?/.exec(otherFields.at(-1) ?? '') ?? []
+  if (sourcePort !== 'any') return []
+
+  const localDirection = side === 'out' ? 'out' : 'in'
+  const matchesAllPorts = ports === 'any' && protocol === 'any'
+  const portRanges = ports.replace('any', '1:65535').split(',')
+  return [
+    {
+      allows: /allow|limit/.test(action),
+      direction: action.startsWith('route:') ? 'routed' : localDirection,
+      ports: matchesAllPorts ? undefined : portRanges.map((portRange) => `${portRange}/${protocol}`),
+      device,
+      from: rangeOrAny(from),
+      to: rangeOrAny(to),
+      // ufw does not prepend a rule while it has one for the same traffic. The first two commands remove that rule.
+      fix: (traffic) =>
+        ['allow', 'delete allow', 'prepend allow'].map((ufwAction) => ufwCommand(traffic, ufwAction)),
     },
+  ]
+}
+
+function parseUfwRules(userRules: string, defaults: string): Rule[] {
+  const rules = [...userRules.matchAll(/^### tuple ### (.*?)(?: comment=.*)?$/gm)].flatMap(([, line = '']) =>
+    parseRuleTuple(line),
   )
   const fix = (traffic: Traffic): string[] => [ufwCommand(traffic, 'allow')]
 
