@@ -121,36 +121,17 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
 
   const texts = new Map(inputs.texts)
   const tokenFile = nonEmpty(env.MUSTER_TOKEN_FILE)
-  const documents = readDocuments(files, env.MUSTER_CONFIG, root, tokenFile !== undefined, errors, texts)
-  const hasUnreadableFiles = errors.length > 0
-  // If no file is readable, report only that error instead of one error for each missing setting.
-  if (documents.length === 0 && hasUnreadableFiles) {
-    throw new ConfigError(errors.map((error) => withPasteHint(error, texts)))
-  }
+  const sources = readSources({ files, env, root }, tokenFile !== undefined, errors, texts)
+  const { documents, muster, kairos } = sources
 
-  const blocks = documents.flatMap((document) => readMusterBlock(document, errors) ?? [])
-  const muster = mergeBlocks(blocks, hasUnreadableFiles, errors)
-  const hasTokenFile = tokenFile !== undefined || muster.isNamed('token_file')
-  const isNamed = (key: string): boolean => muster.isNamed(key) || (key === 'token' && hasTokenFile)
-  const kairos = readKairosBlocks(documents, isNamed, errors)
-
-  const hasToken =
-    isNamed('token') || kairos.draft.token !== null || kairos.meant('p2p.network_token') !== null
-  const skipsToken = !needsToken && !hasToken
+  const skipsToken = !needsToken && !sources.hasToken
   const text = skipsToken ? null : findTokenText(tokenFile, documents, muster, kairos, errors, warnings)
   if (text === null && files.length === 0 && !env.MUSTER_CONFIG) {
     errors.push(...ignoredUserData(root, documents))
   }
   const token = text === null ? null : readToken(text, kairos, errors, warnings)
 
-  warnings.push(...publicFileWarnings(documents, blocks, kairos))
-  warnings.push(...documents.flatMap(templateWarnings))
-  warnings.push(...publicDatabaseWarnings(documents, muster, kairos))
-  const hasKairosConfig = existsSync(join(root, KAIROS_CLOUD_CONFIG))
-  for (const error of hasKairosConfig ? [] : documents.flatMap((document) => remoteConfig(document) ?? [])) {
-    const message = `${locationText(error)}: ${error.message}`
-    warnings.push({ code: 'config.ignored', severity: 'warning', message, hint: error.hint })
-  }
+  warnings.push(...sourceWarnings(sources, root))
   const otherProviderErrors = documents.flatMap((document) => forOtherProvider(document, root) ?? [])
   bootstrapErrors.push(...otherProviderErrors)
 
@@ -192,7 +173,7 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
   }
 
   if (fatalErrors.length > 0 || token === null || settings === null) {
-    throw new ConfigError(sortedByLocation(fatalErrors).map((error) => withPasteHint(error, texts)))
+    throw new ConfigError(prepareForDisplay(fatalErrors, texts))
   }
 
   const newcomerErrors = optionalFiles
@@ -207,7 +188,7 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
     warnings: [...warnings, ...kairos.warnings, ...(mayBeMember ? [] : advice)],
     advice,
     ignored,
-    newcomerErrors: sortedByLocation(newcomerErrors).map((error) => withPasteHint(error, texts)),
+    newcomerErrors: prepareForDisplay(newcomerErrors, texts),
     manifests: localManifests,
     // The settings that the configuration files leave unset are not compared with the cluster's settings. Treat a
     // list as unset if one of its files failed to load, or muster would report a false difference.
@@ -215,6 +196,64 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
     sources: documents.map(({ file }) => file),
   }
 }
+
+/** The parsed configuration files, before their values are turned into settings. */
+interface ConfigSources {
+  readonly documents: readonly ConfigDocument[]
+  /** The `muster:` block of each file. */
+  readonly blocks: Parameters<typeof mergeBlocks>[0]
+  /** The result of merging `blocks`. */
+  readonly muster: MergedConfig
+  readonly kairos: KairosReading
+  /** Whether the user has set a token or a token file, even with an invalid value or under a mistyped key. */
+  readonly hasToken: boolean
+}
+
+/** Parses and merges the files. Adds their errors to `errors`, and their contents to `texts`. */
+function readSources(
+  { files, env, root }: Required<Pick<ConfigInputs, 'files' | 'env' | 'root'>>,
+  hasTokenFileInEnv: boolean,
+  errors: ConfigIssue[],
+  texts: Map<string, string>,
+): ConfigSources {
+  const documents = readDocuments(files, env.MUSTER_CONFIG, root, hasTokenFileInEnv, errors, texts)
+  const hasUnreadableFiles = errors.length > 0
+  // If no file is readable, report only that error instead of one error for each missing setting.
+  if (documents.length === 0 && hasUnreadableFiles) {
+    throw new ConfigError(errors.map((error) => withPasteHint(error, texts)))
+  }
+
+  const blocks = documents.flatMap((document) => readMusterBlock(document, errors) ?? [])
+  const muster = mergeBlocks(blocks, hasUnreadableFiles, errors)
+  const hasTokenFile = hasTokenFileInEnv || muster.isNamed('token_file')
+  const isNamed = (key: string): boolean => muster.isNamed(key) || (key === 'token' && hasTokenFile)
+  const kairos = readKairosBlocks(documents, isNamed, errors)
+
+  const hasToken =
+    isNamed('token') || kairos.draft.token !== null || kairos.meant('p2p.network_token') !== null
+  return { documents, blocks, muster, kairos, hasToken }
+}
+
+/** Returns the warnings that concern the files themselves, such as a secret in a file that other users can read. */
+function sourceWarnings({ documents, blocks, muster, kairos }: ConfigSources, root: string): HostProblem[] {
+  const warnings: HostProblem[] = [
+    ...publicFileWarnings(documents, blocks, kairos),
+    ...documents.flatMap(templateWarnings),
+    ...publicDatabaseWarnings(documents, muster, kairos),
+  ]
+  if (existsSync(join(root, KAIROS_CLOUD_CONFIG))) return warnings
+
+  for (const error of documents.flatMap((document) => remoteConfig(document) ?? [])) {
+    const message = `${locationText(error)}: ${error.message}`
+    warnings.push({ code: 'config.ignored', severity: 'warning', message, hint: error.hint })
+  }
+  return warnings
+}
+
+const prepareForDisplay = (
+  errors: readonly ConfigIssue[],
+  texts: ReadonlyMap<string, string>,
+): ConfigIssue[] => sortedByLocation(errors).map((error) => withPasteHint(error, texts))
 
 const incompleteLists = (errors: readonly ConfigIssue[]): SettingName[] =>
   (['k3s.manifests', 'k3s.images', 'k3s.artefacts'] as const).filter((name) =>

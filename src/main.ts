@@ -15,10 +15,13 @@ const commit = process.env.MUSTER_COMMIT
 const buildVersion = commit ? `${manifest.version}+${commit}` : manifest.version
 
 const argv = process.argv.slice(2)
-const [command = ''] = fromSubcommandOn(argv)
-const { runCommand } = await (command === 'up'
-  ? import('./cli/daemon.ts')
-  : isOverview(argv) || ['status', 'version', '--version', '-V'].includes(command)
-    ? import('./cli/quick.ts')
-    : import('./cli/command.ts'))
+const { runCommand } = await importEntryPoint()
 process.exitCode = await runCommand(argv, buildVersion)
+
+function importEntryPoint() {
+  const [command = ''] = fromSubcommandOn(argv)
+  if (command === 'up') return import('./cli/daemon.ts')
+
+  const isQuickCommand = isOverview(argv) || ['status', 'version', '--version', '-V'].includes(command)
+  return isQuickCommand ? import('./cli/quick.ts') : import('./cli/command.ts')
+}

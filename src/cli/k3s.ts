@@ -7,6 +7,7 @@ import { applyEdits, type SettingEdit } from '../config/cluster/cluster-edits.ts
 import type { ClusterSettings, KubernetesKind } from '../core/base/settings.ts'
 import { k3sVersion, needsRollout } from '../core/kubernetes/settings.ts'
 import { type StatusDocument, type StatusRollout, settingsRolloutOf } from '../core/status/status.ts'
+import type { DaemonClient } from '../host/api/client.ts'
 import { inspectProgram, type ProgramFile } from '../host/distribution/kubernetes/program/inspect.ts'
 import {
   type ChangeOptions,
@@ -62,6 +63,16 @@ const addGroup = (kind: KubernetesKind) => (program: CliCommand, context: Contex
 export const addK3s = addGroup('k3s')
 export const addK0s = addGroup('k0s')
 
+/** The command's options, and the state of the cluster when the command started. */
+interface UpgradeRequest {
+  readonly kind: KubernetesKind
+  readonly client: DaemonClient
+  readonly settings: ClusterSettings
+  readonly status: StatusDocument
+  readonly options: ChangeOptions
+  readonly context: Context
+}
+
 async function upgrade(
   kind: KubernetesKind,
   args: readonly string[],
@@ -73,45 +84,12 @@ async function upgrade(
   if (settings.distribution !== kind) throw wrongDistributionError(kind, settings)
 
   const [firstArg = ''] = args
-  const status = await client.status()
-  const runningVersion = clusterWideVersion(settings, status)
-  const rollout = unfinishedRollout(status)
-  const isHalted = rollout?.state === 'halted'
+  const request = { kind, client, settings, status: await client.status(), options, context }
+  if (args.length === 1 && k3sVersion(firstArg) !== null) return await upgradeToRelease(firstArg, request)
 
-  const applySettings = async (desired: ClusterSettings, prepare?: () => Promise<void>): Promise<void> => {
-    if (isHalted && !needsRollout(settings.k3s, desired.k3s)) throw haltedError(kind, settings, rollout)
-    const unchanged = unchangedText(kind, settings, status)
-    await changeSettings(settings, desired, options, context, { unchanged, ...(prepare && { prepare }) })
-    const isSent = desired.k3s?.version !== settings.k3s?.version && options.dryRun !== true
-    if (isSent && options.json !== true) context.printNote(binaryLocationText(kind).replace('\n', ' '))
-  }
-
-  if (args.length === 1 && k3sVersion(firstArg) !== null) {
-    if (firstArg === runningVersion) return await applySettings(settings)
-
-    const edits: SettingEdit[] = [{ kind: 'set', key: 'distribution.version', value: firstArg }]
-    // Replace the files of a halted upgrade with the official release, which exists for every architecture.
-    const isFromFiles = settings.k3s?.artefacts.every(({ url }) => url === null) === true
-    const isPending = status.nodes.some(
-      ({ distributionVersion = firstArg }) => distributionVersion !== firstArg,
-    )
-    if (kind === 'k3s' && isHalted && isFromFiles && isPending && firstArg === settings.k3s?.version) {
-      edits.push({ kind: 'unset', key: 'distribution.download' })
-    }
-
-    const downloadEdits = await downloadsOfRelease(settings, edits, context)
-    if (downloadEdits.note !== null && kind === 'k0s') {
-      throw new UsageError(
-        `the download URL of ${firstArg} is unknown, because ${kind} was installed as a file on each machine`,
-        `pass the binary of that release as a file: \`muster ${kind} upgrade ./${kind}\``,
-      )
-    }
-    if (downloadEdits.note !== null && options.json !== true) context.printNote(downloadEdits.note)
-    return await applySettings(applyEdits(settings, [...edits, ...downloadEdits.edits]).settings)
-  }
-
-  if (RELEASE_LIKE_PATTERN.test(firstArg) && !existsSync(firstArg))
+  if (RELEASE_LIKE_PATTERN.test(firstArg) && !existsSync(firstArg)) {
     throw incompleteReleaseError(kind, firstArg)
+  }
   if (context.cluster() !== null) {
     throw new UsageError(
       `${firstArg} is a file on this computer, and the machines of ${context.cluster()} cannot download it`,
@@ -119,7 +97,38 @@ async function upgrade(
     )
   }
 
-  const binaries = await Promise.all(args.map((arg) => inspectBinary(kind, arg)))
+  await upgradeFromFiles(args, request)
+}
+
+/** Upgrades to a release that the machines download. */
+async function upgradeToRelease(version: string, request: UpgradeRequest): Promise<void> {
+  const { kind, settings, status, options, context } = request
+  if (version === clusterWideVersion(settings, status)) return await applySettings(settings, request)
+
+  const edits: SettingEdit[] = [{ kind: 'set', key: 'distribution.version', value: version }]
+  // Replace the files of a halted upgrade with the official release, which exists for every architecture.
+  const isHalted = unfinishedRollout(status)?.state === 'halted'
+  const isFromFiles = settings.k3s?.artefacts.every(({ url }) => url === null) === true
+  const isPending = status.nodes.some(({ distributionVersion = version }) => distributionVersion !== version)
+  if (kind === 'k3s' && isHalted && isFromFiles && isPending && version === settings.k3s?.version) {
+    edits.push({ kind: 'unset', key: 'distribution.download' })
+  }
+
+  const downloadEdits = await downloadsOfRelease(settings, edits, context)
+  if (downloadEdits.note !== null && kind === 'k0s') {
+    throw new UsageError(
+      `the download URL of ${version} is unknown, because ${kind} was installed as a file on each machine`,
+      `pass the binary of that release as a file: \`muster ${kind} upgrade ./${kind}\``,
+    )
+  }
+  if (downloadEdits.note !== null && options.json !== true) context.printNote(downloadEdits.note)
+  return await applySettings(applyEdits(settings, [...edits, ...downloadEdits.edits]).settings, request)
+}
+
+/** Upgrades to binaries on this machine, which the daemon distributes to the other machines. */
+async function upgradeFromFiles(paths: readonly string[], request: UpgradeRequest): Promise<void> {
+  const { kind, client, settings, status } = request
+  const binaries = await Promise.all(paths.map((path) => inspectBinary(kind, path)))
   const version = binaries.map((binary) => binary.version).find((result) => result !== null)
   if (version === undefined || version === null) {
     throw new UsageError(
@@ -133,8 +142,9 @@ async function upgrade(
   const isConfigured = ({ arch, sha256 }: ProgramFile): boolean =>
     artefacts.some((artefact) => artefact.arch === arch && artefact.sha256 === sha256)
 
+  const runningVersion = clusterWideVersion(settings, status)
   if (version === runningVersion && (artefacts.length === 0 || binaries.every(isConfigured))) {
-    return await applySettings(settings)
+    return await applySettings(settings, request)
   }
 
   const uncoveredArtefact = artefacts.find(({ arch }) => binaries.every((binary) => binary.arch !== arch))
@@ -158,7 +168,28 @@ async function upgrade(
     }
   }
 
-  await applySettings(desired, uploadBinaries)
+  await applySettings(desired, request, uploadBinaries)
+}
+
+/**
+ * Confirms and sends the settings that start the upgrade.
+ * @param prepare runs after the confirmation, and before the settings are sent
+ */
+async function applySettings(
+  desired: ClusterSettings,
+  { kind, settings, status, options, context }: UpgradeRequest,
+  prepare?: () => Promise<void>,
+): Promise<void> {
+  const rollout = unfinishedRollout(status)
+  if (rollout?.state === 'halted' && !needsRollout(settings.k3s, desired.k3s)) {
+    throw haltedError(kind, settings, rollout)
+  }
+
+  const unchanged = unchangedText(kind, settings, status)
+  await changeSettings(settings, desired, options, context, { unchanged, ...(prepare && { prepare }) })
+
+  const isSent = desired.k3s?.version !== settings.k3s?.version && options.dryRun !== true
+  if (isSent && options.json !== true) context.printNote(binaryLocationText(kind).replace('\n', ' '))
 }
 
 function unfinishedRollout(status: StatusDocument): StatusRollout | null {
@@ -192,8 +223,9 @@ function unchangedText(kind: KubernetesKind, settings: ClusterSettings, status: 
   }
 
   const runningVersion = clusterWideVersion(settings, status)
-  if (runningVersion === null)
+  if (runningVersion === null) {
     return `the settings specify ${kind} ${configuredVersion} already: nothing to change`
+  }
   const subject =
     configuredVersion === null && !hasMemberVersions(status) ? 'this machine runs' : 'the machines run'
   return `${subject} ${kind} ${runningVersion} already: nothing to change`
@@ -224,12 +256,14 @@ async function inspectBinary(kind: KubernetesKind, arg: string): Promise<Program
   throw new UsageError(result.message, result.hint)
 }
 
-const wrongDistributionError = (kind: KubernetesKind, { distribution }: ClusterSettings): UsageError =>
-  new UsageError(
-    `this cluster runs ${distribution === 'none' ? 'only the mesh' : distribution}, not ${kind}`,
+function wrongDistributionError(kind: KubernetesKind, { distribution }: ClusterSettings): UsageError {
+  if (distribution === 'none') {
+    return new UsageError(`this cluster runs only the mesh, not ${kind}`, 'there is nothing to upgrade')
+  }
+  return new UsageError(
+    `this cluster runs ${distribution}, not ${kind}`,
     distribution === 'etcd'
       ? 'docs/upgrades.md describes how to update etcd'
-      : distribution === 'none'
-        ? 'there is nothing to upgrade'
-        : `use \`muster ${distribution} upgrade\``,
+      : `use \`muster ${distribution} upgrade\``,
   )
+}

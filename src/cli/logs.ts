@@ -90,9 +90,10 @@ function buildLogQuery(
     )
   }
 
+  const singleSource = k3s ? 'program' : 'muster'
   return {
     node,
-    of: all ? 'all' : k3s ? 'program' : 'muster',
+    of: all ? 'all' : singleSource,
     age: since === undefined ? null : parseDuration(since),
     lines: Number(lines ?? (since === undefined ? DEFAULT_LINES : LINES_MAX)),
     follow: follow ? '1' : undefined,
@@ -104,7 +105,7 @@ export function logText(
   hasSources: boolean,
   terminal: Terminal,
 ): string {
-  const paint = level === 'error' ? terminal.bad : level === 'warn' ? terminal.warn : terminal.strong
+  const paint = styleForLevel(level, terminal)
   const fieldTexts = Object.entries(fields).map(([name, value]) => ` ${name}=${fieldText(value)}`)
   return [
     terminal.faint(
@@ -119,6 +120,11 @@ export function logText(
       ? `${(level ?? '').padEnd(5)} ${paint(plain(text))}${plain(fieldTexts.join(''))}`
       : plain(text),
   ].join(' ')
+}
+
+function styleForLevel(level: LogLine['level'], terminal: Terminal): (text: string) => string {
+  if (level === 'error') return terminal.bad
+  return level === 'warn' ? terminal.warn : terminal.strong
 }
 
 const fieldText = (value: LogLine['fields'][string]): string =>

@@ -81,8 +81,9 @@ async function reset(options: ResetOptions, context: Context): Promise<void> {
 
 async function resetNode(options: ResetOptions, context: Context): Promise<string> {
   const { state, socket } = options
-  if (state !== undefined)
+  if (state !== undefined) {
     return resetOffline(daemonPathsFor(resolve(state), options, context), options, context)
+  }
 
   const client = context.connect(options)
   const status = await client.status().catch((error: unknown) => {

@@ -120,8 +120,9 @@ async function runAll(args: string[], options: RunOptions, context: Context): Pr
   if (parsed.success) {
     await confirmSendPrint({ verb: 'run-all', ...parsed.data }, null, options, context)
     const clusterOption = context.cluster() === null ? '' : ` --cluster ${context.cluster()}`
-    if (!options.json)
+    if (!options.json) {
       context.printNote(`\`muster${clusterOption} rollout output\` shows the command’s output.`)
+    }
     return
   }
 
@@ -261,8 +262,9 @@ async function waitForPermission(
 
   gatedProcess.shut()
   await releaseLock(request, gatedProcess)
-  if (request.stop.aborted)
+  if (request.stop.aborted) {
     throw new InterruptedError('interrupted before the command started: no lock is held')
+  }
   throw timeoutError(request)
 }
 

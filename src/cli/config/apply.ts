@@ -124,25 +124,26 @@ async function applyFiles(files: ClusterFiles, options: ApplyOptions, context: C
 
   reasonAndKeyOf(options, context)
   requireTerminalOrYes(context.io)
+  const hasExplicitChanges = explicitChanges.length > 0
+  const question = hasExplicitChanges
+    ? 'Continue? y: apply all of it, k: keep the keys that the file does not set [y/k/N]'
+    : 'Reset them? [y/N]'
   const answer = await ask(
     [
-      ...(explicitChanges.length === 0 ? [] : ['For all machines:', ...diffLines(explicitChanges)]),
+      ...(hasExplicitChanges ? ['For all machines:', ...diffLines(explicitChanges)] : []),
       ...deletionWarnings,
       'The file does not set these keys. They would go back to their defaults:',
       ...diffLines(resets),
       ...effects.map((line) => (effectsIfKept.includes(line) ? line : `If they are reset: ${line}`)),
       ...effectsIfKept.filter((line) => !effects.includes(line)).map((line) => `If they are kept: ${line}`),
-      `${explicitChanges.length === 0 ? 'Reset them?' : 'Continue? y: apply all of it, k: keep the keys that the file does not set'} [${explicitChanges.length === 0 ? 'y' : 'y/k'}/N]`,
+      question,
     ].join('\n'),
     context.io,
   )
 
-  const chosenSettings = isYes(answer)
-    ? desired
-    : explicitChanges.length > 0 && /^k(eep)?$/i.test(answer)
-      ? withOmittedKept
-      : null
-  if (chosenSettings === null) throw declined()
+  const keepsOmitted = hasExplicitChanges && /^k(eep)?$/i.test(answer)
+  if (!isYes(answer) && !keepsOmitted) throw declined()
+  const chosenSettings = keepsOmitted ? withOmittedKept : desired
 
   await uploadManifests(manifests, options, context)
   await sendAndPrintSettings(current, chosenSettings, protect, options, context)
@@ -247,8 +248,9 @@ function plannedChanges(
       const oldValue: unknown = Reflect.get(before, name)
       const key = `${prefix}${name}`
       if (isDeepStrictEqual(oldValue, newValue)) return []
-      if (prefix === '' && isRecord(oldValue) && isRecord(newValue))
+      if (prefix === '' && isRecord(oldValue) && isRecord(newValue)) {
         return diffObjects(oldValue, newValue, `${key}.`)
+      }
       return [
         {
           key,

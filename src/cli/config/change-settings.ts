@@ -106,9 +106,11 @@ export async function changeSettings(
   const changeLines = diffLines(changes, about)
 
   if (options.dryRun === true) {
-    if (options.json !== true)
+    if (options.json !== true) {
       context.print([...changeLines, ...deletionWarnings, ...(note ? [note] : [])].join('\n'))
-    else for (const line of deletionWarnings) context.printNote(line)
+    } else {
+      for (const line of deletionWarnings) context.printNote(line)
+    }
     await requireAccepted(
       await settingsCommand(current, desired, options, context),
       options,

@@ -89,8 +89,9 @@ function readAnyConfig(files: readonly string[], env: Context['io']['env']) {
     return readConfig({ files, env, flags: {} })
   } catch (error) {
     const { token, advice } = decrypting(env, () => {
-      if (files.length === 0 || files.some((file) => readRegularDocument(file)?.isCloudConfig !== false))
+      if (files.length === 0 || files.some((file) => readRegularDocument(file)?.isCloudConfig !== false)) {
         throw error
+      }
       return readClusterFiles(files, env)
     }).result
     if (token !== null) throw error

@@ -57,8 +57,9 @@ export async function checkVersionChange(
   }
 
   const downgrade = downgradeIn(current, desired, runningVersions)
-  if (downgrade !== null && !isDowngradeAllowed)
+  if (downgrade !== null && !isDowngradeAllowed) {
     throw new CliError('MUSTER_E_REFUSED', downgrade.message, downgrade.hint)
+  }
   return {
     running: distribution.version,
     warnings: downgrade === null ? [] : [`Note that ${downgrade.message}.`],

@@ -109,8 +109,9 @@ class ReleaseFiles {
     return await Promise.all(
       currentImages.map(async (image) => {
         const { name, url, sha256 } = image
-        if (url === null || !releaseImages.includes(image))
+        if (url === null || !releaseImages.includes(image)) {
           return { name, ...(url && { url }), checksum: sha256 }
+        }
 
         const arch = ['arm64', 'arm'].find((candidate) => fileNameOf(url).includes(candidate)) ?? 'amd64'
         const file = await this.file(url, arch)

@@ -67,12 +67,15 @@ export function settingChangeLines({ key, from, to }: SettingChange): string[] {
     return [`${key}: ${formatValue(from)} → ${formatValue(to)}`]
   }
 
-  const [before, after] = [from, to].map((list) => (Array.isArray(list) ? list.map(formatValue) : []))
-  const added = (after ?? []).filter((item) => before?.includes(item) !== true)
-  const removed = (before ?? []).filter((item) => after?.includes(item) !== true)
+  const before = formatItems(from)
+  const after = formatItems(to)
+  const added = after.filter((item) => !before.includes(item))
+  const removed = before.filter((item) => !after.includes(item))
   const lines = [...removed.map((item) => `without ${item}`), ...added.map((item) => `with ${item}`)]
   return (lines.length === 0 ? ['the same in another order'] : lines).map((line) => `${key}: ${line}`)
 }
+
+const formatItems = (list: unknown): string[] => (Array.isArray(list) ? list.map(formatValue) : [])
 
 function formatValue(value: unknown): string {
   if (value === null || value === undefined) return 'not set'

@@ -86,16 +86,17 @@ export function contextOf(
   const connect: Context['connect'] = (options) => remoteCluster?.client ?? connectTo(socketPathOf(options))
   const printData = (text: string): void => void io.stdout.write(`${text}\n`)
 
-  const labelPrompt = async (question: string): Promise<string> => {
+  const localNetworkName = async (): Promise<string | undefined> => {
+    if (localDaemonOptions === null) return undefined
     // Some commands, such as `muster reset`, also work while the daemon is stopped.
-    const clusterName =
-      cluster() ??
-      (localDaemonOptions &&
-        (
-          await connect(localDaemonOptions)
-            .status()
-            .catch(() => null)
-        )?.cluster.network)
+    const status = await connect(localDaemonOptions)
+      .status()
+      .catch(() => null)
+    return status?.cluster.network
+  }
+
+  const labelPrompt = async (question: string): Promise<string> => {
+    const clusterName = cluster() ?? (await localNetworkName())
     if (!clusterName) return question
     return withClusterOption(question, cluster()).replace(
       /.*$/,

@@ -81,8 +81,9 @@ function missingConfigOption(argv: readonly string[], program: Command): UsageEr
   const [name] = fromSubcommandOn(argv)
   const command = program.commands.find((candidate) => candidate.name() === name)
   const file = argv.find((arg) => /\.ya?ml$/.test(arg))
-  if (file === undefined || command === undefined || findOption(command, '--config') === undefined)
+  if (file === undefined || command === undefined || findOption(command, '--config') === undefined) {
     return null
+  }
 
   return new UsageError(
     `the configuration file ${file} needs --config in front of it`,

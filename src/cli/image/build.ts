@@ -103,15 +103,7 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
   const arch = run.arch ?? recipe.arch ?? ownDebianArchitecture()
 
   // Check all prerequisites first, because the build takes minutes.
-  const { node } = CPU_ARCHITECTURES[arch]
-  if (recipe.from === null) {
-    needDiskTools(node, buildTools(arch), [...missingKeyring(), ...missingEmulator(arch)])
-  } else {
-    needDiskTools(node, { unshare: 'util-linux' }, missingEmulator(arch))
-  }
-  refuseWithoutRoot(context)
-  await refuseAllButDisk(run.output)
-  await rm(await workBeside(run.output), { recursive: true })
+  await checkPrerequisites(recipe, arch, run.output, context)
 
   const recoveryPublicKey = disk.isEncrypted
     ? await recoveryKeyFor(config.settings, options.recoveryKey, context)
@@ -147,23 +139,12 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
       run.progress(`${sizeText(bytes)}${size === null ? '' : ` of ${sizeText(size)}`}`),
   }
 
-  const customize = async (unpacked: UnpackedSystem): Promise<boolean> => {
-    const isChanged = await completeSystem(unpacked, systemOptions)
-    if (!hasValidator(unpacked.root)) return isChanged
-
-    run.step('letting netplan and cloud-init check the cloud-config')
-    const review = await judge(disk.review, unpacked.root)
-    if (review.faults.length > 0) throw new ConfigError(review.faults)
-    for (const warning of review.warnings) run.warn(errorLine(warning))
-    return isChanged
-  }
-
   const diskSpec = {
     text: operatorAccess?.text ?? disk.text,
     arch,
     replaces: true,
     recovery: recoveryPublicKey,
-    customize,
+    customize: (unpacked: UnpackedSystem) => customizeSystem(unpacked, systemOptions, disk.review, run),
   }
   const { from } = recipe
   if (from !== null) return await run.toItsEnd(() => run.makeDisk(from, diskSpec))
@@ -177,6 +158,42 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
       return diskImage
     }),
   )
+}
+
+/** Throws unless the build tools are installed, the user is root, and the output file can be written. */
+async function checkPrerequisites(
+  recipe: SystemRecipe,
+  arch: CompleteOptions['arch'],
+  output: string,
+  context: Context,
+): Promise<void> {
+  const { node } = CPU_ARCHITECTURES[arch]
+  if (recipe.from === null) {
+    needDiskTools(node, buildTools(arch), [...missingKeyring(), ...missingEmulator(arch)])
+  } else {
+    needDiskTools(node, { unshare: 'util-linux' }, missingEmulator(arch))
+  }
+
+  refuseWithoutRoot(context)
+  await refuseAllButDisk(output)
+  await rm(await workBeside(output), { recursive: true })
+}
+
+/** Completes the unpacked system, and validates the cloud-config with its tools. Returns whether the system changed. */
+async function customizeSystem(
+  unpacked: UnpackedSystem,
+  systemOptions: CompleteOptions,
+  machineReview: Parameters<typeof judge>[0],
+  run: DiskRun,
+): Promise<boolean> {
+  const isChanged = await completeSystem(unpacked, systemOptions)
+  if (!hasValidator(unpacked.root)) return isChanged
+
+  run.step('letting netplan and cloud-init check the cloud-config')
+  const review = await judge(machineReview, unpacked.root)
+  if (review.faults.length > 0) throw new ConfigError(review.faults)
+  for (const warning of review.warnings) run.warn(errorLine(warning))
+  return isChanged
 }
 
 /** Checks the value of --oci, and returns its absolute path. */

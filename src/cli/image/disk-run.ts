@@ -115,8 +115,9 @@ export class DiskRun {
       oemFiles: new Map([...oemFiles, ...(recovery === undefined ? [] : encryptionFiles(recovery))]),
       checkSystem: async (readSystemFile) => {
         const manifestContents = new Map<string, Uint8Array>()
-        for (const path of manifests)
+        for (const path of manifests) {
           manifestContents.set(path, await readSystemFile(path, MANIFEST_BYTES_MAX + 1))
+        }
         for (const { message, hint } of checkManifests(manifestContents)) this.warn(`${message}; ${hint}`)
       },
       wanted: {
@@ -164,6 +165,13 @@ export class DiskRun {
       plain(`${output}: ${version ?? 'the system'} for ${network}, for disks of ${sizeText(bytes)} or more`),
     )
 
+    this.#warnAboutSecrets()
+    this.#printNextSteps()
+  }
+
+  /** Tells the user which secrets the disk image contains. */
+  #warnAboutSecrets(): void {
+    const { printNote } = this.#context
     printNote('The disk image contains the token: anyone who has the file can join the cluster.')
     if (this.#disk.isEncrypted) {
       printNote(
@@ -174,24 +182,33 @@ export class DiskRun {
         'The image’s manifests are in clear text on every machine. Keep Secrets out of these manifests, and apply them later with `muster app apply`.',
       )
     }
-    if (
-      [...this.#disk.config.os.registries.values()].some(({ passwords }) => passwords?.current != null) ||
-      /passw|PRIVATE KEY/i.test(
-        JSON.stringify(this.#disk.review.written).replaceAll(/lock.passwd|NOPASSWD/g, ''),
-      )
-    ) {
+    if (this.#containsCredentials()) {
       printNote('All passwords and keys that the cloud-config refers to are copied to every machine.')
     }
+  }
 
-    const file = plain(shellWord(shortenPath(output)))
+  /** Whether the cloud-config has registry passwords, account passwords or private keys. */
+  #containsCredentials(): boolean {
+    const { config, review } = this.#disk
+    if ([...config.os.registries.values()].some(({ passwords }) => passwords?.current != null)) return true
+
+    const cloudConfigText = JSON.stringify(review.written).replaceAll(/lock.passwd|NOPASSWD/g, '')
+    return /passw|PRIVATE KEY/i.test(cloudConfigText)
+  }
+
+  #printNextSteps(): void {
+    const { print } = this.#context
+    const { network } = this.#disk.config.settings
+    const file = plain(shellWord(shortenPath(this.output)))
     const nextSteps = [
       [`sudo muster image serve ${file}`, 'installs machines over the network'],
       [`sudo muster image stick ${file} /dev/sdX`, 'creates a USB installer'],
       [`muster --cluster ${network} upgrade ${file}`, 'upgrades running machines'],
     ] as const
     const commandWidth = Math.max(...nextSteps.map(([command]) => command.length))
-    for (const [command, description] of nextSteps)
+    for (const [command, description] of nextSteps) {
       print(`  ${command.padEnd(commandWidth)}  # ${description}`)
+    }
   }
 }
 

@@ -110,13 +110,8 @@ export class FirstContext {
     }
 
     const key = this.#findOperatorKey()
-    const reason =
-      trustedIds.length > 0
-        ? `Your context ${name} trusts other machines than the ones just seen, so it was not changed.`
-        : key === null
-          ? 'This computer has none of the operator keys that the image authorizes.'
-          : 'These machines were not installed by this run, so they are not trusted automatically.'
-    return [reason, ...this.#manualSteps(key, trustedIds.length > 0)]
+    const trustsOthers = trustedIds.length > 0
+    return [notTrustedReason(name, trustsOthers, key !== null), ...this.#manualSteps(key, trustsOthers)]
   }
 
   #manualSteps(key: string | null, shouldReplace = false): readonly string[] {
@@ -155,8 +150,9 @@ export class FirstContext {
     await changeContextsOf(this.#user, ({ all: savedContexts }) => {
       const site = savedContexts.get(token.network)
       const trustedIds = Object.keys(site?.members ?? {})
-      if (trustedIds.length > 0 && ![...this.#trustedMembers.keys()].some((id) => trustedIds.includes(id)))
+      if (trustedIds.length > 0 && ![...this.#trustedMembers.keys()].some((id) => trustedIds.includes(id))) {
         return {}
+      }
 
       this.#trustedMembers.set(member.id, member)
       const savedAddresses = site?.addresses ?? (address === null ? [] : this.#apiAddressesOf(address))
@@ -207,6 +203,15 @@ export class FirstContext {
   }
 
   #findOperatorKey = (): string | null => findKey(this.#user, this.#readSavedContext(), this.#cluster.keys)
+}
+
+/** Explains why the machines that were just seen have not been saved as trusted members. */
+function notTrustedReason(name: string, trustsOthers: boolean, hasKey: boolean): string {
+  if (trustsOthers) {
+    return `Your context ${name} trusts other machines than the ones just seen, so it was not changed.`
+  }
+  if (!hasKey) return 'This computer has none of the operator keys that the image authorizes.'
+  return 'These machines were not installed by this run, so they are not trusted automatically.'
 }
 
 /**

@@ -82,8 +82,9 @@ function readPrivateFile(file: string): Buffer {
 
   try {
     const stat = fstatSync(fd)
-    if (!stat.isFile() || stat.size > KEY_FILE_BYTES_MAX)
+    if (!stat.isFile() || stat.size > KEY_FILE_BYTES_MAX) {
       throw keyError(`${file} is not a private key`, GENERATE_KEY_HINT)
+    }
     if ((stat.mode & 0o077) !== 0) throw keyError(`${file} can be read by others`, `chmod 600 ${file}`)
     return readFileSync(fd)
   } finally {

@@ -136,8 +136,9 @@ async function printRolloutStatus(options: StatusOptions, context: Context): Pro
   }
 
   const client = context.connect(options)
-  if (isWatching)
+  if (isWatching) {
     return throwUnlessDone(await watch(client, context, os ? OS_ROLLOUT_VIEW : ROLLOUT_VIEW), os)
+  }
 
   const document = withOsRollout(await client.status(), os)
   if (json) return context.printJson({ apiVersion: 'muster/v1', rollout: document.rollout })

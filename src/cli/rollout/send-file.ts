@@ -47,10 +47,11 @@ export async function sendFile(
 
   const upload = { sha256, size, form: file.form, isSigned }
   let uploadedBytes = acknowledgedBytes(await client.upload(upload), file)
-  if (uploadedBytes === upload.size)
+  if (uploadedBytes === upload.size) {
     context.printNote('skipping the upload: the cluster has this file already')
-  else if (uploadedBytes > 0)
+  } else if (uploadedBytes > 0) {
     context.printNote(`${inMebibytes(uploadedBytes)} were already uploaded; sending the rest`)
+  }
 
   using progress = createProgressReporter(upload.size, context)
   const sender = new PieceSender(client, upload)

@@ -29,7 +29,9 @@ export const withWaitOptions = (command: Command): Command =>
       parseDuration,
     )
 
-/** Polls the status until `outcomeOf` reports `done`. A closed maintenance window does not count as a lack of progress. */
+/**
+ * Polls the status until `outcomeOf` reports `done`. A closed maintenance window does not count as missing progress.
+ */
 export async function untilDone(
   outcomeOf: (status: StatusDocument) => RolloutOutcome,
   options: WaitOptions,
@@ -55,8 +57,9 @@ export async function untilDone(
 
     if (!seenTexts.has(text) || state === 'scheduled') lastProgressAt = now
     seenTexts.add(text)
-    if (now - lastProgressAt > timeout)
+    if (now - lastProgressAt > timeout) {
       throw notDoneError(`no progress for ${durationText(timeout)}: ${text}`)
+    }
 
     // Every rollout transfers the leadership and interrupts connections, so a short gap is not reported.
     const hasLeader = reply.kind === 'answered' && reply.value.cluster.leader !== null
@@ -79,7 +82,10 @@ const notDoneError = (message: string): CliError =>
     '`muster rollout status` shows the details, and how to continue or go back',
   )
 
-/** @param planIndex the lowest plan index that can contain the rollout. A member that lags behind shows an earlier one. */
+/**
+ * Waits for the rollout of a change that was just sent.
+ * @param planIndex the lowest plan index that can contain the rollout. A member that lags behind shows an earlier one.
+ */
 export const untilRolledOut = (
   kind: StatusRollout['kind'],
   planIndex: number,

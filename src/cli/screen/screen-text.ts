@@ -73,7 +73,8 @@ function linkLines(links: readonly Link[], { warn }: Terminal): string[] {
   const width = Math.max(...displayedLinks.map(({ name }) => name.length))
   return displayedLinks.map(({ name, address, isConnected, ips }) => {
     const isLinkLocal = ips.length > 0 && ips.every((ip) => ip.startsWith('169.254.'))
-    const note = !isConnected ? warn('not connected') : isLinkLocal ? warn('(no answer from DHCP)') : []
+    const dhcpNote = isLinkLocal ? warn('(no answer from DHCP)') : []
+    const note = isConnected ? dhcpNote : warn('not connected')
     return `${name.padEnd(width)}  ${address}  ${[ips, note].flat().join(' ')}`.trimEnd()
   })
 }

@@ -10,6 +10,7 @@ import { pathOf } from '../framework/command-path.ts'
 import type { Context, SocketOption } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { nearest } from '../framework/nearest.ts'
+import type { ClusterContext } from './contexts-file.ts'
 import { existingContextsPath } from './contexts-path.ts'
 
 /**
@@ -92,29 +93,33 @@ export async function chooseCluster(
     )
   }
 
-  // The CLI connects only to machines that it trusts. Fail if contexts.yaml lists none for this cluster, and they
-  // cannot be looked up at a rendezvous server either.
-  if (Object.keys(site.members).length === 0 && !(site.site && site.rendezvous?.length)) {
-    const addCommand = [
-      'muster context add',
-      name,
-      ...site.addresses.map(shellWord),
-      '--key',
-      shellWord(site.key),
-    ]
-    if (site.rendezvous?.length) {
-      addCommand.push(
-        ...site.rendezvous.map((address) => `--rendezvous ${shellWord(address)}`),
-        '--member ID',
-      )
-    }
-    throw new CliError(
-      'MUSTER_E_NOT_REACHED',
-      `cannot connect to the cluster ${name}, because none of its machines is registered on this computer yet`,
-      `\`muster image serve\` registers the machines that it installs. If the machines are already running, run \`${addCommand.join(' ')}\``,
-    )
-  }
-
+  requireTrustedMembers(name, site)
   const { remoteClusterOf } = await import('./remote-cluster.ts')
   context.useRemoteCluster(remoteClusterOf(name, site, file, context.printNote, context.io.env))
+}
+
+/**
+ * The CLI connects only to machines that it trusts. Throws if contexts.yaml lists none for this cluster, and they
+ * cannot be looked up at a rendezvous server either.
+ */
+function requireTrustedMembers(name: string, site: ClusterContext): void {
+  const canLookUpMembers = site.site && site.rendezvous?.length
+  if (Object.keys(site.members).length > 0 || canLookUpMembers) return
+
+  const addCommand = [
+    'muster context add',
+    name,
+    ...site.addresses.map(shellWord),
+    '--key',
+    shellWord(site.key),
+  ]
+  if (site.rendezvous?.length) {
+    addCommand.push(...site.rendezvous.map((address) => `--rendezvous ${shellWord(address)}`), '--member ID')
+  }
+
+  throw new CliError(
+    'MUSTER_E_NOT_REACHED',
+    `cannot connect to the cluster ${name}, because none of its machines is registered on this computer yet`,
+    `\`muster image serve\` registers the machines that it installs. If the machines are already running, run \`${addCommand.join(' ')}\``,
+  )
 }

@@ -125,7 +125,10 @@ export interface ClusterContexts {
   readonly faulty: ReadonlyMap<string, UsageError>
 }
 
-/** A partial update of contexts.yaml. A null entry removes a cluster, undefined removes a key, and omitted keys are kept. */
+/**
+ * A partial update of contexts.yaml. A null entry removes a cluster, undefined removes a key, and omitted keys are
+ * kept.
+ */
 export interface ContextsChange {
   readonly current?: string | null
   readonly sites?: ReadonlyMap<string, Partial<ClusterContext> | null>
@@ -225,10 +228,13 @@ function parseContextsFile(path: string): ParsedFile {
   const sites = new Map<string, z.infer<typeof siteSchema>>()
   for (const [name, entry] of Object.entries(file.data.contexts ?? {})) {
     const site = siteSchema.safeParse(entry)
-    if (!CONTEXT_NAME.test(name)) invalidEntries.set(name, errorAt(['contexts', name], NAME_RULE))
-    else if (!site.success)
+    if (!CONTEXT_NAME.test(name)) {
+      invalidEntries.set(name, errorAt(['contexts', name], NAME_RULE))
+    } else if (!site.success) {
       invalidEntries.set(name, errorAt(...describeSchemaError(site.error, ['contexts', name])))
-    else if (!invalidEntries.has(name)) sites.set(name, site.data)
+    } else if (!invalidEntries.has(name)) {
+      sites.set(name, site.data)
+    }
   }
   return { document, current: file.data.current, sites, faulty: invalidEntries }
 }
@@ -355,33 +361,8 @@ export async function changeContexts(
     const unlock = await lockFile(path)
     try {
       const file = parseContextsFile(path)
-      const { document } = file
-      const { current, sites } = change(toClusterContexts(file))
-
-      expandAliasedEntries(document)
-      const expandDanglingAliases = trackAliases(document)
-      if (!existsSync(path)) document.commentBefore = FILE_HEADER
-      if (current !== undefined) document.set('current', current)
-      if (!isMap(document.get('contexts', true))) document.set('contexts', document.createNode({}))
-
-      const existingEntries = entriesOf(document)
-      for (const [name, site] of sites ?? []) {
-        if (site === null) {
-          document.deleteIn(['contexts', name])
-          continue
-        }
-        const { shared, ...keys } = site
-        const entry = existingEntries.get(name) ?? new YAMLMap()
-        for (const [key, item] of Object.entries(keys)) {
-          if (item === undefined) entry.delete(key)
-          else entry.set(key, document.createNode(item))
-        }
-        if (shared !== undefined) setShared(addressListOf(entry, document), shared, document)
-        if (!existingEntries.has(name)) document.setIn(['contexts', name], entry)
-      }
-
-      expandDanglingAliases()
-      writeDurablySync(path, document.toString({ lineWidth: 0 }))
+      applyChange(file.document, change(toClusterContexts(file)), !existsSync(path))
+      writeDurablySync(path, file.document.toString({ lineWidth: 0 }))
       restoreOwner(path, path, owner)
     } finally {
       unlock()
@@ -394,6 +375,33 @@ export async function changeContexts(
       'set MUSTER_CONTEXTS to the path of a writable file',
     )
   }
+}
+
+/** Edits the YAML document in place, so that its comments and unrelated entries are preserved. */
+function applyChange(document: Document, { current, sites }: ContextsChange, isNewFile: boolean): void {
+  expandAliasedEntries(document)
+  const expandDanglingAliases = trackAliases(document)
+  if (isNewFile) document.commentBefore = FILE_HEADER
+  if (current !== undefined) document.set('current', current)
+  if (!isMap(document.get('contexts', true))) document.set('contexts', document.createNode({}))
+
+  const existingEntries = entriesOf(document)
+  for (const [name, site] of sites ?? []) {
+    if (site === null) {
+      document.deleteIn(['contexts', name])
+      continue
+    }
+    const { shared, ...keys } = site
+    const entry = existingEntries.get(name) ?? new YAMLMap()
+    for (const [key, item] of Object.entries(keys)) {
+      if (item === undefined) entry.delete(key)
+      else entry.set(key, document.createNode(item))
+    }
+    if (shared !== undefined) setShared(addressListOf(entry, document), shared, document)
+    if (!existingEntries.has(name)) document.setIn(['contexts', name], entry)
+  }
+
+  expandDanglingAliases()
 }
 
 const nearestExisting = (path: string): string => (existsSync(path) ? path : nearestExisting(dirname(path)))
@@ -422,8 +430,10 @@ async function lockFile(path: string): Promise<() => void> {
     }
 
     const lockedAt = statSync(lockPath, { throwIfNoEntry: false })?.mtimeMs
-    if (lockedAt !== undefined && Math.abs(Date.now() - lockedAt) > LOCK_STALE_AFTER_MS)
+    if (lockedAt !== undefined && Math.abs(Date.now() - lockedAt) > LOCK_STALE_AFTER_MS) {
       rmSync(lockPath, { force: true })
-    else await sleep(LOCK_RETRY_DELAY_MS)
+    } else {
+      await sleep(LOCK_RETRY_DELAY_MS)
+    }
   }
 }

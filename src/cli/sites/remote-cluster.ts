@@ -51,142 +51,199 @@ export function remoteClusterOf(
   outbound: Variables,
   key = keyReader(outbound)(site),
 ): RemoteCluster & { learnt(): ClusterContext } {
-  let currentContext = site
-  const configuredAddresses = site.addresses.map(parseMemberAddress)
-  const rendezvous = (site.rendezvous ?? []).map(parseRendezvous)
+  const connection = new ClusterConnection({ name, site, path, warn, outbound, key })
+  return { name, key, client: connection.client, learnt: () => connection.currentContext }
+}
+
+interface ConnectionOptions {
+  readonly name: string
+  /** The cluster's entry in contexts.yaml when the command started. */
+  readonly site: ClusterContext
+  /** The path of contexts.yaml, or null if changes are not to be saved. */
+  readonly path: string | null
+  readonly warn: (text: string) => void
+  /** The environment variables with the proxy settings. */
+  readonly outbound: Variables
+  readonly key: OperatorKey
+}
+
+/** Chooses the member to connect to, and keeps the cluster's entry in contexts.yaml up to date. */
+class ClusterConnection {
+  readonly client: DaemonClient
+  readonly #options: ConnectionOptions
+  readonly #configuredAddresses: readonly MemberAddress[]
+  readonly #rendezvous: readonly ReturnType<typeof parseRendezvous>[]
+  readonly #transport: ReturnType<typeof overHttps>
+  /** A client that loads the member list before its first request, but does not process the responses. */
+  readonly #baseClient: DaemonClient
+  #currentContext: ClusterContext
+  #savedContext: ClusterContext
+  /** The other servers, according to the last status that showed a leader. They are not saved. */
+  #otherServers: readonly MemberAddress[] = []
+  #membersLoaded: Promise<void> | null = null
+
+  constructor(options: ConnectionOptions) {
+    const { name, site, outbound, key } = options
+    this.#options = options
+    this.#currentContext = site
+    this.#savedContext = site
+    this.#configuredAddresses = site.addresses.map(parseMemberAddress)
+    this.#rendezvous = (site.rendezvous ?? []).map(parseRendezvous)
+
+    this.#transport = overHttps({
+      name,
+      credentials: key.credentials(),
+      outbound,
+      addresses: () => this.#lastReachedFirst(this.#addresses()),
+      fallbackAddresses: () => this.#lastReachedFirst([...this.#addresses(), ...this.#otherServers]),
+      isMember: (id) => Object.hasOwn(this.#currentContext.members, id),
+      isServer: (id) => this.#currentContext.members[id]?.server !== false,
+      reached: (address) => {
+        this.#currentContext = { ...this.#currentContext, reached: memberAddressText(address) }
+      },
+    })
+
+    this.#baseClient = clientOver({
+      open: async (request, signal) => {
+        await this.#loadMembersOnce(request, signal)
+        return await this.#transport.open(request, signal)
+      },
+    })
+    this.client = {
+      ...this.#baseClient,
+      status: (signal) => this.#fetchStatus(signal),
+      order: (command, metadata) => this.#sendCommand(command, metadata),
+      health: async (signal) => this.#withClusterHints(await this.#baseClient.health(signal)),
+    }
+  }
+
+  /** The cluster's entry for contexts.yaml, including what the responses have revealed so far. */
+  get currentContext(): ClusterContext {
+    return this.#currentContext
+  }
 
   /** Returns the addresses to try. The cluster's virtual IP comes first, because it is assigned to a healthy server. */
-  const addresses = (): readonly MemberAddress[] => [
-    ...(currentContext.shared === null
-      ? []
-      : [{ ...parseMemberAddress(currentContext.shared), isReported: true } as const]),
-    ...configuredAddresses,
-    ...relayedAddresses(rendezvous, currentContext.members),
-  ]
+  #addresses(): readonly MemberAddress[] {
+    const { shared, members } = this.#currentContext
+    return [
+      ...(shared === null ? [] : [{ ...parseMemberAddress(shared), isReported: true } as const]),
+      ...this.#configuredAddresses,
+      ...relayedAddresses(this.#rendezvous, members),
+    ]
+  }
 
-  /** The other servers, according to the last status that showed a leader. They are not saved. */
-  let otherServers: readonly MemberAddress[] = []
+  #isLastReached(address: MemberAddress): boolean {
+    return memberAddressText(address) === this.#currentContext.reached
+  }
 
-  const lastReachedFirst = (candidates: readonly MemberAddress[]): MemberAddress[] =>
-    candidates.toSorted((a, b) => Number(isLastReached(b)) - Number(isLastReached(a)))
+  #lastReachedFirst(candidates: readonly MemberAddress[]): MemberAddress[] {
+    return candidates.toSorted((a, b) => Number(this.#isLastReached(b)) - Number(this.#isLastReached(a)))
+  }
 
-  const transport = overHttps({
-    name,
-    credentials: key.credentials(),
-    outbound,
-    addresses: () => lastReachedFirst(addresses()),
-    fallbackAddresses: () => lastReachedFirst([...addresses(), ...otherServers]),
-    isMember: (id) => Object.hasOwn(currentContext.members, id),
-    isServer: (id) => currentContext.members[id]?.server !== false,
-    reached: (address) => {
-      currentContext = { ...currentContext, reached: memberAddressText(address) }
-    },
-  })
-
-  const refresh = async (signal: AbortSignal): Promise<void> => {
-    const status = await clientOver(transport).status(signal)
-    await updateContext(withStatus(currentContext, status, new Date()))
+  /** Shares one attempt between concurrent requests. After a failure, the next request tries again. */
+  #loadMembersOnce(request: ApiRequest, signal: AbortSignal): Promise<void> {
+    this.#membersLoaded ??= this.#loadMembers(request, signal).catch((error: unknown) => {
+      this.#membersLoaded = null
+      throw error
+    })
+    return this.#membersLoaded
   }
 
   /**
    * Updates the member list before the first request. If the cluster was never reached and no saved member answers,
    * asks the rendezvous for the servers that have the cluster's token.
    */
-  const learnMembers = async ({ route }: ApiRequest, signal: AbortSignal): Promise<void> => {
-    if (rendezvous.length === 0) return
+  async #loadMembers({ route }: ApiRequest, signal: AbortSignal): Promise<void> {
+    if (this.#rendezvous.length === 0) return
+
+    const { name, site, outbound, key, warn } = this.#options
     const knowsMembers = Object.keys(site.members).length > 0
     if (site.site === undefined || (knowsMembers && site.seen !== null)) {
       const isFresh =
         route.path === '/v1/status' || Date.now() - Date.parse(site.seen ?? '') < MEMBERS_REFRESH_AFTER_MS
-      return isFresh ? undefined : await refresh(signal)
+      return isFresh ? undefined : await this.#refreshMembers(signal)
     }
 
     try {
-      if (knowsMembers) return await refresh(signal)
+      if (knowsMembers) return await this.#refreshMembers(signal)
     } catch (error) {
       if (!(error instanceof NoDaemonError)) throw error
       if (error.cause instanceof RelayError && error.cause.answer?.kind === 'limit') throw error
     }
 
-    const routes = rendezvous.map((relay) => ({ ...relay, outbound }))
+    const routes = this.#rendezvous.map((relay) => ({ ...relay, outbound }))
     const servers = await lookUpSite(name, site.site, routes, await key.credentials())
-    currentContext = { ...currentContext, members: unnamedServers(servers) }
-    await refresh(signal)
+    this.#currentContext = { ...this.#currentContext, members: unnamedServers(servers) }
+    await this.#refreshMembers(signal)
     if (knowsMembers) {
       warn(
-        `warning: no saved member of ${name} answers, so this computer now trusts these machines, which have its token: ${Object.keys(currentContext.members).join(', ')}`,
+        `warning: no saved member of ${name} answers, so this computer now trusts these machines, which have its token: ${Object.keys(this.#currentContext.members).join(', ')}`,
       )
     }
   }
 
-  let membersLoaded: Promise<void> | null = null
-  const client = clientOver({
-    async open(request, signal) {
-      membersLoaded ??= learnMembers(request, signal).catch((error: unknown) => {
-        membersLoaded = null
-        throw error
-      })
-      await membersLoaded
-      return await transport.open(request, signal)
-    },
-  })
-  const isLastReached = (address: MemberAddress): boolean =>
-    memberAddressText(address) === currentContext.reached
-  let savedContext = site
-
-  const updateContext = async (updatedContext: ClusterContext): Promise<void> => {
-    currentContext = updatedContext
-    const hasChanged = !isDeepStrictEqual({ ...currentContext, seen: null }, { ...savedContext, seen: null })
-    const isSeenOutdated =
-      Date.parse(currentContext.seen ?? '') - (Date.parse(savedContext.seen ?? '') || 0) >
-      LAST_SEEN_SAVE_INTERVAL_MS
-    if (path === null || !(hasChanged || isSeenOutdated)) return
-    savedContext = currentContext
-    await saveLearnt(path, [{ name, before: site, after: () => currentContext }], warn, outbound)
+  async #refreshMembers(signal: AbortSignal): Promise<void> {
+    const status = await clientOver(this.#transport).status(signal)
+    await this.#updateContext(withStatus(this.#currentContext, status, new Date()))
   }
 
-  const withHints = <T>(answer: T): T => mapTexts(answer, (text) => withClusterOption(text, name))
+  /** Replaces the current entry, and saves it if it has changed or if the saved last-seen time is outdated. */
+  async #updateContext(updated: ClusterContext): Promise<void> {
+    const { name, site, path, warn, outbound } = this.#options
+    this.#currentContext = updated
+
+    const hasChanged = !isDeepStrictEqual({ ...updated, seen: null }, { ...this.#savedContext, seen: null })
+    const sinceSavedMs = Date.parse(updated.seen ?? '') - (Date.parse(this.#savedContext.seen ?? '') || 0)
+    if (path === null || !(hasChanged || sinceSavedMs > LAST_SEEN_SAVE_INTERVAL_MS)) return
+
+    this.#savedContext = updated
+    await saveLearnt(path, [{ name, before: site, after: () => this.#currentContext }], warn, outbound)
+  }
+
+  /** Adds `--cluster NAME` to the commands that a response suggests. */
+  #withClusterHints<T>(answer: T): T {
+    return mapTexts(answer, (text) => withClusterOption(text, this.#options.name))
+  }
 
   /**
    * Fetches the cluster status. A member that reports no leader may be cut off from the other members, so in that case
    * the cluster's next known address is queried too.
    */
-  const fetchStatus: DaemonClient['status'] = async (signal) => {
-    let status = await client.status(signal)
-    const isRelayed = addresses().find(isLastReached)?.relayTo !== undefined
-    const candidates = [...addresses(), ...otherServers].filter(
+  async #fetchStatus(signal: AbortSignal | undefined): ReturnType<DaemonClient['status']> {
+    let status = await this.#baseClient.status(signal)
+
+    const isRelayed = this.#addresses().find((address) => this.#isLastReached(address))?.relayTo !== undefined
+    const candidates = [...this.#addresses(), ...this.#otherServers].filter(
       ({ relayTo }) => !isRelayed || relayTo !== undefined,
     )
     if (status.cluster.leader === null && candidates.length > 1) {
-      const nextAddress = candidates[(candidates.findIndex(isLastReached) + 1) % candidates.length]
-      currentContext = {
-        ...currentContext,
-        reached: nextAddress === undefined ? null : memberAddressText(nextAddress),
-      }
-      const otherStatus = await client.status(signal).catch(() => null)
+      this.#preferNextAddress(candidates)
+      const otherStatus = await this.#baseClient.status(signal).catch(() => null)
       if (otherStatus !== null && otherStatus.cluster.leader !== null) status = otherStatus
     }
 
-    if (status.cluster.leader !== null) otherServers = unlistedServers(status, configuredAddresses)
-    await updateContext(withStatus(currentContext, status, new Date()))
-    return withHints(status)
+    if (status.cluster.leader !== null) {
+      this.#otherServers = unlistedServers(status, this.#configuredAddresses)
+    }
+    await this.#updateContext(withStatus(this.#currentContext, status, new Date()))
+    return this.#withClusterHints(status)
+  }
+
+  /** Makes the next request start with the candidate that follows the last reached address. */
+  #preferNextAddress(candidates: readonly MemberAddress[]): void {
+    const lastIndex = candidates.findIndex((address) => this.#isLastReached(address))
+    const nextAddress = candidates[(lastIndex + 1) % candidates.length]
+    const reached = nextAddress === undefined ? null : memberAddressText(nextAddress)
+    this.#currentContext = { ...this.#currentContext, reached }
   }
 
   /** Sends a command. If the command changes the cluster's virtual IP, also saves the new address in contexts.yaml. */
-  const sendCommand: DaemonClient['order'] = async (command, metadata) => {
-    const answer = await client.order(command, metadata)
+  readonly #sendCommand: DaemonClient['order'] = async (command, metadata) => {
+    const answer = await this.#baseClient.order(command, metadata)
     if (answer.ok && command.verb === 'config' && !command.dryRun && command.settings.address !== undefined) {
-      await updateContext(withShared(currentContext, command.settings.address))
+      await this.#updateContext(withShared(this.#currentContext, command.settings.address))
     }
-    return withHints(answer)
-  }
-
-  const health: DaemonClient['health'] = async (signal) => withHints(await client.health(signal))
-  return {
-    name,
-    key,
-    client: { ...client, status: fetchStatus, order: sendCommand, health },
-    learnt: () => currentContext,
+    return this.#withClusterHints(answer)
   }
 }
 

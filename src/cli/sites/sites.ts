@@ -263,8 +263,9 @@ export const noAnswerText = ({ errorCode = '' }: SiteSummary): string =>
   isNoAccess(errorCode) ? 'no access' : 'unreachable'
 
 function sitesTable(summaries: readonly SiteSummary[], now: Date, terminal: Terminal): string {
-  if (summaries.length === 0)
+  if (summaries.length === 0) {
     return 'no clusters yet: add one with `muster context add NAME ADDRESS --key FILE`'
+  }
   const rows = summaries.map((site) => siteRow(plainly(site), now, terminal))
   return tableText(
     ['cluster', 'state', 'alive', 'apps', 'versions', 'level', 'rollout', 'seen', 'worst problem'],
@@ -301,7 +302,7 @@ function siteRow(site: SiteSummary, now: Date, terminal: Terminal): string[] {
     ]
   }
 
-  const paintState = state === 'formed' ? terminal.good : state === 'degraded' ? terminal.bad : terminal.warn
+  const paintState = styleForState(state, terminal)
   const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.faint }
   const moreProblemsText = problems > 1 ? ` (and ${problems - 1} more)` : ''
   const worstProblem =
@@ -320,6 +321,11 @@ function siteRow(site: SiteSummary, now: Date, terminal: Terminal): string[] {
     'now',
     worstProblem,
   ]
+}
+
+function styleForState(state: SiteSummary['state'], terminal: Terminal): (text: string) => string {
+  if (state === 'formed') return terminal.good
+  return state === 'degraded' ? terminal.bad : terminal.warn
 }
 
 /** The maximum length of a problem in the table. `muster status` shows the full text. */

@@ -28,86 +28,100 @@ const FATAL_SIGNALS = ['SIGQUIT', 'SIGABRT', 'SIGALRM', 'SIGUSR2'] as const
 /**
  * Switches the terminal to full-screen mode. With TERM=dumb, each frame is instead printed below the previous frame.
  */
-export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolean): FullScreen {
-  const { stdin, stdout } = process
-  let isOpen = false
-  let isClosed = false
+export const openFullScreen = (listener: KeyListener, isDumb: boolean): FullScreen =>
+  new TerminalScreen(listener, isDumb)
 
-  // `writeControl` is safe to call from an `exit` handler, because writes to a terminal are synchronous.
-  const writeControl = (text: string): void => {
-    if (!isDumb) stdout.write(text)
+/** The members that are arrow functions are passed around as callbacks. */
+class TerminalScreen implements FullScreen {
+  readonly #onKey: (key: string) => void
+  readonly #onRedraw: () => void
+  readonly #isDumb: boolean
+  /** Whether the terminal is in full-screen mode. It is not while the process is suspended. */
+  #isActive = false
+  #isClosed = false
+
+  constructor({ pressed, changed }: KeyListener, isDumb: boolean) {
+    this.#onKey = pressed
+    this.#onRedraw = changed
+    this.#isDumb = isDumb
+
+    emitKeypressEvents(process.stdin)
+    process.stdin.on('keypress', this.#onKeypress)
+    process.stdout.on('resize', this.#onRedraw)
+    process.on('SIGCONT', this.#resume)
+    process.on('exit', this.#restoreTerminal)
+    for (const signal of FATAL_SIGNALS) process.on(signal, this.#onFatalSignal)
+
+    this.#enterFullScreen()
+    process.stdin.resume()
   }
 
-  const open = (): void => {
-    isOpen = true
-    stdin.setRawMode(true)
-    writeControl(`${ENTER_FULL_SCREEN}${CLEAR_SCREEN}`)
+  readonly draw = (lines: readonly string[]): void => {
+    // Draw only while full-screen mode is active. Otherwise a late update would overwrite the user's shell.
+    if (this.#isActive) process.stdout.write(this.#isDumb ? `${lines.join('\n')}\n` : redrawn(lines))
   }
 
-  const restore = (): void => {
-    if (!isOpen) return
-    isOpen = false
+  close(): void {
+    this.#isClosed = true
+    this.#restoreTerminal()
+
+    process.stdin.off('keypress', this.#onKeypress)
+    process.stdout.off('resize', this.#onRedraw)
+    process.off('SIGCONT', this.#resume)
+    process.off('exit', this.#restoreTerminal)
+    for (const signal of FATAL_SIGNALS) process.off(signal, this.#onFatalSignal)
+    process.stdin.pause()
+  }
+
+  /** Safe to call from an `exit` handler, because writes to a terminal are synchronous. */
+  #writeControl(sequence: string): void {
+    if (!this.#isDumb) process.stdout.write(sequence)
+  }
+
+  #enterFullScreen(): void {
+    this.#isActive = true
+    process.stdin.setRawMode(true)
+    this.#writeControl(`${ENTER_FULL_SCREEN}${CLEAR_SCREEN}`)
+  }
+
+  readonly #restoreTerminal = (): void => {
+    if (!this.#isActive) return
+    this.#isActive = false
     try {
-      stdin.setRawMode(false)
-      writeControl(LEAVE_FULL_SCREEN)
+      process.stdin.setRawMode(false)
+      this.#writeControl(LEAVE_FULL_SCREEN)
     } catch {
       // Ignore the error, because the terminal has been closed.
     }
   }
 
-  const onKeypress = (text: string | undefined, key: Key): void => {
+  readonly #onKeypress = (text: string | undefined, key: Key): void => {
     const name = keyNameOf(text, key)
-    if (name === 'ctrl-z') suspend()
-    else if (name !== null) pressed(name)
+    if (name === 'ctrl-z') this.#suspend()
+    else if (name !== null) this.#onKey(name)
   }
 
-  const suspend = (): void => {
-    restore()
+  #suspend(): void {
+    this.#restoreTerminal()
     // Suspend the whole process group, as Ctrl-Z normally does. Otherwise a parent process such as sudo or npm could
     // keep running, and the user would not get the shell prompt back.
     process.kill(0, 'SIGTSTP')
     // Return to full-screen mode even if the process was never suspended. SIGTSTP has no effect without job control, as
     // in `ssh -t HOST muster top`.
-    setTimeout(resume, SUSPEND_TIMEOUT_MS)
+    setTimeout(this.#resume, SUSPEND_TIMEOUT_MS)
   }
 
-  const resume = (): void => {
-    if (isClosed) return
-    if (!isOpen) open()
-    changed()
+  readonly #resume = (): void => {
+    if (this.#isClosed) return
+    if (!this.#isActive) this.#enterFullScreen()
+    this.#onRedraw()
   }
 
-  const onFatalSignal = (signal: NodeJS.Signals): void => {
-    restore()
-    for (const fatalSignal of FATAL_SIGNALS) process.off(fatalSignal, onFatalSignal)
+  /** Restores the terminal, and raises the signal again so that it terminates the process. */
+  readonly #onFatalSignal = (signal: NodeJS.Signals): void => {
+    this.#restoreTerminal()
+    for (const fatalSignal of FATAL_SIGNALS) process.off(fatalSignal, this.#onFatalSignal)
     process.kill(process.pid, signal)
-  }
-
-  emitKeypressEvents(stdin)
-  stdin.on('keypress', onKeypress)
-  stdout.on('resize', changed)
-  process.on('SIGCONT', resume)
-  process.on('exit', restore)
-  for (const signal of FATAL_SIGNALS) process.on(signal, onFatalSignal)
-
-  open()
-  stdin.resume()
-
-  return {
-    draw(lines) {
-      // Draw only while full-screen mode is active. Otherwise a late update would overwrite the user's shell.
-      if (isOpen) stdout.write(isDumb ? `${lines.join('\n')}\n` : redrawn(lines))
-    },
-    close() {
-      isClosed = true
-      restore()
-      stdin.off('keypress', onKeypress)
-      stdout.off('resize', changed)
-      process.off('SIGCONT', resume)
-      process.off('exit', restore)
-      for (const signal of FATAL_SIGNALS) process.off(signal, onFatalSignal)
-      stdin.pause()
-    },
   }
 }
 
