@@ -34,8 +34,8 @@ export const shutdownMutants: readonly Mutant[] = [
     seedKind: 'shutdowns',
     name: 'shutdown: the deadline is not converted to the receiver’s clock',
     file: '../features/shutdown/core/calls.ts',
-    from: 'order.until + clock.aheadMs',
-    to: 'order.until',
+    from: 'request.until + clock.aheadMs',
+    to: 'request.until',
   },
   {
     seedKind: 'shutdowns',
@@ -55,7 +55,7 @@ export const shutdownMutants: readonly Mutant[] = [
     seedKind: 'shutdowns',
     name: 'shutdown: stopping the apps never times out',
     file: '../features/shutdown/core/stages.ts',
-    from: 'if (leftMs > 0) return null',
+    from: 'if (remainingMs > 0) return null',
     to: 'return null',
   },
   {

@@ -14,7 +14,7 @@ import type { BackupOptions } from './types.ts'
  * which tells this restore apart from earlier restores in the plan's history.
  */
 const requestSchema = z.object({ backup: digestSchema, index: z.number() })
-const RETRY_MS = 60_000
+const RETRY_DELAY_MS = 60_000
 
 export class BackupAfterRestore {
   readonly #options: BackupOptions
@@ -45,9 +45,11 @@ export class BackupAfterRestore {
     const { clock, cluster } = this.#options
     const request = this.#request
     if (request === null || !this.isDue || !cluster()?.isReady || clock.monotonic() < this.#retryAt) return
-    this.#retryAt = clock.monotonic() + RETRY_MS
+
+    this.#retryAt = clock.monotonic() + RETRY_DELAY_MS
     await this.#saver.save(nameFor('after-restore', clock.now()), true, request.backup)
     this.#retryAt = Number.NEGATIVE_INFINITY
+
     if (this.#request !== request) return
     this.#request = null
     await rm(this.#path, { force: true })

@@ -9,10 +9,12 @@ import type { RouteTable } from '../../host/api/route.ts'
 import { boundedText, COMMAND_MS, get, post } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 
-const BACKUP_MS = 3_600_000
+const BACKUP_TIMEOUT_MS = 3_600_000
 
 /** Credentials and regions go into HTTP headers, so they must be printable ASCII without spaces. */
-const headerWord = z.string().regex(/^[!-~]+$/, 'is empty, or has a space or a character that is not ASCII')
+const headerValueSchema = z
+  .string()
+  .regex(/^[!-~]+$/, 'is empty, or has a space or a character that is not ASCII')
 
 /** The cluster's bucket. */
 export const bucketSchema = z.object({
@@ -21,7 +23,11 @@ export const bucketSchema = z.object({
     if (message !== null) context.addIssue({ code: 'custom', message })
   }),
   region: z.string().regex(/^[\w-]{1,64}$/, 'must be a name such as eu-central-1'),
-  keys: z.object({ id: headerWord, secret: headerWord, sessionToken: headerWord.nullable() }),
+  keys: z.object({
+    id: headerValueSchema,
+    secret: headerValueSchema,
+    sessionToken: headerValueSchema.nullable(),
+  }),
 })
 export type Bucket = z.infer<typeof bucketSchema>
 
@@ -88,7 +94,7 @@ export const BACKUP_ROUTES = {
   saveBackup: post('/v1/backups', 'datastore', {
     request: z.strictObject({ name: boundedText(4_096).nullable().default(null) }),
     answer: backupAnswerSchema,
-    timeoutMs: BACKUP_MS,
+    timeoutMs: BACKUP_TIMEOUT_MS,
     needsServer: true,
   }),
   /** Decrypts and unpacks a backup for the `restore` command. `token` defaults to the network token. */
@@ -98,7 +104,7 @@ export const BACKUP_ROUTES = {
       token: z.string().max(1_024).nullable().default(null),
     }),
     answer: backupAnswerSchema,
-    timeoutMs: BACKUP_MS,
+    timeoutMs: BACKUP_TIMEOUT_MS,
     needsServer: true,
     isFirstStep: true,
   }),

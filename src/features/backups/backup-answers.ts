@@ -13,21 +13,26 @@ import type { RestorableBackup, SavedBackup } from './types.ts'
 export const backupRoutes = (backups: Pick<Backups, 'list' | 'save' | 'open'>): BoundRoute[] =>
   bindRoutes(BACKUP_ROUTES, {
     async backups() {
-      const { backups: found, silent, unreadable } = await backups.list()
-      return { apiVersion: 'muster/v1' as const, backups: found.map(backupDocumentOf), silent, unreadable }
+      const { backups: listedBackups, silent, unreadable } = await backups.list()
+      return {
+        apiVersion: 'muster/v1' as const,
+        backups: listedBackups.map(backupDocumentOf),
+        silent,
+        unreadable,
+      }
     },
-    saveBackup: ({ name }) => backupAnswer(() => backups.save(name)),
+    saveBackup: ({ name }) => runAndRespond(() => backups.save(name)),
     openBackup: ({ from, token }, _, isLocal) =>
       !isLocal && isAbsolute(from)
         ? { ok: false, message: FILES_OF_MACHINE.message, hint: FILES_OF_MACHINE.hint }
-        : backupAnswer(async () => ({
+        : runAndRespond(async () => ({
             ...(await backups.open(from, token === null ? null : parseToken(token))),
             places: [],
             missing: [],
           })),
   })
 
-const timeOf = (at: number | null): string | null => (at === null ? null : new Date(at).toISOString())
+const toIsoTime = (at: number | null): string | null => (at === null ? null : new Date(at).toISOString())
 
 export function backupDocumentOf({ id, about, bytes, places }: ListedBackup): BackupDocument {
   const { name, at, kind, version, cluster, network, node, status, isScheduled: scheduled } = about
@@ -44,11 +49,11 @@ export function backupDocumentOf({ id, about, bytes, places }: ListedBackup): Ba
     revision: status?.revision ?? null,
     keys: status?.keys ?? null,
     scheduled,
-    places: places.map((place) => ({ name: place.name, verifiedAt: timeOf(place.verifiedAt) })),
+    places: places.map((location) => ({ name: location.name, verifiedAt: toIsoTime(location.verifiedAt) })),
   }
 }
 
-async function backupAnswer(
+async function runAndRespond(
   work: () => Promise<SavedBackup & Partial<RestorableBackup>>,
 ): Promise<PartOf<typeof BACKUP_ROUTES.saveBackup, 'answer', 'input'>> {
   try {

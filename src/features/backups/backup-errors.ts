@@ -13,27 +13,27 @@ export class BackupError extends HintedError {
 export const asBackupError = (error: unknown): BackupError =>
   error instanceof BackupError ? error : new BackupError(errorText(error), 'fix that error')
 
-export const damaged = (what: string, why: string): BackupError =>
+export const damaged = (backupLabel: string, reason: string): BackupError =>
   new BackupError(
-    `${what} is damaged, or not a muster backup: ${why}`,
+    `${backupLabel} is damaged, or not a muster backup: ${reason}`,
     'use another copy of the backup: see `muster snapshot list`',
   )
 
-export const unreadable = (what: string, error: unknown): BackupError =>
+export const unreadable = (backupLabel: string, error: unknown): BackupError =>
   errorCode(error) === 'ENOENT'
     ? new BackupError(
-        `there is no file ${what}`,
+        `there is no file ${backupLabel}`,
         'see `muster snapshot list`, or specify the path of a file on this machine',
       )
     : new BackupError(
-        `${what} cannot be read: ${errorText(error)}`,
+        `${backupLabel} cannot be read: ${errorText(error)}`,
         'check the file’s permissions, and check the disk for errors',
       )
 
 /** Reports a write failure, such as a full or read-only disk. The backup itself may be intact. */
-const unwritten = (what: string, why: string): BackupError =>
+const unpackWriteError = (backupLabel: string, reason: string): BackupError =>
   new BackupError(
-    `could not unpack ${what}: ${why}`,
+    `could not unpack ${backupLabel}: ${reason}`,
     'check that the disk of muster’s state directory is writable and has free space, then try again',
   )
 
@@ -41,13 +41,13 @@ const unwritten = (what: string, why: string): BackupError =>
  * Builds the error for a backup that failed to unpack. A failed system call is reported as a disk problem, and any
  * other error as a damaged backup.
  */
-export const unopened = (what: string, error: unknown): BackupError => {
-  const isOfSystem = error instanceof Error && 'syscall' in error
-  return (isOfSystem ? unwritten : damaged)(what, errorText(error))
+export const unopened = (backupLabel: string, error: unknown): BackupError => {
+  const isSystemCallError = error instanceof Error && 'syscall' in error
+  return (isSystemCallError ? unpackWriteError : damaged)(backupLabel, errorText(error))
 }
 
-export const otherToken = (what: string): BackupError =>
+export const otherToken = (backupLabel: string): BackupError =>
   new BackupError(
-    `${what} is encrypted with a token that this machine does not know`,
+    `${backupLabel} is encrypted with a token that this machine does not know`,
     'pass the token that was in use when the backup was created, with --token-file FILE',
   )

@@ -39,13 +39,13 @@ const MAGIC = 'muster backup 2\n'
 const OLD_MAGIC = 'muster backup 1\n'
 export const HEADER_MAX = 4_096
 const TAG_BYTES = 16
-const SUM_BYTES = 32
+const CHECKSUM_BYTES = 32
 const SALT_BYTES = 32
 /** The AES-GCM nonce. A fixed value is safe, because each backup file is encrypted with its own key. */
 const NONCE = Buffer.alloc(12)
-const SECRETS_MAX = 64 * 1024
+const SECRETS_BYTES_MAX = 64 * 1024
 /** The size limit of a backup's settings section. It fits 32 incompressible manifests of 8 MiB each in base64. */
-const SETTINGS_MAX = 384 * 1024 ** 2
+const SETTINGS_BYTES_MAX = 384 * 1024 ** 2
 
 export const BACKUP_NAME = /^[a-z0-9][a-z0-9._-]{0,95}$/
 
@@ -90,35 +90,36 @@ interface WithSettings {
   readonly settings: SavedSettings | null
 }
 
-const sum = (...parts: readonly (string | Uint8Array)[]): Buffer => {
+const sha256OfParts = (...parts: readonly (string | Uint8Array)[]): Buffer => {
   const hash = createHash('sha256')
-  for (const part of parts) hash.update(part)
+  for (const partialPath of parts) hash.update(partialPath)
   return hash.digest()
 }
 
 const keyCheckOf = (token: Token, salt: Uint8Array): string =>
-  sum('muster backup lock', backupKey(token, salt).reveal()).toString('hex').slice(0, 16)
+  sha256OfParts('muster backup lock', backupKey(token, salt).reveal()).toString('hex').slice(0, 16)
 
 export const isEncryptedWith = (token: Token, { salt, lock }: BackupHeader): boolean =>
   keyCheckOf(token, Buffer.from(salt, 'base64')) === lock
 
 export function parseHeader(
   bytes: Uint8Array,
-  what: string,
+  backupLabel: string,
 ): { about: BackupHeader; id: Digest; length: number } {
   const text = Buffer.from(bytes.subarray(0, HEADER_MAX)).toString('latin1')
   const length = text.indexOf('\n', MAGIC.length) + 1
   if (![MAGIC, OLD_MAGIC].includes(text.slice(0, MAGIC.length)) || length === 0) {
-    throw damaged(what, 'it does not start with a backup header')
+    throw damaged(backupLabel, 'it does not start with a backup header')
   }
-  const head = bytes.subarray(0, length)
+
+  const headerBytes = bytes.subarray(0, length)
   try {
-    const about = backupHeaderSchema.parse(
-      JSON.parse(Buffer.from(head.subarray(MAGIC.length)).toString('utf8')),
+    const header = backupHeaderSchema.parse(
+      JSON.parse(Buffer.from(headerBytes.subarray(MAGIC.length)).toString('utf8')),
     )
-    return { about, id: digest(sum(head).toString('hex')), length }
+    return { about: header, id: digest(sha256OfParts(headerBytes).toString('hex')), length }
   } catch (error) {
-    throw damaged(what, errorText(error).slice(0, 200))
+    throw damaged(backupLabel, errorText(error).slice(0, 200))
   }
 }
 
@@ -129,49 +130,50 @@ export async function sealBackup(
   path: string,
   level = FIRST_LEVEL,
 ): Promise<void> {
-  const isOld = !has({ level }, 'backup.settings')
+  const isOldFormat = !has({ level }, 'backup.settings')
   const salt = randomBytes(SALT_BYTES)
   const header: BackupHeader = { ...fields, salt: salt.toString('base64'), lock: keyCheckOf(token, salt) }
-  const head = Buffer.from(`${isOld ? OLD_MAGIC : MAGIC}${JSON.stringify(header)}\n`)
-  if (head.length > HEADER_MAX) throw new RangeError('the backup header is too long')
-  const cipher = createCipheriv('aes-256-gcm', backupKey(token, salt).reveal(), NONCE)
-  cipher.setAAD(head)
-  const hash = createHash('sha256')
-  const part = `${path}.part`
+  const headerBytes = Buffer.from(`${isOldFormat ? OLD_MAGIC : MAGIC}${JSON.stringify(header)}\n`)
+  if (headerBytes.length > HEADER_MAX) throw new RangeError('the backup header is too long')
 
-  const framed = async function* (sealed: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
-    const counted = (bytes: Buffer): Buffer => {
+  const cipher = createCipheriv('aes-256-gcm', backupKey(token, salt).reveal(), NONCE)
+  cipher.setAAD(headerBytes)
+  const hash = createHash('sha256')
+  const partialPath = `${path}.part`
+
+  const addHeaderAndTrailer = async function* (ciphertext: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+    const addToChecksum = (bytes: Buffer): Buffer => {
       hash.update(bytes)
       return bytes
     }
 
-    yield counted(head)
-    for await (const chunk of sealed) yield counted(chunk)
-    yield counted(cipher.getAuthTag())
+    yield addToChecksum(headerBytes)
+    for await (const chunk of ciphertext) yield addToChecksum(chunk)
+    yield addToChecksum(cipher.getAuthTag())
     yield hash.digest()
   }
 
   try {
-    const plain = plaintext(snapshot, isOld ? [secrets] : [secrets, settings])
-    const commented = eachChunk(
-      isOld && settings !== null ? commentWriter(Buffer.from(JSON.stringify(settings))) : null,
+    const plain = plaintextChunks(snapshot, isOldFormat ? [secrets] : [secrets, settings])
+    const addSettingsComment = mapChunks(
+      isOldFormat && settings !== null ? commentWriter(Buffer.from(JSON.stringify(settings))) : null,
     )
-    const file = createWriteStream(part, { mode: 0o600 })
-    await pipeline(plain, createGzip({ level: 1 }), commented, cipher, framed, file)
-    await moveDurably(part, path)
+    const file = createWriteStream(partialPath, { mode: 0o600 })
+    await pipeline(plain, createGzip({ level: 1 }), addSettingsComment, cipher, addHeaderAndTrailer, file)
+    await moveDurably(partialPath, path)
   } catch (error) {
-    await rm(part, { force: true })
+    await rm(partialPath, { force: true })
     throw error
   }
 }
 
-/** Creates a pipeline stage that transforms each chunk, or passes chunks through if `change` is null. */
-const eachChunk = (change: ((chunk: Uint8Array) => Uint8Array[]) | null) =>
+/** Creates a pipeline stage that transforms each chunk, or passes chunks through if `transform` is null. */
+const mapChunks = (transform: ((chunk: Uint8Array) => Uint8Array[]) | null) =>
   async function* (chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-    for await (const chunk of chunks) yield* change?.(chunk) ?? [chunk]
+    for await (const chunk of chunks) yield* transform?.(chunk) ?? [chunk]
   }
 
-async function* plaintext(snapshot: string, sections: readonly unknown[]): AsyncGenerator<Buffer> {
+async function* plaintextChunks(snapshot: string, sections: readonly unknown[]): AsyncGenerator<Buffer> {
   for (const section of sections) {
     const text = Buffer.from(JSON.stringify(section))
     const length = Buffer.alloc(4)
@@ -182,47 +184,48 @@ async function* plaintext(snapshot: string, sections: readonly unknown[]): Async
 }
 
 /** Verifies the checksum of the whole file. This needs no key. */
-export async function checkBackup(path: string, what = path): Promise<CheckedBackup> {
-  const file = await opened(path, what)
+export async function checkBackup(path: string, backupLabel = path): Promise<CheckedBackup> {
+  const file = await openRegularFile(path, backupLabel)
   try {
     const { size } = await file.stat()
-    const { about, id } = await headOf(file, what)
-    const found = await hashFile('sha256', file, { bytes: size - SUM_BYTES })
-    const expected = await bytesAt(file, size - SUM_BYTES, SUM_BYTES)
-    if (!found.digest().equals(expected)) throw damaged(what, 'its checksum is wrong')
-    return { id, about, bytes: size }
+    const { about: header, id } = await readHeader(file, backupLabel)
+    const actualHash = await hashFile('sha256', file, { bytes: size - CHECKSUM_BYTES })
+    const expectedChecksum = await readBytesAt(file, size - CHECKSUM_BYTES, CHECKSUM_BYTES)
+
+    if (!actualHash.digest().equals(expectedChecksum)) throw damaged(backupLabel, 'its checksum is wrong')
+    return { id, about: header, bytes: size }
   } finally {
     await file.close()
   }
 }
 
 export async function readBackupHeader(path: string): Promise<CheckedBackup> {
-  const file = await opened(path, path)
+  const file = await openRegularFile(path, path)
   try {
     const { size } = await file.stat()
-    const { about, id } = await headOf(file, path)
-    return { id, about, bytes: size }
+    const { about: header, id } = await readHeader(file, path)
+    return { id, about: header, bytes: size }
   } finally {
     await file.close()
   }
 }
 
-async function opened(path: string, what: string): Promise<FileHandle> {
+async function openRegularFile(path: string, backupLabel: string): Promise<FileHandle> {
   try {
     // Open only regular files, because opening a FIFO would block until another process writes to it.
     if ((await stat(path)).isFile()) return await open(path, 'r')
   } catch (error) {
-    throw unreadable(what, error)
+    throw unreadable(backupLabel, error)
   }
-  throw damaged(what, 'it is not a file')
+  throw damaged(backupLabel, 'it is not a file')
 }
 
-const headOf = async (file: FileHandle, what: string): Promise<ReturnType<typeof parseHeader>> =>
-  parseHeader(await bytesAt(file, 0, HEADER_MAX), what)
+const readHeader = async (file: FileHandle, backupLabel: string): Promise<ReturnType<typeof parseHeader>> =>
+  parseHeader(await readBytesAt(file, 0, HEADER_MAX), backupLabel)
 
-async function bytesAt(file: FileHandle, at: number, length: number): Promise<Buffer> {
+async function readBytesAt(file: FileHandle, offset: number, length: number): Promise<Buffer> {
   const bytes = Buffer.alloc(length)
-  const { bytesRead } = await file.read(bytes, 0, length, Math.max(0, at))
+  const { bytesRead } = await file.read(bytes, 0, length, Math.max(0, offset))
   return bytes.subarray(0, bytesRead)
 }
 
@@ -231,48 +234,54 @@ export async function openBackup(
   path: string,
   tokens: readonly Token[],
   directory: string,
-  what: string,
+  backupLabel: string,
 ): Promise<OpenedBackup & WithSettings> {
-  const { about, bytes } = await checkBackup(path, what)
-  const token = tokens.find((one) => isEncryptedWith(one, about))
-  if (token === undefined) throw otherToken(what)
+  const { about: header, bytes } = await checkBackup(path, backupLabel)
+  const token = tokens.find((candidate) => isEncryptedWith(candidate, header))
+  if (token === undefined) throw otherToken(backupLabel)
+
   const file = await open(path, 'r')
   try {
-    const { length } = await headOf(file, what)
-    const end = bytes - SUM_BYTES - TAG_BYTES
-    const key = backupKey(token, Buffer.from(about.salt, 'base64')).reveal()
+    const { length } = await readHeader(file, backupLabel)
+    const ciphertextEnd = bytes - CHECKSUM_BYTES - TAG_BYTES
+    const key = backupKey(token, Buffer.from(header.salt, 'base64')).reveal()
     const decipher = createDecipheriv('aes-256-gcm', key, NONCE)
-    decipher.setAAD(await bytesAt(file, 0, length))
-    decipher.setAuthTag(await bytesAt(file, end, TAG_BYTES))
+    decipher.setAAD(await readBytesAt(file, 0, length))
+    decipher.setAuthTag(await readBytesAt(file, ciphertextEnd, TAG_BYTES))
+
     await makeDirectoryDurably(directory)
-    const isOld = String(await bytesAt(file, 0, OLD_MAGIC.length)) === OLD_MAGIC
-    const secrets: Uint8Array[] = []
-    const saved: Uint8Array[] = []
-    const sealed = createReadStream(path, { start: length, end: end - 1 })
-    const part = join(directory, 'snapshot.part')
+    const isOldFormat = String(await readBytesAt(file, 0, OLD_MAGIC.length)) === OLD_MAGIC
+    const secretsChunks: Uint8Array[] = []
+    const settingsChunks: Uint8Array[] = []
+    const ciphertext = createReadStream(path, { start: length, end: ciphertextEnd - 1 })
+    const partialPath = join(directory, 'snapshot.part')
+
     await pipeline(
-      sealed,
+      ciphertext,
       decipher,
-      eachChunk(isOld ? commentReader(saved, SETTINGS_MAX) : null),
+      mapChunks(isOldFormat ? commentReader(settingsChunks, SETTINGS_BYTES_MAX) : null),
       createGunzip(),
       (plain: AsyncIterable<Uint8Array>) =>
         pipe(
           plain,
-          eachChunk(sectionReader(secrets, SECRETS_MAX)),
-          eachChunk(isOld ? null : sectionReader(saved, SETTINGS_MAX)),
-          (snapshot) => exactly(about.bytes, snapshot),
+          mapChunks(sectionReader(secretsChunks, SECRETS_BYTES_MAX)),
+          mapChunks(isOldFormat ? null : sectionReader(settingsChunks, SETTINGS_BYTES_MAX)),
+          (snapshot) => requireLength(header.bytes, snapshot),
         ),
-      createWriteStream(part, { mode: 0o600 }),
+      createWriteStream(partialPath, { mode: 0o600 }),
     )
-    const settings = savedSettingsSchema.nullable().parse(JSON.parse(String(Buffer.concat(saved)) || 'null'))
-    const needed = backupSecretsSchema.parse(JSON.parse(Buffer.concat(secrets).toString('utf8')))
-    await writeDurably(join(directory, 'secrets.json'), JSON.stringify(needed))
+
+    const settings = savedSettingsSchema
+      .nullable()
+      .parse(JSON.parse(String(Buffer.concat(settingsChunks)) || 'null'))
+    const parsedSecrets = backupSecretsSchema.parse(JSON.parse(Buffer.concat(secretsChunks).toString('utf8')))
+    await writeDurably(join(directory, 'secrets.json'), JSON.stringify(parsedSecrets))
     // Rename the snapshot last, because its presence marks the directory as complete.
-    await moveDurably(part, join(directory, 'snapshot'))
-    return { path: join(directory, 'snapshot'), secrets: needed, settings }
+    await moveDurably(partialPath, join(directory, 'snapshot'))
+    return { path: join(directory, 'snapshot'), secrets: parsedSecrets, settings }
   } catch (error) {
     await rm(directory, { recursive: true, force: true })
-    throw unopened(what, error)
+    throw unopened(backupLabel, error)
   } finally {
     await file.close()
   }
@@ -280,30 +289,35 @@ export async function openBackup(
 
 /**
  * Returns a chunk handler that splits a length-prefixed section off the start of a stream. The handler collects the
- * section's bytes in `pieces`, and returns the bytes that follow the section.
+ * section's bytes in `sectionChunks`, and returns the bytes that follow the section.
  */
-function sectionReader(pieces: Uint8Array[], bytesMax: number): (chunk: Uint8Array) => Uint8Array[] {
+function sectionReader(sectionChunks: Uint8Array[], bytesMax: number): (chunk: Uint8Array) => Uint8Array[] {
   let prefix = Buffer.alloc(0)
-  let taken = 0
+  let bytesCollected = 0
   return (chunk) => {
     const start = 4 - prefix.length
     if (start > 0) prefix = Buffer.concat([prefix, chunk.subarray(0, start)])
     if (prefix.length < 4) return []
+
     const length = prefix.readUInt32BE()
     if (length > bytesMax) throw new Error('its secrets or settings are too long')
-    const piece = chunk.subarray(start, start + length - taken)
-    if (piece.length > 0) pieces.push(piece)
-    taken += piece.length
-    return [chunk.subarray(start + piece.length)]
+
+    const sectionChunk = chunk.subarray(start, start + length - bytesCollected)
+    if (sectionChunk.length > 0) sectionChunks.push(sectionChunk)
+    bytesCollected += sectionChunk.length
+    return [chunk.subarray(start + sectionChunk.length)]
   }
 }
 
-async function* exactly(bytes: number, snapshot: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  let left = bytes
+async function* requireLength(
+  bytes: number,
+  snapshot: AsyncIterable<Uint8Array>,
+): AsyncGenerator<Uint8Array> {
+  let remainingBytes = bytes
   for await (const chunk of snapshot) {
-    left -= chunk.length
-    if (left < 0) throw new Error('its snapshot is longer than its header says')
+    remainingBytes -= chunk.length
+    if (remainingBytes < 0) throw new Error('its snapshot is longer than its header says')
     if (chunk.length > 0) yield chunk
   }
-  if (left !== 0) throw new Error('its snapshot ends too early')
+  if (remainingBytes !== 0) throw new Error('its snapshot ends too early')
 }

@@ -20,7 +20,7 @@ export class BackupPlaces {
   readonly work: string
   readonly images: ImageCopies
   readonly #options: BackupOptions
-  readonly #current: () => Pick<BackupPlaces, 's3' | 'offSite' | 'external'>
+  readonly #currentDestinations: () => Pick<BackupPlaces, 's3' | 'offSite' | 'external'>
   #streams: Streams | null = null
   /** Runs backup jobs one at a time, because they share one temporary directory. */
   readonly jobs = new SerialQueue()
@@ -32,9 +32,10 @@ export class BackupPlaces {
     this.work = join(directory, 'work')
     const folder = settings.folder === null ? null : new BackupFolder(settings.folder, settings.folder, false)
     this.images = new ImageCopies(options)
-    this.#current = perTarget(options.bucket, (target) => {
+
+    this.#currentDestinations = perTarget(options.bucket, (target) => {
       const s3 = target && new S3Destination({ ...target, origin, signal: stopped })
-      const offSite = [folder, s3].filter((place) => place !== null)
+      const offSite = [folder, s3].filter((destination) => destination !== null)
       const writable = settings.isDrill ? [] : offSite
       const external = new ExternalCopies(writable, this.local, this.images, settings.keep, options)
       return { s3, offSite, external }
@@ -42,16 +43,16 @@ export class BackupPlaces {
   }
 
   get s3(): S3Destination | null {
-    return this.#current().s3
+    return this.#currentDestinations().s3
   }
 
   /** The off-site backup directory and S3 bucket. The `backups.drill` setting makes them read-only. */
   get offSite(): readonly BackupDestination[] {
-    return this.#current().offSite
+    return this.#currentDestinations().offSite
   }
 
   get external(): ExternalCopies {
-    return this.#current().external
+    return this.#currentDestinations().external
   }
 
   /** Enables backup transfers from other servers. Call it once the peer-to-peer network has started. */
@@ -79,12 +80,13 @@ export class BackupPlaces {
 
   list(cluster: BackupCluster | null): Promise<BackupListing> {
     const { local, offSite } = this
-    const own = { name: cluster?.self.name ?? local.name, list: local.list.bind(local) }
-    if (cluster === null) return listBackups([own, ...offSite], [])
+    const localSource = { name: cluster?.self.name ?? local.name, list: local.list.bind(local) }
+    if (cluster === null) return listBackups([localSource, ...offSite], [])
+
     // An agent does not query the servers, because servers list their backups only to other servers.
     return isServer(cluster)
-      ? listBackups([own, ...this.peersOf(cluster), ...offSite], [])
-      : listBackups([own, ...offSite], cluster.servers)
+      ? listBackups([localSource, ...this.peersOf(cluster), ...offSite], [])
+      : listBackups([localSource, ...offSite], cluster.servers)
   }
 }
 

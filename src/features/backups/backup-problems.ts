@@ -13,29 +13,33 @@ export const UNSCHEDULED: HostProblem = {
 
 /**
  * Builds the status problems of datastore backups.
- * @param lateMs null if no backup is overdue; otherwise the age of the newest backup, or Infinity if there is none
+ * @param overdueAgeMs null if no backup is overdue; otherwise the age of the newest backup, or Infinity if none exists
  */
 export function backupProblems(
-  lateMs: number | null,
+  overdueAgeMs: number | null,
   failure: string | null,
-  lacking: ReadonlyMap<{ readonly name: string }, ReadonlyMap<string, BackupError>>,
+  missingCopies: ReadonlyMap<{ readonly name: string }, ReadonlyMap<string, BackupError>>,
 ): HostProblem[] {
-  const why = failure === null ? '' : `: ${failure}`
-  const age = lateMs === null || lateMs === Number.POSITIVE_INFINITY ? null : Math.floor(lateMs / 3_600_000)
+  const failureSuffix = failure === null ? '' : `: ${failure}`
+  const ageHours =
+    overdueAgeMs === null || overdueAgeMs === Number.POSITIVE_INFINITY
+      ? null
+      : Math.floor(overdueAgeMs / 3_600_000)
+
   return [
-    ...(lateMs === null
+    ...(overdueAgeMs === null
       ? []
       : [
           {
             code: 'backup.too-old',
             severity: 'warning',
-            message: `${age === null ? 'there is no backup of the datastore' : `the newest backup of the datastore is ${age} h old`}, and a scheduled backup is overdue${why}`,
+            message: `${ageHours === null ? 'there is no backup of the datastore' : `the newest backup of the datastore is ${ageHours} h old`}, and a scheduled backup is overdue${failureSuffix}`,
             hint: '`muster snapshot save` makes a backup now, or shows why it fails',
           } as const,
         ]),
-    ...[...lacking].flatMap(([{ name }, lacks]): HostProblem[] => {
-      const [error] = lacks.values()
-      const names = [...lacks.keys()]
+    ...[...missingCopies].flatMap(([{ name }, errorsByBackup]): HostProblem[] => {
+      const [error] = errorsByBackup.values()
+      const names = [...errorsByBackup.keys()]
       return error === undefined
         ? []
         : [

@@ -77,22 +77,24 @@ export interface Backups {
   stop(): Promise<void>
 }
 
-const POLL_MS = 10_000
+const POLL_INTERVAL_MS = 10_000
 /** How long a stopping daemon waits for a running backup job. */
-const STOP_WAIT_MS = 2_000
+const STOP_GRACE_MS = 2_000
 
 export function startBackups(options: BackupOptions): Backups {
   const stopping = new AbortController()
   const defaultSchedule = new DefaultSchedule(options.directory, options.isNew)
-  const places = new BackupPlaces(options, stopping.signal)
-  const peers = new PeerCopies(options, places, defaultSchedule, stopping.signal)
-  const saver = new BackupSaver(options, places, peers, (cluster, all) => scheduled.noteSaved(cluster, all))
-  const scheduled: ScheduledBackups = new ScheduledBackups(options, places, peers, saver, defaultSchedule)
+  const locations = new BackupPlaces(options, stopping.signal)
+  const peers = new PeerCopies(options, locations, defaultSchedule, stopping.signal)
+  const saver = new BackupSaver(options, locations, peers, (cluster, allBackups) =>
+    scheduled.noteSaved(cluster, allBackups),
+  )
+  const scheduled: ScheduledBackups = new ScheduledBackups(options, locations, peers, saver, defaultSchedule)
   const afterRestore = new BackupAfterRestore(options, saver)
-  void places.jobs.run(() => places.local.clear())
+  void locations.jobs.run(() => locations.local.clear())
 
   let isPolling = false
-  const stopPolling = pollEvery(POLL_MS, () => {
+  const stopPolling = pollEvery(POLL_INTERVAL_MS, () => {
     if (isPolling) return
     isPolling = true
     void afterRestore
@@ -106,14 +108,14 @@ export function startBackups(options: BackupOptions): Backups {
 
   return {
     join(streams) {
-      places.join(streams)
+      locations.join(streams)
       return peers.serve(streams)
     },
-    list: () => places.list(options.cluster()),
+    list: () => locations.list(options.cluster()),
     save: (name) => saver.save(name, false),
-    open: (from, token) => places.jobs.run(() => openForRestore(from, token, places, options, false)),
+    open: (from, token) => locations.jobs.run(() => openForRestore(from, token, locations, options, false)),
     openWithImages: (from, token) =>
-      places.jobs.run(() => openForRestore(from, token, places, options, true)),
+      locations.jobs.run(() => openForRestore(from, token, locations, options, true)),
     beforeRestore: (backup, index) => afterRestore.noteRequest(backup, index),
     isDueAfterRestore: () => afterRestore.isDue,
     hold: (id) => holdOpened(id, options),
@@ -121,20 +123,21 @@ export function startBackups(options: BackupOptions): Backups {
     beforeShutdown: () => saver.save(null, true),
     afterAppChange: () => saver.save(nameFor('new-volume-or-app', options.clock.now()), true),
     async completeCopies(id) {
-      const backup = (await places.list(options.cluster())).backups.find((each) => each.id === id)
+      const backup = (await locations.list(options.cluster())).backups.find((listed) => listed.id === id)
       if (backup === undefined) return null
+
       // Find the backup destinations that may have the backup file, but still lack the container images that belong to
       // it.
-      const incomplete = [...places.external.lacking].flatMap(([{ name }, lacks]) =>
-        lacks.has(backup.about.name) ? name : [],
+      const incompleteDestinations = [...locations.external.lacking].flatMap(([{ name }, missingBackups]) =>
+        missingBackups.has(backup.about.name) ? name : [],
       )
       return backup.places.flatMap(({ name, verifiedAt }) =>
-        verifiedAt === null || incomplete.includes(name) ? [] : name,
+        verifiedAt === null || incompleteDestinations.includes(name) ? [] : name,
       )
     },
     destinations() {
       const { usesDefault, schedule } = options.settings
-      const names = usesDefault || schedule !== null ? places.external.places.map(({ name }) => name) : []
+      const names = usesDefault || schedule !== null ? locations.external.places.map(({ name }) => name) : []
       return names.length > 0 && options.cluster()?.isOwnDatastore ? names : []
     },
     isDrill: () => options.settings.isDrill,
@@ -143,9 +146,10 @@ export function startBackups(options: BackupOptions): Backups {
     async stop() {
       stopPolling()
       stopping.abort(new Error('the daemon stops'))
+
       // Give a running backup a moment to finish. Interrupting it is safe, because it leaves only a temporary file.
       const waiting = new AbortController()
-      await Promise.race([places.jobs.idle(), options.clock.sleep(STOP_WAIT_MS, waiting.signal)])
+      await Promise.race([locations.jobs.idle(), options.clock.sleep(STOP_GRACE_MS, waiting.signal)])
       waiting.abort()
     },
   }

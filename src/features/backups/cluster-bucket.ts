@@ -13,9 +13,9 @@ import { S3Destination } from './s3-destination.ts'
 import { keysOf, type S3Target } from './s3-target.ts'
 
 /** The time limit of a bucket's test, which is half of the API client's timeout. */
-const TEST_MS = 60_000
+const TEST_TIMEOUT_MS = 60_000
 
-const UNREADABLE: HostProblem = {
+const UNREADABLE_BUCKET_PROBLEM: HostProblem = {
   code: 'backup.not-copied.bucket',
   severity: 'warning',
   message:
@@ -23,19 +23,19 @@ const UNREADABLE: HostProblem = {
   hint: 'set the bucket again with `muster snapshot bucket set`',
 }
 
-const targetOf = ({ url, region, keys }: Bucket): S3Target => ({
+const toS3Target = ({ url, region, keys }: Bucket): S3Target => ({
   address: url,
   region,
   keys: new Secret(keys),
 })
 
 function summaryOfTarget(target: S3Target): Summary {
-  const place = { url: target.address, region: target.region }
+  const location = { url: target.address, region: target.region }
   try {
     const keys = keysOf(target)
-    return { ...place, key: keyIdEnd(keys), ...(isTemporary(keys) && { credentials: 'temporary' }) }
+    return { ...location, key: keyIdEnd(keys), ...(isTemporary(keys) && { credentials: 'temporary' }) }
   } catch {
-    return { ...place, key: 'unreadable' }
+    return { ...location, key: 'unreadable' }
   }
 }
 
@@ -44,43 +44,45 @@ export class ClusterBucket implements ServedSetting<Bucket> {
   readonly ownKey = 'backups.s3'
   readonly isForAgents = false
   readonly #context: FeatureContext
-  readonly #own: BackupSettings['s3']
+  readonly #localTarget: BackupSettings['s3']
   readonly #targets = new WeakMap<Bucket, S3Target>()
 
   constructor(context: FeatureContext) {
     this.setting = new SealedSetting('bucket', bucketSchema, context)
     this.#context = context
-    this.#own = context.config.backups.s3
+    this.#localTarget = context.config.backups.s3
   }
 
   /** Returns the machine's own bucket, or otherwise the cluster's. The object stays the same until the bucket changes. */
   readonly target = (): S3Target | null => {
     const bucket = this.setting.value()
-    if (this.#own !== null || bucket === null) return this.#own
-    const target = this.#targets.get(bucket) ?? targetOf(bucket)
+    if (this.#localTarget !== null || bucket === null) return this.#localTarget
+    const target = this.#targets.get(bucket) ?? toS3Target(bucket)
     this.#targets.set(bucket, target)
     return target
   }
 
-  summaryOf = (bucket: Bucket): Summary => summaryOfTarget(targetOf(bucket))
+  summaryOf = (bucket: Bucket): Summary => summaryOfTarget(toS3Target(bucket))
 
   inEffect(): InEffect {
     const target = this.target()
     if (target === null) return { source: 'none', value: null }
-    return { source: target === this.#own ? 'machine' : 'cluster', value: summaryOfTarget(target) }
+    return { source: target === this.#localTarget ? 'machine' : 'cluster', value: summaryOfTarget(target) }
   }
 
   async test(bucket: Bucket, cancelled: AbortSignal): Promise<string[]> {
     const { config, origin, status } = this.#context
-    const signal = AbortSignal.any([cancelled, AbortSignal.timeout(TEST_MS)])
-    const destination = new S3Destination({ ...targetOf(bucket), origin, signal })
+    const signal = AbortSignal.any([cancelled, AbortSignal.timeout(TEST_TIMEOUT_MS)])
+    const destination = new S3Destination({ ...toS3Target(bucket), origin, signal })
     const { self, cluster } = status()
+
     try {
-      const stored = await destination.list()
+      const storedBackups = await destination.list()
       // A drill must not write to the production cluster's bucket, and may have read-only credentials.
       if (!config.backups.isDrill) await destination.probe()
-      const others = stored.filter(({ about }) => about.cluster !== cluster.id)
-      const networks = [...new Set(others.map(({ about }) => about.network))]
+
+      const foreignBackups = storedBackups.filter(({ about }) => about.cluster !== cluster.id)
+      const networks = [...new Set(foreignBackups.map(({ about }) => about.network))]
       if (networks.length === 0) return []
       return [
         `${bucket.url} has backups of another cluster (${networks.join(', ')}), which this cluster never deletes. To restore a lost cluster from them, run \`muster snapshot recover\`. Otherwise, give each cluster its own prefix.`,
@@ -97,7 +99,7 @@ export class ClusterBucket implements ServedSetting<Bucket> {
   }
 
   problems(): HostProblem[] {
-    return this.#own === null && this.setting.isUnreadable() ? [UNREADABLE] : []
+    return this.#localTarget === null && this.setting.isUnreadable() ? [UNREADABLE_BUCKET_PROBLEM] : []
   }
 
   secrets(): string[] {
@@ -105,11 +107,11 @@ export class ClusterBucket implements ServedSetting<Bucket> {
   }
 
   revocationReminder = (): string | null => {
-    if (this.#own === null && this.setting.id() === null) return null
-    const where =
-      this.#own === null
+    if (this.#localTarget === null && this.setting.id() === null) return null
+    const updateInstruction =
+      this.#localTarget === null
         ? 'run `muster snapshot bucket set`'
-        : `put it in ${this.#own.credentialsFile} on each server`
-    return `If the revoked machine was ever a server, it may know the key of the backup bucket: create a new key, ${where}, and delete the old key at your S3 provider`
+        : `put it in ${this.#localTarget.credentialsFile} on each server`
+    return `If the revoked machine was ever a server, it may know the key of the backup bucket: create a new key, ${updateInstruction}, and delete the old key at your S3 provider`
   }
 }

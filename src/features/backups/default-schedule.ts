@@ -18,46 +18,46 @@ export const DAILY: BackupSchedule = { everyMs: 86_400_000, atMs: 0 }
  * The content of the marker file for the default backup schedule. `daily` enables daily backups. `new` marks a fresh
  * installation, and becomes `daily` if this machine bootstraps a cluster.
  */
-type Note = 'new' | 'daily'
+type Marker = 'new' | 'daily'
 
 export class DefaultSchedule {
   readonly #directory: string
   readonly #path: string
-  #note: Note | null
+  #marker: Marker | null
   /** Serialises the writes, so that the last value ends up on disk. */
   readonly #writes = new SerialQueue()
 
   constructor(directory: string, isNew: boolean) {
     this.#directory = directory
     this.#path = join(directory, 'habit')
-    this.#note = isNew ? 'new' : noteIn(this.#path)
-    if (isNew) void this.#keep('new').catch(() => undefined)
+    this.#marker = isNew ? 'new' : readMarker(this.#path)
+    if (isNew) void this.#save('new').catch(() => undefined)
   }
 
   get isDaily(): boolean {
-    return this.#note === 'daily'
+    return this.#marker === 'daily'
   }
 
-  async noteCluster(isFounder: boolean): Promise<void> {
-    if (this.#note === 'new') await this.#keep(isFounder ? 'daily' : null)
+  async noteCluster(isBootstrapMember: boolean): Promise<void> {
+    if (this.#marker === 'new') await this.#save(isBootstrapMember ? 'daily' : null)
   }
 
   async becomeDaily(): Promise<void> {
-    if (!this.isDaily) await this.#keep('daily')
+    if (!this.isDaily) await this.#save('daily')
   }
 
-  async #keep(note: Note | null): Promise<void> {
-    await this.#writes.run(() => this.#write(note))
+  async #save(marker: Marker | null): Promise<void> {
+    await this.#writes.run(() => this.#write(marker))
   }
 
-  async #write(note: Note | null): Promise<void> {
+  async #write(marker: Marker | null): Promise<void> {
     await makeDirectoryDurably(this.#directory)
-    await (note === null ? rm(this.#path, { force: true }) : writeDurably(this.#path, note))
-    this.#note = note
+    await (marker === null ? rm(this.#path, { force: true }) : writeDurably(this.#path, marker))
+    this.#marker = marker
   }
 }
 
-function noteIn(path: string): Note | null {
+function readMarker(path: string): Marker | null {
   const text = readTextOrNull(path)
   return text === 'new' || text === 'daily' ? text : null
 }

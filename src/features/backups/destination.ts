@@ -40,17 +40,17 @@ export const VERIFIED_EXTENSION = '.verified'
 export class BackupFolder implements BackupDestination {
   readonly name: string
   readonly #directory: string
-  readonly #isOwn: boolean
+  readonly #isManaged: boolean
   readonly #root: string
 
   /**
-   * @param isOwn true for muster's own backup directory, which is created if missing. A user-configured directory is
-   * never created, because it may be an unmounted share, and backups would then fill the local disk.
+   * @param isManaged true for muster's own backup directory, which is created if missing. A user-configured directory
+   * is never created, because it may be an unmounted share, and backups would then fill the local disk.
    */
-  constructor(name: string, directory: string, isOwn: boolean, root = '/') {
+  constructor(name: string, directory: string, isManaged: boolean, root = '/') {
     this.name = name
     this.#directory = directory
-    this.#isOwn = isOwn
+    this.#isManaged = isManaged
     this.#root = root
   }
 
@@ -66,7 +66,7 @@ export class BackupFolder implements BackupDestination {
       list: async () => ((await nullIfMissing(stat(directory))) === null ? [] : folder.list()),
       fetch: (name, to) => folder.fetch(name, to),
       put: async (backup, from) => {
-        await this.#files()
+        await this.#listFiles()
         await makeDirectoryDurably(directory)
         await folder.put(backup, from)
       },
@@ -75,15 +75,16 @@ export class BackupFolder implements BackupDestination {
   }
 
   async list(onUnreadable?: (name: string) => void): Promise<StoredBackup[]> {
-    const files = await this.#files()
-    const found = files
+    const files = await this.#listFiles()
+    const names = files
       .filter((file) => file.endsWith(BACKUP_EXTENSION))
       .map((file) => file.slice(0, -BACKUP_EXTENSION.length))
-    const all = await Promise.all(found.map((name) => this.#readHeader(name)))
-    for (const [i, name] of found.entries()) {
-      if (all[i] === null && existsSync(this.path(name))) onUnreadable?.(name)
+
+    const headers = await Promise.all(names.map((name) => this.#readHeader(name)))
+    for (const [i, name] of names.entries()) {
+      if (headers[i] === null && existsSync(this.path(name))) onUnreadable?.(name)
     }
-    return all.filter((kept) => kept !== null)
+    return headers.filter((backup) => backup !== null)
   }
 
   async fetch(name: string, path: string): Promise<void> {
@@ -92,16 +93,18 @@ export class BackupFolder implements BackupDestination {
 
   async put(backup: CheckedBackup, from: string): Promise<void> {
     const { name } = backup.about
-    await this.#files()
-    const part = `${this.path(name)}.part`
+    await this.#listFiles()
+
+    const partialPath = `${this.path(name)}.part`
     try {
-      await copyFile(from, part)
-      const { id } = await checkBackup(part)
+      await copyFile(from, partialPath)
+      const { id } = await checkBackup(partialPath)
       if (id !== backup.id) throw new Error('the stored copy differs from the original')
-      await moveDurably(part, this.path(name))
+      await moveDurably(partialPath, this.path(name))
     } finally {
-      await rm(part, { force: true })
+      await rm(partialPath, { force: true })
     }
+
     const listed = await this.list()
     if (!listed.some(({ id }) => id === backup.id)) {
       throw new Error(`${this.#directory} does not list the stored copy, so a recovery would not find it`)
@@ -112,8 +115,10 @@ export class BackupFolder implements BackupDestination {
   /** Deletes the temporary files that an earlier run of the daemon left behind. */
   async clear(): Promise<void> {
     const files = await readdir(this.#directory).catch(() => [])
-    const left = files.filter((file) => file.includes(`${BACKUP_EXTENSION}.`) && /\.(part|back)$/.test(file))
-    for (const file of left) await rm(join(this.#directory, file), { force: true })
+    const leftovers = files.filter(
+      (file) => file.includes(`${BACKUP_EXTENSION}.`) && /\.(part|back)$/.test(file),
+    )
+    for (const file of leftovers) await rm(join(this.#directory, file), { force: true })
   }
 
   async verify(name: string): Promise<CheckedBackup> {
@@ -133,18 +138,18 @@ export class BackupFolder implements BackupDestination {
 
   async #readHeader(name: string): Promise<StoredBackup | null> {
     try {
-      const seen = await readBackupHeader(this.path(name))
-      if (seen.about.name !== name) return null
-      const note = await stat(`${this.path(name)}${VERIFIED_EXTENSION}`).catch(() => null)
-      return { ...seen, verifiedAt: note === null ? null : Math.round(note.mtimeMs) }
+      const header = await readBackupHeader(this.path(name))
+      if (header.about.name !== name) return null
+      const marker = await stat(`${this.path(name)}${VERIFIED_EXTENSION}`).catch(() => null)
+      return { ...header, verifiedAt: marker === null ? null : Math.round(marker.mtimeMs) }
     } catch (error) {
       if (error instanceof BackupError) return null
       throw error
     }
   }
 
-  async #files(): Promise<string[]> {
-    if (this.#isOwn) await makeDirectoryDurably(this.#directory)
+  async #listFiles(): Promise<string[]> {
+    if (this.#isManaged) await makeDirectoryDurably(this.#directory)
     try {
       const disk = unmountedDiskOf(await realpath(this.#directory), this.#root)
       if (disk !== null) throw new Error(`the disk at ${disk.point} is not mounted`)

@@ -19,22 +19,23 @@ interface Cluster {
   readonly servers: readonly { readonly name: string; readonly alive: boolean }[]
 }
 
-const CHECK_MS = 10 * 60_000
+const CHECK_INTERVAL_MS = 10 * 60_000
 /** How often an upload is retried while an external destination is known to lack a backup. */
-const RETRY_MS = 60_000
+const RETRY_INTERVAL_MS = 60_000
 
 export async function applyRetention(
-  place: BackupDestination,
+  destination: BackupDestination,
   { id: genesis }: Pick<Cluster, 'id'>,
-  keep: number,
+  retainCount: number,
   { log, clock }: Context,
 ): Promise<void> {
-  const kept = backupsOfCluster(genesis, await place.list())
-  const gone = new Set(beyondRetention(kept, keep, clock.now()))
-  for (const { id, about } of kept) {
-    if (!gone.has(id)) continue
-    await place.remove(about.name)
-    log('info', 'backup.removed', { name: about.name, place: place.name })
+  const storedBackups = backupsOfCluster(genesis, await destination.list())
+  const expiredIds = new Set(beyondRetention(storedBackups, retainCount, clock.now()))
+
+  for (const { id, about } of storedBackups) {
+    if (!expiredIds.has(id)) continue
+    await destination.remove(about.name)
+    log('info', 'backup.removed', { name: about.name, place: destination.name })
   }
 }
 
@@ -42,7 +43,7 @@ export class ExternalCopies {
   readonly places: readonly BackupDestination[]
   readonly lacking: ReadonlyMap<BackupDestination, Map<string, BackupError>>
   readonly #local: BackupFolder
-  readonly #keep: number
+  readonly #retainCount: number
   readonly #images: Images
   readonly #context: Context
   #retriedAt = Number.NEGATIVE_INFINITY
@@ -50,42 +51,46 @@ export class ExternalCopies {
 
   /** @param local the backups on this server's disk */
   constructor(
-    places: readonly BackupDestination[],
+    destinations: readonly BackupDestination[],
     local: BackupFolder,
     images: Images,
-    keep: number,
+    retainCount: number,
     context: Context,
   ) {
-    this.places = places
-    this.lacking = new Map(places.map((place) => [place, new Map()]))
+    this.places = destinations
+    this.lacking = new Map(destinations.map((destination) => [destination, new Map()]))
     this.#local = local
-    this.#keep = keep
+    this.#retainCount = retainCount
     this.#images = images
     this.#context = context
   }
 
   async put(cluster: Cluster, backup: CheckedBackup): Promise<void> {
-    await Promise.all(this.places.map((place) => this.#upload(place, cluster, [backup])))
+    await Promise.all(this.places.map((destination) => this.#upload(destination, cluster, [backup])))
     // Allow an immediate retry of earlier failed uploads, because their backup destination may be reachable again.
     this.#retriedAt = Number.NEGATIVE_INFINITY
   }
 
   /** Uploads the backups that a destination has missed, for example while it was offline. */
   async retryMissing(cluster: Cluster): Promise<void> {
-    const intervalMs = this.lacking.values().some(({ size }) => size > 0) ? RETRY_MS : CHECK_MS
+    const intervalMs = this.lacking.values().some(({ size }) => size > 0)
+      ? RETRY_INTERVAL_MS
+      : CHECK_INTERVAL_MS
     if (this.#isRetrying || this.#context.clock.monotonic() - this.#retriedAt < intervalMs) return
+
     this.#isRetrying = true
     this.#retriedAt = this.#context.clock.monotonic()
     try {
-      const own = backupsOfCluster(cluster.id, await this.#local.list()).filter(
+      const backupsToUpload = backupsOfCluster(cluster.id, await this.#local.list()).filter(
         ({ about, verifiedAt }) =>
           verifiedAt !== null && sendsBackup(about.node, cluster.self.name, cluster.servers),
       )
-      const names = new Set(own.map(({ about }) => about.name))
-      for (const lacks of this.lacking.values()) {
-        for (const name of lacks.keys()) if (!names.has(name)) lacks.delete(name)
+
+      const names = new Set(backupsToUpload.map(({ about }) => about.name))
+      for (const missingBackups of this.lacking.values()) {
+        for (const name of missingBackups.keys()) if (!names.has(name)) missingBackups.delete(name)
       }
-      await Promise.all(this.places.map((place) => this.#upload(place, cluster, own)))
+      await Promise.all(this.places.map((destination) => this.#upload(destination, cluster, backupsToUpload)))
     } catch (error) {
       this.#context.log('warn', 'backup.not-copied', { message: errorText(error) })
     } finally {
@@ -95,73 +100,80 @@ export class ExternalCopies {
 
   /** Uploads backups to one destination. It never overwrites a different backup of the same name. */
   async #upload(
-    place: BackupDestination,
+    destination: BackupDestination,
     cluster: Cluster,
     backups: readonly CheckedBackup[],
   ): Promise<void> {
     const { log, clock } = this.#context
-    const lacks = this.lacking.get(place) ?? new Map<string, BackupError>()
-    const left = [...backups].sort((a, b) => b.about.at - a.about.at)
+    const missingBackups = this.lacking.get(destination) ?? new Map<string, BackupError>()
+    const pending = [...backups].sort((a, b) => b.about.at - a.about.at)
     let isChanged = false
+
     try {
-      const kept = await place.list()
-      const all = [
-        ...backupsOfCluster(cluster.id, kept),
-        ...left.map((backup) => ({ ...backup, verifiedAt: null })),
+      const storedBackups = await destination.list()
+      const allBackups = [
+        ...backupsOfCluster(cluster.id, storedBackups),
+        ...pending.map((backup) => ({ ...backup, verifiedAt: null })),
       ]
-      const gone = new Set(beyondRetention(all, this.#keep, clock.now()))
-      for (let [backup] = left; backup !== undefined; [backup] = left) {
+      const expiredIds = new Set(beyondRetention(allBackups, this.#retainCount, clock.now()))
+
+      for (let [backup] = pending; backup !== undefined; [backup] = pending) {
         const { id, about } = backup
-        const there = kept.find((one) => one.about.name === about.name)
-        if (there !== undefined && there.id !== id) {
-          this.#recordFailure(place, left.splice(0, 1), namesake(there.about, cluster))
+        const existingCopy = storedBackups.find((stored) => stored.about.name === about.name)
+        if (existingCopy !== undefined && existingCopy.id !== id) {
+          this.#recordFailure(
+            destination,
+            pending.splice(0, 1),
+            nameConflictError(existingCopy.about, cluster),
+          )
         } else {
-          if (!gone.has(id) && (there?.verifiedAt ?? null) === null) {
-            await place.put(backup, this.#local.path(about.name))
+          if (!expiredIds.has(id) && (existingCopy?.verifiedAt ?? null) === null) {
+            await destination.put(backup, this.#local.path(about.name))
             isChanged = true
           }
           try {
-            if (!gone.has(id)) await this.#images.put(place, about)
-            lacks.delete(about.name)
+            if (!expiredIds.has(id)) await this.#images.put(destination, about)
+            missingBackups.delete(about.name)
           } catch (error) {
             const { message, hint } = asBackupError(error)
             this.#recordFailure(
-              place,
+              destination,
               [backup],
               new BackupError(`the backup’s container images were not copied: ${message}`, hint),
             )
           }
-          left.shift()
+          pending.shift()
         }
       }
     } catch (error) {
-      this.#recordFailure(place, left, error)
+      this.#recordFailure(destination, pending, error)
     }
+
     if (!isChanged) return
     // Delete expired backups. A failure is only logged, because the S3 credentials may intentionally lack delete
     // permission, with a bucket lifecycle rule expiring the backups instead.
-    await applyRetention(place, cluster, this.#keep, this.#context)
-      .then(() => this.#images.prune(place, cluster.id))
+    await applyRetention(destination, cluster, this.#retainCount, this.#context)
+      .then(() => this.#images.prune(destination, cluster.id))
       .catch((error: unknown) =>
-        log('info', 'backup.not-removed', { place: place.name, message: errorText(error) }),
+        log('info', 'backup.not-removed', { place: destination.name, message: errorText(error) }),
       )
   }
 
-  #recordFailure(place: BackupDestination, backups: readonly CheckedBackup[], error: unknown): void {
+  #recordFailure(destination: BackupDestination, backups: readonly CheckedBackup[], error: unknown): void {
     const failure = asBackupError(error)
     for (const { about } of backups) {
       this.#context.count('backup.not-copied')
       this.#context.log('warn', 'backup.not-copied', {
         name: about.name,
-        to: place.name,
+        to: destination.name,
         message: failure.message,
       })
-      this.lacking.get(place)?.set(about.name, failure)
+      this.lacking.get(destination)?.set(about.name, failure)
     }
   }
 }
 
-const namesake = (existing: CheckedBackup['about'], cluster: Cluster): BackupError =>
+const nameConflictError = (existing: CheckedBackup['about'], cluster: Cluster): BackupError =>
   new BackupError(
     `there is already another backup called ${existing.name}`,
     existing.cluster === cluster.id

@@ -21,8 +21,9 @@ export function backupsFeature(
 ): Feature & Omit<Backups, 'join'> & Pick<BackupOptions, 'bucket'> {
   const { config, driver } = context
   const bucket = new ClusterBucket(context)
-  const served = serveSetting(context, bucket)
+  const bucketSetting = serveSetting(context, bucket)
   const withReminder = remindOnRevoke(bucket.revocationReminder)
+
   const backups = startBackups({
     ...context,
     volumeIndex,
@@ -40,12 +41,13 @@ export function backupsFeature(
     tokens: () => [context.token.newest(), config.token],
     cluster: () => driver.plan() && clusterOf(context),
   })
+
   return {
     ...backups,
     join: ({ streams }) => backups.join(streams),
     bucket: bucket.target,
-    routes: [...backupRoutes(backups), ...served.routes],
-    peerCalls: served.peerCalls,
+    routes: [...backupRoutes(backups), ...bucketSetting.routes],
+    peerCalls: bucketSetting.peerCalls,
     problems: () => [...backups.problems(), ...bucket.problems()],
     secrets: () => bucket.secrets(),
     beforeRollout: backups.beforeChange,
@@ -53,12 +55,17 @@ export function backupsFeature(
     async aroundCommand(command, { operator }, send) {
       const self = context.members().find(({ id }) => id === context.self)
       const manifests = manifestsOf(context.settings().k3s)
-      const given = await prepareRestore(command, { self, manifests, isSigned: operator !== null }, backups)
-      if ('ok' in given) return given
-      if (given.verb === 'restore' && self !== undefined) {
-        await backups.beforeRestore(given.backup, driver.status().cluster.planIndex ?? 0)
+      const prepared = await prepareRestore(
+        command,
+        { self, manifests, isSigned: operator !== null },
+        backups,
+      )
+      if ('ok' in prepared) return prepared
+
+      if (prepared.verb === 'restore' && self !== undefined) {
+        await backups.beforeRestore(prepared.backup, driver.status().cluster.planIndex ?? 0)
       }
-      return await withReminder(given, send)
+      return await withReminder(prepared, send)
     },
   }
 }
@@ -68,10 +75,11 @@ const hasDatastore = (kind: string): kind is BackupCluster['kind'] => ['etcd', '
 function clusterOf(context: FeatureContext): BackupCluster | null {
   const { driver, members, settings } = context
   const plan = driver.plan()
-  const { self, cluster, distribution, act } = driver.status()
+  const { self, cluster, distribution, act: lock } = driver.status()
   const kubernetes = settings().k3s ?? null
   const { kind } = distribution
   if (cluster.id === null || self.role === 'pending' || !hasDatastore(kind)) return null
+
   return {
     id: digest(cluster.id),
     network: cluster.network,
@@ -79,7 +87,7 @@ function clusterOf(context: FeatureContext): BackupCluster | null {
     kind,
     self: { id: nodeId(self.id), name: self.name },
     isReady: self.stage === 'ready',
-    isRestoring: act?.kind === 'reset',
+    isRestoring: lock?.kind === 'reset',
     setup: setupOf(context),
     lastRestore: plan && lastRestore(plan),
     isOwnDatastore: kubernetes?.external !== true,

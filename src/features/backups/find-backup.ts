@@ -17,46 +17,54 @@ import type { BackupCluster } from './types.ts'
 export async function findBackup(
   from: string,
   cluster: BackupCluster,
-  places: BackupPlaces,
+  locations: BackupPlaces,
   log: WriteLog,
 ): Promise<string> {
-  const { local, work } = places
+  const { local, work: workDirectory } = locations
   if (isAbsolute(from)) return from
-  const path = join(work, 'found.backup')
-  await rm(work, { recursive: true, force: true })
-  await makeDirectoryDurably(work)
+
+  const path = join(workDirectory, 'found.backup')
+  await rm(workDirectory, { recursive: true, force: true })
+  await makeDirectoryDurably(workDirectory)
+
   if (from.startsWith('s3://')) {
-    await fetchFromS3(places.s3, from, path)
+    await fetchFromS3(locations.s3, from, path)
     return path
   }
-  const { backups, silent } = await places.list(cluster)
-  const meant = backups.filter(
+
+  const { backups, silent: unreachable } = await locations.list(cluster)
+  const matches = backups.filter(
     ({ id, about }) => about.name === from || (from.length >= 8 && id.startsWith(from)),
   )
-  const [backup] = meant
-  if (backup === undefined || meant.length > 1) {
+  const [backup] = matches
+  if (backup === undefined || matches.length > 1) {
     throw new BackupError(
       backup === undefined
         ? `no backup is called ${from}`
-        : `${from} is ambiguous: it matches ${meant.length} backups`,
-      `see \`muster snapshot list\`${silent.length === 0 ? '' : `; no answer from ${silent.map(({ name }) => name).join(', ')}`}`,
+        : `${from} is ambiguous: it matches ${matches.length} backups`,
+      `see \`muster snapshot list\`${unreachable.length === 0 ? '' : `; no answer from ${unreachable.map(({ name }) => name).join(', ')}`}`,
     )
   }
+
   const { name } = backup.about
-  const own = { name: cluster.self.name, take: async () => local.path(name) }
-  const others = [...places.peersOf(cluster), ...places.offSite].map((source) => ({
+  const localSource = { name: cluster.self.name, take: async () => local.path(name) }
+  const remoteSources = [...locations.peersOf(cluster), ...locations.offSite].map((source) => ({
     name: source.name,
     take: () => source.fetch(name, path).then(() => path),
   }))
-  for (const source of [own, ...others].filter((one) => backup.places.some((at) => at.name === one.name))) {
+
+  for (const source of [localSource, ...remoteSources].filter((candidate) =>
+    backup.places.some((location) => location.name === candidate.name),
+  )) {
     try {
-      const taken = await source.take()
-      if ((await checkBackup(taken, name)).id === backup.id) return taken
+      const fetchedPath = await source.take()
+      if ((await checkBackup(fetchedPath, name)).id === backup.id) return fetchedPath
       throw new Error('it has a different backup under that name')
     } catch (error) {
       log('warn', 'backup.not-copied', { name, from: source.name, message: errorText(error) })
     }
   }
+
   throw new BackupError(
     `could not download the backup ${name} from any of its storage locations`,
     'try again; `muster logs` shows why each download failed',
@@ -64,18 +72,18 @@ export async function findBackup(
 }
 
 async function fetchFromS3(s3: S3Destination | null, from: string, path: string): Promise<void> {
-  const unreached = (error: unknown): never => {
+  const throwDownloadError = (error: unknown): never => {
     throw error instanceof BackupError
       ? new BackupError(`cannot download the backup ${from}: ${error.message}`, error.hint)
       : error
   }
 
-  const name = (await s3?.nameIn(from).catch(unreached)) ?? null
+  const name = (await s3?.nameIn(from).catch(throwDownloadError)) ?? null
   if (s3 === null || name === null) {
     throw new BackupError(
       `cannot download the backup ${from}: this server has ${s3 === null ? 'no bucket' : `another bucket, ${s3.name}`}`,
       'set the backup’s bucket with `muster snapshot bucket set`, or download the backup and restore the file',
     )
   }
-  await s3.fetch(name, path).catch(unreached)
+  await s3.fetch(name, path).catch(throwDownloadError)
 }

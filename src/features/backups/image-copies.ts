@@ -23,8 +23,8 @@ import type { BackupOptions } from './types.ts'
 export const imageName = (token: Token, { sha256 }: OwnImage): string =>
   hash('sha256', backupKey(token, Buffer.from(`image ${sha256}`)).reveal()).slice(0, 12)
 
-const imagesIn = (place: BackupDestination, cluster: string): Subfolder =>
-  place.below(`images/${cluster.slice(0, 16)}`)
+const imageFolder = (destination: BackupDestination, cluster: string): Subfolder =>
+  destination.below(`images/${cluster.slice(0, 16)}`)
 
 export class ImageCopies {
   readonly #options: BackupOptions
@@ -38,48 +38,57 @@ export class ImageCopies {
    * Uploads the container image archives that a backup refers to, unless the destination already has them. Archives
    * that have since been removed from the cluster are skipped.
    */
-  async put(place: BackupDestination, { images = [], ...header }: BackupHeader): Promise<void> {
-    const token = this.#options.tokens().find((each) => each !== null && isEncryptedWith(each, header))
+  async put(destination: BackupDestination, { images = [], ...header }: BackupHeader): Promise<void> {
+    const token = this.#options
+      .tokens()
+      .find((candidate) => candidate !== null && isEncryptedWith(candidate, header))
     const setup = this.#options.cluster()?.setup
     if (images.length === 0 || !token || !setup) return
-    const folder = imagesIn(place, header.cluster)
-    await this.#withDirectory(async (work) => {
+
+    const folder = imageFolder(destination, header.cluster)
+    await this.#withDirectory(async (workDirectory) => {
       const stored = (await folder.list()).flatMap(({ about, verifiedAt }) =>
         verifiedAt === null ? [] : about.name,
       )
-      for (const [name, image] of new Map(ownImagesOf(setup).map((each) => [imageName(token, each), each]))) {
+      for (const [name, image] of new Map(
+        ownImagesOf(setup).map((uploaded) => [imageName(token, uploaded), uploaded]),
+      )) {
         if (!images.includes(name) || stored.includes(name)) continue
+
         const path = await this.#pathOf(image)
-        const sealed = join(work, 'sealed')
+        const encryptedPath = join(workDirectory, 'sealed')
         const { size: bytes } = await stat(path)
         // Require space for two copies of the image: the encrypted file to upload, and a download that verifies it.
-        await needSpace(work, 2 * bytes, image.name)
+        await needSpace(workDirectory, 2 * bytes, image.name)
         await sealBackup(
           { path, secrets: {}, settings: null },
           { ...header, name, bytes, status: null },
           token,
-          sealed,
+          encryptedPath,
         )
-        await folder.put(await checkBackup(sealed), sealed)
-        await rm(sealed)
+        await folder.put(await checkBackup(encryptedPath), encryptedPath)
+        await rm(encryptedPath)
       }
     })
   }
 
   /** Deletes this cluster's container image archives from a backup destination if no backup there refers to them. */
-  async prune(place: BackupDestination, cluster: string): Promise<void> {
-    const folder = imagesIn(place, cluster)
+  async prune(destination: BackupDestination, cluster: string): Promise<void> {
+    const folder = imageFolder(destination, cluster)
     // List the stored images first, and then the backups that refer to them. Uploads happen in the opposite order, so
     // an image from a concurrent upload is never mistaken for an unused image.
     const stored = await folder.list()
     if (stored.length === 0) return
+
     const unreadable: string[] = []
-    const backups = await place.list((name) => unreadable.push(name))
+    const backups = await destination.list((name) => unreadable.push(name))
     if (unreadable.length > 0) {
       throw new Error(`all images are kept, because the unreadable backup ${unreadable[0]} may need them`)
     }
-    const needed = backups.flatMap(({ about }) => about.images ?? [])
-    for (const { about } of stored) if (!needed.includes(about.name)) await folder.remove(about.name)
+
+    const referencedImages = backups.flatMap(({ about }) => about.images ?? [])
+    for (const { about } of stored)
+      if (!referencedImages.includes(about.name)) await folder.remove(about.name)
   }
 
   /**
@@ -90,30 +99,32 @@ export class ImageCopies {
     image: OwnImage,
     cluster: string,
     token: Token,
-    places: readonly BackupDestination[],
+    destinations: readonly BackupDestination[],
   ): Promise<string | null> {
     const { content } = this.#options
     if ((await content.find(image.sha256)) !== null) return null
+
     const name = imageName(token, image)
     const reasons: string[] = []
-    for (const place of places) {
-      const folder = imagesIn(place, cluster)
+    for (const destination of destinations) {
+      const folder = imageFolder(destination, cluster)
       try {
         const stored = (await folder.list()).find(({ about }) => about.name === name)
         if (stored === undefined) throw new Error('this backup location has no copy of the image')
-        await this.#withDirectory(async (work) => {
-          const sealed = join(work, 'sealed')
-          await needSpace(work, 2 * stored.about.bytes, image.name)
-          await folder.fetch(name, sealed)
-          const { path } = await openBackup(sealed, [token], join(work, 'open'), 'the image')
-          await rm(sealed)
+
+        await this.#withDirectory(async (workDirectory) => {
+          const encryptedPath = join(workDirectory, 'sealed')
+          await needSpace(workDirectory, 2 * stored.about.bytes, image.name)
+          await folder.fetch(name, encryptedPath)
+          const { path } = await openBackup(encryptedPath, [token], join(workDirectory, 'open'), 'the image')
+          await rm(encryptedPath)
           if ((await content.adoptLocal(path)).sha256 !== image.sha256) {
             throw new Error('the image has a wrong checksum')
           }
         })
         return null
       } catch (error) {
-        reasons.push(`${place.name}: ${errorText(error)}`)
+        reasons.push(`${destination.name}: ${errorText(error)}`)
       }
     }
     return reasons.join('; ') || 'images are backed up only to a folder or bucket, and none is configured'
@@ -124,18 +135,18 @@ export class ImageCopies {
    * CPU architecture, the archive is first downloaded from another machine.
    */
   #pathOf({ sha256 }: OwnImage): Promise<string> {
-    const failed = new AbortController()
+    const abortOnError = new AbortController()
     return this.#options.content.ensure(
       { name: 'images for a backup', sha256, size: null, url: null },
-      { signal: failed.signal, progress: ({ problem }) => problem && failed.abort(problem) },
+      { signal: abortOnError.signal, progress: ({ problem }) => problem && abortOnError.abort(problem) },
     )
   }
 
-  #withDirectory(job: (work: string) => Promise<void>): Promise<void> {
-    const work = join(this.#options.directory, 'image-work')
+  #withDirectory(job: (workDirectory: string) => Promise<void>): Promise<void> {
+    const workDirectory = join(this.#options.directory, 'image-work')
     return this.#jobs.run(async () => {
-      await makeDirectoryDurably(work)
-      await job(work).finally(() => rm(work, { recursive: true, force: true }))
+      await makeDirectoryDurably(workDirectory)
+      await job(workDirectory).finally(() => rm(workDirectory, { recursive: true, force: true }))
     })
   }
 }

@@ -19,7 +19,7 @@ export interface BackupListing {
   readonly unreadable: readonly UnreadableBackup[]
 }
 
-const LIST_MS = 10_000
+const LIST_TIMEOUT_MS = 10_000
 
 /**
  * Merges the backup lists of all sources.
@@ -29,65 +29,71 @@ export async function listBackups(
   sources: readonly Pick<BackupSource, 'name' | 'list'>[],
   forbidden: readonly { readonly name: string }[],
 ): Promise<BackupListing> {
-  const silent: BackupListing['silent'][number][] = forbidden.map(({ name }) => ({
+  const unreachable: BackupListing['silent'][number][] = forbidden.map(({ name }) => ({
     name,
     why: ONLY_SERVERS,
     isForbidden: true,
   }))
-  const found = new Map<string, ListedBackup>()
+  const backupsById = new Map<string, ListedBackup>()
   const skipped: UnreadableBackup[] = []
+
   const lists = await Promise.all(
     sources.map(async (source) => {
       try {
         return await withListTimeout(source.list((name) => skipped.push({ name, place: source.name })))
       } catch (error) {
-        silent.push({ name: source.name, why: errorText(error) })
+        unreachable.push({ name: source.name, why: errorText(error) })
         return []
       }
     }),
   )
+
   for (const [i, list] of lists.entries()) {
     const name = sources[i]?.name ?? ''
     for (const { verifiedAt, ...backup } of list) {
-      const known = found.get(backup.id) ?? { ...backup, places: [] }
-      found.set(backup.id, { ...known, places: [...known.places, { name, verifiedAt }] })
+      const merged = backupsById.get(backup.id) ?? { ...backup, places: [] }
+      backupsById.set(backup.id, { ...merged, places: [...merged.places, { name, verifiedAt }] })
     }
   }
-  const backups = [...found.values()].sort((a, b) => b.about.at - a.about.at)
-  const readable = new Set(backups.map(({ about }) => about.name))
-  return { backups, silent, unreadable: skipped.filter(({ name }) => !readable.has(name)) }
+
+  const backups = [...backupsById.values()].sort((a, b) => b.about.at - a.about.at)
+  const readableNames = new Set(backups.map(({ about }) => about.name))
+  return { backups, silent: unreachable, unreadable: skipped.filter(({ name }) => !readableNames.has(name)) }
 }
 
 export const withListTimeout = <T>(answer: Promise<T>): Promise<T> => {
-  const late = Promise.withResolvers<never>()
-  const timer = setTimeout(() => late.reject(new Error('no answer in time')), LIST_MS)
-  return Promise.race([answer, late.promise]).finally(() => clearTimeout(timer))
+  const timeout = Promise.withResolvers<never>()
+  const timer = setTimeout(() => timeout.reject(new Error('no answer in time')), LIST_TIMEOUT_MS)
+  return Promise.race([answer, timeout.promise]).finally(() => clearTimeout(timer))
 }
 
-const sortOf = ({
+const retentionCategoryOf = ({
   isScheduled,
   name,
 }: CheckedBackup['about']): Pick<BackupSeen, 'isScheduled' | 'occasion'> => ({
   isScheduled,
-  occasion: OCCASIONS.find((each) => isScheduled && name.startsWith(`${each}-`)),
+  occasion: OCCASIONS.find((trigger) => isScheduled && name.startsWith(`${trigger}-`)),
 })
 
 export const scheduleViewOfStored = ({ id, about, verifiedAt }: StoredBackup): BackupSeen => ({
   id,
   at: about.at,
-  ...sortOf(about),
+  ...retentionCategoryOf(about),
   isVerified: verifiedAt !== null,
 })
 
-export const backupsOfCluster = (cluster: Digest, all: readonly StoredBackup[]): StoredBackup[] =>
-  all.filter(({ about }) => about.cluster === cluster)
+export const backupsOfCluster = (cluster: Digest, backups: readonly StoredBackup[]): StoredBackup[] =>
+  backups.filter(({ about }) => about.cluster === cluster)
 
-export const beyondRetention = (kept: readonly StoredBackup[], keep: number, now: number): string[] =>
-  outdatedBackups(kept.map(scheduleViewOfStored), keep, now)
+export const beyondRetention = (
+  storedBackups: readonly StoredBackup[],
+  retainCount: number,
+  now: number,
+): string[] => outdatedBackups(storedBackups.map(scheduleViewOfStored), retainCount, now)
 
 export const scheduleView = ({ id, about, places }: ListedBackup): BackupSeen => ({
   id,
   at: about.at,
-  ...sortOf(about),
+  ...retentionCategoryOf(about),
   isVerified: places.some(({ verifiedAt }) => verifiedAt !== null),
 })

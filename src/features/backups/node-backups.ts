@@ -4,7 +4,7 @@ import { isSameSet } from '../../core/plan/backup.ts'
 import { type Command, type CommandAnswer, no } from '../../core/plan/commands.ts'
 import type { Backups } from './backups.ts'
 
-interface Restoring {
+interface RestoreContext {
   readonly self: { readonly id: string; readonly name: string } | undefined
   /** The cluster's current manifests. */
   readonly manifests: readonly Manifest[]
@@ -19,10 +19,11 @@ interface Restoring {
  */
 export async function prepareRestore(
   command: Command,
-  { self, manifests: present, isSigned }: Restoring,
+  { self, manifests: currentManifests, isSigned }: RestoreContext,
   backups: Pick<Backups, 'hold'>,
 ): Promise<Command | CommandAnswer> {
   if (command.verb !== 'restore' || self === undefined) return command
+
   // Accept only a restore that targets this server. This server cannot check that another server has unpacked the
   // backup, and without an unpacked backup the restore would wait forever.
   if (![self.id, self.name].includes(command.node)) {
@@ -32,16 +33,21 @@ export async function prepareRestore(
       hint,
     )
   }
-  const fitting = await backups.hold(command.backup)
-  if (fitting === null) {
+
+  const backupManifests = await backups.hold(command.backup)
+  if (backupManifests === null) {
     return no(
       'cannot restore: this machine no longer has the unpacked backup',
       'run `muster snapshot restore` again, and confirm within an hour',
     )
   }
-  const { manifests = fitting, ...plain } = command
-  if (!isSigned) return isSameSet(manifests, present) ? plain : { ...plain, manifests: [...manifests] }
-  if (command.manifests !== undefined || isSameSet(fitting, present)) return command
+
+  const { manifests = backupManifests, ...baseCommand } = command
+  if (!isSigned)
+    return isSameSet(manifests, currentManifests)
+      ? baseCommand
+      : { ...baseCommand, manifests: [...manifests] }
+  if (command.manifests !== undefined || isSameSet(backupManifests, currentManifests)) return command
   return no(
     'cannot restore: the signed command does not list the backup’s manifests, probably because an older muster sent it. The cluster would keep its current manifests, and applying them would delete restored objects',
     'update muster on the computer that has your operator key, or run `muster snapshot restore` on the server without --key',

@@ -19,7 +19,7 @@ import { adoptManifests, imageWarnings, setupWarnings, takeoverOf, unpackManifes
 import type { BackupOptions, RecoverableBackup } from './types.ts'
 
 /** How long the user has to confirm a restore. */
-const OPENED_MS = 60 * 60_000
+const UNPACKED_TTL_MS = 60 * 60_000
 
 /**
  * Finds, decrypts and validates a backup in preparation for a restore.
@@ -27,22 +27,23 @@ const OPENED_MS = 60 * 60_000
  */
 export async function openForRestore(
   from: string,
-  given: Token | null,
-  places: BackupPlaces,
+  providedToken: Token | null,
+  locations: BackupPlaces,
   options: BackupOptions,
   withSetup: boolean,
 ): Promise<RecoverableBackup> {
   const { directory, distribution, log } = options
-  const cluster = places.cluster()
+  const cluster = locations.cluster()
   if (!isServer(cluster)) {
     throw new BackupError(
       'cannot restore a backup: this node is not a server',
       `run this on a server: ${cluster.servers.map(({ name }) => name).join(', ')}`,
     )
   }
+
   try {
-    const path = await findBackup(from, cluster, places, log)
-    const tokens = [given, ...options.tokens()].filter((token) => token !== null)
+    const path = await findBackup(from, cluster, locations, log)
+    const tokens = [providedToken, ...options.tokens()].filter((token) => token !== null)
     const checked = await checkBackup(path, from)
     const { about, id } = checked
     if (about.kind !== cluster.kind) {
@@ -51,49 +52,62 @@ export async function openForRestore(
         `create a cluster with \`distribution: {kind: ${about.kind}}\`, and restore the backup there`,
       )
     }
-    const token = tokens.find((one) => isEncryptedWith(one, about))
+
+    const token = tokens.find((candidate) => isEncryptedWith(candidate, about))
     if (token === undefined) throw otherToken(from)
+
     await makeDirectoryDurably(directory)
     await needSpace(directory, about.bytes, from)
     // Name the directory after the backup's ID, so that unpacking the same backup twice does not leave two copies.
-    const place = openedBackupPath(directory, id)
-    const opened = await openBackup(path, [token], place, from)
+    const unpackDirectory = openedBackupPath(directory, id)
+    const opened = await openBackup(path, [token], unpackDirectory, from)
     await distribution.checkBackup(opened)
+
     const { kind } = cluster
     const { k3s } = cluster.setup.settings
     const setup = opened.settings?.setup ?? null
-    const other = opened.settings?.other ?? {}
-    if (kind === 'etcd' || k3s === null) return { ...checked, setup, other, lostImages: [], takeover: null }
+    const otherSettings = opened.settings?.other ?? {}
+    if (kind === 'etcd' || k3s === null)
+      return { ...checked, setup, other: otherSettings, lostImages: [], takeover: null }
+
     if (options.settings.isDrill) await refuseKubeVip(setup)
     // If the cluster's settings are restored too, ignore the backup's k3s arguments here. A warning that they differ
     // from the current arguments would be pointless, because the current arguments are about to be replaced.
-    const saved = withSetup && opened.settings?.setup ? { ...opened.settings, args: null } : opened.settings
-    const takeover = takeoverOf(saved, { kind, settings: k3s, isSame: about.cluster === cluster.id }, from)
-    await unpackManifests(saved, takeover, place)
+    const savedSettings =
+      withSetup && opened.settings?.setup ? { ...opened.settings, args: null } : opened.settings
+    const takeover = takeoverOf(
+      savedSettings,
+      { kind, settings: k3s, isSame: about.cluster === cluster.id },
+      from,
+    )
+    await unpackManifests(savedSettings, takeover, unpackDirectory)
+
     const sources = [
       ...(isAbsolute(from) ? [new BackupFolder(dirname(from), dirname(from), false)] : []),
-      ...places.offSite,
+      ...locations.offSite,
     ]
     const lostImages: RecoverableBackup['lostImages'][number][] = []
     for (const image of withSetup && setup ? ownImagesOf(setup) : []) {
-      const why = await places.images.fetch(image, about.cluster, token, sources)
-      if (why !== null) lostImages.push({ ...image, why })
+      const reason = await locations.images.fetch(image, about.cluster, token, sources)
+      if (reason !== null) lostImages.push({ ...image, why: reason })
     }
-    const remarks = [
+
+    const warnings = [
       ...takeover.remarks,
-      ...(saved && withSetup ? await imageWarnings(saved, setup?.archives ?? []) : []),
+      ...(savedSettings && withSetup ? await imageWarnings(savedSettings, setup?.archives ?? []) : []),
       ...(setup && !withSetup ? setupWarnings(setup, cluster.setup, from) : []),
     ]
+
     return {
       ...checked,
       setup,
-      other,
+      other: otherSettings,
       lostImages,
-      volumes: saved?.volumes,
-      takeover: { ...takeover, remarks },
+      volumes: savedSettings?.volumes,
+      takeover: { ...takeover, remarks: warnings },
     }
   } finally {
-    await rm(places.work, { recursive: true, force: true })
+    await rm(locations.work, { recursive: true, force: true })
   }
 }
 
@@ -112,18 +126,20 @@ async function refuseKubeVip(setup: Setup | null): Promise<void> {
 }
 
 export async function holdOpened(id: Digest, options: BackupOptions): Promise<readonly Manifest[] | null> {
-  const opened = openedBackupPath(options.directory, id)
-  if (!existsSync(join(opened, 'snapshot'))) return null
+  const unpackDirectory = openedBackupPath(options.directory, id)
+  if (!existsSync(join(unpackDirectory, 'snapshot'))) return null
+
   const now = new Date(options.clock.now())
-  await utimes(opened, now, now)
-  return options.cluster()?.setup.settings.k3s == null ? [] : adoptManifests(opened, options.content)
+  await utimes(unpackDirectory, now, now)
+  return options.cluster()?.setup.settings.k3s == null ? [] : adoptManifests(unpackDirectory, options.content)
 }
 
 /** Deletes unpacked backups that have been unused for an hour, because they contain secrets. */
 export async function deleteStaleUnpacked({ directory, clock }: BackupOptions): Promise<void> {
-  const opened = join(directory, 'open')
-  for (const id of await readdir(opened).catch(() => [])) {
-    const { mtimeMs } = await stat(join(opened, id))
-    if (clock.now() - mtimeMs > OPENED_MS) await rm(join(opened, id), { recursive: true, force: true })
+  const unpackRoot = join(directory, 'open')
+  for (const id of await readdir(unpackRoot).catch(() => [])) {
+    const { mtimeMs } = await stat(join(unpackRoot, id))
+    if (clock.now() - mtimeMs > UNPACKED_TTL_MS)
+      await rm(join(unpackRoot, id), { recursive: true, force: true })
   }
 }

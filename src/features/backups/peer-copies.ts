@@ -20,19 +20,19 @@ export class PeerCopies {
   /** The backups that this server could not copy, by name. */
   readonly lacking = new Map<string, BackupError>()
   readonly #options: BackupOptions
-  readonly #places: BackupPlaces
+  readonly #locations: BackupPlaces
   readonly #defaultSchedule: DefaultSchedule
   readonly #stopped: AbortSignal
   #caughtUpAt = Number.NEGATIVE_INFINITY
 
   constructor(
     options: BackupOptions,
-    places: BackupPlaces,
+    locations: BackupPlaces,
     defaultSchedule: DefaultSchedule,
     stopped: AbortSignal,
   ) {
     this.#options = options
-    this.#places = places
+    this.#locations = locations
     this.#defaultSchedule = defaultSchedule
     this.#stopped = stopped
   }
@@ -44,7 +44,7 @@ export class PeerCopies {
 
   serve(streams: Streams): Promise<void> {
     return serveBackups(streams, {
-      local: this.#places.local,
+      local: this.#locations.local,
       pace: new ByteRateLimit(this.#options.bytesPerSecond),
       mayHave: (peer) => {
         const cluster = this.#options.cluster()
@@ -57,10 +57,10 @@ export class PeerCopies {
 
   /** Asks the reachable servers to copy a new backup. A failure is only logged. */
   async offer(cluster: BackupCluster, name: string): Promise<void> {
-    const alive = new Set(cluster.servers.filter((server) => server.alive).map(({ id }) => id))
-    const asked = this.#places.peersOf(cluster).filter(({ id }) => alive.has(id))
+    const aliveIds = new Set(cluster.servers.filter((server) => server.alive).map(({ id }) => id))
+    const reachablePeers = this.#locations.peersOf(cluster).filter(({ id }) => aliveIds.has(id))
     await Promise.all(
-      asked.map((peer) =>
+      reachablePeers.map((peer) =>
         peer.offer(name).catch((error: unknown) => {
           this.#options.log('warn', 'backup.not-copied', { name, to: peer.name, message: errorText(error) })
         }),
@@ -70,27 +70,31 @@ export class PeerCopies {
 
   /** Fetches the backups that only other servers have, except those that retention would delete. */
   catchUp(): Promise<void> {
-    return this.#places.jobs.run(async () => {
+    return this.#locations.jobs.run(async () => {
       const { settings, clock } = this.#options
-      const { local } = this.#places
+      const { local } = this.#locations
       const cluster = this.#options.cluster()
       if (cluster === null || !isServer(cluster)) return
-      const peers = this.#places.peersOf(cluster)
+
+      const peers = this.#locations.peersOf(cluster)
       await this.#learnSchedule(peers)
       this.lacking.clear()
+
       const lists = await Promise.all(
         peers.map(async (peer) => ({ peer, kept: await withListTimeout(peer.list()).catch(() => []) })),
       )
-      const all = [...(await local.list()), ...lists.flatMap(({ kept }) => kept)]
-      const gone = beyondRetention(backupsOfCluster(cluster.id, all), settings.keep, clock.now())
-      for (const { peer, kept } of lists) {
-        for (const backup of kept) {
-          const isWanted = backup.about.cluster === cluster.id && !gone.includes(backup.id)
-          if (isWanted && !this.#stopped.aborted && !existsSync(local.path(backup.about.name))) {
+      const allBackups = [...(await local.list()), ...lists.flatMap(({ kept: backups }) => backups)]
+      const expiredIds = beyondRetention(backupsOfCluster(cluster.id, allBackups), settings.keep, clock.now())
+
+      for (const { peer, kept: backups } of lists) {
+        for (const backup of backups) {
+          const shouldCopy = backup.about.cluster === cluster.id && !expiredIds.includes(backup.id)
+          if (shouldCopy && !this.#stopped.aborted && !existsSync(local.path(backup.about.name))) {
             await this.#copy(peer, backup)
           }
         }
       }
+
       await applyRetention(local, cluster, settings.keep, this.#options)
       this.#caughtUpAt = clock.monotonic()
     })
@@ -105,25 +109,27 @@ export class PeerCopies {
 
   async #copy(peer: BackupPeer, backup: CheckedBackup): Promise<void> {
     const { log } = this.#options
-    const { local, work } = this.#places
+    const { local, work: workDirectory } = this.#locations
     const { name } = backup.about
-    const part = join(work, `${name}.copy`)
+    const downloadPath = join(workDirectory, `${name}.copy`)
+
     try {
-      await makeDirectoryDurably(work)
+      await makeDirectoryDurably(workDirectory)
       // Require twice the backup's size, because the download and its copy in the backup directory
       // exist at the same time.
-      await needSpace(work, 2 * backup.bytes, name)
-      await peer.fetch(name, part)
-      const checked = await checkBackup(part, name)
+      await needSpace(workDirectory, 2 * backup.bytes, name)
+
+      await peer.fetch(name, downloadPath)
+      const checked = await checkBackup(downloadPath, name)
       if (checked.id !== backup.id) throw new Error(`${peer.name} sent a different backup`)
-      await local.put(checked, part)
+      await local.put(checked, downloadPath)
       log('info', 'backup.copied', { name, from: peer.name })
       this.lacking.delete(name)
     } catch (error) {
       log('warn', 'backup.not-copied', { name, from: peer.name, message: errorText(error) })
       this.lacking.set(name, asBackupError(error))
     } finally {
-      await rm(part, { force: true })
+      await rm(downloadPath, { force: true })
     }
   }
 }

@@ -15,29 +15,29 @@ import { BACKUP_NAME, backupHeaderSchema } from './backup-file.ts'
 import type { BackupFolder, BackupSource, StoredBackup } from './destination.ts'
 
 const PROTOCOL = '/muster/backups/2'
-const LIST = '*'
+const LIST_REQUEST = '*'
 /**
  * A pseudo file name with which one server asks another whether daily backups are enabled by default. The other server
  * answers yes by reporting that the file exists.
  */
-const DAILY = '+'
+const DAILY_QUERY = '+'
 const LIST_BYTES_MAX = 256 * 1024
-const LIST_MAX = 128
+const LISTED_BACKUPS_MAX = 128
 /** How long a backup download from another server waits for the first response, and then for each chunk. */
-const ANSWER_MS = 30_000
+const RESPONSE_TIMEOUT_MS = 30_000
 /** The timeout for asking a peer to copy a backup. It is long, because the peer responds only after copying. */
-const OFFER_MS = 120_000
+const OFFER_TIMEOUT_MS = 120_000
 /** The delay before retrying a server that has reached its limit of concurrent transfers. */
-const BUSY_MS = 1_000
+const BUSY_RETRY_DELAY_MS = 1_000
 
-const keptSchema = z.object({
+const storedBackupSchema = z.object({
   id: digestSchema,
   about: backupHeaderSchema,
   bytes: z.number().int().min(0),
   verifiedAt: z.number().int().nullable(),
 })
 
-interface Ports {
+interface BackupServingOptions {
   readonly local: BackupFolder
   readonly pace: ByteRateLimit
   mayHave(peer: NodeId): boolean
@@ -48,7 +48,7 @@ interface Ports {
 
 export async function serveBackups(
   streams: Streams,
-  { local, pace, mayHave, catchUp, isDaily }: Ports,
+  { local, pace: rateLimit, mayHave, catchUp, isDaily }: BackupServingOptions,
 ): Promise<void> {
   const find = async (name: string): Promise<ServedFile | null> => {
     if (!BACKUP_NAME.test(name)) return null
@@ -58,32 +58,33 @@ export async function serveBackups(
   }
 
   const list = async (): Promise<ServedFile> => {
-    const all = (await local.list()).sort((a, b) => b.about.at - a.about.at)
-    const text = Buffer.from(JSON.stringify(all.slice(0, LIST_MAX)))
+    const backups = (await local.list()).sort((a, b) => b.about.at - a.about.at)
+    const text = Buffer.from(JSON.stringify(backups.slice(0, LISTED_BACKUPS_MAX)))
     return wholeFile(text, text.length)
   }
 
   await serveFiles(streams, {
     protocol: PROTOCOL,
-    pace,
+    pace: rateLimit,
     mayHave,
     onBreach: () => undefined,
     fileStatus: async ({ file, from }) => {
-      if (file === DAILY) return answer(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
-      let given = await (file === LIST ? list() : find(file))
+      if (file === DAILY_QUERY) return toFileStatus(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
+
+      let servedFile = await (file === LIST_REQUEST ? list() : find(file))
       // Servers announce a new backup by asking their peers about its file. If this server lacks the file, download the
       // missing backups before responding.
-      if (given === null && from === null) {
+      if (servedFile === null && from === null) {
         await catchUp()
-        given = await find(file)
+        servedFile = await find(file)
       }
-      return answer(given)
+      return toFileStatus(servedFile)
     },
   })
 }
 
-const answer = (given: ServedFile | null) => ({
-  given,
+const toFileStatus = (servedFile: ServedFile | null) => ({
+  given: servedFile,
   wants: false,
   asks: false,
   follows: false,
@@ -107,14 +108,15 @@ export class BackupPeer implements BackupSource {
   async list(): Promise<StoredBackup[]> {
     const chunks: Uint8Array[] = []
     let bytes = 0
-    await this.#download(LIST, async (chunk) => {
+    await this.#download(LIST_REQUEST, async (chunk) => {
       bytes += chunk.length
       if (bytes > LIST_BYTES_MAX) throw new Error('its list is too long')
       chunks.push(chunk)
     })
+
     return z
-      .array(keptSchema)
-      .max(LIST_MAX)
+      .array(storedBackupSchema)
+      .max(LISTED_BACKUPS_MAX)
       .parse(JSON.parse(Buffer.concat(chunks).toString('utf8')))
   }
 
@@ -125,7 +127,7 @@ export class BackupPeer implements BackupSource {
 
   /** Asks the other server whether daily backups are enabled by default. Returns false if the request fails. */
   async isDaily(): Promise<boolean> {
-    return this.#download(DAILY, async () => undefined).then(
+    return this.#download(DAILY_QUERY, async () => undefined).then(
       () => true,
       () => false,
     )
@@ -133,26 +135,38 @@ export class BackupPeer implements BackupSource {
 
   /** Asks the peer to copy a backup from this server, and waits until the copy is complete. */
   async offer(backup: string): Promise<void> {
-    const { isWhole } = await this.#ask(backup, null, OFFER_MS, AbortSignal.timeout(OFFER_MS))
+    const { isWhole } = await this.#request(
+      backup,
+      null,
+      OFFER_TIMEOUT_MS,
+      AbortSignal.timeout(OFFER_TIMEOUT_MS),
+    )
     if (!isWhole) throw new Error('it could not copy the backup')
   }
 
   async #download(file: string, store: (chunk: Uint8Array) => Promise<void>): Promise<void> {
     const timeout = new AbortController()
-    const timer = setTimeout(() => timeout.abort(new Error('no answer')), ANSWER_MS)
+    const timer = setTimeout(() => timeout.abort(new Error('no answer')), RESPONSE_TIMEOUT_MS)
+
     try {
-      for (let tries = 0; tries < OFFER_MS / BUSY_MS; tries++) {
-        const { gives, isWhole, bytes, pieces } = await this.#ask(file, 0, ANSWER_MS, timeout.signal)
+      for (let tries = 0; tries < OFFER_TIMEOUT_MS / BUSY_RETRY_DELAY_MS; tries++) {
+        const {
+          gives: isSending,
+          isWhole,
+          bytes,
+          pieces: chunks,
+        } = await this.#request(file, 0, RESPONSE_TIMEOUT_MS, timeout.signal)
         if (!isWhole) throw new Error('it does not have that file')
         timer.refresh()
-        if (!gives) {
-          await this.#clock.sleep(BUSY_MS)
+        if (!isSending) {
+          await this.#clock.sleep(BUSY_RETRY_DELAY_MS)
           continue
         }
-        let left = bytes
-        for await (const chunk of pieces) {
-          left -= chunk.length
-          if (left < 0) throw new Error('it sends more than it announced')
+
+        let remainingBytes = bytes
+        for await (const chunk of chunks) {
+          remainingBytes -= chunk.length
+          if (remainingBytes < 0) throw new Error('it sends more than it announced')
           await store(chunk)
           timer.refresh()
         }
@@ -164,18 +178,18 @@ export class BackupPeer implements BackupSource {
     }
   }
 
-  async #ask(
+  async #request(
     file: string,
     from: number | null,
     timeoutMs: number,
     signal: AbortSignal,
   ): Promise<FileResponse> {
-    const to = { peer: this.id, protocol: PROTOCOL, timeoutMs }
+    const target = { peer: this.id, protocol: PROTOCOL, timeoutMs }
     try {
-      return await getFile(this.#streams, to, { file, from, others: 1 }, new ByteRateLimit(null), signal)
+      return await getFile(this.#streams, target, { file, from, others: 1 }, new ByteRateLimit(null), signal)
     } catch (error) {
-      const isOther = error instanceof Error && error.name === 'UnsupportedProtocolError'
-      throw isOther
+      const isOtherRelease = error instanceof Error && error.name === 'UnsupportedProtocolError'
+      throw isOtherRelease
         ? new Error(
             'it runs another release of muster; backups are shared again once both servers run the same release',
           )

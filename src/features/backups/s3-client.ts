@@ -52,7 +52,7 @@ export interface BucketClient {
   close(): void
 }
 
-const CONNECT_MS = 10_000
+const CONNECT_TIMEOUT_MS = 10_000
 const IDLE_TIMEOUT_MS = 30_000
 /**
  * Bodies are written in slices of this size, because Node's idle timeout ignores the progress of a TLS write. A 5 MiB
@@ -74,7 +74,7 @@ export function openBucket(options: BucketOptions): BucketClient {
     requestHandler: {
       httpAgent: options.agent,
       httpsAgent: options.agent as HttpsAgent,
-      connectionTimeout: CONNECT_MS,
+      connectionTimeout: CONNECT_TIMEOUT_MS,
       socketTimeout: IDLE_TIMEOUT_MS,
     },
     maxAttempts: 3,
@@ -93,6 +93,7 @@ export function openBucket(options: BucketOptions): BucketClient {
     disableClockSkewCorrection: false,
     userAgentAppId: 'muster',
   })
+
   // Object Lock requires a checksum of each body, and every provider supports Content-MD5.
   client.middlewareStack.add(
     (next) => (args) => {
@@ -104,6 +105,7 @@ export function openBucket(options: BucketOptions): BucketClient {
     },
     { step: 'build', name: 'contentMd5' },
   )
+
   // Convert the request body into a stream of small chunks. This middleware runs after the SDK's signing and retry
   // middleware, which both need the body as a single buffer.
   client.middlewareStack.add(
@@ -114,28 +116,33 @@ export function openBucket(options: BucketOptions): BucketClient {
     },
     { step: 'deserialize', priority: 'low', name: 'slices' },
   )
+
   return {
     async list(Prefix, after) {
       // List only one directory level, because subdirectories hold volume backups with many thousands of objects.
-      const asked = {
+      const request = {
         Bucket,
         Prefix,
         Delimiter: '/',
         ...(after === null ? {} : { ContinuationToken: after }),
       }
-      const page = await client.send(new ListObjectsV2Command(asked), { abortSignal })
+      const page = await client.send(new ListObjectsV2Command(request), { abortSignal })
       if (page.IsTruncated === undefined && page.Name === undefined) return null
+
       const objects = (page.Contents ?? []).map(({ Key = '', Size = 0, LastModified, ETag = '' }) => ({
         key: Key,
         size: Size,
         at: LastModified?.getTime() ?? 0,
         tag: ETag,
       }))
-      const folders = (page.CommonPrefixes ?? []).flatMap((one) => one.Prefix?.slice(Prefix.length, -1) ?? [])
+      const folders = (page.CommonPrefixes ?? []).flatMap(
+        (folder) => folder.Prefix?.slice(Prefix.length, -1) ?? [],
+      )
+
       // Treat an empty continuation token as the end of the list, because some S3 servers send one with the last page.
-      const next = (page.IsTruncated !== false && page.NextContinuationToken) || null
-      if (page.IsTruncated && next === null) throw new Error('it lists only a part of its objects')
-      return { objects, folders, next }
+      const nextToken = (page.IsTruncated !== false && page.NextContinuationToken) || null
+      if (page.IsTruncated && nextToken === null) throw new Error('it lists only a part of its objects')
+      return { objects, folders, next: nextToken }
     },
     async read(Key, range) {
       const Range = range === undefined ? {} : { Range: `bytes=${range.from}-${range.to ?? ''}` }
@@ -144,13 +151,13 @@ export function openBucket(options: BucketOptions): BucketClient {
     },
     async write(Key, Body) {
       const abortController = new AbortController()
-      const end = (): void => abortController.abort()
-      abortSignal.addEventListener('abort', end)
+      const abortUpload = (): void => abortController.abort()
+      abortSignal.addEventListener('abort', abortUpload)
       try {
         // Upload one part at a time, because parallel parts would starve each other on a slow uplink.
         await new Upload({ client, abortController, queueSize: 1, params: { Bucket, Key, Body } }).done()
       } finally {
-        abortSignal.removeEventListener('abort', end)
+        abortSignal.removeEventListener('abort', abortUpload)
       }
     },
     async remove(Key) {
@@ -161,5 +168,6 @@ export function openBucket(options: BucketOptions): BucketClient {
 }
 
 function* slicesOf(bytes: Uint8Array): Generator<Uint8Array> {
-  for (let at = 0; at < bytes.length; at += SLICE_BYTES) yield bytes.subarray(at, at + SLICE_BYTES)
+  for (let offset = 0; offset < bytes.length; offset += SLICE_BYTES)
+    yield bytes.subarray(offset, offset + SLICE_BYTES)
 }

@@ -31,7 +31,7 @@ const PAGES_MAX = 16
 /** How many backup headers are read at once. A recovery starts without cached headers, and its listing has a timeout. */
 const HEADER_READS_MAX = 16
 
-const notListed = (): Error => new Error('it does not list its objects')
+const notListedError = (): Error => new Error('it does not list its objects')
 
 export class S3Destination implements BackupDestination {
   readonly #options: S3Options
@@ -39,8 +39,8 @@ export class S3Destination implements BackupDestination {
   /**
    * The bucket and key prefix parsed from the S3 URL. URLs can be ambiguous, so this is a guess until a request works.
    */
-  #at: BucketAddress
-  #isFound = false
+  #address: BucketAddress
+  #isBucketFound = false
   /** Caches the backup headers by object key and ETag. */
   readonly #headers = new Map<string, CheckedBackup>()
 
@@ -50,9 +50,9 @@ export class S3Destination implements BackupDestination {
   constructor(options: S3Options, candidates: readonly BucketAddress[] = possibleBuckets(options.address)) {
     this.#options = options
     this.#candidates = candidates
-    const [likeliest] = this.#candidates
-    if (likeliest === undefined) throw new RangeError(`${options.address} names no bucket`)
-    this.#at = likeliest
+    const [likeliestAddress] = this.#candidates
+    if (likeliestAddress === undefined) throw new RangeError(`${options.address} names no bucket`)
+    this.#address = likeliestAddress
   }
 
   /**
@@ -64,7 +64,7 @@ export class S3Destination implements BackupDestination {
   }
 
   get #s3Url(): string {
-    return `s3://${this.#at.bucket}/${this.#at.prefix}`.replace(/\/$/, '')
+    return `s3://${this.#address.bucket}/${this.#address.prefix}`.replace(/\/$/, '')
   }
 
   /** Returns the backup name in `s3://BUCKET/…/NAME`, or null if the URL has another bucket or prefix. */
@@ -80,47 +80,49 @@ export class S3Destination implements BackupDestination {
    */
   locate(key: string): Promise<BucketAddress & { readonly isThere: boolean }> {
     return this.#withBucket(async (bucket) => {
-      const wanted = `${this.#at.prefix}${key}`
+      const fullKey = `${this.#address.prefix}${key}`
 
       const matches = (object: BucketObject): boolean =>
-        key.endsWith('/') ? object.key !== wanted : object.key === wanted
+        key.endsWith('/') ? object.key !== fullKey : object.key === fullKey
 
       for await (const { objects } of this.#pages(bucket, key)) {
-        if (objects.some(matches)) return { ...this.#at, isThere: true }
+        if (objects.some(matches)) return { ...this.#address, isThere: true }
       }
-      return { ...this.#at, isThere: false }
+      return { ...this.#address, isThere: false }
     })
   }
 
   below(path: string): S3Destination {
-    const candidates = this.#isFound ? [this.#at] : this.#candidates
+    const candidates = this.#isBucketFound ? [this.#address] : this.#candidates
     return new S3Destination(
       this.#options,
-      candidates.map((at) => ({ ...at, prefix: `${at.prefix}${path}/` })),
+      candidates.map((address) => ({ ...address, prefix: `${address.prefix}${path}/` })),
     )
   }
 
   list(onUnreadable?: (name: string) => void): Promise<StoredBackup[]> {
     return this.#withBucket(async (bucket) => {
       const { objects } = await this.#listAll(bucket, '')
-      const notes = new Map(objects.map(({ key, at }) => [key, at]))
+      const modifiedAtByKey = new Map(objects.map(({ key, at }) => [key, at]))
       const limited = limitConcurrency(HEADER_READS_MAX)
       const failed = new AbortController()
 
-      const read = async (object: BucketObject): Promise<StoredBackup[]> => {
-        const name = object.key.slice(this.#at.prefix.length, -BACKUP_EXTENSION.length)
+      const readBackup = async (object: BucketObject): Promise<StoredBackup[]> => {
+        const name = object.key.slice(this.#address.prefix.length, -BACKUP_EXTENSION.length)
         if (!object.key.endsWith(BACKUP_EXTENSION) || !BACKUP_NAME.test(name)) return []
+
         failed.signal.throwIfAborted()
-        const seen = await this.#readHeader(bucket, object)
-        if (seen === 'deleted') return []
-        const verifiedAt = notes.get(`${object.key}${VERIFIED_EXTENSION}`) ?? null
-        if (seen?.about.name === name) return [{ ...seen, verifiedAt }]
+        const header = await this.#readHeader(bucket, object)
+        if (header === 'deleted') return []
+
+        const verifiedAt = modifiedAtByKey.get(`${object.key}${VERIFIED_EXTENSION}`) ?? null
+        if (header?.about.name === name) return [{ ...header, verifiedAt }]
         onUnreadable?.(name)
         return []
       }
 
       this.#refused.clear()
-      const reads = objects.map((object) => limited(() => read(object)))
+      const reads = objects.map((object) => limited(() => readBackup(object)))
       // After a failure, skip the reads that still wait in the queue.
       const backups = await Promise.all(reads).finally(() => failed.abort())
       return backups.flat()
@@ -148,15 +150,17 @@ export class S3Destination implements BackupDestination {
         if (!marker.isThere) throw refused.error
         return
       }
+
       await bucket.write(this.#keyOf(name), createReadStream(path))
-      const back = `${path}.back`
+      const readBackPath = `${path}.back`
       try {
-        await this.#fetch(bucket, name, back)
-        const { id } = await checkBackup(back)
+        await this.#fetch(bucket, name, readBackPath)
+        const { id } = await checkBackup(readBackPath)
         if (id !== backup.id) throw new Error('the copy there differs from the original')
       } finally {
-        await rm(back, { force: true })
+        await rm(readBackPath, { force: true })
       }
+
       await this.#requireListed(name)
       await bucket.write(`${this.#keyOf(name)}${VERIFIED_EXTENSION}`, new Uint8Array())
     })
@@ -192,25 +196,26 @@ export class S3Destination implements BackupDestination {
   /** Writes, lists, reads and deletes a small object, to test that the credentials allow all that backups need. */
   async probe(): Promise<void> {
     const name = `muster-probe-${randomUUID()}`
-    const key = (): string => `${this.#at.prefix}${name}`
+    const key = (): string => `${this.#address.prefix}${name}`
 
-    const attempt = <T>(verb: string, job: (bucket: BucketClient) => Promise<T>): Promise<T> =>
+    const tryOperation = <T>(operation: string, job: (bucket: BucketClient) => Promise<T>): Promise<T> =>
       this.#withBucket(job).catch((error: unknown) => {
         const { message, hint } = asBackupError(error)
         throw new BackupError(
-          `cannot ${verb} a test object: ${message}`,
-          verb === 'delete' ? `${RETENTION_HINT}. Otherwise, ${hint}` : hint,
+          `cannot ${operation} a test object: ${message}`,
+          operation === 'delete' ? `${RETENTION_HINT}. Otherwise, ${hint}` : hint,
         )
       })
 
-    const remove = (): Promise<void> => attempt('delete', (bucket) => bucket.remove(key()))
-    await attempt('write', (bucket) => bucket.write(key(), Buffer.from(name)))
+    const remove = (): Promise<void> => tryOperation('delete', (bucket) => bucket.remove(key()))
+
+    await tryOperation('write', (bucket) => bucket.write(key(), Buffer.from(name)))
     try {
-      await attempt('list', async () => {
+      await tryOperation('list', async () => {
         if (!(await this.locate(name)).isThere) throw new Error('the listing lacks the object')
       })
-      await attempt('read', async (bucket) => {
-        if (String(await firstBytes(bucket, key(), name.length)) !== name) {
+      await tryOperation('read', async (bucket) => {
+        if (String(await readFirstBytes(bucket, key(), name.length)) !== name) {
           throw new Error('its content differs')
         }
       })
@@ -218,6 +223,7 @@ export class S3Destination implements BackupDestination {
       await remove().catch(() => undefined)
       throw error
     }
+
     await remove()
   }
 
@@ -227,59 +233,61 @@ export class S3Destination implements BackupDestination {
   }
 
   #keyOf(name: string): string {
-    return `${this.#at.prefix}${name}${BACKUP_EXTENSION}`
+    return `${this.#address.prefix}${name}${BACKUP_EXTENSION}`
   }
 
   async #withBucket<T>(job: (bucket: BucketClient) => Promise<T>): Promise<T> {
     try {
-      if (!this.#isFound) await this.#find()
-      return await this.#withClient(this.#at, job)
+      if (!this.#isBucketFound) await this.#findBucket()
+      return await this.#withClient(this.#address, job)
     } catch (error) {
       const url = new URL(this.#options.address)
       throw toBackupError(error, {
         host: `${url.host}${viaProxy(url, this.#options.origin.env)}`,
-        bucket: this.#at.bucket,
+        bucket: this.#address.bucket,
         target: this.#options,
       })
     }
   }
 
   /** Finds the bucket by trying each way to split the URL into endpoint, bucket and prefix. */
-  async #find(): Promise<void> {
+  async #findBucket(): Promise<void> {
     const errors: unknown[] = []
-    for (const at of this.#candidates) {
+    for (const address of this.#candidates) {
       try {
         const isBucket = await this.#withClient(
-          at,
-          async (bucket) => (await bucket.list(at.prefix, null)) !== null,
+          address,
+          async (bucket) => (await bucket.list(address.prefix, null)) !== null,
         )
         if (!isBucket) continue
-        this.#at = at
-        this.#isFound = true
+        this.#address = address
+        this.#isBucketFound = true
         return
       } catch (error) {
         // The first request goes to the URL's own host. If that host does not respond, another bucket name cannot help.
         // Later requests may go to a host name that does not exist.
-        if (at === this.#candidates[0] && !isRefusal(error)) throw error
+        if (address === this.#candidates[0] && !isRefusal(error)) throw error
         errors.push(error)
       }
     }
-    throw errors.find(isRefusal) ?? errors.at(-1) ?? notListed()
+    throw errors.find(isRefusal) ?? errors.at(-1) ?? notListedError()
   }
 
-  async #withClient<T>(at: BucketAddress, job: (bucket: BucketClient) => Promise<T>): Promise<T> {
+  async #withClient<T>(address: BucketAddress, job: (bucket: BucketClient) => Promise<T>): Promise<T> {
     const { region, origin, signal } = this.#options
     const { openBucket } = await import('./s3-client.ts')
-    const url = new URL(at.endpoint)
-    if (at.isByHost) url.hostname = `${at.bucket}.${url.hostname}`
+    const url = new URL(address.endpoint)
+    if (address.isByHost) url.hostname = `${address.bucket}.${url.hostname}`
+
     const agent = agentTo(url, origin, signal, true)
     const bucket = openBucket({
-      ...at,
+      ...address,
       region,
       keys: keysOf(this.#options),
       agent,
       signal,
     })
+
     try {
       return await job(bucket)
     } finally {
@@ -301,10 +309,10 @@ export class S3Destination implements BackupDestination {
   async *#pages(bucket: BucketClient, path: string): AsyncGenerator<BucketPage> {
     let after: string | null = null
     for (let page = 0; page < PAGES_MAX; page++) {
-      const found = await bucket.list(`${this.#at.prefix}${path}`, after)
-      if (found === null) throw notListed()
-      yield found
-      after = found.next
+      const listing = await bucket.list(`${this.#address.prefix}${path}`, after)
+      if (listing === null) throw notListedError()
+      yield listing
+      after = listing.next
       if (after === null) return
     }
     throw new Error('the bucket has too many objects to list: use a dedicated prefix for the backups')
@@ -314,13 +322,14 @@ export class S3Destination implements BackupDestination {
     bucket: BucketClient,
     { key, size, tag }: BucketObject,
   ): Promise<CheckedBackup | 'deleted' | null> {
-    const known = this.#headers.get(`${key} ${tag}`)
-    if (known !== undefined) return known
+    const cached = this.#headers.get(`${key} ${tag}`)
+    if (cached !== undefined) return cached
+
     try {
-      const { id, about } = parseHeader(await firstBytes(bucket, key, size), key)
-      const seen = { id, about, bytes: size }
-      this.#headers.set(`${key} ${tag}`, seen)
-      return seen
+      const { id, about } = parseHeader(await readFirstBytes(bucket, key, size), key)
+      const header = { id, about, bytes: size }
+      this.#headers.set(`${key} ${tag}`, header)
+      return header
     } catch (error) {
       if (!(error instanceof BackupError) && !isRefusal(error)) throw error
       if (statusOf(error) === 404) return 'deleted'
@@ -330,11 +339,11 @@ export class S3Destination implements BackupDestination {
   }
 
   async #fetch(bucket: BucketClient, name: string, path: string): Promise<void> {
-    await pipeline(bytesOf(bucket, this.#keyOf(name)), createWriteStream(path, { mode: 0o600 }))
+    await pipeline(downloadObject(bucket, this.#keyOf(name)), createWriteStream(path, { mode: 0o600 }))
   }
 }
 
-async function firstBytes(bucket: BucketClient, key: string, size: number): Promise<Buffer> {
+async function readFirstBytes(bucket: BucketClient, key: string, size: number): Promise<Buffer> {
   if (size === 0) return Buffer.alloc(0)
   let bytes = Buffer.alloc(0)
   for await (const chunk of await bucket.read(key, { from: 0, to: Math.min(size, HEADER_MAX) - 1 })) {
@@ -346,22 +355,28 @@ async function firstBytes(bucket: BucketClient, key: string, size: number): Prom
 }
 
 /** The maximum number of times that an interrupted download is resumed. Each attempt must make progress. */
-const BREAKS_MAX = 10
+const RESUMES_MAX = 10
 
 /** Downloads an object, and resumes at the same offset if the connection breaks. */
-async function* bytesOf(bucket: BucketClient, key: string): AsyncGenerator<Buffer> {
-  let at = 0
-  for (let breaks = 0; ; breaks++) {
-    const begunAt = at
+async function* downloadObject(bucket: BucketClient, key: string): AsyncGenerator<Buffer> {
+  let offset = 0
+  for (let resumes = 0; ; resumes++) {
+    const startOffset = offset
     try {
-      for await (const chunk of await bucket.read(key, { from: at })) {
-        at += (chunk as Buffer).length
-        if (at > ARTEFACT_BYTES_MAX) throw new Error('it sends more data than a backup can contain')
+      for await (const chunk of await bucket.read(key, { from: offset })) {
+        offset += (chunk as Buffer).length
+        if (offset > ARTEFACT_BYTES_MAX) throw new Error('it sends more data than a backup can contain')
         yield chunk as Buffer
       }
       return
     } catch (error) {
-      if (at === begunAt || at > ARTEFACT_BYTES_MAX || breaks === BREAKS_MAX || isRefusal(error)) throw error
+      if (
+        offset === startOffset ||
+        offset > ARTEFACT_BYTES_MAX ||
+        resumes === RESUMES_MAX ||
+        isRefusal(error)
+      )
+        throw error
     }
   }
 }

@@ -9,7 +9,7 @@ import { BackupError } from './backup-errors.ts'
 import { keysOf, type S3Target, settingNames } from './s3-target.ts'
 
 /** The fields of an AWS SDK error. The SDK is bundled separately, so `instanceof` cannot identify its errors. */
-interface Refusal extends Error {
+interface SdkError extends Error {
   readonly Region?: string
   readonly Endpoint?: string
   readonly $metadata: { readonly httpStatusCode?: number }
@@ -17,7 +17,7 @@ interface Refusal extends Error {
 
 export function statusOf(error: unknown): number | null {
   return error instanceof Error && '$metadata' in error
-    ? ((error as Refusal).$metadata.httpStatusCode ?? null)
+    ? ((error as SdkError).$metadata.httpStatusCode ?? null)
     : null
 }
 
@@ -30,14 +30,14 @@ export const isRefusal = (error: unknown): boolean => {
 export const isArchived = (error: unknown): boolean =>
   error instanceof Error && error.name === 'InvalidObjectState'
 
-interface Asked {
+interface RequestContext {
   readonly host: string
   readonly bucket: string
   readonly target: S3Target
 }
 
 /** Returns a hint for an S3 error code. See docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html. */
-function hintOf({ name, Region, Endpoint }: Refusal, { bucket, target }: Asked): string | null {
+function hintOf({ name, Region, Endpoint }: SdkError, { bucket, target }: RequestContext): string | null {
   const { keysFile, region, url } = settingNames(target)
   switch (name) {
     case 'InvalidAccessKeyId':
@@ -67,41 +67,44 @@ function hintOf({ name, Region, Endpoint }: Refusal, { bucket, target }: Asked):
 }
 
 /** The SDK cannot parse a web page as XML. MinIO's console recognises S3 requests, and names the mistake. */
-const isFromWebPage = ({ message }: Refusal, status: number): boolean =>
+const isFromWebPage = ({ message }: SdkError, status: number): boolean =>
   status < 500 && /Deserialization error|must be made to API port/.test(message)
 
-export function toBackupError(error: unknown, asked: Asked): BackupError {
+export function toBackupError(error: unknown, request: RequestContext): BackupError {
   if (error instanceof BackupError) return error
   if (error instanceof ProxyError) return new BackupError(error.message, PROXY_HINT)
+
   const status = statusOf(error)
   if (status === null || !(error instanceof Error)) {
     const reason = asError(error).name === 'TimeoutError' ? 'no answer' : reasonOf(asError(error))
     const isUntrusted = /CERT|LEAF_SIGNATURE/.test(errorCode(error) ?? '')
     return new BackupError(
-      `${asked.host}: ${reason}`,
+      `${request.host}: ${reason}`,
       isUntrusted
         ? 'set origin.ca_file to the CA certificate of the S3 endpoint'
         : 'check that this machine can reach the S3 endpoint',
     )
   }
-  const refusal = error as Refusal
-  if (isFromWebPage(refusal, status)) {
+
+  const sdkError = error as SdkError
+  if (isFromWebPage(sdkError, status)) {
     return new BackupError(
-      `${asked.host} returned HTTP status ${status}, but does not answer like an S3 API`,
-      `check the scheme, host and port in ${settingNames(asked.target).url}. Use the S3 endpoint, not the web console: with MinIO, that is usually port 9000 instead of 9001`,
+      `${request.host} returned HTTP status ${status}, but does not answer like an S3 API`,
+      `check the scheme, host and port in ${settingNames(request.target).url}. Use the S3 endpoint, not the web console: with MinIO, that is usually port 9000 instead of 9001`,
       { cause: error },
     )
   }
-  const texts = [refusal.name, errorText(refusal)].filter((part) => part !== '' && part !== 'UnknownError')
+
+  const texts = [sdkError.name, errorText(sdkError)].filter((part) => part !== '' && part !== 'UnknownError')
   return new BackupError(
-    `${asked.host} returned HTTP status ${status}, ${withoutKeys([...new Set(texts)].join(': '), asked.target)}`,
-    hintOf(refusal, asked) ?? 'look up this error in the provider’s documentation',
+    `${request.host} returned HTTP status ${status}, ${redactKeys([...new Set(texts)].join(': '), request.target)}`,
+    hintOf(sdkError, request) ?? 'look up this error in the provider’s documentation',
     { cause: error },
   )
 }
 
 /** Redacts the credentials, because some providers quote the key ID in their errors. */
-const withoutKeys = (text: string, target: S3Target): string =>
+const redactKeys = (text: string, target: S3Target): string =>
   'keys' in target
     ? new Redactor(Object.values(keysOf(target)).filter((key) => key !== null)).redact(text)
     : text

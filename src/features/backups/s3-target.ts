@@ -26,10 +26,10 @@ export function settingNames(target: S3Target): Record<'keysFile' | 'region' | '
 
 /** Returns a function that gives the object for the current bucket, and builds a new one after the bucket has changed. */
 export function perTarget<T>(current: () => S3Target | null, build: (target: S3Target | null) => T): () => T {
-  let known: { readonly target: S3Target | null; readonly built: T } | null = null
+  let cached: { readonly target: S3Target | null; readonly built: T } | null = null
   return () => {
     const target = current()
-    if (known?.target !== target) known = { target, built: build(target) }
-    return known.built
+    if (cached?.target !== target) cached = { target, built: build(target) }
+    return cached.built
   }
 }

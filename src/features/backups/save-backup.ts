@@ -19,50 +19,55 @@ import type { BackupCluster, BackupOptions, SavedBackup } from './types.ts'
 
 export class BackupSaver {
   readonly #options: BackupOptions
-  readonly #places: BackupPlaces
+  readonly #locations: BackupPlaces
   readonly #peers: PeerCopies
   readonly #onSaved: OnSaved
-  #saving = 0
+  #activeSaves = 0
   /** The last rollout for which a backup was saved. */
   #backedUpFor: string | null = null
 
-  constructor(options: BackupOptions, places: BackupPlaces, peers: PeerCopies, onSaved: OnSaved) {
+  constructor(options: BackupOptions, locations: BackupPlaces, peers: PeerCopies, onSaved: OnSaved) {
     this.#options = options
-    this.#places = places
+    this.#locations = locations
     this.#peers = peers
     this.#onSaved = onSaved
   }
 
   get isSaving(): boolean {
-    return this.#saving > 0
+    return this.#activeSaves > 0
   }
 
-  /** Saves a datastore backup. If it directly follows a restore, `restored` is the ID of the restored backup. */
-  async save(name: string | null, isScheduled: boolean, restored?: Digest): Promise<SavedBackup> {
+  /** Saves a datastore backup. If it directly follows a restore, `restoredId` is the ID of the restored backup. */
+  async save(name: string | null, isScheduled: boolean, restoredId?: Digest): Promise<SavedBackup> {
     if (name !== null && !isScheduled) {
-      if (!BACKUP_NAME.test(name)) throw invalidName(name)
-      const { backups } = await this.#places.list(this.#options.cluster())
-      if (backups.some(({ about }) => about.name === name)) throw nameTaken(name)
+      if (!BACKUP_NAME.test(name)) throw invalidNameError(name)
+      const { backups } = await this.#locations.list(this.#options.cluster())
+      if (backups.some(({ about: header }) => header.name === name)) throw nameTakenError(name)
     }
-    return this.#replicate(this.#places.jobs.run(() => this.#make(name, isScheduled, restored)))
+    return this.#replicate(this.#locations.jobs.run(() => this.#create(name, isScheduled, restoredId)))
   }
 
   async beforeChange(rollout: string): Promise<void> {
     if (rollout === this.#backedUpFor) return
-    const made = this.#places.jobs.run(() =>
-      this.#make(nameFor('before-change', this.#options.clock.now()), true),
+
+    const creation = this.#locations.jobs.run(() =>
+      this.#create(nameFor('before-change', this.#options.clock.now()), true),
     )
     // Copy the backup to the other locations in the background, so that the rollout is not delayed.
-    void this.#replicate(made).catch((error: unknown) =>
+    void this.#replicate(creation).catch((error: unknown) =>
       this.#options.log('warn', 'backup.failed', { message: errorText(error) }),
     )
-    if (await made.catch(() => null)) this.#backedUpFor = rollout
+    if (await creation.catch(() => null)) this.#backedUpFor = rollout
   }
 
-  async #make(given: string | null, isScheduled: boolean, restored?: Digest): Promise<CheckedBackup> {
+  async #create(
+    requestedName: string | null,
+    isScheduled: boolean,
+    restoredId?: Digest,
+  ): Promise<CheckedBackup> {
     const { distribution, content, clock, log } = this.#options
-    const { local, work } = this.#places
-    const cluster = this.#places.cluster()
+    const { local, work: workDirectory } = this.#locations
+    const cluster = this.#locations.cluster()
     const [token] = this.#options.tokens()
     if (token === null) {
       throw new BackupError(
@@ -70,36 +75,42 @@ export class BackupSaver {
         'try again in a moment',
       )
     }
-    const at = clock.now()
-    const isUsersName = given !== null && !isScheduled
-    const name = isUsersName ? given : this.#unusedName(given ?? `${cluster.network}-${timeText(at)}`)
-    if (!BACKUP_NAME.test(name)) throw invalidName(name)
-    if (existsSync(local.path(name))) throw nameTaken(name)
-    await rm(work, { recursive: true, force: true })
-    await makeDirectoryDurably(work)
+
+    const timestamp = clock.now()
+    const isUsersName = requestedName !== null && !isScheduled
+    const name = isUsersName
+      ? requestedName
+      : this.#unusedName(requestedName ?? `${cluster.network}-${timeText(timestamp)}`)
+    if (!BACKUP_NAME.test(name)) throw invalidNameError(name)
+    if (existsSync(local.path(name))) throw nameTakenError(name)
+
+    await rm(workDirectory, { recursive: true, force: true })
+    await makeDirectoryDurably(workDirectory)
     try {
       const stored = await local.list()
-      const before = stored.map(({ about }) => about.bytes)
+      const earlierSizes = stored.map(({ about: header }) => header.bytes)
       // Require twice the largest earlier snapshot's size, because the snapshot and its encrypted copy
       // exist at the same time.
-      await needSpace(work, 2 * Math.max(0, ...before), name)
+      await needSpace(workDirectory, 2 * Math.max(0, ...earlierSizes), name)
+
       // List the volumes first, so that the snapshot contains every backup record that the list promises.
       const volumes = await this.#options.volumeIndex?.().catch((error: unknown) => {
         // Only the preview of a recovery needs the list, so the backup is saved without it.
         log('warn', 'backup.volumes-not-listed', { name, message: errorText(error) })
         return undefined
       })
-      const taken = await distribution.save(work)
+
+      const snapshot = await distribution.save(workDirectory)
       // Read the manifests after taking the etcd snapshot, so that a restore never applies manifests
       // older than the data.
-      const { id: genesis, network, self, kind, setup } = this.#places.cluster()
-      const saved = await settingsToSave(setup, content.find)
+      const { id: clusterId, network, self, kind, setup } = this.#locations.cluster()
+      const savedSettings = await settingsToSave(setup, content.find)
       const images = ownImagesOf(setup).map((image) => imageName(token, image))
-      const restoredFrom = originOf(backupsOfCluster(genesis, stored), restored)
-      const about = {
+      const restoredFrom = restoredFromId(backupsOfCluster(clusterId, stored), restoredId)
+      const header = {
         name,
-        at,
-        cluster: genesis,
+        at: timestamp,
+        cluster: clusterId,
         network,
         node: self.name,
         kind,
@@ -107,68 +118,75 @@ export class BackupSaver {
         images,
         restoredFrom,
       }
-      const { version, status } = taken
-      const { size: bytes } = await stat(taken.path)
-      await needSpace(work, bytes, name)
+
+      const { version, status } = snapshot
+      const { size: bytes } = await stat(snapshot.path)
+      await needSpace(workDirectory, bytes, name)
       await sealBackup(
-        { ...taken, settings: { ...saved, volumes, other: this.#options.otherSettings?.() } },
-        { ...about, version, status, bytes },
+        { ...snapshot, settings: { ...savedSettings, volumes, other: this.#options.otherSettings?.() } },
+        { ...header, version, status, bytes },
         token,
         local.path(name),
         cluster.level,
       )
+
       const checked = await local.verify(name)
       log('info', 'backup.saved', { name, bytes: checked.bytes })
       return checked
     } finally {
-      await rm(work, { recursive: true, force: true })
+      await rm(workDirectory, { recursive: true, force: true })
     }
   }
 
   /** A generated name has the time in seconds, so a second backup within that second gets a number. */
   #unusedName(generated: string): string {
     let name = generated
-    for (let number = 2; existsSync(this.#places.local.path(name)); number += 1) {
+    for (let number = 2; existsSync(this.#locations.local.path(name)); number += 1) {
       name = `${generated}-${number}`
     }
     return name
   }
 
   /** Waits until a new backup is written, copies it to the other backup locations, and deletes expired backups. */
-  async #replicate(made: Promise<CheckedBackup>): Promise<SavedBackup> {
+  async #replicate(creation: Promise<CheckedBackup>): Promise<SavedBackup> {
     const { settings, clock } = this.#options
-    const places = this.#places
-    this.#saving += 1
+    const locations = this.#locations
+    this.#activeSaves += 1
     try {
-      const checked = await made
-      const cluster = places.cluster()
+      const checked = await creation
+      const cluster = locations.cluster()
+
       await Promise.all([
         this.#peers.offer(cluster, checked.about.name),
-        places.external.put(cluster, checked),
+        locations.external.put(cluster, checked),
       ])
-      void places.external.retryMissing(cluster)
-      await places.jobs.run(() => applyRetention(places.local, cluster, settings.keep, this.#options))
-      const { backups } = await places.list(cluster)
+      void locations.external.retryMissing(cluster)
+      await locations.jobs.run(() => applyRetention(locations.local, cluster, settings.keep, this.#options))
+
+      const { backups } = await locations.list(cluster)
       this.#onSaved(cluster, backups)
-      const own = { name: cluster.self.name, verifiedAt: clock.now() }
-      const found = backups.find(({ id }) => id === checked.id) ?? { ...checked, places: [own] }
-      return { ...found, missing: this.#missingAt(cluster, found) }
+      const localCopy = { name: cluster.self.name, verifiedAt: clock.now() }
+      const listed = backups.find(({ id }) => id === checked.id) ?? { ...checked, places: [localCopy] }
+      return { ...listed, missing: this.#missingCopies(cluster, listed) }
     } finally {
-      this.#saving -= 1
+      this.#activeSaves -= 1
     }
   }
 
-  #missingAt(cluster: BackupCluster, { about, places }: ListedBackup): SavedBackup['missing'] {
+  #missingCopies(
+    cluster: BackupCluster,
+    { about: header, places: locations }: ListedBackup,
+  ): SavedBackup['missing'] {
     return [
       ...cluster.servers
-        .filter(({ name, alive }) => alive && !places.some((place) => place.name === name))
+        .filter(({ name, alive }) => alive && !locations.some((location) => location.name === name))
         .map(({ name }) => ({
           name,
           why: 'it has not copied the backup',
           hint: `see \`muster logs ${name}\``,
         })),
-      ...[...this.#places.external.lacking].flatMap(([{ name }, lacks]) => {
-        const error = lacks.get(about.name)
+      ...[...this.#locations.external.lacking].flatMap(([{ name }, missingBackups]) => {
+        const error = missingBackups.get(header.name)
         return error === undefined ? [] : [{ name, why: error.message, hint: error.hint }]
       }),
     ]
@@ -179,31 +197,35 @@ export class BackupSaver {
 type OnSaved = (cluster: BackupCluster, backups: readonly ListedBackup[]) => void
 
 /** The maximum length of a backup's name. It must match the limit in the BACKUP_NAME regular expression. */
-const NAME_MAX = 96
+const NAME_LENGTH_MAX = 96
 
 /**
  * If this cluster was recovered from another cluster's backup, returns that backup's ID. Every new backup copies the ID
  * from an earlier backup's header, so that the ID survives when old backups are pruned.
  */
-function originOf(own: readonly CheckedBackup[], restored: Digest | undefined): Digest | undefined {
-  if (restored !== undefined && !own.some(({ id }) => id === restored)) return restored
-  return own.toSorted((a, b) => b.about.at - a.about.at).flatMap(({ about }) => about.restoredFrom ?? [])[0]
+function restoredFromId(
+  clusterBackups: readonly CheckedBackup[],
+  restoredId: Digest | undefined,
+): Digest | undefined {
+  if (restoredId !== undefined && !clusterBackups.some(({ id }) => id === restoredId)) return restoredId
+  return clusterBackups
+    .toSorted((a, b) => b.about.at - a.about.at)
+    .flatMap(({ about: header }) => header.restoredFrom ?? [])[0]
 }
 
-const invalidName = (name: string): BackupError =>
+const invalidNameError = (name: string): BackupError =>
   new BackupError(
-    name.length > NAME_MAX
-      ? `the name of a backup can have up to ${NAME_MAX} characters, but this one has ${name.length}`
+    name.length > NAME_LENGTH_MAX
+      ? `the name of a backup can have up to ${NAME_LENGTH_MAX} characters, but this one has ${name.length}`
       : `${JSON.stringify(name)} is not a valid name for a backup`,
-    `use up to ${NAME_MAX} characters: a-z, 0-9, ., _ and -`,
+    `use up to ${NAME_LENGTH_MAX} characters: a-z, 0-9, ., _ and -`,
   )
 
-const nameTaken = (name: string): BackupError =>
+const nameTakenError = (name: string): BackupError =>
   new BackupError(`there is already a backup called ${name}`, 'choose another name')
 
-export const nameFor = (occasion: `${Occasion}${string}`, now: number): string =>
-  `${occasion}-${timeText(now)}`
+export const nameFor = (trigger: `${Occasion}${string}`, now: number): string => `${trigger}-${timeText(now)}`
 
 /** Formats a time in UTC, such as 20261220-073018. */
-const timeText = (at: number): string =>
-  new Date(at).toISOString().slice(0, 19).replace(/[-:]/g, '').replace('T', '-')
+const timeText = (timestamp: number): string =>
+  new Date(timestamp).toISOString().slice(0, 19).replace(/[-:]/g, '').replace('T', '-')

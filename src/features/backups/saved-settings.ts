@@ -76,11 +76,13 @@ export async function settingsToSave(
 ): Promise<SavedSettings> {
   const { k3s, distribution: kind } = setup.settings
   const args = k3s?.server.args ?? []
-  const saved: SavedSettings['manifests'] = []
+
+  const savedManifests: SavedSettings['manifests'] = []
   for (const manifest of k3s?.manifests ?? []) {
     const path = await find(manifest.sha256)
     const packed = path === null ? null : await promisify(gzip)(await readFile(path))
-    saved.push({ ...manifest, packed: packed?.toString('base64') ?? null })
+    savedManifests.push({ ...manifest, packed: packed?.toString('base64') ?? null })
   }
-  return { manifests: saved, fixed: kind === 'k3s' ? fixedFlagsOf(args) : {}, args, setup }
+
+  return { manifests: savedManifests, fixed: kind === 'k3s' ? fixedFlagsOf(args) : {}, args, setup }
 }

@@ -16,8 +16,8 @@ import type { BackupSaver } from './save-backup.ts'
 import type { BackupCluster, BackupOptions } from './types.ts'
 
 /** How often a server asks the others for backups that it missed while it was offline. */
-const CATCH_UP_MS = 10 * 60_000
-const RETRY_MS = 5 * 60_000
+const CATCH_UP_INTERVAL_MS = 10 * 60_000
+const RETRY_DELAY_MS = 5 * 60_000
 
 interface ScheduleState {
   readonly seen: readonly BackupSeen[]
@@ -30,12 +30,12 @@ interface ScheduleState {
 
 export class ScheduledBackups {
   readonly #options: BackupOptions
-  readonly #places: BackupPlaces
+  readonly #locations: BackupPlaces
   readonly #peers: PeerCopies
   readonly #saver: BackupSaver
   readonly #defaultSchedule: DefaultSchedule
   readonly #clock: Clock
-  readonly #begunAt: number
+  readonly #startedAt: number
   #wasReady = false
   #failedAt = Number.NEGATIVE_INFINITY
   /** The cached backup schedule and list of backups. Null until the first `reconcile`, and on agents. */
@@ -43,15 +43,15 @@ export class ScheduledBackups {
 
   constructor(
     options: BackupOptions,
-    places: BackupPlaces,
+    locations: BackupPlaces,
     peers: PeerCopies,
     saver: BackupSaver,
     defaultSchedule: DefaultSchedule,
   ) {
     this.#options = options
     this.#clock = options.clock
-    this.#begunAt = options.clock.monotonic()
-    this.#places = places
+    this.#startedAt = options.clock.monotonic()
+    this.#locations = locations
     this.#peers = peers
     this.#saver = saver
     this.#defaultSchedule = defaultSchedule
@@ -67,18 +67,30 @@ export class ScheduledBackups {
       this.#state = null
       return
     }
+
     this.#wasReady ||= cluster.isReady
-    if (this.#clock.monotonic() - this.#peers.caughtUpAt >= CATCH_UP_MS) await this.#peers.catchUp()
+    if (this.#clock.monotonic() - this.#peers.caughtUpAt >= CATCH_UP_INTERVAL_MS) await this.#peers.catchUp()
     // Retry failed uploads in the background, so that they cannot delay a scheduled backup. Skip this while a backup is
     // being saved, because saving also retries the uploads.
-    if (!this.#saver.isSaving) void this.#places.external.retryMissing(cluster)
-    const { schedule, seen } = this.#note(cluster, await this.#stored(cluster), this.#state?.failure ?? null)
-    if (schedule === null || !cluster.isReady || this.#clock.monotonic() - this.#failedAt < RETRY_MS) return
-    if (dueSince(schedule, seen, this.#clock.now()) !== null) await this.#saveInOwnWindow(cluster, schedule)
+    if (!this.#saver.isSaving) void this.#locations.external.retryMissing(cluster)
+
+    const { schedule, seen: summaries } = this.#updateState(
+      cluster,
+      await this.#localSummaries(cluster),
+      this.#state?.failure ?? null,
+    )
+    if (schedule === null || !cluster.isReady || this.#clock.monotonic() - this.#failedAt < RETRY_DELAY_MS)
+      return
+    if (dueSince(schedule, summaries, this.#clock.now()) !== null)
+      await this.#saveInLocalWindow(cluster, schedule)
   }
 
   noteSaved(cluster: BackupCluster, backups: readonly ListedBackup[]): void {
-    this.#note(cluster, backups.filter(({ about }) => about.cluster === cluster.id).map(scheduleView), null)
+    this.#updateState(
+      cluster,
+      backups.filter(({ about }) => about.cluster === cluster.id).map(scheduleView),
+      null,
+    )
   }
 
   newest(): { readonly at: number | null } | null {
@@ -87,29 +99,41 @@ export class ScheduledBackups {
 
   problems(): HostProblem[] {
     if (this.#state === null) return []
-    const { schedule, seen, failure, isUnscheduled } = this.#state
+    const { schedule, seen: summaries, failure, isUnscheduled } = this.#state
+
     // Report no overdue backup if the datastore has never been ready, because there was nothing to back up.
-    const isTooEarly = !this.#wasReady && seen.length === 0
-    const late =
-      schedule === null || isTooEarly ? null : overdueMs(schedule, seen, this.#since(), this.#clock.now())
-    const lacking = new Map<{ readonly name: string }, ReadonlyMap<string, BackupError>>(
-      this.#places.external.lacking,
+    const isTooEarly = !this.#wasReady && summaries.length === 0
+    const overdueAgeMs =
+      schedule === null || isTooEarly
+        ? null
+        : overdueMs(schedule, summaries, this.#wallClockStartTime(), this.#clock.now())
+
+    const missingCopies = new Map<{ readonly name: string }, ReadonlyMap<string, BackupError>>(
+      this.#locations.external.lacking,
     )
-    lacking.set({ name: 'this server' }, this.#peers.lacking)
-    return [...backupProblems(late, failure, lacking), ...(isUnscheduled ? [UNSCHEDULED] : [])]
+    missingCopies.set({ name: 'this server' }, this.#peers.lacking)
+    return [...backupProblems(overdueAgeMs, failure, missingCopies), ...(isUnscheduled ? [UNSCHEDULED] : [])]
   }
 
-  async #saveInOwnWindow(cluster: BackupCluster, schedule: BackupSchedule): Promise<void> {
+  async #saveInLocalWindow(cluster: BackupCluster, schedule: BackupSchedule): Promise<void> {
     // Fetch the other servers' backups first, because one of them may already have saved the backup that is due.
     await this.#peers.catchUp()
-    const due = dueSince(schedule, await this.#stored(cluster), this.#clock.now())
-    const alive = cluster.servers.filter((server) => server.alive).map(({ id }) => id)
+    const due = dueSince(schedule, await this.#localSummaries(cluster), this.#clock.now())
+    const aliveServers = cluster.servers.filter((server) => server.alive).map(({ id }) => id)
     if (
       due === null ||
-      !isOwnWindow(schedule, due, this.#since(), cluster.self.id, alive, this.#clock.now())
+      !isOwnWindow(
+        schedule,
+        due,
+        this.#wallClockStartTime(),
+        cluster.self.id,
+        aliveServers,
+        this.#clock.now(),
+      )
     ) {
       return
     }
+
     try {
       await this.#saver.save(null, true)
     } catch (error) {
@@ -120,26 +144,31 @@ export class ScheduledBackups {
     }
   }
 
-  async #stored({ id }: BackupCluster): Promise<BackupSeen[]> {
-    return backupsOfCluster(id, await this.#places.local.list()).map(scheduleViewOfStored)
+  async #localSummaries({ id }: BackupCluster): Promise<BackupSeen[]> {
+    return backupsOfCluster(id, await this.#locations.local.list()).map(scheduleViewOfStored)
   }
 
-  #note(cluster: BackupCluster, seen: readonly BackupSeen[], failure: string | null): ScheduleState {
+  #updateState(
+    cluster: BackupCluster,
+    summaries: readonly BackupSeen[],
+    failure: string | null,
+  ): ScheduleState {
     const { settings } = this.#options
     const usesDefault = settings.usesDefault && cluster.isOwnDatastore
     const schedule = usesDefault && this.#defaultSchedule.isDaily ? DAILY : settings.schedule
-    const hasAsked = Number.isFinite(this.#peers.caughtUpAt)
+
+    const hasQueriedPeers = Number.isFinite(this.#peers.caughtUpAt)
     const isUnscheduled =
       usesDefault &&
       schedule === null &&
-      hasAsked &&
-      !seen.some(({ isScheduled, occasion }) => isScheduled && occasion === undefined)
-    this.#state = { seen, failure, schedule, isUnscheduled }
+      hasQueriedPeers &&
+      !summaries.some(({ isScheduled, occasion: trigger }) => isScheduled && trigger === undefined)
+    this.#state = { seen: summaries, failure, schedule, isUnscheduled }
     return this.#state
   }
 
   /** Returns the daemon's start time by the current wall clock, because the clock may have been wrong at boot. */
-  #since(): number {
-    return this.#clock.now() - (this.#clock.monotonic() - this.#begunAt)
+  #wallClockStartTime(): number {
+    return this.#clock.now() - (this.#clock.monotonic() - this.#startedAt)
   }
 }

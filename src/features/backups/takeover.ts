@@ -50,24 +50,31 @@ export interface RestoringCluster {
 }
 
 /** Compares a backup's settings with the cluster's. Throws a BackupError if an immutable k3s flag differs. */
-export function takeoverOf(saved: SavedSettings | null, cluster: RestoringCluster, what: string): Takeover {
-  const isFixed = cluster.kind === 'k3s' && !cluster.isSame
-  const unknown = isFixed ? checkFixedFlags(saved?.fixed ?? {}, cluster.settings, what) : []
+export function takeoverOf(
+  saved: SavedSettings | null,
+  cluster: RestoringCluster,
+  backupLabel: string,
+): Takeover {
+  const needsFlagCheck = cluster.kind === 'k3s' && !cluster.isSame
+  const unrecordedFlags = needsFlagCheck
+    ? checkFixedFlags(saved?.fixed ?? {}, cluster.settings, backupLabel)
+    : []
   const packed = saved?.manifests.filter(({ packed }) => packed !== null) ?? []
-  const lost = saved?.manifests.filter(({ packed }) => packed === null) ?? []
+  const lostManifests = saved?.manifests.filter(({ packed }) => packed === null) ?? []
+
   return {
     manifests: packed.map(({ name, url, sha256 }) => ({ name, url, sha256 })),
     isKnown: saved !== null,
     present: manifestsOf(cluster.settings),
     remarks: [
-      ...lost.map(
+      ...lostManifests.map(
         ({ name }) =>
           `the backup lacks the manifest ${name}, which the server had not received when it saved the backup: reapply the manifest after the restore`,
       ),
-      ...(unknown.length === 0
+      ...(unrecordedFlags.length === 0
         ? []
         : [
-            `the backup does not record its cluster’s bootstrap flags. Its data works here only if that cluster also had: ${unknown.join(' ')}`,
+            `the backup does not record its cluster’s bootstrap flags. Its data works here only if that cluster also had: ${unrecordedFlags.join(' ')}`,
           ]),
       ...(saved?.args == null ? [] : argumentWarnings(saved.args, cluster)),
     ],
@@ -80,20 +87,25 @@ export function takeoverOf(saved: SavedSettings | null, cluster: RestoringCluste
 function checkFixedFlags(
   fixed: SavedSettings['fixed'],
   { server }: KubernetesSettings,
-  what: string,
+  backupLabel: string,
 ): string[] {
-  const here = fixedFlagsOf(server.args)
+  const currentFlags = fixedFlagsOf(server.args)
 
-  const written = (flags: readonly string[], values: SavedSettings['fixed']): string[] =>
+  const formatFlags = (flags: readonly string[], values: SavedSettings['fixed']): string[] =>
     flags.map((flag) => `--${flag}=${values[flag]}`)
 
-  const unknown = BOOTSTRAP_FLAGS.filter((flag) => fixed[flag] === undefined)
-  const differing = BOOTSTRAP_FLAGS.filter((flag) => !unknown.includes(flag) && fixed[flag] !== here[flag])
-  if (differing.length === 0) return written(unknown, here)
-  const [needed, found] = [fixed, here].map((values) => written(differing, values).join(' '))
+  const unrecordedFlags = BOOTSTRAP_FLAGS.filter((flag) => fixed[flag] === undefined)
+  const differing = BOOTSTRAP_FLAGS.filter(
+    (flag) => !unrecordedFlags.includes(flag) && fixed[flag] !== currentFlags[flag],
+  )
+  if (differing.length === 0) return formatFlags(unrecordedFlags, currentFlags)
+
+  const [requiredText, currentText] = [fixed, currentFlags].map((values) =>
+    formatFlags(differing, values).join(' '),
+  )
   throw new BackupError(
-    `${what} is from a cluster with ${needed}, but this one has ${found}, and k3s cannot change these flags after a cluster is created`,
-    `nothing was changed. Create the cluster again with ${needed} in distribution.args on every machine (docs/backups.md, "Restoring"), and restore there`,
+    `${backupLabel} is from a cluster with ${requiredText}, but this one has ${currentText}, and k3s cannot change these flags after a cluster is created`,
+    `nothing was changed. Create the cluster again with ${requiredText} in distribution.args on every machine (docs/backups.md, "Restoring"), and restore there`,
   )
 }
 
@@ -102,32 +114,36 @@ function checkFixedFlags(
  * because they may be specific to its site.
  */
 function argumentWarnings(saved: readonly string[], { kind, settings }: RestoringCluster): string[] {
-  const [then = [], now = []] = [saved, settings.server.args].map((args) =>
+  const [backupFlags = [], clusterFlags = []] = [saved, settings.server.args].map((args) =>
     parseFlags(args, RESERVED[kind].letters)
       .filter(({ name }) => !BOOTSTRAP_FLAGS.some((flag) => flag === name))
       .map(({ name, value }) => (value === null ? `--${name}` : `--${name}=${value}`)),
   )
-  const lacking = then.filter((flag) => !now.includes(flag))
-  const added = now.filter((flag) => !then.includes(flag))
-  const sides = [
-    ...(lacking.length === 0 ? [] : [`only the backup’s cluster had ${lacking.join(' ')}`]),
+
+  const removed = backupFlags.filter((flag) => !clusterFlags.includes(flag))
+  const added = clusterFlags.filter((flag) => !backupFlags.includes(flag))
+  const differences = [
+    ...(removed.length === 0 ? [] : [`only the backup’s cluster had ${removed.join(' ')}`]),
     ...(added.length === 0 ? [] : [`only this one has ${added.join(' ')}`]),
   ]
-  if (sides.length === 0) return []
-  return [`distribution.args stay as they are: ${sides.join(', and ')}. \`muster config edit\` changes them`]
+
+  if (differences.length === 0) return []
+  return [
+    `distribution.args stay as they are: ${differences.join(', and ')}. \`muster config edit\` changes them`,
+  ]
 }
 
 /** Warns about the cluster settings and uploaded images in a backup that a datastore-only restore leaves out. */
-export function setupWarnings(saved: Setup, current: Setup, what: string): string[] {
-  const left = new Set([
+export function setupWarnings(saved: Setup, current: Setup, backupLabel: string): string[] {
+  const notRestored = new Set([
     ...differingSettings(saved.settings, current.settings).map((name) => SETTINGS[name].keys[0]),
     ...saved.archives
-      .filter(({ sha256 }) => !current.archives.some((one) => one.sha256 === sha256))
+      .filter(({ sha256 }) => !current.archives.some((archive) => archive.sha256 === sha256))
       .map(({ app }) => `the uploaded images of ${app}`),
   ])
-  if (left.size === 0) return []
+  if (notRestored.size === 0) return []
   return [
-    `the following differ from the backup, and this command does not restore them: ${[...left].join(', ')}. To restore settings and images too, use \`muster snapshot recover ${what}\``,
+    `the following differ from the backup, and this command does not restore them: ${[...notRestored].join(', ')}. To restore settings and images too, use \`muster snapshot recover ${backupLabel}\``,
   ]
 }
 
@@ -140,38 +156,43 @@ export async function imageWarnings(
   const warnings: string[] = []
   for (const { name, packed } of manifests) {
     if (packed === null) continue
-    const named = new Set<string>()
+
+    const referencedImages = new Set<string>()
     for await (const object of manifestObjects(await promisify(gunzip)(Buffer.from(packed, 'base64')))) {
       if (at(object, 'kind') === 'HelmChart') {
         warnings.push(`The images of the Helm chart in ${name} cannot be checked before the restore.`)
       }
       for (const image of containersOf(object).map((container) => at(container, 'image'))) {
-        if (typeof image === 'string') named.add(fullImageName(image))
+        if (typeof image === 'string') referencedImages.add(fullImageName(image))
       }
     }
-    const absent = [...named.difference(uploaded)]
-    if (absent.length > 0) {
+
+    const missingImages = [...referencedImages.difference(uploaded)]
+    if (missingImages.length > 0) {
       warnings.push(
-        `The backup has no upload of these images of ${name}, so the machines must have or pull them: ${absent.join(', ')}.`,
+        `The backup has no upload of these images of ${name}, so the machines must have or pull them: ${missingImages.join(', ')}.`,
       )
     }
   }
   return warnings
 }
 
-const LIST = 'manifests.json'
+const MANIFEST_LIST_FILE = 'manifests.json'
 
 export async function unpackManifests(
   saved: SavedSettings | null,
   { manifests }: Takeover,
-  opened: string,
+  unpackDirectory: string,
 ): Promise<void> {
   for (const { sha256, packed } of saved?.manifests ?? []) {
     if (packed !== null) {
-      await writeDurably(join(opened, sha256), await promisify(gunzip)(Buffer.from(packed, 'base64')))
+      await writeDurably(
+        join(unpackDirectory, sha256),
+        await promisify(gunzip)(Buffer.from(packed, 'base64')),
+      )
     }
   }
-  await writeDurably(join(opened, LIST), JSON.stringify(manifests))
+  await writeDurably(join(unpackDirectory, MANIFEST_LIST_FILE), JSON.stringify(manifests))
 }
 
 /**
@@ -179,14 +200,17 @@ export async function unpackManifests(
  * Returns the manifests, or null if their files are missing or damaged.
  */
 export async function adoptManifests(
-  opened: string,
+  unpackDirectory: string,
   content: Pick<Content, 'adoptLocal' | 'withhold'>,
 ): Promise<readonly Manifest[] | null> {
-  if (!existsSync(join(opened, LIST))) return null
-  const manifests = manifestListSchema.parse(JSON.parse(await readFile(join(opened, LIST), 'utf8')))
+  if (!existsSync(join(unpackDirectory, MANIFEST_LIST_FILE))) return null
+
+  const manifests = manifestListSchema.parse(
+    JSON.parse(await readFile(join(unpackDirectory, MANIFEST_LIST_FILE), 'utf8')),
+  )
   for (const { sha256 } of manifests) {
     content.withhold(sha256)
-    if ((await content.adoptLocal(join(opened, sha256))).sha256 !== sha256) return null
+    if ((await content.adoptLocal(join(unpackDirectory, sha256))).sha256 !== sha256) return null
   }
   return manifests
 }

@@ -24,48 +24,52 @@ export function findIncompatibility(
   { settings, etcd, isFormed, arch }: BundleTarget,
 ): Explanation | null {
   const { distribution, files } = manifest
-  const programs = files.filter(({ what }) => what === 'program')
-  if (programs.length > 0 && distribution.kind !== settings.distribution) {
+  const binaries = files.filter(({ what }) => what === 'program')
+
+  if (binaries.length > 0 && distribution.kind !== settings.distribution) {
     return {
       message: `the bundle contains ${distribution.kind}, but this cluster runs ${settings.distribution}`,
       hint: 'create the bundle from the configuration that this cluster’s machines use',
     }
   }
-  if (programs.length > 0 && !programs.some((file) => file.arch === arch)) {
+  if (binaries.length > 0 && !binaries.some((file) => file.arch === arch)) {
     return {
-      message: `the bundle contains ${distribution.kind} for ${programs.map((file) => file.arch).join(', ')}, but this machine is ${arch ?? process.arch}`,
+      message: `the bundle contains ${distribution.kind} for ${binaries.map((file) => file.arch).join(', ')}, but this machine is ${arch ?? process.arch}`,
       hint: `make a bundle with \`--arch ${arch ?? process.arch}\`, or load this bundle on a machine with a matching architecture`,
     }
   }
+
   if (isFormed || !files.some(isForDistribution)) return null
-  const wanted = settings.k3s === null ? releaseFor(etcd, arch) : wantedBy(settings.k3s, arch)
-  const missing = wanted.filter(({ sha256 }) => !has(files, sha256))
+  const required =
+    settings.k3s === null ? requiredEtcdFiles(etcd, arch) : requiredKubernetesFiles(settings.k3s, arch)
+  const missing = required.filter(({ sha256 }) => !containsChecksum(files, sha256))
   if (missing.length === 0) return null
-  const brought = distribution.version ?? distribution.kind
+
+  const bundledVersion = distribution.version ?? distribution.kind
   return {
-    message: `the bundle is missing files that this machine’s configuration requires (${missing.map(({ name }) => name).join(', ')}), and was made for ${brought}`,
+    message: `the bundle is missing files that this machine’s configuration requires (${missing.map(({ name }) => name).join(', ')}), and was made for ${bundledVersion}`,
     hint: 'create a bundle from the machines’ current configuration, or apply the bundle’s configuration to all machines',
   }
 }
 
 const isForDistribution = ({ what }: BundledFile): boolean => what === 'program' || what === 'images'
 
-const has = (files: readonly BundledFile[], sha256: string): boolean =>
+const containsChecksum = (files: readonly BundledFile[], sha256: string): boolean =>
   files.some((file) => file.sha256 === sha256)
 
-interface Wanted {
+interface RequiredFile {
   readonly name: string
   readonly sha256: string
 }
 
-const releaseFor = (etcd: EtcdArchives, arch: string | null): Wanted[] =>
-  etcd.filter((each) => each.arch === arch).map(({ sha256 }) => ({ name: 'etcd', sha256 }))
+const requiredEtcdFiles = (etcd: EtcdArchives, arch: string | null): RequiredFile[] =>
+  etcd.filter((artefact) => artefact.arch === arch).map(({ sha256 }) => ({ name: 'etcd', sha256 }))
 
-function wantedBy(settings: KubernetesSettings, arch: string | null): Wanted[] {
+function requiredKubernetesFiles(settings: KubernetesSettings, arch: string | null): RequiredFile[] {
   const { version, artefacts, images, manifests = [] } = settings
-  const programs = artefacts.filter((each) => each.arch === arch)
+  const binaries = artefacts.filter((artefact) => artefact.arch === arch)
   return [
-    ...programs.map(({ sha256 }) => ({ name: version ?? 'the program', sha256 })),
+    ...binaries.map(({ sha256 }) => ({ name: version ?? 'the program', sha256 })),
     ...images,
     ...manifests.filter(({ url }) => url !== null),
   ]

@@ -20,7 +20,7 @@ export const FILES_MAX = 96
 /** The maximum number of muster packages in a bundle: enough for a tarball and a Debian package per architecture. */
 const PACKAGES_MAX = 8
 
-const common = {
+const commonFileFields = {
   name: z.string().min(1).max(200),
   /** The GOARCH name, or null if the file suits all architectures or its architecture is unknown. */
   arch: z.string().max(32).nullable(),
@@ -36,13 +36,13 @@ const fileSchema = z.object({
   path: z.string().regex(/^(?:program|images|manifest|os)\/[A-Za-z0-9][A-Za-z0-9._+-]{0,199}$/),
   /** The type of the bundled file. `container` means an OCI archive from which an OS image is built. */
   what: z.enum(['program', 'images', 'manifest', 'os', 'container']),
-  ...common,
+  ...commonFileFields,
 })
 
 const packageSchema = z.object({
   path: z.string().regex(/^muster\/[A-Za-z0-9][A-Za-z0-9._+~-]{0,199}$/),
   what: z.literal('muster'),
-  ...common,
+  ...commonFileFields,
 })
 export type BundledFile = Readonly<z.infer<typeof fileSchema> | z.infer<typeof packageSchema>>
 

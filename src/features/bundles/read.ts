@@ -12,45 +12,49 @@ export interface BundleReader {
   begin(manifest: BundleManifest): void | Promise<void>
   /**
    * Stores one file of an offline bundle, and returns the SHA-256 of the stored file. An existing copy may be reused.
-   * @param pieces the file's content; each chunk is valid only until the next chunk is read
+   * @param chunks the file's content; each chunk is valid only until the next chunk is read
    */
-  take(file: BundledFile, pieces: AsyncIterable<Uint8Array>): Promise<string>
+  take(file: BundledFile, chunks: AsyncIterable<Uint8Array>): Promise<string>
 }
 
 const MANIFEST_BYTES_MAX = 1024 * 1024
 
 export async function readBundle(path: string, reader: BundleReader): Promise<BundleManifest> {
   const { size, isFile } = await sizeOf(path)
-  if (!isFile) throw noBundle(path, 'it is not a file')
+  if (!isFile) throw notABundleError(path, 'it is not a file')
+
   let manifest: BundleManifest | null = null
-  const seen = new Set<string>()
-  for await (const { name, size: length, pieces } of entriesOf(path)) {
+  const verifiedPaths = new Set<string>()
+  for await (const { name, size: length, pieces: chunks } of readEntries(path)) {
     if (manifest === null) {
-      if (name !== MANIFEST) throw noBundle(path, `it does not start with ${MANIFEST}`)
-      manifest = await manifestOf(path, pieces)
+      if (name !== MANIFEST) throw notABundleError(path, `it does not start with ${MANIFEST}`)
+      manifest = await readManifest(path, chunks)
       const bytes = filesOf(manifest).reduce((sum, file) => sum + file.size, 0)
       // Detect a truncated bundle now, instead of after minutes of reading.
-      if (size < bytes) throw notWhole(path, `it has ${size} bytes, but its files alone need ${bytes}`)
+      if (size < bytes) throw incompleteError(path, `it has ${size} bytes, but its files alone need ${bytes}`)
       await reader.begin(manifest)
       continue
     }
-    const file = filesOf(manifest).find((each) => each.path === name)
-    if (file === undefined || seen.has(name)) continue
+
+    const file = filesOf(manifest).find((listed) => listed.path === name)
+    if (file === undefined || verifiedPaths.has(name)) continue
     // Reject a size that differs from the bundle's manifest, because free disk space was checked only
     // for the listed size.
     if (length !== file.size) {
-      throw damaged(
+      throw damagedError(
         path,
         new Error(`${name} has ${length} bytes, but the bundle’s manifest lists ${file.size}`),
       )
     }
-    const found = await reader.take(file, pieces)
-    if (found !== file.sha256) throw checksumMismatch(file, path, found)
-    seen.add(name)
+
+    const actualChecksum = await reader.take(file, chunks)
+    if (actualChecksum !== file.sha256) throw checksumMismatch(file, path, actualChecksum)
+    verifiedPaths.add(name)
   }
-  if (manifest === null) throw noBundle(path, 'it is empty')
-  const missing = filesOf(manifest).find((file) => !seen.has(file.path))
-  if (missing !== undefined) throw notWhole(path, `${missing.path} is not in it`)
+
+  if (manifest === null) throw notABundleError(path, 'it is empty')
+  const missing = filesOf(manifest).find((file) => !verifiedPaths.has(file.path))
+  if (missing !== undefined) throw incompleteError(path, `${missing.path} is not in it`)
   return manifest
 }
 
@@ -60,71 +64,77 @@ interface Entry {
   readonly pieces: AsyncIterable<Uint8Array>
 }
 
-async function* entriesOf(path: string): AsyncGenerator<Entry> {
+async function* readEntries(path: string): AsyncGenerator<Entry> {
   const entries = tarEntries(createReadStream(path, { highWaterMark: 1024 * 1024 }))
-  let isBegun = false
+  let hasReadEntry = false
   try {
     for await (const { header, body } of entries) {
-      isBegun = true
-      yield { name: header.name.replace(/^\.\//, ''), size: header.size, pieces: piecesOf(path, body) }
+      hasReadEntry = true
+      yield { name: header.name.replace(/^\.\//, ''), size: header.size, pieces: readChunks(path, body) }
     }
   } catch (error) {
-    throw isBegun ? damaged(path, error) : unreadable(path, error)
+    throw hasReadEntry ? damagedError(path, error) : unreadableError(path, error)
   }
 }
 
-async function* piecesOf(path: string, body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+async function* readChunks(path: string, body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   try {
     yield* body
   } catch (error) {
-    throw damaged(path, error)
+    throw damagedError(path, error)
   }
 }
 
-async function manifestOf(path: string, pieces: AsyncIterable<Uint8Array>): Promise<BundleManifest> {
-  const all: Uint8Array[] = []
+async function readManifest(path: string, chunks: AsyncIterable<Uint8Array>): Promise<BundleManifest> {
+  const collected: Uint8Array[] = []
   let length = 0
-  for await (const chunk of pieces) {
+  for await (const chunk of chunks) {
     length += chunk.length
-    if (length > MANIFEST_BYTES_MAX) throw noBundle(path, `its ${MANIFEST} is too long`)
-    all.push(Uint8Array.from(chunk))
+    if (length > MANIFEST_BYTES_MAX) throw notABundleError(path, `its ${MANIFEST} is too long`)
+    collected.push(Uint8Array.from(chunk))
   }
-  const parsed = manifestSchema.safeParse(jsonOrNull(Buffer.concat(all).toString('utf8')))
+
+  const parsed = manifestSchema.safeParse(jsonOrNull(Buffer.concat(collected).toString('utf8')))
   if (parsed.success) return parsed.data
   const [issue] = parsed.error.issues
-  throw noBundle(path, `${MANIFEST} is not valid: ${issue?.path.join('.')} ${issue?.message}`)
+  throw notABundleError(path, `${MANIFEST} is not valid: ${issue?.path.join('.')} ${issue?.message}`)
 }
 
 async function sizeOf(path: string): Promise<{ readonly size: number; readonly isFile: boolean }> {
   try {
-    const found = await stat(path)
-    return { size: found.size, isFile: found.isFile() }
+    const stats = await stat(path)
+    return { size: stats.size, isFile: stats.isFile() }
   } catch (error) {
-    throw unreadable(path, error)
+    throw unreadableError(path, error)
   }
 }
 
-const COPY_AGAIN = 'copy the bundle again, then check the copy with `muster bundle check FILE`'
+const COPY_AGAIN_HINT = 'copy the bundle again, then check the copy with `muster bundle check FILE`'
 
-const notWhole = (path: string, why: string): ContentError =>
-  new ContentError('MUSTER_E_CONTENT_FILE', `${path} is incomplete: ${why}`, COPY_AGAIN)
+const incompleteError = (path: string, reason: string): ContentError =>
+  new ContentError('MUSTER_E_CONTENT_FILE', `${path} is incomplete: ${reason}`, COPY_AGAIN_HINT)
 
-const damaged = (path: string, error: unknown): Error => {
+const damagedError = (path: string, error: unknown): Error => {
   if (error instanceof ContentError) return error
-  return new ContentError('MUSTER_E_CONTENT_FILE', `${path} is damaged: ${errorText(error)}`, COPY_AGAIN, {
-    cause: error,
-  })
+  return new ContentError(
+    'MUSTER_E_CONTENT_FILE',
+    `${path} is damaged: ${errorText(error)}`,
+    COPY_AGAIN_HINT,
+    {
+      cause: error,
+    },
+  )
 }
 
-const noBundle = (path: string, why: string): ContentError =>
+const notABundleError = (path: string, reason: string): ContentError =>
   new ContentError(
     'MUSTER_E_CONTENT_FILE',
-    `${path} is not a muster bundle: ${why}`,
+    `${path} is not a muster bundle: ${reason}`,
     'create a bundle with `muster bundle make`, on a computer with internet access',
   )
 
-function unreadable(path: string, error: unknown): ContentError {
-  if (errorCode(error) === null) return noBundle(path, errorText(error))
+function unreadableError(path: string, error: unknown): ContentError {
+  if (errorCode(error) === null) return notABundleError(path, errorText(error))
   return new ContentError(
     'MUSTER_E_CONTENT_FILE',
     `${path} cannot be read: ${errorText(error)}`,

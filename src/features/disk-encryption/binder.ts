@@ -20,7 +20,7 @@ import { Luks, newPassphrase, RECOVERY_SLOT, type StoredBinding } from './luks.t
 /**
  * How often each LUKS key slot gets a real unlock test. Other checks only ask if its unlock server still has the key.
  */
-const FULL_TEST_MS = 24 * 3_600_000
+const FULL_TEST_INTERVAL_MS = 24 * 3_600_000
 
 export interface BinderOptions {
   readonly places: DiskPlaces
@@ -39,7 +39,7 @@ export interface BinderOptions {
 interface BindResult {
   /** All bindings of the disk, including the new ones. */
   readonly bindings: readonly StoredBinding[]
-  /** The tested bindings to the wanted servers. */
+  /** The tested bindings to the desired unlock servers. */
   readonly working: readonly StoredBinding[]
   /** The first error, or null. */
   readonly fault: string | null
@@ -65,11 +65,11 @@ export class Binder {
     const { clearKey, recovery, bindings: stored } = await this.#luks.read()
     const takesRecoveryKey = recovery !== undefined && (await this.#verifyRecoverySlot(recovery.jwe))
     if (clearKey) this.report ??= { hasClearKey: true, takesRecoveryKey, keepers: [], fault: null }
-    const tang = this.#options.tang() ?? stored.map(({ keeper }) => keeper).filter(isTang)
+    const tang = this.#options.tang() ?? stored.map(({ keeper: unlockServer }) => unlockServer).filter(isTang)
 
     await Promise.all(stored.map((binding) => this.#verify(binding)))
-    const wanted = wantedUnlockServers({ ...clusterView(), tang }, stored)
-    const { bindings, working, fault } = await this.#bindToAll(wanted, stored)
+    const desiredServers = wantedUnlockServers({ ...clusterView(), tang }, stored)
+    const { bindings, working, fault: firstError } = await this.#bindToAll(desiredServers, stored)
     signal.throwIfAborted()
 
     // Read the member list again, because an unlock server may have left the cluster during the unlock tests above.
@@ -77,8 +77,13 @@ export class Binder {
     const { hasClearKey, drop } = settle({ ...clusterView(), tang }, disk, working)
     await this.#changeKeySlots(drop, clearKey?.slot, hasClearKey)
 
-    const kept = bindings.filter((binding) => !drop.includes(binding))
-    this.report = { hasClearKey, takesRecoveryKey, keepers: this.#reportServers(tang, kept), fault }
+    const remainingBindings = bindings.filter((binding) => !drop.includes(binding))
+    this.report = {
+      hasClearKey,
+      takesRecoveryKey,
+      keepers: this.#reportServers(tang, remainingBindings),
+      fault: firstError,
+    }
     return this.report
   }
 
@@ -86,17 +91,17 @@ export class Binder {
   async #bindToAll(servers: readonly UnlockServer[], stored: readonly StoredBinding[]): Promise<BindResult> {
     const bindings = [...stored]
     const working: StoredBinding[] = []
-    let fault: string | null = null
+    let firstError: string | null = null
     for (const server of servers) {
       try {
-        const binding = await this.#bindingTo(server, bindings)
+        const binding = await this.#ensureBinding(server, bindings)
         if (!bindings.includes(binding)) bindings.push(binding)
         working.push(binding)
       } catch (error) {
-        fault ??= `${server.name}: ${errorText(error)}`.slice(0, 500)
+        firstError ??= `${server.name}: ${errorText(error)}`.slice(0, 500)
       }
     }
-    return { bindings, working, fault }
+    return { bindings, working, fault: firstError }
   }
 
   /** Adds the clear key before it deletes any key slot, so that the disk still unlocks after a power cut. */
@@ -105,32 +110,34 @@ export class Binder {
     clearKeySlot: number | undefined,
     needsClearKey: boolean,
   ): Promise<void> {
-    const { places, log } = this.#options
+    const { places: paths, log } = this.#options
     const addsClearKey = needsClearKey && clearKeySlot === undefined
     const deletesClearKey = !needsClearKey && clearKeySlot !== undefined
-    if (addsClearKey) await this.#luks.addClearKey(places.passphrase)
+    if (addsClearKey) await this.#luks.addClearKey(paths.passphrase)
 
     const slotsToDelete = obsolete.map(({ slot }) => slot)
     if (deletesClearKey) slotsToDelete.push(clearKeySlot)
     await this.#luks.drop(slotsToDelete)
 
-    for (const { keeper } of obsolete) log('info', 'disk.unbound', { keeper: keeper.name })
+    for (const { keeper: unlockServer } of obsolete)
+      log('info', 'disk.unbound', { keeper: unlockServer.name })
     if (addsClearKey || deletesClearKey) log('info', 'disk.protection', { isOn: deletesClearKey })
   }
 
   /** Lists each configured or bound unlock server once, and whether any of its bindings has passed its test. */
   #reportServers(tang: readonly UnlockServer[], bindings: readonly StoredBinding[]): DiskReport['keepers'] {
     const servers = new Map(tang.map(({ id, name }) => [id, { id, name, opens: false }]))
-    for (const { keeper, jwe } of bindings) {
-      const { id, name } = keeper
+    for (const { keeper: unlockServer, jwe } of bindings) {
+      const { id, name } = unlockServer
       if (!servers.get(id)?.opens) servers.set(id, { id, name, opens: this.#verifiedAt.has(jwe) })
     }
     return [...servers.values()]
   }
 
-  #isFresh(jwe: string): boolean {
+  #isRecentlyVerified(jwe: string): boolean {
     return (
-      this.#options.clock.monotonic() - (this.#verifiedAt.get(jwe) ?? Number.NEGATIVE_INFINITY) < FULL_TEST_MS
+      this.#options.clock.monotonic() - (this.#verifiedAt.get(jwe) ?? Number.NEGATIVE_INFINITY) <
+      FULL_TEST_INTERVAL_MS
     )
   }
 
@@ -139,7 +146,7 @@ export class Binder {
    * machine, so the check uses a local copy of the key slot's passphrase.
    */
   async #verifyRecoverySlot(jwe: string): Promise<boolean> {
-    if (this.#isFresh(jwe)) return true
+    if (this.#isRecentlyVerified(jwe)) return true
     try {
       await this.#luks.open(RECOVERY_SLOT, await readFile(this.#options.places.passphrase, 'utf8'), null)
       this.#verifiedAt.set(jwe, this.#options.clock.monotonic())
@@ -150,11 +157,11 @@ export class Binder {
   }
 
   async #verify(binding: StoredBinding): Promise<void> {
-    const { slot, keeper, key, jwe } = binding
-    const isFresh = this.#isFresh(jwe)
+    const { slot, keeper: unlockServer, key, jwe } = binding
+    const isRecentlyVerified = this.#isRecentlyVerified(jwe)
     try {
-      if (isFresh && !isTang(keeper)) return void (await this.#clevis.find(key))
-      if (isFresh && (await this.#clevis.offerOf(keeper)).key === key) return
+      if (isRecentlyVerified && !isTang(unlockServer)) return void (await this.#clevis.find(key))
+      if (isRecentlyVerified && (await this.#clevis.offerOf(unlockServer)).key === key) return
       await this.#luks.open(slot, await this.#clevis.decrypt(binding), null)
       this.#verifiedAt.set(jwe, this.#options.clock.monotonic())
     } catch {
@@ -166,15 +173,20 @@ export class Binder {
    * Returns a working Clevis binding (a LUKS2 key slot) for the unlock server's current key, and creates it if
    * necessary.
    */
-  async #bindingTo(server: UnlockServer, bindings: readonly StoredBinding[]): Promise<StoredBinding> {
-    const { clusterView, askOffer, places, log } = this.#options
+  async #ensureBinding(server: UnlockServer, bindings: readonly StoredBinding[]): Promise<StoredBinding> {
+    const { clusterView, askOffer, places: paths, log } = this.#options
     const { self } = clusterView()
     const { id, name, thumbprint } = server
     const tangOffer = isTang(server) ? await this.#clevis.offerOf(server) : null
-    const known = bindings
-      .filter((one) => one.keeper.id === id && one.keeper.name === name && this.#verifiedAt.has(one.jwe))
+
+    const existing = bindings
+      .filter(
+        (binding) =>
+          binding.keeper.id === id && binding.keeper.name === name && this.#verifiedAt.has(binding.jwe),
+      )
       .find(({ owner, key }) => (tangOffer ? key === tangOffer.key : owner === self))
-    if (known) return known
+    if (existing) return existing
+
     const offer = tangOffer ?? (await askOffer(id))
     if (!tangOffer) await this.#clevis.find(offer.key)
     const jwe = await this.#clevis.encrypt(newPassphrase(), server, offer)
@@ -185,7 +197,8 @@ export class Binder {
       key: offer.key,
       jwe,
     } as const
-    const slot = await this.#luks.add(token, await this.#clevis.decrypt(token), places.passphrase)
+
+    const slot = await this.#luks.add(token, await this.#clevis.decrypt(token), paths.passphrase)
     this.#verifiedAt.set(jwe, this.#options.clock.monotonic())
     log('info', 'disk.bound', { keeper: name })
     return { ...token, slot }

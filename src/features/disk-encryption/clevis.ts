@@ -24,14 +24,14 @@ export type Offer = z.infer<typeof offerSchema>
  */
 const MEMBER_URL = `http://keeper.invalid:${UNLOCK_SERVER_PORT}`
 /** curl settings for Clevis, which otherwise waits indefinitely for a server that does not respond. */
-const CURL = 'connect-timeout = 5\nmax-time = 30\nmax-filesize = 65536\n'
+const CURL_CONFIG = 'connect-timeout = 5\nmax-time = 30\nmax-filesize = 65536\n'
 
 export class Clevis {
-  readonly #work: string
+  readonly #workDirectory: string
   readonly #signal: AbortSignal
 
-  constructor(work: string, signal: AbortSignal) {
-    this.#work = work
+  constructor(workDirectory: string, signal: AbortSignal) {
+    this.#workDirectory = workDirectory
     this.#signal = signal
   }
 
@@ -50,6 +50,7 @@ export class Clevis {
 
   async decrypt({ keeper, key, jwe }: Pick<StoredBinding, 'keeper' | 'key' | 'jwe'>): Promise<string> {
     if (isTang(keeper)) return await this.#run('clevis', ['decrypt'], jwe)
+
     let failure: unknown
     for (const host of await this.find(key)) {
       try {
@@ -68,10 +69,10 @@ export class Clevis {
     return hosts
   }
 
-  #run(program: string, args: readonly string[], input?: string, settings = ''): Promise<string> {
-    return withTempDirectory(this.#work, async (folder) => {
-      await writeFile(join(folder, '.curlrc'), CURL + settings)
-      return await runTool(program, args, { input, env: { CURL_HOME: folder }, signal: this.#signal })
+  #run(binary: string, args: readonly string[], input?: string, extraCurlConfig = ''): Promise<string> {
+    return withTempDirectory(this.#workDirectory, async (folder) => {
+      await writeFile(join(folder, '.curlrc'), CURL_CONFIG + extraCurlConfig)
+      return await runTool(binary, args, { input, env: { CURL_HOME: folder }, signal: this.#signal })
     })
   }
 }

@@ -13,30 +13,31 @@ import { STATE } from './disk-requests.ts'
  * How long to wait for a member to report its disk encryption state. The timeout is short, because revoking a stolen
  * machine waits for these reports.
  */
-const ANSWER_MS = 5_000
+const RESPONSE_TIMEOUT_MS = 5_000
 
 /** Returns the warnings to show before the members in `leaving`, given by ID or name, leave the cluster. */
 export async function checkDeparture(
   leaving: readonly string[],
-  ownDisk: DiskState,
+  localDisk: DiskState,
   { self, driver, members, send }: FeatureContext,
 ): Promise<string[]> {
   const plan = driver.plan()
   if (plan === null) return []
-  const { act } = plan
-  const beingRemoved = act?.kind === 'remove' && act.why !== 'demoted' ? act.node : null
+
+  const { act: lock } = plan
+  const beingRemoved = lock?.kind === 'remove' && lock.why !== 'demoted' ? lock.node : null
   const remaining = members()
     .filter(({ id, name }) => id !== beingRemoved && !leaving.includes(id) && !leaving.includes(name))
     .map(async ({ id, name, alive }) => {
-      if (id === self) return { id, name, disk: ownDisk }
-      return { id, name, disk: alive ? await askDisk(send, id) : ('unknown' as const) }
+      if (id === self) return { id, name, disk: localDisk }
+      return { id, name, disk: alive ? await queryDiskState(send, id) : ('unknown' as const) }
     })
-  return departureWarnings(await Promise.all(remaining), ownDisk)
+  return departureWarnings(await Promise.all(remaining), localDisk)
 }
 
-async function askDisk(send: FeatureContext['send'], peer: NodeId): Promise<DiskState> {
+async function queryDiskState(send: FeatureContext['send'], peer: NodeId): Promise<DiskState> {
   try {
-    const { report } = await send(peer, STATE, { withKeys: false }, AbortSignal.timeout(ANSWER_MS))
+    const { report } = await send(peer, STATE, { withKeys: false }, AbortSignal.timeout(RESPONSE_TIMEOUT_MS))
     return report ?? 'unknown'
   } catch (error) {
     return isUnsupportedCall(error) ? 'unencrypted' : 'unknown'

@@ -28,14 +28,14 @@ import { TangKeys } from './tang-keys.ts'
 import { unlockWithServers } from './unlock.ts'
 
 /** How often the membership is checked for changes. A revoked machine's key is deleted within this time. */
-const WATCH_MS = 2_000
+const WATCH_INTERVAL_MS = 2_000
 /**
  * The interval between checks of the disk's unlock servers after a membership change. It doubles after each check, up
  * to the maximum.
  */
 const INTERVAL_MIN_MS = 5_000
 const INTERVAL_MAX_MS = 60_000
-const BEFORE_REBOOT_MS = 60_000
+const REBOOT_TEST_TIMEOUT_MS = 60_000
 
 export interface EncryptedDiskOptions
   extends Pick<BinderOptions, 'places' | 'tang'>,
@@ -60,41 +60,49 @@ export class EncryptedDisk {
     this.#binder = new Binder({
       ...options,
       clusterView: () => this.#clusterView(),
-      askOffer: (id) => this.#ask(id, OFFER, {}),
+      askOffer: (id) => this.#call(id, OFFER, {}),
       signal: this.#stopping.signal,
     })
-    let seen = ''
-    let passes = 0
+
+    let lastMembership = ''
+    let bindPasses = 0
     let polls = 0
-    const binding = this.#loop('bind its disk to unlock servers', async () => {
+
+    const bindLoop = this.#startLoop('bind its disk to unlock servers', async () => {
       await this.#binder.reconcile()
-      return backOffMs(++passes, INTERVAL_MIN_MS, INTERVAL_MAX_MS)
+      return backOffMs(++bindPasses, INTERVAL_MIN_MS, INTERVAL_MAX_MS)
     })
-    const polling = this.#loop('check the disks of other members', async () => {
+
+    const pollLoop = this.#startLoop('check the disks of other members', async () => {
       const isServer = this.#self()?.role === 'server'
       const owners = new Set(this.#keys.owners())
-      const asked = this.#clusterView().others.filter((one) => isServer || one.isServer || owners.has(one.id))
-      this.#reports = await this.#askAll(asked, false)
+      const membersToQuery = this.#clusterView().others.filter(
+        (member) => isServer || member.isServer || owners.has(member.id),
+      )
+      this.#reports = await this.#queryDisks(membersToQuery, false)
       return backOffMs(++polls, INTERVAL_MIN_MS, INTERVAL_MAX_MS)
     })
-    const watching = this.#loop('delete its key for a revoked disk', async () => {
+
+    const watchLoop = this.#startLoop('delete its key for a revoked disk', async () => {
       const view = this.#clusterView()
-      const now = JSON.stringify([
+      const membership = JSON.stringify([
         view.others.map(({ id, isAlive, isServer }) => [id, isAlive, isServer]),
         view.departed,
       ])
-      if (now !== seen) {
-        ;[seen, passes, polls] = [now, 0, 0]
-        binding.wake()
-        polling.wake()
+      if (membership !== lastMembership) {
+        ;[lastMembership, bindPasses, polls] = [membership, 0, 0]
+        bindLoop.wake()
+        pollLoop.wake()
       }
-      for (const owner of this.#keys.owners().filter((each) => forgetsKey(view, each))) {
+
+      for (const owner of this.#keys.owners().filter((keyOwner) => forgetsKey(view, keyOwner))) {
         await this.#keys.forget(owner)
         options.log('info', 'disk.key-deleted', { peer: owner })
       }
-      return WATCH_MS
+      return WATCH_INTERVAL_MS
     })
-    this.#loops = [binding, polling, watching]
+
+    this.#loops = [bindLoop, pollLoop, watchLoop]
   }
 
   readonly peerCalls = [
@@ -112,19 +120,20 @@ export class EncryptedDisk {
       this.#options.self,
       ...this.#reports.flatMap(({ id, keeps }) => (keeps === null ? [] : id)),
     ])
-    const own = {
+    const localDisk = {
       name: (plan && memberOf(plan, this.#options.self)?.name) ?? hostname(),
       report: this.#binder.report,
     }
+
     return [
-      ...[own, ...this.#reports].flatMap(({ name, report }) =>
+      ...[localDisk, ...this.#reports].flatMap(({ name, report }) =>
         report === null ? [] : diskProblems(name, report, alive),
       ),
       ...[...this.#errors].slice(0, 1).map(
-        ([work, why]): HostProblem => ({
+        ([task, reason]): HostProblem => ({
           code: 'disk.keys-failed',
           severity: 'error',
-          message: `this machine cannot ${work}: ${why}`,
+          message: `this machine cannot ${task}: ${reason}`,
           hint: 'check `dmesg` for disk errors; muster retries automatically',
         }),
       ),
@@ -137,23 +146,31 @@ export class EncryptedDisk {
    */
   async departureVeto(id: string): Promise<Veto | null> {
     const { self, plan, members } = this.#options
-    const others = await this.#askAll(this.#clusterView().others, true)
-    const all = [{ id: self, name: this.#self()?.name ?? hostname(), ...this.#state(true) }, ...others]
+    const otherMembers = await this.#queryDisks(this.#clusterView().others, true)
+    const allDisks = [
+      { id: self, name: this.#self()?.name ?? hostname(), ...this.#state(true) },
+      ...otherMembers,
+    ]
+
     // Read the disruption lock and the member list only now, because they may have changed during the RPCs above.
-    const act = plan()?.act
-    const current = new Map<string, boolean>(members().map((one) => [one.id, one.alive]))
-    const leaver = all.find((one) => one.id === id)
-    if (leaver?.keeps === null && current.get(id) && !this.#unencrypted.has(id)) {
+    const lock = plan()?.act
+    const aliveById = new Map<string, boolean>(members().map((member) => [member.id, member.alive]))
+    const departing = allDisks.find((member) => member.id === id)
+    if (departing?.keeps === null && aliveById.get(id) && !this.#unencrypted.has(id)) {
       return {
         isUnknown: true,
-        message: `${leaver.name} did not report which encrypted disks depend on it to be unlocked at boot`,
+        message: `${departing.name} did not report which encrypted disks depend on it to be unlocked at boot`,
         hint: 'try again',
       }
     }
-    const rest = all.filter(
-      (one) => one !== leaver && current.has(one.id) && !(act?.kind === 'remove' && act.node === one.id),
+
+    const remaining = allDisks.filter(
+      (member) =>
+        member !== departing &&
+        aliveById.has(member.id) &&
+        !(lock?.kind === 'remove' && lock.node === member.id),
     )
-    return leaver === undefined ? null : lockOutRefusal(leaver, rest)
+    return departing === undefined ? null : lockOutRefusal(departing, remaining)
   }
 
   /** Returns a warning about the unlock servers that can still unlock the disk of a just-revoked machine, or null. */
@@ -161,7 +178,7 @@ export class EncryptedDisk {
     if (this.#binder.report?.keepers.some(isTang)) {
       return 'your Tang servers can still unlock its disk until you rotate their keys (docs/encryption.md)'
     }
-    const unreachable = this.#clusterView().others.filter((one) => !one.isAlive && one.id !== id)
+    const unreachable = this.#clusterView().others.filter((member) => !member.isAlive && member.id !== id)
     if (unreachable.length === 0) return null
     return `${joinNames(unreachable.map(({ name }) => name))} may still unlock its disk until reconnected to the cluster`
   }
@@ -171,16 +188,16 @@ export class EncryptedDisk {
     await Promise.all(this.#loops.map((loop) => loop.stop()))
   }
 
-  #loop(work: string, pass: () => Promise<number>): ControllerLoop {
+  #startLoop(task: string, pass: () => Promise<number>): ControllerLoop {
     return new ControllerLoop({
       isCoalesced: true,
       reconcile: async () => {
-        const restMs = await pass()
-        this.#errors.delete(work)
-        return restMs
+        const delayMs = await pass()
+        this.#errors.delete(task)
+        return delayMs
       },
       onError: (error, failures) => {
-        this.#errors.set(work, errorText(error))
+        this.#errors.set(task, errorText(error))
         return backOffMs(failures, INTERVAL_MIN_MS, INTERVAL_MAX_MS)
       },
     })
@@ -192,7 +209,7 @@ export class EncryptedDisk {
 
   #clusterView(): Omit<ClusterView, 'tang'> {
     const { self, plan, members } = this.#options
-    const others = (this.#self() ? members() : [])
+    const otherMembers = (this.#self() ? members() : [])
       .filter(({ id }) => id !== self)
       .map(({ id, name, role, alive, rttMs = Number.MAX_SAFE_INTEGER }) => {
         return {
@@ -204,22 +221,22 @@ export class EncryptedDisk {
           isUnencrypted: this.#unencrypted.has(id),
         }
       })
-    return { self, others, departed: plan()?.departed ?? [] }
+    return { self, others: otherMembers, departed: plan()?.departed ?? [] }
   }
 
   #state(withKeys: boolean): { report: DiskReport | null; keeps: string[] } {
     return { report: this.#binder.report, keeps: withKeys ? this.#keys.owners() : [] }
   }
 
-  #askAll(members: ClusterView['others'], withKeys: boolean): Promise<MemberDisk[]> {
-    const asked = members.map(async ({ id, name, isAlive }) => {
-      const state = isAlive ? await this.#ask(id, STATE, { withKeys }).catch(() => null) : null
+  #queryDisks(members: ClusterView['others'], withKeys: boolean): Promise<MemberDisk[]> {
+    const queries = members.map(async ({ id, name, isAlive }) => {
+      const state = isAlive ? await this.#call(id, STATE, { withKeys }).catch(() => null) : null
       return { id, name, report: null, keeps: null, ...state }
     })
-    return Promise.all(asked)
+    return Promise.all(queries)
   }
 
-  async #ask<Q, A>(id: string, call: DedicatedCall<Q, A>, request: Q): Promise<A> {
+  async #call<Q, A>(id: string, call: DedicatedCall<Q, A>, request: Q): Promise<A> {
     try {
       const answer = await this.#options.send(id, call, request, this.#stopping.signal)
       this.#unencrypted.delete(id)
@@ -233,9 +250,9 @@ export class EncryptedDisk {
 }
 
 /** Vetoes a reboot unless a test unlock of this machine's disk succeeds now. */
-export async function rebootVeto(places: DiskPlaces, signal: AbortSignal): Promise<Veto | null> {
-  const timeout = AbortSignal.timeout(BEFORE_REBOOT_MS)
-  if (await unlockWithServers(places, null, AbortSignal.any([signal, timeout]))) return null
+export async function rebootVeto(paths: DiskPlaces, signal: AbortSignal): Promise<Veto | null> {
+  const timeout = AbortSignal.timeout(REBOOT_TEST_TIMEOUT_MS)
+  if (await unlockWithServers(paths, null, AbortSignal.any([signal, timeout]))) return null
   return {
     message:
       'this machine would not boot again, because no unlock server could unlock its encrypted disk in a test',

@@ -12,9 +12,9 @@ import { SlotError } from '../../host/os/slot-engine.ts'
 import { checkDeparture } from './departure-check.ts'
 import { EncryptedDisk, rebootVeto } from './encrypted-disk.ts'
 
-const COPY_MS = 60_000
+const COPY_INTERVAL_MS = 60_000
 
-const NOT_ENCRYPTED: HostProblem = {
+const NOT_ENCRYPTED_PROBLEM: HostProblem = {
   code: 'disk.not-encrypted',
   severity: 'warning',
   message: 'the cloud-config has `disk_encryption`, but this machine was installed without encryption',
@@ -22,11 +22,12 @@ const NOT_ENCRYPTED: HostProblem = {
 }
 
 export function diskEncryptionFeature(context: FeatureContext): Feature {
-  const { driver, standIn } = context
+  const { driver, standIn: fallbackBoot } = context
+
   // Skip the management of LUKS key slots if the disk is not encrypted, or if the machine has booted the recovery OS,
   // which does not keep its files across reboots.
-  if (!isEncrypted('/') || standIn?.code === 'boot.recovery') {
-    const problems = !isEncrypted('/') && encryptionOf('/') !== null ? [NOT_ENCRYPTED] : []
+  if (!isEncrypted('/') || fallbackBoot?.code === 'boot.recovery') {
+    const problems = !isEncrypted('/') && encryptionOf('/') !== null ? [NOT_ENCRYPTED_PROBLEM] : []
     return {
       veto: async ({ kind }, signal) =>
         kind === 'reboot' && isEncrypted('/') ? rebootVeto(diskPlaces('/'), signal) : null,
@@ -36,6 +37,7 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
         checkDeparture(leaving, isEncrypted('/') ? 'unknown' : 'unencrypted', context),
     }
   }
+
   const disk = new EncryptedDisk({
     ...context,
     places: diskPlaces('/'),
@@ -45,18 +47,22 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
 
   // Periodically copy the network settings from the encrypted /oem to unencrypted storage. At boot, the machine needs
   // the network in order to unlock its disk.
-  const copy = async (): Promise<number> => {
+  const copyNetworkSettings = async (): Promise<number> => {
     updateUnencryptedCopy('/')
-    return COPY_MS
+    return COPY_INTERVAL_MS
   }
 
-  const copying = new ControllerLoop({ reconcile: copy, onError: () => COPY_MS, isCoalesced: true })
+  const copyLoop = new ControllerLoop({
+    reconcile: copyNetworkSettings,
+    onError: () => COPY_INTERVAL_MS,
+    isCoalesced: true,
+  })
   return {
     veto: ({ kind, node }, signal) =>
       kind === 'reboot' ? rebootVeto(diskPlaces('/'), signal) : disk.departureVeto(node),
     checkImage,
     async stop() {
-      await Promise.allSettled([copying.stop(), copy()])
+      await Promise.allSettled([copyLoop.stop(), copyNetworkSettings()])
       await disk.stop()
     },
     problems: () => disk.problems(),

@@ -10,8 +10,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import ipaddr from 'ipaddr.js'
 import { UNLOCK_SERVER_PORT } from '../../host/os/encrypted-layout/paths.ts'
 
-const BROADCASTS = 20
-const PAUSE_MS = 250
+const BROADCASTS_MAX = 20
+const BROADCAST_INTERVAL_MS = 250
 const ANSWERS_MAX = 8
 
 /**
@@ -37,28 +37,31 @@ export const lanAddresses = () =>
  * IPv6, which needs no DHCP.
  */
 export async function findUnlockServer(key: string, signal: AbortSignal): Promise<string[]> {
-  const found = new Set<string>()
-  await using four = createSocket('udp4')
-  await using six = createSocket('udp6')
-  for (const socket of [four, six]) {
+  const hosts = new Set<string>()
+  await using ipv4Socket = createSocket('udp4')
+  await using ipv6Socket = createSocket('udp6')
+
+  for (const socket of [ipv4Socket, ipv6Socket]) {
     // Ignore socket errors: an interface may have no route yet, or the kernel may lack IPv6.
     socket.on('error', () => undefined)
     socket.on('message', (response, { address }) => {
-      if (response.toString() === key && found.size < ANSWERS_MAX) {
-        found.add(socket === six ? `[${address}]` : address)
+      if (response.toString() === key && hosts.size < ANSWERS_MAX) {
+        hosts.add(socket === ipv6Socket ? `[${address}]` : address)
       }
     })
   }
-  four.bind(() => four.setBroadcast(true))
-  for (let call = 0; call < BROADCASTS && found.size === 0; call++) {
+
+  ipv4Socket.bind(() => ipv4Socket.setBroadcast(true))
+  for (let attempt = 0; attempt < BROADCASTS_MAX && hosts.size === 0; attempt++) {
     for (const { family, name, address, cidr } of lanAddresses()) {
       if (family === 'IPv4' && cidr !== null) {
-        four.send(key, UNLOCK_SERVER_PORT, ipaddr.IPv4.broadcastAddressFromCIDR(cidr).toString())
+        ipv4Socket.send(key, UNLOCK_SERVER_PORT, ipaddr.IPv4.broadcastAddressFromCIDR(cidr).toString())
       } else if (address.startsWith('fe80:')) {
-        six.send(key, UNLOCK_SERVER_PORT, `ff02::1%${name}`)
+        ipv6Socket.send(key, UNLOCK_SERVER_PORT, `ff02::1%${name}`)
       }
     }
-    await sleep(PAUSE_MS, undefined, { signal })
+    await sleep(BROADCAST_INTERVAL_MS, undefined, { signal })
   }
-  return [...found]
+
+  return [...hosts]
 }

@@ -14,14 +14,14 @@ import { runTool } from './tools.ts'
 
 export const RECOVERY_SLOT = 0
 /** The LUKS2 key slots that muster manages. Slots 1 to 7 are reserved for the user's own passphrases. */
-const OWN_SLOTS = Array.from({ length: 24 }, (_, index) => 8 + index)
+const MANAGED_SLOTS = Array.from({ length: 24 }, (_, index) => 8 + index)
 /** Passphrases have 256 random bits and cannot be guessed, so a slow key derivation would only delay the boot. */
-const FAST_KDF = ['--pbkdf', 'pbkdf2', '--pbkdf-force-iterations', '1000']
+const FAST_KDF_ARGS = ['--pbkdf', 'pbkdf2', '--pbkdf-force-iterations', '1000']
 /**
  * The luksFormat options. The metadata area is enlarged, because each Clevis binding takes 2 KiB of it. The sector size
  * is 512 bytes, because larger sectors require a partition size that is a multiple of them.
  */
-const FORMAT = [
+const FORMAT_ARGS = [
   '--type',
   'luks2',
   '--label',
@@ -67,39 +67,40 @@ export class Luks {
   /**
    * Formats the device with LUKS2, destroying its data. Writes a passphrase to `keyFile`, for adding key slots later.
    */
-  async format(publicHalf: string, keyFile: string): Promise<void> {
+  async format(publicKey: string, keyFile: string): Promise<void> {
     await writeFile(keyFile, newPassphrase(), { mode: 0o600 })
-    const jwe = await runTool('jose', ['jwe', 'enc', '-I', keyFile, '-k', '-', '-c'], { input: publicHalf })
-    await this.#run(['luksFormat', ...FORMAT, ...FAST_KDF, '--key-file', keyFile])
-    await this.#addToken(RECOVERY_SLOT, { type: 'muster-recovery', name: recoveryName(publicHalf), jwe })
+    const jwe = await runTool('jose', ['jwe', 'enc', '-I', keyFile, '-k', '-', '-c'], { input: publicKey })
+    await this.#run(['luksFormat', ...FORMAT_ARGS, ...FAST_KDF_ARGS, '--key-file', keyFile])
+    await this.#addToken(RECOVERY_SLOT, { type: 'muster-recovery', name: recoveryName(publicKey), jwe })
     await this.addClearKey(keyFile)
   }
 
   async read() {
-    const own = Object.values((await this.#metadata()).tokens).flatMap((token) => {
+    const managedTokens = Object.values((await this.#metadata()).tokens).flatMap((token) => {
       const { data } = tokenSchema.safeParse(token)
       return data === undefined ? [] : token.keyslots.map((slot) => ({ ...data, slot }))
     })
     return {
-      recovery: own.find((token) => token.type === 'muster-recovery'),
-      clearKey: own.find((token) => token.type === 'muster-clear'),
-      bindings: own.filter((token) => token.type === 'muster-binding'),
+      recovery: managedTokens.find((token) => token.type === 'muster-recovery'),
+      clearKey: managedTokens.find((token) => token.type === 'muster-clear'),
+      bindings: managedTokens.filter((token) => token.type === 'muster-binding'),
     }
   }
 
   /** Unlocks the device as /dev/mapper/NAME. If `name` is null, only tests the passphrase. */
   async open(slot: number, passphrase: string, name: string | null): Promise<void> {
-    const how = name === null ? '--test-passphrase' : '--allow-discards'
-    await this.#run(['open', how, '--key-slot', String(slot), '--key-file', '-'], name ?? [], passphrase)
+    const modeFlag = name === null ? '--test-passphrase' : '--allow-discards'
+    await this.#run(['open', modeFlag, '--key-slot', String(slot), '--key-file', '-'], name ?? [], passphrase)
   }
 
   /** Adds a LUKS2 key slot and its metadata (a LUKS2 token), and returns the key slot's number. */
   async add(token: Token, passphrase: string, keyFile: string): Promise<number> {
     const { keyslots } = await this.#metadata()
-    const slot = OWN_SLOTS.find((each) => !(each in keyslots))
+    const slot = MANAGED_SLOTS.find((candidate) => !(candidate in keyslots))
     if (slot === undefined) throw new EncryptionError('all LUKS key slots of the disk are in use')
+
     await this.#run(
-      ['luksAddKey', ...FAST_KDF, '--key-slot', String(slot), '--key-file', keyFile],
+      ['luksAddKey', ...FAST_KDF_ARGS, '--key-slot', String(slot), '--key-file', keyFile],
       '-',
       passphrase,
     )
@@ -120,16 +121,17 @@ export class Luks {
    */
   async drop(slots: readonly number[]): Promise<void> {
     const { keyslots, tokens } = await this.#metadata()
-    const staying: number[] = []
+    const slotsInUse: number[] = []
     for (const [id, token] of Object.entries(tokens)) {
       if (token.keyslots.some((slot) => slots.includes(slot))) {
         await this.#run(['token', 'remove', '--token-id', id])
       } else {
-        staying.push(...token.keyslots)
+        slotsInUse.push(...token.keyslots)
       }
     }
-    for (const slot of OWN_SLOTS) {
-      if (slot in keyslots && !staying.includes(slot)) await this.#run(['luksKillSlot'], String(slot))
+
+    for (const slot of MANAGED_SLOTS) {
+      if (slot in keyslots && !slotsInUse.includes(slot)) await this.#run(['luksKillSlot'], String(slot))
     }
   }
 
@@ -141,7 +143,9 @@ export class Luks {
     return metadataSchema.parse(JSON.parse(await this.#run(['luksDump', '--dump-json-metadata'])))
   }
 
-  #run(before: readonly string[], after: string | [] = [], input?: string): Promise<string> {
-    return runTool('cryptsetup', ['--batch-mode', ...before, this.#device, after].flat(), { input })
+  #run(leadingArgs: readonly string[], trailingArg: string | [] = [], input?: string): Promise<string> {
+    return runTool('cryptsetup', ['--batch-mode', ...leadingArgs, this.#device, trailingArg].flat(), {
+      input,
+    })
   }
 }

@@ -18,16 +18,16 @@ import { runTool, withTempDirectory } from './tools.ts'
  * The two files of a Tang key pair, which are named OWNER.RANDOM.PART.jwk. `exchange` is written last, because this
  * machine offers the key pair to other machines as soon as that file exists.
  */
-const PARTS = ['sign', 'exchange']
+const KEY_PARTS = ['sign', 'exchange']
 
 const ownerOf = (file: string): string => file.replace(/\..*/, '')
 
 export class TangKeys {
-  readonly #places: DiskPlaces
+  readonly #paths: DiskPlaces
   readonly #queue = new SerialQueue()
 
-  constructor(places: DiskPlaces) {
-    this.#places = places
+  constructor(diskPaths: DiskPlaces) {
+    this.#paths = diskPaths
   }
 
   owners(): string[] {
@@ -40,9 +40,9 @@ export class TangKeys {
    */
   offerFor(owner: string): Promise<Offer> {
     return this.#queue.run(async () => {
-      const key = (await this.#completeKeyOf(owner)) ?? (await this.#make(owner))
-      return await withTempDirectory(this.#places.run, async (folder) => {
-        for (const part of PARTS) await copyFile(this.#path(key, part), join(folder, `${part}.jwk`))
+      const key = (await this.#completeKeyOf(owner)) ?? (await this.#generateKey(owner))
+      return await withTempDirectory(this.#paths.run, async (folder) => {
+        for (const part of KEY_PARTS) await copyFile(this.#path(key, part), join(folder, `${part}.jwk`))
         const response = await runTool('tangd', [folder], { input: 'GET /adv HTTP/1.1\r\n\r\n' })
         return offerSchema.parse({ key, advertisement: jsonOrNull(response.slice(response.indexOf('{'))) })
       })
@@ -51,18 +51,18 @@ export class TangKeys {
 
   forget(owner: string): Promise<void> {
     return this.#queue.run(async () => {
-      for (const file of this.#files().filter((each) => ownerOf(each) === owner)) {
-        await runTool('shred', ['--iterations=1', join(this.#places.tang, file)])
-        await removeDurably(join(this.#places.tang, file))
+      for (const file of this.#files().filter((name) => ownerOf(name) === owner)) {
+        await runTool('shred', ['--iterations=1', join(this.#paths.tang, file)])
+        await removeDurably(join(this.#paths.tang, file))
       }
     })
   }
 
   async #completeKeyOf(owner: string): Promise<string | null> {
-    for (const file of this.#files().filter((each) => ownerOf(each) === owner)) {
+    for (const file of this.#files().filter((name) => ownerOf(name) === owner)) {
       const key = file.split('.', 2).join('.')
       // A file that exists but cannot be read is an error, because the key pair must not be replaced.
-      const paths = PARTS.map((part) => this.#path(key, part))
+      const paths = KEY_PARTS.map((part) => this.#path(key, part))
       if (!paths.every((path) => existsSync(path))) continue
       const texts = await Promise.all(paths.map((path) => readFile(path, 'utf8')))
       if (texts.every((text) => jsonOrNull(text) !== null)) return key
@@ -70,13 +70,13 @@ export class TangKeys {
     return null
   }
 
-  #make(owner: string): Promise<string> {
-    return withTempDirectory(this.#places.run, async (folder) => {
+  #generateKey(owner: string): Promise<string> {
+    return withTempDirectory(this.#paths.run, async (folder) => {
       const key = `${owner}.${randomBytes(8).toString('hex')}`
-      await runTool('tangd-keygen', [folder, ...PARTS])
+      await runTool('tangd-keygen', [folder, ...KEY_PARTS])
       // Make the key files world-readable, because tangd does not run as root. The permissions of the parent
       // directories prevent other users from reaching the files.
-      for (const part of PARTS) {
+      for (const part of KEY_PARTS) {
         await writeDurably(this.#path(key, part), await readFile(join(folder, `${part}.jwk`)), 0o644)
       }
       return key
@@ -84,10 +84,10 @@ export class TangKeys {
   }
 
   #files(): string[] {
-    return existsSync(this.#places.tang) ? readdirSync(this.#places.tang) : []
+    return existsSync(this.#paths.tang) ? readdirSync(this.#paths.tang) : []
   }
 
   #path(key: string, part: string): string {
-    return join(this.#places.tang, `${key}.${part}.jwk`)
+    return join(this.#paths.tang, `${key}.${part}.jwk`)
   }
 }

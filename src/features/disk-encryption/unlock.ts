@@ -12,25 +12,26 @@ import { lanAddresses } from './find-unlock-server.ts'
 import { Luks, RECOVERY_SLOT } from './luks.ts'
 import { runTool } from './tools.ts'
 
-const RETRY_MS = 2_000
+const RETRY_DELAY_MS = 2_000
 
-export const formatDisk = async ({ device, recovery, run }: DiskPlaces): Promise<void> =>
-  new Luks(device).format(await readFile(recovery, 'utf8'), join(run, 'passphrase'))
+export const formatDisk = async ({ device, recovery, run: runDirectory }: DiskPlaces): Promise<void> =>
+  new Luks(device).format(await readFile(recovery, 'utf8'), join(runDirectory, 'passphrase'))
 
 /**
  * Unlocks the disk as /dev/mapper/NAME, or only tests it if `name` is null. All unlock servers are retried in parallel,
  * so that a dead server causes no delay. Returns false if the signal aborts first, or if the disk has no key to try.
  */
 export async function unlockWithServers(
-  { device, run }: DiskPlaces,
+  { device, run: runDirectory }: DiskPlaces,
   name: string | null,
   signal: AbortSignal,
 ): Promise<boolean> {
   const luks = new Luks(device)
   const { clearKey, bindings } = await luks.read()
-  const opened = new AbortController()
-  const ended = AbortSignal.any([signal, opened.signal])
-  const clevis = new Clevis(run, ended)
+  const unlocked = new AbortController()
+  const ended = AbortSignal.any([signal, unlocked.signal])
+  const clevis = new Clevis(runDirectory, ended)
+
   const attempts = [
     ...(clearKey ? [async () => luks.open(clearKey.slot, clearKey.passphrase, name)] : []),
     ...bindings.map((binding) => async () => luks.open(binding.slot, await clevis.decrypt(binding), name)),
@@ -39,19 +40,23 @@ export async function unlockWithServers(
   const retry = async (attempt: () => Promise<void>): Promise<void> => {
     do
       await attempt().then(
-        () => opened.abort(),
-        () => sleep(RETRY_MS, null, { signal: ended }).catch(() => null),
+        () => unlocked.abort(),
+        () => sleep(RETRY_DELAY_MS, null, { signal: ended }).catch(() => null),
       )
     while (!ended.aborted)
   }
 
   // Return as soon as one server has unlocked the disk. Aborting the requests to the other servers can take seconds.
   await Promise.race(attempts.length === 0 ? [null] : attempts.map(retry))
-  return opened.signal.aborted
+  return unlocked.signal.aborted
 }
 
 /** Unlocks the disk as /dev/mapper/NAME, or only tests the key if `name` is null. @throws EncryptionError */
-export async function openByRecoveryKey(device: string, typed: string, name: string | null): Promise<void> {
+export async function openByRecoveryKey(
+  device: string,
+  enteredKey: string,
+  name: string | null,
+): Promise<void> {
   const luks = new Luks(device)
   const { recovery } = await luks.read()
   if (recovery === undefined) {
@@ -60,41 +65,45 @@ export async function openByRecoveryKey(device: string, typed: string, name: str
       'specify the device of the partition named "persistent"',
     )
   }
-  const { publicHalf, privateHalf } = recoveryPair(typed)
-  if (recoveryName(publicHalf) !== recovery.name) {
+
+  const { publicHalf: publicKey, privateHalf: privateKey } = recoveryPair(enteredKey)
+  if (recoveryName(publicKey) !== recovery.name) {
     throw new EncryptionError(
-      `you entered the recovery key ${recoveryName(publicHalf)}, but this disk needs ${recovery.name}`,
+      `you entered the recovery key ${recoveryName(publicKey)}, but this disk needs ${recovery.name}`,
       'use the recovery key of the image that this machine was installed from',
     )
   }
+
   const passphrase = await runTool('jose', ['jwe', 'dec', '-k', '-', '-i', '-'], {
-    input: privateHalf + recovery.jwe,
+    input: privateKey + recovery.jwe,
   })
   await luks.open(RECOVERY_SLOT, passphrase, name)
 }
 
 /** Tests each of the disk's unlock servers once, in the same way as during boot. */
-export async function checkDisk({ device, run }: DiskPlaces, signal: AbortSignal) {
+export async function checkDisk({ device, run: runDirectory }: DiskPlaces, signal: AbortSignal) {
   const luks = new Luks(device)
-  const clevis = new Clevis(run, signal)
+  const clevis = new Clevis(runDirectory, signal)
   const { clearKey, bindings, recovery } = await luks.read()
-  const keepers = bindings.map(async (binding) => {
-    const { slot, keeper, key } = binding
+
+  const serverChecks = bindings.map(async (binding) => {
+    const { slot, keeper: unlockServer, key } = binding
     try {
       await luks.open(slot, await clevis.decrypt(binding), null)
-      const isRetired = isTang(keeper) && (await clevis.offerOf(keeper)).key !== key
+      const isRetired = isTang(unlockServer) && (await clevis.offerOf(unlockServer)).key !== key
       return {
-        name: keeper.name,
+        name: unlockServer.name,
         fault: isRetired ? 'the disk is still bound to a key that this server has retired' : null,
       }
     } catch (error) {
-      return { name: keeper.name, fault: errorText(error) }
+      return { name: unlockServer.name, fault: errorText(error) }
     }
   })
+
   return {
     isProtected: clearKey === undefined,
     recoveryKey: recovery?.name ?? null,
-    keepers: await Promise.all(keepers),
+    keepers: await Promise.all(serverChecks),
   }
 }
 
@@ -102,7 +111,7 @@ export async function checkDisk({ device, run }: DiskPlaces, signal: AbortSignal
 export async function waitingFacts({ device }: DiskPlaces) {
   const { bindings, recovery } = await new Luks(device).read()
   return {
-    keepers: [...new Set(bindings.map(({ keeper }) => keeper.name))],
+    keepers: [...new Set(bindings.map(({ keeper: unlockServer }) => unlockServer.name))],
     recoveryKey: recovery?.name ?? '',
     addresses: () => lanAddresses().map(({ address }) => address),
   }

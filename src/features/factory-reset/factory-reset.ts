@@ -28,16 +28,16 @@ import { CLUSTER_FILE, REJOIN_FILE, rejoinText } from '../../host/state/rejoin.t
 import { NoResetError } from './errors.ts'
 import { type ResetMethod, resetMethodOf } from './methods.ts'
 
-const POLL_MS = 2_000
+const POLL_INTERVAL_MS = 2_000
 /** The delay before a failed reset is retried. */
-const RETRY_MS = 60_000
+const RETRY_DELAY_MS = 60_000
 
-const noteSchema = z.object({
+const resetRecordSchema = z.object({
   mark: resetMarkSchema,
   /** The kernel's boot ID at the time the disk erase was scheduled, or null if the erase is not scheduled yet. */
   orderedIn: z.string().nullable(),
 })
-type Note = z.infer<typeof noteSchema>
+type ResetRecord = z.infer<typeof resetRecordSchema>
 
 export interface FactoryResetOptions extends EngineContext {
   readonly bootId: string
@@ -68,62 +68,65 @@ export interface FactoryReset {
 
 export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
   const { root, bootId, log } = options
-  const notePath = join(options.stateDirectory, 'factory-reset')
-  let note = readNote(notePath)
+  const recordPath = join(options.stateDirectory, 'factory-reset')
+  let record = readRecord(recordPath)
   let lastError: string | null = null
   let isRebooting = false
   const queue = new SerialQueue()
 
-  const save = async (next: Note): Promise<void> => {
-    await writeDurably(notePath, JSON.stringify(next))
-    note = next
+  const save = async (newRecord: ResetRecord): Promise<void> => {
+    await writeDurably(recordPath, JSON.stringify(newRecord))
+    record = newRecord
   }
 
-  const rejoin = (): string | null => {
+  const buildRejoinConfig = (): string | null => {
     const cluster = options.cluster()
     return cluster && rejoinText(options.configured, pinToken(cluster.token, cluster.id))
   }
 
-  const way = methodOrNull(options)
-  let kept: string | null = null
+  const methodAtStartup = methodOrNull(options)
+  let savedRejoinConfig: string | null = null
 
-  const keepCluster = async (): Promise<void> => {
-    const text = rejoin()
-    if (text === null || text === kept) return
+  const saveRejoinConfig = async (): Promise<void> => {
+    const text = buildRejoinConfig()
+    if (text === null || text === savedRejoinConfig) return
     const path = join(root, CLUSTER_FILE)
     if (readTextOrNull(path) !== text) await writeDurably(path, text)
-    kept = text
+    savedRejoinConfig = text
   }
 
-  const withdraw = async (erasing: ResetMethod): Promise<void> => {
-    await erasing.withdraw()
+  const cancelErase = async (method: ResetMethod): Promise<void> => {
+    await method.withdraw()
     await removeDurably(join(root, REJOIN_FILE))
   }
 
   const isDue = (): boolean =>
-    note !== null && [note.mark, MARK_FORGOTTEN].includes(options.resetMark() ?? '')
+    record !== null && [record.mark, MARK_FORGOTTEN].includes(options.resetMark() ?? '')
 
-  const carryOut = async ({ mark, orderedIn }: Note): Promise<void> => {
+  const performReset = async ({ mark, orderedIn: scheduledInBoot }: ResetRecord): Promise<void> => {
     if (isRebooting || !isDue()) return
-    if (orderedIn === null && options.resetMark() !== mark) {
+    if (scheduledInBoot === null && options.resetMark() !== mark) {
       throw new Error(
         'the machine was offline for so long that the cluster no longer knows whether its removal was part of a reset',
       )
     }
-    const erasing = resetMethodOf(options)
-    if (orderedIn !== null && orderedIn !== bootId) {
+
+    const method = resetMethodOf(options)
+    if (scheduledInBoot !== null && scheduledInBoot !== bootId) {
       // The machine has rebooted but was not erased. Cancel the erase, because scheduling it again
       // would cause a reboot loop.
-      await withdraw(erasing)
+      await cancelErase(method)
       throw new Error('the machine has rebooted, but its data was not erased')
     }
+
     // Get the configuration with which the machine rejoins after its factory reset. Fall back to the copy on disk,
     // because the machine may have deleted its network token when it was removed from the cluster.
-    const text = rejoin() ?? readTextOrNull(join(root, CLUSTER_FILE))
+    const text = buildRejoinConfig() ?? readTextOrNull(join(root, CLUSTER_FILE))
     if (text !== null) await writeDurably(join(root, REJOIN_FILE), text)
-    await erasing.order()
+
+    await method.order()
     await save({ mark, orderedIn: bootId })
-    log('warn', 'reset.ordered', { way: erasing.kind })
+    log('warn', 'reset.ordered', { way: method.kind })
     await options.reboot()
     isRebooting = true
   }
@@ -132,15 +135,15 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
    * Tracks a one-time cleanup at startup: deleting the marker file that requests a disk erase at the next boot. A
    * Kairos reset or an interrupted factory reset can leave that file behind.
    */
-  let isTidy = note !== null || way === null
+  let isCleanedUp = record !== null || methodAtStartup === null
 
   const reconcileOnce = (): Promise<void> =>
     queue.run(async () => {
       try {
-        if (!isTidy && way !== null) await withdraw(way)
-        isTidy = true
-        if (note !== null) await carryOut(note)
-        if (way?.kind === 'muster') await keepCluster()
+        if (!isCleanedUp && methodAtStartup !== null) await cancelErase(methodAtStartup)
+        isCleanedUp = true
+        if (record !== null) await performReset(record)
+        if (methodAtStartup?.kind === 'muster') await saveRejoinConfig()
         lastError = null
       } catch (error) {
         if (lastError !== errorText(error)) log('error', 'reset.failed', { message: errorText(error) })
@@ -150,29 +153,31 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
 
   const reconcile = async (): Promise<number> => {
     await reconcileOnce()
-    return lastError === null ? POLL_MS : RETRY_MS
+    return lastError === null ? POLL_INTERVAL_MS : RETRY_DELAY_MS
   }
 
-  const loop = way === null && note === null ? null : new ControllerLoop({ reconcile, isCoalesced: true })
+  const loop =
+    methodAtStartup === null && record === null ? null : new ControllerLoop({ reconcile, isCoalesced: true })
 
   return {
     prepare: (mark) =>
       queue.run(async () => {
         const { kind } = resetMethodOf(options)
-        const { self, act, turns } = options.status()
-        if ([act, ...turns].some((each) => each?.node === self.name)) {
+        const { self, act: lock, turns: rolloutSteps } = options.status()
+        if ([lock, ...rolloutSteps].some((operation) => operation?.node === self.name)) {
           throw new NoResetError(
             'the machine holds a disruption lock (permission to go offline) for another operation, so it cannot be reset now',
             'wait until `muster lock list` no longer shows the machine',
           )
         }
+
         if (mark === null) return kind
-        await keepCluster()
+        await saveRejoinConfig()
         await save({ mark, orderedIn: null })
         return kind
       }),
     reconcileOnce,
-    problems: () => (lastError !== null && isDue() ? [failed(lastError)] : []),
+    problems: () => (lastError !== null && isDue() ? [resetFailedProblem(lastError)] : []),
     async stop() {
       await loop?.stop()
       await queue.idle()
@@ -180,10 +185,10 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
   }
 }
 
-const failed = (why: string): HostProblem => ({
+const resetFailedProblem = (reason: string): HostProblem => ({
   code: 'reset.failed',
   severity: 'error',
-  message: `this machine has left the cluster, but its factory reset failed: ${why}`,
+  message: `this machine has left the cluster, but its factory reset failed: ${reason}`,
   hint: 'select the reset entry in the boot menu, or reinstall the machine with `muster image serve --wipe`',
 })
 
@@ -195,4 +200,4 @@ function methodOrNull(options: FactoryResetOptions): ResetMethod | null {
   }
 }
 
-const readNote = (path: string): Note | null => readJsonFile(path, noteSchema)
+const readRecord = (path: string): ResetRecord | null => readJsonFile(path, resetRecordSchema)

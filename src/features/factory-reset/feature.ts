@@ -15,7 +15,7 @@ import { type PrepareReset, resetCaller, resetHandlers } from './peer-call.ts'
 export function factoryResetFeature(context: FeatureContext): Feature {
   const { config, driver } = context
   const shell = systemShell({ env: process.env, notes: notesOf(config) })
-  let id: string | null = null
+  let clusterId: string | null = null
   const reset = startFactoryReset({
     ...context,
     root: '/',
@@ -25,16 +25,17 @@ export function factoryResetFeature(context: FeatureContext): Feature {
     resetMark: driver.resetMark,
     configured: context.configuredToken,
     cluster: () => {
-      if (id === null && driver.plan() !== null) {
+      if (clusterId === null && driver.plan() !== null) {
         const { cluster, problems } = driver.status()
         // Another cluster's token could join nothing if it were pinned to this cluster.
-        if (!problems.some(({ code }) => code === 'token.other-cluster')) id = cluster.id
+        if (!problems.some(({ code }) => code === 'token.other-cluster')) clusterId = cluster.id
       }
       const token = context.token.newest()
-      return id === null || token === null ? null : { id, token }
+      return clusterId === null || token === null ? null : { id: clusterId, token }
     },
     reboot: () => rebootMachine({}, shell, '/'),
   })
+
   return {
     ...reset,
     routes: factoryResetRoutes(context.members, resetCaller(context)),

@@ -16,8 +16,8 @@ export interface ResetMethod {
 }
 
 /** The initramfs script that erases the persistent partition for a factory reset. Only muster's OS images have it. */
-const SCRIPT = 'etc/initramfs-tools/scripts/reset'
-const ORDER = 'oem/factory-reset'
+const RESET_SCRIPT = 'etc/initramfs-tools/scripts/reset'
+const RESET_REQUEST_FILE = 'oem/factory-reset'
 export const KAIROS_ORDER = 'oem/95_muster_reset.yaml'
 /**
  * The cloud-config for a Kairos factory reset. It sets `nousers`, because kairos-agent otherwise refuses to reset a
@@ -36,40 +36,42 @@ const KAIROS_ENTRY = 'statereset'
 
 /** Returns this system's reset method. Throws a NoResetError that names an alternative if there is none. */
 export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): ResetMethod {
-  const at = (path: string): string => join(root, path)
-  if (existsSync(at('run/cos/recovery_mode'))) {
+  const underRoot = (path: string): string => join(root, path)
+  if (existsSync(underRoot('run/cos/recovery_mode'))) {
     throw new NoResetError(
       'the machine is running its recovery system, where this command cannot reset it',
       'reboot the machine, and choose "factory reset" in its boot menu',
     )
   }
-  const isOwn = existsSync(at(SCRIPT))
-  if (!existsSync(at('run/cos'))) {
+
+  const isMusterImage = existsSync(underRoot(RESET_SCRIPT))
+  if (!existsSync(underRoot('run/cos'))) {
     throw new NoResetError(
       'the machine’s OS has no separate data partition, so it has no factory reset',
       WITHOUT_ERASING,
     )
   }
-  if (!isOwn && !existsSync(at('etc/kairos-release'))) {
+  if (!isMusterImage && !existsSync(underRoot('etc/kairos-release'))) {
     throw new NoResetError(
       'the machine’s OS has no factory reset',
       `upgrade the machine to an image from \`muster image build\` first; or ${WITHOUT_ERASING}`,
     )
   }
-  if (!existsSync(at('oem'))) {
+  if (!existsSync(underRoot('oem'))) {
     throw new NoResetError(
       'the machine has no /oem partition, so a reset would erase its cloud-config',
       WITHOUT_ERASING,
     )
   }
-  if (statSync(stateDirectory).dev !== statSync(at('usr/local')).dev) {
+  if (statSync(stateDirectory).dev !== statSync(underRoot('usr/local')).dev) {
     throw new NoResetError(
       `cannot reset the machine: its node identity is in ${stateDirectory}, which a reset does not erase`,
       WITHOUT_ERASING,
     )
   }
-  if (isOwn) {
-    if (!existsSync(at('dev/disk/by-partlabel/persistent'))) {
+
+  if (isMusterImage) {
+    if (!existsSync(underRoot('dev/disk/by-partlabel/persistent'))) {
       throw new NoResetError(
         'the machine’s disk has no partition named "persistent", which a factory reset must erase',
         WITHOUT_ERASING,
@@ -77,11 +79,12 @@ export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): R
     }
     return {
       kind: 'muster',
-      order: () => writeDurably(at(ORDER), ''),
-      withdraw: () => removeDurably(at(ORDER)),
+      order: () => writeDurably(underRoot(RESET_REQUEST_FILE), ''),
+      withdraw: () => removeDurably(underRoot(RESET_REQUEST_FILE)),
     }
   }
-  if (!hasKairosEntry(at(KAIROS_PATHS.state))) {
+
+  if (!hasKairosEntry(underRoot(KAIROS_PATHS.state))) {
     throw new NoResetError(
       'the machine’s boot menu was written by muster 0.1, and has no entry for a Kairos factory reset',
       `reinstall the machine with \`muster image serve --wipe\`; or ${WITHOUT_ERASING}`,
@@ -90,16 +93,16 @@ export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): R
   return {
     kind: 'kairos',
     async order() {
-      await writeDurably(at(KAIROS_ORDER), KAIROS_ORDER_TEXT)
+      await writeDurably(underRoot(KAIROS_ORDER), KAIROS_ORDER_TEXT)
       await runOrThrow(shell, 'kairos-agent', ['bootentry', '--select', KAIROS_ENTRY])
     },
-    withdraw: () => removeDurably(at(KAIROS_ORDER)),
+    withdraw: () => removeDurably(underRoot(KAIROS_ORDER)),
   }
 }
 
 /** Whether the boot menu has Kairos' reset entry. muster checks this because kairos-agent does not. */
-function hasKairosEntry(state: string): boolean {
-  if (['grub', 'grub2'].some((folder) => existsSync(join(state, folder, 'grub.cfg')))) return true
-  const ours = join(state, 'grub.cfg')
-  return !existsSync(ours) || readFileSync(ours, 'utf8').includes(KAIROS_ENTRY)
+function hasKairosEntry(stateDirectory: string): boolean {
+  if (['grub', 'grub2'].some((folder) => existsSync(join(stateDirectory, folder, 'grub.cfg')))) return true
+  const musterGrubConfig = join(stateDirectory, 'grub.cfg')
+  return !existsSync(musterGrubConfig) || readFileSync(musterGrubConfig, 'utf8').includes(KAIROS_ENTRY)
 }

@@ -14,19 +14,19 @@ import { PeerCallError } from '../../host/net/rpc/protocol.ts'
 import { NoResetError } from './errors.ts'
 import type { FactoryReset } from './factory-reset.ts'
 
-const request = z.object({ mark: resetMarkSchema.nullable() })
-const way = z.enum(['muster', 'kairos'])
-const response = z.discriminatedUnion('ok', [
-  z.object({ ok: z.literal(true), way }),
+const requestSchema = z.object({ mark: resetMarkSchema.nullable() })
+const methodSchema = z.enum(['muster', 'kairos'])
+const responseSchema = z.discriminatedUnion('ok', [
+  z.object({ ok: z.literal(true), way: methodSchema }),
   z.object({ ok: z.literal(false), message: z.string().max(1_024), hint: z.string().max(1_024) }),
 ])
-type ResetResponse = z.infer<typeof response>
+type ResetResponse = z.infer<typeof responseSchema>
 
-const RESET: DedicatedCall<z.infer<typeof request>, ResetResponse> = {
+const RESET_CALL: DedicatedCall<z.infer<typeof requestSchema>, ResetResponse> = {
   protocol: '/muster/factory-reset/1',
   codec: jsonCodec({ frameBytesMax: 16 * 1024 }),
-  request,
-  response,
+  request: requestSchema,
+  response: responseSchema,
   streamsMax: 8,
   // The timeout is long, because the member syncs two files before it responds, possibly to a busy SD card.
   timeoutMs: 60_000,
@@ -37,13 +37,13 @@ const RESET: DedicatedCall<z.infer<typeof request>, ResetResponse> = {
  * The fallback factory reset RPC for members whose older muster release lacks the dedicated reset protocol.
  * @until 15
  */
-const LEGACY = peerCall({ about: 'factory-reset', request, item: way })
+const LEGACY_RESET_CALL = peerCall({ about: 'factory-reset', request: requestSchema, item: methodSchema })
 
 export function resetHandlers(
   { self, members, log }: Pick<FeatureContext, 'self' | 'members' | 'log'>,
   prepare: FactoryReset['prepare'],
 ): PeerCallHandler[] {
-  const run = async (mark: string | null, from: NodeId): Promise<ResetResponse> => {
+  const handleReset = async (mark: string | null, from: NodeId): Promise<ResetResponse> => {
     if (from !== self) {
       // Only servers may request a factory reset (rule 9 of docs/protocol.md). This is checked here instead of in the
       // RPC layer, so that the caller gets a helpful error message.
@@ -56,6 +56,7 @@ export function resetHandlers(
       }
       log('info', 'reset.asked', { peer: from })
     }
+
     try {
       return { ok: true, way: await prepare(mark) }
     } catch (error) {
@@ -70,9 +71,9 @@ export function resetHandlers(
   }
 
   return [
-    handleDedicated(RESET, ({ mark }, _, from) => run(mark, from)),
-    handleCall(LEGACY, async ({ mark }, _, from) => {
-      const result = await run(mark, from)
+    handleDedicated(RESET_CALL, ({ mark }, _, from) => handleReset(mark, from)),
+    handleCall(LEGACY_RESET_CALL, async ({ mark }, _, from) => {
+      const result = await handleReset(mark, from)
       if (result.ok) return [result.way]
       throw new PeerCallError('MUSTER_E_NO_RESET', result.message, result.hint)
     }),
@@ -91,12 +92,12 @@ export type PrepareReset = (
 export const resetCaller =
   ({ ask, send }: PeerClient): PrepareReset =>
   ({ id, name }, mark, signal) =>
-    send(id, RESET, { mark }, signal)
+    send(id, RESET_CALL, { mark }, signal)
       .then((result) => (result.ok ? result : { ...result, message: `${name}: ${result.message}` }))
       .catch(async (error: unknown) => {
         if (!isUnsupportedCall(error)) throw error
-        for await (const item of await ask(id, LEGACY, { mark }, signal)) {
-          return { ok: true as const, way: way.parse(item) }
+        for await (const item of await ask(id, LEGACY_RESET_CALL, { mark }, signal)) {
+          return { ok: true as const, way: methodSchema.parse(item) }
         }
         throw error
       })

@@ -17,11 +17,11 @@ import type { NewCluster } from './other-settings.ts'
 import { DRILL_CALL, prepareRecovery, type RecoveryBackups } from './prepare.ts'
 import { recoveryProgress } from './progress.ts'
 
-const IDLE_MS = 10_000
-const RETRY_MS = 60_000
-const LIST_MS = 10 * 60_000
+const POLL_INTERVAL_MS = 10_000
+const RETRY_DELAY_MS = 60_000
+const LIST_INTERVAL_MS = 10 * 60_000
 
-const DRILL: HostProblem = {
+const DRILL_PROBLEM: HostProblem = {
   code: 'backup.drill',
   severity: 'info',
   message:
@@ -36,31 +36,37 @@ export function recoveryFeature(
 ): Feature {
   const { isDrill, folder } = context.config.backups
   const notRecovered = new NotRecovered(context.config.stateDirectory)
-  let earlier: HostProblem[] = []
+  let earlierClusterNotes: HostProblem[] = []
   /** The bucket at the time of the last listing. A new bucket is listed at once. */
-  let listed = { bucket: backups.bucket(), againAt: Number.NEGATIVE_INFINITY }
+  let lastListing = { bucket: backups.bucket(), againAt: Number.NEGATIVE_INFINITY }
+
   const loop = new ControllerLoop({
     isCoalesced: true,
     async reconcile() {
       const bucket = backups.bucket()
       const now = context.clock.monotonic()
-      if (bucket !== listed.bucket) earlier = []
-      else if (now < listed.againAt) return IDLE_MS
-      if ((folder === null && bucket === null) || !mayBeReplacement(context)) return IDLE_MS
-      listed = { bucket, againAt: now + RETRY_MS }
+      if (bucket !== lastListing.bucket) earlierClusterNotes = []
+      else if (now < lastListing.againAt) return POLL_INTERVAL_MS
+      if ((folder === null && bucket === null) || !mayBeReplacement(context)) return POLL_INTERVAL_MS
+
+      lastListing = { bucket, againAt: now + RETRY_DELAY_MS }
       const listing = await backups.list()
-      earlier = earlierClusterProblems(context, listing.backups)
-      if (listing.silent.length === 0) listed = { bucket, againAt: now + LIST_MS }
-      return IDLE_MS
+      earlierClusterNotes = earlierClusterProblems(context, listing.backups)
+      if (listing.silent.length === 0) lastListing = { bucket, againAt: now + LIST_INTERVAL_MS }
+      return POLL_INTERVAL_MS
     },
     onError(error) {
       context.log('debug', 'backup.not-listed', { message: errorText(error) })
-      return IDLE_MS
+      return POLL_INTERVAL_MS
     },
   })
+
   return {
     stop: () => void loop.stop(),
-    problems: () => [...(isDrill ? [DRILL] : []), ...earlier.filter(() => mayBeReplacement(context))],
+    problems: () => [
+      ...(isDrill ? [DRILL_PROBLEM] : []),
+      ...earlierClusterNotes.filter(() => mayBeReplacement(context)),
+    ],
     peerCalls: [handleCall(DRILL_CALL, () => [isDrill])],
     async aroundCommand(command, _, send) {
       const answer = await send(command)
@@ -69,7 +75,7 @@ export function recoveryFeature(
     },
     routes: bindRoutes(RECOVERY_ROUTES, {
       async prepareRecovery(request, signal, isLocal) {
-        if (!isLocal && isAbsolute(request.from ?? '')) return refused(FILES_OF_MACHINE)
+        if (!isLocal && isAbsolute(request.from ?? '')) return toRefusal(FILES_OF_MACHINE)
         try {
           return {
             ok: true as const,
@@ -78,7 +84,7 @@ export function recoveryFeature(
         } catch (error) {
           const refusal = refusalOf(error)
           if (refusal === null) throw error
-          return refused(refusal)
+          return toRefusal(refusal)
         }
       },
       recoveryProgress: ({ run }) => recoveryProgress(context, backups, run),
@@ -86,7 +92,7 @@ export function recoveryFeature(
   }
 }
 
-const refused = ({ message, hint }: Pick<HostProblem, 'message' | 'hint'>) => ({
+const toRefusal = ({ message, hint }: Pick<HostProblem, 'message' | 'hint'>) => ({
   ok: false as const,
   message,
   hint,

@@ -11,7 +11,7 @@ import type { BackupListing, ListedBackup } from '../backups/list-backups.ts'
 import { isMisdated, isNamedMuchNewer, recoveryCandidates } from './core/earlier-clusters.ts'
 
 /** For this long after a cluster is formed, its status suggests restoring any backups found from an earlier cluster. */
-const NEW_MS = 7 * 86_400_000
+const NEW_CLUSTER_WINDOW_MS = 7 * 86_400_000
 
 const formedAtOf = ({ driver }: Pick<FeatureContext, 'driver'>) =>
   driver.plan()?.history.find(({ cause }) => cause === 'initialised')?.at
@@ -22,8 +22,9 @@ export function mayBeReplacement({ driver, self, clock }: FeatureContext): boole
   if (plan === null || !isServer(plan, self) || (lastRestore(plan)?.state ?? 'cancelled') !== 'cancelled') {
     return false
   }
+
   const formedAt = formedAtOf({ driver })
-  return formedAt != null && clock.now() - formedAt < NEW_MS
+  return formedAt != null && clock.now() - formedAt < NEW_CLUSTER_WINDOW_MS
 }
 
 /**
@@ -32,10 +33,10 @@ export function mayBeReplacement({ driver, self, clock }: FeatureContext): boole
  */
 export function hasRestored({ driver, status }: FeatureContext, backups: readonly ListedBackup[]): boolean {
   const plan = driver.plan()
-  const last = plan && lastRestore(plan)
+  const restore = plan && lastRestore(plan)
   const { id } = status().cluster
   return (
-    (last !== null && last.state !== 'cancelled') ||
+    (restore !== null && restore.state !== 'cancelled') ||
     backups.some(({ about }) => about.cluster === id && about.restoredFrom !== undefined)
   )
 }
@@ -46,7 +47,7 @@ const canDecrypt = (tokens: readonly Token[], { about }: ListedBackup): boolean 
 const candidatesOf = (context: FeatureContext, backups: readonly ListedBackup[], tokens: readonly Token[]) =>
   recoveryCandidates(backups, context.status().cluster.id ?? '', (backup) => canDecrypt(tokens, backup))
 
-const describe = ({ about: { network, cluster, name, at } }: ListedBackup): string =>
+const describeCluster = ({ about: { network, cluster, name, at } }: ListedBackup): string =>
   `${network} ${cluster.slice(0, 8)} (newest backup: ${name}, ${new Date(at).toISOString().slice(0, 16)}Z)`
 
 export function earlierClusterProblems(
@@ -54,14 +55,15 @@ export function earlierClusterProblems(
   backups: readonly ListedBackup[],
 ): HostProblem[] {
   const tokens = context.token.all()
-  const [first, ...others] = candidatesOf(context, backups, tokens)
-  if (first === undefined) return []
-  const command = `muster snapshot recover${others.length > 0 ? ' BACKUP' : ''}${canDecrypt(tokens, first) ? '' : ' --token-file FILE'}`
+  const [candidate, ...otherCandidates] = candidatesOf(context, backups, tokens)
+  if (candidate === undefined) return []
+
+  const command = `muster snapshot recover${otherCandidates.length > 0 ? ' BACKUP' : ''}${canDecrypt(tokens, candidate) ? '' : ' --token-file FILE'}`
   return [
     {
       code: 'backup.earlier-cluster',
       severity: 'info',
-      message: `${first.places[0]?.name} has backups of an earlier cluster: ${[first, ...others.slice(0, 3)].map(describe).join(' or ')}`,
+      message: `${candidate.places[0]?.name} has backups of an earlier cluster: ${[candidate, ...otherCandidates.slice(0, 3)].map(describeCluster).join(' or ')}`,
       hint: `to restore the earlier cluster’s apps, data and settings, run \`${command}\``,
     },
   ]
@@ -70,51 +72,64 @@ export function earlierClusterProblems(
 /** Returns the newest backup of the destroyed cluster that this one replaces. Throws if the choice is uncertain. */
 export function newestOfLostCluster(
   context: FeatureContext,
-  { backups, silent, unreadable }: BackupListing,
+  { backups, silent: unreachable, unreadable }: BackupListing,
   token: Token | null,
 ): ListedBackup {
-  const byName = 'choose a backup from `muster snapshot list`, and run `muster snapshot recover BACKUP`'
-  const unlisted = silent.find(({ name }) => !context.members().some((member) => member.name === name))
+  const chooseByNameHint =
+    'choose a backup from `muster snapshot list`, and run `muster snapshot recover BACKUP`'
+  const unlisted = unreachable.find(({ name }) => !context.members().some((member) => member.name === name))
   if (unlisted !== undefined) {
     throw new BackupError(
       `cannot list the backups in ${unlisted.name}: ${unlisted.why}`,
-      `make that backup location available, or ${byName}`,
+      `make that backup location available, or ${chooseByNameHint}`,
     )
   }
-  const [first, ...others] = candidatesOf(context, backups, token === null ? context.token.all() : [token])
-  if (first === undefined) {
+
+  const [candidate, ...otherCandidates] = candidatesOf(
+    context,
+    backups,
+    token === null ? context.token.all() : [token],
+  )
+  if (candidate === undefined) {
     throw new BackupError(
       'found no backup of an earlier cluster',
       'set the lost cluster’s bucket with `muster snapshot bucket set` or its folder with `backups.folder`, or run `muster snapshot recover FILE`',
     )
   }
-  if (others.length > 0) {
+  if (otherCandidates.length > 0) {
     throw new BackupError(
-      ['cannot tell which cluster to recover:', ...[first, ...others].map(describe)].join('\n'),
-      byName,
+      ['cannot tell which cluster to recover:', ...[candidate, ...otherCandidates].map(describeCluster)].join(
+        '\n',
+      ),
+      chooseByNameHint,
     )
   }
+
   const { id } = context.status().cluster
-  const own = backups.filter(({ about }) => about.cluster === id)
-  const since = Math.min(formedAtOf(context) ?? Number.POSITIVE_INFINITY, ...own.map(({ about }) => about.at))
-  if (own[0] !== undefined && own[0].about.at - since >= NEW_MS) {
+  const localBackups = backups.filter(({ about }) => about.cluster === id)
+  const clusterStartedAt = Math.min(
+    formedAtOf(context) ?? Number.POSITIVE_INFINITY,
+    ...localBackups.map(({ about }) => about.at),
+  )
+  if (localBackups[0] !== undefined && localBackups[0].about.at - clusterStartedAt >= NEW_CLUSTER_WINDOW_MS) {
     throw new BackupError(
-      `this cluster is over a week old and has its own backups, so muster does not assume that it replaces ${describe(first)}`,
-      byName,
+      `this cluster is over a week old and has its own backups, so muster does not assume that it replaces ${describeCluster(candidate)}`,
+      chooseByNameHint,
     )
   }
-  const skipped = unreadable.find(({ name }) => isNamedMuchNewer(name, first.about.at))
+
+  const skipped = unreadable.find(({ name }) => isNamedMuchNewer(name, candidate.about.at))
   if (skipped !== undefined) {
     throw new BackupError(
-      `${unreadableText(skipped)}; by its name, it is much newer than ${first.about.name}`,
-      `make that file readable, or ${byName}`,
+      `${unreadableText(skipped)}; by its name, it is much newer than ${candidate.about.name}`,
+      `make that file readable, or ${chooseByNameHint}`,
     )
   }
-  if (isMisdated(first, backups, context.clock.now())) {
+  if (isMisdated(candidate, backups, context.clock.now())) {
     throw new BackupError(
-      `cannot tell which backup is the newest, because ${first.about.name} is dated in the future`,
-      `correct this machine’s clock if it is wrong; otherwise ${byName}`,
+      `cannot tell which backup is the newest, because ${candidate.about.name} is dated in the future`,
+      `correct this machine’s clock if it is wrong; otherwise ${chooseByNameHint}`,
     )
   }
-  return first
+  return candidate
 }

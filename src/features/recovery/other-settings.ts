@@ -40,10 +40,10 @@ export function restoreOtherSettings(saved: OtherSettings, cluster: NewCluster):
 }
 
 function restoreLabels({ labels = [] }: OtherSettings, { plan }: NewCluster): Command | Missing | null {
-  const lacking = labels.filter(({ key }) => !plan.labels?.some((known) => known.key === key))
-  if (lacking.length === 0) return null
+  const missingLabels = labels.filter(({ key }) => !plan.labels?.some((label) => label.key === key))
+  if (missingLabels.length === 0) return null
   if (has(plan, 'plan.labels')) {
-    return { verb: 'config', settings: {}, acceptDowntime: false, labels: lacking }
+    return { verb: 'config', settings: {}, acceptDowntime: false, labels: missingLabels }
   }
   return {
     what: 'the labels of the keys',
@@ -71,10 +71,11 @@ function restoreReceiver<Value>(
 ): Command | Missing | null {
   const { name } = setting
   if (saved === undefined || isDeepStrictEqual(saved, setting.value())) return null
-  const missing = (why: string): Missing => ({ what: `the ${name}`, why })
+  const missing = (reason: string): Missing => ({ what: `the ${name}`, why: reason })
   if (cluster.isDrill) return missing('a drill sends no alerts')
   if (cluster.keepsSettings) return missing('--keep-settings was given')
   if (setting.value() !== null) return missing(`this cluster has a different ${name}, which takes precedence`)
+
   const value = setting.schema.safeParse(saved).data
   if (value === undefined || levelOf(cluster.plan) < levelOfSealed(name)) {
     return missing(

@@ -46,43 +46,49 @@ export async function prepareRecovery(
       'run the command on a server that `muster status` shows as ready',
     )
   }
+
   const listing = await backups.list()
   const isRepeated = hasRestored(context, listing.backups)
   if (request.from === null && isRepeated) return { preview: null, missing: notRecovered.read() }
+
   await requireUniformDrill(context)
   const token = request.token === null ? null : parseToken(request.token)
   const opened = await backups.openWithImages(
     request.from ?? newestOfLostCluster(context, listing, token).id.slice(0, 12),
     token,
   )
-  const { about, setup: saved, lostImages } = opened
+
+  const { about, setup: savedSetup, lostImages } = opened
   const current = setupOf(context)
-  const newer = listing.backups.find(
+  const newerBackup = listing.backups.find(
     (other) => other.about.cluster === about.cluster && other.about.at > about.at,
   )
   const { wanted: merged, missing } =
-    saved === null
+    savedSetup === null
       ? { wanted: current.settings, missing: [NO_SETUP] }
       : mergeSettings({
-          saved,
+          saved: savedSetup,
           current,
           unset: context.config.omittedKeys,
           isInPlace: about.cluster === cluster.id,
-          mayBeOutdated: isRepeated || newer !== undefined,
-          obstacles: await obstaclesTo(context, saved, opened, request),
+          mayBeOutdated: isRepeated || newerBackup !== undefined,
+          obstacles: await obstaclesTo(context, savedSetup, opened, request),
         })
-  for (const { name, why } of lostImages) {
+
+  for (const { name, why: reason } of lostImages) {
     missing.push({
       what: `the image ${name}`,
-      why: `${why}; upload it with \`muster app apply FILE --image ARCHIVE\``,
+      why: `${reason}; upload it with \`muster app apply FILE --image ARCHIVE\``,
     })
   }
+
   const plan: NewCluster['plan'] = context.driver.plan() ?? {}
   // The cluster that made the backup may have lifted a revocation since.
   const revokedKeys = about.cluster === cluster.id ? [] : (opened.other.revokedKeys ?? [])
-  const wanted = withoutKeys(merged, [...revokedKeys, ...(plan.revokedKeys ?? [])])
+  const desired = withoutKeys(merged, [...revokedKeys, ...(plan.revokedKeys ?? [])])
+
   const savedOther = { ...opened.other, revokedKeys }
-  const other = restoreOtherSettings(savedOther, {
+  const otherSettings = restoreOtherSettings(savedOther, {
     plan,
     webhook: backups.webhook,
     heartbeat: backups.heartbeat,
@@ -90,32 +96,34 @@ export async function prepareRecovery(
     isDrill: context.config.backups.isDrill,
     keepsSettings: request.keepsSettings,
   })
-  missing.push(...other.missing)
+  missing.push(...otherSettings.missing)
   notRecovered.previews.set(opened.id, missing)
+
   const volumes =
     opened.volumes && about.cluster !== cluster.id
       ? await backups.previewVolumes(opened.volumes, signal).catch(errorText)
       : undefined
-  const extraKeys = writtenKeys(wanted).filter(
-    (key) => saved === null || !writtenKeys(saved.settings).includes(key),
+  const extraKeys = writtenKeys(desired).filter(
+    (key) => savedSetup === null || !writtenKeys(savedSetup.settings).includes(key),
   )
+
   const preview = {
     backup: backupDocumentOf({ ...opened, places: [] }),
     takeover: opened.takeover,
     current: current.settings,
-    wanted,
-    commands: other.commands,
+    wanted: desired,
+    commands: otherSettings.commands,
     archives:
-      saved?.archives.filter(({ sha256 }) => !lostImages.some((lost) => lost.sha256 === sha256)) ?? [],
+      savedSetup?.archives.filter(({ sha256 }) => !lostImages.some((lost) => lost.sha256 === sha256)) ?? [],
     volumes: typeof volumes === 'string' ? undefined : volumes,
     warnings: [
       ...(typeof volumes === 'string' ? [`the backups of the volumes could not be listed: ${volumes}`] : []),
-      ...(opened.volumes === undefined && about.cluster !== cluster.id && isKubernetes(wanted.distribution)
+      ...(opened.volumes === undefined && about.cluster !== cluster.id && isKubernetes(desired.distribution)
         ? [
             'the backup does not list its volumes: it is from muster 0.4.0 or older, was imported, or was saved while Kubernetes did not answer',
           ]
         : []),
-      ...(newer ? [`a newer backup of the same cluster exists: ${newer.about.name}`] : []),
+      ...(newerBackup ? [`a newer backup of the same cluster exists: ${newerBackup.about.name}`] : []),
       ...(request.from === null ? listing.unreadable.map(unreadableText) : []),
       ...extraKeys.map((key) => `the key ${key} stays authorized, although the backup does not list it`),
     ],
@@ -128,9 +136,9 @@ export async function prepareRecovery(
  * disaster recovery. One machine without that setting would write to the production cluster's backups.
  */
 async function requireUniformDrill({ members, ask, config }: FeatureContext): Promise<void> {
-  const all = members()
-  const answers = await Promise.all(all.map(({ id }) => itemFrom(ask, id, DRILL_CALL, {})))
-  const differing = all
+  const allMembers = members()
+  const answers = await Promise.all(allMembers.map(({ id }) => itemFrom(ask, id, DRILL_CALL, {})))
+  const differing = allMembers
     .filter((_, i) => (answers[i] ?? false) !== config.backups.isDrill)
     .map(({ name }) => name)
   if (differing.length > 0) {
@@ -149,8 +157,9 @@ async function obstaclesTo(
 ): Promise<MergeInputs['obstacles']> {
   const differing = differingSettings(settings, context.settings())
   if (keepsSettings) return Object.fromEntries(differing.map((name) => [name, '--keep-settings was given']))
+
   const { address, k3s, maxNodes } = settings
-  const lacksImage = k3s?.images.some(({ sha256 }) => lostImages.some((lost) => lost.sha256 === sha256))
+  const isImageMissing = k3s?.images.some(({ sha256 }) => lostImages.some((lost) => lost.sha256 === sha256))
   return {
     address:
       address !== undefined && differing.includes('address') ? await addressObstacle(context, address) : null,
@@ -158,16 +167,17 @@ async function obstaclesTo(
       maxNodes < context.members().length
         ? 'this cluster already has more machines than the backup’s limit allows'
         : null,
-    'k3s.images': lacksImage ? 'one of the image archives could not be restored' : null,
+    'k3s.images': isImageMissing ? 'one of the image archives could not be restored' : null,
   }
 }
 
 async function addressObstacle({ config }: FeatureContext, address: string): Promise<string | null> {
   if (config.backups.isDrill) return 'a drill leaves the address to the live cluster'
   const fix = 'choose a free address with `muster config set address IP`'
-  const place = await placeOf(address)
-  if (place.kind === 'none') return `it is not in this server’s network; ${fix}`
-  if (place.kind === 'own') return `it is this server’s own address; ${fix}`
-  const mac = await resolveMacAddress(address, place.card)
+
+  const location = await placeOf(address)
+  if (location.kind === 'none') return `it is not in this server’s network; ${fix}`
+  if (location.kind === 'own') return `it is this server’s own address; ${fix}`
+  const mac = await resolveMacAddress(address, location.card)
   return mac && `another machine (${mac}) uses it, so the earlier cluster may still be running; ${fix}`
 }

@@ -15,16 +15,18 @@ import type { RecoveryBackups } from './prepare.ts'
 export async function recoveryProgress(
   context: FeatureContext,
   backups: RecoveryBackups,
-  run: string,
+  runId: string,
 ): Promise<{ state: LastRestore['state']; waiting: Missing[] }> {
   const plan = context.driver.plan()
   const state = (plan && lastRestore(plan))?.state ?? 'done'
   if (state === 'cancelled') return { state, waiting: [] }
+
   const status = context.status()
   const { restore, problems, cluster } = status
   const waiting = problems
     .filter(({ severity, code }) => severity === 'error' || code.startsWith('backup.not-copied'))
     .map(({ code, message, hint }) => ({ what: `the problem ${code}`, why: `${message}; ${hint}` }))
+
   if (restore !== undefined || state === 'running') {
     const names = restore?.waitsFor ?? [status.self.name]
     return {
@@ -35,40 +37,47 @@ export async function recoveryProgress(
       ],
     }
   }
+
   if (backups.isDueAfterRestore()) {
     waiting.push({ what: 'a backup of the restored cluster', why: 'it has not been saved yet' })
   }
   if (cluster.address?.holder === null) {
     waiting.push({ what: `the shared address ${cluster.address.address}`, why: 'no server holds it' })
   }
-  const machines = context.members().map(async ({ id, name, alive, stage }): Promise<Missing[]> => {
+
+  const machineChecks = context.members().map(async ({ id, name, alive, stage }): Promise<Missing[]> => {
     const what = `the machine ${name}`
     if (!alive || stage !== 'ready') return [{ what, why: alive ? 'it is not ready' : 'it is unreachable' }]
     if (!hasKubernetes(status)) return []
-    const { failure } = (await itemFrom(context.ask, id, CHECK_NOW_CALL, { run })) ?? {
+    const { failure } = (await itemFrom(context.ask, id, CHECK_NOW_CALL, { run: runId })) ?? {
       failure: 'it did not run the serving checks, which need muster 0.4.0 or later',
     }
     return failure === null ? [] : [{ what, why: failure }]
   })
-  const found = await Promise.all([hasKubernetes(status) ? awaitedApps(context) : [], ...machines])
-  return { state, waiting: [...waiting, ...found.flat()] }
+
+  const checkResults = await Promise.all([
+    hasKubernetes(status) ? awaitedApps(context) : [],
+    ...machineChecks,
+  ])
+  return { state, waiting: [...waiting, ...checkResults.flat()] }
 }
 
 async function awaitedApps(context: FeatureContext): Promise<Missing[]> {
   try {
     // Do not trust pod readiness while the restored datastore still lists a destroyed machine's Node as Ready, because
     // the pods on that Node also still appear ready.
-    const lost = (await withOwnApi(context, (api) => api.nodes())).flatMap(({ name, ready }) =>
+    const lostNodes = (await withOwnApi(context, (api) => api.nodes())).flatMap(({ name, ready }) =>
       ready && !context.members().some((member) => member.name === name) ? name : [],
     )
-    if (lost.length > 0) throw new Error(`Kubernetes still lists ${joinNames(lost)} as ready`)
+    if (lostNodes.length > 0) throw new Error(`Kubernetes still lists ${joinNames(lostNodes)} as ready`)
+
     const apps = await itemsFromAnyServer(context, APPS_CALL, { brief: false })
     if (apps === null) throw new Error('no server has reported their state')
     return apps
       .filter((app) => !isUp(app))
-      .map(({ namespace, name, why }) => ({
+      .map(({ namespace, name, why: reason }) => ({
         what: `the app ${namespace}/${name}`,
-        why: why ?? 'it is not ready',
+        why: reason ?? 'it is not ready',
       }))
   } catch (error) {
     return [{ what: 'the apps', why: errorText(error) }]

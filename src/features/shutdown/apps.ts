@@ -10,7 +10,7 @@ import { listObjects, type Requests } from '../../host/distribution/kubernetes/o
 import { claimsOf, deletePod, isDrainable, mapPods } from '../../host/distribution/kubernetes/pods.ts'
 import { readVolumes } from '../../host/observe/health/read-workloads.ts'
 
-const WEBHOOKS = '/apis/admissionregistration.k8s.io/v1'
+const ADMISSION_API = '/apis/admissionregistration.k8s.io/v1'
 const webhooksSchema = z.object({
   webhooks: z
     .array(z.object({ clientConfig: z.object({ service: z.object({ namespace: z.string() }).nullish() }) }))
@@ -25,7 +25,7 @@ const webhooksSchema = z.object({
 async function systemNamespaces(api: KubernetesApi): Promise<Set<string>> {
   const lists = await Promise.all(
     ['validating', 'mutating'].map((kind) =>
-      listObjects(api, `${WEBHOOKS}/${kind}webhookconfigurations`, webhooksSchema),
+      listObjects(api, `${ADMISSION_API}/${kind}webhookconfigurations`, webhooksSchema),
     ),
   )
   const hooks = lists.flat().flatMap(({ webhooks }) => webhooks ?? [])
@@ -38,14 +38,14 @@ async function systemNamespaces(api: KubernetesApi): Promise<Set<string>> {
 /**
  * Cordons the Nodes and deletes the app pods. Call it repeatedly until nothing is left. Pods are deleted instead of
  * evicted, because a PodDisruptionBudget would block an eviction.
- * @param going the names of the machines that are shutting down; only their pods are deleted
- * @param asked the UIDs of the pods to stop; pass an empty set, which the first call fills
+ * @param stoppingMachines the names of the machines that are shutting down; only their pods are deleted
+ * @param podsToStop the UIDs of the pods to stop; pass an empty set, which the first call fills
  * @returns the pods that still run or, once there are none, the volumes that are still attached
  */
 export async function stopApps(
   api: KubernetesApi,
-  going: readonly string[],
-  asked: Set<string>,
+  stoppingMachines: readonly string[],
+  podsToStop: Set<string>,
 ): Promise<string[]> {
   const nodes = await api.nodes()
   // Skip Nodes that an operator or a drain has cordoned, so that they stay cordoned after the restart.
@@ -54,40 +54,50 @@ export async function stopApps(
       .filter(({ isCordoned }) => !isCordoned)
       .map(({ name }) =>
         api.patchNode(name, {
-          metadata: { annotations: { [SHUT_DOWN]: going.includes(name) ? 'on' : 'absent' } },
+          metadata: { annotations: { [SHUT_DOWN]: stoppingMachines.includes(name) ? 'on' : 'absent' } },
           spec: { unschedulable: true },
         }),
       ),
   )
-  const spared = await systemNamespaces(api)
-  const ready = nodes.filter(({ name, ready }) => ready && going.includes(name))
-  const pods = (await Promise.all(ready.map(({ name }) => api.pods(name))))
+
+  const sparedNamespaces = await systemNamespaces(api)
+  const readyNodes = nodes.filter(
+    ({ name, ready: readyNodes }) => readyNodes && stoppingMachines.includes(name),
+  )
+  const pods = (await Promise.all(readyNodes.map(({ name }) => api.pods(name))))
     .flat()
-    .filter((pod) => isDrainable(pod) && !spared.has(pod.metadata.namespace))
+    .filter((pod) => isDrainable(pod) && !sparedNamespaces.has(pod.metadata.namespace))
+
   // Stop only the pods that existed at the first call. A pod that tolerates cordoned Nodes is replaced immediately, so
   // waiting for its replacements to stop would never end.
-  if (asked.size === 0) for (const pod of pods) asked.add(pod.metadata.uid)
-  const left = pods.filter((pod) => asked.has(pod.metadata.uid))
+  if (podsToStop.size === 0) for (const pod of pods) podsToStop.add(pod.metadata.uid)
+  const remainingPods = pods.filter((pod) => podsToStop.has(pod.metadata.uid))
   await Promise.all(
-    left.filter((pod) => !pod.isTerminating).map((pod) => deletePod(api, pod.metadata, { anyUid: true })),
+    remainingPods
+      .filter((pod) => !pod.isTerminating)
+      .map((pod) => deletePod(api, pod.metadata, { anyUid: true })),
   )
-  if (left.length > 0) {
-    return left.map(
+
+  if (remainingPods.length > 0) {
+    return remainingPods.map(
       ({ metadata, spec }) => `the pod ${metadata.namespace}/${metadata.name} on ${spec.nodeName}`,
     )
   }
   return await volumesToDetach(
     api,
-    ready.map(({ name }) => name),
+    readyNodes.map(({ name }) => name),
   )
 }
 
 export const markedNodes = async (api: KubernetesApi): Promise<KubernetesNode[]> =>
   (await api.nodes()).filter(({ annotations }) => SHUT_DOWN in annotations)
 
-export async function startApps(api: KubernetesApi, marked: readonly KubernetesNode[]): Promise<void> {
+export async function startApps(
+  api: KubernetesApi,
+  nodesToUncordon: readonly KubernetesNode[],
+): Promise<void> {
   await Promise.all(
-    marked.map(({ name, annotations }) =>
+    nodesToUncordon.map(({ name, annotations }) =>
       api.patchNode(name, {
         metadata: { annotations: { [SHUT_DOWN]: null } },
         ...(CORDONED in annotations ? {} : { spec: { unschedulable: null } }),
@@ -107,15 +117,19 @@ const attachmentSchema = z.object({
  * Names the volumes that are still attached to these machines, except those that a running pod uses.
  */
 export async function volumesToDetach(api: Requests, machines: readonly string[]): Promise<string[]> {
-  const all = await listObjects(api, '/apis/storage.k8s.io/v1/volumeattachments', attachmentSchema)
-  const attached = all.filter(({ spec }) => machines.includes(spec.nodeName))
+  const attachments = await listObjects(api, '/apis/storage.k8s.io/v1/volumeattachments', attachmentSchema)
+  const attached = attachments.filter(({ spec }) => machines.includes(spec.nodeName))
   if (attached.length === 0) return []
+
   const claims = new Map((await readVolumes(api)).map(({ name, claim }) => [name, claim]))
   const mounted = await mapPods(api, {}, (pod) =>
     pod.status.phase === 'Running' ? claimsOf(pod).map((claim) => `${pod.spec.nodeName} ${claim}`) : [],
   )
-  const used = new Set(mounted.flat())
+  const claimsInUse = new Set(mounted.flat())
   return attached
-    .filter(({ spec }) => !used.has(`${spec.nodeName} ${claims.get(spec.source.persistentVolumeName ?? '')}`))
+    .filter(
+      ({ spec }) =>
+        !claimsInUse.has(`${spec.nodeName} ${claims.get(spec.source.persistentVolumeName ?? '')}`),
+    )
     .map(({ spec }) => `a volume on ${spec.nodeName}`)
 }

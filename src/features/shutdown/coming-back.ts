@@ -10,14 +10,14 @@ import type { ShutdownMachine } from './machine.ts'
 export class ComingBack {
   readonly #machine: ShutdownMachine
   /** This server's uptime when it first saw Nodes that are still cordoned from a cluster shutdown. */
-  #markedSince: number | null = null
+  #cordonedSince: number | null = null
 
   constructor(machine: ShutdownMachine) {
     this.#machine = machine
   }
 
   get areAppsStopped(): boolean {
-    return this.#markedSince !== null
+    return this.#cordonedSince !== null
   }
 
   /**
@@ -37,19 +37,24 @@ export class ComingBack {
   async startAppsIfDue(ending: AbortSignal): Promise<void> {
     const { status, members, withApi, uptime, log } = this.#machine
     if (!hasKubernetes(status()) || !isServing(status())) {
-      this.#markedSince = null
+      this.#cordonedSince = null
       return
     }
+
     await withApi(async (api) => {
-      const marked = await markedNodes(api)
-      this.#markedSince = marked.length === 0 ? null : (this.#markedSince ?? uptime().now)
-      if (this.#markedSince === null) return
-      const awaited = marked.flatMap(({ name, annotations }) => (annotations[SHUT_DOWN] === 'on' ? name : []))
-      if (!mayStartApps(awaited, { nodes: members() }, uptime().now - this.#markedSince)) return
+      const cordonedNodes = await markedNodes(api)
+      this.#cordonedSince = cordonedNodes.length === 0 ? null : (this.#cordonedSince ?? uptime().now)
+      if (this.#cordonedSince === null) return
+
+      const awaitedMachines = cordonedNodes.flatMap(({ name, annotations }) =>
+        annotations[SHUT_DOWN] === 'on' ? name : [],
+      )
+      if (!mayStartApps(awaitedMachines, { nodes: members() }, uptime().now - this.#cordonedSince)) return
       if (!(await this.isShutdownOver(ending)) || ending.aborted) return
-      await startApps(api, marked)
-      this.#markedSince = null
-      log('info', 'shutdown.apps-started', { nodes: marked.length })
+
+      await startApps(api, cordonedNodes)
+      this.#cordonedSince = null
+      log('info', 'shutdown.apps-started', { nodes: cordonedNodes.length })
     })
   }
 }

@@ -34,7 +34,7 @@ export function shutdownFeature(
     stop: () => shutdown.stop(),
     problems: () => shutdown.problems(),
     routes: shutdownRoutes((request) => shutdown.begin(request)),
-    peerCalls: shutdownHandlers((order, from) => shutdown.answer(order, from)),
+    peerCalls: shutdownHandlers((request, from) => shutdown.answer(request, from)),
     isQuiet: (about) => shutdown.isQuiet(about),
   }
 }
@@ -42,9 +42,9 @@ export function shutdownFeature(
 export const shutdownRoutes = (begin: Shutdown['begin']): BoundRoute[] =>
   bindRoutes(SHUTDOWN_ROUTES, {
     shutdown(request) {
-      const begun = begin(request)
-      return 'ok' in begun
-        ? errorResponse(409, { code: 'MUSTER_E_REFUSED', message: begun.message, hint: begun.hint ?? '' })
-        : jsonLines(begun)
+      const result = begin(request)
+      return 'ok' in result
+        ? errorResponse(409, { code: 'MUSTER_E_REFUSED', message: result.message, hint: result.hint ?? '' })
+        : jsonLines(result)
     },
   })

@@ -27,14 +27,14 @@ export interface StoredShutdown {
   wake(): void
 }
 
-const APPS_POLL_MS = 1_000
+const APPS_POLL_INTERVAL_MS = 1_000
 /**
  * How long to wait for the shutdown state to be saved. The wait is limited, so a stalled disk
  * cannot block the power-off.
  */
-const DISK_MS = 2_000
-const POWER_TRIES = 3
-const POWER_PAUSE_MS = 1_000
+const SAVE_TIMEOUT_MS = 2_000
+const POWER_OFF_ATTEMPTS = 3
+const POWER_OFF_RETRY_DELAY_MS = 1_000
 
 export const isServing = (status: StatusDocument): boolean =>
   status.self.role === 'server' && status.self.stage === 'ready' && status.distribution.healthy
@@ -47,9 +47,9 @@ export class GoingDown {
   readonly #record: StoredShutdown
   readonly #calls: MemberCalls
   readonly #ending = new AbortController()
-  readonly #begun = new Set<string>()
+  readonly #startedTasks = new Set<string>()
   #isPoweringOff = false
-  #appsLeft: readonly string[] = []
+  #remainingApps: readonly string[] = []
 
   constructor(machine: ShutdownMachine, record: StoredShutdown) {
     this.#machine = machine
@@ -76,23 +76,24 @@ export class GoingDown {
     const { now } = this.#machine.uptime()
     const record = advance(this.#record.current(), view, now)
     this.#record.change(record)
+
     const { stage } = record
-    if (stage === 'off') this.#once(stage, () => this.#powerOff())
-    else if (stage === 'apps' && mayStopApps(record, view, now)) this.#once(stage, () => this.#stopApps())
-    else if (stage === 'backup' && isWorker(view)) this.#once(stage, () => this.#backUp())
+    if (stage === 'off') this.#runOnce(stage, () => this.#powerOff())
+    else if (stage === 'apps' && mayStopApps(record, view, now)) this.#runOnce(stage, () => this.#stopApps())
+    else if (stage === 'backup' && isWorker(view)) this.#runOnce(stage, () => this.#backUp())
   }
 
   progress(): ShutdownProgress {
     const { stage, remarks, failure } = this.#record.current()
     const { name, role } = this.#machine.status().self
-    const others = this.#view().peers.map((peer) => ({
+    const peers = this.#view().peers.map((peer) => ({
       name: peer.name,
       role: peer.role,
       state: stateOfPeer(peer),
       why: peer.reported?.stays ?? null,
     }))
     const state = failure === null ? 'going' : 'stays'
-    return { stage, remarks, machines: [{ name, role, state, why: failure }, ...others] }
+    return { stage, remarks, machines: [{ name, role, state, why: failure }, ...peers] }
   }
 
   stop(): void {
@@ -104,49 +105,53 @@ export class GoingDown {
     const status = this.#machine.status()
     const { id, plan } = this.#machine
     const role = mayOrder(plan(), id) ? 'server' : 'agent'
-    const others = role === 'server' ? otherMembers(this.#machine) : []
+    const peers = role === 'server' ? otherMembers(this.#machine) : []
     return {
       self: { id, role, isServing: isServing(status) },
-      peers: others.map((member) => ({ ...member, ...this.#calls.of(member.id) })),
+      peers: peers.map((member) => ({ ...member, ...this.#calls.of(member.id) })),
       hasApps: hasKubernetes(status),
-      appsLeft: this.#appsLeft,
+      appsLeft: this.#remainingApps,
       hasDatastore: status.distribution.kind !== 'none',
     }
   }
 
-  #once(name: string, work: () => Promise<void>): void {
-    if (this.#begun.has(name)) return
-    this.#begun.add(name)
+  #runOnce(name: string, work: () => Promise<void>): void {
+    if (this.#startedTasks.has(name)) return
+    this.#startedTasks.add(name)
     void work().finally(this.#record.wake)
   }
 
-  #recordOutcome(about: 'apps' | 'backup', text: string): void {
+  #recordOutcome(task: 'apps' | 'backup', text: string): void {
     const record = this.#record.current()
-    if (this.#ending.signal.aborted || record.remarks[about] !== null) return
-    this.#record.change({ ...record, remarks: { ...record.remarks, [about]: text.slice(0, WARNING_MAX) } })
+    if (this.#ending.signal.aborted || record.remarks[task] !== null) return
+    this.#record.change({ ...record, remarks: { ...record.remarks, [task]: text.slice(0, WARNING_MAX) } })
   }
 
   async #stopApps(): Promise<void> {
     const { withApi, clock, log } = this.#machine
-    const asked = new Set<string>()
+    const podsToStop = new Set<string>()
+
     while (!this.#ending.signal.aborted && this.#record.current().stage === 'apps') {
-      const going = this.progress().machines.flatMap(({ name, state }) => (state === 'going' ? name : []))
+      const stoppingMachines = this.progress().machines.flatMap(({ name, state }) =>
+        state === 'going' ? name : [],
+      )
       try {
-        this.#appsLeft = await withApi((api) => stopApps(api, going, asked))
-        if (this.#appsLeft.length === 0) {
+        this.#remainingApps = await withApi((api) => stopApps(api, stoppingMachines, podsToStop))
+        if (this.#remainingApps.length === 0) {
           return this.#recordOutcome(
             'apps',
-            `the apps have stopped: ${asked.size} pod${asked.size === 1 ? '' : 's'}`,
+            `the apps have stopped: ${podsToStop.size} pod${podsToStop.size === 1 ? '' : 's'}`,
           )
         }
       } catch (error) {
         log('warn', 'shutdown.apps-not-stopped', { message: errorText(error) })
       }
-      await clock.sleep(APPS_POLL_MS)
+      await clock.sleep(APPS_POLL_INTERVAL_MS)
     }
-    if (this.#appsLeft.length > 0) {
+
+    if (this.#remainingApps.length > 0) {
       log('warn', 'shutdown.apps-not-stopped', {
-        message: `stopped waiting for ${joinNames(this.#appsLeft)}`,
+        message: `stopped waiting for ${joinNames(this.#remainingApps)}`,
       })
     }
   }
@@ -161,15 +166,15 @@ export class GoingDown {
 
   async #powerOff(): Promise<void> {
     const { power, clock, uptime } = this.#machine
-    await Promise.race([this.#record.kept(), clock.sleep(DISK_MS)])
-    for (let tries = 1; !this.#ending.signal.aborted; tries += 1) {
+    await Promise.race([this.#record.kept(), clock.sleep(SAVE_TIMEOUT_MS)])
+    for (let attempt = 1; !this.#ending.signal.aborted; attempt += 1) {
       const error = await power.off(this.#record.current().until - uptime().now)
       this.#isPoweringOff = error === null
       if (error === null || this.#ending.signal.aborted) return
-      if (tries === POWER_TRIES) {
+      if (attempt === POWER_OFF_ATTEMPTS) {
         return this.#record.change(stayingOn(this.#record.current(), error, uptime().now))
       }
-      await clock.sleep(POWER_PAUSE_MS)
+      await clock.sleep(POWER_OFF_RETRY_DELAY_MS)
     }
   }
 }

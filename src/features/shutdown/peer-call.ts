@@ -12,13 +12,13 @@ import { CALL_ANSWER_MS } from './core/calls.ts'
 import { type ShutdownReport, shutdownReportSchema } from './core/stages.ts'
 import type { ShutdownMachine } from './machine.ts'
 
-const request = z.object({ order: shutdownOrderSchema.nullable() })
+const requestSchema = z.object({ order: shutdownOrderSchema.nullable() })
 type Request = { readonly order: ShutdownOrder | null }
 
-const SHUTDOWN: DedicatedCall<Request, ShutdownReport> = {
+const SHUTDOWN_CALL: DedicatedCall<Request, ShutdownReport> = {
   protocol: '/muster/shutdown/1',
   codec: jsonCodec({ frameBytesMax: 16 * 1024 }),
-  request,
+  request: requestSchema,
   response: shutdownReportSchema,
   streamsMax: 8,
   timeoutMs: CALL_ANSWER_MS,
@@ -30,20 +30,25 @@ const SHUTDOWN: DedicatedCall<Request, ShutdownReport> = {
  * The fallback shutdown RPC for members whose older muster release lacks the dedicated shutdown protocol.
  * @until 15
  */
-const LEGACY = peerCall({ about: 'shutdown', request, item: SHUTDOWN.response, isRoutine: true })
+const LEGACY_SHUTDOWN_CALL = peerCall({
+  about: 'shutdown',
+  request: requestSchema,
+  item: SHUTDOWN_CALL.response,
+  isRoutine: true,
+})
 
 export const shutdownHandlers = (
   answer: (order: ShutdownOrder | null, from: NodeId) => ShutdownReport,
 ): PeerCallHandler[] => [
-  handleDedicated(SHUTDOWN, ({ order }, _, from) => answer(order, from)),
-  handleCall(LEGACY, ({ order }, _, from) => [answer(order, from)]),
+  handleDedicated(SHUTDOWN_CALL, ({ order }, _, from) => answer(order, from)),
+  handleCall(LEGACY_SHUTDOWN_CALL, ({ order }, _, from) => [answer(order, from)]),
 ]
 
 export const shutdownCaller =
   ({ ask, send }: PeerClient): ShutdownMachine['call'] =>
   (id, order, ending) => {
     const signal = AbortSignal.any([ending, AbortSignal.timeout(CALL_ANSWER_MS)])
-    return send(id, SHUTDOWN, { order }, signal).catch((error: unknown) =>
-      isUnsupportedCall(error) ? itemFrom(ask, id, LEGACY, { order }, signal) : null,
+    return send(id, SHUTDOWN_CALL, { order }, signal).catch((error: unknown) =>
+      isUnsupportedCall(error) ? itemFrom(ask, id, LEGACY_SHUTDOWN_CALL, { order }, signal) : null,
     )
   }

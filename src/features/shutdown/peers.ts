@@ -24,12 +24,12 @@ export class MemberCalls {
 
   /** Returns a member's last known shutdown state. The first call for a member also starts polling that member. */
   of(id: NodeId): Callee {
-    if (!this.#loops.has(id)) this.#loops.set(id, this.#call(id))
-    return this.#last(id)
+    if (!this.#loops.has(id)) this.#loops.set(id, this.#startPolling(id))
+    return this.#lastKnownState(id)
   }
 
-  heardFrom(id: NodeId, order: ShutdownOrder): void {
-    this.#callees.set(id, afterOrderFrom(this.#last(id), order))
+  heardFrom(id: NodeId, request: ShutdownOrder): void {
+    this.#callees.set(id, afterOrderFrom(this.#lastKnownState(id), request))
   }
 
   /** Calls all members immediately. Use it when the shutdown request has changed. */
@@ -41,19 +41,19 @@ export class MemberCalls {
     for (const loop of this.#loops.values()) void loop.stop()
   }
 
-  #last(id: NodeId): Callee {
+  #lastKnownState(id: NodeId): Callee {
     return this.#callees.get(id) ?? UNCALLED
   }
 
-  #call(id: NodeId): ControllerLoop {
+  #startPolling(id: NodeId): ControllerLoop {
     const { call, record, uptime, onNews } = this.#options
     const loop: ControllerLoop = new ControllerLoop({
       reconcile: async () => {
-        const report = await call(id, orderFor(this.#last(id), record()), loop.stopped)
-        const { callee, againMs } = afterCall(this.#last(id), report, uptime().now)
+        const report = await call(id, orderFor(this.#lastKnownState(id), record()), loop.stopped)
+        const { callee, againMs: nextCallDelayMs } = afterCall(this.#lastKnownState(id), report, uptime().now)
         this.#callees.set(id, callee)
         onNews()
-        return againMs
+        return nextCallDelayMs
       },
     })
     return loop

@@ -11,38 +11,38 @@ export interface PowerSwitch {
   undo(): Promise<void>
 }
 
-const COMMAND_MS = 20_000
+const COMMAND_TIMEOUT_MS = 20_000
 /** The upper limit for a service's stop timeout during a shutdown, in seconds. It equals systemd's default. */
-const STOP_MAX_S = 90
+const STOP_TIMEOUT_MAX_S = 90
 
 /**
  * Returns systemd drop-ins that bound the power-off. By default systemd waits 90 s for each hung service, and again for
  * leftover processes such as containerd's shims. Services get half of the time, and leftover processes a third. Disks
  * are unmounted in any case.
  */
-function timeLimits(withinMs: number): Readonly<Record<string, string>> {
+function timeLimitDropIns(withinMs: number): Readonly<Record<string, string>> {
   const seconds = (share: number): number => Math.max(1, Math.floor((withinMs * share) / 1_000))
   return {
     'system/poweroff.target.d/muster.conf': `[Unit]\nJobTimeoutSec=${seconds(1 / 2)}\nJobTimeoutAction=poweroff-force\n`,
-    'system.conf.d/muster-shutdown.conf': `[Manager]\nDefaultTimeoutStopSec=${Math.min(STOP_MAX_S, seconds(1 / 3))}\n`,
+    'system.conf.d/muster-shutdown.conf': `[Manager]\nDefaultTimeoutStopSec=${Math.min(STOP_TIMEOUT_MAX_S, seconds(1 / 3))}\n`,
   }
 }
 
 export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
-  const run = async (program: string, ...args: string[]): Promise<string | null> => {
-    const { ok, why } = await runProgram(program, args, { env, timeoutMs: COMMAND_MS })
-    return ok ? null : why
+  const run = async (binary: string, ...args: string[]): Promise<string | null> => {
+    const { ok, why: reason } = await runProgram(binary, args, { env, timeoutMs: COMMAND_TIMEOUT_MS })
+    return ok ? null : reason
   }
 
-  const own = env.MUSTER_POWEROFF || null
-  if (own !== null || serviceManager(root) !== 'systemd') {
-    return { off: () => run(own ?? 'poweroff'), undo: async () => undefined }
+  const customCommand = env.MUSTER_POWEROFF || null
+  if (customCommand !== null || serviceManager(root) !== 'systemd') {
+    return { off: () => run(customCommand ?? 'poweroff'), undo: async () => undefined }
   }
 
   const pathOf = (name: string): string => join(root, 'run/systemd', name)
 
-  const limit = async (withinMs: number): Promise<void> => {
-    for (const [name, text] of Object.entries(timeLimits(withinMs))) {
+  const writeTimeLimits = async (withinMs: number): Promise<void> => {
+    for (const [name, text] of Object.entries(timeLimitDropIns(withinMs))) {
       await mkdir(dirname(pathOf(name)), { recursive: true })
       await writeFile(pathOf(name), text)
     }
@@ -53,11 +53,11 @@ export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
     async off(withinMs) {
       // Shorten systemd's timeouts for stopping services. Ignore errors, because the machine must power off in any
       // case.
-      await limit(withinMs).catch(() => undefined)
+      await writeTimeLimits(withinMs).catch(() => undefined)
       return await run('systemctl', 'poweroff', '--ignore-inhibitors')
     },
     async undo() {
-      for (const name of Object.keys(timeLimits(0))) await rm(pathOf(name), { force: true })
+      for (const name of Object.keys(timeLimitDropIns(0))) await rm(pathOf(name), { force: true })
       await run('systemctl', 'daemon-reload')
     },
   }

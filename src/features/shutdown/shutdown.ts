@@ -26,25 +26,25 @@ import type { ShutdownMachine } from './machine.ts'
 
 export type ShutdownRequest = Pick<ShutdownOrder, 'who' | 'why' | 'timeoutMs'>
 
-const GOING_POLL_MS = 250
-const RETURNING_POLL_MS = 2_000
+const SHUTDOWN_POLL_INTERVAL_MS = 250
+const RESTART_POLL_INTERVAL_MS = 2_000
 /**
  * How often to look for Nodes that a past shutdown left cordoned, while no shutdown is in progress. Such Nodes can
  * appear at any time, if a user restores a backup that was taken during a shutdown.
  */
-const IDLE_POLL_MS = 60_000
+const IDLE_POLL_INTERVAL_MS = 60_000
 /** How long app alerts stay suppressed when the cluster restarts after a shutdown, to give all apps time to start. */
-const APPS_START_MS = 5 * 60_000
+const APPS_START_GRACE_MS = 5 * 60_000
 
 export class Shutdown {
   readonly #machine: ShutdownMachine
-  readonly #back: ComingBack
+  readonly #restart: ComingBack
   readonly #loop: ControllerLoop
   #record: ShutdownRecord | null
-  #going: GoingDown | null = null
+  #sequence: GoingDown | null = null
   readonly #writes = new SerialQueue()
   /** The cluster state, cached for `problems()`. That method cannot call `status()`, because `status()` calls it. */
-  #seen: RestartView | null = null
+  #restartView: RestartView | null = null
   #heldAt = Number.NEGATIVE_INFINITY
   /**
    * Resolves when the shutdown state next changes. The progress stream waits on this promise, so that the CLI receives
@@ -55,13 +55,13 @@ export class Shutdown {
   constructor(machine: ShutdownMachine, record: ShutdownRecord | null) {
     this.#machine = machine
     this.#record = record
-    this.#back = new ComingBack(machine)
-    if (record?.phase === 'returning') this.#keep(record)
+    this.#restart = new ComingBack(machine)
+    if (record?.phase === 'returning') this.#save(record)
     this.#loop = new ControllerLoop({
-      reconcile: (woken) => this.#pass(woken),
+      reconcile: (woken) => this.#reconcile(woken),
       onError: (error) => {
         machine.log('warn', 'shutdown.retry', { message: errorText(error) })
-        return this.#restMs()
+        return this.#pollIntervalMs()
       },
     })
   }
@@ -80,132 +80,147 @@ export class Shutdown {
         `run the command on ${servers.join(' or ')}, or with --cluster and an operator’s key`,
       )
     }
+
     const { boot, now } = this.#machine.uptime()
     const until = now + request.timeoutMs
     const remarks = { apps: null, backup: null }
-    this.#take({ ...request, ids: [crypto.randomUUID()], boot, until, stage: 'announce', remarks })
-    return this.#follow(this.#goingDown())
+    this.#acceptRequest({ ...request, ids: [crypto.randomUUID()], boot, until, stage: 'announce', remarks })
+    return this.#streamProgress(this.#ensureSequence())
   }
 
   /** Handles another member's shutdown call. */
-  answer(order: ShutdownOrder | null, from: NodeId): ShutdownReport {
+  answer(request: ShutdownOrder | null, from: NodeId): ShutdownReport {
     const { plan, status, uptime } = this.#machine
     const isFromServer = mayOrder(plan(), from)
-    if (order !== null && isFromServer) {
-      this.#take(order)
-      this.#going?.calls.heardFrom(from, order)
+    if (request !== null && isFromServer) {
+      this.#acceptRequest(request)
+      this.#sequence?.calls.heardFrom(from, request)
     }
-    return { ...uptime(), ...answerToCall(this.#record, order, isFromServer), isServing: isServing(status()) }
+    return {
+      ...uptime(),
+      ...answerToCall(this.#record, request, isFromServer),
+      isServing: isServing(status()),
+    }
   }
 
   isQuiet(about: 'machines' | 'apps'): boolean {
     if (holdOf(this.#record) !== null) return true
-    return about === 'apps' && this.#machine.uptime().now < this.#heldAt + APPS_START_MS
+    return about === 'apps' && this.#machine.uptime().now < this.#heldAt + APPS_START_GRACE_MS
   }
 
   problems(): HostProblem[] {
-    return shutdownProblems(this.#record, this.#seen)
+    return shutdownProblems(this.#record, this.#restartView)
   }
 
   stop(): void {
-    this.#going?.stop()
+    this.#sequence?.stop()
     void this.#loop.stop()
   }
 
-  #take(order: ShutdownOrder): void {
+  #acceptRequest(request: ShutdownOrder): void {
     const { id, uptime } = this.#machine
     const alive = [id, ...otherMembers(this.#machine).flatMap((other) => (other.alive ? other.id : []))]
     // Expire the state of any earlier shutdown first, so that the new request is not merged into it. The periodic check
     // for expiry may not have run yet.
-    this.#age()
-    const record = takeOrder(this.#record, order, uptime(), alive)
-    if (record !== null) this.#change(record)
+    this.#expireRecord()
+    const record = takeOrder(this.#record, request, uptime(), alive)
+    if (record !== null) this.#updateRecord(record)
     // Run a shutdown step immediately, so that the response to this request reports up-to-date progress.
-    if (record?.phase === 'going') this.#goingDown().step()
+    if (record?.phase === 'going') this.#ensureSequence().step()
   }
 
-  #age(): void {
-    if (this.#record !== null) this.#change(recordAt(this.#record, this.#machine.uptime()))
+  #expireRecord(): void {
+    if (this.#record !== null) this.#updateRecord(recordAt(this.#record, this.#machine.uptime()))
   }
 
-  async *#follow(going: GoingDown): AsyncGenerator<ShutdownProgress> {
-    let last: ShutdownProgress | null = null
+  async *#streamProgress(sequence: GoingDown): AsyncGenerator<ShutdownProgress> {
+    let lastProgress: ShutdownProgress | null = null
     for (;;) {
-      const isOver = going.isPoweringOff || going !== this.#going || this.#loop.stopped.aborted
-      const progress = going.progress()
-      if (!isDeepStrictEqual(progress, last)) yield progress
+      const isOver = sequence.isPoweringOff || sequence !== this.#sequence || this.#loop.stopped.aborted
+      const progress = sequence.progress()
+      if (!isDeepStrictEqual(progress, lastProgress)) yield progress
       if (isOver) return
-      last = progress
-      await Promise.race([this.#machine.clock.sleep(GOING_POLL_MS), this.#changed.promise])
+      lastProgress = progress
+      await Promise.race([this.#machine.clock.sleep(SHUTDOWN_POLL_INTERVAL_MS), this.#changed.promise])
     }
   }
 
-  #change(record: ShutdownRecord): void {
-    const before = this.#record
-    if (isDeepStrictEqual(record, before)) return
+  #updateRecord(record: ShutdownRecord): void {
+    const previous = this.#record
+    if (isDeepStrictEqual(record, previous)) return
+
     const { log, onHold, power } = this.#machine
     this.#record = record
-    this.#keep(record)
+    this.#save(record)
     this.#changed.resolve()
     this.#changed = Promise.withResolvers()
-    this.#going?.calls.callAgain()
+    this.#sequence?.calls.callAgain()
     this.#loop.wake()
+
     const { phase, stage, who, why, remarks, failure } = record
-    if (phase === 'going' && before?.phase !== 'going') log('info', 'shutdown.begun', { who, why })
-    if (phase === 'going' && stage !== before?.stage) log('info', 'shutdown.stage', { stage, ...remarks })
-    if (phase === before?.phase) return
+    if (phase === 'going' && previous?.phase !== 'going') log('info', 'shutdown.begun', { who, why })
+    if (phase === 'going' && stage !== previous?.stage) log('info', 'shutdown.stage', { stage, ...remarks })
+
+    if (phase === previous?.phase) return
     onHold(holdOf(record))
     if (phase === 'over') log('info', 'shutdown.over', {})
-    if (before?.phase !== 'going') return
+
+    if (previous?.phase !== 'going') return
     log('error', 'shutdown.failed', { message: failure })
-    this.#going?.stop()
-    this.#going = null
+    this.#sequence?.stop()
+    this.#sequence = null
     void power.undo().catch(() => undefined)
   }
 
   /** Saves the shutdown state. Write errors are reported elsewhere, and must not prevent the power-off. */
-  #keep(record: ShutdownRecord): void {
+  #save(record: ShutdownRecord): void {
     this.#writes
       .run(() => (record === this.#record ? this.#machine.keep(record) : undefined))
       .catch(() => undefined)
   }
 
-  #goingDown(): GoingDown {
-    this.#going ??= new GoingDown(this.#machine, {
+  #ensureSequence(): GoingDown {
+    this.#sequence ??= new GoingDown(this.#machine, {
       current: () => {
         if (this.#record === null) throw new Error('there is no shutdown')
         return this.#record
       },
-      change: (record) => this.#change(record),
+      change: (record) => this.#updateRecord(record),
       kept: () => this.#writes.idle(),
       wake: () => this.#loop.wake(),
     })
-    return this.#going
+    return this.#sequence
   }
 
-  async #pass(woken: AbortSignal): Promise<number> {
+  async #reconcile(woken: AbortSignal): Promise<number> {
     const { status, members, uptime } = this.#machine
-    this.#age()
+    this.#expireRecord()
     const record = this.#record
     if (record?.phase === 'going') {
-      this.#goingDown().step()
-      return GOING_POLL_MS
+      this.#ensureSequence().step()
+      return SHUTDOWN_POLL_INTERVAL_MS
     }
-    if (record?.phase === 'returning' || this.#back.areAppsStopped) this.#heldAt = uptime().now
+
+    if (record?.phase === 'returning' || this.#restart.areAppsStopped) this.#heldAt = uptime().now
     // Restart the apps that the last cluster shutdown stopped. Stop waiting if a new shutdown is requested (`woken`),
     // so that a hanging Kubernetes API call cannot delay it.
-    await Promise.race([this.#back.startAppsIfDue(woken), aborted(woken, woken)])
-    if (record?.phase !== 'returning') return this.#restMs()
-    this.#seen = { cluster: status().cluster, nodes: members() }
+    await Promise.race([this.#restart.startAppsIfDue(woken), aborted(woken, woken)])
+    if (record?.phase !== 'returning') return this.#pollIntervalMs()
+
+    this.#restartView = { cluster: status().cluster, nodes: members() }
     const isOver =
-      !this.#back.areAppsStopped && areAllBack(record, this.#seen) && (await this.#back.isShutdownOver(woken))
-    if (isOver && !woken.aborted) this.#change({ ...record, phase: 'over' })
-    return RETURNING_POLL_MS
+      !this.#restart.areAppsStopped &&
+      areAllBack(record, this.#restartView) &&
+      (await this.#restart.isShutdownOver(woken))
+    if (isOver && !woken.aborted) this.#updateRecord({ ...record, phase: 'over' })
+    return RESTART_POLL_INTERVAL_MS
   }
 
-  #restMs(): number {
+  #pollIntervalMs(): number {
     const hold = holdOf(this.#record)
-    if (hold === 'going') return GOING_POLL_MS
-    return hold === 'returning' || this.#back.areAppsStopped ? RETURNING_POLL_MS : IDLE_POLL_MS
+    if (hold === 'going') return SHUTDOWN_POLL_INTERVAL_MS
+    return hold === 'returning' || this.#restart.areAppsStopped
+      ? RESTART_POLL_INTERVAL_MS
+      : IDLE_POLL_INTERVAL_MS
   }
 }

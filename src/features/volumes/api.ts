@@ -23,7 +23,7 @@ export type FileLine = Inferred<typeof fileLineSchema>
 export const copyRequestSchema = z.object({ machine: boundedText(253), path: boundedText(2_048) })
 export const setAsideSchema = copyRequestSchema.extend({ bytes: z.number() })
 /** The machines and backup locations that could not be listed, each with the reason. */
-const silent = z.array(namedWhySchema)
+const unreachableSchema = z.array(namedWhySchema)
 
 export const VOLUME_ROUTES = {
   /** Lists the local volumes with their newest backups. `brief` skips the search for hostPath volumes in pods. */
@@ -55,12 +55,12 @@ export const VOLUME_ROUTES = {
     needsServer: true,
   }),
   deletedClaims: get('/v1/volumes/deleted', 'datastore', {
-    answer: outcomeOf(z.object({ claims: z.array(claimSchema), silent })),
+    answer: outcomeOf(z.object({ claims: z.array(claimSchema), silent: unreachableSchema })),
     timeoutMs: COMMAND_MS,
     needsServer: true,
   }),
   setAsideCopies: get('/v1/volumes/set-aside', 'datastore', {
-    answer: outcomeOf(z.object({ copies: z.array(setAsideSchema), silent })),
+    answer: outcomeOf(z.object({ copies: z.array(setAsideSchema), silent: unreachableSchema })),
     timeoutMs: COMMAND_MS,
     needsServer: true,
   }),

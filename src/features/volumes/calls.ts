@@ -20,24 +20,24 @@ export const volumePathSchema = z
   .string()
   .max(4_096)
   .refine((path) => isAbsolute(path) && resolve(path) !== '/')
-const ofPath = z.object({ path: volumePathSchema })
+const pathRequestSchema = z.object({ path: volumePathSchema })
 export const repositorySchema = z.object({
   address: z.string().startsWith('rest:http://'),
   password: z.string(),
 })
-const ofPass = ofPath.extend({ order: z.uuid(), isFinal: z.boolean() })
-const host = z.union([z.ipv4(), z.ipv6()])
-const listener = z.object({ port: z.int().min(1).max(65_535), secret: z.hex().max(64) })
-const asideSchema = z.string().max(4_200).nullable()
+const transferPassSchema = pathRequestSchema.extend({ order: z.uuid(), isFinal: z.boolean() })
+const hostSchema = z.union([z.ipv4(), z.ipv6()])
+const listenerSchema = z.object({ port: z.int().min(1).max(65_535), secret: z.hex().max(64) })
+const previousDataPathSchema = z.string().max(4_200).nullable()
 
 const CALLS = {
   /**
    * The RPC that checks whether a volume's directory exists. An existing directory is `known` if muster has backed it
    * up or restored it on this disk before, and `unknown` otherwise.
    */
-  look: { asks: ofPath, gives: z.enum(['missing', 'unknown', 'known']) },
+  look: { asks: pathRequestSchema, gives: z.enum(['missing', 'unknown', 'known']) },
   save: {
-    asks: ofPath.extend({
+    asks: pathRequestSchema.extend({
       repository: repositorySchema,
       method: methodSchema,
       about: snapshotSchema.pick({
@@ -53,38 +53,48 @@ const CALLS = {
     gives: savedSchema,
   },
   /** Deletes the leftovers of an earlier restore, and checks that a backup of this size can be restored. */
-  clear: { asks: ofPath.extend({ bytes: z.number(), diskBytes: z.number().optional() }), gives: z.null() },
+  clear: {
+    asks: pathRequestSchema.extend({ bytes: z.number(), diskBytes: z.number().optional() }),
+    gives: z.null(),
+  },
   /** Restores a restic snapshot into a temporary directory next to the volume. */
   fetch: {
-    asks: ofPath.extend({ repository: repositorySchema, snapshot: snapshotIdSchema, order: z.uuid() }),
+    asks: pathRequestSchema.extend({
+      repository: repositorySchema,
+      snapshot: snapshotIdSchema,
+      order: z.uuid(),
+    }),
     gives: z.null(),
   },
   /** Replaces the volume's directory with the restored one, and returns the old data's new path. It is idempotent. */
-  swap: { asks: ofPath.extend({ order: z.uuid() }), gives: asideSchema },
-  retire: { asks: ofPath, gives: asideSchema },
+  swap: { asks: pathRequestSchema.extend({ order: z.uuid() }), gives: previousDataPathSchema },
+  retire: { asks: pathRequestSchema, gives: previousDataPathSchema },
   /** The RPC that starts an rsync daemon on the target machine of a volume move. muster 0.3.0 lacks rsync moves. */
-  receive: { asks: ofPath.extend({ order: z.uuid(), host }), gives: listener },
-  send: { asks: ofPass.extend({ to: listener.extend({ host }) }), gives: z.null() },
+  receive: { asks: pathRequestSchema.extend({ order: z.uuid(), host: hostSchema }), gives: listenerSchema },
+  send: {
+    asks: transferPassSchema.extend({ to: listenerSchema.extend({ host: hostSchema }) }),
+    gives: z.null(),
+  },
   /** The RPC that makes the target machine of a volume move flush the received data to disk. */
-  seal: { asks: ofPass, gives: z.null() },
+  seal: { asks: transferPassSchema, gives: z.null() },
   /** The RPC that asks a server to list a PersistentVolumeClaim's backups. */
   backups: { asks: z.object({ claim: claimSchema, isLocal: z.boolean().optional() }), gives: backupsSchema },
   wake: { asks: z.null(), gives: z.null() },
 }
-type Name = keyof typeof CALLS
-export type Asks<N extends Name> = DeepReadonly<z.infer<(typeof CALLS)[N]['asks']>>
-export type Gives<N extends Name> = DeepReadonly<z.infer<(typeof CALLS)[N]['gives']>>
+type CallName = keyof typeof CALLS
+export type Asks<N extends CallName> = DeepReadonly<z.infer<(typeof CALLS)[N]['asks']>>
+export type Gives<N extends CallName> = DeepReadonly<z.infer<(typeof CALLS)[N]['gives']>>
 export type CallHandlers = {
-  readonly [N in Name]: (asked: Asks<N>, signal: AbortSignal) => Promise<Gives<N>>
+  readonly [N in CallName]: (request: Asks<N>, signal: AbortSignal) => Promise<Gives<N>>
 }
-export type Call = <N extends Name>(
+export type Call = <N extends CallName>(
   to: Machine,
   name: N,
-  asked: Asks<N>,
+  request: Asks<N>,
   signal: AbortSignal,
 ) => Promise<Gives<N>>
 
-const requestSchema = z.object({ name: z.enum(Object.keys(CALLS) as Name[]), asked: z.unknown() })
+const requestSchema = z.object({ name: z.enum(Object.keys(CALLS) as CallName[]), asked: z.unknown() })
 const replySchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('done'), given: z.unknown() }),
   reasonSchema.extend({ kind: z.literal('failed') }),
@@ -111,11 +121,11 @@ export class Unanswered extends VolumeError {
 }
 
 export const volumeCallHandler = (handlers: CallHandlers): PeerCallHandler =>
-  handleDedicated(VOLUME_CALL, async ({ name, asked }, signal) => {
+  handleDedicated(VOLUME_CALL, async ({ name, asked: request }, signal) => {
     try {
       // The cast is needed because TypeScript cannot infer that `CALLS[name]` parses the input of `handlers[name]`.
-      const given = await handlers[name](CALLS[name].asks.parse(asked) as never, signal)
-      return { kind: 'done' as const, given }
+      const result = await handlers[name](CALLS[name].asks.parse(request) as never, signal)
+      return { kind: 'done' as const, given: result }
     } catch (error) {
       return { kind: 'failed' as const, ...errorOf(error) }
     }
@@ -123,8 +133,8 @@ export const volumeCallHandler = (handlers: CallHandlers): PeerCallHandler =>
 
 export const volumeCaller =
   (send: PeerClient['send']): Call =>
-  async (to, name, asked, signal) => {
-    const reply = await send(to.id, VOLUME_CALL, { name, asked }, signal).catch((error: unknown) => {
+  async (to, name, request, signal) => {
+    const reply = await send(to.id, VOLUME_CALL, { name, asked: request }, signal).catch((error: unknown) => {
       signal.throwIfAborted()
       if (!isUnsupportedCall(error)) throw new Unanswered(to.name)
       throw new VolumeError(

@@ -16,7 +16,7 @@ import { forwardError } from './errors.ts'
 import { type Inventory, readInventory } from './kubernetes/inventory.ts'
 import type { Volumes } from './volumes.ts'
 
-const NEEDS_DISK = peerCall({
+const NEEDS_DISK_CALL = peerCall({
   about: 'volume-needs-disk',
   request: z.object({ node: z.string().max(128) }),
   item: reasonSchema,
@@ -27,12 +27,12 @@ function reasonsToStay(
   { volumes, deleted }: Omit<Inventory, 'unsaved'>,
   view: ClusterView,
 ): Reason[] {
-  const backups = backupsNeedingDisk(node, deleted, view)
-  return [...jobsNeedingDisk(node, volumes, view), ...(backups === null ? [] : [backups])]
+  const backupReason = backupsNeedingDisk(node, deleted, view)
+  return [...jobsNeedingDisk(node, volumes, view), ...(backupReason === null ? [] : [backupReason])]
 }
 
 export const departureHandler = (volumes: Volumes): PeerCallHandler =>
-  handleCall(NEEDS_DISK, ({ node }) =>
+  handleCall(NEEDS_DISK_CALL, ({ node }) =>
     volumes
       .withServer(async ({ api, view }) => reasonsToStay(node, await readInventory(api), view()))
       .catch(forwardError),
@@ -46,17 +46,20 @@ export async function departureVeto(
 ): Promise<Veto | null> {
   // A reboot only interrupts a job, which the servers then finish or undo.
   if (kind === 'reboot' || !isKubernetes(context.settings().distribution)) return null
-  const reasons = await itemsFromAnyServer(context, NEEDS_DISK, { node }, signal)
+
+  const reasons = await itemsFromAnyServer(context, NEEDS_DISK_CALL, { node }, signal)
   if (reasons !== null) return reasons[0] ?? null
-  const seen = volumes.lastSeen
-  const [known] = seen === null ? [] : reasonsToStay(node, seen, seen.view)
-  if (known !== undefined) {
+
+  const lastSeen = volumes.lastSeen
+  const [lastKnownReason] = lastSeen === null ? [] : reasonsToStay(node, lastSeen, lastSeen.view)
+  if (lastKnownReason !== undefined) {
     return {
-      ...known,
+      ...lastKnownReason,
       isUnknown: true,
-      message: `Kubernetes does not respond; its last known state is that ${known.message}`,
+      message: `Kubernetes does not respond; its last known state is that ${lastKnownReason.message}`,
     }
   }
+
   // `muster reset` deletes nothing, and is the way out of a cluster whose Kubernetes cannot be repaired.
   if (kind === 'reset' || volumes.hadNoVolumes) return null
   const plan = context.driver.plan()

@@ -16,15 +16,15 @@ import { RESERVES } from './room.ts'
 import { sizeOf } from './tools.ts'
 
 /** The minimum fraction of a nearly full disk that a volume must occupy to be named in a warning. */
-const SHARE_MIN = 0.1
+const REPORTED_SHARE_MIN = 0.1
 /** A volume is measured again when its disk's usage has changed by one percent, or after this time. */
-const CACHE_MS = 60 * 60_000
+const CACHE_TTL_MS = 60 * 60_000
 
 /** `diskUsed` and `share` are the fractions of the disk that are used in total, and by the volume. */
 const usageSchema = z.object({ path: z.string(), diskUsed: z.number(), share: z.number() })
 type Usage = z.infer<typeof usageSchema>
 
-const DISK_USAGE = peerCall({
+const DISK_USAGE_CALL = peerCall({
   about: 'volume-disk-usage',
   request: z.object({ paths: z.array(volumePathSchema) }),
   item: z.array(usageSchema),
@@ -34,34 +34,36 @@ const DISK_USAGE = peerCall({
 
 export function diskUsageHandler(clock: Clock, signal: AbortSignal): PeerCallHandler {
   let cache: (Usage & { readonly at: number })[] = []
-  let running: Promise<Usage[]> | null = null
+  let pendingMeasurement: Promise<Usage[]> | null = null
 
   const measure = async (path: string): Promise<typeof cache> => {
     const { bavail, blocks, bsize } = await statfs(path)
     const diskUsed = 1 - bavail / blocks
     const at = clock.monotonic()
     if (diskUsed <= 1 - RESERVES.backup) return []
-    const last = cache.find((usage) => usage.path === path)
-    if (last && Math.abs(last.diskUsed - diskUsed) < 0.01 && at - last.at < CACHE_MS) return [last]
+
+    const cached = cache.find((usage) => usage.path === path)
+    if (cached && Math.abs(cached.diskUsed - diskUsed) < 0.01 && at - cached.at < CACHE_TTL_MS)
+      return [cached]
     const bytes = await sizeOf(path, 'allocated', { signal, isUrgent: false })
     return [{ path, diskUsed, at, share: Math.min(diskUsed, bytes / (blocks * bsize)) }]
   }
 
   const measureAll = async (paths: readonly string[]): Promise<Usage[]> => {
-    const all: typeof cache = []
+    const usages: typeof cache = []
     // A missing or unreadable volume is skipped, because its backup reports that error.
-    for (const path of paths) all.push(...(await measure(path).catch(() => [])))
-    cache = all
-    return all.filter(({ share }) => share >= SHARE_MIN)
+    for (const path of paths) usages.push(...(await measure(path).catch(() => [])))
+    cache = usages
+    return usages.filter(({ share }) => share >= REPORTED_SHARE_MIN)
   }
 
   // Concurrent requests from several servers share one run of `du`. If a request times out first, the server gets the
   // cached result with its next request.
-  return handleCall(DISK_USAGE, async ({ paths }) => {
-    running ??= measureAll(paths).finally(() => {
-      running = null
+  return handleCall(DISK_USAGE_CALL, async ({ paths }) => {
+    pendingMeasurement ??= measureAll(paths).finally(() => {
+      pendingMeasurement = null
     })
-    return [await running]
+    return [await pendingMeasurement]
   })
 }
 
@@ -72,10 +74,10 @@ export async function diskUsageProblems(
   machines: readonly Machine[],
 ): Promise<HostProblem[]> {
   const lists = machines.map(async ({ id, name, alive }) => {
-    const local = volumes.filter(({ machine }) => machine === name)
-    if (!alive || local.length === 0) return []
-    const usages = await itemFrom(ask, id, DISK_USAGE, { paths: local.map(({ path }) => path) })
-    return local.flatMap((volume) => {
+    const machineVolumes = volumes.filter(({ machine }) => machine === name)
+    if (!alive || machineVolumes.length === 0) return []
+    const usages = await itemFrom(ask, id, DISK_USAGE_CALL, { paths: machineVolumes.map(({ path }) => path) })
+    return machineVolumes.flatMap((volume) => {
       const usage = usages?.find(({ path }) => path === volume.path)
       return usage === undefined ? [] : problemOf(volume, usage)
     })

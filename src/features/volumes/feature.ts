@@ -33,6 +33,7 @@ export function volumesFeature(
   })
   const { ask } = context
   const finalBackups = new FinalBackups(context, volumes)
+
   const claimRoutes = bindRoutes(CLAIM_ROUTES, {
     async claims() {
       const claims = await itemsFromAnyServer(context, CLAIMS_CALL, {})
@@ -42,6 +43,7 @@ export function volumesFeature(
     },
     holdClaims: ({ claims, isHeld }) => volumeAnswer(finalBackups.hold(claims, isHeld).then(() => ({}))),
   })
+
   return {
     stop() {
       volumes.stop()
@@ -81,29 +83,31 @@ function savedSettings({ settings, driver }: FeatureContext): object {
 }
 
 function* gaugesOf(volumes: readonly VolumeAge[]): Generator<FeatureGauge> {
-  const late = volumes.filter(({ isLate }) => isLate)
-  if (volumes.length > 0) yield ['muster_volumes_late', 'Volumes whose backup is overdue', late.length]
-  const exposed = volumes.filter(({ offSiteAt }) => offSiteAt === null)
+  const overdue = volumes.filter(({ isLate }) => isLate)
+  if (volumes.length > 0) yield ['muster_volumes_late', 'Volumes whose backup is overdue', overdue.length]
+
+  const notOffSite = volumes.filter(({ offSiteAt }) => offSiteAt === null)
   if (volumes.length > 0) {
     yield [
       'muster_volumes_not_off_site',
       'Volumes without an off-site backup that includes their app',
-      exposed.length,
+      notOffSite.length,
     ]
   }
-  const oldest = Math.min(...volumes.flatMap(({ at }) => at ?? [])) / 1_000
-  if (Number.isFinite(oldest)) {
+
+  const oldestBackupSeconds = Math.min(...volumes.flatMap(({ at }) => at ?? [])) / 1_000
+  if (Number.isFinite(oldestBackupSeconds)) {
     yield [
       'muster_volume_backup_timestamp_seconds',
       'Last backup time of the least recently backed-up volume',
-      oldest,
+      oldestBackupSeconds,
     ]
   }
 }
 
 /** Turns any error into an API response, so that operators see what Kubernetes, restic or a peer reported. */
-const volumeAnswer = <Fields extends object>(work: Promise<Fields>) =>
-  work.then(
+const volumeAnswer = <Fields extends object>(operation: Promise<Fields>) =>
+  operation.then(
     (fields) => ({ ok: true as const, ...fields }),
     (error: unknown) => ({ ok: false as const, ...errorOf(error) }),
   )

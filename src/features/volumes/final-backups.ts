@@ -32,9 +32,9 @@ export const CLAIMS_CALL = peerCall({
 })
 
 /** The command has just listed the claims, and a server accepts one call per second from each member. */
-const ASK_AGAIN_MS = 1_500
+const CALL_RETRY_DELAY_MS = 1_500
 /** How long a server polls quickly after it has put a finalizer on a claim. */
-const EXPECT_DELETION_MS = 5 * 60_000
+const EXPECT_DELETION_WINDOW_MS = 5 * 60_000
 
 const objectSchema = z.object({
   metadata: metadataSchema,
@@ -46,7 +46,7 @@ export class FinalBackups {
   readonly #volumes: Volumes
   readonly #loop: ControllerLoop
   #heldAt = Number.NEGATIVE_INFINITY
-  readonly #held = new HeldClaims()
+  readonly #heldClaims = new HeldClaims()
 
   constructor(context: FeatureContext, volumes: Volumes) {
     this.#context = context
@@ -54,12 +54,12 @@ export class FinalBackups {
     this.#loop = new ControllerLoop({
       reconcile: async () => {
         if (!runsControlPlane(context) || context.status().restore !== undefined) {
-          this.#held.problems = []
+          this.#heldClaims.problems = []
           return IDLE_MS
         }
         return await volumes.withServer(async (server) => {
-          await this.#held.pass(server, this.#loop.stopped)
-          const expectsDeletion = server.clock.monotonic() - this.#heldAt < EXPECT_DELETION_MS
+          await this.#heldClaims.pass(server, this.#loop.stopped)
+          const expectsDeletion = server.clock.monotonic() - this.#heldAt < EXPECT_DELETION_WINDOW_MS
           return expectsDeletion && this.problems.length === 0 ? BUSY_MS : IDLE_MS
         })
       },
@@ -72,7 +72,7 @@ export class FinalBackups {
   }
 
   get problems(): readonly HostProblem[] {
-    return this.#held.problems
+    return this.#heldClaims.problems
   }
 
   stop(): void {
@@ -84,23 +84,30 @@ export class FinalBackups {
     return this.#volumes.withServer(async ({ api }) => {
       const claims = await readClaims(api)
       if (claims.length === 0) return []
+
       const { volumes } = await readInventory(api)
       const ancestors = await readAncestors(api)
-      const erased = (await listObjects(api, '/api/v1/persistentvolumes', objectSchema)).flatMap(
-        ({ metadata, spec }) =>
-          ['Delete', 'Recycle'].includes(spec.persistentVolumeReclaimPolicy) ? metadata.name : [],
+      const volumesErasedOnRelease = (
+        await listObjects(api, '/api/v1/persistentvolumes', objectSchema)
+      ).flatMap(({ metadata, spec }) =>
+        ['Delete', 'Recycle'].includes(spec.persistentVolumeReclaimPolicy) ? metadata.name : [],
       )
+
       const states: ClaimState[] = []
-      for (const stored of claims) {
-        const { claim, metadata, volumeName, isDeleted } = stored
-        const volume = volumes.find((each) => each.claim === claim)
-        if (policyOf(metadata.annotations).method === null || !(volume || erased.includes(volumeName))) {
+      for (const storedClaim of claims) {
+        const { claim, metadata, volumeName, isDeleted } = storedClaim
+        const volume = volumes.find((candidate) => candidate.claim === claim)
+        if (
+          policyOf(metadata.annotations).method === null ||
+          !(volume || volumesErasedOnRelease.includes(volumeName))
+        ) {
           continue
         }
+
         const pods = isDeleted ? await podsUsing(api, claim) : []
         states.push({
           claim,
-          parents: parentsOf(stored, ancestors),
+          parents: parentsOf(storedClaim, ancestors),
           isDeleted,
           isInUse: pods.some(({ machine, isLeaving }) => machine !== null && !isLeaving),
           pod: placedPodNames(pods)[0],
@@ -114,8 +121,8 @@ export class FinalBackups {
   /** Adds or removes the finalizer of these claims. */
   hold(claims: readonly string[], isHeld: boolean): Promise<void> {
     return this.#volumes.withServer(async ({ api, clock }) => {
-      for (const stored of await readClaims(api)) {
-        if (claims.includes(stored.claim)) await setHeld(api, stored, isHeld)
+      for (const storedClaim of await readClaims(api)) {
+        if (claims.includes(storedClaim.claim)) await setHeld(api, storedClaim, isHeld)
       }
       this.#heldAt = clock.monotonic()
       this.#loop.wake()
@@ -124,13 +131,13 @@ export class FinalBackups {
 
   /** Holds the claims that these deletions destroy. An agent can only confirm that there are none, and throws otherwise. */
   async holdClaimsOf(deleted: readonly DeletedObject[]): Promise<void> {
-    const all = await this.claims().catch(async (error: unknown) => {
-      await this.#context.clock.sleep(ASK_AGAIN_MS)
+    const allClaims = await this.claims().catch(async (error: unknown) => {
+      await this.#context.clock.sleep(CALL_RETRY_DELAY_MS)
       const listed = await itemsFromAnyServer(this.#context, CLAIMS_CALL, {})
       if (listed === null) throw error
       return listed
     })
-    const claims = claimsDeletedWith(deleted, all)
+    const claims = claimsDeletedWith(deleted, allClaims)
     if (claims.length > 0) await this.hold(claims, true)
   }
 }

@@ -19,7 +19,7 @@ import type { Volumes } from './volumes.ts'
  * The peer RPC that asks another server for read-only access to one of its restic repositories. Access lasts until the
  * caller disconnects, so the request sets `follow` to disable the RPC timeout.
  */
-const LEND = peerCall({
+const SERVE_REPOSITORY_CALL = peerCall({
   about: 'volume-repository',
   request: z.object({
     claim: claimSchema,
@@ -31,57 +31,65 @@ const LEND = peerCall({
 })
 
 async function localRepository(
-  { own, external, key }: BackupServer,
+  { own: localStore, external, key }: BackupServer,
   claim: string,
   store: Found['store'],
 ): Promise<Repository> {
-  const repository = await [own, ...external].find(({ kind }) => kind === store)?.find(await key(), claim)
+  const repository = await [localStore, ...external]
+    .find(({ kind }) => kind === store)
+    ?.find(await key(), claim)
   if (repository) return repository
   throw new VolumeError(
-    `${own.place()} cannot read the storage location (${store}) that contains the backup`,
+    `${localStore.place()} cannot read the storage location (${store}) that contains the backup`,
     'run the command on another server',
   )
 }
 
 export const lendHandler = (volumes: Volumes): PeerCallHandler =>
-  handleCall(LEND, async function* ({ claim, store }, signal) {
-    const { promise: lent, resolve, reject } = Promise.withResolvers<Repository>()
+  handleCall(SERVE_REPOSITORY_CALL, async function* ({ claim, store }, signal) {
+    const { promise: servedRepository, resolve, reject } = Promise.withResolvers<Repository>()
     const serving = volumes
       .withServer(async (server) => {
-        const terms = { host: server.host(), mayAppend: false, signal, onBytes: () => undefined }
-        await lend(await localRepository(server, claim, store), terms, async (repository) => {
+        const accessOptions = { host: server.host(), mayAppend: false, signal, onBytes: () => undefined }
+        await lend(await localRepository(server, claim, store), accessOptions, async (repository) => {
           resolve(repository)
           if (!signal.aborted) await once(signal, 'abort')
         })
       })
       .catch(reject)
-    yield await lent.catch(forwardError)
+    yield await servedRepository.catch(forwardError)
     await serving
   })
 
 async function openBackup(server: BackupServer, ask: AskPeer, request: FileRequest, signal: AbortSignal) {
   const { claim } = request
   const { self, cluster, now } = server.view()
-  const { backups, silent } = await findBackups(server, claim, signal)
+  const { backups, silent: unlisted } = await findBackups(server, claim, signal)
   const backup = chooseSnapshot(backups, request, cluster, now)
-  const warnings = silent.map(({ name, why }) => `cannot list all backups on ${name}: ${why}`)
+  const warnings = unlisted.map(({ name, why: reason }) => `cannot list all backups on ${name}: ${reason}`)
   if (backup === null) {
     throw new VolumeError(
       [`no backup of ${claim} ${backups.length > 0 ? 'is that old' : 'was found'}`, ...warnings].join('; '),
       `see \`muster volume list${backups.length > 0 ? ` ${claim}` : ''}\``,
     )
   }
+
   if (request.at === null) warnings.push(...Object.values(alternativesTo(backup, backups)).flat())
   if (chooseSnapshot(backups, { ...request, live: true }, cluster, now) !== backup) {
     warnings.push('there is a newer live copy, which you can select with --live')
   }
+
   const { store } = backup
   if (backup.server === self || store === 'bucket') {
     return { backup, warnings, repository: await localRepository(server, claim, store) }
   }
   // Ask the backup server for access to its restic repository. Keep the RPC stream open, as closing it ends access.
-  const items = await ask(backup.server, LEND, { claim, store, follow: true }, signal)
-  return { backup, warnings, repository: LEND.item.parse((await items[Symbol.asyncIterator]().next()).value) }
+  const items = await ask(backup.server, SERVE_REPOSITORY_CALL, { claim, store, follow: true }, signal)
+  return {
+    backup,
+    warnings,
+    repository: SERVE_REPOSITORY_CALL.item.parse((await items[Symbol.asyncIterator]().next()).value),
+  }
 }
 
 export async function* getFile(
@@ -90,13 +98,13 @@ export async function* getFile(
   request: FileRequest,
   disconnected: AbortSignal,
 ): AsyncGenerator<FileLine> {
-  const done = new AbortController()
-  const pace = { signal: AbortSignal.any([disconnected, done.signal]), isUrgent: true }
+  const finished = new AbortController()
+  const jobOptions = { signal: AbortSignal.any([disconnected, finished.signal]), isUrgent: true }
   try {
     const { repository, backup, warnings } = await volumes.withServer((server) =>
-      openBackup(server, ask, request, pace.signal),
+      openBackup(server, ask, request, jobOptions.signal),
     )
-    const node = await findInSnapshot(repository, backup.id, join('/', request.path), pace)
+    const node = await findInSnapshot(repository, backup.id, join('/', request.path), jobOptions)
     if (node?.type !== 'file' && node?.type !== 'dir') {
       throw new VolumeError(
         node === null
@@ -105,13 +113,14 @@ export async function* getFile(
         "specify the path of a file or folder relative to the volume, without the pod's mount path; --at selects an earlier backup",
       )
     }
+
     yield { backup, warnings, tarDepth: node.type === 'dir' ? node.path.split('/').length - 1 : null }
-    for await (const chunk of readFromSnapshot(repository, backup.id, node.path, pace)) {
+    for await (const chunk of readFromSnapshot(repository, backup.id, node.path, jobOptions)) {
       yield { data: Buffer.from(chunk).toString('base64') }
     }
   } catch (error) {
     forwardError(error)
   } finally {
-    done.abort()
+    finished.abort()
   }
 }

@@ -16,16 +16,24 @@ import { readInventory } from './kubernetes/inventory.ts'
 import { sizeOf } from './tools.ts'
 import type { Volumes } from './volumes.ts'
 
-const LIST_MS = 90_000
+const LIST_TIMEOUT_MS = 90_000
 const ITEMS_MAX = 10_000
-const LISTING = { request: z.object({}), isForServers: true } as const
+const LISTING_OPTIONS = { request: z.object({}), isForServers: true } as const
 /**
  * The peer RPC that lists the PersistentVolumeClaims of which a server has backups, and the backup locations that it
  * could not read.
  */
-const CLAIMS = peerCall({ ...LISTING, about: 'volume-claims', item: claimSchema.or(namedWhySchema) })
-const COPIES = peerCall({ ...LISTING, about: 'volume-copies', item: setAsideSchema.omit({ machine: true }) })
-const DISCARD = peerCall({
+const LIST_CLAIMS_CALL = peerCall({
+  ...LISTING_OPTIONS,
+  about: 'volume-claims',
+  item: claimSchema.or(namedWhySchema),
+})
+const LIST_COPIES_CALL = peerCall({
+  ...LISTING_OPTIONS,
+  about: 'volume-copies',
+  item: setAsideSchema.omit({ machine: true }),
+})
+const DISCARD_CALL = peerCall({
   about: 'volume-discard',
   request: copyRequestSchema.pick({ path: true }),
   item: z.never(),
@@ -33,19 +41,23 @@ const DISCARD = peerCall({
 })
 
 export const leftoverHandlers = (volumes: Volumes): PeerCallHandler[] => [
-  handleCall(CLAIMS, () => volumes.withServer(claimsHere).catch(forwardError)),
-  handleCall(COPIES, async function* (_, signal) {
+  handleCall(LIST_CLAIMS_CALL, () => volumes.withServer(listLocalClaims).catch(forwardError)),
+  handleCall(LIST_COPIES_CALL, async function* (_, signal) {
     for (const path of await volumes.machine.setAside.scan()) {
       yield { path, bytes: await sizeOf(path, 'allocated', { signal, isUrgent: true }) }
     }
   }),
-  handleCall(DISCARD, ({ path }, signal) =>
+  handleCall(DISCARD_CALL, ({ path }, signal) =>
     volumes.machine.discard(path, signal).then(() => [], forwardError),
   ),
 ]
 
-async function claimsHere({ own, external, key }: BackupServer): Promise<(string | NamedWhy)[]> {
-  const lists = [own, ...external].map(async (store) =>
+async function listLocalClaims({
+  own: localStore,
+  external,
+  key,
+}: BackupServer): Promise<(string | NamedWhy)[]> {
+  const lists = [localStore, ...external].map(async (store) =>
     store.claims(await key()).then(
       (names) => names.filter((name) => claimSchema.safeParse(name).success),
       (error: unknown) => ({ name: store.place(), why: errorOf(error).message }),
@@ -55,8 +67,12 @@ async function claimsHere({ own, external, key }: BackupServer): Promise<(string
 }
 
 /** Sends an RPC to all machines in parallel. Returns their items, and in `silent` the machines whose call failed. */
-async function askAll<Item>(ask: AskPeer, machines: readonly Machine[], call: PeerCall<object, Item>) {
-  const signal = AbortSignal.timeout(LIST_MS)
+async function callAllMachines<Item>(
+  ask: AskPeer,
+  machines: readonly Machine[],
+  call: PeerCall<object, Item>,
+) {
+  const signal = AbortSignal.timeout(LIST_TIMEOUT_MS)
   const items: { machine: string; item: Item }[] = []
   const silent: NamedWhy[] = []
 
@@ -71,19 +87,22 @@ async function askAll<Item>(ask: AskPeer, machines: readonly Machine[], call: Pe
   }
 
   await Promise.all(
-    machines.map((one) =>
-      collect(one).catch((error: unknown) => silent.push({ name: one.name, why: errorOf(error).message })),
+    machines.map((machine) =>
+      collect(machine).catch((error: unknown) =>
+        silent.push({ name: machine.name, why: errorOf(error).message }),
+      ),
     ),
   )
   return { items, silent }
 }
 
 export async function deletedClaims({ api, view }: BackupServer, ask: AskPeer) {
-  const { items, silent } = await askAll(
+  const { items, silent } = await callAllMachines(
     ask,
     view().machines.filter(({ isServer }) => isServer),
-    CLAIMS,
+    LIST_CLAIMS_CALL,
   )
+
   const claims = new Set<string>()
   for (const { item } of items) {
     if (typeof item === 'string') claims.add(item)
@@ -94,7 +113,7 @@ export async function deletedClaims({ api, view }: BackupServer, ask: AskPeer) {
 }
 
 export async function setAsideCopies({ view }: BackupServer, ask: AskPeer) {
-  const { items, silent } = await askAll(ask, view().machines, COPIES)
+  const { items, silent } = await callAllMachines(ask, view().machines, LIST_COPIES_CALL)
   return { copies: items.map(({ machine, item }) => ({ machine, ...item })), silent }
 }
 
@@ -120,7 +139,8 @@ export async function discardCopy(
       )
     }
   }
-  await Array.fromAsync(await ask(machine, DISCARD, { path }, signal))
+
+  await Array.fromAsync(await ask(machine, DISCARD_CALL, { path }, signal))
   signal.throwIfAborted()
   log('info', 'volume.discarded', { machine, path })
   return {}

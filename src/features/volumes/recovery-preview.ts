@@ -47,19 +47,21 @@ export function previewVolumes(
         notes: [],
       }
     }
-    const { backups, silent } = await backupsHere(
+
+    const { backups, silent: unlisted } = await backupsHere(
       { ...server, key: async () => key },
       { claim, isLocal: false },
       signal,
     )
+
     const backup = chooseSnapshot(backups, { at: null, live: false }, cluster, server.clock.now())
     const { doubts, notes } =
       backup === null
         ? { doubts: ['this server finds no backup'], notes: [] as string[] }
         : alternativesTo(backup, backups, cluster)
-    for (const { name, why, isMissing } of silent) {
+    for (const { name, why: reason, isMissing } of unlisted) {
       const list = isMissing ? notes : doubts
-      list.push(`the backups on ${name} could not be listed: ${why}`)
+      list.push(`the backups on ${name} could not be listed: ${reason}`)
     }
     return { claim, backup, doubts, notes }
   }

@@ -21,8 +21,11 @@ export class IncompleteListing extends VolumeError {
   override readonly name = 'IncompleteListing'
   readonly readable: Snapshot[]
 
-  constructor(why: string, readable: Snapshot[]) {
-    super(`not all backups can be read: ${why}`, 'check the repository with `restic check` (docs/volumes.md)')
+  constructor(reason: string, readable: Snapshot[]) {
+    super(
+      `not all backups can be read: ${reason}`,
+      'check the repository with `restic check` (docs/volumes.md)',
+    )
     this.readable = readable
   }
 }
@@ -33,15 +36,16 @@ export class DamagedRepository extends Error {
 }
 
 /** restic only warns when it skips a snapshot, or even the whole listing, and still exits with 0. */
-const SKIPPED = /Ignoring "|(could not|failed to) load snapshot/
-const DAMAGE =
+const SKIPPED_PATTERN = /Ignoring "|(could not|failed to) load snapshot/
+const DAMAGE_PATTERN =
   /repository contains errors|LoadIndex returned errors|ciphertext verification|wrong password|is damaged/
-const NETWORK_ERROR =
+const NETWORK_ERROR_PATTERN =
   /dial tcp|connection (refused|reset|timed out)|timeout|no such host|unreachable|no route|Service Unavailable|Bad Gateway|reduce your request|Access Denied/i
 
 /** Throws unless restic 0.14 or later is installed. restic can restore sparse files from 0.15 on. */
-export async function requireRestic(pace: Pace): Promise<{ restoresSparse: boolean }> {
-  const [version, minor = '15'] = /^restic 0\.(\d+)/.exec(await runTool('restic', ['version'], pace)) ?? []
+export async function requireRestic(jobOptions: Pace): Promise<{ restoresSparse: boolean }> {
+  const [version, minor = '15'] =
+    /^restic 0\.(\d+)/.exec(await runTool('restic', ['version'], jobOptions)) ?? []
   if (Number(minor) < 14) {
     throw new VolumeError(
       `${version} is too old for volume backups`,
@@ -55,7 +59,7 @@ export async function requireRestic(pace: Pace): Promise<{ restoresSparse: boole
  * Builds restic's flags and environment. A remote repository gets a temporary cache, because restic would otherwise
  * send one request per backed-up directory.
  */
-async function prepare({ address, password, args, env }: Repository, { isUrgent }: Pace) {
+async function prepareInvocation({ address, password, args, env }: Repository, { isUrgent }: Pace) {
   const isRemote = args !== undefined || address.startsWith('rest:')
   const cache = isRemote ? await mkdtempDisposable(join(tmpdir(), 'muster-restic-')).catch(() => null) : null
   return {
@@ -73,11 +77,15 @@ async function prepare({ address, password, args, env }: Repository, { isUrgent 
   }
 }
 
-async function restic(repository: Repository, args: readonly string[], given: ToolOptions): Promise<string> {
-  await using run = await prepare(repository, given)
-  const options = { ...given, env: run.env }
+async function runRestic(
+  repository: Repository,
+  args: readonly string[],
+  toolOptions: ToolOptions,
+): Promise<string> {
+  await using invocation = await prepareInvocation(repository, toolOptions)
+  const options = { ...toolOptions, env: invocation.env }
   try {
-    return await runTool('restic', [...run.flags, ...args], options)
+    return await runTool('restic', [...invocation.flags, ...args], options)
   } catch (error) {
     const pid = /already locked.*? by PID (\d+)/.exec(errorText(error))?.[1]
     if (pid === undefined || (await readFile(`/proc/${pid}/comm`, 'utf8').catch(() => '')) === 'restic\n') {
@@ -85,20 +93,24 @@ async function restic(repository: Repository, args: readonly string[], given: To
     }
     // `unlock` removes the locks of this host's dead processes, and locks older than 30 minutes. It probes a PID with
     // SIGHUP, and after a reboot that PID can belong to any process, so it runs in an empty PID namespace.
-    await runTool('unshare', ['--pid', '--kill-child', 'restic', ...run.flags, 'unlock'], options)
-    return await runTool('restic', [...run.flags, ...args], options)
+    await runTool('unshare', ['--pid', '--kill-child', 'restic', ...invocation.flags, 'unlock'], options)
+    return await runTool('restic', [...invocation.flags, ...args], options)
   }
 }
 
 /**
- * Creates a restic repository. It reuses the chunker parameters of `like`, so that copies between them are
+ * Creates a restic repository. It reuses the chunker parameters of `template`, so that copies between them are
  * deduplicated.
  */
-export const createRepository = (repository: Repository, pace: Pace, like?: Omit<Repository, 'password'>) =>
-  restic(
-    { ...like, ...repository },
-    ['init', ...(like ? ['--copy-chunker-params', '--from-repo', like.address] : [])],
-    pace,
+export const createRepository = (
+  repository: Repository,
+  jobOptions: Pace,
+  template?: Omit<Repository, 'password'>,
+) =>
+  runRestic(
+    { ...template, ...repository },
+    ['init', ...(template ? ['--copy-chunker-params', '--from-repo', template.address] : [])],
+    jobOptions,
   )
 
 /** Backs up a directory. The snapshot contains the directory itself, which preserves its owner and mode. */
@@ -106,7 +118,7 @@ export function saveDirectory(
   repository: Repository,
   path: string,
   { at, machine, ...tags }: Omit<Snapshot, 'id'>,
-  pace: Pace & { readonly distrustsTimes: boolean },
+  jobOptions: Pace & { readonly distrustsTimes: boolean },
 ) {
   const time = new Date(at).toISOString().slice(0, 19).replace('T', ' ')
   const args = [
@@ -117,11 +129,12 @@ export function saveDirectory(
     `--time=${time}`,
     ...Object.entries(tags).map(([key, value]) => `--tag=${key}=${value}`),
   ]
+
   const isLive = tags.kind !== 'consistent'
-  return restic(
+  return runRestic(
     repository,
-    ['backup', ...args, ...(pace.distrustsTimes ? ['--force'] : []), '--', basename(path)],
-    { ...pace, cwd: dirname(path), isLive },
+    ['backup', ...args, ...(jobOptions.distrustsTimes ? ['--force'] : []), '--', basename(path)],
+    { ...jobOptions, cwd: dirname(path), isLive },
   )
 }
 
@@ -129,29 +142,31 @@ export function saveDirectory(
  * A script that makes files sparse. fallocate changes a file's mtime and capabilities, so the script saves them on the
  * temporary file $0 and restores them afterwards.
  */
-const DIG_HOLES = `keep() { cp --attributes-only --preserve=mode,timestamps,xattr "$@"; }
+const DIG_HOLES_SCRIPT = `keep() { cp --attributes-only --preserve=mode,timestamps,xattr "$@"; }
 for file; do keep "$file" "$0"; fallocate --dig-holes "$file" || :; keep "$0" "$file"; rm "$0"; done`
 
 export async function restoreSnapshot(
   repository: Repository,
   id: string,
   target: string,
-  pace: Pace,
+  jobOptions: Pace,
 ): Promise<void> {
-  const { restoresSparse } = await requireRestic(pace)
-  await restic(
+  const { restoresSparse } = await requireRestic(jobOptions)
+  await runRestic(
     repository,
     ['restore', '--no-lock', id, '--target', target, ...(restoresSparse ? ['--sparse'] : [])],
-    pace,
+    jobOptions,
   )
-  const large = [target, '-type', 'f', '-size', '+1M']
-  if (restoresSparse || (await runTool('find', [...large, '-print', '-quit'], pace)) === '') return
-  const [{ bytes = 0, diskBytes = 0 } = {}] = await listSnapshots(repository, pace, [id])
+
+  const largeFileFilter = [target, '-type', 'f', '-size', '+1M']
+  if (restoresSparse || (await runTool('find', [...largeFileFilter, '-print', '-quit'], jobOptions)) === '')
+    return
+  const [{ bytes = 0, diskBytes = 0 } = {}] = await listSnapshots(repository, jobOptions, [id])
   if (diskBytes < bytes) {
     await runTool(
       'find',
-      [...large, '-exec', 'sh', '-ec', DIG_HOLES, `${target}.attributes`, '{}', '+'],
-      pace,
+      [...largeFileFilter, '-exec', 'sh', '-ec', DIG_HOLES_SCRIPT, `${target}.attributes`, '{}', '+'],
+      jobOptions,
     )
   }
 }
@@ -163,11 +178,14 @@ export async function findInSnapshot(
   repository: Repository,
   id: string,
   path: string,
-  pace: Pace,
+  jobOptions: Pace,
 ): Promise<z.infer<typeof nodeSchema> | null> {
   const firstNode = async (...args: string[]) => {
     const [, line] = (
-      await restic(repository, ['ls', '--no-lock', '--json', id, ...args], { ...pace, failsOn: SKIPPED })
+      await runRestic(repository, ['ls', '--no-lock', '--json', id, ...args], {
+        ...jobOptions,
+        failsOn: SKIPPED_PATTERN,
+      })
     ).split('\n', 2)
     return line === undefined ? null : nodeSchema.parse(JSON.parse(line))
   }
@@ -182,12 +200,12 @@ export async function* readFromSnapshot(
   repository: Repository,
   id: string,
   path: string,
-  pace: Pace,
+  jobOptions: Pace,
 ): AsyncGenerator<Uint8Array> {
-  await using run = await prepare(repository, pace)
-  yield* streamTool('restic', [...run.flags, 'dump', '--no-lock', id, path], {
-    ...pace,
-    env: run.env,
+  await using invocation = await prepareInvocation(repository, jobOptions)
+  yield* streamTool('restic', [...invocation.flags, 'dump', '--no-lock', id, path], {
+    ...jobOptions,
+    env: invocation.env,
     failsOn: /error|failed/,
   })
 }
@@ -204,21 +222,21 @@ const listSchema = z.array(
 /** Lists the snapshots that muster made. Other snapshots are neither restored nor pruned. @throws IncompleteListing */
 export function listSnapshots(
   repository: Repository,
-  pace: Pace,
+  jobOptions: Pace,
   ids: readonly string[] = [],
 ): Promise<Snapshot[]> {
-  return restic(repository, ['snapshots', '--no-lock', '--json', ...ids], { ...pace, failsOn: SKIPPED }).then(
-    parseSnapshots,
-    (error: unknown) => {
-      if (!(error instanceof ToolError && error.outcome.ok)) throw error
-      throw new IncompleteListing(error.message, parseSnapshots(error.outcome.stdout))
-    },
-  )
+  return runRestic(repository, ['snapshots', '--no-lock', '--json', ...ids], {
+    ...jobOptions,
+    failsOn: SKIPPED_PATTERN,
+  }).then(parseSnapshots, (error: unknown) => {
+    if (!(error instanceof ToolError && error.outcome.ok)) throw error
+    throw new IncompleteListing(error.message, parseSnapshots(error.outcome.stdout))
+  })
 }
 
 function parseSnapshots(json: string): Snapshot[] {
-  const all = listSchema.parse(JSON.parse(json) ?? [])
-  return all.flatMap(({ id, time, hostname, tags }) => {
+  const entries = listSchema.parse(JSON.parse(json) ?? [])
+  return entries.flatMap(({ id, time, hostname, tags }) => {
     const fields = Object.fromEntries(tags.map((tag) => tag.split('=')))
     return (
       snapshotSchema.safeParse({
@@ -237,37 +255,37 @@ function parseSnapshots(json: string): Snapshot[] {
  * Copies restic snapshots between repositories. An empty `ids` copies all snapshots. Both repositories must have the
  * same password, and at most one may be in S3.
  */
-export const copySnapshots = (from: Repository, to: Repository, ids: readonly string[], pace: Pace) =>
-  restic({ ...from, ...to }, ['copy', '--no-lock', '--from-repo', from.address, ...ids], {
-    ...pace,
+export const copySnapshots = (from: Repository, to: Repository, ids: readonly string[], jobOptions: Pace) =>
+  runRestic({ ...from, ...to }, ['copy', '--no-lock', '--from-repo', from.address, ...ids], {
+    ...jobOptions,
     // `restic copy` skips an unreadable snapshot with only a warning. Fail on that warning if the snapshot was
     // requested, but ignore damage to other snapshots.
     failsOn:
       ids.length === 0
-        ? SKIPPED
+        ? SKIPPED_PATTERN
         : new RegExp(
             ['could not load snapshots', ...ids.map((id) => `Ignoring .*${id.slice(0, 8)}`)].join('|'),
           ),
   })
 
-/** Deletes snapshots and prunes their data. If `isTight` is set, repacking is skipped because the disk is too full. */
+/** Deletes snapshots and prunes their data. If `isLowOnSpace` is set, repacking is skipped, as it needs free space. */
 export async function forgetAndPrune(
   repository: Repository,
   ids: readonly string[],
-  isTight: boolean,
-  pace: Pace,
+  isLowOnSpace: boolean,
+  jobOptions: Pace,
 ): Promise<void> {
-  if (ids.length > 0) await restic(repository, ['forget', ...ids], pace)
-  await restic(repository, ['prune', `--max-repack-size=${isTight ? '0' : '1G'}`], pace)
+  if (ids.length > 0) await runRestic(repository, ['forget', ...ids], jobOptions)
+  await runRestic(repository, ['prune', `--max-repack-size=${isLowOnSpace ? '0' : '1G'}`], jobOptions)
 }
 
 /** Checks the repository's structure, and reads a random sample of at least one pack file. */
-export const readBack = (repository: Repository, percent: number, pace: Pace) =>
-  restic(repository, ['check', '--no-lock', `--read-data-subset=${percent}%`], pace).catch(
+export const readBack = (repository: Repository, percent: number, jobOptions: Pace) =>
+  runRestic(repository, ['check', '--no-lock', `--read-data-subset=${percent}%`], jobOptions).catch(
     (error: unknown) => {
       const stderr = error instanceof ToolError ? error.outcome.stderr : ''
       // Report damage only if there was no network error, because `restic check` prints "contains errors" for both.
-      throw DAMAGE.test(stderr) && !NETWORK_ERROR.test(stderr)
+      throw DAMAGE_PATTERN.test(stderr) && !NETWORK_ERROR_PATTERN.test(stderr)
         ? new DamagedRepository(errorText(error))
         : error
     },

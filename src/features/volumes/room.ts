@@ -11,7 +11,7 @@ export const RESERVES = { backup: 0.15, restore: 0.06 } as const
 export type Purpose = keyof typeof RESERVES
 
 /** How often free space is checked. A fast disk writes a few hundred megabytes in this time. */
-const POLL_MS = 200
+const POLL_INTERVAL_MS = 200
 
 export class NoRoom extends VolumeError {
   override readonly name = 'NoRoom'
@@ -20,11 +20,11 @@ export class NoRoom extends VolumeError {
 /** Throws NoRoom if writing `bytes` would leave less than the required minimum of free disk space or inodes. */
 export async function requireRoom(directory: string, bytes: number, purpose: Purpose): Promise<void> {
   const { bavail, blocks, bsize, files, ffree } = await statfs(directory)
-  const share = RESERVES[purpose]
-  const lacking = bytes - (bavail - share * blocks) * bsize
-  if (lacking <= 0 && ffree >= share * files) return
+  const reservedShare = RESERVES[purpose]
+  const missingBytes = bytes - (bavail - reservedShare * blocks) * bsize
+  if (missingBytes <= 0 && ffree >= reservedShare * files) return
   throw new NoRoom(
-    `the disk that holds ${directory} lacks ${lacking > 0 ? inMebibytes(lacking) : 'inodes'}, because muster keeps ${Math.round(100 * share)} % of it free`,
+    `the disk that holds ${directory} lacks ${missingBytes > 0 ? inMebibytes(missingBytes) : 'inodes'}, because muster keeps ${Math.round(100 * reservedShare)} % of it free`,
     'free up space on that disk',
   )
 }
@@ -43,13 +43,14 @@ export async function withinRoom<T>(
   job: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
   await requireRoom(directory, 0, purpose)
-  const full = new AbortController()
+
+  const diskFull = new AbortController()
   const timer = setInterval(
-    () => requireRoom(directory, 0, purpose).catch((error: unknown) => full.abort(error)),
-    POLL_MS,
+    () => requireRoom(directory, 0, purpose).catch((error: unknown) => diskFull.abort(error)),
+    POLL_INTERVAL_MS,
   )
   try {
-    return await job(AbortSignal.any([signal, full.signal]))
+    return await job(AbortSignal.any([signal, diskFull.signal]))
   } finally {
     clearInterval(timer)
   }

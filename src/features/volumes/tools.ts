@@ -27,14 +27,14 @@ export class ToolError extends Error {
   override readonly name = 'ToolError'
   readonly outcome: ProgramOutcome
 
-  constructor(tool: string, why: string, outcome: ProgramOutcome) {
-    super(`${tool} failed: ${why.slice(0, 600)}`)
+  constructor(tool: string, reason: string, outcome: ProgramOutcome) {
+    super(`${tool} failed: ${reason.slice(0, 600)}`)
     this.outcome = outcome
   }
 }
 
-const LOW_PRIORITY = ['nice', '-n', '10', 'ionice', '-t', '-c', '2', '-n', '7']
-const VANISHED =
+const LOW_PRIORITY_PREFIX = ['nice', '-n', '10', 'ionice', '-t', '-c', '2', '-n', '7']
+const VANISHED_PATTERN =
   /no such file or directory|replaced while being copied|at least one source file could not be read|vanished/i
 /** The exit code with which each tool reports that it skipped some files. */
 const PARTIAL_EXIT_CODES: Readonly<Record<string, number>> = {
@@ -50,7 +50,8 @@ const PARTIAL_EXIT_CODES: Readonly<Record<string, number>> = {
 export async function runTool(tool: string, args: readonly string[], options: ToolOptions): Promise<string> {
   const { signal, isUrgent, cwd = '/', env, isLive, failsOn } = options
   signal.throwIfAborted()
-  const command = ['--pdeathsig', 'KILL', ...(isUrgent ? [] : LOW_PRIORITY), tool, ...args]
+
+  const command = ['--pdeathsig', 'KILL', ...(isUrgent ? [] : LOW_PRIORITY_PREFIX), tool, ...args]
   const result = await runProgram('setpriv', command, {
     ...options,
     cwd,
@@ -60,20 +61,24 @@ export async function runTool(tool: string, args: readonly string[], options: To
     killSignal: 'SIGINT',
   })
   signal.throwIfAborted()
-  const serious = result.stderr.split('\n').filter((line) => line.trim() && !(isLive && VANISHED.test(line)))
+
+  const errorLines = result.stderr
+    .split('\n')
+    .filter((line) => line.trim() && !(isLive && VANISHED_PATTERN.test(line)))
   if (
     result.ok
       ? !failsOn?.test(result.stderr)
-      : isLive && result.exitCode === PARTIAL_EXIT_CODES[tool] && serious.length === 0
+      : isLive && result.exitCode === PARTIAL_EXIT_CODES[tool] && errorLines.length === 0
   ) {
     return result.stdout
   }
+
   if (result.exitCode === 127 || isFromBusyBox(result)) {
-    const why = isFromBusyBox(result) ? 'does not work with BusyBox’s programs' : 'is not installed'
+    const reason = isFromBusyBox(result) ? 'does not work with BusyBox’s programs' : 'is not installed'
     const install = installHint(['restic', 'rsync', 'coreutils', 'findutils', 'util-linux'])
-    throw new VolumeError(`${tool} ${why}`, `on the affected machine, ${install}`)
+    throw new VolumeError(`${tool} ${reason}`, `on the affected machine, ${install}`)
   }
-  throw new ToolError(tool, serious.slice(0, 4).join('; ') || result.why, result)
+  throw new ToolError(tool, errorLines.slice(0, 4).join('; ') || result.why, result)
 }
 
 /** Like {@link runTool}, but streams the standard output. */
@@ -93,9 +98,13 @@ export async function* streamTool(
 }
 
 /** Returns a directory's apparent size or its allocated disk space, in bytes. */
-export async function sizeOf(path: string, kind: 'apparent' | 'allocated', pace: Pace): Promise<number> {
+export async function sizeOf(
+  path: string,
+  kind: 'apparent' | 'allocated',
+  jobOptions: Pace,
+): Promise<number> {
   const args = [kind === 'apparent' ? '-sb' : '-sB1', path]
-  return Number.parseInt(await runTool('du', args, { ...pace, isLive: true }), 10)
+  return Number.parseInt(await runTool('du', args, { ...jobOptions, isLive: true }), 10)
 }
 
 /** Deletes a directory with rm, because fs.rm would occupy the daemon's small libuv thread pool. */

@@ -4,7 +4,7 @@
  *     the volume's machine                            its backup server
  *     volume ──pause──▶ mirror ──restic, over the mesh──▶ repository ──restic copy──▶ folder, bucket
  *                            ◀────────── calls ──────────  │
- *                                                          ▼ records and orders, in Kubernetes
+ *                                                          ▼ records and requests, in Kubernetes
  */
 
 import { join } from 'node:path'
@@ -82,7 +82,7 @@ export class Volumes {
   readonly #stores: () => Pick<BackupServer, 'own' | 'external'>
   readonly #keyReads = new SerialQueue()
   readonly #scheduler: Scheduler
-  #seen: (Omit<Inventory, 'unsaved'> & { readonly view: ClusterView }) | null = null
+  #lastSeen: (Omit<Inventory, 'unsaved'> & { readonly view: ClusterView }) | null = null
   /** True if this server has read the volumes from Kubernetes, and last found neither a volume nor a record of one. */
   hadNoVolumes = false
   readonly #apps: AppBackups
@@ -104,17 +104,19 @@ export class Volumes {
       return backOffMs(failures, BUSY_MS, IDLE_MS)
     }
 
-    const passes = new ControllerLoop({
-      reconcile: (woken) => this.#pass(woken).finally(() => this.#remember()),
+    const schedulerLoop = new ControllerLoop({
+      reconcile: (woken) => this.#reconcile(woken).finally(() => this.#updateLastSeen()),
       onError,
       isCoalesced: true,
     })
+
     this.#scheduler = new Scheduler({
       ...options,
       withServer: (use) => this.withServer(use),
-      wake: () => passes.wake(),
+      wake: () => schedulerLoop.wake(),
     })
     this.#apps = new AppBackups(options.datastore)
+
     this.#loops = [
       new ControllerLoop({
         reconcile: () => this.#backUpApps(),
@@ -124,7 +126,7 @@ export class Volumes {
         },
         isCoalesced: true,
       }),
-      passes,
+      schedulerLoop,
       new ControllerLoop({ reconcile: () => this.#checkDisks(), onError, isCoalesced: true }),
       new ControllerLoop({
         reconcile: () => this.machine.sweep().then(() => IDLE_MS),
@@ -132,21 +134,24 @@ export class Volumes {
         isCoalesced: true,
       }),
     ]
-    const own = directoryStore('server', stateDirectory, () => status().self.name)
+
+    const localStore = directoryStore('server', stateDirectory, () => status().self.name)
     const folders = folder === null ? [] : [directoryStore('folder', folder, () => folder)]
     this.#stores = perTarget(options.bucket, (target) => {
-      const buckets = target === null ? [] : [bucketStore({ ...target, origin, signal: passes.stopped })]
-      return { own, external: [...folders, ...buckets] }
+      const buckets =
+        target === null ? [] : [bucketStore({ ...target, origin, signal: schedulerLoop.stopped })]
+      return { own: localStore, external: [...folders, ...buckets] }
     })
+
     const jobCalls = volumeCallHandler({
       ...this.machine.handlers,
-      backups: (asked, signal) => this.withServer((server) => backupsHere(server, asked, signal)),
+      backups: (request, signal) => this.withServer((server) => backupsHere(server, request, signal)),
       wake: async () => {
         this.#scheduler.expectOrder()
         return null
       },
     })
-    this.peerCalls = [jobCalls, diskUsageHandler(options.clock, passes.stopped)]
+    this.peerCalls = [jobCalls, diskUsageHandler(options.clock, schedulerLoop.stopped)]
   }
 
   /** Lists the volumes. `isBrief` omits hostPath volumes, because finding them requires reading all pods. */
@@ -156,7 +161,7 @@ export class Volumes {
       const view = this.#view()
       this.#scheduler.volumes = volumes
       this.#scheduler.deleted = deleted
-      this.#remember()
+      this.#updateLastSeen()
       return {
         volumes: volumes.map((volume) => listed(volume, view)),
         unsaved: [...unsaved, ...(isBrief ? [] : await hostPaths(api))],
@@ -175,8 +180,8 @@ export class Volumes {
 
   /** Returns the backup state of the volumes that have backups enabled, as of the last pass. */
   ages(): VolumeAge[] {
-    if (this.#seen === null) return []
-    const { volumes, view } = this.#seen
+    if (this.#lastSeen === null) return []
+    const { volumes, view } = this.#lastSeen
     return volumes
       .filter(({ policy }) => policy.method !== null)
       .map((volume) => ({
@@ -191,23 +196,23 @@ export class Volumes {
   /** Like `ages()`, but first reads the volumes if no pass has yet, so that they do not appear to lack backups. */
   async loadAges(): Promise<VolumeAge[]> {
     if (this.#scheduler.volumes === null) await this.list(true)
-    else this.#remember()
+    else this.#updateLastSeen()
     return this.ages()
   }
 
   /** The volumes and the cluster as of the last pass. Null if there are no volumes, or if they are unknown. */
   get lastSeen() {
-    return this.#seen
+    return this.#lastSeen
   }
 
   problems(): HostProblem[] {
-    return this.#seen === null
+    return this.#lastSeen === null
       ? []
       : [
           ...this.#diskProblems,
           ...this.#scheduler.stalledJobs,
-          ...volumeProblems(this.#seen.volumes, this.#seen.view),
-          ...deletedVolumeProblems(this.#seen.deleted, this.#seen.view),
+          ...volumeProblems(this.#lastSeen.volumes, this.#lastSeen.view),
+          ...deletedVolumeProblems(this.#lastSeen.deleted, this.#lastSeen.view),
         ]
   }
 
@@ -217,7 +222,7 @@ export class Volumes {
     this.#scheduler.abortJobs('the daemon stops')
   }
 
-  async #pass(woken: AbortSignal): Promise<number> {
+  async #reconcile(woken: AbortSignal): Promise<number> {
     if (this.#options.status().restore !== undefined) {
       this.#scheduler.abortJobs('the datastore is being restored')
       this.#apps.noteRestore()
@@ -236,16 +241,18 @@ export class Volumes {
    * Caches the volumes and cluster state for `problems()`. The daemon calls that method while it builds its status, so
    * reading the status there would recurse.
    */
-  #remember(): void {
+  #updateLastSeen(): void {
     const { volumes, deleted } = this.#scheduler
     if (volumes !== null) this.hadNoVolumes = volumes.length + deleted.length === 0
-    this.#seen = volumes === null || this.hadNoVolumes ? null : { volumes, deleted, view: this.#view() }
+    this.#lastSeen = volumes === null || this.hadNoVolumes ? null : { volumes, deleted, view: this.#view() }
   }
 
   async #checkDisks(): Promise<number> {
-    const seen = this.#seen
+    const lastSeen = this.#lastSeen
     this.#diskProblems =
-      seen === null ? [] : await diskUsageProblems(this.#options.ask, seen.volumes, seen.view.machines)
+      lastSeen === null
+        ? []
+        : await diskUsageProblems(this.#options.ask, lastSeen.volumes, lastSeen.view.machines)
     return IDLE_MS
   }
 
@@ -265,8 +272,8 @@ export class Volumes {
     const { cluster, self } = this.#options.status()
     const external = this.#stores().external.map((store) => store.place())
     // The cluster's bucket is named by its URL. A former one no longer counts, because its owner may delete it.
-    const isInUse = (place: string): boolean => !/^https?:/i.test(place) || external.includes(place)
-    const tainting = this.#options.rules().filter(({ taints }) => taints.length > 0)
+    const isInUse = (location: string): boolean => !/^https?:/i.test(location) || external.includes(location)
+    const taintRules = this.#options.rules().filter(({ taints }) => taints.length > 0)
     return {
       cluster: cluster.id ?? '',
       self: self.id,
@@ -278,7 +285,7 @@ export class Volumes {
         alive,
         isReady: stage === 'ready',
         isServer: role === 'server',
-        isTainted: role === 'server' && tainting.some((rule) => matchesRule(rule, name, role)),
+        isTainted: role === 'server' && taintRules.some((rule) => matchesRule(rule, name, role)),
       })),
       removed: removedMachines(this.#options.departed(), this.#options.members()),
       external: this.#options.datastore.isDrill() ? [] : external,
@@ -313,6 +320,7 @@ export class Volumes {
         'run the command on a server that `muster status` shows as ready',
       )
     }
+
     return await withOwnApi(this.#options, (api) =>
       use({
         ...this.#stores(),
@@ -324,7 +332,7 @@ export class Volumes {
         view: () => this.#view(),
         host: () => address,
         key: () => this.#keyReads.run(() => clusterKey(api, join(stateDirectory, 'volumes', 'key'))),
-        exec: async (...asked) => execInContainer(await kubeconfig(), ...asked),
+        exec: async (...args) => execInContainer(await kubeconfig(), ...args),
       }),
     )
   }

@@ -5,8 +5,8 @@ import type { BackupDocument } from '../api.ts'
 
 /** Describes where a backup comes from, such as `k3s v1.33.10+k3s1 of rack-1 in shop-12, 2 h ago`. */
 export function originText({ kind, version, node, network, at }: BackupDocument, now: Date): string {
-  const what = [kind, ...(version === null ? [] : [version])].join(' ')
-  return `${what} of ${node} in ${network}, ${agoText(now.getTime() - Date.parse(at))}`
+  const distribution = [kind, ...(version === null ? [] : [version])].join(' ')
+  return `${distribution} of ${node} in ${network}, ${agoText(now.getTime() - Date.parse(at))}`
 }
 
 export const keyCountText = ({ revision, keys }: BackupDocument): string =>

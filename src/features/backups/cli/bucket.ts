@@ -27,7 +27,7 @@ export interface TemporaryOption {
 export const withTemporaryOption = (command: Command): Command =>
   command.option('--allow-temporary-credentials', 'let S3 credentials that expire replace permanent ones')
 
-interface GivenBucket {
+interface BucketArguments {
   readonly url: string
   readonly region?: string | undefined
   /** The path of the credentials file. Without it, the credentials come from the environment. */
@@ -53,6 +53,7 @@ export function addSnapshotBucket(snapshot: Command, context: Context): void {
     .helpCommand(false)
     .summary('set the S3 bucket for off-site backups')
     .description('Manages the S3 bucket to which the cluster copies its datastore and volume backups.')
+
   withTemporaryOption(withYesOption(withCommandOptions(bucket.command('set'))))
     .argument('<url>', 'https://HOST/BUCKET/PREFIX, with a separate prefix for each cluster')
     .summary('test a bucket, and use it for the whole cluster')
@@ -63,10 +64,11 @@ export function addSnapshotBucket(snapshot: Command, context: Context): void {
     )
     .option('--region <name>', 'the bucket’s region (default: the region in an AWS URL, else us-east-1)')
     .addHelpText('after', SET_HELP)
-    .action(async (url: string, options: CommandOptions & TemporaryOption & Omit<GivenBucket, 'url'>) => {
+    .action(async (url: string, options: CommandOptions & TemporaryOption & Omit<BucketArguments, 'url'>) => {
       const value = await readBucket({ ...options, url }, context)
       await changeSetting(wantedBucket(value, options), options, context)
     })
+
   withSocket(withJson(bucket.command('show')))
     .summary('show the bucket that each server uses')
     .description(
@@ -74,6 +76,7 @@ export function addSnapshotBucket(snapshot: Command, context: Context): void {
     )
     .addHelpText('after', SHOW_HELP)
     .action((options: CommandOptions) => showSetting('bucket', options, context))
+
   withYesOption(withCommandOptions(bucket.command('remove')))
     .summary('stop copying backups to the bucket')
     .description(
@@ -84,7 +87,7 @@ export function addSnapshotBucket(snapshot: Command, context: Context): void {
 }
 
 export async function readBucket(
-  { url, region, credentials }: GivenBucket,
+  { url, region, credentials }: BucketArguments,
   context: Context,
 ): Promise<SourcedBucket> {
   const error = bucketUrlError(url)
@@ -95,6 +98,7 @@ export async function readBucket(
       'write a URL such as https://s3.eu-central-1.amazonaws.com/backups/shop-12',
     )
   }
+
   const { keys, source } =
     credentials === undefined ? keysInEnvironment(context) : await keysInFile(credentials, context)
   if (isTemporary(keys)) {
@@ -102,19 +106,21 @@ export async function readBucket(
       `warning: the credentials in ${source} are temporary, and off-site backups stop when they expire`,
     )
   }
+
   return { url: url.replace(/\/+$/, ''), region: region ?? regionOf(url), keys, source }
 }
 
 export function wantedBucket(bucket: SourcedBucket | null, options: TemporaryOption): Wanted {
   if (bucket === null) return { name: 'bucket', value: null }
   const { source, ...value } = bucket
+
   return {
     name: 'bucket',
     value,
     origin: `the key ${keyIdEnd(value.keys)} comes from ${source}`,
-    guard(before) {
+    guard(previous) {
       // 0.6.0 does not say whether its credentials are temporary, so they count as permanent.
-      const mayBePermanent = before !== null && before.credentials !== 'temporary'
+      const mayBePermanent = previous !== null && previous.credentials !== 'temporary'
       if (mayBePermanent && isTemporary(value.keys) && !options.allowTemporaryCredentials) {
         throw new CliError(
           'MUSTER_E_REFUSED',
@@ -135,6 +141,7 @@ function keysInEnvironment({ io: { env } }: Context): SourcedKeys {
   if (id && secret) {
     return { keys: { id, secret, sessionToken }, source: 'the environment (AWS_ACCESS_KEY_ID)' }
   }
+
   throw new UsageError(
     `the bucket has no credentials: no file is given, and ${id ? 'AWS_SECRET_ACCESS_KEY' : 'AWS_ACCESS_KEY_ID'} is not set`,
     'name a credentials file, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. sudo does not pass these variables on',

@@ -56,54 +56,62 @@ export function addSnapshotImport(snapshot: Command, context: Context): void {
     .action((file: string | undefined, options: Options) => importK3s(file, options, context))
 }
 
-async function importK3s(named: string | undefined, options: Options, context: Context): Promise<void> {
+async function importK3s(
+  requestedFile: string | undefined,
+  options: Options,
+  context: Context,
+): Promise<void> {
   const { io, printNote } = context
   const token =
     options.tokenFile === undefined
       ? configuredToken(options.config ?? [], context)
       : await tokenOfFile(options.tokenFile, context)
-  const data = resolve(options.dataDir)
-  const at = io.now()
+
+  const dataDirectory = resolve(options.dataDir)
+  const startedAt = io.now()
   const node = hostname().slice(0, 63)
-  const time = at.toISOString().slice(0, 19).replaceAll(/[-:]/g, '').replace('T', '-')
+  const time = startedAt.toISOString().slice(0, 19).replaceAll(/[-:]/g, '').replace('T', '-')
   const name = `k3s-${node.toLowerCase().replaceAll(/[^a-z0-9-]/g, '-')}-${time}`
-  const file = resolve(named ?? `${name}.backup`)
+  const file = resolve(requestedFile ?? `${name}.backup`)
   if (existsSync(file)) throw new UsageError(`${file} already exists`, 'name another file')
-  const made = await backUpExisting({
+
+  const backup = await backUpExisting({
     file,
     name,
     node,
-    at,
+    at: startedAt,
     token,
-    data,
+    data: dataDirectory,
     program: options.k3s === undefined ? null : resolve(options.k3s),
     onCopy: () => printNote('k3s is converting a copy of its data to etcd, which can take several minutes'),
   })
-  const { version, keys, needed, files, renamed } = made
-  if (options.json) context.printJson({ file, version, keys, distribution: needed, files, renamed })
-  else context.print(nextSteps(file, join(data, 'server'), made))
+
+  const { version, keys, needed: requiredSettings, files, renamed } = backup
+  if (options.json) context.printJson({ file, version, keys, distribution: requiredSettings, files, renamed })
+  else context.print(nextSteps(file, join(dataDirectory, 'server'), backup))
 }
 
 /** Sanitizes a line but keeps its indentation, because users copy these lines into YAML files. */
 const plainLine = (line: string): string => `${/^ */.exec(line)?.[0] ?? ''}${plain(line.trimStart())}`
 
 /** The maximum number of renamed nodes that are listed by name. */
-const RENAMED_MAX = 5
+const RENAMED_NODES_MAX = 5
 
 function renamedLines({ renamed }: ExistingBackup): string[] {
   if (renamed.length === 0) return []
-  const shown = renamed.slice(0, RENAMED_MAX).map(({ from, to }) => `${from} becomes ${to}`)
-  const more = renamed.length > RENAMED_MAX ? `, and ${renamed.length - RENAMED_MAX} more` : ''
+  const renames = renamed.slice(0, RENAMED_NODES_MAX).map(({ from, to }) => `${from} becomes ${to}`)
+  const moreSuffix =
+    renamed.length > RENAMED_NODES_MAX ? `, and ${renamed.length - RENAMED_NODES_MAX} more` : ''
   return [
-    `5. muster names a node by the first part of its host name: ${shown.join(', ')}${more}.`,
+    `5. muster names a node by the first part of its host name: ${renames.join(', ')}${moreSuffix}.`,
     '   Volumes on their disks (local-path) stay bound to the old name, and their pods are Pending until you bind them to',
     '   the new one: see docs/installing.md.',
   ]
 }
 
-function fileLines({ files }: ExistingBackup, server: string): string[] {
+function fileLines({ files }: ExistingBackup, serverDirectory: string): string[] {
   if (files.length === 0) return []
-  const isMoved = (path: string): boolean => path.startsWith(`${server}/`)
+  const isMoved = (path: string): boolean => path.startsWith(`${serverDirectory}/`)
   return [
     '   They name these paths, which every server needs before it starts:',
     '',
@@ -111,18 +119,22 @@ function fileLines({ files }: ExistingBackup, server: string): string[] {
     '',
     ...(files.some(isMoved)
       ? [
-          `   Step 2 moves ${server} away: copy the listed files that are in it to /etc/rancher/k3s, and update the arguments.`,
+          `   Step 2 moves ${serverDirectory} away: copy the listed files that are in it to /etc/rancher/k3s, and update the arguments.`,
           '',
         ]
       : []),
   ]
 }
 
-function nextSteps(file: string, server: string, made: ExistingBackup): string {
-  const { bytes, version, keys, needed, isComplete } = made
+function nextSteps(file: string, serverDirectory: string, backup: ExistingBackup): string {
+  const { bytes, version, keys, needed: requiredSettings, isComplete } = backup
   const minor = k3sVersion(version)?.minor ?? null
   const releases = minor === null ? version : `v1.${minor} or v1.${minor + 1}`
-  const settings = needed === null || Object.keys(needed).length === 0 ? null : { distribution: needed }
+  const settings =
+    requiredSettings === null || Object.keys(requiredSettings).length === 0
+      ? null
+      : { distribution: requiredSettings }
+
   const lines = [
     `${file}: ${sizeText(bytes)}, ${keys} keys, of k3s ${version}`,
     '',
@@ -140,7 +152,7 @@ function nextSteps(file: string, server: string, made: ExistingBackup): string {
             .map((line) => `     ${line}`),
           '',
         ]),
-    ...fileLines(made, server),
+    ...fileLines(backup, serverDirectory),
     ...(isComplete
       ? []
       : [
@@ -149,11 +161,11 @@ function nextSteps(file: string, server: string, made: ExistingBackup): string {
     '2. On each machine of the old cluster that moves to the new one, stop k3s (on agents k3s-agent):',
     '',
     '     systemctl disable --now k3s; k3s-killall.sh',
-    `     mv ${server} ${server}.old`,
+    `     mv ${serverDirectory} ${serverDirectory}.old`,
     '',
     '3. Start muster on all machines: `systemctl enable --now muster`.',
     `4. Once \`muster status\` shows them ready, copy this file to a server and run \`muster snapshot restore ${file}\` there.`,
-    ...renamedLines(made),
+    ...renamedLines(backup),
   ]
   return lines.map(plainLine).join('\n')
 }

@@ -29,51 +29,58 @@ export function addSnapshotList(snapshot: Command, context: Context): void {
     .summary('list the backups and their locations')
     .description('Lists the backups on all servers, and in the configured folder and S3 bucket.')
     .addHelpText('after', HELP)
-    .action((options: JsonOption & SocketOption) => list(options, context))
+    .action((options: JsonOption & SocketOption) => printBackupList(options, context))
 }
 
-async function list(options: JsonOption & SocketOption, context: Context): Promise<void> {
-  const found = await context.connect(options).routes(BACKUP_ROUTES).backups()
-  if (options.json) return context.printJson(found)
+async function printBackupList(options: JsonOption & SocketOption, context: Context): Promise<void> {
+  const listing = await context.connect(options).routes(BACKUP_ROUTES).backups()
+  if (options.json) return context.printJson(listing)
+
   const { terminal, io } = context
-  const own = (await context.connect(options).status()).cluster.id
-  const rows = plainly(found.backups).map((backup) => row(backup, own, io.now()))
+  const localClusterId = (await context.connect(options).status()).cluster.id
+  const rows = plainly(listing.backups).map((backup) => backupRow(backup, localClusterId, io.now()))
   const header = ['name', 'made', 'size', 'of', 'verified', 'on', 'cluster']
-  const forbidden = found.silent.filter(({ isForbidden, why }) => isForbidden ?? isOldOnlyServersReason(why))
-  const servers = forbidden.map(({ name }) => name)
-  const silent = found.silent.filter((source) => !forbidden.includes(source))
+
+  const forbidden = listing.silent.filter(
+    ({ isForbidden, why: reason }) => isForbidden ?? isOldOnlyServersReason(reason),
+  )
+  const forbiddenServers = forbidden.map(({ name }) => name)
+  const unreachable = listing.silent.filter((source) => !forbidden.includes(source))
+
   if (rows.length > 0) {
     context.print(tableText(header, rows, terminal))
-  } else if (servers.length === 0) {
+  } else if (forbiddenServers.length === 0) {
     context.print(
-      `no backups${silent.length === 0 ? '' : ' on the reachable servers'}: \`muster snapshot save\` creates a backup`,
+      `no backups${unreachable.length === 0 ? '' : ' on the reachable servers'}: \`muster snapshot save\` creates a backup`,
     )
   }
-  if (servers.length > 0) {
+
+  if (forbiddenServers.length > 0) {
     context.print(
       plain(
-        `backups are on the servers, and this machine is an agent: run \`muster snapshot list\` on ${servers.join(' or ')}`,
+        `backups are on the servers, and this machine is an agent: run \`muster snapshot list\` on ${forbiddenServers.join(' or ')}`,
       ),
     )
   }
-  for (const { name, why } of silent) context.print(plain(`${name} does not answer: ${why}`))
-  for (const file of found.unreadable ?? []) context.print(plain(unreadableText(file)))
+
+  for (const { name, why: reason } of unreachable) context.print(plain(`${name} does not answer: ${reason}`))
+  for (const file of listing.unreadable ?? []) context.print(plain(unreadableText(file)))
 }
 
-function row(
+function backupRow(
   { name, at, bytes, kind, version, places, network, cluster }: BackupDocument,
-  own: string | null,
+  localClusterId: string | null,
   now: Date,
 ): string[] {
-  const verified = places.flatMap(({ verifiedAt }) => verifiedAt ?? []).sort()
-  const newest = verified.at(-1)
+  const verificationTimes = places.flatMap(({ verifiedAt }) => verifiedAt ?? []).sort()
+  const newest = verificationTimes.at(-1)
   return [
     name,
     agoText(now.getTime() - Date.parse(at)),
     sizeText(bytes),
     [kind, ...(version === null ? [] : [version])].join(' '),
     newest === undefined ? 'never' : agoText(now.getTime() - Date.parse(newest)),
-    places.map((place) => place.name).join(', '),
-    cluster === own ? 'this cluster' : `other: ${network} ${cluster.slice(0, 8)}`,
+    places.map((location) => location.name).join(', '),
+    cluster === localClusterId ? 'this cluster' : `other: ${network} ${cluster.slice(0, 8)}`,
   ]
 }

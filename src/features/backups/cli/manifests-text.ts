@@ -5,24 +5,33 @@ import type { TakeoverDocument } from '../api.ts'
 
 const namesOf = (manifests: readonly Manifest[]): string => manifests.map(({ name }) => name).join(', ')
 
-/** Describes how restoring a backup changes the cluster's manifests. `isKept` is the --keep-manifests flag. */
-export function manifestsText({ manifests, isKnown, present }: TakeoverDocument, isKept: boolean): string[] {
-  const presently = ({ name }: Manifest): Manifest | undefined => present.find((one) => one.name === name)
-  const changed = manifests.filter((one) => ![undefined, one.sha256].includes(presently(one)?.sha256))
-  const added = manifests.filter((one) => presently(one) === undefined)
-  const dropped = present.filter(({ name }) => !manifests.some((one) => one.name === name))
-  if (isKept) {
-    const others = [...changed, ...dropped]
-    if (others.length === 0) return []
+/** Describes how restoring a backup changes the cluster's manifests. `keepsManifests` is the --keep-manifests flag. */
+export function manifestsText(
+  { manifests, isKnown, present: currentManifests }: TakeoverDocument,
+  keepsManifests: boolean,
+): string[] {
+  const findCurrent = ({ name }: Manifest): Manifest | undefined =>
+    currentManifests.find((manifest) => manifest.name === name)
+  const changed = manifests.filter(
+    (manifest) => ![undefined, manifest.sha256].includes(findCurrent(manifest)?.sha256),
+  )
+  const added = manifests.filter((manifest) => findCurrent(manifest) === undefined)
+  const dropped = currentManifests.filter(({ name }) => !manifests.some((manifest) => manifest.name === name))
+
+  if (keepsManifests) {
+    const mismatched = [...changed, ...dropped]
+    if (mismatched.length === 0) return []
     return [
-      `warning: ${namesOf(others)} will be applied to the restored data, which may have been created by a different manifest version. Restored objects that are not in the current manifests are deleted, with their volumes`,
+      `warning: ${namesOf(mismatched)} will be applied to the restored data, which may have been created by a different manifest version. Restored objects that are not in the current manifests are deleted, with their volumes`,
     ]
   }
+
   if (!isKnown && dropped.length > 0) {
     return [
       `this backup does not contain its manifests, and applying different versions could delete restored objects and their volumes. So muster stops applying ${namesOf(dropped)}. The restored objects are kept. After the restore, run \`muster app apply FILE\` with manifests that are at least as new as the backup`,
     ]
   }
+
   return [
     ...(changed.length === 0
       ? []

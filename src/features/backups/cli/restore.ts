@@ -75,6 +75,7 @@ export function addSnapshotRestore(snapshot: Command, context: Context): void {
 
 async function restore(from: string, options: Options, context: Context): Promise<void> {
   if (options.yes !== true) requireTerminalOrYes(context.io)
+
   const token = options.tokenFile === undefined ? null : await tokenOfFile(options.tokenFile, context)
   const client = context.connect(options)
   const answer = await client.routes(BACKUP_ROUTES).openBackup({
@@ -82,22 +83,26 @@ async function restore(from: string, options: Options, context: Context): Promis
     token: token && encodeToken(token),
   })
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
+
   const { backup, takeover } = answer
   const status = await client.status()
   const { self, distribution } = status
-  const step = versionStep(backup.version, distribution.version)
-  if (step !== null) context.printNote(`warning: ${step}`)
-  const isKept = options.keepManifests === true
-  const remarks = takeover ? [...manifestsText(takeover, isKept), ...takeover.remarks] : []
-  for (const note of remarks) context.printNote(plain(note))
-  const command = restoreCommand(self.id, backup, takeover, isKept)
-  const volumes = await keptVolumeLines(client, status, backup)
-  if (options.yes === true) for (const line of volumes) context.printNote(line)
-  const question = [restoreQuestion(backup, context.io.now()), ...volumes].join('\n')
+  const versionWarning = versionStep(backup.version, distribution.version)
+  if (versionWarning !== null) context.printNote(`warning: ${versionWarning}`)
+
+  const keepsManifests = options.keepManifests === true
+  const warnings = takeover ? [...manifestsText(takeover, keepsManifests), ...takeover.remarks] : []
+  for (const warning of warnings) context.printNote(plain(warning))
+
+  const command = restoreCommand(self.id, backup, takeover, keepsManifests)
+  const volumeInfo = await keptVolumeLines(client, status, backup)
+  if (options.yes === true) for (const line of volumeInfo) context.printNote(line)
+  const question = [restoreQuestion(backup, context.io.now()), ...volumeInfo].join('\n')
   const basis = takeover && { manifests: [...takeover.present] }
   const message = await confirmAndSend(command, question, { ...options, basis }, context)
+
   if (options.json) context.printJson({ ok: true, message })
-  else context.print(`${plain(message)}\n${FOLLOW}`)
+  else context.print(`${plain(message)}\n${FOLLOW_HINT}`)
 }
 
 /** Describes what a restore in the same cluster does to the existing volumes. */
@@ -106,8 +111,8 @@ export async function keptVolumeLines(
   status: StatusDocument,
   { at }: BackupDocument,
 ): Promise<string[]> {
-  const volumes = await readClusterVolumes(client, status)
-  return volumes === null ? [VOLUMES_UNKNOWN] : restoreLines(volumes, Date.parse(at))
+  const volumeInfo = await readClusterVolumes(client, status)
+  return volumeInfo === null ? [VOLUMES_UNKNOWN] : restoreLines(volumeInfo, Date.parse(at))
 }
 
 /** Makes the path of a backup file absolute, and leaves a backup's name or URL unchanged. */
@@ -125,17 +130,18 @@ export function restoreCommand(
   return { ...command, manifests: [...(keepsManifests ? takeover.present : takeover.manifests)] }
 }
 
-const FOLLOW =
+const FOLLOW_HINT =
   'Follow the restore with `muster status --watch`, or wait for it with `muster status --wait ready --timeout 15m`.'
 
 /** Returns a warning if the running Kubernetes version cannot read the backup, and otherwise null. */
-export function versionStep(made: string | null, running: string | null): string | null {
-  if (made === null || running === null || stepError(made, running) === null) return null
-  const isNewer = (k3sVersion(made)?.minor ?? 0) > (k3sVersion(running)?.minor ?? 0)
+export function versionStep(backupVersion: string | null, runningVersion: string | null): string | null {
+  if (backupVersion === null || runningVersion === null || stepError(backupVersion, runningVersion) === null)
+    return null
+  const isNewer = (k3sVersion(backupVersion)?.minor ?? 0) > (k3sVersion(runningVersion)?.minor ?? 0)
   const fix = isNewer
     ? 'upgrade this cluster to that version first'
     : 'restore it in a cluster with that version, then upgrade one minor version at a time'
-  return `${made} made this backup, and ${running} runs here. Kubernetes can only read data from the same or the previous minor version: ${fix}`
+  return `${backupVersion} made this backup, and ${runningVersion} runs here. Kubernetes can only read data from the same or the previous minor version: ${fix}`
 }
 
 export const restoreQuestion = (backup: BackupDocument, now: Date): string =>

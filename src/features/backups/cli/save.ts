@@ -58,15 +58,17 @@ export async function saveBackup(
 ): Promise<BackupDocument> {
   const answer = await context.connect(options).routes(BACKUP_ROUTES).saveBackup({ name })
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
+
   const { backup, missing } = answer
-  const [first] = missing
-  if (first === undefined) return backup
-  const lacking = missing.map((place) => `not on ${place.name}: ${place.why}`).join('; ')
-  const hint = `${first.hint}; muster then copies the backup automatically`
-  throw new CliError('MUSTER_E_REFUSED', `${savedText(backup)}; ${lacking}`, hint, { backup, missing })
+  const [firstMissing] = missing
+  if (firstMissing === undefined) return backup
+
+  const missingText = missing.map((location) => `not on ${location.name}: ${location.why}`).join('; ')
+  const hint = `${firstMissing.hint}; muster then copies the backup automatically`
+  throw new CliError('MUSTER_E_REFUSED', `${savedText(backup)}; ${missingText}`, hint, { backup, missing })
 }
 
 export function savedText(backup: BackupDocument): string {
-  const where = backup.places.map((place) => place.name).join(', ')
-  return `${backup.name}: ${sizeText(backup.bytes)}${keyCountText(backup)}; on ${where}`
+  const locationNames = backup.places.map((location) => location.name).join(', ')
+  return `${backup.name}: ${sizeText(backup.bytes)}${keyCountText(backup)}; on ${locationNames}`
 }

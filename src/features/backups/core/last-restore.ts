@@ -9,15 +9,19 @@ export interface LastRestore {
 }
 
 export function lastRestore({ history, settings }: Pick<Plan, 'history' | 'settings'>): LastRestore | null {
-  const begun = history.findLast(({ cause }) => cause === 'restore')
-  if (begun === undefined) return null
+  const startEntry = history.findLast(({ cause }) => cause === 'restore')
+  if (startEntry === undefined) return null
+
   // These history entries end a restore. `muster lock break` (`act-broken`) does too, but on k0s it restarts it.
-  const endings = ['restored', 'recovered', ...(settings.distribution === 'k0s' ? [] : ['act-broken'])]
-  const end = history.slice(history.indexOf(begun)).find(({ cause }) => endings.includes(cause))
-  const { index, node } = begun
+  const endingCauses = ['restored', 'recovered', ...(settings.distribution === 'k0s' ? [] : ['act-broken'])]
+  const endEntry = history
+    .slice(history.indexOf(startEntry))
+    .find(({ cause }) => endingCauses.includes(cause))
+
+  const { index, node } = startEntry
   return {
     index,
     node,
-    state: end === undefined ? 'running' : end.cause === 'restored' ? 'done' : 'cancelled',
+    state: endEntry === undefined ? 'running' : endEntry.cause === 'restored' ? 'done' : 'cancelled',
   }
 }

@@ -8,9 +8,9 @@ const DAY_MS = 86_400_000
  * How many automatic backups are retained for each type of trigger, which also prefixes the backup's name. Three
  * backups reach back past a bad change, an attempted fix and a rollback.
  */
-const KEPT_OF = { 'before-change': 3, 'new-volume': 3, 'after-restore': 3 } as const
-export type Occasion = keyof typeof KEPT_OF
-export const OCCASIONS = Object.keys(KEPT_OF) as Occasion[]
+const RETAINED_BY_TRIGGER = { 'before-change': 3, 'new-volume': 3, 'after-restore': 3 } as const
+export type Occasion = keyof typeof RETAINED_BY_TRIGGER
+export const OCCASIONS = Object.keys(RETAINED_BY_TRIGGER) as Occasion[]
 
 /** What scheduling and retention need to know about a backup. `at` is in milliseconds since 1970. */
 export interface BackupSeen {
@@ -32,45 +32,50 @@ export const BACKUP_LATE_MS = 6 * BACKUP_WINDOW_MS
 
 export function lastDue({ everyMs, atMs }: BackupSchedule, now: number): number {
   // Align the backup schedule to the Unix epoch, so that all servers compute the same due times.
-  const first = atMs % Math.min(everyMs, DAY_MS)
-  return first + Math.floor((now - first) / everyMs) * everyMs
+  const firstDueAt = atMs % Math.min(everyMs, DAY_MS)
+  return firstDueAt + Math.floor((now - firstDueAt) / everyMs) * everyMs
 }
 
 /** Returns the verified backups, except those that a wrong clock dated in the future. */
-const counted = (seen: readonly BackupSeen[], now: number): BackupSeen[] =>
-  seen.filter(({ isVerified, at }) => isVerified && at <= now + BACKUP_WINDOW_MS)
+const validBackups = (backups: readonly BackupSeen[], now: number): BackupSeen[] =>
+  backups.filter(({ isVerified, at }) => isVerified && at <= now + BACKUP_WINDOW_MS)
 
-const newestOf = (seen: readonly BackupSeen[], now: number): number =>
-  Math.max(...counted(seen, now).map(({ at }) => at), Number.NEGATIVE_INFINITY)
+const newestBackupTime = (backups: readonly BackupSeen[], now: number): number =>
+  Math.max(...validBackups(backups, now).map(({ at }) => at), Number.NEGATIVE_INFINITY)
 
-export function newestBackup(seen: readonly BackupSeen[], now: number): number | null {
-  const at = newestOf(seen, now)
+export function newestBackup(backups: readonly BackupSeen[], now: number): number | null {
+  const at = newestBackupTime(backups, now)
   return at === Number.NEGATIVE_INFINITY ? null : at
 }
 
-export function dueSince(schedule: BackupSchedule, seen: readonly BackupSeen[], now: number): number | null {
+export function dueSince(
+  schedule: BackupSchedule,
+  backups: readonly BackupSeen[],
+  now: number,
+): number | null {
   const due = lastDue(schedule, now)
   // No scheduled backup is needed if any backup, even a manual one, was saved after the scheduled time.
-  return newestOf(seen, now) >= due ? null : due
+  return newestBackupTime(backups, now) >= due ? null : due
 }
 
 /**
  * Whether this server should save the due backup now. The servers try one after another until one succeeds, and a
  * different server goes first for each backup.
- * @param since the time at which this daemon started
+ * @param startedAt the time at which this daemon started
  */
 export function isOwnWindow(
   { everyMs }: BackupSchedule,
   due: number,
-  since: number,
+  startedAt: number,
   self: NodeId,
   servers: readonly NodeId[],
   now: number,
 ): boolean {
-  const order = [...servers].sort(compareText)
-  const first = Math.floor(due / everyMs) % Math.max(1, order.length)
-  const place = (order.indexOf(self) - first + order.length) % Math.max(1, order.length)
-  return order.includes(self) && now - Math.max(due, since) >= place * BACKUP_WINDOW_MS
+  const sortedServers = [...servers].sort(compareText)
+  const firstIndex = Math.floor(due / everyMs) % Math.max(1, sortedServers.length)
+  const position =
+    (sortedServers.indexOf(self) - firstIndex + sortedServers.length) % Math.max(1, sortedServers.length)
+  return sortedServers.includes(self) && now - Math.max(due, startedAt) >= position * BACKUP_WINDOW_MS
 }
 
 /**
@@ -78,44 +83,50 @@ export function isOwnWindow(
  * that server is unreachable, the first reachable server in name order takes over.
  */
 export function sendsBackup(
-  maker: string,
+  creator: string,
   self: string,
   servers: readonly { readonly name: string; readonly alive: boolean }[],
 ): boolean {
   const alive = servers.flatMap(({ name, alive }) => (alive ? [name] : [])).sort(compareText)
-  return (alive.includes(maker) ? maker : alive[0]) === self
+  return (alive.includes(creator) ? creator : alive[0]) === self
 }
 
 /**
  * Returns the IDs of the backups to delete, because at least `keep` newer verified backups exist. Scheduled, manual and
  * each type of event-triggered backups are counted separately, so that a series of changes does not displace the daily
  * backups.
- * @param seen may list a backup once for each location that has it
+ * @param backups may list a backup once for each location that has it
  */
-export function outdatedBackups(seen: readonly BackupSeen[], keep: number, now: number): string[] {
+export function outdatedBackups(backups: readonly BackupSeen[], keep: number, now: number): string[] {
   // Deduplicate the backups by ID, preferring verified copies. They are sorted last, as a Map keeps the last value.
-  const order = [...seen].sort((a, b) => Number(a.isVerified) - Number(b.isVerified))
-  const each = [...new Map(order.map((one) => [one.id, one])).values()]
-  const sorts = Map.groupBy(each, ({ occasion, isScheduled }) => occasion ?? isScheduled)
-  return [...sorts].flatMap(([sort, alike]) => {
-    const newest = counted(alike, now).sort((a, b) => b.at - a.at)
-    const oldest = newest[Math.max(1, typeof sort === 'string' ? Math.min(keep, KEPT_OF[sort]) : keep) - 1]
-    return oldest === undefined ? [] : alike.filter(({ at }) => at < oldest.at).map(({ id }) => id)
+  const verifiedLast = [...backups].sort((a, b) => Number(a.isVerified) - Number(b.isVerified))
+  const uniqueBackups = [...new Map(verifiedLast.map((backup) => [backup.id, backup])).values()]
+  const groups = Map.groupBy(uniqueBackups, ({ occasion, isScheduled }) => occasion ?? isScheduled)
+
+  return [...groups].flatMap(([category, group]) => {
+    const newest = validBackups(group, now).sort((a, b) => b.at - a.at)
+    const oldestRetained =
+      newest[
+        Math.max(1, typeof category === 'string' ? Math.min(keep, RETAINED_BY_TRIGGER[category]) : keep) - 1
+      ]
+    return oldestRetained === undefined
+      ? []
+      : group.filter(({ at }) => at < oldestRetained.at).map(({ id }) => id)
   })
 }
 
 /** Returns the age of the newest backup (Infinity if there is none) if a backup is overdue, and null otherwise. */
 export function overdueMs(
   schedule: BackupSchedule,
-  seen: readonly BackupSeen[],
-  since: number,
+  backups: readonly BackupSeen[],
+  startedAt: number,
   now: number,
 ): number | null {
   // Find the latest backup that should have finished by now, allowing for the grace period. A backup that became due
   // more recently cannot be overdue yet.
   const due = lastDue(schedule, now - BACKUP_LATE_MS)
-  const newest = newestOf(seen, now)
-  return newest >= due || now - since < BACKUP_LATE_MS ? null : now - newest
+  const newest = newestBackupTime(backups, now)
+  return newest >= due || now - startedAt < BACKUP_LATE_MS ? null : now - newest
 }
 
 /**

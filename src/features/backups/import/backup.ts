@@ -36,42 +36,62 @@ export interface ExistingBackup extends Pick<K3sSnapshot, 'version'> {
   readonly renamed: readonly { readonly from: string; readonly to: string }[]
 }
 
-const FORMER = 'its former cluster'
+const FORMER_NETWORK_NAME = 'its former cluster'
 
-export async function backUpExisting(wanted: ExistingBackupOptions): Promise<ExistingBackup> {
-  const { file, name, node, at, token } = wanted
-  const work = `${file}.work`
+export async function backUpExisting(options: ExistingBackupOptions): Promise<ExistingBackup> {
+  const { file, name, node, at, token } = options
+  const workDirectory = `${file}.work`
   try {
-    await rm(work, { recursive: true, force: true })
-    await mkdir(work, { mode: 0o700 })
+    await rm(workDirectory, { recursive: true, force: true })
+    await mkdir(workDirectory, { mode: 0o700 })
   } catch (error) {
     throw new BackupError(
       `${file} cannot be written: ${errorText(error)}`,
       'specify a file on a writable disk with enough space',
     )
   }
+
   try {
-    const taken = await snapshotExistingK3s({ ...wanted, work, path: PATH })
-    const { cluster, version, status, serverArguments, isEncrypted, nodes } = taken
+    const snapshot = await snapshotExistingK3s({ ...options, work: workDirectory, path: PATH })
+    const { cluster, version, status, serverArguments, isEncrypted, nodes } = snapshot
+
     const isComplete = serverArguments !== null
-    const needed = isComplete || isEncrypted ? neededSettings(serverArguments ?? [], isEncrypted) : null
-    const args = needed?.args ?? []
-    const fixed = isComplete ? fixedFlagsOf(args) : { 'secrets-encryption': String(isEncrypted) }
-    const settings: SavedSettings = { manifests: [], fixed, args: isComplete ? [...args] : null }
-    const { size } = await stat(taken.path)
-    const about = { name, at: at.getTime(), cluster, network: FORMER, node, kind: 'k3s' } as const
+    const requiredSettings =
+      isComplete || isEncrypted ? neededSettings(serverArguments ?? [], isEncrypted) : null
+    const args = requiredSettings?.args ?? []
+    const fixedFlags = isComplete ? fixedFlagsOf(args) : { 'secrets-encryption': String(isEncrypted) }
+    const settings: SavedSettings = { manifests: [], fixed: fixedFlags, args: isComplete ? [...args] : null }
+
+    const { size } = await stat(snapshot.path)
+    const header = {
+      name,
+      at: at.getTime(),
+      cluster,
+      network: FORMER_NETWORK_NAME,
+      node,
+      kind: 'k3s',
+    } as const
     await sealBackup(
-      { ...taken, settings },
-      { ...about, version, bytes: size, status, isScheduled: false },
+      { ...snapshot, settings },
+      { ...header, version, bytes: size, status, isScheduled: false },
       token,
       file,
     )
+
     const { bytes } = await checkBackup(file)
     const renamed = nodes.map((from) => ({ from, to: nodeName(from) })).filter(({ from, to }) => from !== to)
-    return { bytes, version, keys: status.keys, needed, isComplete, files: filesNamed(args), renamed }
+    return {
+      bytes,
+      version,
+      keys: status.keys,
+      needed: requiredSettings,
+      isComplete,
+      files: filesNamed(args),
+      renamed,
+    }
   } catch (error) {
     throw error instanceof DatastoreError ? new BackupError(error.problem.message, error.problem.hint) : error
   } finally {
-    await rm(work, { recursive: true, force: true })
+    await rm(workDirectory, { recursive: true, force: true })
   }
 }

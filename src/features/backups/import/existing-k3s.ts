@@ -54,116 +54,133 @@ export interface K3sSnapshot extends DatastoreSnapshot {
   readonly isEncrypted: boolean
 }
 
-const URL = urlOf('127.0.0.1', ETCD_CLIENT_PORT)
+const ETCD_URL = urlOf('127.0.0.1', ETCD_CLIENT_PORT)
 /** The node IP of the temporary k3s. It cannot be 127.0.0.1, because etcd would bind that address twice. */
-const ADDRESS = '127.0.0.2'
-const POLL_MS = 500
+const TEMPORARY_NODE_IP = '127.0.0.2'
+const POLL_INTERVAL_MS = 500
 /** The timeout for converting SQLite to etcd. It is just above the 15 minutes after which k3s itself gives up. */
-const CONVERSION_MS = 16 * 60_000
-const PROGRAM_MS = 60_000
-const END_MS = 30_000
+const CONVERSION_TIMEOUT_MS = 16 * 60_000
+const FIND_BINARY_TIMEOUT_MS = 60_000
+const STOP_GRACE_MS = 30_000
 
 export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSnapshot> {
-  const { data, work } = existing
-  const paths = serverPaths(data)
-  const { server } = paths
-  await checkReadable(server)
+  const { data: dataDirectory, work: workDirectory } = existing
+  const paths = serverPaths(dataDirectory)
+  const { server: serverDirectory } = paths
+  await checkReadable(serverDirectory)
+
   const { marker, hasLog } = readData(paths)
   if (marker !== null) {
     throw new BackupError(
-      `the k3s in ${server} is already managed by muster`,
+      `the k3s in ${serverDirectory} is already managed by muster`,
       'use `muster snapshot save` to back up this cluster',
     )
   }
-  const sqlite = join(server, 'db/state.db')
-  const isSqlite = !hasLog && existsSync(sqlite)
-  if (!hasLog && !isSqlite) throw noDatastore(server)
-  const program = await programOf(existing)
 
-  const save = async (from: string, dropped: readonly string[]): Promise<K3sSnapshot> => ({
-    ...(await takeSnapshot(from, join(work, 'snapshot'), dropped)),
-    version: program.version,
+  const sqlitePath = join(serverDirectory, 'db/state.db')
+  const isSqlite = !hasLog && existsSync(sqlitePath)
+  if (!hasLog && !isSqlite) throw noDatastoreError(serverDirectory)
+  const binary = await findK3sBinary(existing)
+
+  const save = async (from: string, droppedPrefixes: readonly string[]): Promise<K3sSnapshot> => ({
+    ...(await takeSnapshot(from, join(workDirectory, 'snapshot'), droppedPrefixes)),
+    version: binary.version,
   })
 
-  if (await isOpen(isSqlite ? sqlite : join(paths.etcd, 'member/snap/db'))) {
+  if (await isOpenInAnyProcess(isSqlite ? sqlitePath : join(paths.etcd, 'member/snap/db'))) {
     if (isSqlite) {
       throw new BackupError(
         'k3s is running, and muster can copy its SQLite database only while k3s is stopped',
         'stop it with `systemctl stop k3s`, then run this command again; pods keep running meanwhile',
       )
     }
-    return save(server, [])
+    return save(serverDirectory, [])
   }
+
   for (const port of [API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT]) await checkPortFree('127.0.0.1', port)
   existing.onCopy()
-  const copy = join(work, 'k3s')
-  await copyServer(server, join(copy, 'server'), isSqlite)
-  const start = starterOf(program.path, existing.path)
-  if (!isSqlite) await resetMembership(start, copy)
-  return whileServed(start, copy, () => save(join(copy, 'server'), isSqlite ? EXPIRING : []))
+  const copyDirectory = join(workDirectory, 'k3s')
+  await copyServer(serverDirectory, join(copyDirectory, 'server'), isSqlite)
+
+  const startK3s = createK3sStarter(binary.path, existing.path)
+  if (!isSqlite) await resetMembership(startK3s, copyDirectory)
+  return withTemporaryK3s(startK3s, copyDirectory, () =>
+    save(join(copyDirectory, 'server'), isSqlite ? EXPIRING_KEY_PREFIXES : []),
+  )
 }
 
-async function checkReadable(server: string): Promise<void> {
+async function checkReadable(serverDirectory: string): Promise<void> {
   try {
-    await readdir(server)
+    await readdir(serverDirectory)
   } catch (error) {
     if (errorCode(error) === 'EACCES') {
-      throw new BackupError(`no permission to read ${server}`, 'run this as root')
+      throw new BackupError(`no permission to read ${serverDirectory}`, 'run this as root')
     }
     throw new BackupError(
-      `there is no k3s server in ${server}`,
+      `there is no k3s server in ${serverDirectory}`,
       'run this on a server of the old cluster, or specify the k3s data directory with --data-dir',
     )
   }
 }
 
-const noDatastore = (server: string): BackupError =>
+const noDatastoreError = (serverDirectory: string): BackupError =>
   new BackupError(
-    `${server} contains neither SQLite nor etcd: this k3s keeps its data in an external database`,
+    `${serverDirectory} contains neither SQLite nor etcd: this k3s keeps its data in an external database`,
     'export its objects as manifests, with `kubectl get … -o yaml` or Velero: k3s cannot convert an external database to etcd',
   )
 
-function programOf({ data, work, program, path }: ExistingK3s): Promise<InstalledProgram> {
-  const directories = { directory: work, runDirectory: work, dataDirectory: data, binDirectory: null }
+function findK3sBinary({
+  data: dataDirectory,
+  work: workDirectory,
+  program: binary,
+  path,
+}: ExistingK3s): Promise<InstalledProgram> {
+  const directories = {
+    directory: workDirectory,
+    runDirectory: workDirectory,
+    dataDirectory,
+    binDirectory: null,
+  }
   const paths = k3sPaths({ root: '/', ...directories })
-  const sources = { paths, local: program, store: null, checksums: new ChecksumCache(), path }
-  const fetching = { signal: AbortSignal.timeout(PROGRAM_MS), onProblem: () => undefined }
+  const sources = { paths, local: binary, store: null, checksums: new ChecksumCache(), path }
+  const fetching = { signal: AbortSignal.timeout(FIND_BINARY_TIMEOUT_MS), onProblem: () => undefined }
   return findProgram({ artefacts: [], version: null }, sources, fetching)
 }
 
 /**
  * Saves an etcd snapshot.
- * @param dropped key prefixes to delete from etcd first; pass none unless etcd runs on a temporary copy of the data
+ * @param droppedPrefixes key prefixes to delete from etcd first; pass none unless etcd runs on a temporary copy
  */
 async function takeSnapshot(
-  server: string,
+  serverDirectory: string,
   path: string,
-  dropped: readonly string[],
+  droppedPrefixes: readonly string[],
 ): Promise<Omit<K3sSnapshot, 'version'>> {
-  const keys = await etcdCredentials({ server })
-  const authority = caHash(await readFile(join(server, 'tls/server-ca.crt'), 'utf8').catch(() => ''))
-  const token = await readFile(join(server, 'token'), 'utf8').catch(() => '')
+  const keys = await etcdCredentials({ server: serverDirectory })
+  const caDigest = caHash(await readFile(join(serverDirectory, 'tls/server-ca.crt'), 'utf8').catch(() => ''))
+  const token = await readFile(join(serverDirectory, 'token'), 'utf8').catch(() => '')
   // Strip the token's `K10HASH::USER:` prefix instead of splitting at colons, because the password may contain colons.
   const password = token.trim().replace(/^K10[0-9a-f]*::[^:]*:/, '')
-  if (keys === null || authority === null || password === '') {
+  if (keys === null || caDigest === null || password === '') {
     throw new BackupError(
-      `${server} has no ${password === '' ? 'token' : 'certificates'}`,
+      `${serverDirectory} has no ${password === '' ? 'token' : 'certificates'}`,
       'run this on a working server of the old cluster',
     )
   }
+
   const etcd = connectEtcd(keys)
   try {
-    for (const prefix of dropped) await etcd.deleteAll(URL, prefix)
-    const { revision, count } = await etcd.list(URL, '', 0)
-    const nodes = await nodesIn(etcd)
-    await saveSnapshot(URL, keys, path)
+    for (const prefix of droppedPrefixes) await etcd.deleteAll(ETCD_URL, prefix)
+    const { revision, count } = await etcd.list(ETCD_URL, '', 0)
+    const nodes = await readNodes(etcd)
+    await saveSnapshot(ETCD_URL, keys, path)
     return {
       path,
-      cluster: digest(authority),
+      cluster: digest(caDigest),
       secrets: { [SERVER_PASSWORD]: password },
       status: { revision, keys: count },
       ...nodes,
-      isEncrypted: existsSync(join(server, 'cred/encryption-config.json')),
+      isEncrypted: existsSync(join(serverDirectory, 'cred/encryption-config.json')),
     }
   } catch (error) {
     throw new BackupError(
@@ -175,19 +192,19 @@ async function takeSnapshot(
   }
 }
 
-const NODES = '/registry/minions/'
+const NODE_KEY_PREFIX = '/registry/minions/'
 /** The number of Nodes per request. A Node has several kilobytes, and a page must fit into one gRPC message. */
-const PAGE = 20
+const NODES_PER_PAGE = 20
 
-async function nodesIn(etcd: EtcdClient): Promise<Pick<K3sSnapshot, 'nodes' | 'serverArguments'>> {
+async function readNodes(etcd: EtcdClient): Promise<Pick<K3sSnapshot, 'nodes' | 'serverArguments'>> {
   const nodes: string[] = []
   let serverArguments: readonly string[] | null = null
   for (let after: string | undefined; ; ) {
-    const { keys, values } = await etcd.list(URL, NODES, PAGE, after)
-    nodes.push(...keys.map((key) => key.slice(NODES.length)))
+    const { keys, values } = await etcd.list(ETCD_URL, NODE_KEY_PREFIX, NODES_PER_PAGE, after)
+    nodes.push(...keys.map((key) => key.slice(NODE_KEY_PREFIX.length)))
     serverArguments ??= serverArgumentsIn(values)
     after = keys.at(-1)
-    if (keys.length < PAGE) return { nodes, serverArguments }
+    if (keys.length < NODES_PER_PAGE) return { nodes, serverArguments }
   }
 }
 
@@ -195,12 +212,17 @@ async function nodesIn(etcd: EtcdClient): Promise<Pick<K3sSnapshot, 'nodes' | 's
  * The etcd key prefixes to delete from an imported datastore. These keys normally expire, but lose their leases when
  * k3s converts from SQLite. The `kubernetes` Service would then list the old server's address forever.
  */
-const EXPIRING = ['/registry/masterleases/', '/registry/peerserverleases/', '/registry/events/']
+const EXPIRING_KEY_PREFIXES = ['/registry/masterleases/', '/registry/peerserverleases/', '/registry/events/']
 
-const flagsIn = (copy: string): string[] => [
+const temporaryServerFlags = (copyDirectory: string): string[] => [
   'server',
-  ...[`--data-dir=${copy}`, `--write-kubeconfig=${join(copy, 'kubeconfig')}`],
-  ...[`--node-ip=${ADDRESS}`, '--bind-address=127.0.0.1', '--disable-agent', '--etcd-disable-snapshots'],
+  ...[`--data-dir=${copyDirectory}`, `--write-kubeconfig=${join(copyDirectory, 'kubeconfig')}`],
+  ...[
+    `--node-ip=${TEMPORARY_NODE_IP}`,
+    '--bind-address=127.0.0.1',
+    '--disable-agent',
+    '--etcd-disable-snapshots',
+  ],
   ...[
     '--disable-apiserver',
     '--disable-controller-manager',
@@ -210,16 +232,16 @@ const flagsIn = (copy: string): string[] => [
   ],
   // If the imported cluster encrypts Secrets, pass --secrets-encryption. k3s then saves the encryption key in the
   // datastore, from which the new cluster's servers read it.
-  ...(existsSync(join(copy, 'server/cred/encryption-config.json')) ? ['--secrets-encryption'] : []),
+  ...(existsSync(join(copyDirectory, 'server/cred/encryption-config.json')) ? ['--secrets-encryption'] : []),
 ]
 
-type Start = ReturnType<typeof starterOf>
+type StartK3s = ReturnType<typeof createK3sStarter>
 
-const starterOf = (program: string, path: string) => (args: readonly string[]) =>
-  streamProgram(program, args, {
+const createK3sStarter = (binary: string, path: string) => (args: readonly string[]) =>
+  streamProgram(binary, args, {
     mergesStderr: true,
     cwd: '/',
-    graceMs: END_MS,
+    graceMs: STOP_GRACE_MS,
     // Ignore the existing config files: they belong to the old cluster, and may name a server to join.
     env: { PATH: path, K3S_CONFIG_FILE: '/dev/null' },
     isEnvWhole: true,
@@ -227,33 +249,38 @@ const starterOf = (program: string, path: string) => (args: readonly string[]) =
 
 const outputOf = ({ output, ended }: StreamedProgram): Promise<string> => text(output).finally(() => ended)
 
-const failed = (output: string): BackupError =>
+const conversionError = (output: string): BackupError =>
   new BackupError(
     `k3s could not convert a copy of its datastore: ${k3sExitReason(output).text}`,
     'the original data is unchanged; check whether k3s starts as usual, then try again',
   )
 
 /** Resets the copied etcd member to a single-member cluster, because it has no quorum otherwise. */
-async function resetMembership(start: Start, copy: string): Promise<void> {
-  const all = await outputOf(start([...flagsIn(copy), '--cluster-reset']))
-  if (!wasReset(all)) throw failed(all)
+async function resetMembership(startK3s: StartK3s, copyDirectory: string): Promise<void> {
+  const output = await outputOf(startK3s([...temporaryServerFlags(copyDirectory), '--cluster-reset']))
+  if (!wasReset(output)) throw conversionError(output)
 }
 
-async function whileServed<T>(start: Start, copy: string, use: () => Promise<T>): Promise<T> {
-  const k3s = start([...flagsIn(copy), '--cluster-init'])
+async function withTemporaryK3s<T>(
+  startK3s: StartK3s,
+  copyDirectory: string,
+  use: () => Promise<T>,
+): Promise<T> {
+  const k3s = startK3s([...temporaryServerFlags(copyDirectory), '--cluster-init'])
   let hasEnded = false
-  const ended = outputOf(k3s).then((all) => {
+  const ended = outputOf(k3s).then((output) => {
     hasEnded = true
-    return all
+    return output
   })
+
   try {
-    const begun = performance.now()
-    while (!(await isConverted(join(copy, 'server')))) {
-      if (hasEnded || performance.now() - begun > CONVERSION_MS) {
+    const startedAt = performance.now()
+    while (!(await isConverted(join(copyDirectory, 'server')))) {
+      if (hasEnded || performance.now() - startedAt > CONVERSION_TIMEOUT_MS) {
         k3s.stop()
-        throw failed(await ended)
+        throw conversionError(await ended)
       }
-      await sleep(POLL_MS)
+      await sleep(POLL_INTERVAL_MS)
     }
     return await use()
   } finally {
@@ -263,12 +290,13 @@ async function whileServed<T>(start: Start, copy: string, use: () => Promise<T>)
 }
 
 /** Whether k3s has finished converting SQLite to etcd, which is the case once it has written its bootstrap data. */
-async function isConverted(server: string): Promise<boolean> {
-  const keys = await etcdCredentials({ server })
-  if (keys === null || existsSync(join(server, 'db/state.db'))) return false
+async function isConverted(serverDirectory: string): Promise<boolean> {
+  const keys = await etcdCredentials({ server: serverDirectory })
+  if (keys === null || existsSync(join(serverDirectory, 'db/state.db'))) return false
+
   const etcd = connectEtcd(keys)
   try {
-    return (await etcd.list(URL, '/bootstrap/', 0)).count > 0
+    return (await etcd.list(ETCD_URL, '/bootstrap/', 0)).count > 0
   } catch {
     return false
   } finally {
@@ -277,12 +305,14 @@ async function isConverted(server: string): Promise<boolean> {
 }
 
 /** Whether any process has the file open. Without root, only the current user's processes are visible. */
-async function isOpen(path: string): Promise<boolean> {
+async function isOpenInAnyProcess(path: string): Promise<boolean> {
   const file = await stat(path)
   for (const pid of await listProcesses()) {
-    const open = await readdir(`/proc/${pid}/fd`).catch(() => [])
-    const found = await Promise.all(open.map((fd) => stat(`/proc/${pid}/fd/${fd}`).catch(() => null)))
-    if (found.some((one) => one?.ino === file.ino && one.dev === file.dev)) return true
+    const descriptors = await readdir(`/proc/${pid}/fd`).catch(() => [])
+    const openFiles = await Promise.all(
+      descriptors.map((fd) => stat(`/proc/${pid}/fd/${fd}`).catch(() => null)),
+    )
+    if (openFiles.some((openFile) => openFile?.ino === file.ino && openFile.dev === file.dev)) return true
   }
   return false
 }

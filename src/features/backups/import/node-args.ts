@@ -11,31 +11,34 @@ import * as z from 'zod'
 import { type Flag, RESERVED, reservedReason } from '../../../core/kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 
-const KEY = 'k3s.io/node-args'
-const BRACE = 0x7b
+const NODE_ARGS_ANNOTATION = 'k3s.io/node-args'
+const OPENING_BRACE = 0x7b
 /** The protobuf tag of a map entry's value: field 2, length-delimited. */
 const VALUE_TAG = 0x12
 /** k3s writes this placeholder in place of a secret. */
-const OMITTED = '********'
+const REDACTED_VALUE = '********'
 
 export function serverArgumentsIn(nodes: readonly Uint8Array[]): readonly string[] | null {
   for (const bytes of nodes) {
-    const [role, ...args] = wordsSchema.parse(JSON.parse(annotationIn(Buffer.from(bytes)) ?? '[]'))
+    const [role, ...args] = argsSchema.parse(JSON.parse(readArgsAnnotation(Buffer.from(bytes)) ?? '[]'))
     if (role === 'server') return args
   }
   return null
 }
 
-function annotationIn(node: Buffer): string | null {
-  if (node[0] === BRACE) {
-    return nodeSchema.parse(JSON.parse(node.toString('utf8'))).metadata.annotations[KEY] ?? null
+function readArgsAnnotation(node: Buffer): string | null {
+  if (node[0] === OPENING_BRACE) {
+    return (
+      nodeSchema.parse(JSON.parse(node.toString('utf8'))).metadata.annotations[NODE_ARGS_ANNOTATION] ?? null
+    )
   }
-  const at = node.indexOf(KEY) + KEY.length
-  const isThere = at >= KEY.length && node[at] === VALUE_TAG
-  return isThere ? new BinaryReader(node.subarray(at + 1)).string() : null
+
+  const valueOffset = node.indexOf(NODE_ARGS_ANNOTATION) + NODE_ARGS_ANNOTATION.length
+  const hasAnnotation = valueOffset >= NODE_ARGS_ANNOTATION.length && node[valueOffset] === VALUE_TAG
+  return hasAnnotation ? new BinaryReader(node.subarray(valueOffset + 1)).string() : null
 }
 
-const wordsSchema = z.array(z.string())
+const argsSchema = z.array(z.string())
 const nodeSchema = z.object({
   metadata: z.object({ annotations: z.record(z.string(), z.string()).default({}) }),
 })
@@ -50,21 +53,23 @@ export type NeededSettings = Partial<Pick<KubernetesSettings, 'flannel' | 'regis
  * differently by muster. Other flags are copied because the data may depend on them, as Service addresses depend on
  * --service-cidr.
  */
-const LEFT_OUT = /^(?:node-|etcd-|vpn-|write-kubeconfig|debug$|v$|vmodule$|log$|alsologtostderr$)/
+const EXCLUDED_FLAGS = /^(?:node-|etcd-|vpn-|write-kubeconfig|debug$|v$|vmodule$|log$|alsologtostderr$)/
 
-export function neededSettings(given: readonly string[], isEncrypted: boolean): NeededSettings {
-  const flags = flagsOf(given)
+export function neededSettings(serverArgs: readonly string[], isEncrypted: boolean): NeededSettings {
+  const flags = parseRecordedFlags(serverArgs)
   const backend = flags.findLast(({ name }) => name === 'flannel-backend')?.value
   const isEncryptedByFlag = flags.some(({ name }) => name === 'secrets-encryption')
+
   const args = [
     ...flags
       .filter(
         ({ name, value }) =>
-          !LEFT_OUT.test(name) && reservedReason('k3s', name) === null && value !== OMITTED,
+          !EXCLUDED_FLAGS.test(name) && reservedReason('k3s', name) === null && value !== REDACTED_VALUE,
       )
       .map(({ name, value }) => (value === null ? `--${name}` : `--${name}=${value}`)),
     ...(isEncrypted && !isEncryptedByFlag ? ['--secrets-encryption'] : []),
   ]
+
   return {
     ...(backend === 'host-gw' || backend === 'none' ? { flannel: backend } : {}),
     ...(flags.some(({ name, value }) => name === 'embedded-registry' && value !== 'false')
@@ -85,16 +90,16 @@ export const filesNamed = (args: readonly string[]): string[] => [
  * Parses k3s' recorded arguments into flags. k3s records `--name=value` as two words, so any word that still contains
  * `=` is a value, even if it starts with dashes.
  */
-function flagsOf(args: readonly string[]): Flag[] {
+function parseRecordedFlags(args: readonly string[]): Flag[] {
   const flags: Flag[] = []
   for (const [i, arg] of args.entries()) {
     const isName = (text: string): boolean => /^--?[A-Za-z][A-Za-z0-9-]*$/.test(text)
     if (!isName(arg)) continue
-    const next = args[i + 1]
+    const nextArg = args[i + 1]
     const name = arg.replace(/^-+/, '')
     flags.push({
       name: RESERVED.k3s.letters[name] ?? name,
-      value: next === undefined || isName(next) ? null : next,
+      value: nextArg === undefined || isName(nextArg) ? null : nextArg,
     })
   }
   return flags

@@ -13,7 +13,7 @@ import {
 import type { ImageBlobs } from '../../../host/os/images/registry/blobs.ts'
 
 /** Fixed metadata makes the archive reproducible. */
-const SAME = { mtime: new Date(0), mode: 0o644 }
+const FIXED_METADATA = { mtime: new Date(0), mode: 0o644 }
 
 export async function archiveContainer(
   blobs: ImageBlobs,
@@ -25,29 +25,30 @@ export async function archiveContainer(
   const root: OciDescriptor = { digest: digestOf(bytes), size: bytes.length }
   const entries = new Map<string, TarSource>()
 
-  const put = (digest: string, source: { content: Uint8Array } | { source: string }): void => {
+  const addBlob = (digest: string, source: { content: Uint8Array } | { source: string }): void => {
     const target = `blobs/sha256/${digest.slice('sha256:'.length)}`
     const entry: TarSource =
       'content' in source
-        ? { type: 'content', target, ...SAME, ...source }
-        : { type: 'file', target, ...SAME, ...source }
+        ? { type: 'content', target, ...FIXED_METADATA, ...source }
+        : { type: 'file', target, ...FIXED_METADATA, ...source }
     entries.set(target, entry)
   }
 
-  put(root.digest, { content: bytes })
+  addBlob(root.digest, { content: bytes })
   const document = parseDocument(bytes, blobs.name)
   const manifests: Extract<OciDocument, { kind: 'manifest' }>['manifest'][] = []
   if (document.kind === 'manifest') {
     manifests.push(document.manifest)
   } else {
     for (const architecture of architectures) {
-      const chosen = chooseManifest(document.manifests, blobs.name, architecture)
-      const content = await blobs.document(chosen)
-      put(chosen.digest, { content })
-      const inner = parseDocument(content, blobs.name)
-      if (inner.kind === 'manifest') manifests.push(inner.manifest)
+      const descriptor = chooseManifest(document.manifests, blobs.name, architecture)
+      const content = await blobs.document(descriptor)
+      addBlob(descriptor.digest, { content })
+      const platformDocument = parseDocument(content, blobs.name)
+      if (platformDocument.kind === 'manifest') manifests.push(platformDocument.manifest)
     }
   }
+
   for (const { config, layers } of manifests) {
     const content = await blobs.document(config)
     if (document.kind === 'manifest') {
@@ -56,16 +57,17 @@ export async function archiveContainer(
         chooseManifest([{ ...config, platform }], blobs.name, architecture)
       }
     }
-    put(config.digest, { content })
+    addBlob(config.digest, { content })
     for (const layer of layers) {
       signal.throwIfAborted()
-      put(layer.digest, { source: await blobs.file(layer) })
+      addBlob(layer.digest, { source: await blobs.file(layer) })
     }
   }
+
   const index = { schemaVersion: 2, manifests: [root] }
   const sources: TarSource[] = [
-    { type: 'content', target: 'oci-layout', content: '{"imageLayoutVersion":"1.0.0"}', ...SAME },
-    { type: 'content', target: 'index.json', content: JSON.stringify(index), ...SAME },
+    { type: 'content', target: 'oci-layout', content: '{"imageLayoutVersion":"1.0.0"}', ...FIXED_METADATA },
+    { type: 'content', target: 'index.json', content: JSON.stringify(index), ...FIXED_METADATA },
     ...[...entries.values()].toSorted((a, b) => (a.target < b.target ? -1 : 1)),
   ]
   await pipeline(packTar(sources, { concurrency: 1 }), createWriteStream(path), { signal })

@@ -42,32 +42,34 @@ interface LocalFile {
 
 export async function makeBundle(
   parts: readonly BundlePart[],
-  head: Pick<BundleManifest, 'network' | 'distribution'>,
+  metadata: Pick<BundleManifest, 'network' | 'distribution'>,
   options: MakeBundleOptions,
 ): Promise<BundleManifest> {
   const { output, signal, now } = options
-  const at = now().toISOString()
+  const createdAt = now().toISOString()
   // Build a throwaway bundle manifest to validate the file names, so that an invalid name fails before any download.
-  manifestOf(new Map(parts.map((part) => [part, UNKNOWN])), { at, ...head })
+  buildManifest(new Map(parts.map((part) => [part, PLACEHOLDER_FILE])), { at: createdAt, ...metadata })
   refuseExisting(output)
-  const work = `${output}.parts`
-  const got = new Map<BundlePart, LocalFile>()
+
+  const workDirectory = `${output}.parts`
+  const obtainedFiles = new Map<BundlePart, LocalFile>()
   const missing: string[] = []
-  await storing(`cannot write beside ${output}`, () => mkdir(work, { recursive: true }))
-  const content = await storing(`cannot write in ${work}`, () =>
+  await withDiskErrors(`cannot write beside ${output}`, () => mkdir(workDirectory, { recursive: true }))
+  const content = await withDiskErrors(`cannot write in ${workDirectory}`, () =>
     startContent({
-      directory: join(work, 'files'),
+      directory: join(workDirectory, 'files'),
       bytesPerSecond: null,
       origin: options.origin,
       log: () => undefined,
       count: () => undefined,
     }),
   )
+
   try {
     for (const part of parts) {
       try {
-        const file = await obtain(part, { ...options, work, content })
-        got.set(part, file)
+        const file = await obtainPart(part, { ...options, work: workDirectory, content })
+        obtainedFiles.set(part, file)
         options.onPart(part, file.size)
       } catch (error) {
         signal.throwIfAborted()
@@ -79,96 +81,103 @@ export async function makeBundle(
   } finally {
     await content.stop()
   }
+
   if (missing.length > 0) {
-    const what = missing.length === 1 ? 'is missing' : 'are missing'
-    throw new ContentError('MUSTER_E_CONTENT_ORIGIN', `${missing.join(', ')} ${what}`, AGAIN)
+    const predicate = missing.length === 1 ? 'is missing' : 'are missing'
+    throw new ContentError('MUSTER_E_CONTENT_ORIGIN', `${missing.join(', ')} ${predicate}`, RETRY_HINT)
   }
-  const manifest = manifestOf(got, { at, ...head })
-  const paths = new Map([...got.values()].map(({ sha256, path }) => [sha256, path]))
-  await storing(`cannot write ${output}`, () => write(manifest, paths, output, signal))
-  await rm(work, { recursive: true, force: true })
+
+  const manifest = buildManifest(obtainedFiles, { at: createdAt, ...metadata })
+  const paths = new Map([...obtainedFiles.values()].map(({ sha256, path }) => [sha256, path]))
+  await withDiskErrors(`cannot write ${output}`, () => writeBundle(manifest, paths, output, signal))
+  await rm(workDirectory, { recursive: true, force: true })
   return manifest
 }
 
-const UNKNOWN = { sha256: '0'.repeat(64), size: 0 }
+const PLACEHOLDER_FILE = { sha256: '0'.repeat(64), size: 0 }
 
-function manifestOf(
-  got: ReadonlyMap<BundlePart, Pick<LocalFile, 'sha256' | 'size'>>,
-  head: Pick<BundleManifest, 'at' | 'network' | 'distribution'>,
+function buildManifest(
+  obtainedFiles: ReadonlyMap<BundlePart, Pick<LocalFile, 'sha256' | 'size'>>,
+  metadata: Pick<BundleManifest, 'at' | 'network' | 'distribution'>,
 ): BundleManifest {
-  const all = [...got].map(([part, { sha256, size }]) => {
+  const entries = [...obtainedFiles].map(([part, { sha256, size }]) => {
     const { what, name, arch, source, file, architectures } = part
     const path = `${what === 'container' ? 'os' : what}/${file}`
     return { path, what, name, arch, source, sha256, size, ...(architectures && { architectures }) }
   })
-  const muster = all.filter(({ what }) => what === 'muster')
-  const files = all.filter(({ what }) => what !== 'muster')
+  const muster = entries.filter(({ what }) => what === 'muster')
+  const files = entries.filter(({ what }) => what !== 'muster')
+
   const parsed = manifestSchema.safeParse({
     apiVersion: 'muster/v1',
-    ...head,
+    ...metadata,
     files,
     ...(muster.length > 0 && { muster }),
   })
   if (parsed.success) return parsed.data
+
   const [issue] = parsed.error.issues
   const [list, index] = issue?.path ?? []
-  const named = list === 'muster' ? muster : files
-  const what = typeof index === 'number' ? named[index]?.name : issue?.path.join('.')
+  const listedFiles = list === 'muster' ? muster : files
+  const subject = typeof index === 'number' ? listedFiles[index]?.name : issue?.path.join('.')
   throw new ContentError(
     'MUSTER_E_CONTENT_FILE',
-    `a bundle cannot contain ${what}, because the field ${issue?.path.at(-1)?.toString()} is invalid: ${issue?.message}`,
+    `a bundle cannot contain ${subject}, because the field ${issue?.path.at(-1)?.toString()} is invalid: ${issue?.message}`,
     `a name can have up to 200 characters, a file up to 16 GiB, and a bundle up to ${FILES_MAX} files`,
   )
 }
 
-const AGAIN = 'fix this error, then run the same command again: files that were already downloaded are reused'
+const RETRY_HINT =
+  'fix this error, then run the same command again: files that were already downloaded are reused'
 
 interface BuildContext extends MakeBundleOptions {
   readonly work: string
   readonly content: Content
 }
 
-async function obtain(part: BundlePart, options: BuildContext): Promise<LocalFile> {
+async function obtainPart(part: BundlePart, options: BuildContext): Promise<LocalFile> {
   const { from } = part
   switch (from.kind) {
     case 'path':
-      return await measure(from.path)
+      return await describeFile(from.path)
     case 'installed': {
       const path = join(options.work, part.file)
       const name = part.file.replace(/\.tar\.gz$/, '')
-      await storing(`cannot write ${path}`, () => packInstalled(from.prefix, name, path, options.signal))
-      return await measure(path)
+      await withDiskErrors(`cannot write ${path}`, () =>
+        packInstalled(from.prefix, name, path, options.signal),
+      )
+      return await describeFile(path)
     }
     case 'known':
       return (await findLocally(from, options)) ?? (await download(part, from, options))
     case 'registry': {
-      const { work, registries, origin, signal } = options
+      const { work: workDirectory, registries, origin, signal } = options
       const { reference, architectures } = from
-      const layers = join(work, 'layers')
+      const layers = join(workDirectory, 'layers')
       const blobs = registryBlobs({ reference, registries, work: layers, env: origin.env, signal })
-      const path = join(work, part.file)
-      await storing(`cannot write ${path}`, () => archiveContainer(blobs, architectures, path, signal))
-      return await measure(path)
+      const path = join(workDirectory, part.file)
+      await withDiskErrors(`cannot write ${path}`, () => archiveContainer(blobs, architectures, path, signal))
+      return await describeFile(path)
     }
   }
 }
 
-type Known = Extract<PartSource, { kind: 'known' }>
+type KnownSource = Extract<PartSource, { kind: 'known' }>
 
 async function findLocally(
-  { sha256, names }: Known,
+  { sha256, names }: KnownSource,
   { folders }: MakeBundleOptions,
 ): Promise<LocalFile | null> {
   for (const path of folders.flatMap((folder) => names.map((name) => join(folder, name)))) {
-    const found = (await stat(path).catch(() => null))?.isFile() ? await measure(path) : null
-    if (found?.sha256 === sha256) return found
+    const candidate = (await stat(path).catch(() => null))?.isFile() ? await describeFile(path) : null
+    if (candidate?.sha256 === sha256) return candidate
   }
   return null
 }
 
 async function download(
   part: BundlePart,
-  { sha256, url, names }: Known,
+  { sha256, url, names }: KnownSource,
   options: BuildContext,
 ): Promise<LocalFile> {
   const { content, folders, signal } = options
@@ -179,6 +188,7 @@ async function download(
       `put the file in that folder as ${names[0]}, or specify its folder with --from`,
     )
   }
+
   const abort = new AbortController()
   const path = await content.ensure(
     { sha256, size: null, url, name: part.name.slice(0, 128) },
@@ -187,7 +197,7 @@ async function download(
       // Abort the download at the first error, because it would otherwise be retried forever while the user waits.
       progress: ({ bytes, size, problem }) => {
         if (problem === null) options.onProgress(part, bytes, size)
-        else abort.abort(new ContentError(problem.code, problem.message, AGAIN))
+        else abort.abort(new ContentError(problem.code, problem.message, RETRY_HINT))
       },
     },
   )
@@ -195,14 +205,14 @@ async function download(
 }
 
 /** Returns a file's checksum and size. Symlinks are resolved, because tar would store the link itself. */
-async function measure(given: string): Promise<LocalFile> {
+async function describeFile(requestedPath: string): Promise<LocalFile> {
   try {
-    const path = await realpath(given)
-    const found = await stat(path)
-    if (!found.isFile()) throw new Error('it is not a file')
-    return { path, sha256: await sha256Of(path), size: found.size }
+    const path = await realpath(requestedPath)
+    const stats = await stat(path)
+    if (!stats.isFile()) throw new Error('it is not a file')
+    return { path, sha256: await sha256Of(path), size: stats.size }
   } catch (error) {
-    throw diskError(error, `cannot read ${given}`)
+    throw diskError(error, `cannot read ${requestedPath}`)
   }
 }
 
@@ -215,7 +225,7 @@ function refuseExisting(path: string): void {
   )
 }
 
-async function write(
+async function writeBundle(
   manifest: BundleManifest,
   paths: ReadonlyMap<string, string>,
   output: string,
@@ -223,6 +233,7 @@ async function write(
 ): Promise<void> {
   const bytes = filesOf(manifest).reduce((sum, { size }) => sum + size, 0)
   await needSpace(dirname(output), bytes, output)
+
   const mtime = new Date(manifest.at)
   const sources: TarSource[] = [
     {
@@ -237,21 +248,24 @@ async function write(
       return { type: 'file', source: paths.get(sha256) ?? '', target, mtime, mode }
     }),
   ]
-  const beside = `${output}.part`
+
+  const partialPath = `${output}.part`
   try {
-    await pipeline(packTar(sources, { concurrency: 1 }), createWriteStream(beside), { signal })
-    await moveDurably(beside, output)
+    await pipeline(packTar(sources, { concurrency: 1 }), createWriteStream(partialPath), { signal })
+    await moveDurably(partialPath, output)
   } finally {
-    await rm(beside, { force: true })
+    await rm(partialPath, { force: true })
   }
 }
 
-async function storing<T>(what: string, run: () => Promise<T>): Promise<T> {
+async function withDiskErrors<T>(errorPrefix: string, run: () => Promise<T>): Promise<T> {
   try {
     return await run()
   } catch (error) {
-    const isOfDisk = error instanceof Error && 'syscall' in error
-    const failure = isOfDisk ? diskError(error, what) : error
-    throw failure instanceof ContentError ? new ContentError(failure.code, failure.message, AGAIN) : failure
+    const isDiskError = error instanceof Error && 'syscall' in error
+    const failure = isDiskError ? diskError(error, errorPrefix) : error
+    throw failure instanceof ContentError
+      ? new ContentError(failure.code, failure.message, RETRY_HINT)
+      : failure
   }
 }

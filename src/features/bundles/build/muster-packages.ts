@@ -24,18 +24,18 @@ export interface PackageSearch {
   readonly program: string
 }
 
-export function musterParts({ version, architectures, folders, program }: PackageSearch): {
+export function musterParts({ version, architectures, folders, program: binary }: PackageSearch): {
   readonly parts: readonly BundlePart[]
   readonly remarks: readonly string[]
 } {
   const parts: BundlePart[] = []
-  const remarks: string[] = []
+  const warnings: string[] = []
   for (const arch of architectures) {
     const cpu = CPU_ARCHITECTURES[arch]
     if (cpu === undefined) continue
     const tarball = `muster-${version}-linux-${cpu}.tar.gz`
 
-    const part = (file: string, from: BundlePart['from']): BundlePart => ({
+    const packagePart = (file: string, from: BundlePart['from']): BundlePart => ({
       what: 'muster',
       name: file,
       arch,
@@ -44,27 +44,29 @@ export function musterParts({ version, architectures, folders, program }: Packag
       from,
     })
 
-    const found = [tarball, `muster_${version}_${arch}.deb`].flatMap((file) => {
-      const path = folders.map((folder) => join(folder, file)).find((each) => existsSync(each))
-      return path === undefined ? [] : [part(file, { kind: 'path', path })]
+    const packages = [tarball, `muster_${version}_${arch}.deb`].flatMap((file) => {
+      const path = folders.map((folder) => join(folder, file)).find((candidate) => existsSync(candidate))
+      return path === undefined ? [] : [packagePart(file, { kind: 'path', path })]
     })
-    parts.push(...found)
-    if (found.length > 0) continue
-    const prefix = arch === ownArchitecture() ? prefixOf(program) : null
+    parts.push(...packages)
+    if (packages.length > 0) continue
+
+    const prefix = arch === ownArchitecture() ? prefixOf(binary) : null
     if (prefix === null) {
-      remarks.push(
+      warnings.push(
         `muster itself is missing for ${arch}: put ${tarball} beside the configuration file, or specify its folder with --from`,
       )
       continue
     }
-    parts.push(part(tarball, { kind: 'installed', prefix }))
+
+    parts.push(packagePart(tarball, { kind: 'installed', prefix }))
     if (!existsSync(join(prefix, 'lib/muster/carried'))) {
-      remarks.push(
+      warnings.push(
         `the bundle includes this computer’s muster installation, without the tools ip and wg: if the machines lack them, put ${tarball} beside the configuration`,
       )
     }
   }
-  return { parts, remarks }
+  return { parts, remarks: warnings }
 }
 
 export async function packInstalled(
@@ -93,6 +95,7 @@ export async function packInstalled(
       })
     }
   }
+
   sources.sort((a, b) => (a.target < b.target ? -1 : 1))
   // Use a low compression level: most of the data is the Node binary, on which higher levels save little.
   await pipeline(packTar(sources, { concurrency: 1 }), createGzip({ level: 3 }), createWriteStream(path), {

@@ -46,10 +46,11 @@ export function partsOf(
 ): PlannedBundle {
   if (kind === 'etcd') return etcdParts(etcd, architectures)
   if (k3s === null) return { parts: [], remarks: [] }
+
   const { version, images, kubevip, manifests = [] } = k3s
-  const programs = programsFor(k3s.artefacts, architectures)
-  const remarks = [
-    ...unnamed(kind, k3s.artefacts, architectures),
+  const binaries = binariesFor(k3s.artefacts, architectures)
+  const warnings = [
+    ...missingArchitectureWarnings(kind, k3s.artefacts, architectures),
     ...(k3s.artefacts.length > 0
       ? []
       : [
@@ -66,14 +67,15 @@ export function partsOf(
           `one of the archives must contain ${kubevip.image}:${kubevip.version}, which provides the virtual IP ${kubevip.eip}`,
         ]),
   ]
+
   const parts = [
-    ...programs.map(({ arch, sha256, url }): BundlePart => {
-      const names = [...(url === null ? [] : [fileOf(url)]), kind, `${kind}-${arch}`]
+    ...binaries.map(({ arch, sha256, url }): BundlePart => {
+      const names = [...(url === null ? [] : [fileNameOf(url)]), kind, `${kind}-${arch}`]
       return {
         what: 'program',
         name: `${kind} ${version ?? ''}`.trim(),
         arch,
-        source: sourceOf(url),
+        source: redactedSource(url),
         file: `${kind}-${arch}`,
         from: { kind: 'known', sha256, url, names },
       }
@@ -83,24 +85,24 @@ export function partsOf(
         what: 'images',
         name,
         arch: null,
-        source: sourceOf(url),
+        source: redactedSource(url),
         file: name,
-        from: { kind: 'known', sha256, url, names: [name, ...(url === null ? [] : [fileOf(url)])] },
+        from: { kind: 'known', sha256, url, names: [name, ...(url === null ? [] : [fileNameOf(url)])] },
       }),
     ),
     // Manifests without a URL are not bundled, because they are distributed with the configuration.
     ...manifests.flatMap(({ name, sha256, url }) => (url === null ? [] : appPart(name, 'yaml', url, sha256))),
   ]
-  return { parts, remarks }
+  return { parts, remarks: warnings }
 }
 
 const appPart = (name: string, extension: string, url: string, sha256: string): BundlePart => ({
   what: 'manifest',
   name,
   arch: null,
-  source: sourceOf(url),
+  source: redactedSource(url),
   file: `${name}.${extension}`,
-  from: { kind: 'known', sha256, url, names: [fileOf(url)] },
+  from: { kind: 'known', sha256, url, names: [fileNameOf(url)] },
 })
 
 /** Lists the archives of Helm charts that have a URL. Their values may be secret, and stay in the configuration. */
@@ -117,88 +119,97 @@ export const chartParts = (manifests: readonly LocalManifest[]): PlannedBundle =
 })
 
 function etcdParts(etcd: EtcdArchives, architectures: readonly string[]): PlannedBundle {
-  const remarks = [
-    ...unnamed('etcd', etcd, architectures),
+  const warnings = [
+    ...missingArchitectureWarnings('etcd', etcd, architectures),
     ...(etcd.length > 0
       ? []
       : ['etcd itself is missing: set distribution.download, or install it on each machine']),
   ]
-  const parts = programsFor(etcd, architectures).map(({ arch, sha256, url }): BundlePart => {
+
+  const parts = binariesFor(etcd, architectures).map(({ arch, sha256, url }): BundlePart => {
     // Put the architecture into the file name, because a mirror may use the same name for all architectures.
     const file = `etcd-${arch}.tar.gz`
-    const named = url === null ? file : fileOf(url)
-    const version = /v\d+\.\d+\.\d+/.exec(named)?.[0] ?? ''
+    const downloadName = url === null ? file : fileNameOf(url)
+    const version = /v\d+\.\d+\.\d+/.exec(downloadName)?.[0] ?? ''
     return {
       what: 'program',
       name: `etcd ${version}`.trim(),
       arch,
-      source: sourceOf(url),
+      source: redactedSource(url),
       file,
-      from: { kind: 'known', sha256, url, names: [named] },
+      from: { kind: 'known', sha256, url, names: [downloadName] },
     }
   })
-  return { parts, remarks }
+  return { parts, remarks: warnings }
 }
 
 /** Returns the default architectures for container images: those in the configuration, or else this computer's. */
 export function architecturesOf({ k3s }: ClusterSettings, etcd: EtcdArchives): readonly string[] {
-  const named = (k3s?.artefacts ?? etcd).map(({ arch }) => arch)
-  return named.length > 0 ? named : [platformArchitecture()]
+  const configured = (k3s?.artefacts ?? etcd).map(({ arch }) => arch)
+  return configured.length > 0 ? configured : [platformArchitecture()]
 }
 
 type Artefacts = KubernetesSettings['artefacts']
 
-const programsFor = (artefacts: Artefacts, architectures: readonly string[]): Artefacts =>
+const binariesFor = (artefacts: Artefacts, architectures: readonly string[]): Artefacts =>
   artefacts.filter(({ arch }) => architectures.length === 0 || architectures.includes(arch))
 
-const unnamed = (kind: string, artefacts: Artefacts, architectures: readonly string[]): string[] =>
+const missingArchitectureWarnings = (
+  kind: string,
+  artefacts: Artefacts,
+  architectures: readonly string[],
+): string[] =>
   architectures
-    .filter((arch) => artefacts.length > 0 && !artefacts.some((each) => each.arch === arch))
+    .filter((arch) => artefacts.length > 0 && !artefacts.some((artefact) => artefact.arch === arch))
     .map((arch) => `${kind} for ${arch} is missing: distribution.download has no entry for that architecture`)
 
 /** Parses an OS image argument, which is a local path or any form that `muster upgrade` accepts. */
-export function systemPart(word: string, architectures: readonly string[]): BundlePart | null {
-  const image = imageOf(word, null)
+export function systemPart(arg: string, architectures: readonly string[]): BundlePart | null {
+  const image = imageOf(arg, null)
   if (image !== null && image.source !== null) {
     const { arch, digest: sha256, source } = image
     if (source.startsWith('file:')) return null
-    const name = `${arch === null ? '' : `${arch}-`}${safe(fileOf(source))}`
+    const name = `${arch === null ? '' : `${arch}-`}${safeFileName(fileNameOf(source))}`
     return {
       what: 'os',
       name,
       arch,
-      source: sourceOf(source),
+      source: redactedSource(source),
       file: name,
-      from: { kind: 'known', sha256, url: source, names: [fileOf(source)] },
+      from: { kind: 'known', sha256, url: source, names: [fileNameOf(source)] },
     }
   }
-  const [, text] = /^(?:docker|oci):(?:\/\/)?(.+)$/.exec(word) ?? []
+
+  const [, text] = /^(?:docker|oci):(?:\/\/)?(.+)$/.exec(arg) ?? []
   const reference = text === undefined ? null : parseReference(text)
   if (reference !== null) {
     const { repository, target, digest } = reference
-    const name = safe(`${posix.basename(repository)}-${digest === null ? target : digest.slice(7, 19)}.tar`)
+    const name = safeFileName(
+      `${posix.basename(repository)}-${digest === null ? target : digest.slice(7, 19)}.tar`,
+    )
     return {
       what: 'container',
       name,
       arch: null,
       architectures: [...architectures],
-      source: word,
+      source: arg,
       file: name,
       from: { kind: 'registry', reference, architectures },
     }
   }
-  const [, kind, path = ''] = /^(?:(ocifile|file):)?([^:]+)$/.exec(word) ?? []
+
+  const [, kind, path = ''] = /^(?:(ocifile|file):)?([^:]+)$/.exec(arg) ?? []
   if (path === '') return null
-  const name = safe(posix.basename(path))
+  const name = safeFileName(posix.basename(path))
   const what = kind === 'ocifile' ? 'container' : 'os'
   return { what, name, arch: null, source: null, file: name, from: { kind: 'path', path } }
 }
 
 /** Removes credentials and signatures from a URL before it is stored in the bundle, which is not encrypted. */
-const sourceOf = (url: string | null): string | null => (url === null ? null : redactedUrl(url))
+const redactedSource = (url: string | null): string | null => (url === null ? null : redactedUrl(url))
 
-const fileOf = (url: string): string => percentDecoded(posix.basename(new URL(url).pathname))
+const fileNameOf = (url: string): string => percentDecoded(posix.basename(new URL(url).pathname))
 
 /** Converts a name into a file name that is valid on any file system. */
-const safe = (name: string): string =>
+const safeFileName = (name: string): string =>
   name.replaceAll(/[^A-Za-z0-9._+-]/g, '_').replace(/^[^A-Za-z0-9]+/, '') || 'os'

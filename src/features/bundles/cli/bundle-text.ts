@@ -6,7 +6,7 @@ import { table } from '../../../cli/terminal/table.ts'
 import { shellWord } from '../../../core/base/shell-quoted.ts'
 import { type BundledFile, type BundleManifest, filesOf } from '../manifest.ts'
 
-const KINDS: Readonly<Record<BundledFile['what'], string>> = {
+const KIND_LABELS: Readonly<Record<BundledFile['what'], string>> = {
   program: 'program',
   images: 'container images',
   manifest: 'manifests',
@@ -21,7 +21,7 @@ export const bundleBytes = (bundle: BundleManifest): number =>
 export function bundleTable(bundle: BundleManifest): string[] {
   const rows = filesOf(bundle).map(({ what, name, arch, size }) =>
     [
-      KINDS[what],
+      KIND_LABELS[what],
       arch === null || name.startsWith(`${arch}-`) ? name : `${name} for ${arch}`,
       sizeText(size),
     ].map(plain),
@@ -30,29 +30,32 @@ export function bundleTable(bundle: BundleManifest): string[] {
 }
 
 export function upgradeCommands({ files }: BundleManifest): string[] {
-  const systems = files.filter(({ what }) => what === 'os' || what === 'container')
-  return releasesOf(systems).map((images) => `  muster upgrade ${wordsOf(images).map(shown).join(' ')}`)
+  const osImages = files.filter(({ what }) => what === 'os' || what === 'container')
+  return groupIntoReleases(osImages).map(
+    (images) => `  muster upgrade ${upgradeArgs(images).map(quoteArg).join(' ')}`,
+  )
 }
 
 /** Returns the commands to run on each machine to update muster from the bundle (docs/updating-muster.md). */
 export const updateCommands = ({ muster = [] }: BundleManifest): string[] =>
   muster.map(({ name, sha256 }) => {
-    const file = shown(name)
+    const file = quoteArg(name)
     const install = name.endsWith('.deb')
       ? `apt install ./${file}`
       : `tar -C /usr/local --strip-components=1 -xzf ${file} && systemctl restart muster`
     return `  muster bundle fetch ${file}@sha256:${sha256} && ${install}`
   })
 
-const shown = (word: string): string => shellWord(plain(word))
+const quoteArg = (arg: string): string => shellWord(plain(arg))
 
 /** Groups a bundle's OS images into sets for one upgrade each, with at most one image per CPU architecture. */
-function releasesOf(systems: readonly BundledFile[]): BundledFile[][] {
+function groupIntoReleases(osImages: readonly BundledFile[]): BundledFile[][] {
   const releases: BundledFile[][] = []
-  for (const file of systems) {
+  for (const file of osImages) {
     const release = releases.find(
-      (others) =>
-        isOfOneKind(file) && others.every((other) => isOfOneKind(other) && other.arch !== file.arch),
+      (group) =>
+        isArchSpecificDownload(file) &&
+        group.every((other) => isArchSpecificDownload(other) && other.arch !== file.arch),
     )
     if (release === undefined) releases.push([file])
     else release.push(file)
@@ -60,16 +63,17 @@ function releasesOf(systems: readonly BundledFile[]): BundledFile[][] {
   return releases
 }
 
-const isOfOneKind = ({ arch, source }: BundledFile): boolean => arch !== null && source !== null
+const isArchSpecificDownload = ({ arch, source }: BundledFile): boolean => arch !== null && source !== null
 
 /**
  * Returns the `muster upgrade` arguments that install an offline bundle's OS images. Several images are given by URL
  * and checksum. That works offline too, because machines look for the checksum in the bundle before downloading.
  */
-function wordsOf(images: readonly BundledFile[]): string[] {
-  const [first, ...more] = images
+function upgradeArgs(images: readonly BundledFile[]): string[] {
+  const [first, ...remaining] = images
   if (first === undefined) return []
-  if (more.length > 0) return images.map(({ arch, source, sha256 }) => `${arch}=${source}@sha256:${sha256}`)
+  if (remaining.length > 0)
+    return images.map(({ arch, source, sha256 }) => `${arch}=${source}@sha256:${sha256}`)
   const { name, architectures = [] } = first
   return [`bundle:${name}`, ...(architectures.length > 0 ? ['--arch', ...architectures] : [])]
 }

@@ -28,13 +28,14 @@ export function addBundleCheck(bundle: Command, context: Context): void {
 async function check(path: string, { json }: JsonOption, context: Context): Promise<void> {
   const bundle = await readBundle(path, {
     begin: () => undefined,
-    take: async (_, pieces) => {
+    take: async (_, chunks) => {
       const hash = createHash('sha256')
-      for await (const piece of pieces) hash.update(piece)
+      for await (const chunk of chunks) hash.update(chunk)
       return hash.digest('hex')
     },
   })
   if (json) return context.printJson({ ok: true, bundle })
+
   const { network, at } = bundle
   context.print(bundleTable(bundle).join('\n'))
   context.print(

@@ -45,31 +45,33 @@ export function addBundleFetch(bundle: Command, context: Context): void {
       'the file to write (default: its name in the bundle, in the current directory)',
     )
     .addHelpText('after', HELP)
-    .action((word: string, options: Options) => fetchFile(word, options, context))
+    .action((arg: string, options: Options) => fetchFile(arg, options, context))
 }
 
-async function fetchFile(word: string, options: Options, context: Context): Promise<void> {
+async function fetchFile(arg: string, options: Options, context: Context): Promise<void> {
   const { name, sha256 = null } =
-    /^(?<name>[^/@]+)(?:@sha256:(?<sha256>[0-9a-f]{64}))?$/.exec(word)?.groups ?? {}
+    /^(?<name>[^/@]+)(?:@sha256:(?<sha256>[0-9a-f]{64}))?$/.exec(arg)?.groups ?? {}
   if (name === undefined) {
     throw new UsageError(
-      `${JSON.stringify(word)} is not the name of a file in a bundle`,
+      `${JSON.stringify(arg)} is not the name of a file in a bundle`,
       'use NAME, or NAME@sha256:DIGEST as `muster bundle load` printed it',
     )
   }
+
   const file = resolve(options.output ?? name)
-  const there = await checksumOf(file)
-  if (there === null) {
+  const existingChecksum = await checksumOf(file)
+  if (existingChecksum === null) {
     await download({ name, sha256 }, file, context, options)
   }
   // Accept an existing file with the same checksum, so that users can rerun `bundle fetch` after a failed installation.
-  else if (there !== sha256) {
+  else if (existingChecksum !== sha256) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       `${file} already exists`,
       'move the existing file, or choose a different path with --output',
     )
   }
+
   if (options.json) context.printJson({ file })
   else context.print(plain(file))
 }
@@ -80,28 +82,31 @@ function checksumOf(path: string): Promise<string | null> {
 }
 
 async function download(
-  wanted: PartOf<typeof BUNDLE_ROUTES.bundleFile, 'request', 'input'>,
+  request: PartOf<typeof BUNDLE_ROUTES.bundleFile, 'request', 'input'>,
   file: string,
   { connect, io }: Context,
   options: Options,
 ): Promise<void> {
-  const answer = await connect(options).routes(BUNDLE_ROUTES).bundleFile(wanted)
+  const answer = await connect(options).routes(BUNDLE_ROUTES).bundleFile(request)
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
-  const beside = `${file}.part`
-  const leaving = io.leaving()
+
+  const partialPath = `${file}.part`
+  const interrupted = io.leaving()
   try {
     const { mode } = await stat(answer.path)
-    await pipeline(createReadStream(answer.path), createWriteStream(beside, { mode }), { signal: leaving })
-    await rename(beside, file)
+    await pipeline(createReadStream(answer.path), createWriteStream(partialPath, { mode }), {
+      signal: interrupted,
+    })
+    await rename(partialPath, file)
   } catch (error) {
-    await rm(beside, { force: true })
-    if (leaving.aborted) {
+    await rm(partialPath, { force: true })
+    if (interrupted.aborted) {
       throw new CliError('MUSTER_E_REFUSED', 'interrupted: nothing was written', 'run the command again')
     }
-    const why = errorText(error)
+    const reason = errorText(error)
     throw new CliError(
       'MUSTER_E_REFUSED',
-      `cannot write ${file}: ${why}`,
+      `cannot write ${file}: ${reason}`,
       'run it as root, in a folder with enough free space',
     )
   }

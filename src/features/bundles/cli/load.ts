@@ -45,9 +45,11 @@ export function addBundleLoad(bundle: Command, context: Context): void {
 async function load(file: string, options: JsonOption & SocketOption, context: Context): Promise<void> {
   const client = context.connect(options)
   const status = await client.status()
+
   context.printNote(`verifying and storing ${file}, which can take several minutes`)
   const answer = await client.routes(BUNDLE_ROUTES).loadBundle({ path: resolve(file) })
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
+
   const { bundle } = answer
   if (options.json) return context.printJson({ ok: true, bundle })
   context.print([...bundleTable(bundle), '', ...nextSteps(bundle, status)].join('\n'))
@@ -55,20 +57,24 @@ async function load(file: string, options: JsonOption & SocketOption, context: C
 
 function nextSteps(bundle: BundleManifest, { cluster, distribution }: StatusDocument): string[] {
   const { kind, version } = bundle.distribution
-  const isNext = cluster.id !== null && version !== null && distribution.version !== version
-  const systems = upgradeCommands(bundle)
-  const updates = updateCommands(bundle)
+  const isOtherVersion = cluster.id !== null && version !== null && distribution.version !== version
+  const osUpgrades = upgradeCommands(bundle)
+  const musterUpdates = updateCommands(bundle)
+
   return [
     'The other machines download these files from this machine.',
-    ...(isNext && bundle.files.some(({ what }) => what === 'program')
+    ...(isOtherVersion && bundle.files.some(({ what }) => what === 'program')
       ? [
           plain(`To upgrade to ${kind} ${version}, with the configuration that the bundle was made from:`),
           '  muster config apply FILE',
         ]
       : []),
-    ...(systems.length > 0 ? ['To upgrade the operating system:', ...systems] : []),
-    ...(updates.length > 0
-      ? ['To update muster itself, one machine after another, in the way it was installed there:', ...updates]
+    ...(osUpgrades.length > 0 ? ['To upgrade the operating system:', ...osUpgrades] : []),
+    ...(musterUpdates.length > 0
+      ? [
+          'To update muster itself, one machine after another, in the way it was installed there:',
+          ...musterUpdates,
+        ]
       : []),
   ]
 }

@@ -81,28 +81,37 @@ async function make(files: readonly string[], options: Options, context: Context
   const { network } = config.settings
   const origin = originOptionsOf(config)
   const architectures = architecturesIn(options)
-  const leaving = io.leaving()
+  const interrupted = io.leaving()
+
   if (options.k3s && config.settings.cluster.distribution !== 'k3s') {
     throw new UsageError(
       `--k3s is only valid for k3s clusters, but distribution.kind is ${config.settings.cluster.distribution}`,
       'omit --k3s, and specify the release in distribution.download',
     )
   }
+
   const cluster = options.k3s
-    ? await withRelease(config.settings.cluster, architectures, config.origin.k3s.reveal(), origin, leaving)
+    ? await withRelease(
+        config.settings.cluster,
+        architectures,
+        config.origin.k3s.reveal(),
+        origin,
+        interrupted,
+      )
     : config.settings.cluster
   const folders = [
     ...new Set([...(options.from ?? []), ...config.sources.map(dirname)].map((path) => resolve(path))),
   ]
-  const { parts, remarks } = partsToBundle(cluster, config, options, {
+  const { parts, remarks: warnings } = partsToBundle(cluster, config, options, {
     version: context.version,
     folders,
     program: process.argv[1] ?? '',
   })
-  for (const each of remarks) printNote(each)
+  for (const warning of warnings) printNote(warning)
+
   const distribution = { kind: cluster.distribution, version: cluster.k3s?.version ?? null }
   const output = resolve(options.output ?? fileName(network, distribution))
-  const progress = progressOn(context)
+  const showProgress = createProgressPrinter(context)
   const bundle = await makeBundle(
     parts,
     { network, distribution },
@@ -111,46 +120,48 @@ async function make(files: readonly string[], options: Options, context: Context
       folders,
       origin,
       registries: config.os.registries,
-      signal: leaving,
+      signal: interrupted,
       now: io.now,
       onProgress: ({ name }, bytes, size) =>
-        progress(`${name}: ${sizeText(bytes)}${size === null ? '' : ` of ${sizeText(size)}`}`),
+        showProgress(`${name}: ${sizeText(bytes)}${size === null ? '' : ` of ${sizeText(size)}`}`),
       onPart: ({ name, arch }, size) => {
-        progress('')
+        showProgress('')
         printNote(`${name}${arch === null ? '' : ` for ${arch}`}: ${sizeText(size)}`)
       },
       onError: (_, { message, hint }) => {
-        progress('')
+        showProgress('')
         printNote(`${terminal.bad('missing:')} ${message}`)
         printNote(`  hint: ${hint}`)
       },
     },
   ).catch((error: unknown) => {
-    if (leaving.aborted) return null
+    if (interrupted.aborted) return null
     throw error
   })
+
   if (bundle === null) {
-    progress('')
+    showProgress('')
     printNote('interrupted: run the same command again to continue')
     return end(EXIT.failed)
   }
-  if (options.json) return context.printJson({ file: output, bundle, remarks })
+
+  if (options.json) return context.printJson({ file: output, bundle, remarks: warnings })
   context.print(bundleTable(bundle).join('\n'))
   context.print(`${plain(output)}: ${sizeText(bundleBytes(bundle))}`)
-  if (bundleBytes(bundle) > FAT_MAX) {
+  if (bundleBytes(bundle) > FAT32_BYTES_MAX) {
     printNote('This file is too large for a USB stick with FAT32: format the stick with exFAT or ext4.')
   }
 }
 
 /** The largest bundle that fits on FAT32, which most new USB sticks use and which limits files to 4 GiB. */
-const FAT_MAX = 4 * 1024 ** 3 - 1024 ** 2
+const FAT32_BYTES_MAX = 4 * 1024 ** 3 - 1024 ** 2
 
 const architecturesIn = ({ arch = [] }: Options): ReleaseArchitecture[] =>
-  [...new Set(arch)].map((word) => {
-    const known = ARCHES.find((each) => each === word)
-    if (known !== undefined) return known
+  [...new Set(arch)].map((arg) => {
+    const architecture = ARCHES.find((candidate) => candidate === arg)
+    if (architecture !== undefined) return architecture
     throw new UsageError(
-      `unknown architecture --arch ${JSON.stringify(word)}`,
+      `unknown architecture --arch ${JSON.stringify(arg)}`,
       `use ${ARCHES.join(', ')}: x86_64 is amd64, and aarch64 is arm64`,
     )
   })
@@ -161,27 +172,32 @@ function partsToBundle(
   { os = [], arch = [] }: Options,
   search: Omit<PackageSearch, 'architectures'>,
 ): { parts: BundlePart[]; remarks: readonly string[] } {
-  const kinds = arch.length > 0 ? arch : architecturesOf(cluster, etcd)
-  const named = partsOf(cluster, etcd, arch)
+  const architectures = arch.length > 0 ? arch : architecturesOf(cluster, etcd)
+  const configured = partsOf(cluster, etcd, arch)
   const charts = chartParts(manifests)
-  const muster = musterParts({ ...search, architectures: kinds })
-  const systems = os.map((word) => {
-    const part = systemPart(word, kinds)
+  const muster = musterParts({ ...search, architectures })
+  const osImages = os.map((arg) => {
+    const part = systemPart(arg, architectures)
     if (part !== null) return part
     throw new UsageError(
-      `--os ${JSON.stringify(word)} is not an image`,
+      `--os ${JSON.stringify(arg)} is not an image`,
       'use URL@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or a file on this computer',
     )
   })
-  const all = [...named.parts, ...charts.parts, ...systems, ...muster.parts]
-  const twice = systems.find((part) => all.some((other) => other !== part && other.name === part.name))
-  if (twice !== undefined) {
+
+  const allParts = [...configured.parts, ...charts.parts, ...osImages, ...muster.parts]
+  const duplicate = osImages.find((part) =>
+    allParts.some((other) => other !== part && other.name === part.name),
+  )
+  if (duplicate !== undefined) {
     throw new UsageError(
-      `two files in the bundle have the same name, ${twice.name}`,
+      `two files in the bundle have the same name, ${duplicate.name}`,
       'rename one of the files, or put it into another bundle',
     )
   }
-  if (all.length > 0) return { parts: all, remarks: [...named.remarks, ...charts.remarks, ...muster.remarks] }
+
+  if (allParts.length > 0)
+    return { parts: allParts, remarks: [...configured.remarks, ...charts.remarks, ...muster.remarks] }
   throw new UsageError(
     'there is nothing to put into a bundle: the configuration lists no downloads, and --os was not specified',
     `add --k3s, or set version, download and images in the distribution section; see ${inManual('config/offline.yaml')} for an example`,
@@ -191,7 +207,7 @@ function partsToBundle(
 const fileName = (network: string, { kind, version }: BundleManifest['distribution']): string =>
   `${`${network}-${version ?? kind}`.replaceAll(/[^A-Za-z0-9._+-]/g, '_')}.tar`
 
-function progressOn({ io }: Context): (text: string) => void {
+function createProgressPrinter({ io }: Context): (text: string) => void {
   if (io.stderr.isTTY !== true) return () => undefined
   return (text) => void io.stderr.write(`\r\x1b[K${plain(text)}`)
 }

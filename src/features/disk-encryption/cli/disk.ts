@@ -20,8 +20,8 @@ import {
 } from '../../../host/os/encrypted-layout/paths.ts'
 import { checkDisk, formatDisk, openByRecoveryKey, unlockWithServers, waitingFacts } from '../unlock.ts'
 
-const MAPPED = `/dev/mapper/${MAPPED_NAME}`
-const POLL_MS = 200
+const MAPPED_DEVICE = `/dev/mapper/${MAPPED_NAME}`
+const POLL_INTERVAL_MS = 200
 
 const CHECK_HELP = `
 Exit codes: 0 the disk is protected and every unlock server can unlock it, 1 otherwise. JSON output: {"isProtected",
@@ -29,7 +29,7 @@ Exit codes: 0 the disk is protected and every unlock server can unlock it, 1 oth
 
 const OPEN_HELP = `
 Use this command in the recovery system, or for a disk in another computer that has cryptsetup and jose. It reads the
-recovery key from stdin, and makes the data available as ${MAPPED}. You do not need it during a normal boot, because a
+recovery key from stdin, and makes the data available as ${MAPPED_DEVICE}. You do not need it during a normal boot, because a
 locked machine prompts for the key on its console and over SSH.
 
 Exit codes: 0 success, 1 failure. JSON output: {"ok": true}.
@@ -70,11 +70,11 @@ export function addDisk(program: Command, context: Context): void {
     )
     .option('--seconds <number>', 'stop waiting after this many seconds, and still exit with 0')
     .action(({ seconds }: { readonly seconds?: string }) =>
-      wait(Number(seconds ?? Number.POSITIVE_INFINITY), context),
+      waitUntilUnlocked(Number(seconds ?? Number.POSITIVE_INFINITY), context),
     )
 }
 
-function ownDisk(): DiskPlaces {
+function localDiskPaths(): DiskPlaces {
   if (isEncrypted('/')) return diskPlaces('/')
   throw existsSync(diskPlaces('/').run)
     ? new EncryptionError('only root can use the disk encryption keys', 'run the command with `sudo`')
@@ -85,59 +85,65 @@ function ownDisk(): DiskPlaces {
 }
 
 async function check({ json }: JsonOption, { io, print, printJson, end }: Context): Promise<void> {
-  const found = await checkDisk(ownDisk(), io.leaving())
-  const { isProtected, recoveryKey, keepers } = found
-  if (!isProtected || keepers.length === 0 || keepers.some(({ fault }) => fault !== null)) end(EXIT.failed)
-  if (json) return printJson(found)
+  const result = await checkDisk(localDiskPaths(), io.leaving())
+  const { isProtected, recoveryKey, keepers: unlockServers } = result
+  if (!isProtected || unlockServers.length === 0 || unlockServers.some(({ fault: error }) => error !== null))
+    end(EXIT.failed)
+  if (json) return printJson(result)
+
   print(
     `${isProtected ? 'protected: the disk is encrypted' : 'not yet protected: the disk unlocks itself'}; the name of its recovery key is ${recoveryKey}`,
   )
-  for (const { name, fault } of keepers) {
-    print(plain(fault === null ? `${name} unlocks it` : `${name}: ${fault}`))
+  for (const { name, fault: error } of unlockServers) {
+    print(plain(error === null ? `${name} unlocks it` : `${name}: ${error}`))
   }
 }
 
-async function open(named: string | undefined, { test, json }: OpenOptions, context: Context): Promise<void> {
+async function open(
+  requestedDevice: string | undefined,
+  { test, json }: OpenOptions,
+  context: Context,
+): Promise<void> {
   const { io } = context
-  const device = named ?? ownDisk().device
-  const typed = await (io.stdin.isTTY
+  const device = requestedDevice ?? localDiskPaths().device
+  const enteredKey = await (io.stdin.isTTY
     ? ask('Recovery key:', io)
     : readLine(io.stdin, (line) => line.trim() !== ''))
-  await openByRecoveryKey(device, typed, test ? null : MAPPED_NAME)
+
+  await openByRecoveryKey(device, enteredKey, test ? null : MAPPED_NAME)
   if (json) context.printJson({ ok: true })
   else context.print(test ? 'this key unlocks the disk' : 'the disk is unlocked')
 }
 
-async function wait(seconds: number, { print }: Context): Promise<void> {
-  const places = ownDisk()
-  if (existsSync(places.isNew) && existsSync(places.shut)) await formatDisk(places)
-  const { keepers, recoveryKey, addresses } = await waitingFacts(places)
+async function waitUntilUnlocked(seconds: number, { print }: Context): Promise<void> {
+  const paths = localDiskPaths()
+  if (existsSync(paths.isNew) && existsSync(paths.shut)) await formatDisk(paths)
+  const { keepers: unlockServers, recoveryKey, addresses } = await waitingFacts(paths)
   const ended = new AbortController()
 
   const showPrompt = async (): Promise<void> => {
-    const endMs = performance.now() + seconds * 1_000
+    const deadline = performance.now() + seconds * 1_000
     // Show the prompt until the unlocked disk appears in /dev/mapper. Polling also detects that another process has
     // unlocked the disk with the recovery key.
     for (
-      let shown = '';
-      !existsSync(MAPPED) && performance.now() < endMs && !ended.signal.aborted;
-      await sleep(POLL_MS)
+      let displayedText = '';
+      !existsSync(MAPPED_DEVICE) && performance.now() < deadline && !ended.signal.aborted;
+      await sleep(POLL_INTERVAL_MS)
     ) {
       const text = [
-        `The disk of ${hostname()} is locked. ${keepers.length === 0 ? 'It has no unlock server' : `It waits for ${keepers.join(' or ')}`}.`,
+        `The disk of ${hostname()} is locked. ${unlockServers.length === 0 ? 'It has no unlock server' : `It waits for ${unlockServers.join(' or ')}`}.`,
         `Its addresses: ${addresses().join(' ') || 'none; check the network cable'}`,
         `To unlock it yourself, type the recovery key ${recoveryKey} here or in \`ssh root@ADDRESS\`, and press Enter. The input is hidden.`,
       ]
         .flatMap((line) => wrapped('', plain(line), SCREEN_COLUMNS))
         .join('\n')
-      if (text !== shown) print(`\n${text}`)
-      shown = text
+      if (text !== displayedText) print(`\n${text}`)
+      displayedText = text
     }
   }
 
   const end = (): void => ended.abort()
-  await Promise.all([
-    showPrompt().finally(end),
-    unlockWithServers(places, MAPPED_NAME, ended.signal),
-  ]).finally(end)
+  await Promise.all([showPrompt().finally(end), unlockWithServers(paths, MAPPED_NAME, ended.signal)]).finally(
+    end,
+  )
 }

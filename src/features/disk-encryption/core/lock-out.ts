@@ -9,15 +9,15 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { Veto } from '../../../core/membership/vetoes.ts'
 import { isTang } from './unlock-servers.ts'
 
-const text = z.string().max(1_024)
+const textSchema = z.string().max(1_024)
 
 export const diskReportSchema = z.object({
   hasClearKey: z.boolean(),
   takesRecoveryKey: z.boolean(),
   /** The disk's current and configured unlock servers. `opens` is true if the server passed its last unlock test. */
-  keepers: z.array(z.object({ id: text, name: text, opens: z.boolean() })).max(64),
+  keepers: z.array(z.object({ id: textSchema, name: textSchema, opens: z.boolean() })).max(64),
   /** The error from the last attempt to bind to an unlock server. */
-  fault: text.nullable(),
+  fault: textSchema.nullable(),
 })
 export type DiskReport = z.infer<typeof diskReportSchema>
 
@@ -27,41 +27,53 @@ export const CHECK_UNLOCK_SERVERS =
 /**
  * Lists a disk's encryption problems. Unreachable unlock servers are not listed, because they are reported separately.
  */
-export function diskProblems(name: string, report: DiskReport, alive: ReadonlySet<string>): HostProblem[] {
-  const damaged: HostProblem = {
+export function diskProblems(name: string, report: DiskReport, aliveIds: ReadonlySet<string>): HostProblem[] {
+  const recoverySlotProblem: HostProblem = {
     code: `disk.recovery-fails.${name}`,
     severity: 'error',
     message: `the recovery key slot on the disk of ${name} failed its test, so the encrypted data may be lost if the servers that unlock the disk at boot fail`,
     hint: 'back up the machine’s volumes, then remove and reinstall the machine; replace the disk if `dmesg` shows errors',
   }
-  return [...unlockServerProblems(name, report, alive), ...(report.takesRecoveryKey ? [] : [damaged])]
+  return [
+    ...unlockServerProblems(name, report, aliveIds),
+    ...(report.takesRecoveryKey ? [] : [recoverySlotProblem]),
+  ]
 }
 
-function unlockServerProblems(name: string, report: DiskReport, alive: ReadonlySet<string>): HostProblem[] {
-  const { hasClearKey, keepers, fault } = report
-  const why = fault === null ? '' : ` (${fault})`
-  const names = (some: typeof keepers): string => joinNames(some.map((server) => server.name))
+function unlockServerProblems(
+  name: string,
+  report: DiskReport,
+  aliveIds: ReadonlySet<string>,
+): HostProblem[] {
+  const { hasClearKey, keepers: unlockServers, fault: bindError } = report
+  const errorSuffix = bindError === null ? '' : ` (${bindError})`
+  const names = (servers: typeof unlockServers): string => joinNames(servers.map((server) => server.name))
+
   if (hasClearKey) {
     return [
       {
         code: `disk.unprotected.${name}`,
         severity: 'warning',
-        message: `the disk of ${name} is not yet protected: its key is stored on the disk until it is bound to an unlock server${why}`,
+        message: `the disk of ${name} is not yet protected: its key is stored on the disk until it is bound to an unlock server${errorSuffix}`,
         hint: 'check that a Tang server in `disk_encryption.tang` is reachable. If none is configured, add another encrypted machine on the same LAN to act as the unlock server',
       },
     ]
   }
-  if (!keepers.some(({ opens }) => opens)) {
-    const message = `${name} could not unlock its disk if it rebooted now: it needs one of ${names(keepers) || 'its unlock servers'}${why}`
+
+  if (!unlockServers.some(({ opens }) => opens)) {
+    const message = `${name} could not unlock its disk if it rebooted now: it needs one of ${names(unlockServers) || 'its unlock servers'}${errorSuffix}`
     return [{ code: `disk.locked-out.${name}`, severity: 'error', message, hint: CHECK_UNLOCK_SERVERS }]
   }
-  const failing = keepers.filter((server) => !server.opens && (isTang(server) || alive.has(server.id)))
+
+  const failing = unlockServers.filter(
+    (server) => !server.opens && (isTang(server) || aliveIds.has(server.id)),
+  )
   if (failing.length === 0) return []
   return [
     {
       code: `disk.keeper-fails.${name}`,
       severity: 'warning',
-      message: `the disk of ${name} cannot be unlocked by ${names(failing)}${why}`,
+      message: `the disk of ${name} cannot be unlocked by ${names(failing)}${errorSuffix}`,
       hint: 'other servers can still unlock the encrypted disk at boot. Check that the failing server is running, and that cluster members share a LAN with port 7945 open',
     },
   ]
@@ -80,32 +92,34 @@ export interface MemberDisk {
  * Refuses a machine's removal if another member could then no longer unlock its encrypted disk. Each member that
  * depends on the machine must report another working unlock server. A server that merely stores a key is not enough.
  */
-export function lockOutRefusal(leaver: MemberDisk, rest: readonly MemberDisk[]): Veto | null {
+export function lockOutRefusal(departing: MemberDisk, remaining: readonly MemberDisk[]): Veto | null {
   const mayUnlock = (server: MemberDisk, { id, report }: MemberDisk): boolean =>
     server.keeps?.includes(id) === true &&
-    (report?.keepers.some((one) => one.id === server.id && one.opens) ?? true)
+    (report?.keepers.some((unlockServer) => unlockServer.id === server.id && unlockServer.opens) ?? true)
 
   const hasAlternative = (disk: MemberDisk): boolean =>
-    disk.report?.keepers.some((one) => isTang(one) && one.opens) ||
-    rest.some((server) => mayUnlock(server, disk))
+    disk.report?.keepers.some((unlockServer) => isTang(unlockServer) && unlockServer.opens) ||
+    remaining.some((server) => mayUnlock(server, disk))
 
-  const atRisk = rest.filter(
-    (disk) => leaver.keeps?.includes(disk.id) && (disk.report === null || !hasAlternative(disk)),
+  const atRisk = remaining.filter(
+    (disk) => departing.keeps?.includes(disk.id) && (disk.report === null || !hasAlternative(disk)),
   )
   const stranded = atRisk.filter(
-    (disk) => !disk.report?.hasClearKey && mayUnlock(leaver, disk) && !hasAlternative(disk),
+    (disk) => !disk.report?.hasClearKey && mayUnlock(departing, disk) && !hasAlternative(disk),
   )
   const names = (disks: readonly MemberDisk[]): string => joinNames(disks.map(({ name }) => name))
+
   if (stranded.length > 0) {
     return {
-      message: `without ${leaver.name}, no reachable server could unlock the disk of ${names(stranded)} at boot`,
+      message: `without ${departing.name}, no reachable server could unlock the disk of ${names(stranded)} at boot`,
       hint: 'first bring back or add another encrypted machine, or configure an unlock server in `disk_encryption.tang`',
     }
   }
+
   if (atRisk.length === 0) return null
   return {
     isUnknown: true,
-    message: `muster cannot confirm that the disk of ${names(atRisk)} can be unlocked without ${leaver.name}`,
+    message: `muster cannot confirm that the disk of ${names(atRisk)} can be unlocked without ${departing.name}`,
     hint: `first bring ${names(atRisk)} back online or remove them from the cluster, and fix the disk encryption problems that \`muster status\` shows`,
   }
 }
@@ -116,25 +130,26 @@ export type DiskState = DiskReport | 'unencrypted' | 'unknown'
  * Warns if removing machines would leave an encrypted disk without an unlock server. muster would then store the disk's
  * key unencrypted on the disk, so that its machine can still boot.
  * @param remaining the members that stay in the cluster
- * @param ownDisk this machine's disk, which shows whether the cluster uses encryption if no other machine responds
+ * @param localDisk this machine's disk, which shows whether the cluster uses encryption if no other machine responds
  */
 export function departureWarnings(
   remaining: readonly { readonly id: string; readonly name: string; readonly disk: DiskState }[],
-  ownDisk: DiskState,
+  localDisk: DiskState,
 ): string[] {
   const namesWhere = (matches: (disk: DiskState) => boolean): string =>
     joinNames(remaining.filter(({ disk }) => matches(disk)).map(({ name }) => name))
 
   // Whether an unlock server stays usable after the machines are removed. A member must remain in the cluster. An
   // external Tang server must have passed an unlock test, which proves that the disk is already bound to it.
-  const stays = (server: DiskReport['keepers'][number]): boolean =>
+  const staysUsable = (server: DiskReport['keepers'][number]): boolean =>
     isTang(server) ? server.opens : remaining.some(({ id }) => id === server.id)
 
   const exposed = namesWhere(
-    (disk) => typeof disk === 'object' && !disk.keepers.every(isTang) && !disk.keepers.some(stays),
+    (disk) => typeof disk === 'object' && !disk.keepers.every(isTang) && !disk.keepers.some(staysUsable),
   )
   const unknown = namesWhere((disk) => disk === 'unknown')
-  const usesEncryption = ownDisk !== 'unencrypted' || remaining.some(({ disk }) => typeof disk === 'object')
+  const usesEncryption = localDisk !== 'unencrypted' || remaining.some(({ disk }) => typeof disk === 'object')
+
   const warnings: string[] = []
   if (exposed !== '') {
     warnings.push(

@@ -58,19 +58,20 @@ const AGENTS_MAX = 3
  */
 const BINDINGS_MAX = 16
 
-const whyLeft = ({ departed }: Pick<ClusterView, 'departed'>, id: string) =>
-  departed.find((one) => one.id === id)?.why
+const departureReason = ({ departed }: Pick<ClusterView, 'departed'>, id: string) =>
+  departed.find((member) => member.id === id)?.why
 
 export function wantedUnlockServers(
   view: ClusterView,
   bindings: readonly Binding[],
 ): readonly UnlockServer[] {
-  if (whyLeft(view, view.self) === 'revoked') return []
+  if (departureReason(view, view.self) === 'revoked') return []
   if (view.tang.length > 0) return view.tang
+
   const alive = view.others.filter(({ isAlive }) => isAlive)
 
   const distance = ({ id, rttMs, isUnencrypted }: Neighbour): number => {
-    if (bindings.some(({ keeper }) => keeper.id === id)) return -1
+    if (bindings.some(({ keeper: unlockServer }) => unlockServer.id === id)) return -1
     return isUnencrypted ? Number.MAX_VALUE : rttMs
   }
 
@@ -89,36 +90,37 @@ export interface HeaderUpdate {
 
 /**
  * Decides which Clevis bindings to remove from a LUKS2 disk, and whether its key must be stored unencrypted to boot.
- * @param best one working binding for each unlock server that has just passed an unlock test
+ * @param verified one working binding for each unlock server that has just passed an unlock test
  */
 export function settle(
   view: ClusterView,
   { bindings, hasClearKey }: { readonly bindings: readonly Binding[]; readonly hasClearKey: boolean },
-  best: readonly Binding[],
+  verified: readonly Binding[],
 ): HeaderUpdate {
-  const { self, tang, others } = view
-  if (whyLeft(view, self) === 'revoked') return { hasClearKey: false, drop: bindings }
-  const isMember = whyLeft(view, self) === undefined
+  const { self, tang, others: otherMembers } = view
+  if (departureReason(view, self) === 'revoked') return { hasClearKey: false, drop: bindings }
+  const isMember = departureReason(view, self) === undefined
 
   // Whether a Clevis binding is obsolete because its unlock server has left the cluster. A machine that has itself left
   // cannot create new bindings, so it keeps those to servers that were removed as dead and might come back.
-  const hasLeft = ({ keeper }: Binding): boolean => {
-    const why = whyLeft(view, keeper.id)
-    return why === 'dead' ? isMember : why !== undefined
+  const hasLeft = ({ keeper: unlockServer }: Binding): boolean => {
+    const reason = departureReason(view, unlockServer.id)
+    return reason === 'dead' ? isMember : reason !== undefined
   }
 
-  const working = best.filter((binding) => !hasLeft(binding))
+  const working = verified.filter((binding) => !hasLeft(binding))
 
-  const mayComeBack = ({ keeper, owner }: Binding): boolean =>
+  const mayComeBack = ({ keeper: unlockServer, owner }: Binding): boolean =>
     bindings.length <= BINDINGS_MAX &&
-    (isTang(keeper) || owner === self) &&
-    (tang.length > 0 ? tang : others).some(({ id }) => id === keeper.id) &&
-    working.every((one) => one.keeper.id !== keeper.id)
+    (isTang(unlockServer) || owner === self) &&
+    (tang.length > 0 ? tang : otherMembers).some(({ id }) => id === unlockServer.id) &&
+    working.every((binding) => binding.keeper.id !== unlockServer.id)
 
   const isReplaced = (binding: Binding): boolean =>
     working.length > 0 && working.every(({ slot }) => slot !== binding.slot) && !mayComeBack(binding)
 
   const drop = bindings.filter((binding) => hasLeft(binding) || isReplaced(binding))
+
   // If no Clevis binding remains, the disk key must be stored unencrypted so that the machine can boot. Never do this
   // on a machine that has left the cluster, because its disk may be sold or discarded.
   const isLockedOut = drop.length === bindings.length && isMember
@@ -132,4 +134,4 @@ export function settle(
  * - This machine has left the cluster permanently, so it would not learn of a later revocation.
  */
 export const forgetsKey = (view: Pick<ClusterView, 'self' | 'departed'>, owner: string): boolean =>
-  whyLeft(view, owner) === 'revoked' || (whyLeft(view, view.self) ?? 'dead') !== 'dead'
+  departureReason(view, owner) === 'revoked' || (departureReason(view, view.self) ?? 'dead') !== 'dead'

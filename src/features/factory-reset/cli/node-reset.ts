@@ -50,86 +50,94 @@ export function addNodeReset(node: CliCommand, context: Context): void {
     .option('--allow-unchecked', ALLOW_UNCHECKED_HELP)
     .option('--skip-drain', SKIP_DRAIN_HELP)
     .addHelpText('after', HELP)
-    .action((word: string, options: CommandOptions) => reset(word, options, context))
+    .action((nodeArg: string, options: CommandOptions) => reset(nodeArg, options, context))
 }
 
-async function reset(word: string, options: CommandOptions, context: Context): Promise<void> {
-  const { why } = reasonAndKeyOf(options, context)
+async function reset(nodeArg: string, options: CommandOptions, context: Context): Promise<void> {
+  const { why: userReason } = reasonAndKeyOf(options, context)
   if (options.yes !== true) requireTerminalOrYes(context.io)
+
   const client = context.connect(options)
   const status = await client.status()
-  const machine = memberNamed(word, status)
+  const machine = memberNamed(nodeArg, status)
   const { id, name, role } = machine
-  const servers = status.nodes.filter((each) => each.role === 'server').length
-  if (role === 'server' && servers === 1) {
+  const serverCount = status.nodes.filter((node) => node.role === 'server').length
+  if (role === 'server' && serverCount === 1) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       `${name} is the only server, so a factory reset would destroy the cluster`,
       'make another machine a server first, with `muster node promote NAME`. To erase the whole cluster instead, select the reset entry in each machine’s boot menu',
     )
   }
-  const { way } = await prepare(machine, null, client)
+
+  const { way: method } = await prepare(machine, null, client)
   if (options.yes !== true) await beforeDeparture(client, name, context)
   const volumes = await previewDeparture(client, status, 'erase', machine, options.allowUnchecked)
   if (volumes.length === 0 && hasKubernetes(status)) {
     volumes.push('Kubernetes reports no volumes that are stored only on this machine.')
   }
   const effects = [...volumes, ...(await featureWarnings(client, [id]))]
+
   if (options.yes === true) {
     for (const line of effects) context.printNote(line)
   } else {
     const question = [
       `${name} (${role}) leaves the cluster permanently, and ALL ITS DATA IS ERASED, including its backups. Then it joins as a new agent.`,
-      ...(way === 'kairos' ? ['Kairos also goes back to the system in its recovery slot.'] : []),
-      ...(role === 'server' && servers <= 3
+      ...(method === 'kairos' ? ['Kairos also goes back to the system in its recovery slot.'] : []),
+      ...(role === 'server' && serverCount <= 3
         ? ['Until another machine is a server, the cluster cannot tolerate a server failure.']
         : []),
       ...effects,
     ]
     await confirm(question.join('\n'), context.io)
   }
-  const mark = randomBytes(4).toString('hex')
-  await prepare(machine, mark, client)
-  const hasField = has(status.cluster, 'command.remove.reset')
-  const reason = [hasField ? 'factory reset' : oldResetReason(mark), why ?? []]
+
+  const resetId = randomBytes(4).toString('hex')
+  await prepare(machine, resetId, client)
+  const supportsResetField = has(status.cluster, 'command.remove.reset')
+  const reason = [supportsResetField ? 'factory reset' : oldResetReason(resetId), userReason ?? []]
     .flat()
     .join(': ')
     .slice(0, WHY_MAX)
-  const command = { verb: 'remove', node: id, ...(hasField && { reset: mark }) } as const
+  const command = { verb: 'remove', node: id, ...(supportsResetField && { reset: resetId }) } as const
   const removal = await confirmAndSend(command, null, { ...options, why: reason }, context)
   context.printNote(plain(removal))
+
   const message = `${name} leaves the cluster, and then reboots and erases its data`
   if (options.json) return context.printJson({ ok: true, message })
   context.print(plain(message))
-  const muster = context.cluster() === null ? 'muster' : `muster --cluster ${context.cluster()}`
-  const promote = role === 'server' ? `, and \`${muster} node promote NAME\` makes it a server again` : ''
+
+  const commandPrefix = context.cluster() === null ? 'muster' : `muster --cluster ${context.cluster()}`
+  const promoteHint =
+    role === 'server' ? `, and \`${commandPrefix} node promote NAME\` makes it a server again` : ''
   context.printNote(
-    `\`${muster} status\` shows the reset machine once it has rejoined or is waiting for approval${promote}.`,
+    `\`${commandPrefix} status\` shows the reset machine once it has rejoined or is waiting for approval${promoteHint}.`,
   )
 }
 
-function memberNamed(word: string, { nodes }: StatusDocument): StatusNode {
+function memberNamed(nodeArg: string, { nodes }: StatusDocument): StatusNode {
   const members = nodes.filter(({ role }) => role !== 'pending')
   // An exact name takes precedence over an ID prefix.
-  const exact = members.filter(({ name }) => name === word)
-  const [machine, ...others] = exact.length > 0 ? exact : machinesNamed(word, members)
-  if (machine !== undefined && others.length === 0) return machine
+  const exact = members.filter(({ name }) => name === nodeArg)
+  const [machine, ...otherMatches] = exact.length > 0 ? exact : machinesNamed(nodeArg, members)
+  if (machine !== undefined && otherMatches.length === 0) return machine
+
   const names = members.map(({ name }) => name)
   throw machine === undefined
-    ? new CliError('MUSTER_E_REFUSED', `no machine is called ${word}`, nearest(word, names, 'machines'))
+    ? new CliError('MUSTER_E_REFUSED', `no machine is called ${nodeArg}`, nearest(nodeArg, names, 'machines'))
     : new CliError(
         'MUSTER_E_REFUSED',
-        `${word} matches several machines`,
+        `${nodeArg} matches several machines`,
         'specify the full machine name, or a longer prefix of the node ID',
       )
 }
 
 async function prepare(
   { id }: StatusNode,
-  mark: string | null,
+  resetId: string | null,
   client: DaemonClient,
 ): Promise<{ readonly way: string }> {
-  const answer = await client.routes(FACTORY_RESET_ROUTES).prepareReset({ node: id, mark })
+  const answer = await client.routes(FACTORY_RESET_ROUTES).prepareReset({ node: id, mark: resetId })
   if (answer.ok) return answer
   throw new CliError('MUSTER_E_REFUSED', `${answer.message}; nothing was changed`, answer.hint)
 }

@@ -15,15 +15,15 @@ import type { Missing } from '../core/merge-settings.ts'
  * The interval between progress polls. Disaster recovery counts as complete only after two successful polls in a row,
  * which gives the Ingress controller this much time to start routing to the last pod that became ready.
  */
-const POLL_MS = 3_000
+const POLL_INTERVAL_MS = 3_000
 /**
  * The CLI prints an error only after this many polls have reported it, because a starting cluster has many transient
  * errors.
  */
-const LASTING_ROUNDS = 10
+const POLLS_BEFORE_ERROR = 10
 
 export const missingLines = (missing: readonly Missing[]): string[] =>
-  missing.map(({ what, why }) => `  ${plain(`${what}: ${why}`)}`)
+  missing.map(({ what, why: reason }) => `  ${plain(`${what}: ${reason}`)}`)
 
 interface Pending extends Missing {
   /** True while a volume's data is being transferred. That can take hours, so --timeout does not apply to it. */
@@ -59,7 +59,7 @@ export class Progress {
   readonly #context: Context
   readonly #timeoutMs: number
   /** Counts how many polls have produced each progress message, so that each message is printed only once. */
-  readonly #rounds = new Map<string, number>()
+  readonly #pollCounts = new Map<string, number>()
 
   constructor(client: DaemonClient, context: Context, timeoutMs: number) {
     this.#client = client
@@ -71,11 +71,13 @@ export class Progress {
    * Sends a command that changes the plan, and waits until the change has replicated to the server that the CLI uses.
    */
   async commit(send: () => Promise<unknown>): Promise<void> {
-    const index = async () => (await this.#client.status()).cluster.planIndex
-    const before = await index()
+    const planIndex = async () => (await this.#client.status()).cluster.planIndex
+    const previous = await planIndex()
     await send()
-    await this.#require(async () =>
-      (await index()) === before ? [{ what: 'this server', why: 'it has not received the change' }] : [],
+    await this.#waitOrThrow(async () =>
+      (await planIndex()) === previous
+        ? [{ what: 'this server', why: 'it has not received the change' }]
+        : [],
     )
   }
 
@@ -95,7 +97,7 @@ export class Progress {
 
   /** Waits until no rollout runs, and no machine is awaited. */
   async #untilSettled(awaited: (status: StatusDocument) => StatusNode[]): Promise<void> {
-    await this.#require(async () => {
+    await this.#waitOrThrow(async () => {
       const status = await this.#client.status()
       const { rollout, restore } = status
       if (restore !== undefined) return []
@@ -106,6 +108,7 @@ export class Progress {
           'undo the settings change with `muster rollout rollback --settings`. Then run `muster snapshot recover --keep-settings` to restore the backup without its settings',
         )
       }
+
       if (rollout?.state === 'running' && rollout.isDeferred !== true) {
         return [
           { what: 'the rollout', why: 'it changes one machine at a time' },
@@ -114,6 +117,7 @@ export class Progress {
           ),
         ]
       }
+
       return awaited(status).map((node) => ({
         what: `the machine ${node.name}`,
         why: errorOfMachine(node, status) ?? 'it is not ready',
@@ -123,9 +127,9 @@ export class Progress {
 
   /** Waits until all machines, volumes and apps work. After a timeout, returns those that still do not work. */
   untilRecovered(): Promise<Missing[]> {
-    const run = randomUUID()
-    return this.#until(2, async () => {
-      const { state, waiting } = await this.#client.routes(RECOVERY_ROUTES).recoveryProgress({ run })
+    const runId = randomUUID()
+    return this.#pollUntilDone(2, async () => {
+      const { state, waiting } = await this.#client.routes(RECOVERY_ROUTES).recoveryProgress({ run: runId })
       if (state === 'cancelled') {
         throw new CliError(
           'MUSTER_E_REFUSED',
@@ -143,19 +147,21 @@ export class Progress {
     const volumes = this.#client.routes(VOLUME_ROUTES)
     const listed = await volumes.localVolumes({})
     const deleted = await volumes.deletedClaims()
-    const unknown = (why: string): Missing => ({ what: 'possibly other volumes', why })
+
+    const unknown = (reason: string): Missing => ({ what: 'possibly other volumes', why: reason })
     if (!listed.ok) return [unknown(listed.message)]
     if (!deleted.ok) return [unknown(deleted.message)]
+
     return [
-      ...listed.unsaved.map(({ name, why }) => ({
+      ...listed.unsaved.map(({ name, why: reason }) => ({
         what: `the data of ${name}`,
-        why: `muster does not back it up: ${why}`,
+        why: `muster does not back it up: ${reason}`,
       })),
       ...deleted.claims.map((claim) => ({
         what: `the volume ${claim}`,
         why: `the datastore backup does not contain its claim; apply its app, and run \`muster volume restore ${claim}\``,
       })),
-      ...deleted.silent.map(({ name, why }) => unknown(`${name}: ${why}`)),
+      ...deleted.silent.map(({ name, why: reason }) => unknown(`${name}: ${reason}`)),
     ]
   }
 
@@ -176,54 +182,58 @@ export class Progress {
     )
   }
 
-  #print({ what, why, isBusy }: Pending): void {
+  #print({ what, why: reason, isBusy }: Pending): void {
     const printAfter = (rounds: number, line: string): void => {
-      this.#rounds.set(line, (this.#rounds.get(line) ?? 0) + 1)
-      if (this.#rounds.get(line) === rounds) this.#context.printNote(line)
+      this.#pollCounts.set(line, (this.#pollCounts.get(line) ?? 0) + 1)
+      if (this.#pollCounts.get(line) === rounds) this.#context.printNote(line)
     }
 
     if (!isBusy) printAfter(1, `Waiting for ${what}.`)
-    printAfter(isBusy ? 1 : LASTING_ROUNDS, `Waiting for ${what}: ${why}`)
+    printAfter(isBusy ? 1 : POLLS_BEFORE_ERROR, `Waiting for ${what}: ${reason}`)
   }
 
-  async #require(look: () => Promise<readonly Pending[]>): Promise<void> {
-    const left = await this.#until(1, look)
-    if (left.length > 0) {
+  async #waitOrThrow(listPending: () => Promise<readonly Pending[]>): Promise<void> {
+    const stillPending = await this.#pollUntilDone(1, listPending)
+    if (stillPending.length > 0) {
       throw new CliError(
         'MUSTER_E_NOT_REACHED',
-        ['timed out waiting for:', ...missingLines(left)].join('\n'),
+        ['timed out waiting for:', ...missingLines(stillPending)].join('\n'),
         'see `muster status`, and run the command again',
       )
     }
   }
 
   /**
-   * Polls `look` until it returns an empty list `rounds` times in a row. If there is no progress within the timeout,
-   * returns the machines, volumes or apps that are still pending.
+   * Polls `listPending` until it returns an empty list `rounds` times in a row. If there is no progress within the
+   * timeout, returns the machines, volumes or apps that are still pending.
    */
-  async #until(rounds: number, look: () => Promise<readonly Pending[]>): Promise<Missing[]> {
+  async #pollUntilDone(rounds: number, listPending: () => Promise<readonly Pending[]>): Promise<Missing[]> {
     const { io } = this.#context
     const finished = new Set<string>()
     let deadline = io.timeout(this.#timeoutMs)
-    let before: readonly Pending[] = []
-    let passed = 0
-    for await (const reply of pollDaemon(look, { intervalMs: POLL_MS })) {
+    let previous: readonly Pending[] = []
+    let cleanPolls = 0
+
+    for await (const reply of pollDaemon(listPending, { intervalMs: POLL_INTERVAL_MS })) {
       if (reply.kind === 'too-old') throw tooOldError('report the progress of a recovery')
       const waiting: readonly Pending[] =
         reply.kind === 'answered' ? reply.value : [{ what: 'the daemon', why: reply.error.message }]
-      passed = waiting.length === 0 ? passed + 1 : 0
-      if (passed === rounds) return []
+
+      cleanPolls = waiting.length === 0 ? cleanPolls + 1 : 0
+      if (cleanPolls === rounds) return []
       for (const item of waiting) this.#print(item)
+
       // Restart the timeout on progress, which is a finished volume transfer, or a machine or app becoming ready for
       // the first time. Becoming ready again does not count, so that a crash loop cannot prolong the wait.
-      for (const { what, isBusy } of before) {
-        if (waiting.some((one) => one.what === what)) continue
+      for (const { what, isBusy } of previous) {
+        if (waiting.some((pending) => pending.what === what)) continue
         if (isBusy || !finished.has(what)) deadline = io.timeout(this.#timeoutMs)
         finished.add(what)
       }
-      if (deadline.aborted && passed === 0 && !waiting.some(({ isBusy }) => isBusy)) return [...waiting]
-      before = waiting
+
+      if (deadline.aborted && cleanPolls === 0 && !waiting.some(({ isBusy }) => isBusy)) return [...waiting]
+      previous = waiting
     }
-    return [...before]
+    return [...previous]
   }
 }

@@ -77,9 +77,11 @@ async function recover(from: string | undefined, options: Options, context: Cont
   const progress = new Progress(client, context, parseDuration(options.timeout))
   reasonAndKeyOf(options, context)
   if (!options.yes && !options.dryRun) requireTerminalOrYes(context.io)
+
   const token =
     options.tokenFile === undefined ? null : encodeToken(await tokenOfFile(options.tokenFile, context))
   if (!options.dryRun) await progress.untilFormed()
+
   context.printNote('Reading the backups.')
   const answer = await client.routes(RECOVERY_ROUTES).prepareRecovery({
     from: from === undefined ? null : backupArgument(from),
@@ -87,45 +89,50 @@ async function recover(from: string | undefined, options: Options, context: Cont
     keepsSettings: options.keepSettings === true,
   })
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
+
   const { preview } = answer
   if (preview === null) {
     context.printNote('This cluster has already begun a restore, so no backup is restored again.')
   } else {
-    await showAndAsk(preview, answer.missing, options, context)
+    await previewAndConfirm(preview, answer.missing, options, context)
   }
+
   if (options.dryRun) {
     const message = 'Nothing was changed.'
     return options.json
       ? context.printJson({ ok: true, message, missing: answer.missing, volumes: preview?.volumes })
       : context.print(message)
   }
-  if (preview !== null) await begin(preview, progress, options, context)
-  const broken = await progress.untilRecovered()
-  const missing = [...broken, ...answer.missing, ...(await progress.unrestoredData())]
-  const list =
+
+  if (preview !== null) await startRecovery(preview, progress, options, context)
+  const notWorking = await progress.untilRecovered()
+  const missing = [...notWorking, ...answer.missing, ...(await progress.unrestoredData())]
+  const summaryLines =
     missing.length === 0
       ? ['Everything in the backup came back.']
       : ['Did not come back:', ...missingLines(missing)]
-  if (broken.length > 0) {
+
+  if (notWorking.length > 0) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
-      ['the recovery is incomplete', ...list].join('\n'),
+      ['the recovery is incomplete', ...summaryLines].join('\n'),
       'the recovery continues in the background. Fix the listed problems, and run `muster snapshot recover` to check again',
       { missing },
     )
   }
+
   const message = 'The cluster is recovered: all machines and apps have passed their checks.'
   if (options.json) context.printJson({ ok: true, message, missing })
-  else context.print([message, ...list].join('\n'))
+  else context.print([message, ...summaryLines].join('\n'))
   context.printNote('This cluster may not have backups of its own yet. `muster status` shows when it does.')
 }
 
-async function showAndAsk(
+async function previewAndConfirm(
   {
     backup,
     takeover,
     current,
-    wanted,
+    wanted: desired,
     archives,
     warnings,
     volumes: previews,
@@ -139,7 +146,7 @@ async function showAndAsk(
   const status = await client.status()
   const { distribution, cluster, nodes } = status
   requireReadable(backup.version, distribution.version, 'nothing was changed')
-  refuseLockout(current.operators, wanted.operators, options, context)
+  refuseLockout(current.operators, desired.operators, options, context)
 
   const section = (title: string, lines: readonly string[]): string[] =>
     lines.length === 0 ? [] : [title, ...lines]
@@ -152,23 +159,26 @@ async function showAndAsk(
     plain(restoreQuestion(backup, context.io.now())),
     plain(`This cluster's machines: ${nodes.map(({ name }) => name).join(', ')}.`),
     ...(takeover ? [...volumes, ...manifestsText(takeover, false), ...takeover.remarks].map(plain) : []),
-    ...section('Settings that change:', diffLines(changesBetween(current, wanted))),
+    ...section('Settings that change:', diffLines(changesBetween(current, desired))),
     ...section(
       'Images that come back:',
       archives.map(({ app, images }) => `  ${images.join(', ')} (${app})`),
     ),
-    ...commands.filter((each) => each.verb === 'sealed-setting').map(({ name }) => `The ${name} comes back.`),
+    ...commands
+      .filter((command) => command.verb === 'sealed-setting')
+      .map(({ name }) => `The ${name} comes back.`),
     ...section('Will not come back:', missingLines(missing)),
     ...warnings.map((warning) => plain(`warning: ${warning}`)),
   ].join('\n')
+
   if (options.yes || options.dryRun) context.io.stderr.write(`${text}\n`)
   else await confirm(text, context.io)
 }
 
-function requireReadable(saved: string | null, running: string | null, result: string): void {
-  const step = versionStep(saved, running)
-  if (step !== null) {
-    throw new CliError('MUSTER_E_REFUSED', step, `${result}; see \`muster help k3s upgrade\``)
+function requireReadable(backupVersion: string | null, runningVersion: string | null, result: string): void {
+  const versionWarning = versionStep(backupVersion, runningVersion)
+  if (versionWarning !== null) {
+    throw new CliError('MUSTER_E_REFUSED', versionWarning, `${result}; see \`muster help k3s upgrade\``)
   }
 }
 
@@ -185,6 +195,7 @@ function volumeLines(volumes: RecoveryPreview['volumes'], lostCluster: string, n
     ...doubts.map((doubt) => `    waits for \`muster volume restore ${claim}\`: ${doubt}`),
     ...notes.map((note) => `    note: ${note}`),
   ])
+
   return lines.length === 0
     ? []
     : ['Backups of the volumes, used unless a machine still has the data:', ...lines]
@@ -194,22 +205,24 @@ function volumeLines(volumes: RecoveryPreview['volumes'], lostCluster: string, n
  * Restores the settings and images, and then starts the datastore restore. This order makes an interruption safe: the
  * first steps can be repeated, and the daemons complete a datastore restore without the CLI.
  */
-async function begin(
-  { backup, takeover, current, wanted, archives, commands = [] }: RecoveryPreview,
+async function startRecovery(
+  { backup, takeover, current, wanted: desired, archives, commands = [] }: RecoveryPreview,
   progress: Progress,
   options: Options,
   context: Context,
 ): Promise<void> {
-  if (changesBetween(current, wanted).length > 0) {
-    await progress.commit(() => sendSettings(current, wanted, { ...options, acceptDowntime: true }, context))
+  if (changesBetween(current, desired).length > 0) {
+    await progress.commit(() => sendSettings(current, desired, { ...options, acceptDowntime: true }, context))
   }
   for (const command of commands) await progress.commit(() => confirmAndSend(command, null, options, context))
   await progress.untilReady()
+
   for (const { app, ...add } of archives) {
     await progress.commit(() =>
       confirmAndSend({ verb: 'archives', app, add, drop: [] }, null, options, context),
     )
   }
+
   const { self, distribution } = await context.connect(options).status()
   // A server that needed the backup's settings may have reported no version for the preview.
   requireReadable(backup.version, distribution.version, 'the datastore was not restored')

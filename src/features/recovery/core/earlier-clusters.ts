@@ -22,37 +22,40 @@ interface Backup {
  */
 export function recoveryCandidates<T extends Backup>(
   backups: readonly T[],
-  self: string,
+  localClusterId: string,
   canDecrypt: (backup: T) => boolean,
 ): T[] {
-  const others = backups.filter(({ about }) => about.cluster !== self)
-  const clusters = Map.groupBy(others, ({ about }) => about.cluster)
-  const hasNoSuccessor = ({ id }: T): boolean => !others.some(({ about }) => about.restoredFrom === id)
+  const foreignBackups = backups.filter(({ about }) => about.cluster !== localClusterId)
+  const clusters = Map.groupBy(foreignBackups, ({ about }) => about.cluster)
+  const hasNoSuccessor = ({ id }: T): boolean =>
+    !foreignBackups.some(({ about }) => about.restoredFrom === id)
 
   // Whether a backup's cluster was ever in real use. A cluster with just one scheduled backup counts as unused, because
   // every new cluster saves that backup automatically.
   const wasUsed = ({ about }: T): boolean =>
     !about.isScheduled || about.restoredFrom !== undefined || clusters.get(about.cluster)?.length !== 1
 
-  const newest = [...clusters.values()].flatMap((own) => own.slice(0, 1))
-  const likely = [hasNoSuccessor, wasUsed, canDecrypt].reduce(
-    (left, test) => (left.some(test) ? left.filter(test) : left),
-    newest,
+  const newestPerCluster = [...clusters.values()].flatMap((clusterBackups) => clusterBackups.slice(0, 1))
+  const likelyBackups = [hasNoSuccessor, wasUsed, canDecrypt].reduce(
+    (remaining, test) => (remaining.some(test) ? remaining.filter(test) : remaining),
+    newestPerCluster,
   )
 
   // Those tests are only evidence, so a cluster that they ruled out stays a candidate in two cases. It has our token
   // and the likely cluster does not, as when a test cluster restored its backup. Or it has a much newer backup, and is
   // not merely another site that shares the bucket.
-  const isRival = (one: T, chosen: T): boolean =>
-    (canDecrypt(one) && wasUsed(one) && !canDecrypt(chosen)) ||
-    (one.about.at - chosen.about.at > MUCH_NEWER_MS &&
-      (canDecrypt(one) || one.about.network === chosen.about.network))
+  const isRival = (candidate: T, chosen: T): boolean =>
+    (canDecrypt(candidate) && wasUsed(candidate) && !canDecrypt(chosen)) ||
+    (candidate.about.at - chosen.about.at > MUCH_NEWER_MS &&
+      (canDecrypt(candidate) || candidate.about.network === chosen.about.network))
 
-  return newest.filter((one) => likely.some((chosen) => one === chosen || isRival(one, chosen)))
+  return newestPerCluster.filter((candidate) =>
+    likelyBackups.some((chosen) => candidate === chosen || isRival(candidate, chosen)),
+  )
 }
 
 /** The clock difference between machines that is tolerated before a backup counts as dated in the future. */
-const SKEW_MS = 5 * 60_000
+const CLOCK_SKEW_MAX_MS = 5 * 60_000
 
 /**
  * Whether a backup is dated in the future, and so may wrongly look like its cluster's newest. Returns false if all of
@@ -60,10 +63,11 @@ const SKEW_MS = 5 * 60_000
  */
 export const isMisdated = (
   { about: { at, cluster } }: Backup,
-  all: readonly Backup[],
+  backups: readonly Backup[],
   now: number,
 ): boolean =>
-  at > now + SKEW_MS && all.some(({ about }) => about.cluster === cluster && about.at <= now + SKEW_MS)
+  at > now + CLOCK_SKEW_MAX_MS &&
+  backups.some(({ about }) => about.cluster === cluster && about.at <= now + CLOCK_SKEW_MAX_MS)
 
 /** Whether the date at the end of a backup's default name, such as shop-20261220-073018, is much later than `at`. */
 export function isNamedMuchNewer(name: string, at: number): boolean {

@@ -28,35 +28,38 @@ export interface MergeInputs {
   readonly obstacles: Partial<Record<SettingName, string | null>>
 }
 
-const UPGRADE = 'a recovery keeps the running version; `muster k3s upgrade` changes it'
+const VERSION_KEPT_REASON = 'a recovery keeps the running version; `muster k3s upgrade` changes it'
 const NEVER_RESTORED: MergeInputs['obstacles'] = {
-  'k3s.version': UPGRADE,
-  'k3s.artefacts': UPGRADE,
+  'k3s.version': VERSION_KEPT_REASON,
+  'k3s.artefacts': VERSION_KEPT_REASON,
   'k3s.kubevip': 'kube-vip depends on the new network; set it with `muster config edit`',
 }
 
 export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; missing: Missing[] } {
   const { saved, current } = inputs
   const { keys, missing } = mergeKeys(inputs)
-  const { readers: _, ...others } = current.settings
-  let wanted: ClusterSettings = { ...others, ...readKeys(keys) }
+  const { readers: _, ...otherFields } = current.settings
+  let desired: ClusterSettings = { ...otherFields, ...readKeys(keys) }
+
   for (const name of differingSettings(saved.settings, current.settings)) {
     if (name === 'operators' || name === 'readers') continue
     const value = settingOf(saved.settings, name)
     // If the backup lacks a setting that was introduced in a later release, keep the new cluster's value.
     if (value === undefined && SETTINGS[name].ofNewCluster) continue
-    const why = obstacleTo(name, inputs)
+
+    const obstacle = obstacleTo(name, inputs)
     const what = `the setting ${SETTINGS[name].keys[0]}${typeof value === 'string' ? ` (${value})` : ''}`
-    if (why === null) wanted = withValue(wanted, name.split('.'), value)
-    else missing.push({ what, why })
+    if (obstacle === null) desired = withValue(desired, name.split('.'), value)
+    else missing.push({ what, why: obstacle })
   }
-  return { wanted, missing }
+  return { wanted: desired, missing }
 }
 
 function obstacleTo(name: SettingName, inputs: MergeInputs): string | null {
   if (SETTINGS[name].isFixed || SETTINGS[name].isOfMachine) {
     return 'it cannot change after a cluster has formed'
   }
+
   const isChosen =
     !inputs.isInPlace &&
     isExplicit(name, inputs) &&
@@ -71,23 +74,26 @@ const isExplicit = (name: SettingName, { unset, current }: MergeInputs): boolean
 
 function mergeKeys(inputs: MergeInputs) {
   const { saved, current, isInPlace, mayBeOutdated } = inputs
-  const then = writtenKeys(saved.settings)
-  const now = writtenKeys(current.settings)
+  const backupKeys = writtenKeys(saved.settings)
+  const currentKeys = writtenKeys(current.settings)
   const inOldFile = writtenKeys(saved.configured)
   const inAnyFile = [...inOldFile, ...writtenKeys(current.configured)]
+
   // Drop operator keys that are in the lost cluster's configuration file but not in its backup. Those keys were
   // revoked, and must not become valid again just because the new cluster reuses that file.
-  const keys = now.filter((key) => isInPlace || then.includes(key) || !inOldFile.includes(key))
+  const keys = currentKeys.filter((key) => isInPlace || backupKeys.includes(key) || !inOldFile.includes(key))
+
   const missing: Missing[] = []
-  for (const key of then.filter((each) => !now.includes(each))) {
+  for (const key of backupKeys.filter((candidate) => !currentKeys.includes(candidate))) {
     const id = key.replace('reader:', '')
     const wasRemoved =
-      (inAnyFile.includes(key) && isExplicit('operators', inputs)) || keys.some((each) => each.endsWith(id))
-    const add = `muster operator add ${id}${id === key ? '' : ' --read-only'}`
+      (inAnyFile.includes(key) && isExplicit('operators', inputs)) ||
+      keys.some((candidate) => candidate.endsWith(id))
+    const addCommand = `muster operator add ${id}${id === key ? '' : ' --read-only'}`
     if (isInPlace || mayBeOutdated || wasRemoved) {
       missing.push({
         what: `the key ${key}`,
-        why: `it may have been removed after the backup; if not, run \`${add}\``,
+        why: `it may have been removed after the backup; if not, run \`${addCommand}\``,
       })
     } else {
       keys.push(key)
@@ -96,8 +102,8 @@ function mergeKeys(inputs: MergeInputs) {
   return { keys, missing }
 }
 
-function withValue<T>(object: T, [key = '', ...deeper]: readonly string[], value: unknown): T {
-  const { [key]: inner, ...others } = Object(object)
-  const changed = deeper.length === 0 ? value : withValue(inner, deeper, value)
-  return changed === undefined ? others : { ...others, [key]: changed }
+function withValue<T>(object: T, [key = '', ...remainingPath]: readonly string[], value: unknown): T {
+  const { [key]: inner, ...otherFields } = Object(object)
+  const changed = remainingPath.length === 0 ? value : withValue(inner, remainingPath, value)
+  return changed === undefined ? otherFields : { ...otherFields, [key]: changed }
 }

@@ -42,7 +42,7 @@ Examples:
 /**
  * How long the CLI waits beyond --timeout before giving up on a server that lost power without closing the connection.
  */
-const LATE_MS = 5_000
+const RESPONSE_GRACE_MS = 5_000
 
 export function addShutdown(program: CliCommand, context: Context): void {
   withYesOption(withSocket(withJson(program.command('shutdown'))))
@@ -65,58 +65,67 @@ async function shutDown(options: Options, context: Context): Promise<void> {
       'specify the time within which all machines must be off, such as the runtime of the UPS battery',
     )
   }
-  const { why } = reasonAndKeyOf(options, context)
+
+  const { why: reason } = reasonAndKeyOf(options, context)
   if (options.yes !== true) requireTerminalOrYes(context.io)
   const client = context.connect(options)
-  if (options.yes !== true) await confirm(questionOf(await client.status(), options.timeout), context.io)
+  if (options.yes !== true)
+    await confirm(confirmationText(await client.status(), options.timeout), context.io)
 
   const printed = new Set<string>()
-  let last: ShutdownProgress | null = null
+  let lastProgress: ShutdownProgress | null = null
   try {
-    const late = context.io.timeout(timeoutMs + LATE_MS)
-    for await (last of client.routes(SHUTDOWN_ROUTES).shutdown({ timeoutMs, who: whoAmI(), why }, late)) {
-      for (const line of options.json ? [] : linesOf(last)) {
+    const deadline = context.io.timeout(timeoutMs + RESPONSE_GRACE_MS)
+    for await (lastProgress of client
+      .routes(SHUTDOWN_ROUTES)
+      .shutdown({ timeoutMs, who: whoAmI(), why: reason }, deadline)) {
+      for (const line of options.json ? [] : progressLines(lastProgress)) {
         if (!printed.has(line)) context.print(plain(line))
         printed.add(line)
       }
     }
   } catch (error) {
-    if (last === null || !(error instanceof NoDaemonError)) throw error
+    if (lastProgress === null || !(error instanceof NoDaemonError)) throw error
   }
-  if (last === null || !hasReached(last.stage, 'servers')) {
+
+  if (lastProgress === null || !hasReached(lastProgress.stage, 'servers')) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       'the server stopped responding before the shutdown was complete',
       'machines that received the request continue to shut down; to be sure, run the command again on another server',
     )
   }
-  const staying = stayingLines(last)
-  if (options.json) context.printJson({ ok: staying.length === 0, ...last })
-  else context.print([...staying, ...unreachableLines(last), POWER_ON].map(plain).join('\n'))
+
+  const staying = stayingLines(lastProgress)
+  if (options.json) context.printJson({ ok: staying.length === 0, ...lastProgress })
+  else context.print([...staying, ...unreachableLines(lastProgress), POWER_ON_HINT].map(plain).join('\n'))
   if (staying.length > 0) context.end(1)
 }
 
-const POWER_ON = 'to start the cluster again, power its machines on in any order'
+const POWER_ON_HINT = 'to start the cluster again, power its machines on in any order'
 
-function questionOf({ cluster, nodes, act, turns }: StatusDocument, timeout: string): string {
+function confirmationText(
+  { cluster, nodes, act: clusterLock, turns: rolloutSteps }: StatusDocument,
+  timeout: string,
+): string {
   const members = nodes.filter(({ role }) => role !== 'pending')
   const unreachable = members.flatMap(({ name, alive }) => (alive ? [] : name))
-  const busy = [act, ...turns].flatMap((lock) => lock?.node ?? [])
+  const busyMachines = [clusterLock, ...rolloutSteps].flatMap((lock) => lock?.node ?? [])
   return [
     `This stops all apps of ${cluster.network}, and powers off ${joinNames(members.map(({ name }) => name))} within ${timeout}.`,
     'muster cannot power them on again: that takes the power button or a power cycle.',
     ...(unreachable.length > 0
       ? [`These machines are unreachable and may stay on: ${joinNames(unreachable)}.`]
       : []),
-    ...(busy.length > 0
-      ? [`An operation is in progress on ${joinNames(busy)}, and will be interrupted.`]
+    ...(busyMachines.length > 0
+      ? [`An operation is in progress on ${joinNames(busyMachines)}, and will be interrupted.`]
       : []),
   ].join('\n')
 }
 
 /** Returns a line for each shutdown step that has happened so far. */
-function linesOf({ stage, remarks, machines }: ShutdownProgress): string[] {
-  const powering = (role: string): string[] => {
+function progressLines({ stage, remarks: notes, machines }: ShutdownProgress): string[] {
+  const powerOffLines = (role: string): string[] => {
     const names = machines.flatMap((machine) =>
       machine.role === role && ['going', 'off'].includes(machine.state) ? machine.name : [],
     )
@@ -125,19 +134,19 @@ function linesOf({ stage, remarks, machines }: ShutdownProgress): string[] {
 
   return [
     'shutting down; this continues even if you disconnect',
-    ...(remarks.apps === null ? [] : [remarks.apps]),
-    ...(hasReached(stage, 'agents') ? powering('agent') : []),
-    ...(remarks.backup === null ? [] : [remarks.backup]),
-    ...(stage === 'off' ? powering('server') : []),
+    ...(notes.apps === null ? [] : [notes.apps]),
+    ...(hasReached(stage, 'agents') ? powerOffLines('agent') : []),
+    ...(notes.backup === null ? [] : [notes.backup]),
+    ...(stage === 'off' ? powerOffLines('server') : []),
   ]
 }
 
 const stayingLines = ({ machines }: ShutdownProgress): string[] =>
-  machines.flatMap(({ name, state, why }) => {
+  machines.flatMap(({ name, state, why: reason }) => {
     const reasons: Partial<Record<typeof state, string | null>> = {
       older: 'it runs an older muster',
       on: 'it did not accept the request in time',
-      stays: why,
+      stays: reason,
     }
     return state in reasons ? `${name} stays on (${reasons[state]}): power it off yourself` : []
   })

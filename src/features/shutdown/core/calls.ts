@@ -31,8 +31,8 @@ export interface Callee extends Pick<ShutdownPeer, 'answer' | 'reported'> {
 export const UNCALLED: Callee = { answer: 'awaited', reported: null, clock: null }
 
 export function orderFor({ clock }: Callee, record: ShutdownRecord): ShutdownOrder | null {
-  const { phase, expected, failure, ...order } = record
-  return clock && { ...order, boot: clock.boot, until: order.until + clock.aheadMs }
+  const { phase, expected, failure, ...request } = record
+  return clock && { ...request, boot: clock.boot, until: request.until + clock.aheadMs }
 }
 
 /**
@@ -68,12 +68,12 @@ export const afterOrderFrom = (server: Callee, { stage }: ShutdownOrder): Callee
  */
 export function answerToCall(
   record: ShutdownRecord | null,
-  order: ShutdownOrder | null,
+  request: ShutdownOrder | null,
   isFromServer: boolean,
 ): Pick<ShutdownReport, 'stage' | 'stays'> {
   if (record?.phase === 'going') return { stage: record.stage, stays: null }
-  const why = isFromServer
+  const reason = isFromServer
     ? (record?.failure ?? 'the shutdown request had expired when it arrived')
     : 'it does not know the requesting server'
-  return { stage: null, stays: order === null ? null : why }
+  return { stage: null, stays: request === null ? null : reason }
 }

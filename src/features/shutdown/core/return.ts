@@ -16,11 +16,11 @@ export interface RestartView {
 
 const isBack = ({ alive, stage }: Member): boolean => alive && stage === 'ready'
 
-const missing = ({ expected }: ShutdownRecord, { nodes }: RestartView): string[] =>
+const missingMachines = ({ expected }: ShutdownRecord, { nodes }: RestartView): string[] =>
   nodes.filter((node) => expected.includes(node.id) && !isBack(node)).map(({ name }) => name)
 
 export const areAllBack = (record: ShutdownRecord, status: RestartView): boolean =>
-  status.cluster.leader !== null && missing(record, status).length === 0
+  status.cluster.leader !== null && missingMachines(record, status).length === 0
 
 /**
  * Whether to uncordon the Nodes. They are uncordoned together, or the first machine to boot would get every pod.
@@ -45,6 +45,7 @@ export function shutdownProblems(record: ShutdownRecord | null, status: RestartV
       },
     ]
   }
+
   if (record.failure !== null) {
     return [
       {
@@ -55,8 +56,9 @@ export function shutdownProblems(record: ShutdownRecord | null, status: RestartV
       },
     ]
   }
-  const names = status === null ? [] : missing(record, status)
-  const off = status?.nodes
+
+  const names = status === null ? [] : missingMachines(record, status)
+  const poweredOff = status?.nodes
     .filter(({ name, alive }) => !alive && names.includes(name))
     .map(({ name }) => name)
   return [
@@ -65,9 +67,9 @@ export function shutdownProblems(record: ShutdownRecord | null, status: RestartV
       severity: 'info',
       message: `the cluster is starting after a shutdown${names.length === 0 ? '' : `, and waits for ${joinNames(names)}`}`,
       hint:
-        off?.length === 0
+        poweredOff?.length === 0
           ? 'all machines are on, and no action is needed: a start can take a few minutes'
-          : `power on ${off === undefined ? 'the other machines' : joinNames(off)}; machines that are still missing ${RETURN_MS / 60_000} minutes after this machine started are treated as lost`,
+          : `power on ${poweredOff === undefined ? 'the other machines' : joinNames(poweredOff)}; machines that are still missing ${RETURN_MS / 60_000} minutes after this machine started are treated as lost`,
     },
   ]
 }

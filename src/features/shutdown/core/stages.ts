@@ -18,12 +18,19 @@ import {
 import type { StatusNode } from '../../../core/status/status.ts'
 
 /** When each stage ends, as a fraction of the timeout. The last quarter is for the servers' OS to power off. */
-const ENDS = { announce: 0.1, apps: 0.4, agents: 0.55, backup: 0.7, servers: 0.75, off: 1 } as const
+const STAGE_END_FRACTIONS = {
+  announce: 0.1,
+  apps: 0.4,
+  agents: 0.55,
+  backup: 0.7,
+  servers: 0.75,
+  off: 1,
+} as const
 /** The minimum time that must remain during a shutdown for the datastore backup to be attempted. */
-const BACKUP_MIN_MS = 5_000
+const BACKUP_MIN_DURATION_MS = 5_000
 
 export const endOfStage = ({ until, timeoutMs }: ShutdownRecord, stage: ShutdownStage): number =>
-  until - timeoutMs * (1 - ENDS[stage])
+  until - timeoutMs * (1 - STAGE_END_FRACTIONS[stage])
 
 /** A member's response to a shutdown request or to a poll of its shutdown progress. */
 export const shutdownReportSchema = z.object({
@@ -61,9 +68,9 @@ type PeerState = z.infer<typeof peerStateSchema>
 /** A member counts as down only if both calls and heartbeats fail, because a busy machine may miss a call. */
 export function stateOfPeer({ answer, reported, alive }: ShutdownPeer): PeerState {
   if (reported?.stays != null) return 'stays'
-  const hasOrder = reported?.stage != null
-  if (answer === 'none' && !alive) return hasOrder ? 'off' : 'silent'
-  return hasOrder ? 'going' : 'on'
+  const hasAcceptedRequest = reported?.stage != null
+  if (answer === 'none' && !alive) return hasAcceptedRequest ? 'off' : 'silent'
+  return hasAcceptedRequest ? 'going' : 'on'
 }
 
 const isAwaited = (peer: ShutdownPeer): boolean => ['on', 'going'].includes(stateOfPeer(peer))
@@ -76,9 +83,9 @@ const otherServers = ({ peers }: ShutdownView): ShutdownPeer[] =>
  * be mistaken for a loss of quorum.
  */
 function hasQuorum(view: ShutdownView): boolean {
-  const others = otherServers(view)
-  const up = others.filter((peer) => !['off', 'silent'].includes(stateOfPeer(peer)))
-  return up.length + 1 >= majorityOf(others.length + 1)
+  const servers = otherServers(view)
+  const runningServers = servers.filter((peer) => !['off', 'silent'].includes(stateOfPeer(peer)))
+  return runningServers.length + 1 >= majorityOf(servers.length + 1)
 }
 
 /**
@@ -111,45 +118,60 @@ export function advance(record: ShutdownRecord, view: ShutdownView, now: number)
       ? { ...record, stage: 'off' }
       : record
   }
-  const next = (changes: Partial<ShutdownRecord>) => advance({ ...record, ...changes }, view, now)
-  const leftMs = endOfStage(record, stage) - now
 
-  const until = (isDone: (peer: ShutdownPeer) => boolean, then: ShutdownStage): ShutdownRecord =>
-    leftMs <= 0 || view.peers.filter(isAwaited).every(isDone) ? next({ stage: then }) : record
+  const advanceWith = (changes: Partial<ShutdownRecord>) => advance({ ...record, ...changes }, view, now)
+  const remainingMs = endOfStage(record, stage) - now
+
+  const advanceWhenAll = (
+    isDone: (peer: ShutdownPeer) => boolean,
+    nextStage: ShutdownStage,
+  ): ShutdownRecord =>
+    remainingMs <= 0 || view.peers.filter(isAwaited).every(isDone)
+      ? advanceWith({ stage: nextStage })
+      : record
 
   switch (stage) {
     case 'announce':
-      return until((peer) => stateOfPeer(peer) === 'going', 'apps')
+      return advanceWhenAll((peer) => stateOfPeer(peer) === 'going', 'apps')
     case 'apps': {
-      const apps = view.hasApps ? (remarks.apps ?? whyNoApps(view, leftMs)) : null
-      return view.hasApps && apps === null ? record : next({ stage: 'agents', remarks: { ...remarks, apps } })
+      const appsOutcome = view.hasApps ? (remarks.apps ?? appsSkipReason(view, remainingMs)) : null
+      return view.hasApps && appsOutcome === null
+        ? record
+        : advanceWith({ stage: 'agents', remarks: { ...remarks, apps: appsOutcome } })
     }
     case 'agents':
-      if (leftMs > 0 && view.peers.some((peer) => peer.role !== 'server' && isAwaited(peer))) return record
-      if (!view.hasDatastore || endOfStage(record, 'backup') - now >= BACKUP_MIN_MS) {
-        return next({ stage: 'backup' })
+      if (remainingMs > 0 && view.peers.some((peer) => peer.role !== 'server' && isAwaited(peer)))
+        return record
+      if (!view.hasDatastore || endOfStage(record, 'backup') - now >= BACKUP_MIN_DURATION_MS) {
+        return advanceWith({ stage: 'backup' })
       }
-      return next({ stage: 'servers', remarks: { ...remarks, backup: 'no backup: there was no time' } })
+      return advanceWith({
+        stage: 'servers',
+        remarks: { ...remarks, backup: 'no backup: there was no time' },
+      })
     case 'backup': {
-      const backup = view.hasDatastore ? (remarks.backup ?? whyNoBackup(view, leftMs)) : null
-      if (view.hasDatastore && backup === null) return record
-      return next({ stage: 'servers', remarks: { ...remarks, backup } })
+      const backupOutcome = view.hasDatastore ? (remarks.backup ?? backupSkipReason(view, remainingMs)) : null
+      if (view.hasDatastore && backupOutcome === null) return record
+      return advanceWith({ stage: 'servers', remarks: { ...remarks, backup: backupOutcome } })
     }
     case 'servers':
-      return until(({ reported }) => reported?.stage != null && hasReached(reported.stage, 'servers'), 'off')
+      return advanceWhenAll(
+        ({ reported }) => reported?.stage != null && hasReached(reported.stage, 'servers'),
+        'off',
+      )
   }
 }
 
-function whyNoApps(view: ShutdownView, leftMs: number): string | null {
+function appsSkipReason(view: ShutdownView, remainingMs: number): string | null {
   if (!hasQuorum(view)) return 'the apps are not stopped in advance: too few servers are on'
-  if (leftMs > 0) return null
+  if (remainingMs > 0) return null
   const example = view.appsLeft?.[0] === undefined ? '' : `, such as ${view.appsLeft[0]}`
   return `not all apps stopped in time: the rest stop with their machines${example}`.slice(0, WARNING_MAX)
 }
 
-function whyNoBackup(view: ShutdownView, leftMs: number): string | null {
+function backupSkipReason(view: ShutdownView, remainingMs: number): string | null {
   if (!hasQuorum(view)) return 'no backup: too few servers are on'
-  return leftMs <= 0 ? 'no backup was complete in time' : null
+  return remainingMs <= 0 ? 'no backup was complete in time' : null
 }
 
 /** The progress that `muster shutdown` displays. */

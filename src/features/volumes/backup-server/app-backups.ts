@@ -28,25 +28,25 @@ export interface DatastoreBackups {
   completeCopies(id: string): Promise<readonly string[] | null>
 }
 
-const NAME = 'muster-saved-apps'
-const PATH = `${CONFIG_MAPS}/${NAME}`
+const CONFIG_MAP_NAME = 'muster-saved-apps'
+const CONFIG_MAP_PATH = `${CONFIG_MAPS}/${CONFIG_MAP_NAME}`
 const WORKLOADS = ['apps/v1/deployments', 'apps/v1/statefulsets', 'apps/v1/daemonsets', 'batch/v1/cronjobs']
 /** The minimum time between two datastore backups that app changes trigger. */
-const INTERVAL_MS = 2 * 60_000
+const BACKUP_INTERVAL_MS = 2 * 60_000
 /**
  * The minimum time between datastore backups if only objects such as ConfigMaps, Secrets or custom resources have
  * changed. It is long, because some controllers rewrite these objects constantly.
  */
 const CONFIGURATION_INTERVAL_MS = 10 * 60_000
 /** How often custom resources are checked for changes. Each check sends one request per kind. */
-const CUSTOM_POLL_MS = 5 * 60_000
+const CUSTOM_POLL_INTERVAL_MS = 5 * 60_000
 /** The timeout after which a datastore backup is repeated if it has not reached every off-site destination. */
-const REPEAT_MS = 60 * 60_000
+const REPEAT_AFTER_MS = 60 * 60_000
 /**
  * The leader normally backs up the datastore after an app changes. The other servers do so after this delay, in case
  * the leader runs an older muster version.
  */
-const FOLLOWER_MS = 5 * 60_000
+const FOLLOWER_DELAY_MS = 5 * 60_000
 
 /**
  * The fields of a workload that trigger a datastore backup when they change. `replicas` is left out, because an
@@ -69,7 +69,7 @@ const workloadSchema = z
  */
 const contentsSchema = z.object({ state: z.string(), volumes: listOf(z.string()) })
 type Contents = z.infer<typeof contentsSchema>
-const placesSchema = z.record(z.string(), contentsSchema).catch(() => ({}))
+const destinationsSchema = z.record(z.string(), contentsSchema).catch(() => ({}))
 const storedSchema = z.object({ metadata: metadataSchema, data: section({ places: z.string().catch('') }) })
 
 export class AppBackups {
@@ -79,12 +79,12 @@ export class AppBackups {
   #saved: Record<string, Contents> | null = null
   /** The datastore backup that this server has saved and that has not reached all off-site destinations yet, if any. */
   #pending: { readonly id: string; readonly contents: Contents } | null = null
-  #madeAt = Number.NEGATIVE_INFINITY
+  #lastBackupAt = Number.NEGATIVE_INFINITY
   /** The hash of the cluster settings, workloads and volumes at the time of this server's latest datastore backup. */
-  #madeOf: string | null = null
+  #lastBackupHash: string | null = null
   #outdatedSince: number | null = null
   #wasRestored = false
-  #custom = { hash: '', readAt: Number.NEGATIVE_INFINITY }
+  #customResources = { hash: '', readAt: Number.NEGATIVE_INFINITY }
 
   constructor(datastore: DatastoreBackups) {
     this.#datastore = datastore
@@ -92,79 +92,97 @@ export class AppBackups {
 
   readonly placesWithApp = (volume: LocalVolume): string[] | null =>
     this.#saved &&
-    Object.entries(this.#saved).flatMap(([place, { volumes }]) =>
-      volumes.includes(this.#keyOf(volume)) ? place : [],
+    Object.entries(this.#saved).flatMap(([destination, { volumes }]) =>
+      volumes.includes(this.#keyOf(volume)) ? destination : [],
     )
 
   /** Call this after a datastore restore. It discards the cached hashes of the off-site backups, which may be stale. */
   noteRestore(): void {
     this.#wasRestored = true
     this.#saved = null
-    this.#madeOf = null
+    this.#lastBackupHash = null
     this.#pending = null
   }
 
   async pass({ api, clock, view }: BackupServer, volumes: readonly LocalVolume[]): Promise<void> {
-    if (this.#wasRestored) await nullOnStatus(404, api.request('DELETE', PATH))
+    if (this.#wasRestored) await nullOnStatus(404, api.request('DELETE', CONFIG_MAP_PATH))
     this.#wasRestored = false
-    const stored = await readObject(api, PATH, storedSchema)
-    const saved = placesSchema.parse(jsonOrNull(stored?.data.places ?? ''))
+
+    const stored = await readObject(api, CONFIG_MAP_PATH, storedSchema)
+    const saved = destinationsSchema.parse(jsonOrNull(stored?.data.places ?? ''))
     const lists = await Promise.all(
       WORKLOADS.map((kind) => listObjects(api, `/apis/${kind}`, workloadSchema)),
     )
     this.#workloads = lists.flat().filter(({ namespace }) => namespace !== 'kube-system')
     this.#saved = saved
+
     const { cluster, isLeader } = view()
     const backedUp = volumes.filter(({ record }) => record?.backup)
-    const keys = backedUp.map((volume) => this.#keyOf(volume))
-    const apps = hashOf(
+    const volumeKeys = backedUp.map((volume) => this.#keyOf(volume))
+    const appsHash = hashOf(
       cluster,
       this.#datastore.settings(),
       this.#workloads,
-      keys,
+      volumeKeys,
       backedUp.map(({ machine }) => machine),
     )
-    if (isLeader && clock.monotonic() - this.#custom.readAt >= CUSTOM_POLL_MS) {
+
+    if (isLeader && clock.monotonic() - this.#customResources.readAt >= CUSTOM_POLL_INTERVAL_MS) {
       // Record the attempt first. If listing the custom resources keeps throwing, it then fails only once per interval,
       // instead of blocking every datastore backup.
-      this.#custom.readAt = clock.monotonic()
-      this.#custom.hash = await hashCustomResources(api)
+      this.#customResources.readAt = clock.monotonic()
+      this.#customResources.hash = await hashCustomResources(api)
     }
-    const state = hashOf(apps, isLeader ? [await hashConfiguration(api), this.#custom.hash] : null)
-    const outdated = this.#datastore
+
+    const state = hashOf(
+      appsHash,
+      isLeader ? [await hashConfiguration(api), this.#customResources.hash] : null,
+    )
+    const outdatedDestinations = this.#datastore
       .destinations()
-      .filter((place) =>
-        isLeader ? saved[place]?.state !== state : keys.some((key) => !saved[place]?.volumes.includes(key)),
+      .filter((destination) =>
+        isLeader
+          ? saved[destination]?.state !== state
+          : volumeKeys.some((key) => !saved[destination]?.volumes.includes(key)),
       )
     // Skip the backup if there are no apps. An empty cluster may be the replacement for a lost cluster, and its backup
     // must not be mistaken for the one to restore.
-    if (outdated.length === 0 || keys.length + this.#workloads.length === 0) {
+    if (outdatedDestinations.length === 0 || volumeKeys.length + this.#workloads.length === 0) {
       this.#outdatedSince = null
       this.#pending = null
       return
     }
+
     const now = clock.monotonic()
     this.#outdatedSince ??= now
-    if (!isLeader && now - this.#outdatedSince < FOLLOWER_MS) return
-    const intervalMs = apps === this.#madeOf ? CONFIGURATION_INTERVAL_MS : INTERVAL_MS
-    if (now - this.#madeAt >= (this.#pending?.contents.state === state ? REPEAT_MS : intervalMs)) {
-      this.#madeAt = now
-      this.#pending = { id: (await this.#datastore.afterAppChange()).id, contents: { state, volumes: keys } }
-      this.#madeOf = apps
+    if (!isLeader && now - this.#outdatedSince < FOLLOWER_DELAY_MS) return
+    const intervalMs = appsHash === this.#lastBackupHash ? CONFIGURATION_INTERVAL_MS : BACKUP_INTERVAL_MS
+    if (
+      now - this.#lastBackupAt >=
+      (this.#pending?.contents.state === state ? REPEAT_AFTER_MS : intervalMs)
+    ) {
+      this.#lastBackupAt = now
+      this.#pending = {
+        id: (await this.#datastore.afterAppChange()).id,
+        contents: { state, volumes: volumeKeys },
+      }
+      this.#lastBackupHash = appsHash
     }
+
     if (this.#pending === null) return
     const { id, contents } = this.#pending
     const copies = await this.#datastore.completeCopies(id)
     if (copies === null) {
       this.#pending = null
-      this.#madeOf = null
+      this.#lastBackupHash = null
     }
-    const reached = outdated.filter((place) => copies?.includes(place))
-    if (reached.length === 0) return
-    for (const place of reached) saved[place] = contents
+
+    const updatedDestinations = outdatedDestinations.filter((destination) => copies?.includes(destination))
+    if (updatedDestinations.length === 0) return
+    for (const destination of updatedDestinations) saved[destination] = contents
     const data = { places: JSON.stringify(saved) }
-    if (stored === null) await api.request('POST', CONFIG_MAPS, { metadata: { name: NAME }, data })
-    else await patchObject(api, PATH, stored, { data })
+    if (stored === null) await api.request('POST', CONFIG_MAPS, { metadata: { name: CONFIG_MAP_NAME }, data })
+    else await patchObject(api, CONFIG_MAP_PATH, stored, { data })
   }
 
   #keyOf({ name, claim, record }: LocalVolume): string {

@@ -33,26 +33,30 @@ export async function backUp(
   server: BackupServer,
   volume: LocalVolume,
   method: Method,
-  work: Work,
+  job: Work,
 ): Promise<void> {
   const triedAt = server.clock.now()
   const { repository, backup, baseline } = await withDeadline(
     server,
     transferMs(volume),
-    work.signal,
-    (signal) => saveHere(server, volume, method, { ...work, signal }),
+    job.signal,
+    (signal) => saveHere(server, volume, method, { ...job, signal }),
   ).catch(async (error: unknown) => {
-    if (!work.signal.aborted) {
+    if (!job.signal.aborted) {
       await changeIfCurrent(server, volume, () => ({ triedAt, fault: errorOf(error) }))
     }
     throw error
   })
-  const before = volume.record?.copies ?? []
-  const own = copyIn(server.own, before)
+
+  const previousCopies = volume.record?.copies ?? []
+  const localCopy = copyStateIn(server.own, previousCopies)
   // Keep only the off-site locations that have an error, so that their errors stay visible. The other off-site
   // locations are listed again once the new backup has been copied to them.
-  const troubled = before.slice(1).filter(({ fault, damage }) => (fault ?? damage) !== null)
+  const failingCopies = previousCopies
+    .slice(1)
+    .filter(({ fault: error, damage }) => (error ?? damage) !== null)
   const template = await server.tools.readTemplate(repository).catch(() => volume.record?.template)
+
   const record = await changeIfCurrent(server, volume, (current) => ({
     triedAt,
     backup,
@@ -61,20 +65,26 @@ export async function backUp(
     template,
     full: {},
     fault: null,
-    copies: [own, ...troubled],
+    copies: [localCopy, ...failingCopies],
     copiedAt: copiedTimes(current),
     ...(current.order?.isFinal && { hasFinalBackup: true }),
   }))
+
   const isFinal = record.order?.isFinal === true
-  const checked = await maintain(server, server.own, repository, own, work, isFinal)
-  const copied = await copyOffSite(server, { ...volume, record }, [checked, ...before], work)
-  const damage = damageOf(copied)
+  const checkedCopy = await maintain(server, server.own, repository, localCopy, job, isFinal)
+  const updatedRecord = await copyOffSite(
+    server,
+    { ...volume, record },
+    [checkedCopy, ...previousCopies],
+    job,
+  )
+  const damage = damageOf(updatedRecord)
   if (isFinal && damage !== null) {
     throw new VolumeError(damage, 'move the damaged repository aside (docs/volumes.md gives its path)')
   }
 }
 
-const copyIn = (store: Store, copies: readonly Copy[]): Copy => ({
+const copyStateIn = (store: Store, copies: readonly Copy[]): Copy => ({
   place: store.place(),
   checkedAt: null,
   damage: null,
@@ -84,64 +94,80 @@ const copyIn = (store: Store, copies: readonly Copy[]): Copy => ({
 
 /**
  * Copies a volume's backups from this server to the off-site destinations.
- * @param before the previous state of each destination, including its last integrity check
+ * @param previousCopies the previous state of each destination, including its last integrity check
  */
 export async function copyOffSite(
   server: BackupServer,
   volume: RecordedVolume,
-  before: readonly Copy[],
-  work: Work,
+  previousCopies: readonly Copy[],
+  job: Work,
 ): Promise<VolumeRecord> {
   const { claim, record } = volume
   const { tools } = server
   const key = await server.key()
 
   /** Looks for the newest backup as a restore does. Returns its repository, or null if the store does not list it. */
-  const findNewest = async (store: Store, pace: Work): Promise<Repository | null> => {
+  const findNewest = async (store: Store, jobOptions: Work): Promise<Repository | null> => {
     const repository = await store.find(key, claim)
     if (repository === null) return null
-    const snapshots = await tools.listSnapshots(repository, pace).catch(readableOf)
+    const snapshots = await tools.listSnapshots(repository, jobOptions).catch(readableOf)
     return snapshots.some(({ at }) => at === record?.backup?.at) ? repository : null
   }
 
-  const copies = [copyIn(server.own, before)]
+  const copies = [copyStateIn(server.own, previousCopies)]
 
   const copyTo = async (store: Store, signal: AbortSignal): Promise<Copy> => {
-    const limited = { ...work, signal }
-    const from = await findNewest(server.own, limited)
-    if (from === null) {
+    const limitedJob = { ...job, signal }
+    const sourceRepository = await findNewest(server.own, limitedJob)
+    if (sourceRepository === null) {
       throw new VolumeError(
         `${server.own.place()} no longer has the volume’s newest backup`,
         `run \`muster volume save ${claim}\` to create a new backup`,
       )
     }
-    const to = await store.findOrCreate(key, claim, limited, from)
-    const copy = (signal: AbortSignal) => tools.copySnapshots(from, to, [], { ...work, signal })
+
+    const targetRepository = await store.findOrCreate(key, claim, limitedJob, sourceRepository)
+    const copy = (signal: AbortSignal) =>
+      tools.copySnapshots(sourceRepository, targetRepository, [], { ...job, signal })
     if (store.kind === 'bucket') {
       await copy(signal)
     } else {
-      await makingRoom(server, store, to, limited, () => tools.withinRoom(to.address, 'backup', signal, copy))
+      await makingRoom(server, store, targetRepository, limitedJob, () =>
+        tools.withinRoom(targetRepository.address, 'backup', signal, copy),
+      )
     }
-    if ((await findNewest(store, limited)) === null) {
+
+    if ((await findNewest(store, limitedJob)) === null) {
       throw new VolumeError(
         'the backup was copied, but is not listed there, so a recovery would not find it',
         'check that the folder or bucket keeps and lists all files under `volumes/`',
       )
     }
     const isLastCopy = record?.order?.isFinal === true && !copies.some(isSound)
-    return await maintain(server, store, to, copyIn(store, before), limited, isLastCopy)
+    return await maintain(
+      server,
+      store,
+      targetRepository,
+      copyStateIn(store, previousCopies),
+      limitedJob,
+      isLastCopy,
+    )
   }
 
   for (const store of server.external.filter(({ place }) => server.view().external.includes(place()))) {
-    work.report(`copying it to ${store.place()}`)
-    const copying = withDeadline(server, transferMs(volume), work.signal, (limited) =>
-      whileResponding(server, store, claim, limited, (signal) => copyTo(store, signal)),
+    job.report(`copying it to ${store.place()}`)
+    const copying = withDeadline(server, transferMs(volume), job.signal, (deadline) =>
+      whileResponding(server, store, claim, deadline, (signal) => copyTo(store, signal)),
     )
     copies.push(
-      await copying.catch((error: unknown) => ({ ...copyIn(store, before), fault: errorOf(error) })),
+      await copying.catch((error: unknown) => ({
+        ...copyStateIn(store, previousCopies),
+        fault: errorOf(error),
+      })),
     )
-    work.signal.throwIfAborted()
+    job.signal.throwIfAborted()
   }
+
   return await changeIfCurrent(server, volume, () => ({ copies }))
 }
 
@@ -154,49 +180,58 @@ export async function sourceOf(
   const { claim, machine, path, name, record } = volume
   const source = livingMachine(server, machine)
   const state = await server.call(source, 'look', { path }, signal)
-  const restore = `run \`muster volume restore ${claim}\``
+  const restoreHint = `run \`muster volume restore ${claim}\``
   if (state === 'missing') {
-    throw new VolumeError(`cannot back up the volume: ${machine} has no directory ${path}`, restore)
+    throw new VolumeError(`cannot back up the volume: ${machine} has no directory ${path}`, restoreHint)
   }
   // Refuse if the volume's directory has been replaced since the last backup. After a disk swap, for example, the
   // kubelet creates an empty directory, which must not become the newest backup.
   if (state === 'unknown' && record?.backup) {
     throw new VolumeError(
       `${path} on ${machine} is not the directory that was saved before, so muster does not back it up: an empty replacement directory must not become the volume’s newest backup`,
-      `${restore}. If the directory already has the correct data, reset its backup record instead with \`muster kubectl -n kube-system delete configmap ${recordName(name)}\` (on a server, plain kubectl)`,
+      `${restoreHint}. If the directory already has the correct data, reset its backup record instead with \`muster kubectl -n kube-system delete configmap ${recordName(name)}\` (on a server, plain kubectl)`,
     )
   }
   return source
 }
 
 /** Saves a restic snapshot to this server's repository, without recording it as the volume's newest backup. */
-export async function saveHere(server: BackupServer, volume: LocalVolume, method: Method, work: Work) {
+export async function saveHere(server: BackupServer, volume: LocalVolume, method: Method, job: Work) {
   const { claim, machine, path, name } = volume
   // Create the encryption key first, so that any datastore backup that mentions this volume backup also has its key.
   await server.key()
-  const repository = await ownRepository(server, volume, work)
-  const doing = `saving it to ${server.own.place()}`
-  work.report(doing)
-  const about = {
-    ...(await nextInSeries(server, volume, work.signal)),
+  const repository = await ownRepository(server, volume, job)
+
+  const progressText = `saving it to ${server.own.place()}`
+  job.report(progressText)
+  const snapshotInfo = {
+    ...(await reserveNextSerial(server, volume, job.signal)),
     machine,
     volume: name,
     cluster: server.view().cluster,
   }
-  const source = await sourceOf(server, volume, work.signal)
-  const applied = method.kind === 'dump' ? await dump(server, claim, method, work.signal) : method
-  const terms = {
+
+  const source = await sourceOf(server, volume, job.signal)
+  const appliedMethod = method.kind === 'dump' ? await dump(server, claim, method, job.signal) : method
+  const accessOptions = {
     host: server.host(),
     mayAppend: true,
-    signal: work.signal,
-    onBytes: (sum: number) => work.report(`${doing}: ${inMebibytes(sum)}`),
+    signal: job.signal,
+    onBytes: (totalBytes: number) => job.report(`${progressText}: ${inMebibytes(totalBytes)}`),
   }
-  const { given, snapshot } = await makingRoom(server, server.own, repository, work, () =>
-    server.tools.lend(repository, terms, async (lent, signal) => {
+
+  const { given: saveResult, snapshot } = await makingRoom(server, server.own, repository, job, () =>
+    server.tools.lend(repository, accessOptions, async (servedRepository, signal) => {
       const saved = await server.call(
         source,
         'save',
-        { path, repository: lent, method: applied, about, isUrgent: work.isUrgent },
+        {
+          path,
+          repository: servedRepository,
+          method: appliedMethod,
+          about: snapshotInfo,
+          isUrgent: job.isUrgent,
+        },
         signal,
       )
       // Check that no other job has taken over the volume. If one has, this throws and the new snapshot is discarded.
@@ -205,13 +240,14 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
     }),
   )
   if (snapshot === null) throw new Error(`${machine} did not upload a backup`)
-  const { kind, bytes, pausedMs } = given
+
+  const { kind, bytes, pausedMs } = saveResult
   server.log('info', 'volume.saved', { claim, kind, bytes, pausedMs })
-  const size = { bytes, baseline: about.baseline }
+  const size = { bytes, baseline: snapshotInfo.baseline }
   return {
     repository,
     snapshot,
-    backup: { ...given, at: about.at, isShrunk: hasShrunk(size) },
+    backup: { ...saveResult, at: snapshotInfo.at, isShrunk: hasShrunk(size) },
     baseline: baselineAfter(size),
   }
 }
@@ -223,23 +259,31 @@ const baselineAfter = (size: Pick<Snapshot, 'bytes' | 'baseline'>) =>
  * Reserves the sequence number of a volume's next backup. Also finds the volume's earlier size, which is used to detect
  * that it has suddenly shrunk (rule 19 of docs/protocol.md).
  */
-async function nextInSeries(server: BackupServer, volume: LocalVolume, signal: AbortSignal) {
+async function reserveNextSerial(server: BackupServer, volume: LocalVolume, signal: AbortSignal) {
   const { record, claim } = volume
   // Decide whether to trust the cached sequence number and size of the volume's last backup. muster 0.3.0 drops both
   // values, and a datastore restore can make them stale, so they are also reread from restic once a day.
-  const isKnown =
+  const isCacheTrusted =
     record?.serial !== undefined &&
     record.baseline !== undefined &&
-    !isCheckDue(server, copyIn(server.own, record.copies))
-  const [last] = isKnown ? [] : newestFirst((await findBackups(server, claim, signal)).backups)
+    !isCheckDue(server, copyStateIn(server.own, record.copies))
+  const [newestSnapshot] = isCacheTrusted
+    ? []
+    : newestFirst((await findBackups(server, claim, signal)).backups)
+
   // Round down, because restic accepts snapshot times only in whole seconds.
   const at = 1_000 * Math.floor(server.clock.now() / 1_000)
   const { serial } = await changeIfCurrent(server, volume, (current) => ({
-    serial: Math.max(at, (current.serial ?? current.backup?.at ?? 0) + 1, last ? serialOf(last) + 1 : 0),
+    serial: Math.max(
+      at,
+      (current.serial ?? current.backup?.at ?? 0) + 1,
+      newestSnapshot ? serialOf(newestSnapshot) + 1 : 0,
+    ),
   }))
+
   const baseline = record?.order?.acceptsSize
     ? 0
-    : (record?.baseline ?? (last ? baselineAfter(last) : record?.backup?.bytes))
+    : (record?.baseline ?? (newestSnapshot ? baselineAfter(newestSnapshot) : record?.backup?.bytes))
   return { at, serial, ...(baseline !== undefined && { baseline }) }
 }
 
@@ -249,11 +293,13 @@ async function nextInSeries(server: BackupServer, volume: LocalVolume, signal: A
  */
 export async function passOver(server: BackupServer, volume: LocalVolume): Promise<Machine | null> {
   const view = server.view()
-  const { keeper, full } = await changeRecord(server, volume, (record) => {
+  const { keeper: backupServerId, full } = await changeRecord(server, volume, (record) => {
     const full = { ...record.full, [view.self]: view.now }
-    const next = backupServerOf({ ...volume, record: { ...record, full } }, view)
-    return next === null || next.id in full ? { full: {} } : { full, keeper: next.id, triedAt: null }
+    const nextServer = backupServerOf({ ...volume, record: { ...record, full } }, view)
+    return nextServer === null || nextServer.id in full
+      ? { full: {} }
+      : { full, keeper: nextServer.id, triedAt: null }
   })
   wakeServers(server)
-  return view.machines.find(({ id }) => id === keeper && full?.[view.self] !== undefined) ?? null
+  return view.machines.find(({ id }) => id === backupServerId && full?.[view.self] !== undefined) ?? null
 }

@@ -13,7 +13,7 @@ type Task<T> = (signal: AbortSignal) => Promise<T>
 
 /** The interval and the timeout of the probes that check whether a backup destination still responds. */
 export const PROBE_MS = 20_000
-const HINT = 'check the disks and the network connections that the backup uses'
+const TIMEOUT_HINT = 'check the disks and the network connections that the backup uses'
 
 /** The deadline for transferring a volume: six hours, plus the time that its last backup would take at 1 Mbit/s. */
 export const transferMs = ({ record }: RecordedVolume): number =>
@@ -29,12 +29,13 @@ async function withWatchdog<T>(signal: AbortSignal, watch: Task<Error>, task: Ta
 
 export function withDeadline<T>(
   { clock }: BackupServer,
-  ms: number,
+  timeoutMs: number,
   signal: AbortSignal,
   task: Task<T>,
 ): Promise<T> {
-  const timeout = () => new VolumeError(`the volume operation timed out after ${exactDurationText(ms)}`, HINT)
-  return withWatchdog(signal, (ended) => clock.sleep(ms, ended).then(timeout), task)
+  const timeoutError = () =>
+    new VolumeError(`the volume operation timed out after ${exactDurationText(timeoutMs)}`, TIMEOUT_HINT)
+  return withWatchdog(signal, (ended) => clock.sleep(timeoutMs, ended).then(timeoutError), task)
 }
 
 /**
@@ -52,13 +53,13 @@ export async function findWithin(
   server: BackupServer,
   store: Store,
   claim: string,
-  ms: number,
+  timeoutMs: number,
   signal: AbortSignal,
 ) {
   const key = await server.key()
   return await withDeadline(
     server,
-    ms,
+    timeoutMs,
     signal,
     abandoning(() => store.find(key, claim)),
   )
@@ -82,7 +83,7 @@ export function whileResponding<T>(
         () => failures + 1,
       )
     }
-    return new VolumeError(`${store.place()} has stopped responding`, HINT)
+    return new VolumeError(`${store.place()} has stopped responding`, TIMEOUT_HINT)
   }
 
   return withWatchdog(signal, watch, abandoning(task))

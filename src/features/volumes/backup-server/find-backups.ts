@@ -10,16 +10,16 @@ import { abandoning, findWithin, withDeadline } from './deadlines.ts'
 import { MissingFolder } from './stores.ts'
 
 /** The timeout for finding a volume's restic repository in a backup location. */
-const FIND_MS = 10_000
+const FIND_TIMEOUT_MS = 10_000
 /** The timeout for listing the snapshots of a restic repository. */
-const LIST_MS = 60_000
+const LIST_TIMEOUT_MS = 60_000
 
-const merged = (all: readonly FoundBackups[]): FoundBackups => ({
-  backups: all.flatMap(({ backups }) => backups),
-  silent: all.flatMap(({ silent }) => silent),
+const mergeListings = (listings: readonly FoundBackups[]): FoundBackups => ({
+  backups: listings.flatMap(({ backups }) => backups),
+  silent: listings.flatMap(({ silent }) => silent),
 })
 
-const unavailable = (name: string, error: unknown): FoundBackups => ({
+const failedListing = (name: string, error: unknown): FoundBackups => ({
   backups: [],
   silent: [{ name, why: errorOf(error).message, ...(error instanceof MissingFolder && { isMissing: true }) }],
 })
@@ -32,25 +32,30 @@ export async function backupsHere(
 ): Promise<FoundBackups> {
   const lists = [server.own, ...(isLocal ? [] : server.external)].map(
     async (store): Promise<FoundBackups> => {
-      const located = (all: readonly Snapshot[]) =>
-        all.map((one) => ({ ...one, server: server.view().self, store: store.kind, place: store.place() }))
+      const withLocation = (snapshots: readonly Snapshot[]) =>
+        snapshots.map((snapshot) => ({
+          ...snapshot,
+          server: server.view().self,
+          store: store.kind,
+          place: store.place(),
+        }))
 
       try {
-        const repository = await findWithin(server, store, claim, FIND_MS, ended)
-        if (repository === null) return merged([])
+        const repository = await findWithin(server, store, claim, FIND_TIMEOUT_MS, ended)
+        if (repository === null) return mergeListings([])
         const list = abandoning((signal) =>
           server.tools.listSnapshots(repository, { signal, isUrgent: true }),
         )
-        return { backups: located(await withDeadline(server, LIST_MS, ended, list)), silent: [] }
+        return { backups: withLocation(await withDeadline(server, LIST_TIMEOUT_MS, ended, list)), silent: [] }
       } catch (error) {
         return {
-          ...unavailable(store.place(), error),
-          backups: error instanceof IncompleteListing ? located(error.readable) : [],
+          ...failedListing(store.place(), error),
+          backups: error instanceof IncompleteListing ? withLocation(error.readable) : [],
         }
       }
     },
   )
-  return merged(await Promise.all(lists))
+  return mergeListings(await Promise.all(lists))
 }
 
 /**
@@ -68,13 +73,14 @@ export async function findBackups(
     peer.alive
       ? server
           .call(peer, 'backups', { claim, isLocal }, signal)
-          .catch((error: unknown) => unavailable(peer.name, error))
-      : unavailable(peer.name, new Unanswered(peer.name)),
+          .catch((error: unknown) => failedListing(peer.name, error))
+      : failedListing(peer.name, new Unanswered(peer.name)),
   )
-  const { backups, silent } = merged(await Promise.all(lists))
-  const distinct = new Map(silent.map((one) => [`${one.name} ${one.isMissing}`, one]))
+
+  const { backups, silent } = mergeListings(await Promise.all(lists))
+  const distinctFailures = new Map(silent.map((failure) => [`${failure.name} ${failure.isMissing}`, failure]))
   return {
     backups: backups.toSorted((a, b) => Number(b.store === 'server') - Number(a.store === 'server')),
-    silent: [...distinct.values()],
+    silent: [...distinctFailures.values()],
   }
 }

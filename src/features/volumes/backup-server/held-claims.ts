@@ -10,9 +10,9 @@ import { changeRecord } from '../kubernetes/records.ts'
 import { type BackupServer, wakeServers } from './backup-server.ts'
 
 /** How long a deleted claim may wait for its pods before that is a problem. */
-const PODS_END_MS = 2 * 60_000
+const POD_TERMINATION_GRACE_MS = 2 * 60_000
 /** How often a server retries a final backup after damage was found, because each attempt reads a whole repository. */
-const DAMAGED_RETRY_MS = 5 * 60_000
+const DAMAGED_RETRY_INTERVAL_MS = 5 * 60_000
 
 /** Returns why the final backup of the claim with this UID has failed, or null. */
 export const failureOf = (volume: LocalVolume | undefined, uid: string): string | null => {
@@ -27,24 +27,30 @@ export class HeldClaims {
 
   async pass(server: BackupServer, signal: AbortSignal): Promise<void> {
     const { api, clock } = server
-    const held = (await readClaims(api)).filter(({ isHeld, isDeleted }) => isHeld && isDeleted)
+    const heldClaims = (await readClaims(api)).filter(({ isHeld, isDeleted }) => isHeld && isDeleted)
     const volumes = await volumesOf(
       server,
-      held.map(({ claim }) => claim),
+      heldClaims.map(({ claim }) => claim),
     )
+
     const problems: HostProblem[] = []
     const now = clock.monotonic()
-    this.#deletedAt = new Map(held.map(({ metadata: { uid } }) => [uid, this.#deletedAt.get(uid) ?? now]))
-    for (const stored of held) {
-      const { claim } = stored
-      const { uid } = stored.metadata
-      const volume = volumes.find((each) => each.claim === claim)
+    this.#deletedAt = new Map(
+      heldClaims.map(({ metadata: { uid } }) => [uid, this.#deletedAt.get(uid) ?? now]),
+    )
+
+    for (const heldClaim of heldClaims) {
+      const { claim } = heldClaim
+      const { uid } = heldClaim.metadata
+      const volume = volumes.find((candidate) => candidate.claim === claim)
       if (volume === undefined || !awaitsFinalBackup(volume, uid, server.view())) {
-        await setHeld(api, stored, false)
+        await setHeld(api, heldClaim, false)
         continue
       }
+
       const [pod] = placedPodNames(await podsUsing(api, claim))
-      const isOverdue = pod !== undefined && now - (this.#deletedAt.get(uid) ?? now) >= PODS_END_MS
+      const isOverdue =
+        pod !== undefined && now - (this.#deletedAt.get(uid) ?? now) >= POD_TERMINATION_GRACE_MS
       const failure = isOverdue ? `the pod ${pod} still uses it` : failureOf(volume, uid)
       if (failure !== null) {
         problems.push({
@@ -56,20 +62,22 @@ export class HeldClaims {
             : heldClaimHint(claim),
         })
       }
+
       // Kubernetes starts no new pod with a terminating claim, so the volume cannot change after this check.
       if (volume.record?.order || pod !== undefined) continue
       if (failure !== null && hasJustFoundDamage(server, volume)) continue
-      await orderFinalBackup(server, volume, uid, signal)
+      await requestFinalBackup(server, volume, uid, signal)
     }
+
     this.problems = problems
   }
 }
 
 /** Whether this server's repository has just failed its check. The next attempt is then left to the other servers. */
-function hasJustFoundDamage({ own, clock }: BackupServer, { record }: LocalVolume): boolean {
-  const copy = record?.copies.find(({ place }) => place === own.place())
+function hasJustFoundDamage({ own: localStore, clock }: BackupServer, { record }: LocalVolume): boolean {
+  const copy = record?.copies.find(({ place }) => place === localStore.place())
   if (copy?.damage == null || copy.checkedAt === null) return false
-  return Math.abs(clock.now() - copy.checkedAt) < DAMAGED_RETRY_MS
+  return Math.abs(clock.now() - copy.checkedAt) < DAMAGED_RETRY_INTERVAL_MS
 }
 
 /** Lists the volumes. If one of the claims has none, it looks again, because that claim is about to be released. */
@@ -81,7 +89,7 @@ async function volumesOf({ api }: BackupServer, claims: readonly string[]): Prom
   return (await readInventory(api)).volumes
 }
 
-async function orderFinalBackup(
+async function requestFinalBackup(
   server: BackupServer,
   volume: LocalVolume,
   id: string,
@@ -89,16 +97,17 @@ async function orderFinalBackup(
 ): Promise<void> {
   const view = server.view()
   // Retry on this server, because 0.4.0 ignores `isFinal` and would run a dump command without a pod.
-  const by = (failureOf(volume, id) === null && backupServerOf(volume, view)?.id) || view.self
-  for (const peer of view.machines.filter((each) => each.id === by)) {
+  const executorId = (failureOf(volume, id) === null && backupServerOf(volume, view)?.id) || view.self
+  for (const peer of view.machines.filter((candidate) => candidate.id === executorId)) {
     await server.call(peer, 'wake', null, signal)
   }
+
   const order: Order = {
     id,
     kind: 'save',
     isFinal: true,
     step: 'ordered',
-    by,
+    by: executorId,
     at: view.now,
     cluster: view.cluster,
     to: volume.machine,
@@ -106,6 +115,7 @@ async function orderFinalBackup(
     object: volume.object,
     progress: 'beginning',
   }
+
   await changeRecord(server, volume, (record) =>
     record.order === null && awaitsFinalBackup({ ...volume, record }, id, view) ? { order } : {},
   )

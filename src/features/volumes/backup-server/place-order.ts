@@ -1,4 +1,4 @@
-/** Plans a volume backup, restore or move, and stores it as a request (an "order") for the backup server to execute. */
+/** Plans a volume backup, restore or move, and stores the request in the record's `order` field for a server to run. */
 
 import { randomUUID } from 'node:crypto'
 import { joinNames } from '../../../core/base/join-names.ts'
@@ -38,43 +38,47 @@ export async function placeOrder(
 ): Promise<Planned> {
   const { kind, claim } = request
   const { volumes, unsaved, deleted } = await readInventory(server.api)
-  const volume = volumes.find((one) => one.claim === claim)
+  const volume = volumes.find((candidate) => candidate.claim === claim)
   if (volume === undefined) {
-    const other = unsaved.find(({ name }) => name === claim)
-    throw other === undefined
+    const unsavedVolume = unsaved.find(({ name }) => name === claim)
+    throw unsavedVolume === undefined
       ? new VolumeError(
           `the claim ${claim} does not exist or has no volume`,
           'see `muster volume list`; if the claim was deleted, apply its app again first',
         )
       : new VolumeError(
-          `muster does not back up ${claim}: ${other.why}`,
+          `muster does not back up ${claim}: ${unsavedVolume.why}`,
           'back up the volume with the tools of its storage provider',
         )
   }
+
   const view = server.view()
   if (kind === 'cancel') return await cancel(server, volume, request.dryRun)
   requireIdle(request, volume.record?.order ?? null, view)
   if (kind !== 'restore') requireData(kind, volume, view)
-  const to = kind === 'save' ? volume.machine : await targetOf(server, request, volume, volumes)
+
+  const to = kind === 'save' ? volume.machine : await chooseTargetMachine(server, request, volume, volumes)
   const { backup, warnings } =
     kind === 'restore'
-      ? await backupFor(server, request, volume, deleted, signal, isAutomatic)
+      ? await chooseBackupToRestore(server, request, volume, deleted, signal, isAutomatic)
       : { backup: null, warnings: [] as string[] }
+
   const pods = kind === 'save' ? [] : await podsUsing(server.api, claim)
-  const bare = pods.find(({ isBare, machine }) => isBare && machine !== null && isAlive(view, machine))
-  if (bare !== undefined && !awaitsRecovery(volume, view)) {
+  const barePod = pods.find(({ isBare, machine }) => isBare && machine !== null && isAlive(view, machine))
+  if (barePod !== undefined && !awaitsRecovery(volume, view)) {
     throw new VolumeError(
-      `the pod ${bare.name} uses ${claim}, and has no controller that would recreate it after muster stops it to replace or move the volume`,
+      `the pod ${barePod.name} uses ${claim}, and has no controller that would recreate it after muster stops it to replace or move the volume`,
       'delete that pod first',
     )
   }
-  const apart = volumes.filter(
+
+  const volumesElsewhere = volumes.filter(
     (other) =>
       other !== volume && other.machine !== to && pods.some(({ claims }) => claims.includes(other.claim)),
   )
-  if (apart.length > 0) {
+  if (volumesElsewhere.length > 0) {
     warnings.push(
-      `its app also needs ${joinNames(apart.map((other) => other.claim))} on ${to}, and cannot start until all its volumes are there`,
+      `its app also needs ${joinNames(volumesElsewhere.map((other) => other.claim))} on ${to}, and cannot start until all its volumes are there`,
     )
   }
   if (machineCalled(view, volume.machine)?.alive === false) {
@@ -94,18 +98,20 @@ export async function placeOrder(
     warnings,
   }
   if (request.dryRun) return planned
+
   if (kind === 'restore') await requireUnreplaced(server, volume)
-  const by = backup?.server ?? backupServerOf(volume, view)?.id ?? view.self
+  const executorId = backup?.server ?? backupServerOf(volume, view)?.id ?? view.self
   // Notify the executing server first, because it discards a stored request as stale unless it was just notified. The
   // call also fails early if that server's muster version is too old.
-  for (const peer of view.machines.filter(({ id }) => id === by)) {
+  for (const peer of view.machines.filter(({ id }) => id === executorId)) {
     await server.call(peer, 'wake', null, signal)
   }
+
   const order: Order = {
     id: planned.id,
     kind,
     step: 'ordered',
-    by,
+    by: executorId,
     at: server.clock.now(),
     cluster: view.cluster,
     to,
@@ -114,6 +120,7 @@ export async function placeOrder(
     progress: 'beginning',
     acceptsSize: request.acceptsSize,
   }
+
   await changeRecord(server, volume, (record) => {
     // Do nothing if an earlier attempt already stored this request and only the response was lost.
     if ([record.order?.id, record.outcome?.id].includes(order.id)) return {}
@@ -129,6 +136,7 @@ export async function placeOrder(
         'try again',
       )
     }
+
     if (record.order === null) return { order }
     const message = `the ${record.order.kind} of ${claim} was cancelled by a restore`
     return {
@@ -140,6 +148,7 @@ export async function placeOrder(
       ...(record.order.kind === 'move' && { left: [...new Set([...record.left, record.order.to])] }),
     }
   })
+
   server.log('info', 'volume.ordered', { claim, kind, to, warnings: warnings.join('; ') })
   wakeServers(server)
   return planned
@@ -156,6 +165,7 @@ async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean
     warnings: [],
   }
   if (dryRun) return planned
+
   const record = await changeRecord(server, volume, ({ order }) => {
     if (order === null) return { cancellation: planned.id, triedAt: server.clock.now() }
     if (isCancellable(order)) return { order: { ...order, by: '', isCancelled: true } }
@@ -174,6 +184,7 @@ async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean
  */
 function requireIdle({ kind, claim }: VolumeRequest, order: Order | null, view: ClusterView): void {
   if (order === null) return
+
   const isReplaceable =
     order.kind === 'save' ||
     (order.kind === 'move' && isCancellable(order)) ||
@@ -186,38 +197,43 @@ function requireIdle({ kind, claim }: VolumeRequest, order: Order | null, view: 
 }
 
 function requireData(kind: 'save' | 'move', volume: LocalVolume, view: ClusterView): void {
-  const cannot = `cannot ${kind} ${volume.claim}`
+  const errorPrefix = `cannot ${kind} ${volume.claim}`
   if (awaitsRecovery(volume, view)) {
     throw new VolumeError(
-      `${cannot}: the volume’s data has not been restored yet from its backup`,
+      `${errorPrefix}: the volume’s data has not been restored yet from its backup`,
       'see `muster volume list`',
     )
   }
-  const away = absence(volume, view)
-  if (away !== null) throw new VolumeError(`${cannot}: ${away.message}`, away.hint)
+
+  const absenceReason = absence(volume, view)
+  if (absenceReason !== null)
+    throw new VolumeError(`${errorPrefix}: ${absenceReason.message}`, absenceReason.hint)
   if (kind === 'save' && volume.policy.method === null) {
     throw new VolumeError(
-      `${cannot}: backups are disabled, because the claim has the annotation ${HOW}: none`,
+      `${errorPrefix}: backups are disabled, because the claim has the annotation ${HOW}: none`,
       'remove that annotation',
     )
   }
 }
 
-async function targetOf(
+async function chooseTargetMachine(
   server: BackupServer,
   { kind, to }: VolumeRequest,
   volume: LocalVolume,
-  all: readonly LocalVolume[],
+  allVolumes: readonly LocalVolume[],
 ): Promise<string> {
   const view = server.view()
-  const ready = (await server.api.nodes()).filter(({ name, ready }) => ready && isAlive(view, name))
-  const usable = ready
+  const readyNodes = (await server.api.nodes()).filter(
+    ({ name, ready: readyNodes }) => readyNodes && isAlive(view, name),
+  )
+  const schedulableNodes = readyNodes
     .filter(
       ({ isCordoned, taints }) => !isCordoned && taints.every(({ effect }) => effect === 'PreferNoSchedule'),
     )
     .map(({ name }) => name)
-  const stays = kind === 'restore' && isAlive(view, volume.machine)
-  const target = to ?? (stays ? volume.machine : homeFor(volume, all, usable))
+
+  const staysInPlace = kind === 'restore' && isAlive(view, volume.machine)
+  const target = to ?? (staysInPlace ? volume.machine : homeFor(volume, allVolumes, schedulableNodes))
   if (target === null) {
     throw new VolumeError('no other machine is ready to run the volume’s pods', 'see `kubectl get nodes`')
   }
@@ -227,19 +243,21 @@ async function targetOf(
   if (machineCalled(view, target) === null) {
     throw new VolumeError(`no machine is called ${target}`, 'see `muster node list`')
   }
+
   // Check that no other volume uses the same path on the target machine, as manually created volumes often do.
-  const there = all.find(
+  const conflicting = allVolumes.find(
     (other) =>
       other !== volume && other.path === volume.path && (other.record?.order?.to ?? other.machine) === target,
   )
-  if (there !== undefined) {
+  if (conflicting !== undefined) {
     throw new VolumeError(
-      `the path ${volume.path} on ${target} is already used by the volume of ${there.claim}`,
+      `the path ${volume.path} on ${target} is already used by the volume of ${conflicting.claim}`,
       'choose another machine',
     )
   }
+
   livingMachine(server, target)
-  if (!ready.some(({ name }) => name === target)) {
+  if (!readyNodes.some(({ name }) => name === target)) {
     throw new VolumeError(
       `the target machine ${target} is not ready for pods`,
       'check the machine’s state with `kubectl get nodes`, or choose another machine',
@@ -248,7 +266,7 @@ async function targetOf(
   return target
 }
 
-async function backupFor(
+async function chooseBackupToRestore(
   server: BackupServer,
   request: VolumeRequest,
   { claim, name, record }: LocalVolume,
@@ -265,56 +283,68 @@ async function backupFor(
   const local = request.at === null ? null : await findBackups(server, claim, signal, true)
   const listed =
     local !== null && choose(local)?.at === request.at ? local : await findBackups(server, claim, signal)
-  const fresh =
+
+  const freshVolumeBackups =
     request.at === null && !isAutomatic ? backupsOfFreshVolume(listed.backups, { name, record }, now) : []
-  const found = { ...listed, backups: listed.backups.filter((each) => !fresh.includes(each)) }
-  const { backups, silent } = found
-  const backup = choose(found)
-  const warnings = silent.map(({ name, why }) => `the backups on ${name} could not be listed: ${why}`)
+  const eligible = {
+    ...listed,
+    backups: listed.backups.filter((snapshot) => !freshVolumeBackups.includes(snapshot)),
+  }
+  const { backups, silent: unlisted } = eligible
+  const backup = choose(eligible)
+  const warnings = unlisted.map(
+    ({ name, why: reason }) => `the backups on ${name} could not be listed: ${reason}`,
+  )
   if (backup === null) {
     throw new VolumeError(
       [`no backup of ${claim} ${backups.length > 0 ? 'is that old' : 'was found'}`, ...warnings].join('; '),
-      backups.length + silent.length > 0
+      backups.length + unlisted.length > 0
         ? `see \`muster volume list ${claim}\`, and make any missing backup location available`
         : 'check that the servers have the folder or bucket in their configuration. To start with an empty volume instead, delete the claim',
     )
   }
+
   const { doubts, notes } = alternativesTo(
     backup,
     request.at === null ? backups : [],
     record?.cluster ?? cluster,
   )
-  if (isAutomatic && (doubts.length > 0 || silent.some(({ isMissing }) => !isMissing))) {
+  if (isAutomatic && (doubts.length > 0 || unlisted.some(({ isMissing }) => !isMissing))) {
     throw new VolumeError(
       `muster cannot determine which backup to restore: ${[...doubts, ...warnings].join('; ')}`,
       `choose a backup from \`muster volume list ${claim}\`, and restore it with \`muster volume restore ${claim}\``,
     )
   }
-  if (fresh.length > 0) {
+
+  if (freshVolumeBackups.length > 0) {
     warnings.push(
       `${claim} was recently recreated, so this backup is of the deleted claim. To restore the new volume instead, pass --at with a time from \`muster volume list ${claim}\``,
     )
   }
   if (request.at === null) {
-    const earlier = deleted.filter((each) => each.claim === claim).map((each) => each.record)
-    for (const each of [record, ...earlier]) warnings.push(...missingBackupWarning(each, listed.backups))
+    const earlier = deleted
+      .filter((deletedVolume) => deletedVolume.claim === claim)
+      .map((deletedVolume) => deletedVolume.record)
+    for (const volumeRecord of [record, ...earlier])
+      warnings.push(...missingBackupWarning(volumeRecord, listed.backups))
     if (hasShrunk(backup)) {
       warnings.push('this backup is almost empty compared with the volume’s earlier backups')
     }
   }
-  if (choose(found, true) !== backup) {
+  if (choose(eligible, true) !== backup) {
     warnings.push('there is a newer live copy, which you can select with --live')
   }
+
   return { backup, warnings: [...warnings, ...doubts, ...notes] }
 }
 
 /** Warns if a record's newest backup was not found, for example because its server has left the cluster. */
-function missingBackupWarning(record: VolumeRecord | null, found: readonly Snapshot[]): string[] {
+function missingBackupWarning(record: VolumeRecord | null, snapshots: readonly Snapshot[]): string[] {
   const at = record?.backup?.at
-  if (at === undefined || found.some((backup) => backup.at === at)) return []
-  const place = record?.copies[0]?.place ?? 'a server'
+  if (at === undefined || snapshots.some((backup) => backup.at === at)) return []
+  const location = record?.copies[0]?.place ?? 'a server'
   return [
-    `the backup of ${new Date(at).toISOString().slice(0, 19)}Z, which was stored on ${place}, was not found`,
+    `the backup of ${new Date(at).toISOString().slice(0, 19)}Z, which was stored on ${location}, was not found`,
   ]
 }
 

@@ -12,9 +12,9 @@ import { startProgram } from '../../../host/base/start-program.ts'
 /** The TCP receive buffer size. It is small enough that two concurrent backups fit into wireguard-go's UDP buffer. */
 const BUFFER_BYTES = 24 * 1024
 /** Node cannot set SO_RCVBUF on a TCP socket. Perl can, and is an essential package of Debian. */
-const SET_BUFFER = `open my $s, "+<&=3" or die; setsockopt $s, SOL_SOCKET, SO_RCVBUF, ${BUFFER_BYTES} or die`
+const SET_BUFFER_SCRIPT = `open my $s, "+<&=3" or die; setsockopt $s, SOL_SOCKET, SO_RCVBUF, ${BUFFER_BYTES} or die`
 
-const PERL_MS = 30_000
+const PERL_TIMEOUT_MS = 30_000
 
 /**
  * Listens on a random port of `host`, with a small receive window if `host` is on a wireguard-go interface. The window
@@ -22,16 +22,18 @@ const PERL_MS = 30_000
  */
 export async function listenWithSmallWindow(server: net.Server, host: string): Promise<void> {
   const isUserspace = Object.entries(networkInterfaces()).some(
-    ([name, all]) =>
-      all?.some(({ address }) => address === host) && existsSync(`/var/run/wireguard/${name}.sock`),
+    ([name, addresses]) =>
+      addresses?.some(({ address }) => address === host) && existsSync(`/var/run/wireguard/${name}.sock`),
   )
+
   using socket = isUserspace && 'BoundSocket' in net ? new net.BoundSocket({ host }) : null
   if (socket !== null) {
-    const perl = startProgram('perl', ['-MSocket', '-e', SET_BUFFER], {
+    const perl = startProgram('perl', ['-MSocket', '-e', SET_BUFFER_SCRIPT], {
       stdio: ['ignore', 'ignore', 'ignore', socket.fd()],
-      signal: AbortSignal.timeout(PERL_MS),
+      signal: AbortSignal.timeout(PERL_TIMEOUT_MS),
     })
     await perl.ended
   }
+
   await once(server.listen(socket ?? { host, port: 0 }), 'listening')
 }

@@ -30,39 +30,48 @@ export function readableOf(error: unknown): Snapshot[] {
 export async function ownRepository(
   server: BackupServer,
   { claim, record }: Pick<LocalVolume, 'claim' | 'record'>,
-  work: Work,
+  jobContext: Work,
 ): Promise<Repository> {
-  const { own, external, log } = server
+  const { own: localStore, external, log } = server
   const key = await server.key()
-  const existing = await own.find(key, claim)
+  const existing = await localStore.find(key, claim)
   if (existing !== null) return existing
+
   try {
     if (record?.template) {
-      return await withTemplate(record.template, (like) => own.findOrCreate(key, claim, work, like))
+      return await withTemplate(record.template, (templateRepository) =>
+        localStore.findOrCreate(key, claim, jobContext, templateRepository),
+      )
     }
   } catch (error) {
-    log('info', 'volume.chunker-unknown', { claim, place: own.place(), message: errorOf(error).message })
+    log('info', 'volume.chunker-unknown', {
+      claim,
+      place: localStore.place(),
+      message: errorOf(error).message,
+    })
   }
+
   for (const store of external.toReversed()) {
     try {
-      const like = await findWithin(server, store, claim, PROBE_MS, work.signal)
-      if (like !== null) {
-        return await withDeadline(server, 6 * PROBE_MS, work.signal, (signal) =>
-          own.findOrCreate(key, claim, { ...work, signal }, like),
+      const templateRepository = await findWithin(server, store, claim, PROBE_MS, jobContext.signal)
+      if (templateRepository !== null) {
+        return await withDeadline(server, 6 * PROBE_MS, jobContext.signal, (signal) =>
+          localStore.findOrCreate(key, claim, { ...jobContext, signal }, templateRepository),
         )
       }
     } catch (error) {
       log('info', 'volume.chunker-unknown', { claim, place: store.place(), message: errorOf(error).message })
     }
   }
-  return await own
-    .findOrCreate(key, claim, work)
-    .catch((error: unknown) => Promise.reject(naming(server, error)))
+
+  return await localStore
+    .findOrCreate(key, claim, jobContext)
+    .catch((error: unknown) => Promise.reject(withServerName(server, error)))
 }
 
-function naming({ own }: BackupServer, error: unknown): VolumeError {
+function withServerName({ own: localStore }: BackupServer, error: unknown): VolumeError {
   const { message, hint } = errorOf(error)
-  return new (error instanceof NoRoom ? NoRoom : VolumeError)(`on ${own.place()}, ${message}`, hint)
+  return new (error instanceof NoRoom ? NoRoom : VolumeError)(`on ${localStore.place()}, ${message}`, hint)
 }
 
 export const isCheckDue = ({ clock }: BackupServer, { checkedAt }: Copy): boolean =>
@@ -73,7 +82,7 @@ export async function makingRoom<T>(
   server: BackupServer,
   store: Store,
   repository: Repository,
-  work: Work,
+  jobContext: Work,
   job: () => Promise<T>,
 ): Promise<T> {
   try {
@@ -82,28 +91,33 @@ export async function makingRoom<T>(
     return await job()
   } catch (error) {
     if (!(error instanceof NoRoom)) throw error
-    await prune(server, store, repository, work)
-    throw naming(server, error)
+    await prune(server, store, repository, jobContext)
+    throw withServerName(server, error)
   }
 }
 
 /** Deletes expired backups. A failure is only logged, because the bucket's credentials may deliberately forbid deletion. */
-async function prune(server: BackupServer, store: Store, repository: Repository, work: Work): Promise<void> {
+async function prune(
+  server: BackupServer,
+  store: Store,
+  repository: Repository,
+  jobContext: Work,
+): Promise<void> {
   try {
     // In off-site repositories, prune only this cluster's snapshots. Those of a cluster that it replaced are kept.
-    const prunable = (await server.tools.listSnapshots(repository, work)).filter(
+    const prunable = (await server.tools.listSnapshots(repository, jobContext)).filter(
       ({ cluster }) => store.kind === 'server' || cluster === server.view().cluster,
     )
     const ids = expiredSnapshots(prunable).map(({ id }) => id)
-    const isTight =
+    const isLowOnSpace =
       store.kind !== 'bucket' &&
       (await server.tools.requireRoom(repository.address, 2 ** 30, 'backup').then(
         () => false,
         () => true,
       ))
-    await server.tools.forgetAndPrune(repository, ids, isTight, work)
+    await server.tools.forgetAndPrune(repository, ids, isLowOnSpace, jobContext)
   } catch (error) {
-    work.signal.throwIfAborted()
+    jobContext.signal.throwIfAborted()
     server.log('warn', 'volume.not-pruned', { place: store.place(), message: errorOf(error).message })
   }
 }
@@ -117,24 +131,26 @@ export async function maintain(
   store: Store,
   repository: Repository,
   copy: Copy,
-  work: Work,
+  jobContext: Work,
   isLastCopy = false,
 ): Promise<Copy> {
   const checkedAt = server.clock.now()
   const isDamaged = copy.damage !== null
-  if (!isLastCopy && !isCheckDue(server, copy) && !(isDamaged && work.isUrgent)) return copy
-  work.report(`reading it back from ${store.place()}`)
+  if (!isLastCopy && !isCheckDue(server, copy) && !(isDamaged && jobContext.isUrgent)) return copy
+
+  jobContext.report(`reading it back from ${store.place()}`)
   try {
     // If the repository is known to be damaged, read all its data, because a random sample could miss the damage.
-    await server.tools.readBack(repository, isDamaged || isLastCopy ? 100 : READ_BACK_PERCENT, work)
+    await server.tools.readBack(repository, isDamaged || isLastCopy ? 100 : READ_BACK_PERCENT, jobContext)
   } catch (error) {
-    work.signal.throwIfAborted()
+    jobContext.signal.throwIfAborted()
     const { message, hint } = errorOf(error)
     if (store.kind === 'server' || error instanceof DamagedRepository) {
       return { ...copy, checkedAt, damage: message }
     }
     throw new VolumeError(`the copy of the volume’s backup could not be checked for damage: ${message}`, hint)
   }
-  await prune(server, store, repository, work)
+
+  await prune(server, store, repository, jobContext)
   return { ...copy, checkedAt, damage: null }
 }

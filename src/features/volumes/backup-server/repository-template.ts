@@ -22,12 +22,13 @@ export async function readTemplate({ address }: Repository): Promise<RepositoryT
 /** Runs `use` with a temporary, empty restic repository, built from the `config` and key file in `template`. */
 export async function withTemplate<T>(
   template: RepositoryTemplate,
-  use: (like: Pick<Repository, 'address'>) => Promise<T>,
+  use: (templateRepository: Pick<Repository, 'address'>) => Promise<T>,
 ): Promise<T> {
   await using directory = await mkdtempDisposable(join(tmpdir(), 'muster-restic-'))
   const key = Buffer.from(template.key, 'base64')
   await mkdir(join(directory.path, 'keys'))
   await writeFile(join(directory.path, 'keys', hash('sha256', key)), key)
   await writeFile(join(directory.path, 'config'), template.config, 'base64')
+
   return await use({ address: directory.path })
 }

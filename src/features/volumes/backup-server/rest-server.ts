@@ -21,11 +21,11 @@ export interface Terms {
   readonly host: string
   readonly mayAppend: boolean
   readonly signal: AbortSignal
-  onBytes(sum: number): void
+  onBytes(totalBytes: number): void
 }
 
-const PATH = /^\/(?:config|(data|index|keys|locks|snapshots)\/([0-9a-f]{64})?)$/
-const LIST_TYPE = 'application/vnd.x.restic.rest.v2'
+const PATH_PATTERN = /^\/(?:config|(data|index|keys|locks|snapshots)\/([0-9a-f]{64})?)$/
+const LIST_CONTENT_TYPE = 'application/vnd.x.restic.rest.v2'
 /** The connection limit of the REST server, which is well above the five connections that restic opens. */
 const CONNECTIONS_MAX = 32
 
@@ -35,54 +35,56 @@ const CONNECTIONS_MAX = 32
  */
 export async function lend<T>(
   repository: Repository,
-  terms: Terms,
-  job: (lent: Repository, signal: AbortSignal) => Promise<T>,
+  options: Terms,
+  job: (servedRepository: Repository, signal: AbortSignal) => Promise<T>,
 ): Promise<{ given: T; snapshot: string | null }> {
-  const loan = new Loan(repository.address, terms)
-  const failed = new AbortController()
+  const session = new RestSession(repository.address, options)
+  const diskFull = new AbortController()
+
   // Disable the request timeout, because an upload may take a long time on a slow connection.
   const server = createServer({ requestTimeout: 0 }, (request, response) => {
-    loan.answer(request, response).then(
+    session.answer(request, response).then(
       (status) => status === null || response.writeHead(status).end(),
       (error: unknown) => {
         // If the disk is full, abort the backup now. restic would otherwise retry the upload for 15 minutes.
-        if (error instanceof NoRoom) failed.abort(error)
+        if (error instanceof NoRoom) diskFull.abort(error)
         response.destroy()
       },
     )
   })
   server.maxConnections = CONNECTIONS_MAX
-  if (terms.mayAppend) await makeDirectoryDurably(loan.parts)
+
+  if (options.mayAppend) await makeDirectoryDurably(session.parts)
   try {
-    await listenWithSmallWindow(server, terms.host)
-    const host = terms.host.includes(':') ? `[${terms.host}]` : terms.host
-    const address = `rest:http://muster:${loan.secret}@${host}:${(server.address() as AddressInfo).port}/`
-    const given = await job(
+    await listenWithSmallWindow(server, options.host)
+    const host = options.host.includes(':') ? `[${options.host}]` : options.host
+    const address = `rest:http://muster:${session.secret}@${host}:${(server.address() as AddressInfo).port}/`
+    const result = await job(
       { address, password: repository.password },
-      AbortSignal.any([terms.signal, failed.signal]),
+      AbortSignal.any([options.signal, diskFull.signal]),
     )
-    return { given, snapshot: await loan.commit() }
+    return { given: result, snapshot: await session.commit() }
   } finally {
     server.close().closeAllConnections()
-    if (terms.mayAppend) await removeTree(loan.parts)
+    if (options.mayAppend) await removeTree(session.parts)
   }
 }
 
 const sha256 = (text: string): Buffer => createHash('sha256').update(text).digest()
 
-class Loan {
+class RestSession {
   readonly secret = randomBytes(24).toString('hex')
   readonly parts: string
   readonly #directory: string
-  readonly #terms: Terms
+  readonly #options: Terms
   #snapshot: { readonly id: string; readonly part: string } | null = null
   #bytes = 0
   /** The total size of uploads in progress, which the free space does not reflect yet. */
-  #promisedBytes = 0
+  #pendingUploadBytes = 0
 
-  constructor(directory: string, terms: Terms) {
+  constructor(directory: string, options: Terms) {
     this.#directory = directory
-    this.#terms = terms
+    this.#options = options
     this.parts = join(directory, 'parts')
   }
 
@@ -94,31 +96,33 @@ class Loan {
     ) {
       return 401
     }
-    const [known, type, id] = PATH.exec(url) ?? []
-    if (known === undefined) return 404
+
+    const [matchedPath, type, id] = PATH_PATTERN.exec(url) ?? []
+    if (matchedPath === undefined) return 404
     if (method === 'GET' || method === 'HEAD') {
       return type !== undefined && id === undefined
         ? await this.#list(type, response)
         : await this.#send(this.#pathOf(type ?? 'config', id ?? ''), request, response)
     }
+
     // Accept restic's lock files without storing them. They are not needed, because a repository has one job at a time.
     if (type === 'locks') return 200
     if (
       method !== 'POST' ||
-      !this.#terms.mayAppend ||
+      !this.#options.mayAppend ||
       type === undefined ||
       type === 'keys' ||
       id === undefined
     ) {
       return 403
     }
-    return await this.#take(type, id, request)
+    return await this.#receiveUpload(type, id, request)
   }
 
   async commit(): Promise<string | null> {
     if (this.#snapshot === null) return null
-    const { id, part } = this.#snapshot
-    await this.#store(part, this.#pathOf('snapshots', id))
+    const { id, part: partialPath } = this.#snapshot
+    await this.#store(partialPath, this.#pathOf('snapshots', id))
     return id
   }
 
@@ -131,11 +135,12 @@ class Loan {
       type === 'locks'
         ? []
         : await readdir(join(this.#directory, type), { recursive: true, withFileTypes: true })
+
     const files: object[] = []
     for (const { name, parentPath } of entries.filter((entry) => entry.isFile())) {
       files.push({ name, size: (await stat(join(parentPath, name))).size })
     }
-    response.writeHead(200, { 'content-type': LIST_TYPE }).end(JSON.stringify(files))
+    response.writeHead(200, { 'content-type': LIST_CONTENT_TYPE }).end(JSON.stringify(files))
     return null
   }
 
@@ -146,50 +151,54 @@ class Loan {
   ): Promise<number | null> {
     const file = await stat(path).catch(() => null)
     if (file === null) return 404
+
     const [range, from = '0', to] = /^bytes=(\d+)-(\d+)?$/.exec(headers.range ?? '') ?? []
     const start = Number(from)
     const end = Math.min(Number(to ?? file.size), file.size - 1)
     if (start > end) return 416
+
     if (range !== undefined) response.setHeader('content-range', `bytes ${start}-${end}/${file.size}`)
     response.writeHead(range === undefined ? 200 : 206, { 'content-length': end - start + 1 })
     await pipeline(
       method === 'HEAD' ? [] : createReadStream(path, { start, end, highWaterMark: 1024 ** 2 }),
       response,
     )
-    this.#count(end - start + 1)
+    this.#countBytes(end - start + 1)
     return null
   }
 
-  async #take(type: string, id: string, request: IncomingMessage): Promise<number> {
+  async #receiveUpload(type: string, id: string, request: IncomingMessage): Promise<number> {
     const bytes = Number(request.headers['content-length'])
     if (!Number.isSafeInteger(bytes)) return 411
-    const part = join(this.parts, randomBytes(8).toString('hex'))
+
+    const partialPath = join(this.parts, randomBytes(8).toString('hex'))
     const hash = createHash('sha256')
-    this.#promisedBytes += bytes
+    this.#pendingUploadBytes += bytes
     try {
-      await requireRoom(this.#directory, this.#promisedBytes, 'backup')
+      await requireRoom(this.#directory, this.#pendingUploadBytes, 'backup')
       await pipeline(
         request.on('data', (chunk: Buffer) => hash.update(chunk)),
-        createWriteStream(part, { mode: 0o400, highWaterMark: 1024 ** 2 }),
+        createWriteStream(partialPath, { mode: 0o400, highWaterMark: 1024 ** 2 }),
       )
     } finally {
-      this.#promisedBytes -= bytes
+      this.#pendingUploadBytes -= bytes
     }
+
     // Files are named by their checksum, so an upload cannot change an existing file.
     if (hash.digest('hex') !== id) return 400
-    if (type === 'snapshots') this.#snapshot = { id, part }
-    else await this.#store(part, this.#pathOf(type, id))
-    this.#count(bytes)
+    if (type === 'snapshots') this.#snapshot = { id, part: partialPath }
+    else await this.#store(partialPath, this.#pathOf(type, id))
+    this.#countBytes(bytes)
     return 200
   }
 
-  async #store(part: string, path: string): Promise<void> {
+  async #store(partialPath: string, path: string): Promise<void> {
     await makeDirectoryDurably(dirname(path))
-    await moveDurably(part, path)
+    await moveDurably(partialPath, path)
   }
 
-  #count(bytes: number): void {
+  #countBytes(bytes: number): void {
     this.#bytes += bytes
-    this.#terms.onBytes(this.#bytes)
+    this.#options.onBytes(this.#bytes)
   }
 }

@@ -22,18 +22,18 @@ export async function runJob(
   signal: AbortSignal,
 ): Promise<void> {
   const { policy, record } = volume
-  const work = { signal, isUrgent: false, report: () => undefined }
+  const jobContext = { signal, isUrgent: false, report: () => undefined }
   switch (job) {
     case 'back up':
       if (policy.method === null) return
-      return await backUp(server, volume, policy.method, work).catch(async (error: unknown) => {
+      return await backUp(server, volume, policy.method, jobContext).catch(async (error: unknown) => {
         if (!(error instanceof NoRoom) || (await passOver(server, volume)) === null) throw error
       })
     case 'copy':
-      await copyOffSite(server, volume, record?.copies ?? [], work)
+      await copyOffSite(server, volume, record?.copies ?? [], jobContext)
       return
     case 'retire':
-      return await retire(server, volume, signal)
+      return await retireOldCopies(server, volume, signal)
     case 'recover':
       return await recover(server, volume, signal).catch(async (error: unknown) => {
         if (!signal.aborted) {
@@ -50,18 +50,26 @@ export async function runJob(
 }
 
 /** Renames a volume's stale directories on its former machines, so that no app uses them after a datastore restore. */
-async function retire(server: BackupServer, volume: LocalVolume, signal: AbortSignal): Promise<void> {
+async function retireOldCopies(
+  server: BackupServer,
+  volume: LocalVolume,
+  signal: AbortSignal,
+): Promise<void> {
   const { claim, path, record } = volume
   const { volumes } = await readInventory(server.api)
+
   for (const machine of record?.left.filter((name) => isAlive(server.view(), name)) ?? []) {
     const isInUse = volumes.some(
-      (one) => one.path === path && [one.machine, one.record?.order?.to].includes(machine),
+      (other) => other.path === path && [other.machine, other.record?.order?.to].includes(machine),
     )
-    const aside = isInUse
+    const backupCopyPath = isInUse
       ? null
       : await server.call(livingMachine(server, machine), 'retire', { path }, signal)
-    if (aside !== null) server.log('info', 'volume.moved-aside', { claim, machine, aside })
-    await changeRecord(server, volume, ({ left }) => ({ left: left.filter((name) => name !== machine) }))
+    if (backupCopyPath !== null)
+      server.log('info', 'volume.moved-aside', { claim, machine, aside: backupCopyPath })
+    await changeRecord(server, volume, ({ left: formerMachines }) => ({
+      left: formerMachines.filter((name) => name !== machine),
+    }))
   }
 }
 
@@ -85,15 +93,17 @@ async function recover(server: BackupServer, volume: LocalVolume, signal: AbortS
     }))
     return
   }
+
   // Wait until all Nodes are Ready. Otherwise all volumes would be restored onto the first Node that becomes Ready.
   const ready = new Set((await server.api.nodes()).flatMap(({ name, ready }) => (ready ? name : [])))
-  const awaited = view.machines.find(({ name, alive }) => alive && !ready.has(name))
-  if (awaited !== undefined) {
+  const unreadyMachine = view.machines.find(({ name, alive }) => alive && !ready.has(name))
+  if (unreadyMachine !== undefined) {
     throw new NodeNotReady(
-      `the automatic restore is waiting for the node ${awaited.name} to become Ready`,
+      `the automatic restore is waiting for the node ${unreadyMachine.name} to become Ready`,
       `to restore the volume now, run \`muster volume restore ${claim}\``,
     )
   }
+
   await placeOrder(
     server,
     { kind: 'restore', claim, to: null, at: null, live: false, dryRun: false },

@@ -24,7 +24,7 @@ interface RunningJob {
 }
 
 /** Concurrency limits. With two backups at a time, one slow upload does not delay all other volumes. */
-const AT_ONCE: Partial<Record<RunningJob['job'], number>> = {
+const CONCURRENCY_LIMITS: Partial<Record<RunningJob['job'], number>> = {
   'back up': 2,
   copy: 2,
   'copy deleted': 1,
@@ -39,10 +39,10 @@ export interface SchedulerOptions extends Pick<BackupServer, 'log' | 'clock'> {
   wake(): void
 }
 
-const renewalOf = ({ record }: LocalVolume): string =>
+const renewalKeyOf = ({ record }: LocalVolume): string =>
   `${record?.order?.id} ${record?.order?.by} ${record?.order?.at}`
 
-const progressOf = ({ record }: LocalVolume): string =>
+const progressKeyOf = ({ record }: LocalVolume): string =>
   `${record?.order?.id} ${record?.order?.step} ${record?.order?.progress}`
 
 /** Whether a background job must give way, because an operator has requested or cancelled a job for its claim. */
@@ -83,10 +83,10 @@ export class Scheduler {
     this.#options.wake()
   }
 
-  abortJobs(why: string): void {
+  abortJobs(reason: string): void {
     this.volumes = null
     this.#announcedAt = Number.NEGATIVE_INFINITY
-    for (const { ending } of this.#running.values()) ending.abort(new Error(why))
+    for (const { ending: abortController } of this.#running.values()) abortController.abort(new Error(reason))
   }
 
   /** Starts the jobs that are due, and returns the time until the next pass. */
@@ -94,16 +94,19 @@ export class Scheduler {
     const { volumes, deleted } = await readInventory(server.api)
     // Start over if a change was signalled while the volumes were being listed, because the list may be stale.
     if (woken.aborted) return 0
+
     const view = server.view()
     this.volumes = volumes
     this.deleted = deleted
+
     const now = server.clock.monotonic()
-    this.#renewals = new Map(volumes.map(renewalOf).map((key) => [key, this.#renewals.get(key) ?? now]))
-    this.#progress = new Map(volumes.map(progressOf).map((key) => [key, this.#progress.get(key) ?? now]))
-    this.stalledJobs = volumes.flatMap((one) =>
-      stalledJobProblems(one, view, now - (this.#progress.get(progressOf(one)) ?? now)),
+    this.#renewals = new Map(volumes.map(renewalKeyOf).map((key) => [key, this.#renewals.get(key) ?? now]))
+    this.#progress = new Map(volumes.map(progressKeyOf).map((key) => [key, this.#progress.get(key) ?? now]))
+    this.stalledJobs = volumes.flatMap((volume) =>
+      stalledJobProblems(volume, view, now - (this.#progress.get(progressKeyOf(volume)) ?? now)),
     )
-    const orders = volumes.filter(({ record }) => record?.order).length
+
+    const activeRequests = volumes.filter(({ record }) => record?.order).length
     for (const volume of volumes.toSorted((a, b) => (a.record?.triedAt ?? 0) - (b.record?.triedAt ?? 0))) {
       const running = this.#running.get(volume.claim)
       if (running !== undefined && mustGiveWay(running, volume)) {
@@ -111,19 +114,21 @@ export class Scheduler {
       }
       if (running !== undefined) continue
       const job = nextJob(volume, view, {
-        sinceRenewal: now - (this.#renewals.get(renewalOf(volume)) ?? now),
+        sinceRenewal: now - (this.#renewals.get(renewalKeyOf(volume)) ?? now),
         sinceAnnouncement: now - this.#announcedAt,
         sinceJob: this.#sinceJob(volume),
       })
-      if (job !== null && (job !== 'recover' || orders < RECOVERIES_MAX)) {
-        this.#start(job, volume, (own, signal) => runJob(own, job, volume, signal))
+      if (job !== null && (job !== 'recover' || activeRequests < RECOVERIES_MAX)) {
+        this.#start(job, volume, (jobServer, signal) => runJob(jobServer, job, volume, signal))
       }
     }
+
     this.#copyLastBackups(
       deleted.filter((volume) => needsCopy(volume, view)),
       volumes,
     )
-    if (orders > 0) return BUSY_MS
+    if (activeRequests > 0) return BUSY_MS
+
     // Read the backup encryption key for its side effect, which saves a copy of the key on this server's disk.
     if (volumes.some(({ record }) => record !== null)) await server.key()
     for (const { name, record, isRetained } of deleted) {
@@ -138,8 +143,8 @@ export class Scheduler {
     // The volume that has waited longest goes first, so that one failing copy cannot hold up the others.
     for (const volume of deleted.toSorted((a, b) => this.#sinceJob(b) - this.#sinceJob(a))) {
       // A recreated claim shares its repository with the deleted claim.
-      const hasOrder = volumes.some(({ claim, record }) => claim === volume.claim && record?.order)
-      if (hasOrder || this.#running.has(volume.claim) || this.#sinceJob(volume) < COPY_RETRY_MS) continue
+      const hasRequest = volumes.some(({ claim, record }) => claim === volume.claim && record?.order)
+      if (hasRequest || this.#running.has(volume.claim) || this.#sinceJob(volume) < COPY_RETRY_MS) continue
       this.#start('copy deleted', volume, (server, signal) =>
         copyOffSite(server, volume, volume.record.copies, {
           signal,
@@ -161,24 +166,26 @@ export class Scheduler {
     run: (server: BackupServer, signal: AbortSignal) => Promise<unknown>,
   ): void {
     const { withServer, wake, log, clock } = this.#options
-    if ([...this.#running.values()].filter((other) => other.job === job).length === AT_ONCE[job]) return
-    const { claim } = volume
-    const ending = new AbortController()
-    this.#running.set(claim, { job, volume, ending })
+    if ([...this.#running.values()].filter((other) => other.job === job).length === CONCURRENCY_LIMITS[job])
+      return
 
-    const end = (wakes: boolean): void => {
+    const { claim } = volume
+    const abortController = new AbortController()
+    this.#running.set(claim, { job, volume, ending: abortController })
+
+    const onJobEnded = (shouldWake: boolean): void => {
       this.#running.delete(claim)
       this.#jobEndedAt.set(volume.name, clock.monotonic())
-      if (wakes) wake()
+      if (shouldWake) wake()
     }
 
-    withServer((server) => run(server, ending.signal)).then(
-      () => end(true),
+    withServer((server) => run(server, abortController.signal)).then(
+      () => onJobEnded(true),
       (error: unknown) => {
-        if (!ending.signal.aborted) {
+        if (!abortController.signal.aborted) {
           log('warn', 'volume.failed', { claim, job, message: errorOf(error).message })
         }
-        end(ending.signal.aborted)
+        onJobEnded(abortController.signal.aborted)
       },
     )
   }

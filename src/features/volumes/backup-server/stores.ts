@@ -32,13 +32,13 @@ export interface Store {
   find(key: string, claim: string): Promise<Repository | null>
   /**
    * Returns a PersistentVolumeClaim's restic repository, and creates it if necessary.
-   * @param like an existing repository whose chunker parameters to copy, so that data is deduplicated between the two
+   * @param template an existing repository whose chunker parameters to copy, so that data is deduplicated between them
    */
   findOrCreate(
     key: string,
     claim: string,
-    pace: Pace,
-    like?: Omit<Repository, 'password'>,
+    jobOptions: Pace,
+    template?: Omit<Repository, 'password'>,
   ): Promise<Repository>
 }
 
@@ -60,61 +60,66 @@ const pathOf = (key: string, claim: string): string => `volumes/${sha256Hex(key)
 export function directoryStore(
   kind: 'server' | 'folder',
   root: string,
-  place: () => string,
+  displayName: () => string,
   systemRoot = '/',
 ): Store {
-  const at = (key: string, claim: string): Repository => ({
+  const repositoryFor = (key: string, claim: string): Repository => ({
     address: join(root, pathOf(key, claim)),
     password: passwordOf(key, claim),
   })
 
-  let checking: Promise<string | null> | null = null
+  let pendingLookup: Promise<string | null> | null = null
 
   const find: Store['find'] = async (key, claim) => {
     // Concurrent callers share one lookup of the backup directory. If that is a hanging network share, each separate
     // call would block one of Node's few I/O threads.
-    checking ??= nullIfMissing(realpath(root)).finally(() => {
-      checking = null
+    pendingLookup ??= nullIfMissing(realpath(root)).finally(() => {
+      pendingLookup = null
     })
-    const found = await checking
-    if (found === null) {
+
+    const realRoot = await pendingLookup
+    if (realRoot === null) {
       throw new MissingFolder(`${root} does not exist`, 'create that folder, or mount its disk')
     }
-    const disk = unmountedDiskOf(found, systemRoot)
+
+    const disk = unmountedDiskOf(realRoot, systemRoot)
     if (disk !== null) {
       throw new VolumeError(`the disk at ${disk.point} is not mounted`, `mount the disk, or ${disk.removal}`)
     }
-    const repository = at(key, claim)
+
+    const repository = repositoryFor(key, claim)
     return (await nullIfMissing(stat(repository.address))) === null ? null : repository
   }
 
   return {
     kind,
-    place,
+    place: displayName,
     find,
     async claims(key) {
-      const top = await find(key, '')
-      return top === null
+      const baseRepository = await find(key, '')
+      return baseRepository === null
         ? []
-        : await twoLevels(async (below) =>
-            (await readdir(join(top.address, below), { withFileTypes: true })).flatMap((entry) =>
-              entry.isDirectory() ? entry.name : [],
+        : await listClaimFolders(async (subpath) =>
+            (await readdir(join(baseRepository.address, subpath), { withFileTypes: true })).flatMap(
+              (entry) => (entry.isDirectory() ? entry.name : []),
             ),
           )
     },
-    async findOrCreate(key, claim, pace, like) {
-      const repository = at(key, claim)
+    async findOrCreate(key, claim, jobOptions, template) {
+      const repository = repositoryFor(key, claim)
       if ((await find(key, claim)) !== null) return repository
-      await requireRestic(pace)
+
+      await requireRestic(jobOptions)
       await requireRoom(root, 0, 'restore')
+
       // Create the repository under a temporary name, because restic can neither use nor re-create a
       // half-initialised one.
-      const part = `${repository.address}_`
-      await removeTree(part)
-      await makeDirectoryDurably(part)
-      await createRepository({ ...repository, address: part }, pace, like)
-      await rename(part, repository.address)
-      await syncDirectory(dirname(part))
+      const partialPath = `${repository.address}_`
+      await removeTree(partialPath)
+      await makeDirectoryDurably(partialPath)
+      await createRepository({ ...repository, address: partialPath }, jobOptions, template)
+      await rename(partialPath, repository.address)
+      await syncDirectory(dirname(partialPath))
       return repository
     },
   }
@@ -125,9 +130,13 @@ export function bucketStore(options: S3Options): Store {
   const { region, origin } = options
 
   const locate = async (key: string, claim: string) => {
-    const { endpoint, bucket, prefix, isByHost, isThere } = await destination.locate(
-      `${pathOf(key, claim)}/config`,
-    )
+    const {
+      endpoint,
+      bucket,
+      prefix,
+      isByHost,
+      isThere: exists,
+    } = await destination.locate(`${pathOf(key, claim)}/config`)
     // With credentials in its environment, restic does not look for them at a cloud's metadata address.
     const { id, secret, sessionToken } = keysOf(options)
     const repository: Repository = {
@@ -141,33 +150,35 @@ export function bucketStore(options: S3Options): Store {
         AWS_SESSION_TOKEN: sessionToken ?? undefined,
       },
     }
-    return { repository, isThere }
+    return { repository, isThere: exists }
   }
 
   return {
     kind: 'bucket',
     place: () => destination.name,
-    claims: (key) => twoLevels((below) => destination.foldersIn(pathOf(key, below))),
-    find: (key, claim) => locate(key, claim).then(({ repository, isThere }) => (isThere ? repository : null)),
-    async findOrCreate(key, claim, pace, like) {
-      const { repository, isThere } = await locate(key, claim)
-      if (isThere) return repository
+    claims: (key) => listClaimFolders((subpath) => destination.foldersIn(pathOf(key, subpath))),
+    find: (key, claim) =>
+      locate(key, claim).then(({ repository, isThere: exists }) => (exists ? repository : null)),
+    async findOrCreate(key, claim, jobOptions, template) {
+      const { repository, isThere: exists } = await locate(key, claim)
+      if (exists) return repository
+
       // Clean up after an interrupted `restic init`, whose leftover key file would make every later attempt fail.
       const path = pathOf(key, claim)
       const contents = await Promise.all(
-        ['index', 'snapshots'].map((part) => destination.locate(`${path}/${part}/`)),
+        ['index', 'snapshots'].map((folder) => destination.locate(`${path}/${folder}/`)),
       )
-      if (contents.every(({ isThere }) => !isThere)) await destination.removeBelow(`${path}/keys/`)
-      await createRepository(repository, pace, like)
+      if (contents.every(({ isThere: exists }) => !exists)) await destination.removeBelow(`${path}/keys/`)
+      await createRepository(repository, jobOptions, template)
       return repository
     },
   }
 }
 
-async function twoLevels(foldersIn: (path: string) => Promise<string[]>): Promise<string[]> {
+async function listClaimFolders(foldersIn: (path: string) => Promise<string[]>): Promise<string[]> {
   const paths: string[] = []
-  for (const first of await foldersIn('')) {
-    for (const second of await foldersIn(`${first}/`)) paths.push(`${first}/${second}`)
+  for (const namespace of await foldersIn('')) {
+    for (const name of await foldersIn(`${namespace}/`)) paths.push(`${namespace}/${name}`)
   }
   return paths
 }

@@ -23,8 +23,8 @@ export function addVolumeCancel(volume: Command, context: Context): void {
       'Cancels the backup, restore or move that is running for a volume. The volume keeps its data and stays on its current machine.',
     )
     .addHelpText('after', HELP)
-    .action(async (word: string, options: JsonOption & SocketOption) => {
-      const claim = parseClaim(word)
+    .action(async (claimArg: string, options: JsonOption & SocketOption) => {
+      const claim = parseClaim(claimArg)
       accepted(await context.connect(options).routes(VOLUME_ROUTES).orderVolume({ kind: 'cancel', claim }))
       const message = `the servers are cancelling any job for ${claim}; \`muster volume list\` shows when it has ended`
       if (options.json) context.printJson({ ok: true, message })

@@ -18,15 +18,15 @@ import { hasShrunk, newestFirst, preferring } from '../core/snapshots.ts'
 import { accepted, followOrder } from './follow.ts'
 import { timeText } from './text.ts'
 
-const POLL_MS = 1_500
-const HINT_MS = 20_000
+const POLL_INTERVAL_MS = 1_500
+const HINT_TIMEOUT_MS = 20_000
 /** The number of polls that Kubernetes gets to pass a deletion on to claims and pods. */
 const CASCADE_POLLS = 10
 
-const noBackup = (what: string, error: unknown): CliError =>
+const backupFailedError = (subject: string, error: unknown): CliError =>
   new CliError(
     'MUSTER_E_REFUSED',
-    `cannot back up ${what}: ${errorText(error)}`,
+    `cannot back up ${subject}: ${errorText(error)}`,
     'nothing was deleted. Fix the cause, or pass --skip-volume-backup to delete the data without a new backup',
     {},
     error,
@@ -42,6 +42,7 @@ async function listClaims(
   if (reply.kind === 'cannot-tell') throw reply.error
   // A busy Kubernetes API can miss one deadline.
   if (reply.kind === 'answered') return accepted(reply.value.ok ? reply.value : await routes.claims()).claims
+
   // 0.4.0 knows only the names of the claims, so any possible owner in a claim's namespace counts. @until 16
   const { volumes } = accepted(await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }))
   const owners = deleted.filter(
@@ -52,6 +53,7 @@ async function listClaims(
       'warning: this server’s muster is too old to find claims outside the namespaces of the deleted objects',
     )
   }
+
   return volumes
     .filter(({ isScheduled }) => isScheduled)
     .map(({ claim }) => ({
@@ -72,14 +74,16 @@ export async function claimsToBackUp(
 ): Promise<string[]> {
   const client = context.connect(options)
   if (!deleted.some(mayOwnClaims) || !(await client.settings()).settings.volumeBackupsMs) return []
-  const all = await listClaims(deleted, client, context).catch((error: unknown) => {
+
+  const allClaims = await listClaims(deleted, client, context).catch((error: unknown) => {
     if (options.skipVolumeBackup) return []
-    throw noBackup('the volumes that this change may delete', error)
+    throw backupFailedError('the volumes that this change may delete', error)
   })
-  const claims = claimsDeletedWith(deleted, all)
+
+  const claims = claimsDeletedWith(deleted, allClaims)
   for (const claim of options.skipVolumeBackup ? [] : claims) {
     const answer = await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'save', claim, dryRun: true })
-    if (!answer.ok) throw noBackup(claim, answer.message)
+    if (!answer.ok) throw backupFailedError(claim, answer.message)
   }
   return claims
 }
@@ -106,17 +110,18 @@ export async function withClaimBackups(
   if (claims.length === 0) return await send()
   const client = context.connect(options)
 
-  const hold = async (isHeld: boolean): Promise<unknown> =>
+  const setHeld = async (isHeld: boolean): Promise<unknown> =>
     accepted(await client.routes(CLAIM_ROUTES).holdClaims({ claims: [...claims], isHeld }))
 
   if (options.skipVolumeBackup) {
     await send()
     // A server holds the claims of every command that it receives. Agents and older servers hold none.
-    await hold(false)
-      .catch(() => hold(false))
+    await setHeld(false)
+      .catch(() => setHeld(false))
       .catch(() => undefined)
     return
   }
+
   for (const claim of claims) {
     context.printNote(`Backing up ${claim}.`)
     try {
@@ -124,18 +129,20 @@ export async function withClaimBackups(
       const { volume } = await followOrder(client, claim, id, context)
       if (volume.damage) throw new Error(volume.damage)
     } catch (error) {
-      throw noBackup(claim, error)
+      throw backupFailedError(claim, error)
     }
   }
-  const held = await askDaemon(() =>
+
+  const holdReply = await askDaemon(() =>
     client.routes(CLAIM_ROUTES).holdClaims({ claims: [...claims], isHeld: true }),
   )
-  if (held.kind === 'cannot-tell') throw noBackup(joinNames(claims), held.error)
-  if (held.kind === 'too-old') {
+  if (holdReply.kind === 'cannot-tell') throw backupFailedError(joinNames(claims), holdReply.error)
+  if (holdReply.kind === 'too-old') {
     context.printNote('warning: this server’s muster is too old to back up what the pods write from now on')
-  } else if (!held.value.ok) {
-    throw noBackup(joinNames(claims), held.value.message)
+  } else if (!holdReply.value.ok) {
+    throw backupFailedError(joinNames(claims), holdReply.value.message)
   }
+
   await send()
 }
 
@@ -148,23 +155,32 @@ export async function untilClaimsDeleted(
 ): Promise<void> {
   if (claims.length === 0 || options.skipVolumeBackup) return
   const routes = context.connect(options).routes(CLAIM_ROUTES)
-  const over = context.io.timeout(timeoutMs)
+  const deadline = context.io.timeout(timeoutMs)
   context.printNote(`Waiting for the final backup of ${joinNames(claims)}.`)
+
   let pod: string | undefined
   let polls = 0
-  for await (const reply of pollDaemon(() => routes.claims(over), { intervalMs: POLL_MS, until: over })) {
+  for await (const reply of pollDaemon(() => routes.claims(deadline), {
+    intervalMs: POLL_INTERVAL_MS,
+    until: deadline,
+  })) {
     // An older server makes no final backup, of which `withClaimBackups` has warned.
     if (reply.kind === 'too-old') return
     if (reply.kind === 'cannot-tell' || !reply.value.ok) continue
+
     polls += 1
-    const left = reply.value.claims.filter(({ claim }) => claims.includes(claim))
-    const awaited = left.find((each) => each.pod !== undefined)?.pod
-    if (awaited !== undefined && awaited !== pod) context.printNote(`Waiting for the pod ${awaited} to end.`)
-    pod = awaited
-    const failed = left.find(({ error }) => error !== null)
+    const remaining = reply.value.claims.filter(({ claim }) => claims.includes(claim))
+    const blockingPod = remaining.find((state) => state.pod !== undefined)?.pod
+    if (blockingPod !== undefined && blockingPod !== pod)
+      context.printNote(`Waiting for the pod ${blockingPod} to end.`)
+    pod = blockingPod
+
+    const failed = remaining.find(({ error }) => error !== null)
     if (failed?.error) throw new CliError('MUSTER_E_NOT_REACHED', failed.error, heldClaimHint(failed.claim))
-    if (left.some(({ isDeleted, isInUse }) => polls <= CASCADE_POLLS || (isDeleted && !isInUse))) continue
-    for (const { claim } of left.filter(({ isInUse }) => isInUse)) {
+    if (remaining.some(({ isDeleted, isInUse }) => polls <= CASCADE_POLLS || (isDeleted && !isInUse)))
+      continue
+
+    for (const { claim } of remaining.filter(({ isInUse }) => isInUse)) {
       context.printNote(`A pod still uses ${claim}. When that pod ends, the claim is backed up and deleted.`)
     }
     return await warnIfNotCopied(claims, options, context)
@@ -207,6 +223,7 @@ export async function requireFinalBackupsCopied(options: Options, context: Conte
   if (!claims.ok) throw refusal(`the claims cannot be listed: ${claims.message}`)
   const waiting = claims.claims.filter(({ isDeleted }) => isDeleted).map(({ claim }) => claim)
   if (waiting.length > 0) throw refusal(`the final backup of ${joinNames(waiting)} has not finished`)
+
   const listing = await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' })
   if (!listing.ok) throw refusal(`the volumes cannot be listed: ${listing.message}`)
   const [notCopied] = listing.notCopied ?? []
@@ -220,17 +237,24 @@ export async function restoreHints(claims: readonly string[], client: DaemonClie
   if (!listing?.ok) return []
   const hints = claims.map(async (claim) => {
     if (listing.volumes.some((volume) => volume.claim === claim)) return []
-    const found = await routes.volumeBackups({ claim }, AbortSignal.timeout(HINT_MS)).catch(() => null)
+
+    const backupList = await routes
+      .volumeBackups({ claim }, AbortSignal.timeout(HINT_TIMEOUT_MS))
+      .catch(() => null)
     const { id } = (await client.status()).cluster
-    const own = newestFirst(found?.ok ? found.backups : []).filter(({ cluster }) => cluster === id)
-    const [last] = preferring(own, (backup) => !hasShrunk(backup))
-    const isAmbiguous = last !== own[0] || own.some(({ volume }) => volume !== last?.volume)
-    const more = isAmbiguous
+    const clusterBackups = newestFirst(backupList?.ok ? backupList.backups : []).filter(
+      ({ cluster }) => cluster === id,
+    )
+    const [newest] = preferring(clusterBackups, (backup) => !hasShrunk(backup))
+
+    const isAmbiguous =
+      newest !== clusterBackups[0] || clusterBackups.some(({ volume }) => volume !== newest?.volume)
+    const ambiguityNote = isAmbiguous
       ? ` Check \`muster volume list ${claim}\` first, because the volume was emptied or recreated before.`
       : ''
-    return last === undefined
+    return newest === undefined
       ? []
-      : `${claim} starts empty. To get its earlier data back, run \`muster volume restore ${claim} --at ${timeText(last.at)}\` once its pod has started.${more}`
+      : `${claim} starts empty. To get its earlier data back, run \`muster volume restore ${claim} --at ${timeText(newest.at)}\` once its pod has started.${ambiguityNote}`
   })
   return (await Promise.all(hints)).flat()
 }
@@ -239,7 +263,7 @@ export async function restoreHints(claims: readonly string[], client: DaemonClie
 export async function possibleRestoreHints(namespace: string, client: DaemonClient): Promise<string[]> {
   const deleted = await client
     .routes(VOLUME_ROUTES)
-    .deletedClaims(AbortSignal.timeout(HINT_MS))
+    .deletedClaims(AbortSignal.timeout(HINT_TIMEOUT_MS))
     .catch(() => null)
   if (!deleted?.ok) {
     return ['A volume that the chart creates again starts empty: see `muster volume list --deleted`.']

@@ -31,6 +31,7 @@ export function addVolumeDiscard(volume: Command, context: Context): void {
           context.io,
         )
       }
+
       const result = accepted(
         await context
           .connect(options)

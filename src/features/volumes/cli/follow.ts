@@ -8,14 +8,14 @@ import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import type { ListedVolume } from '../core/listing.ts'
 
-const POLL_MS = 1_000
+const POLL_INTERVAL_MS = 1_000
 /**
  * How long the CLI keeps polling a volume job without getting a response. The time is long enough for a leader election
  * or a restart of Kubernetes.
  */
-const PATIENCE_MS = 120_000
+const RESPONSE_TIMEOUT_MS = 120_000
 /** The minimum interval between progress lines that differ only in their byte count. */
-const REPEAT_MS = 5_000
+const PROGRESS_INTERVAL_MS = 5_000
 
 const withoutNumbers = (text: string): string => text.replaceAll(/[\d.,]+/g, '')
 
@@ -32,31 +32,39 @@ export async function followOrder(
   id: string,
   { printNote }: Context,
 ): Promise<{ message: string; volume: ListedVolume }> {
-  let heardAt = performance.now()
-  let shown = { text: 'beginning', at: 0 }
+  let lastSeenAt = performance.now()
+  let displayed = { text: 'beginning', at: 0 }
   let lastError: RequestError | null = null
-  const list = () => client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' })
-  for await (const reply of pollDaemon(list, { intervalMs: POLL_MS })) {
+  const listVolumes = () => client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' })
+
+  for await (const reply of pollDaemon(listVolumes, { intervalMs: POLL_INTERVAL_MS })) {
     if (reply.kind === 'too-old') throw tooOldError('list volumes')
     lastError = reply.kind === 'cannot-tell' ? reply.error : null
     const volumes = reply.kind === 'answered' && reply.value.ok ? reply.value.volumes : []
-    const volume = volumes.find((one) => one.claim === claim)
+    const volume = volumes.find((listed) => listed.claim === claim)
     if (volume === undefined) {
-      if (performance.now() - heardAt >= PATIENCE_MS) break
+      if (performance.now() - lastSeenAt >= RESPONSE_TIMEOUT_MS) break
       continue
     }
-    heardAt = performance.now()
-    const { order, outcome } = volume
+
+    lastSeenAt = performance.now()
+    const { order: request, outcome } = volume
     if (outcome?.id === id) {
       if (!outcome.ok) throw new CliError('MUSTER_E_REFUSED', outcome.message, outcome.hint)
       return { message: outcome.message, volume }
     }
-    if (order?.id !== id) break
-    const isSameStep = withoutNumbers(order.progress) === withoutNumbers(shown.text)
-    if (order.progress === shown.text || (isSameStep && heardAt - shown.at < REPEAT_MS)) continue
-    shown = { text: order.progress, at: heardAt }
-    printNote(`${claim}: ${order.progress}`)
+    if (request?.id !== id) break
+
+    const isSameStep = withoutNumbers(request.progress) === withoutNumbers(displayed.text)
+    if (
+      request.progress === displayed.text ||
+      (isSameStep && lastSeenAt - displayed.at < PROGRESS_INTERVAL_MS)
+    )
+      continue
+    displayed = { text: request.progress, at: lastSeenAt }
+    printNote(`${claim}: ${request.progress}`)
   }
+
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `the result of the backup, restore or move of the volume ${claim} is unknown${lastError ? `: ${errorText(lastError)}` : ''}`,

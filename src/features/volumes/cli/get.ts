@@ -50,16 +50,18 @@ export function addVolumeGet(volume: Command, context: Context): void {
       'the file or folder to create (default: its name, in the current directory)',
     )
     .addHelpText('after', HELP)
-    .action(async (word: string, path: string, options: Options) => {
-      const claim = parseClaim(word)
+    .action(async (claimArg: string, path: string, options: Options) => {
+      const claim = parseClaim(claimArg)
       const at = options.at === undefined ? null : parseTime(options.at, context.io.now())
       const output = resolve(options.output ?? (basename(join('/', path)) || basename(claim)))
+
       const signal = context.io.leaving()
       const lines = context
         .connect(options)
         .routes(VOLUME_ROUTES)
         .volumeFile({ claim, path, at, live: options.live === true }, signal)
       const { backup, warnings } = await download(lines, output, signal)
+
       for (const warning of warnings) context.printNote(`warning: ${warning}`)
       if (options.json) {
         context.printJson({ ok: true, output, backup })
@@ -80,18 +82,20 @@ async function download(lines: AsyncGenerator<FileLine, void>, output: string, s
   try {
     await requireAbsent(output)
     await using scratch = await mkdtempDisposable(join(dirname(output), '.muster-get-'))
-    const part = join(scratch.path, 'part')
+    const partialPath = join(scratch.path, 'part')
+
     const { value: header } = await lines.next()
     if (!header || 'data' in header) throw new Error('the download did not start')
     const input = Readable.from(lines).flatMap((line: FileLine) =>
       'data' in line ? [Buffer.from(line.data, 'base64')] : [],
     )
-    await writeFile(part, input, { mode: 0o600 })
+    await writeFile(partialPath, input, { mode: 0o600 })
     signal.throwIfAborted()
-    const complete = header.tarDepth === null ? part : await extract(part, header.tarDepth)
+
+    const completePath = header.tarDepth === null ? partialPath : await extract(partialPath, header.tarDepth)
     // Another command may have created the output during the download.
     await requireAbsent(output)
-    await rename(complete, output)
+    await rename(completePath, output)
     return header
   } catch (error) {
     if (error instanceof HintedError) throw error
@@ -107,11 +111,11 @@ async function download(lines: AsyncGenerator<FileLine, void>, output: string, s
 async function extract(archive: string, depth: number): Promise<string> {
   const cwd = `${archive}.d`
   await mkdir(cwd, { mode: 0o700 })
-  const { ok, why } = await runProgram(
+  const { ok, why: reason } = await runProgram(
     'tar',
     ['-xf', archive, `--strip-components=${depth}`, '--no-same-owner', '--no-same-permissions'],
     { cwd },
   )
-  if (!ok) throw new Error(why)
+  if (!ok) throw new Error(reason)
   return cwd
 }

@@ -34,7 +34,7 @@ export function addVolumeList(volume: Command, context: Context): void {
     .option('--deleted', 'list the deleted claims that still have backups, and those backups')
     .option('--set-aside', 'list the copies that restores and moves have set aside')
     .addHelpText('after', HELP)
-    .action((word: string | undefined, options: Options) => list(word, options, context))
+    .action((claimArg: string | undefined, options: Options) => list(claimArg, options, context))
 }
 
 interface Options extends JsonOption, SocketOption {
@@ -42,46 +42,50 @@ interface Options extends JsonOption, SocketOption {
   readonly setAside?: true
 }
 
-async function list(word: string | undefined, options: Options, context: Context): Promise<void> {
-  if ([word, options.deleted, options.setAside].filter(Boolean).length > 1) {
+async function list(claimArg: string | undefined, options: Options, context: Context): Promise<void> {
+  if ([claimArg, options.deleted, options.setAside].filter(Boolean).length > 1) {
     throw new UsageError(
       'a claim name, --deleted and --set-aside cannot be combined',
       'specify only one of these arguments',
     )
   }
+
   const api = context.connect(options).routes(VOLUME_ROUTES)
 
-  const show = <T>(found: T, lines: (found: T, now: number) => string[]): void =>
+  const printResult = <T>(result: T, lines: (result: T, now: number) => string[]): void =>
     options.json
-      ? context.printJson(found)
-      : context.print(lines(plainly(found), context.io.now().getTime()).join('\n'))
+      ? context.printJson(result)
+      : context.print(lines(plainly(result), context.io.now().getTime()).join('\n'))
 
-  if (word !== undefined) {
-    return show(accepted(await api.volumeBackups({ claim: parseClaim(word) })), backupLines)
+  if (claimArg !== undefined) {
+    return printResult(accepted(await api.volumeBackups({ claim: parseClaim(claimArg) })), backupLines)
   }
   if (options.setAside) {
-    return show(accepted(await api.setAsideCopies()), ({ copies, silent }) => {
+    return printResult(accepted(await api.setAsideCopies()), ({ copies, silent: unlisted }) => {
       const rows = copies.map(({ machine, bytes, path }) => [machine, sizeText(bytes), path])
       return [
         ...(rows.length === 0 ? ['no set-aside copy was found'] : table(['machine', 'size', 'path'], rows)),
-        ...silent.map(gapLine),
+        ...unlisted.map(incompleteListWarning),
       ]
     })
   }
-  if (!options.deleted) return show(accepted(await api.localVolumes({})), volumeLines)
+
+  if (!options.deleted) return printResult(accepted(await api.localVolumes({})), volumeLines)
   const deleted = accepted(await api.deletedClaims())
   const withBackups = async (claim: string) => ({ claim, ...accepted(await api.volumeBackups({ claim })) })
-  show(
+  printResult(
     { ...deleted, claims: await Array.fromAsync(deleted.claims, withBackups) },
-    ({ claims, silent }, now) => [
-      claims.map((one) => [one.claim, ...backupLines(one, now)].join('\n')).join('\n\n') ||
-        'no backups of deleted claims were found',
-      ...silent.map(gapLine),
+    ({ claims, silent: unlisted }, now) => [
+      claims
+        .map((claimBackups) => [claimBackups.claim, ...backupLines(claimBackups, now)].join('\n'))
+        .join('\n\n') || 'no backups of deleted claims were found',
+      ...unlisted.map(incompleteListWarning),
     ],
   )
 }
 
-const gapLine = ({ name, why }: NamedWhy): string => `warning: the list from ${name} is incomplete: ${why}`
+const incompleteListWarning = ({ name, why: reason }: NamedWhy): string =>
+  `warning: the list from ${name} is incomplete: ${reason}`
 
 function volumeLines({ volumes, unsaved, notCopied = [] }: Listing, now: number): string[] {
   const row = ({
@@ -90,18 +94,18 @@ function volumeLines({ volumes, unsaved, notCopied = [] }: Listing, now: number)
     isAlive,
     isScheduled,
     backup,
-    places,
+    places: locations,
     offSite,
-    order,
+    order: request,
   }: ListedVolume): string[] => [
     claim,
     isAlive ? machine : `${machine} (unreachable)`,
     backup === null ? '' : sizeText(backup.bytes),
     `${backup === null ? 'none' : agoText(now - backup.at)}${isScheduled ? '' : ', switched off'}`,
     backup === null ? '' : KIND_TEXT[backup.kind],
-    places.join(', '),
+    locations.join(', '),
     offSite ? agoText(now - offSite.at) : offSite === null ? 'no' : '',
-    order?.progress ?? '',
+    request?.progress ?? '',
   ]
 
   const warnings = [...volumes.flatMap(({ problems }) => problems), ...notCopied]
@@ -112,15 +116,15 @@ function volumeLines({ volumes, unsaved, notCopied = [] }: Listing, now: number)
           ['volume', 'machine', 'size', 'backup', 'copy', 'on', 'off site with app', 'now'],
           volumes.map(row),
         )),
-    ...unsaved.map(({ name, why }) => `not saved: ${name}: ${why}`),
+    ...unsaved.map(({ name, why: reason }) => `not saved: ${name}: ${reason}`),
     ...warnings.flatMap(({ message, hint }) => [`warning: ${message}`, `  hint: ${hint}`]),
   ]
 }
 
-function backupLines({ backups, silent }: FoundBackups, now: number): string[] {
+function backupLines({ backups, silent: unlisted }: FoundBackups, now: number): string[] {
   const sorted = newestFirst(backups)
-  const alike = Map.groupBy(sorted, ({ at, cluster }) => `${at} ${cluster}`)
-  const rows = [...alike.values()].flatMap((copies) =>
+  const copiesByBackup = Map.groupBy(sorted, ({ at, cluster }) => `${at} ${cluster}`)
+  const rows = [...copiesByBackup.values()].flatMap((copies) =>
     copies
       .slice(0, 1)
       .map((backup) => [
@@ -132,10 +136,11 @@ function backupLines({ backups, silent }: FoundBackups, now: number): string[] {
         [...new Set(copies.map(({ place }) => place))].join(', '),
       ]),
   )
+
   return [
     ...(rows.length === 0
       ? ['no backup was found']
       : table(['made', 'age', 'size', 'copy', 'from', 'on'], rows)),
-    ...silent.map(gapLine),
+    ...unlisted.map(incompleteListWarning),
   ]
 }

@@ -12,8 +12,9 @@ export async function offerMove(client: DaemonClient, machine: string, context: 
   const reply = await askDaemon(() => client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }))
   // Only the offer is omitted. The checks of the departure itself follow.
   if (reply.kind !== 'answered' || !reply.value.ok) return
-  const claims = reply.value.volumes.flatMap((one) =>
-    one.machine === machine && one.isAlive ? one.claim : [],
+
+  const claims = reply.value.volumes.flatMap((volume) =>
+    volume.machine === machine && volume.isAlive ? volume.claim : [],
   )
   if (
     claims.length === 0 ||
@@ -21,6 +22,7 @@ export async function offerMove(client: DaemonClient, machine: string, context: 
   ) {
     return
   }
+
   const question = `${machine} has the data of ${joinNames(claims)}.\nMove it to another machine first? Each app is restarted. [y/N]`
   if (!isYes(await ask(question, context.io))) return
   for (const claim of claims) {

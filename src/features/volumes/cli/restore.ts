@@ -47,7 +47,7 @@ export function addVolumeRestore(volume: Command, context: Context): void {
       'after',
       `${HELP}\n  muster volume restore default/till\n  muster volume restore default/till --at 3h --on rack-2`,
     )
-    .action((word: string, options: Options) => transfer('restore', word, options, context))
+    .action((claimArg: string, options: Options) => transfer('restore', claimArg, options, context))
 }
 
 export function addVolumeMove(volume: Command, context: Context): void {
@@ -58,25 +58,29 @@ export function addVolumeMove(volume: Command, context: Context): void {
     )
     .option('--to <node>', 'the target machine (default: a machine with few volumes)')
     .addHelpText('after', `${HELP}\n  muster volume move default/till --to rack-2`)
-    .action((word: string, options: Options) => transfer('move', word, options, context))
+    .action((claimArg: string, options: Options) => transfer('move', claimArg, options, context))
 }
 
 async function transfer(
   kind: VolumeRequest['kind'],
-  word: string,
+  claimArg: string,
   options: Options,
   context: Context,
 ): Promise<void> {
   const { io } = context
-  const claim = parseClaim(word)
+  const claim = parseClaim(claimArg)
   const at = options.at === undefined ? null : parseTime(options.at, io.now())
   const request = { kind, claim, at, to: options.on ?? options.to ?? null, live: options.live === true }
-  const isAsked = options.yes !== true
-  if (isAsked) requireTerminalOrYes(io)
+
+  const needsConfirmation = options.yes !== true
+  if (needsConfirmation) requireTerminalOrYes(io)
   const client = context.connect(options)
-  let planned = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ ...request, dryRun: isAsked }))
+  let planned = accepted(
+    await client.routes(VOLUME_ROUTES).orderVolume({ ...request, dryRun: needsConfirmation }),
+  )
   const lines = planLines(claim, planned, io.now())
-  if (isAsked) {
+
+  if (needsConfirmation) {
     await confirm(lines.join('\n'), io)
     // Request exactly the backup that the user confirmed, because a newer one may have been made during the prompt.
     planned = accepted(
@@ -87,21 +91,22 @@ async function transfer(
   } else {
     for (const line of lines) context.printNote(line)
   }
+
   const { message } = await followOrder(client, claim, planned.id, context)
   if (options.json) context.printJson({ ok: true, message })
   else context.print(plain(message))
 }
 
-const LIVE = 'The backup is a live copy, made while the app was writing'
+const LIVE_COPY_NOTE = 'The backup is a live copy, made while the app was writing'
 const CAVEATS: Readonly<Record<CopyKind, readonly string[]>> = {
   consistent: [],
-  dump: [`${LIVE}: load the dump that it contains.`],
-  live: [`${LIVE}.`],
-  unfit: [`${LIVE}: a database in it may be corrupt.`],
+  dump: [`${LIVE_COPY_NOTE}: load the dump that it contains.`],
+  live: [`${LIVE_COPY_NOTE}.`],
+  unfit: [`${LIVE_COPY_NOTE}: a database in it may be corrupt.`],
 }
 
 function planLines(claim: string, { from, to, backup, pods, warnings }: Planned, now: Date): string[] {
-  const what =
+  const summary =
     backup === null
       ? [
           `${claim} moves from ${from} to ${to}. Its app is down while the last changes are copied. If rsync is unavailable, the app is down for the whole transfer.`,
@@ -112,7 +117,7 @@ function planLines(claim: string, { from, to, backup, pods, warnings }: Planned,
           `${claim} will be restored on ${to}, without the changes made since the backup. Its current data is set aside.`,
         ]
   return [
-    ...what,
+    ...summary,
     ...(pods.length === 0 ? [] : [`These pods are replaced: ${joinNames(pods)}.`]),
     ...warnings.map((warning) => `warning: ${warning}`),
   ]

@@ -39,19 +39,21 @@ async function save(claim: string, options: Options, context: Context): Promise<
     await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'save', claim, acceptsSize: options.acceptSize }),
   )
   const { message, volume } = await followOrder(client, claim, id, context)
+
   const {
     backup,
-    places,
+    places: locations,
     problems: [problem],
   } = volume
-  const paused = backup?.pausedMs ? `, paused for ${backup.pausedMs} ms` : ''
-  const saved =
+  const pauseText = backup?.pausedMs ? `, paused for ${backup.pausedMs} ms` : ''
+  const summary =
     backup === null
       ? message
-      : `${message}: ${sizeText(backup.bytes)}, ${KIND_TEXT[backup.kind]}${paused}; on ${places.join(', ')}`
+      : `${message}: ${sizeText(backup.bytes)}, ${KIND_TEXT[backup.kind]}${pauseText}; on ${locations.join(', ')}`
+
   if (problem !== undefined) {
-    throw new CliError('MUSTER_E_REFUSED', `${saved}; but ${problem.message}`, problem.hint, { volume })
+    throw new CliError('MUSTER_E_REFUSED', `${summary}; but ${problem.message}`, problem.hint, { volume })
   }
   if (options.json) context.printJson({ ok: true, volume })
-  else context.print(plain(saved))
+  else context.print(plain(summary))
 }

@@ -21,36 +21,37 @@ export const withBackupOptions = (command: Command): Command =>
     )
     .option('--live', 'also consider backups that are listed as "live, may be corrupt"')
 
-export function parseClaim(word: string): string {
-  const claim = word.includes('/') ? word : `default/${word}`
+export function parseClaim(arg: string): string {
+  const claim = arg.includes('/') ? arg : `default/${arg}`
   if (claimSchema.safeParse(claim).success) return claim
   throw new UsageError(
-    `${JSON.stringify(word)} is not the name of a claim`,
+    `${JSON.stringify(arg)} is not the name of a claim`,
     'use the form NAMESPACE/NAME, as shown by `muster volume list`',
   )
 }
 
-const TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)? ?(?:UTC|(Z|[+-]\d\d:?\d\d))?$/
+const TIME_PATTERN = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)? ?(?:UTC|(Z|[+-]\d\d:?\d\d))?$/
 
 /**
  * Parses an age or a time, by default in the local time zone. A date or minute stands for its last instant, so that
  * backups made during that day or minute are included.
  */
 export function parseTime(text: string, now: Date): number {
-  const ago = durationMs(text.replace(/ ago$/, ''))
-  if (ago !== null) return now.getTime() - ago
+  const ageMs = durationMs(text.replace(/ ago$/, ''))
+  if (ageMs !== null) return now.getTime() - ageMs
+
   const [, day, minute = '23:59', second = ':59', zone = text.endsWith('UTC') ? 'Z' : ''] =
-    TIME.exec(text) ?? []
-  const at = day === undefined ? Number.NaN : Date.parse(`${day}T${minute}${second}${zone}`)
+    TIME_PATTERN.exec(text) ?? []
+  const timestamp = day === undefined ? Number.NaN : Date.parse(`${day}T${minute}${second}${zone}`)
   // Date.parse accepts 30 February as a day in March, so check that the date round-trips.
-  if (!Number.isNaN(at) && timeText(Date.parse(`${day}`)).startsWith(`${day}`)) return at
+  if (!Number.isNaN(timestamp) && timeText(Date.parse(`${day}`)).startsWith(`${day}`)) return timestamp
   throw new UsageError(
     `${JSON.stringify(text)} is not a time`,
     'use a time such as 2026-12-20T07:30Z, "2026-12-20 08:30" for local time, or an age such as 3h',
   )
 }
 
-export const timeText = (at: number): string => new Date(at).toISOString().replace(/\.\d+/, '')
+export const timeText = (timestamp: number): string => new Date(timestamp).toISOString().replace(/\.\d+/, '')
 
 export const KIND_TEXT: Readonly<Record<CopyKind, string>> = {
   consistent: 'consistent',

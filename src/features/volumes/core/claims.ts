@@ -43,10 +43,10 @@ export function parentKey({ kind, namespace, name }: DeletedObject): string {
 
 export function claimsDeletedWith(
   objects: readonly DeletedObject[],
-  all: readonly Pick<ClaimState, 'claim' | 'parents'>[],
+  claims: readonly Pick<ClaimState, 'claim' | 'parents'>[],
 ): string[] {
   const keys = new Set(objects.map(parentKey))
-  return all.flatMap(({ claim, parents }) => (parents.some((key) => keys.has(key)) ? claim : []))
+  return claims.flatMap(({ claim, parents }) => (parents.some((key) => keys.has(key)) ? claim : []))
 }
 
 /**
@@ -57,19 +57,20 @@ export function removedMachines(
   departed: readonly Pick<DepartedMember, 'name' | 'why'>[],
   members: readonly { readonly name: string }[],
 ): string[] {
-  const reasons = new Map(departed.map(({ name, why }) => [name, why]))
+  const reasons = new Map(departed.map(({ name, why: reason }) => [name, reason]))
   for (const { name } of members) reasons.delete(name)
-  return [...reasons].flatMap(([name, why]) => (why === 'dead' ? [] : name))
+  return [...reasons].flatMap(([name, reason]) => (reason === 'dead' ? [] : name))
 }
 
 /**
- * Whether a terminating claim must stay for its final backup. That backup's order has the claim's UID as its ID, so
+ * Whether a terminating claim must stay for its final backup. That backup's request has the claim's UID as its ID, so
  * every server recognises its result.
  */
 export function awaitsFinalBackup(volume: LocalVolume, uid: string, view: ClusterView): boolean {
   const { policy, record, machine } = volume
   if (!view.everyMs || policy.method === null) return false
   if (record?.order) return true
+
   const hasData = !awaitsRecovery(volume, view) && !view.removed.includes(machine)
   const isSaved = record?.outcome?.id === uid && record.outcome.ok
   // Releases up to 0.6.0 report a backup into a damaged repository as a success.
@@ -81,7 +82,7 @@ export function heldClaimHint(claim: string): string {
   return `muster keeps the claim, and keeps trying. To delete it without that backup, run \`muster kubectl annotate --overwrite -n ${namespace} pvc ${name} ${HOW}=none\` (on a server, plain kubectl)`
 }
 
-const NEW_VOLUME_MS = 3_600_000
+const NEW_VOLUME_WINDOW_MS = 3_600_000
 
 /**
  * Returns the backups that a restore passes over by default. A recreated claim starts empty and is backed up at once, so
@@ -89,15 +90,16 @@ const NEW_VOLUME_MS = 3_600_000
  * hour early, but cannot extend it while backups continue.
  */
 export function backupsOfFreshVolume<T extends Snapshot>(
-  all: readonly T[],
+  backups: readonly T[],
   { name, record }: Pick<LocalVolume, 'name' | 'record'>,
   now: number,
 ): T[] {
-  const own = all.filter(({ volume }) => volume === name)
-  const times = [now, ...own.map(({ at }) => at)]
-  const isRecreated = all.some(({ volume, cluster }) => volume !== name && cluster === record?.cluster)
+  const volumeBackups = backups.filter(({ volume }) => volume === name)
+  const times = [now, ...volumeBackups.map(({ at }) => at)]
+  const isRecreated = backups.some(({ volume, cluster }) => volume !== name && cluster === record?.cluster)
+
   // Releases up to 0.5.0 record only the outcome of the last job.
   const isEstablished = record?.isEstablished === true || record?.outcome?.ok === true
-  const isNew = Math.max(...times) - Math.min(...times) < NEW_VOLUME_MS
-  return isRecreated && isNew && !isEstablished ? own : []
+  const isNew = Math.max(...times) - Math.min(...times) < NEW_VOLUME_WINDOW_MS
+  return isRecreated && isNew && !isEstablished ? volumeBackups : []
 }

@@ -26,12 +26,13 @@ export interface DeletedVolume {
 }
 
 /** The maximum number of volumes in the status, or in one refusal. */
-const LISTED_MAX = 16
+const LISTED_VOLUMES_MAX = 16
 
 /** Names the server that stored the last backup. Null if there is none, or if an operator has removed that server. */
-function backupServerName({ cluster, copies: [own] }: VolumeRecord, view: ClusterView): string | null {
-  if (own === undefined || cluster !== view.cluster || view.removed.includes(own.place)) return null
-  return own.place
+function backupServerName({ cluster, copies: [serverCopy] }: VolumeRecord, view: ClusterView): string | null {
+  if (serverCopy === undefined || cluster !== view.cluster || view.removed.includes(serverCopy.place))
+    return null
+  return serverCopy.place
 }
 
 function backupServer(record: VolumeRecord, view: ClusterView): Machine | null {
@@ -40,8 +41,9 @@ function backupServer(record: VolumeRecord, view: ClusterView): Machine | null {
 }
 
 /** Returns the off-site locations that lack the last backup. */
-function lackingPlaces(record: VolumeRecord, view: ClusterView): string[] {
+function missingLocations(record: VolumeRecord, view: ClusterView): string[] {
   if (backupServerName(record, view) === null) return []
+
   const offSite = record.copies.slice(1)
   const failed = offSite.filter((copy) => !isSound(copy)).map(({ place }) => place)
   // Servers can have different locations. Those of the backup server count, once it has recorded them.
@@ -54,12 +56,12 @@ function lackingPlaces(record: VolumeRecord, view: ClusterView): string[] {
 function dependsOnServer(record: VolumeRecord, view: ClusterView): boolean {
   if (backupServerName(record, view) === null) return false
   const isOnlyCopy = record.hasFinalBackup === true && record.copies.length === 1
-  return isOnlyCopy || lackingPlaces(record, view).length > 0
+  return isOnlyCopy || missingLocations(record, view).length > 0
 }
 
 /** Whether this server should copy the last backup off site. */
 export const needsCopy = ({ record }: DeletedVolume, view: ClusterView): boolean =>
-  backupServer(record, view)?.id === view.self && lackingPlaces(record, view).length > 0
+  backupServer(record, view)?.id === view.self && missingLocations(record, view).length > 0
 
 /** Whether this server should delete the record of a PersistentVolume that no longer exists. */
 export function mayDropRecord(record: VolumeRecord, view: ClusterView): boolean {
@@ -68,10 +70,10 @@ export function mayDropRecord(record: VolumeRecord, view: ClusterView): boolean 
   return server?.isServer && server.alive ? server.id === view.self : view.isLeader
 }
 
-const giveUpHint = (volumes: readonly DeletedVolume[]): string =>
+const discardHint = (volumes: readonly DeletedVolume[]): string =>
   `If you no longer need the data, run \`muster kubectl -n kube-system delete configmap ${volumes.map(({ configMap }) => configMap).join(' ')}\` (on a server, plain kubectl)`
 
-function whyNotCopied(record: VolumeRecord, view: ClusterView): Reason {
+function notCopiedReason(record: VolumeRecord, view: ClusterView): Reason {
   const name = backupServerName(record, view)
   const server = backupServer(record, view)
   if (!server?.alive) return { message: `it is on ${name}, which is unreachable`, hint: `bring ${name} back` }
@@ -81,6 +83,7 @@ function whyNotCopied(record: VolumeRecord, view: ClusterView): Reason {
       hint: `run \`muster node promote ${name}\``,
     }
   }
+
   const failed = record.copies.slice(1).find((copy) => !isSound(copy))
   if (failed?.fault) return failed.fault
   if (failed?.damage) {
@@ -100,17 +103,17 @@ export function deletedVolumeProblems(deleted: readonly DeletedVolume[], view: C
   const byClaim = new Map<string, HostProblem>()
   for (const volume of deleted) {
     const { claim, record } = volume
-    const places = lackingPlaces(record, view)
-    if (places.length === 0) continue
-    const { message, hint } = whyNotCopied(record, view)
+    const locations = missingLocations(record, view)
+    if (locations.length === 0) continue
+    const { message, hint } = notCopiedReason(record, view)
     byClaim.set(claim, {
       code: `volume.last-not-copied.${claim}`,
       severity: 'warning',
-      message: `the last backup of the deleted claim ${claim} is missing from ${joinNames(places)}: ${message}`,
-      hint: `${hint}; muster then copies the backup automatically. ${giveUpHint([volume])}`,
+      message: `the last backup of the deleted claim ${claim} is missing from ${joinNames(locations)}: ${message}`,
+      hint: `${hint}; muster then copies the backup automatically. ${discardHint([volume])}`,
     })
   }
-  return [...byClaim.values()].slice(0, LISTED_MAX)
+  return [...byClaim.values()].slice(0, LISTED_VOLUMES_MAX)
 }
 
 /** Returns why the machine with the ID `node` must stay for the last backups of deleted claims, or null. */
@@ -119,18 +122,19 @@ export function backupsNeedingDisk(
   deleted: readonly DeletedVolume[],
   view: ClusterView,
 ): Reason | null {
-  const stored = deleted
+  const dependentVolumes = deleted
     .filter(({ record }) => backupServer(record, view)?.id === node && dependsOnServer(record, view))
-    .slice(0, LISTED_MAX)
-  const [first] = stored
+    .slice(0, LISTED_VOLUMES_MAX)
+  const [first] = dependentVolumes
   if (first === undefined) return null
-  const others = stored.length > 1 ? `, and ${stored.length - 1} more such backups` : ''
-  const places = lackingPlaces(first.record, view)
-  const missing = places.length > 0 ? `is missing from ${joinNames(places)}` : 'has no other copy'
+
+  const moreText = dependentVolumes.length > 1 ? `, and ${dependentVolumes.length - 1} more such backups` : ''
+  const locations = missingLocations(first.record, view)
+  const missing = locations.length > 0 ? `is missing from ${joinNames(locations)}` : 'has no other copy'
   const fix =
-    places.length > 0 ? whyNotCopied(first.record, view).hint : 'configure an off-site folder or bucket'
+    locations.length > 0 ? notCopiedReason(first.record, view).hint : 'configure an off-site folder or bucket'
   return {
-    message: `${backupServerName(first.record, view)} stores the last backup of the deleted claim ${first.claim}, which ${missing}${others}`,
-    hint: `${fix.slice(0, 1_000)}, and wait until muster has copied the backup. ${giveUpHint(stored)}`,
+    message: `${backupServerName(first.record, view)} stores the last backup of the deleted claim ${first.claim}, which ${missing}${moreText}`,
+    hint: `${fix.slice(0, 1_000)}, and wait until muster has copied the backup. ${discardHint(dependentVolumes)}`,
   }
 }

@@ -28,49 +28,60 @@ export interface Elapsed {
 }
 
 /** The lease duration of a volume operation. If the lease is not renewed in time, another server takes over. */
-const LEASE_MS = 120_000
+const LEASE_DURATION_MS = 120_000
 export const COPY_RETRY_MS = 60_000
 /** The delay before a failed backup is retried. It is long, because each attempt may pause the app. */
-const RETRY_MS = 5 * 60_000
+const RETRY_DELAY_MS = 5 * 60_000
 /** The delay before another server repeats a backup that was stored on the volume's own machine. */
-const RELOCATE_MS = 3 * 60_000
+const RELOCATE_DELAY_MS = 3 * 60_000
 /**
  * The delay before retrying a volume's automatic restore after disaster recovery. It is short, because the volume's app
  * is down until the restore succeeds.
  */
-const RECOVERY_RETRY_MS = 15_000
+const RECOVERY_RETRY_DELAY_MS = 15_000
 
 /** Returns the next job, such as a backup, that this server should start for an idle volume, or null if none is due. */
 export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed): Job | null {
   const { record, machine, policy } = volume
-  if (record?.order) return jobOfOrder(record.order, view, elapsed)
+  if (record?.order) return jobForRequest(record.order, view, elapsed)
+
   // Use the absolute difference, so that a future timestamp from a wrong clock cannot postpone the job indefinitely.
-  const restedMs = Math.abs(view.now - (record?.triedAt ?? Number.NEGATIVE_INFINITY))
-  if (awaitsRecovery(volume, view)) return view.isLeader && restedMs >= RECOVERY_RETRY_MS ? 'recover' : null
+  const sinceLastAttemptMs = Math.abs(view.now - (record?.triedAt ?? Number.NEGATIVE_INFINITY))
+  if (awaitsRecovery(volume, view))
+    return view.isLeader && sinceLastAttemptMs >= RECOVERY_RETRY_DELAY_MS ? 'recover' : null
+
   const isResponsible = backupServerOf(volume, view)?.id === view.self
-  const places = placesOf(record)
-  const source = machineCalled(view, places[0] ?? '')
-  const needsCopy = policy.method !== null && view.external.some((place) => !places.includes(place))
+  const locations = placesOf(record)
+  const source = machineCalled(view, locations[0] ?? '')
+  const needsCopy = policy.method !== null && view.external.some((location) => !locations.includes(location))
+
   if (isResponsible && view.everyMs && policy.method !== null && isAlive(view, machine)) {
-    const isKept = view.machines.some(({ id, isServer }) => isServer && id === record?.keeper)
-    const isSettled = isKept && record?.fault === null && (!needsCopy || source?.alive)
-    if (restedMs >= (isSettled ? view.everyMs : Math.min(view.everyMs, RETRY_MS))) return 'back up'
+    const hasBackupServer = view.machines.some(({ id, isServer }) => isServer && id === record?.keeper)
+    const isHealthy = hasBackupServer && record?.fault === null && (!needsCopy || source?.alive)
+    if (sinceLastAttemptMs >= (isHealthy ? view.everyMs : Math.min(view.everyMs, RETRY_DELAY_MS)))
+      return 'back up'
     const isOtherMachine = machineCalled(view, machine)?.id !== view.self
-    if (isBackupOnOwnMachine(volume) && isOtherMachine && restedMs >= RELOCATE_MS) return 'back up'
+    if (isBackupOnOwnMachine(volume) && isOtherMachine && sinceLastAttemptMs >= RELOCATE_DELAY_MS)
+      return 'back up'
   }
+
   if (needsCopy && source?.id === view.self && elapsed.sinceJob >= COPY_RETRY_MS) return 'copy'
   return isResponsible && record?.left.some((name) => isAlive(view, name)) ? 'retire' : null
 }
 
-function jobOfOrder(order: Order, view: ClusterView, elapsed: Elapsed): Job | null {
-  const { by, step } = order
+function jobForRequest(request: Order, view: ClusterView, elapsed: Elapsed): Job | null {
+  const { by: executorId, step } = request
   const isLeased =
-    elapsed.sinceRenewal < LEASE_MS && view.machines.some(({ id, alive }) => id === by && alive)
-  if (by !== view.self && isLeased) return null
+    elapsed.sinceRenewal < LEASE_DURATION_MS &&
+    view.machines.some(({ id, alive }) => id === executorId && alive)
+  if (executorId !== view.self && isLeased) return null
+
   if (step === 'swap' || step === 'bind') return 'finish'
   // Run a stored volume request only if an RPC has recently announced it to this server, and otherwise cancel it. This
   // keeps an old request from running again when a datastore restore brings it back.
-  return step === 'ordered' && by === view.self && elapsed.sinceAnnouncement < LEASE_MS ? 'carry out' : 'undo'
+  return step === 'ordered' && executorId === view.self && elapsed.sinceAnnouncement < LEASE_DURATION_MS
+    ? 'carry out'
+    : 'undo'
 }
 
 /**
@@ -82,15 +93,15 @@ export function backupServerOf(
   { machine, record }: LocalVolume,
   { machines, self, now }: ClusterView,
 ): Machine | null {
-  const hasRoom = ({ id }: Machine): boolean => {
+  const hasFreeSpace = ({ id }: Machine): boolean => {
     const fullAt = record?.full?.[id]
-    // Avoid servers that ran out of disk space during a backup. A server does retry its own disk after RETRY_MS,
+    // Avoid servers that ran out of disk space during a backup. A server does retry its own disk after RETRY_DELAY_MS,
     // because servers with an older muster release may never take over the volume's backups.
-    return fullAt === undefined || (id === self && Math.abs(now - fullAt) >= RETRY_MS)
+    return fullAt === undefined || (id === self && Math.abs(now - fullAt) >= RETRY_DELAY_MS)
   }
 
   const preferences: ((server: Machine) => boolean)[] = [
-    hasRoom,
+    hasFreeSpace,
     ({ name }) => name !== machine,
     ({ isTainted }) => !isTainted,
     ({ id }) => id === record?.keeper,
@@ -99,7 +110,7 @@ export function backupServerOf(
   const servers: readonly Machine[] = machines.filter(
     ({ isServer, alive, isReady }) => isServer && alive && isReady,
   )
-  return preferences.reduce((rest, test) => preferring(rest, test), servers)[0] ?? null
+  return preferences.reduce((remaining, test) => preferring(remaining, test), servers)[0] ?? null
 }
 
 /**
@@ -109,36 +120,37 @@ export function backupServerOf(
  */
 export function homeFor(
   volume: LocalVolume,
-  all: readonly LocalVolume[],
-  takingPods: readonly string[],
+  allVolumes: readonly LocalVolume[],
+  schedulableMachines: readonly string[],
 ): string | null {
-  const usable = takingPods.filter((name) => name !== volume.machine)
-  const homeOf = ({ record, machine }: LocalVolume): string => record?.order?.to ?? machine
-  const ofNeighbour = all
+  const usable = schedulableMachines.filter((name) => name !== volume.machine)
+  const machineOf = ({ record, machine }: LocalVolume): string => record?.order?.to ?? machine
+  const siblingTarget = allVolumes
     .filter(
       ({ record, machine }) =>
         machine === volume.machine || (!record?.order && record?.cameFrom === volume.machine),
     )
-    .map(homeOf)
+    .map(machineOf)
     .find((name) => usable.includes(name))
-  const load = (name: string): number => all.filter((other) => homeOf(other) === name).length
-  return ofNeighbour ?? usable.toSorted((a, b) => load(a) - load(b))[0] ?? null
+
+  const volumeCount = (name: string): number => allVolumes.filter((other) => machineOf(other) === name).length
+  return siblingTarget ?? usable.toSorted((a, b) => volumeCount(a) - volumeCount(b))[0] ?? null
 }
 
 /** Describes the running moves and restores that read from or write to the disk of the machine with the ID `node`. */
 export function jobsNeedingDisk(node: string, volumes: readonly LocalVolume[], view: ClusterView): Reason[] {
   const leaving = view.machines.find(({ id }) => id === node)
   return volumes.flatMap(({ claim, machine, record }) => {
-    const order = record?.order
-    if (!leaving || !order || order.kind === 'save') return []
+    const request = record?.order
+    if (!leaving || !request || request.kind === 'save') return []
     // A job that cannot be cancelled waits for an unreachable machine until that machine is removed.
-    if (!leaving.alive && !isCancellable(order)) return []
+    if (!leaving.alive && !isCancellable(request)) return []
     // The volume's current machine also counts for a restore, because a failed restore returns to its data.
-    const hasData = machine === leaving.name && (leaving.alive || order.kind === 'move')
-    if (!hasData && order.to !== leaving.name && order.snapshot?.server !== node) return []
+    const hasData = machine === leaving.name && (leaving.alive || request.kind === 'move')
+    if (!hasData && request.to !== leaving.name && request.snapshot?.server !== node) return []
     return {
-      message: `the ${order.kind} of the volume ${claim} to ${order.to} needs the disk of ${leaving.name} (${order.progress})`,
-      hint: `wait until \`muster volume list\` shows that the ${order.kind} has ended${isCancellable(order) ? `, or run \`muster volume cancel ${claim}\`` : ''}`,
+      message: `the ${request.kind} of the volume ${claim} to ${request.to} needs the disk of ${leaving.name} (${request.progress})`,
+      hint: `wait until \`muster volume list\` shows that the ${request.kind} has ended${isCancellable(request) ? `, or run \`muster volume cancel ${claim}\`` : ''}`,
     }
   })
 }

@@ -10,7 +10,7 @@ export const CONTAINER = 'muster.dev/backup-container'
 export const DUMP_FILE = 'muster.dev/backup-file'
 
 /** The default limit for pausing an app during a backup. It is short, so that clients and probes tolerate the pause. */
-const PAUSE_MS = 2_000
+const DEFAULT_PAUSE_DURATION_MS = 2_000
 const PAUSE_MAX_MS = 60_000
 
 export const methodSchema = z.discriminatedUnion('kind', [
@@ -37,19 +37,21 @@ export interface Policy {
 }
 
 export function policyOf(annotations: Readonly<Record<string, string>>): Policy {
-  const how = annotations[HOW]?.trim().toLowerCase() ?? 'paused'
+  const mode = annotations[HOW]?.trim().toLowerCase() ?? 'paused'
   const command = annotations[COMMAND]?.trim() ?? ''
-  if (how === 'none') return { method: null, mistake: null }
-  const mistake = how === 'paused' || how === 'live' ? null : `${HOW} must be paused, live or none`
+  if (mode === 'none') return { method: null, mistake: null }
+
+  const annotationError = mode === 'paused' || mode === 'live' ? null : `${HOW} must be paused, live or none`
   const [container, file] = [CONTAINER, DUMP_FILE].map((key) => annotations[key]?.trim() || undefined)
-  if (command !== '') return { method: { kind: 'dump', command, container, file }, mistake }
-  if (how === 'live') return { method: { kind: 'live' }, mistake }
-  const written = annotations[PAUSE]
-  const pauseMs = written === undefined ? PAUSE_MS : (durationMs(written.trim()) ?? 0)
+  if (command !== '') return { method: { kind: 'dump', command, container, file }, mistake: annotationError }
+  if (mode === 'live') return { method: { kind: 'live' }, mistake: annotationError }
+
+  const pauseText = annotations[PAUSE]
+  const pauseMs = pauseText === undefined ? DEFAULT_PAUSE_DURATION_MS : (durationMs(pauseText.trim()) ?? 0)
   return pauseMs > 0 && pauseMs <= PAUSE_MAX_MS
-    ? { method: { kind: 'paused', pauseMs }, mistake }
+    ? { method: { kind: 'paused', pauseMs }, mistake: annotationError }
     : {
-        method: { kind: 'paused', pauseMs: PAUSE_MS },
+        method: { kind: 'paused', pauseMs: DEFAULT_PAUSE_DURATION_MS },
         mistake: `${PAUSE} must be a duration of up to 60s, such as 5s`,
       }
 }

@@ -14,7 +14,7 @@ import {
 } from './record.ts'
 
 /** The grace period after a volume backup is due, before it is reported as overdue. It allows for a few retries. */
-const GRACE_MS = 30 * 60_000
+const OVERDUE_GRACE_MS = 30 * 60_000
 /** The status shows at most this many problems. `muster volume list` shows all of them. */
 const PROBLEMS_MAX = 32
 
@@ -22,11 +22,11 @@ export const SPARSE_HINT =
   'free disk space, or install restic 0.15 or later on that machine: restic 0.14 restores sparse files at their full size'
 
 export function volumeProblems(volumes: readonly LocalVolume[], view: ClusterView): HostProblem[] {
-  const all = volumes.flatMap((volume) => problemsOf(volume, view)).slice(0, PROBLEMS_MAX)
-  return view.everyMs === null && volumes.length > 0 ? [UNSCHEDULED, ...all] : all
+  const allProblems = volumes.flatMap((volume) => problemsOf(volume, view)).slice(0, PROBLEMS_MAX)
+  return view.everyMs === null && volumes.length > 0 ? [UNSCHEDULED_PROBLEM, ...allProblems] : allProblems
 }
 
-const UNSCHEDULED: HostProblem = {
+const UNSCHEDULED_PROBLEM: HostProblem = {
   code: 'volume.unscheduled',
   severity: 'info',
   message: 'volumes have no regular backups: `volume_backups` is not set in this cluster',
@@ -38,45 +38,48 @@ const UNSCHEDULED: HostProblem = {
  * backups.
  */
 const isOverdue = (at: number, { everyMs, now }: ClusterView): boolean =>
-  Math.abs(now - at) > (everyMs || Number.POSITIVE_INFINITY) + GRACE_MS
+  Math.abs(now - at) > (everyMs || Number.POSITIVE_INFINITY) + OVERDUE_GRACE_MS
 
 export const isLate = ({ record, policy }: LocalVolume, view: ClusterView): boolean =>
   record !== null && policy.method !== null && isOverdue(record.backup?.at ?? record.since, view)
 
 export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[] {
   const { claim, record, policy } = volume
-  const found: HostProblem[] = []
+  const problems: HostProblem[] = []
 
   const warn = (code: HostProblem['code'], message: string, hint: string): void => {
-    found.push({ code, severity: 'warning', message, hint })
+    problems.push({ code, severity: 'warning', message, hint })
   }
 
   if (awaitsRecovery(volume, view)) {
-    const { message, hint } = (record?.order ? null : record?.fault) ?? UNDER_WAY
+    const { message, hint } = (record?.order ? null : record?.fault) ?? RESTORE_IN_PROGRESS
     warn(`volume.not-restored.${claim}`, `the data of ${claim} has not been restored yet: ${message}`, hint)
-    return found
+    return problems
   }
-  const annotate = `kubectl annotate --overwrite pvc -n ${claim.replace('/', ' ')}`
-  const save = `\`muster volume save ${claim}\``
+
+  const annotateCommand = `kubectl annotate --overwrite pvc -n ${claim.replace('/', ' ')}`
+  const saveCommand = `\`muster volume save ${claim}\``
   if (policy.mistake !== null) {
     warn(
       `volume.annotation.${claim}`,
       `muster ignores an annotation of ${claim}: ${policy.mistake}`,
-      `correct the annotation with \`${annotate} KEY=VALUE\``,
+      `correct the annotation with \`${annotateCommand} KEY=VALUE\``,
     )
   }
-  if (record === null || policy.method === null) return found
+
+  if (record === null || policy.method === null) return problems
   const { backup, fault, copies } = record
   if (isLate(volume, view)) {
-    const why = absence(volume, view) ?? fault
+    const reason = absence(volume, view) ?? fault
     warn(
       `volume.late.${claim}`,
-      `the backup of ${claim} is overdue${why === null ? '' : `: ${why.message}`}`,
-      why?.hint ?? `${save} makes a backup now, or shows why it fails`,
+      `the backup of ${claim} is overdue${reason === null ? '' : `: ${reason.message}`}`,
+      reason?.hint ?? `${saveCommand} makes a backup now, or shows why it fails`,
     )
   } else if (fault !== null) {
     warn(`volume.failed.${claim}`, `the last backup of ${claim} failed: ${fault.message}`, fault.hint)
   }
+
   if (
     isBackupOnOwnMachine(volume) &&
     view.machines.some(({ name, isServer }) => isServer && name !== volume.machine)
@@ -84,7 +87,7 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
     warn(
       `volume.same-machine.${claim}`,
       `no other server has the newest backup of ${claim}: it is on ${volume.machine}, like the volume`,
-      `check that another server is ready and has free disk space; ${view.everyMs ? 'muster then repeats the backup there within five minutes' : `then run ${save}`}`,
+      `check that another server is ready and has free disk space; ${view.everyMs ? 'muster then repeats the backup there within five minutes' : `then run ${saveCommand}`}`,
     )
   }
   if (backup?.isTooSparse) {
@@ -105,7 +108,7 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
     warn(
       `volume.unfit.${claim}`,
       `${claim} was backed up while its app was running, so a database in the backup may be inconsistent: ${backup.misfit}`,
-      `free up space on the volume’s disk, or allow a longer pause with \`${annotate} ${PAUSE}=10s\`. To back up a database dump instead, annotate the claim with ${COMMAND}. If the volume has only plain files, use ${HOW}=live (docs/volumes.md)`,
+      `free up space on the volume’s disk, or allow a longer pause with \`${annotateCommand} ${PAUSE}=10s\`. To back up a database dump instead, annotate the claim with ${COMMAND}. If the volume has only plain files, use ${HOW}=live (docs/volumes.md)`,
     )
   }
   if (backup?.isShrunk) {
@@ -115,24 +118,26 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
       `if data was lost, run \`muster volume restore ${claim}\`; otherwise run \`muster volume save ${claim} --accept-size\``,
     )
   }
-  const withApp = view.placesWithApp(volume)
+
+  const locationsWithApp = view.placesWithApp(volume)
   if (
-    withApp !== null &&
+    locationsWithApp !== null &&
     !isLate(volume, view) &&
     isOverdue(offSiteOf(volume, view)?.at ?? record.since, view)
   ) {
     warn(
       `volume.not-off-site.${claim}`,
-      `${claim} has no recent off-site backup: ${withApp.length > 0 ? 'its last usable copy in the folder or bucket is too old' : 'no datastore backup in the folder or bucket contains its app'}`,
+      `${claim} has no recent off-site backup: ${locationsWithApp.length > 0 ? 'its last usable copy in the folder or bucket is too old' : 'no datastore backup in the folder or bucket contains its app'}`,
       'fix the other backup problems that `muster status` shows on the servers; muster then catches up automatically',
     )
   }
-  const lacking = copies.find((copy) => copy.fault !== null)
-  if (lacking?.fault) {
+
+  const failedCopy = copies.find((copy) => copy.fault !== null)
+  if (failedCopy?.fault) {
     warn(
       `volume.not-copied.${claim}`,
-      `${lacking.place} lacks the newest backup of ${claim}: ${lacking.fault.message}`,
-      `${lacking.fault.hint}; muster then copies the backup automatically`,
+      `${failedCopy.place} lacks the newest backup of ${claim}: ${failedCopy.fault.message}`,
+      `${failedCopy.fault.hint}; muster then copies the backup automatically`,
     )
   }
   const damaged = copies.find(({ damage }) => damage !== null)
@@ -140,10 +145,10 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
     warn(
       `volume.damaged.${claim}`,
       `the backups of ${claim} on ${damaged.place} cannot be read back: ${damaged.damage}`,
-      `run ${save} to verify the backups again. If that fails too, check the disk, move the repository aside (docs/volumes.md gives its path), and create a new backup`,
+      `run ${saveCommand} to verify the backups again. If that fails too, check the disk, move the repository aside (docs/volumes.md gives its path), and create a new backup`,
     )
   }
-  return found
+  return problems
 }
 
 /** Reports a requested backup, restore or move whose step and progress text have not changed for `unchangedMs`. */
@@ -152,24 +157,26 @@ export function stalledJobProblems(
   view: ClusterView,
   unchangedMs: number,
 ): HostProblem[] {
-  const order = record?.order
-  if (!order) return []
+  const request = record?.order
+  if (!request) return []
+
   // The step `prepare` copies data while the app runs. In the later steps, the app is down.
-  const minutes = order.step === 'prepare' ? 30 : 2
+  const minutes = request.step === 'prepare' ? 30 : 2
   if (unchangedMs < minutes * 60_000) return []
-  const server = view.machines.find(({ id }) => id === order.by)?.name ?? 'no server'
-  const cancel = isCancellable(order) ? `. To stop the job, run \`muster volume cancel ${claim}\`` : ''
+
+  const server = view.machines.find(({ id }) => id === request.by)?.name ?? 'no server'
+  const cancelHint = isCancellable(request) ? `. To stop the job, run \`muster volume cancel ${claim}\`` : ''
   return [
     {
       code: `volume.stalled.${claim}`,
       severity: 'warning',
-      message: `the ${order.kind} of ${claim}, which ${server} runs, has been at the same step for over ${minutes} minutes: ${order.progress}`,
-      hint: `check the named machines with \`muster status\`${cancel}`,
+      message: `the ${request.kind} of ${claim}, which ${server} runs, has been at the same step for over ${minutes} minutes: ${request.progress}`,
+      hint: `check the named machines with \`muster status\`${cancelHint}`,
     },
   ]
 }
 
-const UNDER_WAY: Reason = {
+const RESTORE_IN_PROGRESS: Reason = {
   message: 'muster is restoring the volume',
   hint: '`muster volume list` shows the progress',
 }

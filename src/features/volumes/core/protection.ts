@@ -13,9 +13,9 @@ export function copiedTimes(record: VolumeRecord): Record<string, number> {
   const { backup, copiedAt, copies } = record
   const times = { ...copiedAt }
   if (backup !== null && backup.kind !== 'unfit' && !backup.isShrunk) {
-    for (const place of placesOf(record).slice(1)) times[place] = backup.at
+    for (const location of placesOf(record).slice(1)) times[location] = backup.at
   }
-  for (const { place, damage } of copies) if (damage !== null) delete times[place]
+  for (const { place: location, damage } of copies) if (damage !== null) delete times[location]
   return times
 }
 
@@ -39,7 +39,7 @@ export const isBackupOnOwnMachine = ({ record, machine }: LocalVolume): boolean 
  */
 export function offSiteOf(volume: LocalVolume, view: ClusterView): { place: string; at: number } | null {
   if (volume.record === null || awaitsRecovery(volume, view)) return null
-  const copies = Object.entries(copiedTimes(volume.record)).map(([place, at]) => ({ place, at }))
-  const withApp = copies.filter(({ place }) => view.placesWithApp(volume)?.includes(place))
-  return withApp.sort((a, b) => b.at - a.at)[0] ?? null
+  const copies = Object.entries(copiedTimes(volume.record)).map(([location, at]) => ({ place: location, at }))
+  const copiesWithApp = copies.filter(({ place: location }) => view.placesWithApp(volume)?.includes(location))
+  return copiesWithApp.sort((a, b) => b.at - a.at)[0] ?? null
 }

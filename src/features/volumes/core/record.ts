@@ -17,7 +17,7 @@ export const wholeObjectSchema: z.ZodType<object> = z.looseObject({})
  * The stored state of a running volume backup, restore or move. Each step is recorded before it runs. After a crash,
  * the operation is rolled back, unless it had begun to replace the volume's directory (`swap`) and so is completed.
  */
-const orderSchema = z.object({
+const operationSchema = z.object({
   id: z.uuid(),
   kind: z.enum(['save', 'restore', 'move']),
   step: z.enum(['ordered', 'prepare', 'stop', 'swap', 'bind']),
@@ -39,7 +39,7 @@ const orderSchema = z.object({
   isFinal: z.boolean().optional(),
   isCancelled: z.boolean().optional(),
 })
-export type Order = Inferred<typeof orderSchema>
+export type Order = Inferred<typeof operationSchema>
 
 export const savedSchema = z.object({
   kind: copyKindSchema,
@@ -109,7 +109,7 @@ export const recordSchema = z.object({
   fault: reasonSchema.nullable().default(null),
   /** The ID of the cluster in which the volume's automatic restore after disaster recovery last failed. */
   restoreFailedIn: z.string().optional(),
-  order: orderSchema.nullable().default(null),
+  order: operationSchema.nullable().default(null),
   /** Changing this value cancels the volume's running scheduled backup. */
   cancellation: z.string().optional(),
   /** True once the volume has been backed up because its claim was deleted. */
@@ -185,10 +185,10 @@ export const awaitsRecovery = ({ record }: LocalVolume, { cluster }: ClusterView
 
 /** Returns the backup locations that have the newest backup. */
 export const placesOf = (record: VolumeRecord | null): string[] =>
-  record?.copies.flatMap(({ place, fault }) => (fault === null ? place : [])) ?? []
+  record?.copies.flatMap(({ place: location, fault: error }) => (error === null ? location : [])) ?? []
 
 /** Whether a location has the newest backup, and no check has found its repository damaged. */
-export const isSound = ({ fault, damage }: Copy): boolean => fault === null && damage === null
+export const isSound = ({ fault: error, damage }: Copy): boolean => error === null && damage === null
 
 /** Describes the damage if only damaged repositories have the newest backup. Returns null otherwise. */
 export function damageOf(record: VolumeRecord | null): string | null {

@@ -56,7 +56,7 @@ export interface SnapshotQuery {
 /** The size of an empty directory on ext4. */
 const EMPTY_BYTES = 4_096
 /** The clock difference between machines that is tolerated before a backup counts as dated in the future. */
-const SKEW_MS = 5 * 60_000
+const CLOCK_SKEW_MAX_MS = 5 * 60_000
 
 /** Whether a volume has become empty, or has shrunk by more than 90 % from a size of at least 1 MB. */
 export const hasShrunk = ({ bytes, baseline = 0 }: Pick<Snapshot, 'bytes' | 'baseline'>): boolean =>
@@ -64,12 +64,12 @@ export const hasShrunk = ({ bytes, baseline = 0 }: Pick<Snapshot, 'bytes' | 'bas
 
 export const serialOf = ({ serial, at }: Snapshot): number => serial ?? at
 
-export const newestFirst = <T extends Snapshot>(all: readonly T[]): T[] =>
-  all.toSorted((a, b) => serialOf(b) - serialOf(a))
+export const newestFirst = <T extends Snapshot>(snapshots: readonly T[]): T[] =>
+  snapshots.toSorted((a, b) => serialOf(b) - serialOf(a))
 
 /** Returns the items that pass the test, or all items if none does. */
-export const preferring = <T>(all: readonly T[], test: (one: T) => boolean): readonly T[] =>
-  all.some(test) ? all.filter(test) : all
+export const preferring = <T>(items: readonly T[], test: (item: T) => boolean): readonly T[] =>
+  items.some(test) ? items.filter(test) : items
 
 /**
  * Chooses the backup to restore (rule 19 of docs/protocol.md). If several locations have that backup, it returns the
@@ -77,22 +77,24 @@ export const preferring = <T>(all: readonly T[], test: (one: T) => boolean): rea
  * @param cluster backups from this cluster rank before all others, because a test cluster may write to the same bucket
  */
 export function chooseSnapshot<T extends Snapshot>(
-  found: readonly T[],
+  backups: readonly T[],
   { at, live }: SnapshotQuery,
   cluster: string,
   now: number,
 ): T | null {
-  const all = newestFirst(found)
+  const sorted = newestFirst(backups)
   const candidates: readonly T[] =
-    at === null ? all : all.filter((one) => one.at <= at).sort((a, b) => b.at - a.at)
-  const isMisdated = (one: T): boolean => one.serial === undefined && one.at > now + SKEW_MS
+    at === null ? sorted : sorted.filter((snapshot) => snapshot.at <= at).sort((a, b) => b.at - a.at)
+
+  const isMisdated = (snapshot: T): boolean =>
+    snapshot.serial === undefined && snapshot.at > now + CLOCK_SKEW_MAX_MS
   const preferences = [
-    (one: T) => one.at === at || one.cluster === cluster,
-    (one: T) => one.at === at || !hasShrunk(one),
-    (one: T) => live || one.kind !== 'unfit',
-    (one: T) => one.at === at || !isMisdated(one),
+    (snapshot: T) => snapshot.at === at || snapshot.cluster === cluster,
+    (snapshot: T) => snapshot.at === at || !hasShrunk(snapshot),
+    (snapshot: T) => live || snapshot.kind !== 'unfit',
+    (snapshot: T) => snapshot.at === at || !isMisdated(snapshot),
   ]
-  return preferences.reduce((rest, test) => preferring(rest, test), candidates)[0] ?? null
+  return preferences.reduce((remaining, test) => preferring(remaining, test), candidates)[0] ?? null
 }
 
 /**
@@ -102,23 +104,29 @@ export function chooseSnapshot<T extends Snapshot>(
  */
 export function alternativesTo(
   chosen: Snapshot,
-  found: readonly Snapshot[],
+  backups: readonly Snapshot[],
   cluster = chosen.cluster,
 ): { doubts: string[]; notes: string[] } {
-  const all = newestFirst(found).filter(({ at }) => at !== chosen.at)
-  const comparable = all.filter(({ kind }) => kind !== 'unfit' || kind === chosen.kind)
+  const otherBackups = newestFirst(backups).filter(({ at }) => at !== chosen.at)
+  const comparable = otherBackups.filter(({ kind }) => kind !== 'unfit' || kind === chosen.kind)
 
-  const mention = (what: string, test: (one: Snapshot) => boolean, among = comparable): string[] => {
-    const other = among.find(test)
+  const mention = (
+    description: string,
+    test: (snapshot: Snapshot) => boolean,
+    searched = comparable,
+  ): string[] => {
+    const other = searched.find(test)
     if (other === undefined) return []
     const flags = `${other.kind === 'unfit' ? '--live ' : ''}--at ${new Date(other.at).toISOString().slice(0, 19)}Z`
-    return [`there is ${what}, which ${flags} restores`]
+    return [`there is ${description}, which ${flags} restores`]
   }
 
-  const isLater = (one: Snapshot): boolean => serialOf(one) > serialOf(chosen)
-  const isMuchNewer = (one: Snapshot): boolean => isLater(one) && one.at - chosen.at > MUCH_NEWER_MS
-  const isOurs = (one: Snapshot): boolean => one.cluster === chosen.cluster
+  const isLater = (snapshot: Snapshot): boolean => serialOf(snapshot) > serialOf(chosen)
+  const isMuchNewer = (snapshot: Snapshot): boolean =>
+    isLater(snapshot) && snapshot.at - chosen.at > MUCH_NEWER_MS
+  const isSameCluster = (snapshot: Snapshot): boolean => snapshot.cluster === chosen.cluster
   const isLarger = ({ bytes }: Snapshot): boolean => hasShrunk({ bytes: chosen.bytes, baseline: bytes })
+
   return {
     doubts: [
       ...(chosen.cluster === cluster
@@ -126,32 +134,39 @@ export function alternativesTo(
         : [`the backup was made by another cluster, ${chosen.cluster.slice(0, 8)}`]),
       ...mention(
         'a much newer live copy',
-        (one) => isOurs(one) && isMuchNewer(one) && !comparable.includes(one),
-        all,
+        (snapshot) => isSameCluster(snapshot) && isMuchNewer(snapshot) && !comparable.includes(snapshot),
+        otherBackups,
       ),
-      ...mention('a much newer backup from another cluster', (one) => !isOurs(one) && isMuchNewer(one), all),
+      ...mention(
+        'a much newer backup from another cluster',
+        (snapshot) => !isSameCluster(snapshot) && isMuchNewer(snapshot),
+        otherBackups,
+      ),
       ...mention(
         'a newer backup that is almost empty',
-        (one) => isOurs(one) && isLater(one) && hasShrunk(one),
+        (snapshot) => isSameCluster(snapshot) && isLater(snapshot) && hasShrunk(snapshot),
       ),
-      ...mention('a backup dated in the future', (one) => isOurs(one) && isLater(one) && !hasShrunk(one)),
+      ...mention(
+        'a backup dated in the future',
+        (snapshot) => isSameCluster(snapshot) && isLater(snapshot) && !hasShrunk(snapshot),
+      ),
       ...mention(
         'a much larger backup',
-        (one) => (chosen.baseline === undefined || hasShrunk(chosen)) && isLarger(one),
+        (snapshot) => (chosen.baseline === undefined || hasShrunk(chosen)) && isLarger(snapshot),
       ),
     ],
     notes: [
       ...mention(
         'a backup of an earlier claim with the same name',
-        (one) => !isLater(one) && one.volume !== chosen.volume,
+        (snapshot) => !isLater(snapshot) && snapshot.volume !== chosen.volume,
       ),
       ...mention(
         'a backup with a later date from a wrong clock',
-        (one) => !isLater(one) && one.at > chosen.at,
+        (snapshot) => !isLater(snapshot) && snapshot.at > chosen.at,
       ),
       ...mention(
         'a newer backup from another cluster',
-        (one) => isLater(one) && !isOurs(one) && !isMuchNewer(one),
+        (snapshot) => isLater(snapshot) && !isSameCluster(snapshot) && !isMuchNewer(snapshot),
       ),
     ],
   }
@@ -160,13 +175,13 @@ export function alternativesTo(
 const HOUR_MS = 3_600_000
 export const DAY_MS = 24 * HOUR_MS
 const WEEK_MS = 7 * DAY_MS
-const WEEKS = 8
+const RETAINED_WEEKS = 8
 /** The retention policy as [period, count]: the newest backup is kept for each of the last `count` periods with a backup. */
-const PERIODS = [
+const RETENTION_PERIODS = [
   [1, 5],
   [HOUR_MS, 24],
   [DAY_MS, 7],
-  [WEEK_MS, WEEKS],
+  [WEEK_MS, RETAINED_WEEKS],
 ] as const
 
 /**
@@ -177,25 +192,31 @@ const PERIODS = [
  * group is pruned once newer good backups exist from eight different weeks. An age limit is not used, because a single
  * backup with a wrong date could then expire a group.
  */
-export function expiredSnapshots(all: readonly Snapshot[]): Snapshot[] {
+export function expiredSnapshots(snapshots: readonly Snapshot[]): Snapshot[] {
   const weekOf = ({ at }: Snapshot): number => Math.floor(at / WEEK_MS)
-  const sound = all.filter((one) => one.kind !== 'unfit' && !hasShrunk(one))
+  const goodBackups = snapshots.filter((snapshot) => snapshot.kind !== 'unfit' && !hasShrunk(snapshot))
 
-  const weeksAfter = (old: Snapshot): number =>
-    new Set(sound.filter((one) => serialOf(one) > serialOf(old) && weekOf(one) > weekOf(old)).map(weekOf))
-      .size
+  const weeksAfter = (olderSnapshot: Snapshot): number =>
+    new Set(
+      goodBackups
+        .filter(
+          (snapshot) =>
+            serialOf(snapshot) > serialOf(olderSnapshot) && weekOf(snapshot) > weekOf(olderSnapshot),
+        )
+        .map(weekOf),
+    ).size
 
   const groups = Map.groupBy(
-    newestFirst(all),
-    (one) => `${one.cluster} ${one.volume} ${one.kind} ${hasShrunk(one)}`,
+    newestFirst(snapshots),
+    (snapshot) => `${snapshot.cluster} ${snapshot.volume} ${snapshot.kind} ${hasShrunk(snapshot)}`,
   )
   return [...groups.values()].flatMap((series) => {
-    if (series.every((one) => weeksAfter(one) >= WEEKS)) return series
-    const kept = PERIODS.flatMap(([ms, count]) =>
-      [...Map.groupBy(series, ({ at }) => Math.floor(at / ms)).values()]
+    if (series.every((snapshot) => weeksAfter(snapshot) >= RETAINED_WEEKS)) return series
+    const retained = RETENTION_PERIODS.flatMap(([periodMs, count]) =>
+      [...Map.groupBy(series, ({ at }) => Math.floor(at / periodMs)).values()]
         .slice(0, count)
         .map(([newest]) => newest),
     )
-    return series.filter((one) => !kept.includes(one))
+    return series.filter((snapshot) => !retained.includes(snapshot))
   })
 }

@@ -11,9 +11,9 @@ import { patchObject, type Requests, readObject } from '../../../host/distributi
 import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
 
-const VOLUMES = '/api/v1/persistentvolumes'
+const VOLUMES_PATH = '/api/v1/persistentvolumes'
 /** The local-path provisioner deletes a volume's data on the machine that this annotation names. */
-const SELECTED = 'local.path.provisioner/selected-node'
+const SELECTED_NODE_ANNOTATION = 'local.path.provisioner/selected-node'
 /** The maximum number of API writes to delete a PersistentVolume. It takes three, plus retries after conflicts. */
 const STEPS_MAX = 20
 
@@ -23,29 +23,33 @@ const objectSchema = z.object({
 })
 
 const pathOf = (object: unknown): string =>
-  `${VOLUMES}/${encodeURIComponent(objectSchema.parse(object).metadata.name)}`
+  `${VOLUMES_PATH}/${encodeURIComponent(objectSchema.parse(object).metadata.name)}`
 
 /**
  * Throws if another server has taken over the volume's restore or move. Call it after reading a Kubernetes object and
  * before updating it, so that a superseded server cannot overwrite its successor's changes.
  */
-type Confirm = () => Promise<void>
+type ConfirmLease = () => Promise<void>
 
-export async function withdrawVolume(api: Requests, object: unknown, confirm: Confirm): Promise<void> {
+export async function withdrawVolume(
+  api: Requests,
+  object: unknown,
+  confirmLease: ConfirmLease,
+): Promise<void> {
   const path = pathOf(object)
   for (let steps = 0; steps < STEPS_MAX; steps++) {
-    const now = await readObject(api, path, objectSchema)
-    if (now === null) return
-    await confirm()
+    const current = await readObject(api, path, objectSchema)
+    if (current === null) return
+    await confirmLease()
     try {
       // Set the reclaim policy to Retain before deleting the PersistentVolume, so that its data is not deleted too.
-      if (now.spec.persistentVolumeReclaimPolicy !== 'Retain') {
-        await patchObject(api, path, now, { spec: { persistentVolumeReclaimPolicy: 'Retain' } })
-      } else if (now.metadata.deletionTimestamp) {
-        await patchObject(api, path, now, { metadata: { finalizers: null } })
+      if (current.spec.persistentVolumeReclaimPolicy !== 'Retain') {
+        await patchObject(api, path, current, { spec: { persistentVolumeReclaimPolicy: 'Retain' } })
+      } else if (current.metadata.deletionTimestamp) {
+        await patchObject(api, path, current, { metadata: { finalizers: null } })
       } else {
         await api.request('DELETE', path, {
-          preconditions: { resourceVersion: now.metadata.resourceVersion },
+          preconditions: { resourceVersion: current.metadata.resourceVersion },
         })
       }
     } catch (error) {
@@ -64,42 +68,47 @@ export async function bindVolume(
   object: unknown,
   from: string,
   to: string,
-  confirm: Confirm,
+  confirmLease: ConfirmLease,
 ): Promise<void> {
   const {
     metadata: { name, labels, annotations },
     spec,
   } = objectSchema.parse(object)
-  const now = await readObject(api, pathOf(object), z.unknown())
-  if (now !== null) {
-    const present = objectSchema.parse(now)
-    const isWhole =
-      !present.metadata.deletionTimestamp &&
-      present.spec.persistentVolumeReclaimPolicy === spec.persistentVolumeReclaimPolicy
-    if (isWhole && persistentVolumeSchema.parse(now).machine === to) {
+
+  const current = await readObject(api, pathOf(object), z.unknown())
+  if (current !== null) {
+    const existing = objectSchema.parse(current)
+    const isIntact =
+      !existing.metadata.deletionTimestamp &&
+      existing.spec.persistentVolumeReclaimPolicy === spec.persistentVolumeReclaimPolicy
+    if (isIntact && persistentVolumeSchema.parse(current).machine === to) {
       // Bump the PersistentVolume's resourceVersion, although its spec needs no change. A delayed write from a server
       // that ran this job earlier then fails with a conflict.
-      const annotations = { 'muster.dev/fence': present.metadata.resourceVersion }
-      return void (await patchObject(api, pathOf(object), present, { metadata: { annotations } }))
+      const annotations = { 'muster.dev/fence': existing.metadata.resourceVersion }
+      return void (await patchObject(api, pathOf(object), existing, { metadata: { annotations } }))
     }
-    await withdrawVolume(api, object, confirm)
+    await withdrawVolume(api, object, confirmLease)
   }
-  await confirm()
+
+  await confirmLease()
   const nodeAffinity = JSON.parse(JSON.stringify(spec.nodeAffinity), (_, value) =>
     value === from ? to : value,
   )
-  await api.request('POST', VOLUMES, {
+  await api.request('POST', VOLUMES_PATH, {
     metadata: {
       name,
       labels,
-      annotations: { ...annotations, ...(SELECTED in annotations && { [SELECTED]: to }) },
+      annotations: {
+        ...annotations,
+        ...(SELECTED_NODE_ANNOTATION in annotations && { [SELECTED_NODE_ANNOTATION]: to }),
+      },
     },
     spec: { ...spec, nodeAffinity },
   })
 }
 
 const claimSchema = z.object({ metadata: metadataSchema, status: z.object({ phase: z.string() }) })
-const WAKE_MS = 250
+const REBIND_POLL_INTERVAL_MS = 250
 
 /**
  * Touches a Lost PersistentVolumeClaim so that Kubernetes rebinds it now, rather than in its next resync after up to 15
@@ -108,10 +117,10 @@ const WAKE_MS = 250
 export async function wakeClaim(api: Requests, clock: Clock, claim: string): Promise<void> {
   const path = `/api/v1/namespaces/${claim.split('/').map(encodeURIComponent).join('/persistentvolumeclaims/')}`
   for (let steps = 0; steps < STEPS_MAX; steps++) {
-    await clock.sleep(WAKE_MS)
-    const now = await readObject(api, path, claimSchema)
-    if (now?.status.phase !== 'Lost') return
-    await patchObject(api, path, now, {
+    await clock.sleep(REBIND_POLL_INTERVAL_MS)
+    const current = await readObject(api, path, claimSchema)
+    if (current?.status.phase !== 'Lost') return
+    await patchObject(api, path, current, {
       metadata: { annotations: { 'muster.dev/rebound': new Date(clock.now()).toISOString() } },
     })
   }

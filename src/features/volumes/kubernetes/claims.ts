@@ -37,9 +37,9 @@ export const readClaims = (api: Requests): Promise<StoredClaim[]> =>
 export async function setHeld(api: Requests, claim: StoredClaim, isHeld: boolean): Promise<void> {
   // Kubernetes accepts no new finalizer on a terminating object.
   if (claim.isHeld === isHeld || (isHeld && claim.isDeleted)) return
-  const others = claim.metadata.finalizers.filter((name) => name !== FINALIZER)
+  const otherFinalizers = claim.metadata.finalizers.filter((name) => name !== FINALIZER)
   await patchObject(api, pathOf('/api/v1', 'persistentvolumeclaims', claim.metadata), claim, {
-    metadata: { finalizers: isHeld ? [...others, FINALIZER] : others },
+    metadata: { finalizers: isHeld ? [...otherFinalizers, FINALIZER] : otherFinalizers },
   })
 }
 
@@ -61,22 +61,28 @@ export async function readAncestors(api: Requests): Promise<Map<string, Ancestor
 export function parentsOf({ metadata }: StoredClaim, ancestors: ReadonlyMap<string, Ancestor>): string[] {
   const { namespace } = metadata
 
-  const key = (kind: string, name?: string): string[] =>
+  const parentKeyFor = (kind: string, name?: string): string[] =>
     name === undefined ? [] : [parentKey({ kind, namespace, name })]
 
   const ownersOf = ({ ownerReferences, annotations, labels }: Ancestor): string[] => [
     ...ownerReferences.flatMap(({ apiVersion, kind, name }) => [
-      ...key(kind, name),
-      ...key('CustomResourceDefinition', `*.${apiVersion.split('/')[0]}`),
+      ...parentKeyFor(kind, name),
+      ...parentKeyFor('CustomResourceDefinition', `*.${apiVersion.split('/')[0]}`),
     ]),
-    ...key('HelmChart', annotations['meta.helm.sh/release-name']),
-    ...key('Addon', annotations['objectset.rio.cattle.io/owner-name'] ?? labels['k0s.k0sproject.io/stack']),
+    ...parentKeyFor('HelmChart', annotations['meta.helm.sh/release-name']),
+    ...parentKeyFor(
+      'Addon',
+      annotations['objectset.rio.cattle.io/owner-name'] ?? labels['k0s.k0sproject.io/stack'],
+    ),
   ]
 
-  const direct = [
-    ...key('PersistentVolumeClaim', metadata.name),
-    ...key('Namespace', namespace),
+  const directParents = [
+    ...parentKeyFor('PersistentVolumeClaim', metadata.name),
+    ...parentKeyFor('Namespace', namespace),
     ...ownersOf(metadata),
   ]
-  return [...direct, ...direct.flatMap((parent) => ancestors.get(parent) ?? []).flatMap(ownersOf)]
+  return [
+    ...directParents,
+    ...directParents.flatMap((parent) => ancestors.get(parent) ?? []).flatMap(ownersOf),
+  ]
 }

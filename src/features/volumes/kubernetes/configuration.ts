@@ -6,16 +6,16 @@ import { listOf, metadataSchema } from '../../../host/distribution/kubernetes/sc
 
 export const hashOf = (...values: unknown[]): string => hash('sha256', JSON.stringify(values)).slice(0, 16)
 
-const OF_APPS = 'metadata.namespace!=kube-system'
+const APP_NAMESPACES_SELECTOR = 'metadata.namespace!=kube-system'
 /**
  * The built-in Kubernetes resources whose changes trigger a backup, each with its field selector. The Secrets with
  * Helm's release history are left out, because they are large.
  */
-const BUILT_IN = {
-  '/api/v1/configmaps': OF_APPS,
-  '/api/v1/secrets': `${OF_APPS},type!=helm.sh/release.v1`,
-  '/api/v1/services': OF_APPS,
-  '/apis/networking.k8s.io/v1/ingresses': OF_APPS,
+const BUILT_IN_RESOURCES = {
+  '/api/v1/configmaps': APP_NAMESPACES_SELECTOR,
+  '/api/v1/secrets': `${APP_NAMESPACES_SELECTOR},type!=helm.sh/release.v1`,
+  '/api/v1/services': APP_NAMESPACES_SELECTOR,
+  '/apis/networking.k8s.io/v1/ingresses': APP_NAMESPACES_SELECTOR,
 }
 /**
  * The page size for listing Kubernetes objects. Each can be about 1 MiB, and a page must fit the API client's response
@@ -34,7 +34,7 @@ const objectSchema = z
   }))
 
 export async function hashConfiguration(api: Requests): Promise<string> {
-  const lists = Object.entries(BUILT_IN).map(([path, fieldSelector]) =>
+  const lists = Object.entries(BUILT_IN_RESOURCES).map(([path, fieldSelector]) =>
     listObjects(api, path, objectSchema, { fieldSelector, limit: PAGE_ITEMS }),
   )
   return hashOf(await Promise.all(lists))
@@ -44,7 +44,7 @@ export async function hashConfiguration(api: Requests): Promise<string> {
  * Kubernetes creates an APIService with this label for each API version that has custom resources. These objects are
  * tiny, whereas listing the CustomResourceDefinitions would download megabytes of schemas.
  */
-const CUSTOM_APIS = { labelSelector: 'kube-aggregator.kubernetes.io/automanaged=true' }
+const CUSTOM_API_SELECTOR = { labelSelector: 'kube-aggregator.kubernetes.io/automanaged=true' }
 /**
  * k3s records its etcd snapshots as objects in this API group. Changes to these objects are ignored, or each backup
  * could trigger another backup.
@@ -59,8 +59,9 @@ export async function hashCustomResources(api: Requests): Promise<string> {
     api,
     '/apis/apiregistration.k8s.io/v1/apiservices',
     apiServiceSchema,
-    CUSTOM_APIS,
+    CUSTOM_API_SELECTOR,
   )
+
   const contents: string[] = []
   for (const { spec } of services.filter(({ spec }) => spec.group !== K3S_GROUP)) {
     const path = `/apis/${spec.group}/${spec.version}`

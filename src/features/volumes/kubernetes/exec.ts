@@ -15,7 +15,7 @@ export interface Container {
   readonly container: string
 }
 
-const COMMAND_MS = 3_600_000
+const COMMAND_TIMEOUT_MS = 3_600_000
 /** The first byte of each message is its channel. This channel carries the command's result. */
 const STATUS_CHANNEL = 3
 const STDOUT_CHANNEL = 1
@@ -37,34 +37,35 @@ export async function execInContainer(
   ended: AbortSignal,
 ): Promise<number> {
   const { server, credentials } = parseKubeconfig(kubeconfig)
-  const signal = AbortSignal.any([ended, AbortSignal.timeout(COMMAND_MS)])
+  const signal = AbortSignal.any([ended, AbortSignal.timeout(COMMAND_TIMEOUT_MS)])
   const query = new URLSearchParams({ container: target.container, stdout: 'true', stderr: 'true' })
-  for (const word of ['sh', '-c', WITH_PIPEFAIL, command]) query.append('command', word)
+  for (const arg of ['sh', '-c', WITH_PIPEFAIL, command]) query.append('command', arg)
 
-  const failed = (why: string) =>
+  const dumpError = (reason: string) =>
     new VolumeError(
-      `the volume’s pre-backup dump command failed in ${target.name}: ${why}`,
+      `the volume’s pre-backup dump command failed in ${target.name}: ${reason}`,
       `run the command from the annotation ${COMMAND} with \`kubectl exec\`, which shows its output`,
     )
 
   const options = { ...credentials, maxPayload: MESSAGE_BYTES_MAX, perMessageDeflate: false }
   const socket = new WebSocket(`${server}${podPath(target)}/exec?${query}`, 'v4.channel.k8s.io', options)
   socket.on('unexpected-response', (_, { statusCode }) =>
-    socket.emit('error', failed(`Kubernetes answers with status ${statusCode}`)),
+    socket.emit('error', dumpError(`Kubernetes answers with status ${statusCode}`)),
   )
+
   let printedBytes = 0
   try {
     for await (const [data] of on(socket, 'message', { signal, close: ['close'] })) {
       if (Buffer.isBuffer(data) && data[0] === STDOUT_CHANNEL) printedBytes += data.length - 1
       if (!Buffer.isBuffer(data) || data[0] !== STATUS_CHANNEL) continue
-      const end = statusSchema.safeParse(jsonOrNull(data.toString('utf8', 1))).data
-      if (end?.status === 'Success') return printedBytes
+      const result = statusSchema.safeParse(jsonOrNull(data.toString('utf8', 1))).data
+      if (result?.status === 'Success') return printedBytes
       // Report only the exit code. Kubernetes' error message quotes the command, which may contain a password.
-      if (end !== undefined) {
-        throw failed(/exit code:? \d+/.exec(end.message)?.[0] ?? 'it could not be started with sh')
+      if (result !== undefined) {
+        throw dumpError(/exit code:? \d+/.exec(result.message)?.[0] ?? 'it could not be started with sh')
       }
     }
-    throw failed('the connection closed before the command finished')
+    throw dumpError('the connection closed before the command finished')
   } finally {
     // Ignore the extra error that a WebSocket emits if it is terminated during its handshake.
     socket.on('error', () => undefined).terminate()

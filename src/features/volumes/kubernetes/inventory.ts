@@ -27,13 +27,17 @@ const detailsSchema = z.object({
 
 export async function readInventory(api: Requests): Promise<Inventory> {
   const records = new Map((await readRecords(api)).map((record) => [record.volume, record]))
-  const present = await listObjects(api, '/api/v1/persistentvolumes', wholeObjectSchema)
+  const existingObjects = await listObjects(api, '/api/v1/persistentvolumes', wholeObjectSchema)
   // A running restore or move temporarily deletes its PersistentVolume from Kubernetes. Add the copies that those
   // operations have saved, so that their volumes are still listed.
-  const ordered = [...records.values()].flatMap(({ order }) => (order === null ? [] : [order.object]))
+  const savedObjects = [...records.values()].flatMap(({ order }) => (order === null ? [] : [order.object]))
   const objects = new Map(
-    [...present, ...ordered].map((object) => [detailsSchema.parse(object).metadata.name, object]),
+    [...existingObjects, ...savedObjects].map((object) => [
+      detailsSchema.parse(object).metadata.name,
+      object,
+    ]),
   )
+
   const claims =
     objects.size === 0
       ? []
@@ -41,16 +45,17 @@ export async function readInventory(api: Requests): Promise<Inventory> {
   const annotations = new Map(
     claims.map(({ metadata }) => [`${metadata.namespace}/${metadata.name}`, metadata.annotations]),
   )
+
   const volumes: LocalVolume[] = []
   const unsaved: NamedWhy[] = []
   for (const [name, object] of objects) {
     const { claim, machine, path } = persistentVolumeSchema.parse(object)
     const record = records.get(name)
-    const why = whyUnsaved(detailsSchema.parse(object))
+    const reason = unsupportedReason(detailsSchema.parse(object))
     if (claim === null || !(annotations.has(claim) || record?.order)) {
       unsaved.push({ name, why: 'no claim uses it' })
-    } else if (why !== null || machine === null || path === null) {
-      unsaved.push({ name: claim, why: why ?? 'it is not a directory on one machine' })
+    } else if (reason !== null || machine === null || path === null) {
+      unsaved.push({ name: claim, why: reason ?? 'it is not a directory on one machine' })
     } else {
       volumes.push({
         name,
@@ -63,6 +68,7 @@ export async function readInventory(api: Requests): Promise<Inventory> {
       })
     }
   }
+
   // A volume whose job has outlived its claim is in both lists.
   for (const { name, claim } of volumes) if (annotations.has(claim)) records.delete(name)
   const deleted = [...records].map(([name, record]) => ({
@@ -75,7 +81,7 @@ export async function readInventory(api: Requests): Promise<Inventory> {
   return { volumes: volumes.sort((a, b) => compareText(a.claim, b.claim)), unsaved, deleted }
 }
 
-function whyUnsaved({ metadata, spec }: z.infer<typeof detailsSchema>): string | null {
+function unsupportedReason({ metadata, spec }: z.infer<typeof detailsSchema>): string | null {
   if (spec.csi !== undefined) return `it belongs to the driver ${spec.csi.driver}`
   if (spec.volumeMode === 'Block') return 'it is a block device'
   // Back up a hostPath volume only if a provisioner created it. Others may be system directories such as /var/log.

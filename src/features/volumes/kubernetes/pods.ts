@@ -4,19 +4,19 @@ import { claimsOf, deletePod, mapPods } from '../../../host/distribution/kuberne
 import type { Pod } from '../../../host/distribution/kubernetes/schemas.ts'
 import type { NamedWhy } from '../core/listing.ts'
 
-const writerOf = ({ containers }: Pod['spec'], volume: string, wanted?: string): string | undefined =>
+const writerOf = ({ containers }: Pod['spec'], volume: string, containerName?: string): string | undefined =>
   containers.find(
     ({ name: container, volumeMounts }) =>
-      container === (wanted ?? container) &&
+      container === (containerName ?? container) &&
       volumeMounts.some(({ name, readOnly }) => name === volume && !readOnly),
   )?.name
 
 /** Lists the unfinished pods that use the PersistentVolumeClaim, which is given as `namespace/name`. */
 export async function podsUsing(api: Requests, claim: string, containerName?: string) {
   const [namespace = '', claimName] = claim.split('/')
-  const found = await mapPods(api, { namespace }, (pod) => {
+  const pods = await mapPods(api, { namespace }, (pod) => {
     const { metadata, spec, status, isTerminating } = pod
-    const volume = spec.volumes.find((each) => each.persistentVolumeClaim?.claimName === claimName)
+    const volume = spec.volumes.find((podVolume) => podVolume.persistentVolumeClaim?.claimName === claimName)
     if (volume === undefined || pod.isFinished) return null
     const container =
       status.phase === 'Running' && !isTerminating ? writerOf(spec, volume.name, containerName) : undefined
@@ -32,7 +32,7 @@ export async function podsUsing(api: Requests, claim: string, containerName?: st
       writer: container === undefined ? null : { namespace, name: metadata.name, container },
     }
   })
-  return found.filter((pod) => pod !== null)
+  return pods.filter((pod) => pod !== null)
 }
 
 /**
@@ -44,13 +44,13 @@ export async function stopPods(
   claim: string,
   isAlive: (machine: string) => boolean,
 ): Promise<string[]> {
-  const placed = (await podsUsing(api, claim)).filter(({ machine }) => machine !== null)
-  for (const pod of placed) {
+  const scheduledPods = (await podsUsing(api, claim)).filter(({ machine }) => machine !== null)
+  for (const pod of scheduledPods) {
     // Force the deletion: a dead machine's kubelet never confirms it, and a StatefulSet would wait forever.
     if (!isAlive(pod.machine ?? '')) await deletePod(api, pod, { anyUid: true, gracePeriodSeconds: 0 })
     else if (!pod.isLeaving) await deletePod(api, pod, { anyUid: true })
   }
-  return placedPodNames(placed)
+  return placedPodNames(scheduledPods)
 }
 
 /** Names the pods that have a machine, as "POD on MACHINE". */

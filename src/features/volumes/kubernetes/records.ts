@@ -26,10 +26,10 @@ import {
 } from '../core/record.ts'
 
 export const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps'
-const LABEL = 'muster.dev/volume'
-const SECRET = 'muster-volume-backups'
-const TRIES_MAX = 9
-const BUSY_MS = 2_000
+const RECORD_LABEL = 'muster.dev/volume'
+const KEY_SECRET_NAME = 'muster-volume-backups'
+const ATTEMPTS_MAX = 9
+const BUSY_RETRY_DELAY_MS = 2_000
 
 /**
  * Returns the name of the ConfigMap with a volume's backup state. The PersistentVolume's name is hashed, because adding
@@ -48,7 +48,9 @@ const storedSchema = z
   }))
 
 export async function readRecords(api: Requests): Promise<VolumeRecord[]> {
-  const stored = await listObjects(api, CONFIG_MAPS, storedSchema, { labelSelector: `${LABEL}=record` })
+  const stored = await listObjects(api, CONFIG_MAPS, storedSchema, {
+    labelSelector: `${RECORD_LABEL}=record`,
+  })
   return stored.flatMap(({ record }) => record ?? [])
 }
 
@@ -65,22 +67,23 @@ export async function changeRecord(
   { name, claim }: RecordedVolume,
   change: (record: VolumeRecord) => Partial<VolumeRecord>,
 ): Promise<VolumeRecord> {
-  for (let tries = 1; ; tries++) {
+  for (let attempt = 1; ; attempt++) {
     try {
       const stored = await readObject(api, recordPath(name), storedSchema)
-      const before =
+      const previous =
         stored?.record?.claim === claim
           ? stored.record
           : recordSchema.parse({ volume: name, claim, cluster: view().cluster, since: clock.now() })
-      const record = recordSchema.parse({ ...before, ...change(before) })
+      const record = recordSchema.parse({ ...previous, ...change(previous) })
+
       const data = { record: JSON.stringify(record) }
-      const metadata = { name: recordName(name), labels: { [LABEL]: 'record' } }
+      const metadata = { name: recordName(name), labels: { [RECORD_LABEL]: 'record' } }
       if (stored !== null) await patchObject(api, recordPath(name), stored, { data })
       else await api.request('POST', CONFIG_MAPS, { metadata, data })
       return record
     } catch (error) {
-      if (tries === TRIES_MAX || !(hasStatus(error, 409) || isBusy(error))) throw error
-      if (isBusy(error)) await clock.sleep(BUSY_MS)
+      if (attempt === ATTEMPTS_MAX || !(hasStatus(error, 409) || isBusy(error))) throw error
+      if (isBusy(error)) await clock.sleep(BUSY_RETRY_DELAY_MS)
     }
   }
 }
@@ -115,6 +118,7 @@ export async function dropRecord(
   ) {
     return
   }
+
   const preconditions = { resourceVersion: stored.metadata.resourceVersion }
   await nullOnStatus(404, api.request('DELETE', recordPath(volume), { preconditions }))
 }
@@ -123,7 +127,7 @@ const secretSchema = z.object({ data: z.object({ key: z.base64().min(1) }) })
 
 /** Returns the cluster's encryption key for volume backups, or null if it has not been created yet. */
 export async function existingKey(api: Requests): Promise<string | null> {
-  const secret = await readObject(api, secretPath('kube-system', SECRET), secretSchema)
+  const secret = await readObject(api, secretPath('kube-system', KEY_SECRET_NAME), secretSchema)
   return secret && atob(secret.data.key)
 }
 
@@ -132,20 +136,21 @@ export async function existingKey(api: Requests): Promise<string | null> {
  * @param file stores a copy of the key, because a restored datastore may predate the key
  */
 export async function clusterKey(api: Requests, file: string): Promise<string> {
-  const kept = await nullIfMissing(readFile(file, 'utf8'))
-  const read = () => readObject(api, secretPath('kube-system', SECRET), secretSchema)
-  let secret = await read()
+  const keyOnDisk = await nullIfMissing(readFile(file, 'utf8'))
+  const readSecret = () => readObject(api, secretPath('kube-system', KEY_SECRET_NAME), secretSchema)
+  let secret = await readSecret()
   if (secret === null) {
-    const made = {
-      metadata: { name: SECRET },
+    const newSecret = {
+      metadata: { name: KEY_SECRET_NAME },
       immutable: true,
-      data: { key: btoa(kept ?? randomBytes(32).toString('hex')) },
+      data: { key: btoa(keyOnDisk ?? randomBytes(32).toString('hex')) },
     }
-    await nullOnStatus(409, api.request('POST', secretPath('kube-system'), made))
-    secret = secretSchema.parse(await read())
+    await nullOnStatus(409, api.request('POST', secretPath('kube-system'), newSecret))
+    secret = secretSchema.parse(await readSecret())
   }
+
   const key = atob(secret.data.key)
-  if (key !== kept) {
+  if (key !== keyOnDisk) {
     await makeDirectoryDurably(dirname(file))
     await writeDurably(file, key)
   }

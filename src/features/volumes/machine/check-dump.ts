@@ -6,7 +6,7 @@ import { type Pace, runTool } from '../tools.ts'
 /** If a dump command prints more bytes than this, muster assumes that it wrote the dump to stdout by mistake. */
 const PRINTED_BYTES_MAX = 64 * 1024
 /** Some file systems round timestamps down to whole seconds. */
-const TIMESTAMP_MS = 1_000
+const TIMESTAMP_RESOLUTION_MS = 1_000
 
 /**
  * Checks that an app's dump command, such as pg_dump, has written `file`, or any file in the volume if none is named.
@@ -16,13 +16,24 @@ export async function whyNoDump(
   volume: string,
   { file, printedBytes = 0 }: Extract<Method, { kind: 'dump' }>,
   startedAt: number,
-  pace: Pace,
+  jobOptions: Pace,
 ): Promise<string | null> {
   if (file === undefined && printedBytes > PRINTED_BYTES_MAX) {
     return 'the dump command seems to print the dump instead of writing it to a file'
   }
-  const written = ['-type', 'f', '-size', '+0', '-newerct', `@${(startedAt - TIMESTAMP_MS) / 1_000}`]
+
+  const newFileFilter = [
+    '-type',
+    'f',
+    '-size',
+    '+0',
+    '-newerct',
+    `@${(startedAt - TIMESTAMP_RESOLUTION_MS) / 1_000}`,
+  ]
   const target = join(volume, join('/', file ?? ''))
-  const found = await runTool('find', [target, ...written, '-print', '-quit'], { ...pace, isLive: true })
-  return found === '' ? `the dump command wrote nothing to ${file?.slice(0, 500) ?? 'the volume'}` : null
+  const firstMatch = await runTool('find', [target, ...newFileFilter, '-print', '-quit'], {
+    ...jobOptions,
+    isLive: true,
+  })
+  return firstMatch === '' ? `the dump command wrote nothing to ${file?.slice(0, 500) ?? 'the volume'}` : null
 }

@@ -20,14 +20,14 @@ export interface CopyOptions extends Pace {
 /**
  * The maximum number of attempts at a consistent copy. A database checkpoint or a pod start can make an attempt fail.
  */
-const ATTEMPTS = 2
+const ATTEMPTS_MAX = 2
 /** The delay between copy attempts, which lets the app process the requests that queued up while it was paused. */
-const BETWEEN_MS = 5_000
+const RETRY_DELAY_MS = 5_000
 /**
  * A volume is first copied while its app runs. If that takes longer than this, a second pass copies the changes made in
  * the meantime, which shortens the final pass for which the app is paused.
  */
-const AHEAD_MS = 5_000
+const SECOND_PASS_AFTER_MS = 5_000
 
 /**
  * Makes a crash-consistent local copy of a volume.
@@ -39,10 +39,10 @@ export async function copyConsistently(options: CopyOptions): Promise<{ path: st
   try {
     for (let attempts = 1; ; attempts++) {
       try {
-        return { path: mirror.path, pausedMs: await attempt(mirror, options) }
+        return { path: mirror.path, pausedMs: await attemptCopy(mirror, options) }
       } catch (error) {
-        if (options.signal.aborted || attempts === ATTEMPTS) throw error
-        await options.clock.sleep(error instanceof InconsistentCopy ? BETWEEN_MS : 0, options.signal)
+        if (options.signal.aborted || attempts === ATTEMPTS_MAX) throw error
+        await options.clock.sleep(error instanceof InconsistentCopy ? RETRY_DELAY_MS : 0, options.signal)
       }
     }
   } finally {
@@ -50,37 +50,41 @@ export async function copyConsistently(options: CopyOptions): Promise<{ path: st
   }
 }
 
-async function attempt(
+async function attemptCopy(
   mirror: Mirror,
-  { volume, cgroups, pauseMs, pauseNote, signal, isUrgent, clock }: CopyOptions,
+  { volume, cgroups, pauseMs, pauseNote: pauseRecordFile, signal, isUrgent, clock }: CopyOptions,
 ): Promise<number> {
-  const pace = { signal, isUrgent }
-  const writers = () => writersOf(volume, cgroups)
+  const jobOptions = { signal, isUrgent }
+  const findWriters = () => writersOf(volume, cgroups)
 
-  const copyAhead = async () =>
-    mirror.update(await readTree(mirror.path, pace), async () => mappedInodes(await writers()), pace)
+  const precopy = async () =>
+    mirror.update(
+      await readTree(mirror.path, jobOptions),
+      async () => mappedInodes(await findWriters()),
+      jobOptions,
+    )
 
-  const began = clock.monotonic()
-  await copyAhead()
-  if (clock.monotonic() - began > AHEAD_MS) await copyAhead()
+  const startedAt = clock.monotonic()
+  await precopy()
+  if (clock.monotonic() - startedAt > SECOND_PASS_AFTER_MS) await precopy()
 
-  const present = await readTree(mirror.path, pace)
-  const pods = await writers()
+  const mirrorTree = await readTree(mirror.path, jobOptions)
+  const pods = await findWriters()
 
-  const copyRest = async (rest: Pace): Promise<void> => {
-    const copied = await mirror.update(present, () => mappedInodes(pods), rest)
-    await mirror.removeStaleAttributes(copied, rest)
+  const copyRemaining = async (passOptions: Pace): Promise<void> => {
+    const copied = await mirror.update(mirrorTree, () => mappedInodes(pods), passOptions)
+    await mirror.removeStaleAttributes(copied, passOptions)
     // Check that the volume is unchanged, because a new pod or a host process may have written during the copy.
-    if (!isSameTree(copied, await readTree(volume, rest))) {
+    if (!isSameTree(copied, await readTree(volume, passOptions))) {
       throw new InconsistentCopy('a process that muster cannot pause writes to the volume')
     }
   }
 
   if (pods.length > 0) {
-    return await whilePaused(pods, pauseMs, pauseNote, clock, (paused) =>
-      copyRest({ signal: AbortSignal.any([signal, paused]), isUrgent: true }),
+    return await whilePaused(pods, pauseMs, pauseRecordFile, clock, (paused) =>
+      copyRemaining({ signal: AbortSignal.any([signal, paused]), isUrgent: true }),
     )
   }
-  await copyRest(pace)
+  await copyRemaining(jobOptions)
   return 0
 }

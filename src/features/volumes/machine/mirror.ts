@@ -31,7 +31,7 @@ const PATCHED_MIN_BYTES = 4 * 1024 ** 2
  * After a file's copy has been updated block by block, its mtime is set this far into the future. This keeps the
  * subsequent `cp --update` from copying the whole file again.
  */
-const AHEAD_MS = 86_400_000
+const FUTURE_MTIME_OFFSET_MS = 86_400_000
 
 /**
  * The index of the files that are up to date in a volume's local copy. The index is valid only until the next reboot,
@@ -59,9 +59,9 @@ export class Mirror {
   readonly #stampsFile: string
   readonly #clock: Clock
   readonly #buffers = patchBuffers()
-  #trusted = new Map<string, string>()
+  #upToDateStamps = new Map<string, string>()
   /** Whether the file system supports reflinks, as XFS and btrfs do. */
-  #clones = false
+  #usesReflinks = false
   #copier: Copier = 'gnu-cp'
   #bytesMax: number | null = null
 
@@ -75,72 +75,83 @@ export class Mirror {
   async open(): Promise<void> {
     await mkdir(this.path, { recursive: true, mode: 0o700 })
     const text = await readFile(this.#stampsFile, 'utf8').catch(() => '')
-    this.#trusted = new Map(stampsSchema.safeParse(jsonOrNull(text)).data?.stamps)
+    this.#upToDateStamps = new Map(stampsSchema.safeParse(jsonOrNull(text)).data?.stamps)
+
     // Clear the on-disk index of up-to-date files before changing the volume's local copy. Otherwise, after a crash,
     // the index could list a partly written file as up to date.
     await writeFile(this.#stampsFile, 'null')
-    const clone = `${this.#stampsFile}.clone`
+
+    const probePath = `${this.#stampsFile}.clone`
     this.#bytesMax = await foreignMirrorLimit(this.#volume)
     this.#copier = await chooseCopier()
-    this.#clones = await copyFile(this.#stampsFile, clone, constants.COPYFILE_FICLONE_FORCE).then(
+    this.#usesReflinks = await copyFile(this.#stampsFile, probePath, constants.COPYFILE_FICLONE_FORCE).then(
       () => this.#bytesMax === null && this.#copier !== 'rsync',
       () => false,
     )
-    await rm(clone, { force: true })
+    await rm(probePath, { force: true })
   }
 
   async close(): Promise<void> {
-    await writeFile(this.#stampsFile, JSON.stringify({ boot: bootId(), stamps: [...this.#trusted] }))
+    await writeFile(this.#stampsFile, JSON.stringify({ boot: bootId(), stamps: [...this.#upToDateStamps] }))
   }
 
   /**
    * Updates the volume's local copy, and returns the list of the volume's files from before the update.
-   * @param present the files that the copy has now, which the caller lists before it pauses the pods
+   * @param mirrorTree the files that the copy has now, which the caller lists before it pauses the pods
    * @param findMapped returns the inodes that are memory-mapped for writing
    */
-  async update(present: Tree, findMapped: () => Promise<ReadonlySet<string>>, pace: Pace): Promise<Tree> {
+  async update(
+    mirrorTree: Tree,
+    findMapped: () => Promise<ReadonlySet<string>>,
+    jobOptions: Pace,
+  ): Promise<Tree> {
     const settledAt = this.#clock.now() - SETTLED_MS
     const mapped = await findMapped()
-    const wanted = await readTree(this.#volume, pace)
-    if (this.#bytesMax !== null && diskBytesOf(wanted) > this.#bytesMax) {
+    const volumeTree = await readTree(this.#volume, jobOptions)
+    if (this.#bytesMax !== null && diskBytesOf(volumeTree) > this.#bytesMax) {
       throw new NoRoom(
         'the volume is or contains a mount point, so its local copy for backups would be on another disk; use a subdirectory of the mounted disk as the volume',
         '',
       )
     }
-    if (!this.#clones) await requireRoom(this.path, diskBytesOf(wanted) - diskBytesOf(present), 'backup')
-    const before = this.#trusted
-    this.#trusted = new Map()
+    if (!this.#usesReflinks)
+      await requireRoom(this.path, diskBytesOf(volumeTree) - diskBytesOf(mirrorTree), 'backup')
+
+    const previousStamps = this.#upToDateStamps
+    this.#upToDateStamps = new Map()
     const outdated: string[] = []
-    for (const [path, copy] of present) {
-      const entry = wanted.get(path)
+    for (const [path, copy] of mirrorTree) {
+      const entry = volumeTree.get(path)
       if (entry?.type !== copy.type) outdated.push(path)
-      else if (entry.stamp === before.get(path)) this.#trusted.set(path, entry.stamp)
+      else if (entry.stamp === previousStamps.get(path)) this.#upToDateStamps.set(path, entry.stamp)
       else if (entry.type !== 'd') outdated.push(path)
     }
+
     const patched: string[] = []
     const deleted: string[] = []
     for (const path of outdated) {
-      const isPatched = await this.#patch(path, wanted.get(path), present.get(path), pace.signal)
+      const isPatched = await this.#patch(path, volumeTree.get(path), mirrorTree.get(path), jobOptions.signal)
       ;(isPatched ? patched : deleted).push(path)
     }
-    await forEach(deleted, this.path, ['rm', '-rf'], pace)
-    await this.#fill(patched, pace)
-    for (const [path, { stamp, inode, changedAt }] of wanted) {
-      if (changedAt < settledAt && !mapped.has(inode)) this.#trusted.set(path, stamp)
+
+    await runOnPaths(deleted, this.path, ['rm', '-rf'], jobOptions)
+    await this.#copyMissing(patched, jobOptions)
+
+    for (const [path, { stamp, inode, changedAt }] of volumeTree) {
+      if (changedAt < settledAt && !mapped.has(inode)) this.#upToDateStamps.set(path, stamp)
     }
-    return wanted
+    return volumeTree
   }
 
   /**
    * Removes extended attributes from the volume's copy if the original no longer has them. cp does not remove them from
    * directories, or from files that were updated in place.
    */
-  async removeStaleAttributes(volume: Tree, pace: Pace): Promise<void> {
-    const kept = [...volume].flatMap(([path, entry]) =>
+  async removeStaleAttributes(volume: Tree, jobOptions: Pace): Promise<void> {
+    const inPlacePaths = [...volume].flatMap(([path, entry]) =>
       entry.type === 'd' || isLargeFile(entry) ? `./${path}` : [],
     )
-    const input = Buffer.from(['.', ...kept].join('\0'), 'latin1')
+    const input = Buffer.from(['.', ...inPlacePaths].join('\0'), 'latin1')
     const args = [
       '--xattrs',
       '--existing',
@@ -150,28 +161,33 @@ export class Mirror {
       this.#volume,
       this.path,
     ]
-    await runTool('rsync', args, { ...pace, input }).catch((error: unknown) => {
+    await runTool('rsync', args, { ...jobOptions, input }).catch((error: unknown) => {
       // Ignore the error if rsync is not installed. rsync only removes outdated extended attributes from the volume's
       // copy here, and the backup is usable without that step.
-      if (pace.signal.aborted || !(error instanceof VolumeError)) throw error
+      if (jobOptions.signal.aborted || !(error instanceof VolumeError)) throw error
     })
   }
 
   /** Adds the missing files, and sets the attributes of directories and of the `patched` files. */
-  async #fill(patched: readonly string[], pace: Pace): Promise<void> {
-    const live = { ...pace, isLive: true }
+  async #copyMissing(patched: readonly string[], jobOptions: Pace): Promise<void> {
+    const liveOptions = { ...jobOptions, isLive: true }
     if (this.#copier === 'rsync') {
       const flags = ['-aHAXS', '--numeric-ids', '--modify-window=-1', '--size-only', '--force']
-      await runTool('rsync', [...flags, `${this.#volume}/`, this.path], live)
+      await runTool('rsync', [...flags, `${this.#volume}/`, this.path], liveOptions)
       return
     }
-    const replace = this.#copier === 'gnu-cp' ? ['--remove-destination'] : []
-    await runTool('cp', ['-a', '--update', ...replace, '--reflink=auto', '-T', this.#volume, this.path], live)
-    await forEach(
+
+    const replaceFlags = this.#copier === 'gnu-cp' ? ['--remove-destination'] : []
+    await runTool(
+      'cp',
+      ['-a', '--update', ...replaceFlags, '--reflink=auto', '-T', this.#volume, this.path],
+      liveOptions,
+    )
+    await runOnPaths(
       patched,
       this.#volume,
       ['cp', '-P', '--preserve=all', '--attributes-only', '--parents', '-t', this.path],
-      pace,
+      jobOptions,
     )
   }
 
@@ -181,10 +197,10 @@ export class Mirror {
     copy: Entry | undefined,
     signal: AbortSignal,
   ): Promise<boolean> {
-    if (this.#clones || !isLargeFile(entry) || !isLargeFile(copy)) return false
+    if (this.#usesReflinks || !isLargeFile(entry) || !isLargeFile(copy)) return false
     const target = pathIn(this.path, path)
     if (!(await patchFile(pathIn(this.#volume, path), target, entry, this.#buffers, signal))) return false
-    await utimes(target, 0, new Date(this.#clock.now() + AHEAD_MS))
+    await utimes(target, 0, new Date(this.#clock.now() + FUTURE_MTIME_OFFSET_MS))
     return true
   }
 }
@@ -211,16 +227,16 @@ function diskBytesOf(tree: Tree): number {
  * Runs a command on many paths with xargs. It cannot be aborted, because killing xargs would leave its child process
  * running.
  */
-async function forEach(
+async function runOnPaths(
   paths: readonly string[],
   cwd: string,
   command: readonly string[],
-  pace: Pace,
+  jobOptions: Pace,
 ): Promise<void> {
   if (paths.length === 0) return
   const input = Buffer.from(paths.join('\0'), 'latin1')
   await runTool('xargs', ['-0', ...command, '--'], {
-    ...pace,
+    ...jobOptions,
     signal: new AbortController().signal,
     cwd,
     input,

@@ -32,8 +32,9 @@ export const isMountPoint = async (path: string): Promise<boolean> =>
  */
 export async function requireDisks(volume: string, file: string, fstab = '/etc/fstab'): Promise<void> {
   const mounted = (await mountsWithin(volume)).map(({ point }) => point)
-  const table = (await nullIfMissing(readFile(fstab, 'utf8'))) ?? ''
-  const configured = fstabMountPoints(table)
+  const fstabText = (await nullIfMissing(readFile(fstab, 'utf8'))) ?? ''
+  const configured = fstabMountPoints(fstabText)
+
   const missing = [...configured, ...(await readPaths(file))].find(
     (point) => isWithin(point, volume) && !mounted.includes(point),
   )
@@ -43,6 +44,7 @@ export async function requireDisks(volume: string, file: string, fstab = '/etc/f
       `mount the disk; if you removed the disk on purpose, delete its line from ${configured.includes(missing) ? fstab : file}`,
     )
   }
+
   await addPaths(file, mounted)
 }
 
@@ -62,8 +64,8 @@ export async function requireNoMounts(path: string, hint: string): Promise<void>
  * unless another disk is mounted in the volume, whose data could overflow the disk that holds the copy.
  */
 export async function foreignMirrorLimit(volume: string): Promise<number | null> {
-  const outer = mountOf(await readMounts(), dirname(volume))
-  if ((await mountsWithin(volume)).every(({ source }) => source === outer?.source)) return null
+  const parentMount = mountOf(await readMounts(), dirname(volume))
+  if ((await mountsWithin(volume)).every(({ source }) => source === parentMount?.source)) return null
   const { blocks, bsize } = await statfs(dirname(volume))
   return FOREIGN_MIRROR_SHARE * blocks * bsize
 }

@@ -18,21 +18,26 @@ export async function patchFile(
   source: Buffer,
   copy: Buffer,
   { inode, size }: Entry,
-  [wanted, present]: ReturnType<typeof patchBuffers>,
+  [sourceBuffer, copyBuffer]: ReturnType<typeof patchBuffers>,
   signal: AbortSignal,
 ): Promise<boolean> {
-  await using from = await open(source, SAFE_READ_FLAGS).catch(() => null)
-  const found = await from?.stat({ bigint: true })
-  if (from === null || !found?.isFile() || String(found.ino) !== inode) return false
-  await using to = await open(copy, 'r+')
-  await to.truncate(size)
-  for (let at = 0; at < size; at += READ_BYTES) {
+  await using sourceFile = await open(source, SAFE_READ_FLAGS).catch(() => null)
+  const stats = await sourceFile?.stat({ bigint: true })
+  if (sourceFile === null || !stats?.isFile() || String(stats.ino) !== inode) return false
+
+  await using copyFile = await open(copy, 'r+')
+  await copyFile.truncate(size)
+  for (let offset = 0; offset < size; offset += READ_BYTES) {
     signal.throwIfAborted()
-    const length = Math.min(READ_BYTES, size - at)
-    const read = await Promise.all([from.read(wanted, 0, length, at), to.read(present, 0, length, at)])
-    if (read.some(({ bytesRead }) => bytesRead < length)) return false
-    const writes = differences(wanted.subarray(0, length), present).map(async ([start, end]) => {
-      const { bytesWritten } = await to.write(wanted, start, end - start, at + start)
+    const length = Math.min(READ_BYTES, size - offset)
+    const reads = await Promise.all([
+      sourceFile.read(sourceBuffer, 0, length, offset),
+      copyFile.read(copyBuffer, 0, length, offset),
+    ])
+    if (reads.some(({ bytesRead }) => bytesRead < length)) return false
+
+    const writes = changedRanges(sourceBuffer.subarray(0, length), copyBuffer).map(async ([start, end]) => {
+      const { bytesWritten } = await copyFile.write(sourceBuffer, start, end - start, offset + start)
       if (bytesWritten < end - start) throw new Error('the disk is full')
     })
     await Promise.all(writes)
@@ -40,13 +45,13 @@ export async function patchFile(
   return true
 }
 
-function differences(wanted: Buffer, present: Buffer): [start: number, end: number][] {
+function changedRanges(sourceBuffer: Buffer, copyBuffer: Buffer): [start: number, end: number][] {
   const ranges: [number, number][] = []
-  for (let start = 0; start < wanted.length; start += WRITE_BYTES) {
-    const end = Math.min(start + WRITE_BYTES, wanted.length)
-    if (wanted.compare(present, start, end, start, end) === 0) continue
-    const last = ranges.at(-1)
-    if (last?.[1] === start) last[1] = end
+  for (let start = 0; start < sourceBuffer.length; start += WRITE_BYTES) {
+    const end = Math.min(start + WRITE_BYTES, sourceBuffer.length)
+    if (sourceBuffer.compare(copyBuffer, start, end, start, end) === 0) continue
+    const lastRange = ranges.at(-1)
+    if (lastRange?.[1] === start) lastRange[1] = end
     else ranges.push([start, end])
   }
   return ranges

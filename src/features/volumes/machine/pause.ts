@@ -11,15 +11,28 @@ import { startProgram } from '../../../host/base/start-program.ts'
 import { InconsistentCopy } from '../errors.ts'
 import { readPaths } from './path-list.ts'
 
-const V1 = { control: 'freezer.state', on: 'FROZEN', off: 'THAWED', state: 'freezer.state', frozen: 'FROZEN' }
-const V2 = { control: 'cgroup.freeze', on: '1', off: '0', state: 'cgroup.events', frozen: 'frozen 1' }
-const freezerOf = (pod: string) => (existsSync(join(pod, V1.control)) ? V1 : V2)
+const CGROUP_V1_FREEZER = {
+  control: 'freezer.state',
+  on: 'FROZEN',
+  off: 'THAWED',
+  state: 'freezer.state',
+  frozen: 'FROZEN',
+}
+const CGROUP_V2_FREEZER = {
+  control: 'cgroup.freeze',
+  on: '1',
+  off: '0',
+  state: 'cgroup.events',
+  frozen: 'frozen 1',
+}
+const freezerOf = (pod: string) =>
+  existsSync(join(pod, CGROUP_V1_FREEZER.control)) ? CGROUP_V1_FREEZER : CGROUP_V2_FREEZER
 
 /**
  * A shell script that freezes the given cgroups whenever it reads a line from stdin. It thaws them when stdin closes or
  * its timeout expires.
  */
-const GUARD = `
+const GUARD_SCRIPT = `
 seconds=$1 on=$2 off=$3; shift 3
 trap : HUP INT TERM
 timeout "$seconds" sh -c 'while read -r _; do for file; do echo "$0" > "$file"; done; done' "$on" "$@"
@@ -29,17 +42,17 @@ for file; do echo "$off" > "$file"; done`
  * Frozen pods are thawed after this fraction of the maximum allowed pause. The margin is needed because freezing and
  * thawing also take time.
  */
-const WAIT_SHARE = 0.95
+const THAW_AFTER_FRACTION = 0.95
 
 /**
  * Runs a job while the pods' cgroups are frozen, and returns the length of the pause in milliseconds.
- * @param note the file in which the frozen cgroups are recorded, so that {@link thawNoted} can thaw them after a crash
+ * @param recordFile lists the frozen cgroups, so that {@link thawNoted} can thaw them after a crash
  * @throws InconsistentCopy if the pods resumed before the job was done
  */
 export async function whilePaused(
   pods: readonly string[],
   limitMs: number,
-  note: string,
+  recordFile: string,
   clock: Clock,
   job: (signal: AbortSignal) => Promise<void>,
 ): Promise<number> {
@@ -52,41 +65,43 @@ export async function whilePaused(
     return states.every((text) => text.includes(frozen))
   }
 
-  await writeFile(note, pods.join('\n'))
-  const seconds = String((WAIT_SHARE * limitMs) / 1_000)
-  const guard = startProgram('sh', ['-c', GUARD, 'muster-pause', seconds, on, off, ...files], {
+  await writeFile(recordFile, pods.join('\n'))
+  const seconds = String((THAW_AFTER_FRACTION * limitMs) / 1_000)
+  const guard = startProgram('sh', ['-c', GUARD_SCRIPT, 'muster-pause', seconds, on, off, ...files], {
     detached: true,
     stdio: ['pipe', 'ignore', 'ignore'],
   })
-  const began = clock.monotonic()
-  const late = new InconsistentCopy(
+
+  const startedAt = clock.monotonic()
+  const timeoutError = new InconsistentCopy(
     `its changes could not be copied in a pause of ${exactDurationText(limitMs)}`,
   )
-  const over = new AbortController()
-  const ended = guard.ended.then(() => over.abort(late))
+  const pauseEnded = new AbortController()
+  const guardEnded = guard.ended.then(() => pauseEnded.abort(timeoutError))
+
   try {
     while (!(await areFrozen())) {
-      over.signal.throwIfAborted()
+      pauseEnded.signal.throwIfAborted()
       // Repeat the request: cgroup v1 can stay in FREEZING if a process forks while the cgroup freezes.
       guard.input?.write('\n')
       await clock.sleep(2)
     }
-    await job(over.signal)
-    if (!(await areFrozen())) throw late
+    await job(pauseEnded.signal)
+    if (!(await areFrozen())) throw timeoutError
   } finally {
     guard.input?.destroy()
-    await ended
-    await thawNoted(note)
+    await guardEnded
+    await thawNoted(recordFile)
   }
-  return Math.round(clock.monotonic() - began)
+  return Math.round(clock.monotonic() - startedAt)
 }
 
-/** Thaws pods that an interrupted backup left frozen. `note` is the path of the file that lists their cgroups. */
-export async function thawNoted(note: string): Promise<void> {
-  for (const pod of await readPaths(note)) {
+/** Thaws pods that an interrupted backup left frozen. `recordFile` is the path of the file that lists their cgroups. */
+export async function thawNoted(recordFile: string): Promise<void> {
+  for (const pod of await readPaths(recordFile)) {
     const { control, off } = freezerOf(pod)
     // Ignore errors, because the pod may have been deleted.
     await writeFile(join(pod, control), off, { flag: 'r+' }).catch(() => undefined)
   }
-  await rm(note, { force: true })
+  await rm(recordFile, { force: true })
 }

@@ -12,7 +12,7 @@ import { addPaths, readPaths } from './path-list.ts'
 
 export const ASIDE_SUFFIX = /\.aside-(\d{8}T\d{6}\.\d{3}Z)$/
 const PROBLEMS_MAX = 16
-const timeOf = (path: string): string => ASIDE_SUFFIX.exec(path)?.[1] ?? ''
+const timestampOf = (path: string): string => ASIDE_SUFFIX.exec(path)?.[1] ?? ''
 
 export class SetAsideCopies {
   readonly #file: string
@@ -35,16 +35,17 @@ export class SetAsideCopies {
   async add(volume: string, now: number): Promise<string | null> {
     if (!existsSync(volume)) return null
     await this.track([volume])
-    const aside = `${volume}.aside-${new Date(now).toISOString().replaceAll(/[-:]/g, '')}`
-    await rename(volume, aside).catch((error: unknown) => {
+
+    const asidePath = `${volume}.aside-${new Date(now).toISOString().replaceAll(/[-:]/g, '')}`
+    await rename(volume, asidePath).catch((error: unknown) => {
       if (errorCode(error) === 'EBUSY') this.#mountPoints.add(volume)
       throw error
     })
     await syncDirectory(dirname(volume)).catch(async (error: unknown) => {
-      await putBack(aside, volume, error)
+      await putBack(asidePath, volume, error)
       throw error
     })
-    return aside
+    return asidePath
   }
 
   /** Returns the directories of old volume data that restores and moves left behind, oldest first. */
@@ -59,7 +60,7 @@ export class SetAsideCopies {
         if (entry.isDirectory() && ASIDE_SUFFIX.test(entry.name)) paths.push(join(directory, entry.name))
       }
     }
-    this.#paths = paths.sort((a, b) => timeOf(a).localeCompare(timeOf(b)))
+    this.#paths = paths.sort((a, b) => timestampOf(a).localeCompare(timestampOf(b)))
     return paths
   }
 
@@ -70,7 +71,7 @@ export class SetAsideCopies {
   problems(): HostProblem[] {
     const problems = this.#paths.slice(-PROBLEMS_MAX).map(
       (path): HostProblem => ({
-        code: `volume.set-aside.${timeOf(path)}`,
+        code: `volume.set-aside.${timestampOf(path)}`,
         severity: 'info',
         message: `a volume's previous data was set aside in ${path}; it may contain changes that were never backed up`,
         hint: 'see `muster volume list --set-aside`, and delete the copy with `muster volume discard` when you no longer need it',
@@ -89,10 +90,10 @@ export class SetAsideCopies {
 }
 
 /** Renames DIR.aside-TIME back to DIR after the error `cause`. If that fails too, the error says where the data is. */
-export async function putBack(aside: string, volume: string, cause: unknown): Promise<void> {
-  await rename(aside, volume).catch(() => {
+export async function putBack(asidePath: string, volume: string, cause: unknown): Promise<void> {
+  await rename(asidePath, volume).catch(() => {
     throw new VolumeError(
-      `the volume's previous data is now in ${aside}, and could not be moved back after this error: ${errorText(cause)}`,
+      `the volume's previous data is now in ${asidePath}, and could not be moved back after this error: ${errorText(cause)}`,
       `stop the app and repair the disk; then rename that directory to ${volume}, or restore the volume again`,
     )
   })

@@ -30,8 +30,15 @@ gid = 0
 read only = no
 write only = yes
 `
-const FLAGS = ['-aHAXS', '--numeric-ids', '--modify-window=-1', '--force', '--contimeout=10', '--timeout=300']
-const LISTED = ['--from0', '--files-from=-', '--ignore-missing-args', '--ignore-times']
+const RSYNC_FLAGS = [
+  '-aHAXS',
+  '--numeric-ids',
+  '--modify-window=-1',
+  '--force',
+  '--contimeout=10',
+  '--timeout=300',
+]
+const FILE_LIST_FLAGS = ['--from0', '--files-from=-', '--ignore-missing-args', '--ignore-times']
 /** rsync's exit codes for files that could not be read or have vanished, which is normal while the app runs. */
 const PARTIAL_EXIT_CODES: readonly unknown[] = [23, 24]
 const CONNECTIONS_MAX = 8
@@ -51,23 +58,25 @@ export class Transfers {
 
   async receive(
     incoming: string,
-    { order, host }: Asks<'receive'>,
+    { order: requestId, host }: Asks<'receive'>,
     signal: AbortSignal,
   ): Promise<Gives<'receive'>> {
     await this.stopReceiving(incoming)
     await runTool('rsync', ['--version'], { signal, isUrgent: true })
+
     const secret = randomBytes(24).toString('hex')
     const config = join(incoming, 'rsyncd.conf')
     const env = {
       PATH: process.env.PATH,
-      DIRECTORY: join(incoming, `${order}.part`, 'data'),
+      DIRECTORY: join(incoming, `${requestId}.part`, 'data'),
       SECRETS: join(incoming, 'secrets'),
     }
     await makeDirectoryDurably(env.DIRECTORY)
     await writeFile(env.SECRETS, `muster:${secret}\n`, { mode: 0o600 })
     await writeFile(config, DAEMON_CONFIG)
+
     const stopped = new AbortController()
-    const runs: Promise<unknown>[] = []
+    const daemonRuns: Promise<unknown>[] = []
 
     const serve = (socket: Socket) =>
       withinRoom(incoming, 'restore', stopped.signal, (signal) => {
@@ -77,14 +86,15 @@ export class Transfers {
 
     // Start an rsync daemon for each connection. Its errors are ignored, because the sending machine reports them.
     const listener = createServer({ pauseOnConnect: true }, (socket) => {
-      runs.push(Promise.allSettled([serve(socket)]).then(() => socket.destroy()))
+      daemonRuns.push(Promise.allSettled([serve(socket)]).then(() => socket.destroy()))
     })
     listener.maxConnections = CONNECTIONS_MAX
     await once(listener.listen(0, host).unref(), 'listening')
+
     this.#receivers.set(incoming, () => {
       listener.close()
       stopped.abort()
-      return Promise.all(runs)
+      return Promise.all(daemonRuns)
     })
     return { port: (listener.address() as AddressInfo).port, secret }
   }
@@ -94,10 +104,14 @@ export class Transfers {
     this.#receivers.delete(incoming)
   }
 
-  async seal(incoming: string, { order, isFinal }: Asks<'seal'>, signal: AbortSignal): Promise<null> {
+  async seal(
+    incoming: string,
+    { order: requestId, isFinal }: Asks<'seal'>,
+    signal: AbortSignal,
+  ): Promise<null> {
     await this.stopReceiving(incoming)
     await runTool('sync', ['--file-system', incoming], { signal, isUrgent: true })
-    if (isFinal) await rename(join(incoming, `${order}.part`), join(incoming, order))
+    if (isFinal) await rename(join(incoming, `${requestId}.part`), join(incoming, requestId))
     await syncDirectory(incoming)
     return null
   }
@@ -107,16 +121,16 @@ export class Transfers {
    * writes. A file is therefore also resent if its ctime has changed, or if it was memory-mapped or being written
    * during the previous transfer.
    */
-  async send({ path, order, to, isFinal }: Asks<'send'>, signal: AbortSignal): Promise<null> {
-    const pace = { signal, isUrgent: true }
+  async send({ path, order: requestId, to, isFinal }: Asks<'send'>, signal: AbortSignal): Promise<null> {
+    const jobOptions = { signal, isUrgent: true }
     const url = `rsync://muster@${to.host.includes(':') ? `[${to.host}]` : to.host}:${to.port}/volume/`
     let isComplete = true
 
     const rsync = async (flags: readonly string[], files?: readonly string[]): Promise<void> => {
       if (files?.length === 0) return
       const input = files && Buffer.from(files.map((file) => `./${file}`).join('\0'), 'latin1')
-      const options = { ...pace, input, cwd: path, env: { RSYNC_PASSWORD: to.secret } }
-      await runTool('rsync', [...FLAGS, ...flags, './', url], options).catch((error: unknown) => {
+      const options = { ...jobOptions, input, cwd: path, env: { RSYNC_PASSWORD: to.secret } }
+      await runTool('rsync', [...RSYNC_FLAGS, ...flags, './', url], options).catch((error: unknown) => {
         if (isFinal || !(error instanceof ToolError && PARTIAL_EXIT_CODES.includes(error.outcome.exitCode))) {
           throw error
         }
@@ -126,23 +140,25 @@ export class Transfers {
 
     const settledAt = this.#clock.now() - SETTLED_MS
     const mapped = await mappedInodes(await writersOf(path, this.#cgroups))
-    const tree = new Map(await readTree(path, pace))
-    const last = this.#sent.get(path)
-    const before = last?.order === order ? last.tree : undefined
+    const tree = new Map(await readTree(path, jobOptions))
+    const lastSent = this.#sent.get(path)
+    const previousTree = lastSent?.order === requestId ? lastSent.tree : undefined
     this.#sent.delete(path)
+
     const [patched, replaced]: [string[], string[]] = [[], []]
     for (const [file, entry] of tree) {
       if (entry.changedAt >= settledAt || mapped.has(entry.inode)) tree.set(file, { ...entry, stamp: '' })
-      const old = before?.get(file)
-      if (entry.type !== 'f' || entry.stamp === old?.stamp) continue
+      const previous = previousTree?.get(file)
+      if (entry.type !== 'f' || entry.stamp === previous?.stamp) continue
       // Update a file in place only if it has no other hard links, because their content would change too.
-      if (entry.inode === old?.inode && entry.links === 1 && old.links === 1) patched.push(file)
-      else if (before !== undefined || isFinal) replaced.push(file)
+      if (entry.inode === previous?.inode && entry.links === 1 && previous.links === 1) patched.push(file)
+      else if (previousTree !== undefined || isFinal) replaced.push(file)
     }
-    await rsync([...LISTED, '--inplace'], patched)
-    await rsync(LISTED, replaced)
+
+    await rsync([...FILE_LIST_FLAGS, '--inplace'], patched)
+    await rsync(FILE_LIST_FLAGS, replaced)
     await rsync(['--delete'])
-    if (!isFinal) this.#sent.set(path, { order, tree: isComplete ? tree : (before ?? tree) })
+    if (!isFinal) this.#sent.set(path, { order: requestId, tree: isComplete ? tree : (previousTree ?? tree) })
     return null
   }
 }

@@ -20,26 +20,32 @@ export type Tree = ReadonlyMap<string, Entry>
 /** The maximum number of files in a listing. More would take several seconds and hundreds of megabytes of memory. */
 const ENTRIES_MAX = 500_000
 /** Parsing yields to the event loop after this many entries, so that heartbeats are not delayed. */
-const ENTRIES_AT_ONCE = 10_000
+const ENTRIES_PER_YIELD = 10_000
 
-export async function readTree(directory: string, pace: Pace): Promise<Tree> {
+export async function readTree(directory: string, jobOptions: Pace): Promise<Tree> {
   const args = ['.', '-mindepth', '1', '-printf', '%y %i %n %b %s %C@\\0%P\\0']
-  const output = await runTool('find', args, { ...pace, cwd: directory, isLive: true, encoding: 'latin1' })
+  const output = await runTool('find', args, {
+    ...jobOptions,
+    cwd: directory,
+    isLive: true,
+    encoding: 'latin1',
+  })
   const fields = output.split('\0')
   if (fields.length > 2 * ENTRIES_MAX) throw new InconsistentCopy(`it has more than ${ENTRIES_MAX} files`)
+
   const tree = new Map<string, Entry>()
-  for (let at = 0; at + 1 < fields.length; at += 2) {
-    const [type = '', inode = '', links, blocks, size, changed] = fields[at]?.split(' ') ?? []
-    tree.set(fields[at + 1] ?? '', {
+  for (let index = 0; index + 1 < fields.length; index += 2) {
+    const [type = '', inode = '', links, blocks, size, ctime] = fields[index]?.split(' ') ?? []
+    tree.set(fields[index + 1] ?? '', {
       type,
       inode,
       links: Number(links),
       diskBytes: 512 * Number(blocks),
       size: Number(size),
-      changedAt: 1_000 * Number(changed),
-      stamp: `${inode} ${size} ${changed}`,
+      changedAt: 1_000 * Number(ctime),
+      stamp: `${inode} ${size} ${ctime}`,
     })
-    if (tree.size % ENTRIES_AT_ONCE === 0) await setImmediate()
+    if (tree.size % ENTRIES_PER_YIELD === 0) await setImmediate()
   }
   return tree
 }

@@ -7,7 +7,7 @@
  *     .muster/DIR/known        marks that muster has backed up or restored DIR on this disk
  *     .muster/DIR/mounts       the mount points that must be mounted for a backup
  *     .muster/DIR/mirror/      see mirror.ts
- *     .muster/DIR/incoming/    a restore: `part` during the download, renamed to the order's ID once synced
+ *     .muster/DIR/incoming/    a restore: `part` during the download, renamed to the request's ID once synced
  */
 
 import { existsSync } from 'node:fs'
@@ -35,9 +35,9 @@ import { Transfers } from './transfer.ts'
 import { writersOf } from './writers.ts'
 
 /** How long an unused mirror (a volume's local copy for backups) is kept before it is deleted. */
-const UNUSED_MS = 2 * DAY_MS
+const UNUSED_MIRROR_TTL_MS = 2 * DAY_MS
 
-const beside = (path: string, ...parts: string[]): string =>
+const workPathOf = (path: string, ...parts: string[]): string =>
   join(dirname(path), '.muster', basename(path), ...parts)
 
 export class VolumeMachine {
@@ -46,12 +46,12 @@ export class VolumeMachine {
    * When a server last checked each volume's directory. A server does so just before it runs the app's dump command, so
    * a file that is older than this time cannot be the new dump.
    */
-  readonly #lookedAt = new Map<string, number>()
+  readonly #lastCheckedAt = new Map<string, number>()
   readonly #directory: string
   readonly #cgroups: string
   readonly #clock: Clock
   readonly #transfers: Transfers
-  readonly #pauseNote: string
+  readonly #pauseRecordFile: string
   /** This file lists the paths of the volumes that have a local copy for backups, one per line. */
   readonly #mirrorsFile: string
   /** One request queue per volume path. */
@@ -60,48 +60,48 @@ export class VolumeMachine {
    * Volumes are copied one at a time, because two volumes may share a pod, which the first copy to
    * finish would unpause.
    */
-  readonly #copies = new SerialQueue()
+  readonly #copyQueue = new SerialQueue()
 
   constructor(directory: string, cgroups: string, clock: Clock) {
     this.#clock = clock
     this.#transfers = new Transfers(cgroups, clock)
     this.#directory = directory
     this.#cgroups = cgroups
-    this.#pauseNote = join(directory, 'paused')
+    this.#pauseRecordFile = join(directory, 'paused')
     this.#mirrorsFile = join(directory, 'mirrors')
     this.setAside = new SetAsideCopies(join(directory, 'directories'))
-    void this.#copies.run(() => thawNoted(this.#pauseNote)).catch(() => undefined)
+    void this.#copyQueue.run(() => thawNoted(this.#pauseRecordFile)).catch(() => undefined)
   }
 
   readonly handlers: Omit<CallHandlers, 'backups' | 'wake'> = {
     look: this.#queued(async ({ path }) => {
-      this.#lookedAt.set(path, this.#clock.now())
-      return !existsSync(path) ? 'missing' : existsSync(beside(path, 'known')) ? 'known' : 'unknown'
+      this.#lastCheckedAt.set(path, this.#clock.now())
+      return !existsSync(path) ? 'missing' : existsSync(workPathOf(path, 'known')) ? 'known' : 'unknown'
     }),
     save: this.#queued((request, signal) => this.#save(request, signal)),
     clear: this.#queued(async (request, signal) => {
-      await this.#transfers.stopReceiving(beside(request.path, 'incoming'))
-      return await clear(request, signal)
+      await this.#transfers.stopReceiving(workPathOf(request.path, 'incoming'))
+      return await prepareIncoming(request, signal)
     }),
     receive: this.#queued((request, signal) =>
-      this.#transfers.receive(beside(request.path, 'incoming'), request, signal),
+      this.#transfers.receive(workPathOf(request.path, 'incoming'), request, signal),
     ),
     send: this.#queued(async (request, signal) => {
-      await requireDisks(request.path, beside(request.path, 'mounts'))
+      await requireDisks(request.path, workPathOf(request.path, 'mounts'))
       if (request.isFinal) await this.#requireUnused(request.path)
       return await this.#transfers.send(request, signal)
     }),
     seal: this.#queued((request, signal) =>
-      this.#transfers.seal(beside(request.path, 'incoming'), request, signal),
+      this.#transfers.seal(workPathOf(request.path, 'incoming'), request, signal),
     ),
-    fetch: this.#queued(fetchBeside),
+    fetch: this.#queued(downloadSnapshot),
     swap: this.#queued((request) => this.#swap(request)),
     retire: this.#queued(async ({ path }) => {
-      await this.#transfers.stopReceiving(beside(path, 'incoming'))
+      await this.#transfers.stopReceiving(workPathOf(path, 'incoming'))
       await this.#requireUnused(path)
-      const aside = await this.setAside.add(path, this.#clock.now())
-      await removeTree(beside(path))
-      return aside
+      const previousDataPath = await this.setAside.add(path, this.#clock.now())
+      await removeTree(workPathOf(path))
+      return previousDataPath
     }),
   }
 
@@ -112,18 +112,25 @@ export class VolumeMachine {
   async sweep(): Promise<void> {
     const mirrored = await readPaths(this.#mirrorsFile)
     for (const path of mirrored) {
-      const isNeedless = async (): Promise<boolean> => {
-        const stamps = await stat(beside(path, 'mirror', 'stamps.json')).catch(() => null)
-        if (stamps === null || !existsSync(path) || this.#clock.now() - stamps.mtimeMs > UNUSED_MS) {
+      const isUnneeded = async (): Promise<boolean> => {
+        const stamps = await stat(workPathOf(path, 'mirror', 'stamps.json')).catch(() => null)
+        if (
+          stamps === null ||
+          !existsSync(path) ||
+          this.#clock.now() - stamps.mtimeMs > UNUSED_MIRROR_TTL_MS
+        ) {
           return true
         }
         return !(await hasRoom(path, 0, 'backup'))
       }
 
-      if (existsSync(beside(path, 'mirror')) && (await isNeedless())) {
-        await this.#queueOf(path).run(async () => (await isNeedless()) && removeTree(beside(path, 'mirror')))
+      if (existsSync(workPathOf(path, 'mirror')) && (await isUnneeded())) {
+        await this.#queueOf(path).run(
+          async () => (await isUnneeded()) && removeTree(workPathOf(path, 'mirror')),
+        )
       }
     }
+
     await this.setAside.track(mirrored)
     await this.setAside.scan()
   }
@@ -166,39 +173,42 @@ export class VolumeMachine {
   }
 
   async #save(
-    { path, repository, method, about, isUrgent }: Asks<'save'>,
+    { path, repository, method, about: snapshotInfo, isUrgent }: Asks<'save'>,
     signal: AbortSignal,
   ): Promise<Saved> {
-    const pace = { signal, isUrgent }
-    const { restoresSparse } = await requireRestic(pace)
-    await requireDisks(path, beside(path, 'mounts'))
+    const jobOptions = { signal, isUrgent }
+    const { restoresSparse } = await requireRestic(jobOptions)
+    await requireDisks(path, workPathOf(path, 'mounts'))
     await markKnown(path)
     if (method.kind === 'stopped') await this.#requireUnused(path)
-    const misfit =
+
+    const inconsistency =
       method.kind === 'dump'
-        ? await whyNoDump(path, method, this.#lookedAt.get(path) ?? this.#clock.now(), pace)
+        ? await whyNoDump(path, method, this.#lastCheckedAt.get(path) ?? this.#clock.now(), jobOptions)
         : null
     const { source, ...saved } =
       method.kind === 'paused'
-        ? await this.#copies.run(() => this.#copy(path, method.pauseMs, pace))
+        ? await this.#copyQueue.run(() => this.#copy(path, method.pauseMs, jobOptions))
         : ({
             source: path,
-            kind: misfit !== null ? 'unfit' : method.kind === 'stopped' ? 'consistent' : method.kind,
+            kind: inconsistency !== null ? 'unfit' : method.kind === 'stopped' ? 'consistent' : method.kind,
             pausedMs: 0,
-            misfit,
+            misfit: inconsistency,
           } as const)
-    const bytes = await sizeOf(source, 'apparent', pace)
-    const diskBytes = await sizeOf(source, 'allocated', pace)
+
+    const bytes = await sizeOf(source, 'apparent', jobOptions)
+    const diskBytes = await sizeOf(source, 'allocated', jobOptions)
     // restic detects changes by timestamps, which miss mmap writes. A move must lose nothing, so it rereads all files.
     const distrustsTimes = method.kind === 'stopped'
     await saveDirectory(
       repository,
       source,
-      { ...about, kind: saved.kind, bytes, diskBytes },
-      { ...pace, distrustsTimes },
+      { ...snapshotInfo, kind: saved.kind, bytes, diskBytes },
+      { ...jobOptions, distrustsTimes },
     )
+
     // Check that the volume's disks are still mounted. If not, this throws, and the incomplete backup is discarded.
-    await requireDisks(path, beside(path, 'mounts'))
+    await requireDisks(path, workPathOf(path, 'mounts'))
     const isTooSparse =
       !restoresSparse && bytes > diskBytes && !(await hasRoom(path, bytes - diskBytes, 'restore'))
     return { ...saved, bytes, diskBytes, isTooSparse }
@@ -207,58 +217,61 @@ export class VolumeMachine {
   async #copy(
     volume: string,
     pauseMs: number,
-    pace: Pace,
+    jobOptions: Pace,
   ): Promise<Omit<Saved, 'bytes'> & { source: string }> {
-    const directory = beside(volume, 'mirror')
+    const directory = workPathOf(volume, 'mirror')
     try {
       const mirrored = (await readPaths(this.#mirrorsFile)).filter((path) =>
-        existsSync(beside(path, 'mirror')),
+        existsSync(workPathOf(path, 'mirror')),
       )
       await makeDirectoryDurably(this.#directory)
       if (!mirrored.includes(volume)) await writeDurably(this.#mirrorsFile, [...mirrored, volume].join('\n'))
-      const { path, pausedMs } = await withinRoom(beside(volume), 'backup', pace.signal, (signal) =>
+
+      const { path, pausedMs } = await withinRoom(workPathOf(volume), 'backup', jobOptions.signal, (signal) =>
         copyConsistently({
-          ...pace,
+          ...jobOptions,
           signal,
           volume,
           directory,
           pauseMs,
           cgroups: this.#cgroups,
-          pauseNote: this.#pauseNote,
+          pauseNote: this.#pauseRecordFile,
           clock: this.#clock,
         }),
       )
       return { source: path, kind: 'consistent', pausedMs, misfit: null }
     } catch (error) {
-      pace.signal.throwIfAborted()
+      jobOptions.signal.throwIfAborted()
       if (!(error instanceof InconsistentCopy)) await removeTree(directory)
-      const misfit = `${error instanceof NoRoom ? 'there is no room for a copy: ' : ''}${errorText(error)}`
-      return { source: volume, kind: 'unfit', pausedMs: 0, misfit: misfit.slice(0, 1_000) }
+      const inconsistency = `${error instanceof NoRoom ? 'there is no room for a copy: ' : ''}${errorText(error)}`
+      return { source: volume, kind: 'unfit', pausedMs: 0, misfit: inconsistency.slice(0, 1_000) }
     }
   }
 
-  async #swap({ path, order }: Asks<'swap'>): Promise<string | null> {
-    const incoming = beside(path, 'incoming', order)
+  async #swap({ path, order: requestId }: Asks<'swap'>): Promise<string | null> {
+    const incoming = workPathOf(path, 'incoming', requestId)
     const [restored] = await readdir(incoming)
     // If the staging directory is empty, an earlier call has already moved the restored data into place.
     if (restored === undefined) return null
+
     await this.#requireUnused(path)
     await markKnown(path)
-    const aside = await this.setAside.add(path, this.#clock.now())
+    const previousDataPath = await this.setAside.add(path, this.#clock.now())
+
     let isInPlace = false
     try {
       await rename(join(incoming, restored), path)
       isInPlace = true
       await syncDirectory(dirname(path))
       await syncDirectory(incoming)
-      await rm(beside(path, 'mounts'), { force: true })
+      await rm(workPathOf(path, 'mounts'), { force: true })
     } catch (error) {
       // The server restarts the app after an error, so the previous data must be back in its place.
       if (isInPlace) await rename(path, join(incoming, restored)).catch(() => undefined)
-      if (aside !== null) await putBack(aside, path, error)
+      if (previousDataPath !== null) await putBack(previousDataPath, path, error)
       throw error
     }
-    return aside
+    return previousDataPath
   }
 
   async #requireUnused(path: string): Promise<void> {
@@ -269,50 +282,57 @@ export class VolumeMachine {
 }
 
 async function markKnown(path: string): Promise<void> {
-  await makeDirectoryDurably(beside(path))
-  if (!existsSync(beside(path, 'known'))) await writeDurably(beside(path, 'known'), '')
+  await makeDirectoryDurably(workPathOf(path))
+  if (!existsSync(workPathOf(path, 'known'))) await writeDurably(workPathOf(path, 'known'), '')
 }
 
-async function clear({ path, bytes, diskBytes = bytes }: Asks<'clear'>, signal: AbortSignal): Promise<null> {
+async function prepareIncoming(
+  { path, bytes, diskBytes = bytes }: Asks<'clear'>,
+  signal: AbortSignal,
+): Promise<null> {
   const { restoresSparse } = await requireRestic({ signal, isUrgent: true })
-  const needed = restoresSparse ? Math.min(bytes, diskBytes) : bytes
-  await makeDirectoryDurably(beside(path))
+  const requiredBytes = restoresSparse ? Math.min(bytes, diskBytes) : bytes
+  await makeDirectoryDurably(workPathOf(path))
   await requireNoMounts(
     path,
     'muster cannot move a mount point aside for the restore: unmount it, or copy the files back with `muster volume get`',
   )
-  await removeTree(beside(path, 'incoming'))
-  if (!(await hasRoom(beside(path), needed, 'restore'))) await removeTree(beside(path, 'mirror'))
-  await requireRoom(beside(path), needed, 'restore').catch((error: unknown) => {
-    throw needed > diskBytes ? new NoRoom(errorText(error), SPARSE_HINT) : error
+
+  await removeTree(workPathOf(path, 'incoming'))
+  if (!(await hasRoom(workPathOf(path), requiredBytes, 'restore')))
+    await removeTree(workPathOf(path, 'mirror'))
+  await requireRoom(workPathOf(path), requiredBytes, 'restore').catch((error: unknown) => {
+    throw requiredBytes > diskBytes ? new NoRoom(errorText(error), SPARSE_HINT) : error
   })
   return null
 }
 
-async function fetchBeside(
-  { path, repository, snapshot, order }: Asks<'fetch'>,
+async function downloadSnapshot(
+  { path, repository, snapshot, order: requestId }: Asks<'fetch'>,
   ended: AbortSignal,
 ): Promise<null> {
-  const part = beside(path, 'incoming', 'part')
-  await makeDirectoryDurably(part)
+  const partialPath = workPathOf(path, 'incoming', 'part')
+  await makeDirectoryDurably(partialPath)
   try {
-    await withinRoom(part, 'restore', ended, (signal) =>
-      restoreSnapshot(repository, snapshot, part, { signal, isUrgent: true }),
+    await withinRoom(partialPath, 'restore', ended, (signal) =>
+      restoreSnapshot(repository, snapshot, partialPath, { signal, isUrgent: true }),
     )
+
     // Check the untrusted restored data, because a symlink in place of the volume would expose a host
     // directory to the pod.
-    const [top, ...more] = await readdir(part, { withFileTypes: true })
-    if (!top?.isDirectory() || more.length > 0) {
+    const [topEntry, ...otherEntries] = await readdir(partialPath, { withFileTypes: true })
+    if (!topEntry?.isDirectory() || otherEntries.length > 0) {
       throw new VolumeError(
         'cannot restore the backup: it must contain exactly one top-level directory',
         'choose another backup with --at',
       )
     }
-    await runTool('sync', ['--file-system', part], { signal: ended, isUrgent: true })
-    await rename(part, beside(path, 'incoming', order))
-    await syncDirectory(dirname(part))
+
+    await runTool('sync', ['--file-system', partialPath], { signal: ended, isUrgent: true })
+    await rename(partialPath, workPathOf(path, 'incoming', requestId))
+    await syncDirectory(dirname(partialPath))
     return null
   } finally {
-    await removeTree(part)
+    await removeTree(partialPath)
   }
 }

@@ -9,27 +9,29 @@ import { type Mount, mountOf, parseMountInfo } from '../../../host/base/files/mo
  * The errors that mean that a file describes no process: the process or cgroup has ended, the process is a zombie
  * (EINVAL), or the cgroup is threaded, so that its parent lists its processes (ENOTSUP).
  */
-const NO_PROCESS: readonly unknown[] = ['ENOENT', 'ESRCH', 'ENODEV', 'EINVAL', 'ENOTSUP']
+const NO_PROCESS_CODES: readonly unknown[] = ['ENOENT', 'ESRCH', 'ENODEV', 'EINVAL', 'ENOTSUP']
 
 /** Reads a file of a process or cgroup. Any other error is thrown, because it could hide a pod that writes. */
-async function textOf(path: string): Promise<string> {
+async function readProcessFile(path: string): Promise<string> {
   try {
     return await readFile(path, 'utf8')
   } catch (error) {
-    if (NO_PROCESS.includes(errorCode(error))) return ''
+    if (NO_PROCESS_CODES.includes(errorCode(error))) return ''
     throw error
   }
 }
 
 /** Returns the PIDs in a cgroup and its descendants, as one list per cgroup. */
-async function processesIn(group: string): Promise<string[][]> {
-  const own = (await textOf(join(group, 'cgroup.procs'))).split('\n').filter((pid) => pid !== '')
-  return [own, ...(await Promise.all((await childCgroups(group)).map(processesIn))).flat()]
+async function processesIn(cgroup: string): Promise<string[][]> {
+  const directPids = (await readProcessFile(join(cgroup, 'cgroup.procs')))
+    .split('\n')
+    .filter((pid) => pid !== '')
+  return [directPids, ...(await Promise.all((await childCgroups(cgroup)).map(processesIn))).flat()]
 }
 
 async function mountsOfAny(pids: readonly string[]): Promise<Mount[]> {
   for (const pid of pids) {
-    const text = await textOf(`/proc/${pid}/mountinfo`)
+    const text = await readProcessFile(`/proc/${pid}/mountinfo`)
     if (text !== '') return parseMountInfo(text)
   }
   return []
@@ -39,12 +41,12 @@ async function mountsOfAny(pids: readonly string[]): Promise<Mount[]> {
 export async function writersOf(path: string, cgroups: string): Promise<string[]> {
   const disk = mountOf(await mountsOfAny(['self']), path)
   if (disk === null) throw new Error(`cannot find the file system that contains ${path}`)
-  const within = join(disk.root, relative(disk.point, path), '/')
+  const pathOnDisk = join(disk.root, relative(disk.point, path), '/')
 
   const isOfVolume = ({ source, root, point, isReadOnly }: Mount): boolean =>
     source === disk.source &&
     !isReadOnly &&
-    join(root, '/').startsWith(within) &&
+    join(root, '/').startsWith(pathOnDisk) &&
     // Ignore mounts under the kubelet's pod directories. Monitoring and CSI pods see every volume there, and must not
     // be counted as writers of this volume.
     !/\/pods\/[^/]+\/volume(s|-subpaths)\//.test(point)
@@ -61,7 +63,9 @@ export async function writersOf(path: string, cgroups: string): Promise<string[]
 export async function mappedInodes(pods: readonly string[]): Promise<Set<string>> {
   const inodes = new Set<string>()
   for (const pid of (await Promise.all(pods.map(processesIn))).flat(2)) {
-    for (const [, inode = ''] of (await textOf(`/proc/${pid}/maps`)).matchAll(/^\S+ .w.s \S+ \S+ (\d+)/gm)) {
+    for (const [, inode = ''] of (await readProcessFile(`/proc/${pid}/maps`)).matchAll(
+      /^\S+ .w.s \S+ \S+ (\d+)/gm,
+    )) {
       inodes.add(inode)
     }
   }
