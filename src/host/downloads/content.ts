@@ -10,6 +10,7 @@ import { BlockIndex } from './blocks/block-index.ts'
 import { ByteRateLimit } from './byte-rate-limit.ts'
 import { Download } from './download.ts'
 import type { ContentNetwork, LogAndCount, Progress } from './download-options.ts'
+import { DownloadSlots } from './download-slots.ts'
 import { checksumMismatch, problemOf } from './errors.ts'
 import { FILE_PROTOCOL } from './file-protocol.ts'
 import type { OriginOptions } from './origin.ts'
@@ -19,8 +20,6 @@ import { ContentStore } from './store.ts'
 
 export type { ContentNetwork, Progress } from './download-options.ts'
 
-/** The maximum number of concurrent downloads. More would only compete for bandwidth. */
-const CONCURRENT_DOWNLOADS_MAX = 2
 /** How long an uploaded file is kept although nothing needs it. Its command may still be waiting for a confirmation. */
 export const UPLOAD_KEPT_MS = 24 * 3_600_000
 
@@ -94,228 +93,283 @@ interface ActiveDownload {
   readonly controller: AbortController
   readonly path: Promise<string>
   readonly listeners: Set<(progress: Progress) => void>
-  waiting: number
+  /** How many callers are waiting for this download. */
+  waiterCount: number
 }
 
 export async function startContent(options: ContentOptions): Promise<Content> {
-  const store = await ContentStore.open(options.directory)
-  const sending = new ByteRateLimit(options.bytesPerSecond)
-  const receiving = new ByteRateLimit(options.bytesPerSecond)
-  const downloads = new Map<string, ActiveDownload>()
-  /** The monotonic time until which each adopted file is exempt from garbage collection. */
-  const pinned = new Map<string, number>()
-  const offered = new Set<string>()
-  const collections = new Set<Promise<string[]>>()
-  const withheld = new Set<string>()
-  const stopping = new AbortController()
-  const throttle = new LogThrottle()
-  const queue = new Set<() => void>()
-  let active = 0
-  const wanted = new Map<ArtefactOwner, readonly string[]>()
-  let network: ContentNetwork | null = null
+  return new ContentService(await ContentStore.open(options.directory), options)
+}
 
-  const open = async (sha256: string): Promise<ServedFile | null> => {
+/** The public members are arrow functions, because callers pass them on as callbacks. */
+class ContentService implements Content {
+  readonly #store: ContentStore
+  readonly #options: ContentOptions
+  readonly #sendRateLimit: ByteRateLimit
+  readonly #receiveRateLimit: ByteRateLimit
+  readonly #downloads = new Map<string, ActiveDownload>()
+  readonly #slots = new DownloadSlots()
+  /** The checksums that each component has declared with {@link keep}. */
+  readonly #neededByOwner = new Map<ArtefactOwner, readonly string[]>()
+  /** The monotonic time until which each adopted file is exempt from garbage collection. */
+  readonly #pinnedUntil = new Map<string, number>()
+  readonly #offeredFiles = new Set<string>()
+  readonly #withheldFiles = new Set<string>()
+  readonly #runningCollections = new Set<Promise<string[]>>()
+  readonly #stopping = new AbortController()
+  readonly #logThrottle = new LogThrottle()
+  #network: ContentNetwork | null = null
+
+  constructor(store: ContentStore, options: ContentOptions) {
+    this.#store = store
+    this.#options = options
+    this.#sendRateLimit = new ByteRateLimit(options.bytesPerSecond)
+    this.#receiveRateLimit = new ByteRateLimit(options.bytesPerSecond)
+  }
+
+  readonly join: Content['join'] = async (network) => {
+    this.#network = network
+    await serveFiles(network.streams, {
+      protocol: FILE_PROTOCOL,
+      pace: this.#sendRateLimit,
+      fileStatus: ({ file }, peer) => this.#fileStatus(file, peer),
+      mayHave: network.isMember,
+      onBreach: (peer, reason) => this.#logProtocolViolation(peer, reason),
+    })
+  }
+
+  readonly ensure: Content['ensure'] = async (requested, ensureOptions = {}) => {
+    const artefact = artefactSchema.parse(requested)
+    const { sha256 } = artefact
+    this.#stopping.signal.throwIfAborted()
+    ensureOptions.signal?.throwIfAborted()
+    if ((await this.#openStored(sha256)) !== null) return this.#store.path(sha256)
+
+    const { similar = [], signal = this.#stopping.signal } = ensureOptions
+    const localBlocks = similar.length === 0 ? null : await BlockIndex.of(similar, signal)
+    this.#stopping.signal.throwIfAborted()
+
+    for (;;) {
+      const entry = this.#downloads.get(sha256)
+      if (entry === undefined) {
+        return await this.#waitForDownload(this.#startDownload(artefact, localBlocks), ensureOptions)
+      }
+      if (!entry.controller.signal.aborted) return await this.#waitForDownload(entry, ensureOptions)
+
+      // The previous download of this file was cancelled. Wait for it to end before starting a new one.
+      await entry.path.catch(() => undefined)
+    }
+  }
+
+  readonly adoptLocal: Content['adoptLocal'] = async (path, retentionMs) => {
+    const name = basename(path)
+    const storedFile = path === this.#store.path(name) ? this.#store.known(name) : null
+    if (storedFile !== null) return { sha256: name, size: storedFile.bytes, url: null, name }
+
+    const { found: sha256, size } = await this.#store.adopt(path, null, this.#stopping.signal)
+    this.#pin(sha256, retentionMs)
+    // The cache's garbage collection may have deleted the new copy before the previous line marked it as in use. In
+    // that case, copy the file again.
+    await this.#ensureCopy(sha256, path)
+    return { sha256, size, url: null, name }
+  }
+
+  readonly adoptPart: Content['adoptPart'] = (part) => this.#store.complete(part.sum(), part)
+
+  readonly adoptText: Content['adoptText'] = async (name, text, retentionMs) => {
+    const bytes = Buffer.from(text)
+    const sha256 = sha256Hex(bytes)
+    this.#withheldFiles.add(sha256)
+    this.#pin(sha256, retentionMs)
+
+    await Promise.allSettled(this.#runningCollections)
+    await this.#store.take(
+      { name, sha256, size: bytes.length },
+      Readable.from([bytes]),
+      this.#stopping.signal,
+    )
+    return { sha256, size: bytes.length, url: null, name }
+  }
+
+  readonly adoptFromPeer: Content['adoptFromPeer'] = async ({ name, sha256 }, signal) => {
+    this.#withheldFiles.add(sha256)
+    this.#pin(sha256, UPLOAD_KEPT_MS)
+
+    await Promise.allSettled(this.#runningCollections)
+    await this.ensure({ name, sha256, size: null, url: null }, { signal })
+  }
+
+  readonly withhold: Content['withhold'] = (sha256) => {
+    this.#withheldFiles.add(sha256)
+  }
+
+  readonly offer: Content['offer'] = async (sha256, path) => {
+    this.#offeredFiles.add(sha256)
+    await this.#ensureCopy(sha256, path)
+  }
+
+  readonly take: Content['take'] = async (artefact, chunks, signal) =>
+    await this.#store.take(artefact, chunks, AbortSignal.any([signal, this.#stopping.signal]))
+
+  readonly find: Content['find'] = async (sha256) =>
+    (await this.#openStored(sha256)) === null ? null : this.#store.path(sha256)
+
+  readonly isShared: Content['isShared'] = async (sha256) =>
+    !this.#withheldFiles.has(sha256) && (await this.#openStored(sha256)) !== null
+
+  readonly keep: Content['keep'] = async (sha256s, owner = 'distribution') => {
+    this.#neededByOwner.set(owner, [...sha256s])
+    if (owner === 'distribution') this.#offeredFiles.clear()
+    return await this.#collectGarbage()
+  }
+
+  readonly facts: Content['facts'] = () =>
+    [...this.#downloads.values()].map(({ download: { artefact, progress } }) => ({ artefact, progress }))
+
+  readonly problems: Content['problems'] = () =>
+    [...this.#downloads.values()].flatMap(({ download: { problem } }) =>
+      problem === null ? [] : [problemOf(problem)],
+    )
+
+  readonly stop: Content['stop'] = async () => {
+    const reason = new Error('content has stopped')
+    this.#stopping.abort(reason)
+
+    const downloads = [...this.#downloads.values()]
+    for (const { controller } of downloads) controller.abort(reason)
+    await Promise.allSettled(downloads.map(({ path }) => path))
+    await this.#store.close()
+  }
+
+  /** Returns the complete, verified file, or null if it is missing or unreadable. */
+  async #openStored(sha256: string): Promise<ServedFile | null> {
     try {
-      return await store.whole(sha256)
+      return await this.#store.whole(sha256)
     } catch (error) {
-      options.log('warn', 'content.unreadable', { sha256, message: String(error) })
+      this.#options.log('warn', 'content.unreadable', { sha256, message: String(error) })
       return null
     }
   }
 
-  const fileStatus = async (
-    { file: sha256 }: { readonly file: string },
-    peer: NodeId,
-  ): Promise<FileStatus> => {
-    const isWithheld = withheld.has(sha256) && network?.mayHaveManifests(peer) !== true
-    const given = isWithheld ? null : await open(sha256)
-    const nothing = { given, wants: false, asks: false, follows: false, failed: false, wrong: null }
-    return given === null && !isWithheld ? (downloads.get(sha256)?.download.status ?? nothing) : nothing
+  /** Describes a file to a peer. A file that is withheld from that peer looks as if this machine did not know it. */
+  async #fileStatus(sha256: string, peer: NodeId): Promise<FileStatus> {
+    const isWithheld = this.#withheldFiles.has(sha256) && this.#network?.mayHaveManifests(peer) !== true
+    const storedFile = isWithheld ? null : await this.#openStored(sha256)
+    const idleStatus = {
+      given: storedFile,
+      wants: false,
+      asks: false,
+      follows: false,
+      failed: false,
+      wrong: null,
+    }
+    if (storedFile !== null || isWithheld) return idleStatus
+    return this.#downloads.get(sha256)?.download.status ?? idleStatus
   }
 
-  const onBreach = (peer: NodeId, why: string): void => {
-    options.count('content.breach')
-    if (throttle.mayLog(peer, performance.now())) options.log('warn', 'content.breach', { peer, why })
+  #logProtocolViolation(peer: NodeId, reason: string): void {
+    this.#options.count('content.breach')
+    if (this.#logThrottle.mayLog(peer, performance.now())) {
+      this.#options.log('warn', 'content.breach', { peer, why: reason })
+    }
   }
 
-  /** Waits until a download may start. A cancelled download leaves the queue at once, and then ends by itself. */
-  const acquire = (signal: AbortSignal): Promise<void> =>
-    new Promise((resolve) => {
-      const start = (): void => {
-        signal.removeEventListener('abort', start)
-        queue.delete(start)
-        active += 1
-        resolve()
-      }
-
-      if (active < CONCURRENT_DOWNLOADS_MAX) return start()
-      queue.add(start)
-      signal.addEventListener('abort', start)
-    })
-
-  const release = (): void => {
-    active -= 1
-    const [next] = queue
-    if (active < CONCURRENT_DOWNLOADS_MAX) next?.()
+  /** Exempts a file from garbage collection for at least `retentionMs`. */
+  #pin(sha256: string, retentionMs = Number.POSITIVE_INFINITY): void {
+    const previousExpiry = this.#pinnedUntil.get(sha256) ?? 0
+    this.#pinnedUntil.set(sha256, Math.max(previousExpiry, performance.now() + retentionMs))
   }
 
-  const pin = (sha256: string, retentionMs = Number.POSITIVE_INFINITY): void => {
-    pinned.set(sha256, Math.max(pinned.get(sha256) ?? 0, performance.now() + retentionMs))
-  }
+  /** Deletes the unneeded files and returns their checksums. Does nothing until every owner has declared its needs. */
+  async #collectGarbage(): Promise<string[]> {
+    if (ARTEFACT_OWNERS.some((owner) => !this.#neededByOwner.has(owner))) return []
 
-  const collect = async (): Promise<string[]> => {
-    if (ARTEFACT_OWNERS.some((owner) => !wanted.has(owner))) return []
-    for (const [sha256, until] of pinned) if (until <= performance.now()) pinned.delete(sha256)
-    const kept = [...wanted.values()].flat()
-    const collection = store.collect(new Set([...kept, ...pinned.keys(), ...offered, ...downloads.keys()]))
-    collections.add(collection)
-    const gone = await collection.finally(() => collections.delete(collection))
-    for (const sha256 of gone) options.log('info', 'content.removed', { sha256 })
-    return gone
+    for (const [sha256, expiresAt] of this.#pinnedUntil) {
+      if (expiresAt <= performance.now()) this.#pinnedUntil.delete(sha256)
+    }
+    const filesInUse = new Set([
+      ...[...this.#neededByOwner.values()].flat(),
+      ...this.#pinnedUntil.keys(),
+      ...this.#offeredFiles,
+      ...this.#downloads.keys(),
+    ])
+
+    const collection = this.#store.collect(filesInUse)
+    this.#runningCollections.add(collection)
+    const removedFiles = await collection.finally(() => this.#runningCollections.delete(collection))
+
+    for (const sha256 of removedFiles) this.#options.log('info', 'content.removed', { sha256 })
+    return removedFiles
   }
 
   /**
    * Copies a local file into the download cache, unless it is already there. The caller must first mark the checksum as
    * in use, or the cache's garbage collection could delete the copy.
    */
-  const ensureCopy = async (sha256: string, path: string): Promise<void> => {
+  async #ensureCopy(sha256: string, path: string): Promise<void> {
     // Wait for running garbage collections of the store. They may have started before this file was marked as in use,
     // and could delete it after the check below.
-    await Promise.allSettled(collections)
-    if ((await store.names()).whole.includes(sha256)) return
-    const { found } = await store.adopt(path, sha256, stopping.signal)
-    if (found !== sha256) throw checksumMismatch({ name: basename(path), sha256 }, path, found)
+    await Promise.allSettled(this.#runningCollections)
+    if ((await this.#store.names()).whole.includes(sha256)) return
+
+    const { found: actualSha256 } = await this.#store.adopt(path, sha256, this.#stopping.signal)
+    if (actualSha256 !== sha256) throw checksumMismatch({ name: basename(path), sha256 }, path, actualSha256)
   }
 
-  const begin = (artefact: Artefact, known: BlockIndex | null): ActiveDownload => {
-    const { sha256 } = artefact
+  #startDownload(artefact: Artefact, localBlocks: BlockIndex | null): ActiveDownload {
     const controller = new AbortController()
     const listeners = new Set<(progress: Progress) => void>()
     const download = new Download(artefact, controller.signal, {
-      store,
-      origin: options.origin,
-      pace: receiving,
-      known,
-      network: () => network,
-      makeRoom: async () => void (await collect()),
+      store: this.#store,
+      origin: this.#options.origin,
+      pace: this.#receiveRateLimit,
+      known: localBlocks,
+      network: () => this.#network,
+      makeRoom: async () => void (await this.#collectGarbage()),
       onProgress: (progress) => {
         for (const listener of listeners) listener(progress)
       },
-      log: (...line) => options.log(...line),
-      count: (...what) => options.count(...what),
+      log: (...args) => this.#options.log(...args),
+      count: (...args) => this.#options.count(...args),
     })
 
-    const run = async (): Promise<string> => {
-      await acquire(controller.signal)
-      try {
-        return await download.run()
-      } finally {
-        release()
-        downloads.delete(sha256)
-      }
-    }
+    const path = this.#runInSlot(download, controller.signal)
+    path.catch(() => undefined)
 
-    const entry: ActiveDownload = { download, controller, path: run(), listeners, waiting: 0 }
-    entry.path.catch(() => undefined)
-    downloads.set(sha256, entry)
+    const entry: ActiveDownload = { download, controller, path, listeners, waiterCount: 0 }
+    this.#downloads.set(artefact.sha256, entry)
     return entry
   }
 
-  const join = async (entry: ActiveDownload, { signal, progress }: EnsureOptions): Promise<string> => {
-    entry.waiting += 1
-    if (progress !== undefined) entry.listeners.add(progress)
-    const given = signal ?? stopping.signal
-    const left = Promise.withResolvers<never>()
-    const leave = (): void => left.reject(given.reason)
-    given.addEventListener('abort', leave)
-    if (given.aborted) leave()
+  async #runInSlot(download: Download, signal: AbortSignal): Promise<string> {
+    await this.#slots.acquire(signal)
     try {
-      return await Promise.race([entry.path, left.promise])
+      return await download.run()
     } finally {
-      given.removeEventListener('abort', leave)
-      if (progress !== undefined) entry.listeners.delete(progress)
-      entry.waiting -= 1
-      // Cancel the download when the last caller stops waiting. A later download resumes the partial file.
-      if (entry.waiting === 0) entry.controller.abort(given.reason)
+      this.#slots.release()
+      this.#downloads.delete(download.artefact.sha256)
     }
   }
 
-  const content: Content = {
-    join: async (joined) => {
-      network = joined
-      const server = { pace: sending, fileStatus, mayHave: joined.isMember, onBreach }
-      await serveFiles(joined.streams, { protocol: FILE_PROTOCOL, ...server })
-    },
-    ensure: async (given, ensuring = {}) => {
-      const artefact = artefactSchema.parse(given)
-      stopping.signal.throwIfAborted()
-      ensuring.signal?.throwIfAborted()
-      if ((await open(artefact.sha256)) !== null) return store.path(artefact.sha256)
-      const { similar = [], signal = stopping.signal } = ensuring
-      const known = similar.length === 0 ? null : await BlockIndex.of(similar, signal)
-      stopping.signal.throwIfAborted()
-      for (let entry = downloads.get(artefact.sha256); ; entry = downloads.get(artefact.sha256)) {
-        if (entry === undefined) return await join(begin(artefact, known), ensuring)
-        if (!entry.controller.signal.aborted) return await join(entry, ensuring)
-        // The previous download of this file was cancelled. Wait for it to end before starting a new one.
-        await entry.path.catch(() => undefined)
-      }
-    },
-    adoptLocal: async (path, retentionMs) => {
-      const own = path === store.path(basename(path)) ? store.known(basename(path)) : null
-      if (own !== null) return { sha256: basename(path), size: own.bytes, url: null, name: basename(path) }
-      const { found, size } = await store.adopt(path, null, stopping.signal)
-      pin(found, retentionMs)
-      // The cache's garbage collection may have deleted the new copy before the previous line marked it as in use. In
-      // that case, copy the file again.
-      await ensureCopy(found, path)
-      return { sha256: found, size, url: null, name: basename(path) }
-    },
-    adoptPart: (part) => store.complete(part.sum(), part),
-    adoptText: async (name, text, retentionMs) => {
-      const bytes = Buffer.from(text)
-      const sha256 = sha256Hex(bytes)
-      withheld.add(sha256)
-      pin(sha256, retentionMs)
-      await Promise.allSettled(collections)
-      await store.take({ name, sha256, size: bytes.length }, Readable.from([bytes]), stopping.signal)
-      return { sha256, size: bytes.length, url: null, name }
-    },
-    adoptFromPeer: async ({ name, sha256 }, signal) => {
-      withheld.add(sha256)
-      pin(sha256, UPLOAD_KEPT_MS)
-      await Promise.allSettled(collections)
-      await content.ensure({ name, sha256, size: null, url: null }, { signal })
-    },
-    withhold: (sha256) => void withheld.add(sha256),
-    offer: async (sha256, path) => {
-      offered.add(sha256)
-      await ensureCopy(sha256, path)
-    },
-    take: async (artefact, chunks, signal) => {
-      return await store.take(artefact, chunks, AbortSignal.any([signal, stopping.signal]))
-    },
-    find: async (sha256) => ((await open(sha256)) === null ? null : store.path(sha256)),
-    isShared: async (sha256) => !withheld.has(sha256) && (await open(sha256)) !== null,
-    keep: async (sha256s, owner = 'distribution') => {
-      wanted.set(owner, [...sha256s])
-      if (owner === 'distribution') offered.clear()
-      return await collect()
-    },
-    facts: () =>
-      [...downloads.values()].map(({ download: { artefact, progress } }) => ({ artefact, progress })),
-    problems: () =>
-      [...downloads.values()].flatMap(({ download: { problem } }) =>
-        problem === null ? [] : [problemOf(problem)],
-      ),
-    stop: async () => {
-      const reason = new Error('content has stopped')
-      stopping.abort(reason)
-      const all = [...downloads.values()]
-      for (const { controller } of all) controller.abort(reason)
-      await Promise.allSettled(all.map(({ path }) => path))
-      await store.close()
-    },
+  /** Waits for a download that several callers may share, and returns the file's path. */
+  async #waitForDownload(entry: ActiveDownload, { signal, progress }: EnsureOptions): Promise<string> {
+    entry.waiterCount += 1
+    if (progress !== undefined) entry.listeners.add(progress)
+
+    const callerSignal = signal ?? this.#stopping.signal
+    const aborted = Promise.withResolvers<never>()
+    const onAbort = (): void => aborted.reject(callerSignal.reason)
+    callerSignal.addEventListener('abort', onAbort)
+    if (callerSignal.aborted) onAbort()
+
+    try {
+      return await Promise.race([entry.path, aborted.promise])
+    } finally {
+      callerSignal.removeEventListener('abort', onAbort)
+      if (progress !== undefined) entry.listeners.delete(progress)
+      entry.waiterCount -= 1
+      // Cancel the download when the last caller stops waiting. A later download resumes the partial file.
+      if (entry.waiterCount === 0) entry.controller.abort(callerSignal.reason)
+    }
   }
-  return content
 }

@@ -177,14 +177,7 @@ async function sendFile(
     for (let offset = startOffset; ; ) {
       await waitUntil(() => offset < servedFile.bytes || servedFile.isWhole)
       if (offset >= servedFile.bytes) break
-      // Choose how many bytes of the file to send next. A delta transfer (`inBlocks`) needs block-aligned reads, so at
-      // an unaligned offset, send only up to the next block boundary.
-      const maxLength = !inBlocks
-        ? READ_CHUNK_BYTES
-        : offset % BLOCK_BYTES === 0
-          ? PIECE_BYTES
-          : BLOCK_BYTES - (offset % BLOCK_BYTES)
-      const length = Math.min(maxLength, servedFile.bytes - offset)
+      const length = Math.min(maxChunkBytes(offset, inBlocks), servedFile.bytes - offset)
       const chunk =
         typeof source === 'string'
           ? await readAt(file, offset, length)
@@ -202,6 +195,16 @@ async function sendFile(
     unwatch()
     await file?.close()
   }
+}
+
+/**
+ * Returns how many bytes of the file to send next. A delta transfer needs block-aligned reads, so at an unaligned
+ * offset, it sends only up to the next block boundary.
+ */
+function maxChunkBytes(offset: number, isDeltaTransfer: boolean): number {
+  if (!isDeltaTransfer) return READ_CHUNK_BYTES
+  const offsetInBlock = offset % BLOCK_BYTES
+  return offsetInBlock === 0 ? PIECE_BYTES : BLOCK_BYTES - offsetInBlock
 }
 
 async function readAt(file: FileHandle | null, offset: number, length: number): Promise<Uint8Array> {

@@ -100,7 +100,7 @@ export class ContentStore {
     this.#register(sha256, part.bytes)
   }
 
-  /** Copies a local file into the store, unless its SHA-256 differs from the expected one. Null accepts any checksum. */
+  /** Copies a local file into the store, unless its SHA-256 is not the expected one. Null accepts any checksum. */
   async adopt(
     source: string,
     expectedSha256: string | null,

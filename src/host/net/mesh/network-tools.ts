@@ -8,6 +8,7 @@ import { deniedByPolicy, type MeshError, notPermitted, toolFailed, toolMissing }
 import { TOOL_TIMEOUT_MS } from './mesh-timing.ts'
 
 export type NetworkTool = 'ip' | 'wg'
+type ToolInput = { readonly text: string } | { readonly secret: string }
 
 /** Returns a minimal environment for child processes, because the daemon's environment may contain secrets. */
 export const toolEnvironment = (): Record<string, string> => ({
@@ -31,24 +32,9 @@ export const runTool = (
 export async function runNetworkTool(
   tool: NetworkTool,
   args: readonly string[],
-  stdin?: { readonly text: string } | { readonly secret: string },
+  stdin?: ToolInput,
 ): Promise<ProgramOutcome> {
-  const options = {
-    env: toolEnvironment(),
-    isEnvWhole: true,
-    timeoutMs: TOOL_TIMEOUT_MS,
-    killSignal: 'SIGKILL',
-  } as const
-  const result =
-    stdin === undefined
-      ? await runTool(tool, args, TOOL_TIMEOUT_MS)
-      : 'secret' in stdin
-        ? await runProgram('/bin/sh', ['-c', PIPE_SECRET_SCRIPT, tool, ...args], {
-            ...options,
-            input: stdin.secret,
-            killDescendants: true,
-          })
-        : await runProgram(tool, args, { ...options, input: stdin.text })
+  const result = await runWithInput(tool, args, stdin)
 
   if (result.errno === 'ENOENT' || isFromBusyBox(result)) throw toolMissing(tool)
   if (result.errno === 'EACCES') throw permissionError(tool, tool, result.errno)
@@ -58,6 +44,29 @@ export async function runNetworkTool(
     throw permissionError(tool, command, result.stderr)
   }
   return result
+}
+
+function runWithInput(
+  tool: NetworkTool,
+  args: readonly string[],
+  stdin?: ToolInput,
+): Promise<ProgramOutcome> {
+  if (stdin === undefined) return runTool(tool, args, TOOL_TIMEOUT_MS)
+
+  const options = {
+    env: toolEnvironment(),
+    isEnvWhole: true,
+    timeoutMs: TOOL_TIMEOUT_MS,
+    killSignal: 'SIGKILL',
+  } as const
+  if ('secret' in stdin) {
+    return runProgram('/bin/sh', ['-c', PIPE_SECRET_SCRIPT, tool, ...args], {
+      ...options,
+      input: stdin.secret,
+      killDescendants: true,
+    })
+  }
+  return runProgram(tool, args, { ...options, input: stdin.text })
 }
 
 /**

@@ -62,12 +62,11 @@ export class PathMtu {
    * Records the current route to the peer, and probes its MTU if the route has changed or a periodic probe is due.
    * Routes through a TCP tunnel are not probed, because a tunnel carries packets of any size.
    */
-  saw({ by, endpoint, via }: DatagramRoute, sentBytes: number): void {
+  saw(route: DatagramRoute, sentBytes: number): void {
     this.#sentBytes = sentBytes
     // Identify the path by its next hop and this machine's uplinks. A change of either triggers a new MTU probe,
     // because a backup uplink such as LTE may have a smaller MTU.
-    const nextHop =
-      by === 'relay' ? via : by === 'direct' && endpoint !== null ? hostOfEndpoint(endpoint) : null
+    const nextHop = nextHopOf(route)
     if (nextHop === null) return
 
     const pathKey = `${nextHop},${this.#options.uplinks()}`
@@ -75,7 +74,9 @@ export class PathMtu {
     this.#probedPathKey = pathKey
 
     const update =
-      pathKey === previousKey ? this.#setPodMtu() : this.#probe(pathKey, previousKey === null, by === 'relay')
+      pathKey === previousKey
+        ? this.#setPodMtu()
+        : this.#probe(pathKey, previousKey === null, route.by === 'relay')
     update.catch((error: Error) => {
       this.#options.log('warn', 'mesh.path.untried', { address: this.#address, message: error.message })
       this.#scheduleReprobe(pathKey, REPROBE_INTERVAL_MS)
@@ -172,6 +173,12 @@ export class PathMtu {
       await runNetworkTool('ip', ['route', 'change', range, 'via', address, 'dev', interfaceName, ...mtuArgs])
     }
   }
+}
+
+/** Returns the relay or host to which a route's UDP datagrams go first, or null if the route does not use UDP. */
+function nextHopOf({ by, endpoint, via }: DatagramRoute): string | null {
+  if (by === 'relay') return via
+  return by === 'direct' && endpoint !== null ? hostOfEndpoint(endpoint) : null
 }
 
 const hasHostRoute = (table: string, interfaceName: string, address: string): boolean => {

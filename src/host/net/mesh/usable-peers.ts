@@ -30,18 +30,18 @@ export function usablePeers(
   const peers: UsablePeer[] = []
   const refused: { id: NodeId; reason: string }[] = []
 
+  const refusalReason = (wireguardKey: Uint8Array, address: string): string | null => {
+    if (wireguardKey.length !== 32) return 'its key is not 32 bytes long'
+    const isInRange = ipaddr.IPv4.isValidFourPartDecimal(address) && ipaddr.IPv4.parse(address).match(range)
+    if (!isInRange) return `its address is not in ${spec.cidr}`
+    if (usedKeys.has(keyText(wireguardKey))) return 'another node has the same key'
+    if (usedAddresses.has(address)) return 'another node has the same address'
+    return null
+  }
+
   for (const { id, address, wireguardKey, endpoints } of spec.peers) {
     const publicKey = keyText(wireguardKey)
-    const reason =
-      wireguardKey.length !== 32
-        ? 'its key is not 32 bytes long'
-        : !ipaddr.IPv4.isValidFourPartDecimal(address) || !ipaddr.IPv4.parse(address).match(range)
-          ? `its address is not in ${spec.cidr}`
-          : usedKeys.has(publicKey)
-            ? 'another node has the same key'
-            : usedAddresses.has(address)
-              ? 'another node has the same address'
-              : null
+    const reason = refusalReason(wireguardKey, address)
     if (reason !== null) {
       refused.push({ id, reason })
       continue

@@ -141,12 +141,13 @@ async function startUserspace(name: string, onExit: () => void): Promise<void> {
 
   let exitError: Error | null = null
   const exited = child.ended.then(({ startError, signal, exitCode }) => {
-    exitError =
-      startError?.code === 'ENOENT'
-        ? noWireguard()
-        : startError?.code === 'EACCES'
-          ? permissionError('wireguard-go', 'wireguard-go', startError.code)
-          : userspaceFailed(name, `exited with ${signal ?? `exit code ${exitCode}`}`)
+    if (startError?.code === 'ENOENT') {
+      exitError = noWireguard()
+    } else if (startError?.code === 'EACCES') {
+      exitError = permissionError('wireguard-go', 'wireguard-go', startError.code)
+    } else {
+      exitError = userspaceFailed(name, `exited with ${signal ?? `exit code ${exitCode}`}`)
+    }
   })
 
   const deadline = performance.now() + USERSPACE_START_MS

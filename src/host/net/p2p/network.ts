@@ -5,36 +5,32 @@ import { parseAddress, portOf, withChosenPort, withoutPeerId } from './addresses
 import { announcedAddresses } from './addresses/cluster-internal.ts'
 import { listenError } from './addresses/listen-error.ts'
 import { ownAddresses } from './addresses/own-addresses.ts'
-import { startAccessRevocation } from './admission/access-revocation.ts'
+import { type AccessRevocation, startAccessRevocation } from './admission/access-revocation.ts'
 import { BLOCKED_MS } from './admission/blocked-peers.ts'
-import { createGatekeeper } from './admission/connection-gater.ts'
+import { createGatekeeper, type Gatekeeper } from './admission/connection-gater.ts'
 import { trackConnectedPeers } from './connections/connected-peers.ts'
 import { CONNECTIONS_KEPT, limitConnections } from './connections/connection-limit.ts'
-import { watchConnections } from './connections/connections.ts'
+import { type Connections, watchConnections } from './connections/connections.ts'
 import { closeIdleConnections } from './connections/idle-connections.ts'
 import { pingConnection } from './connections/yamux.ts'
-import { startDialling } from './dialling/dialling.ts'
+import { type Dialling, startDialling } from './dialling/dialling.ts'
 import { startDhtClient } from './discovery/dht.ts'
 import { DhtStore } from './discovery/dht-store.ts'
+import type { MdnsListener } from './discovery/mdns.ts'
 import { interfaceLabels } from './discovery/mdns-interfaces.ts'
 import { watchFarPeers } from './latency/far-peers.ts'
 import { RoundTrips } from './latency/round-trips.ts'
-import { watchNetworkProblems } from './network-problems.ts'
+import { type NetworkProblems, watchNetworkProblems } from './network-problems.ts'
 import { startRelay } from './relay/relay.ts'
-import { startMessages } from './streams/messages.ts'
+import type { Relay } from './relay/relay-dialling.ts'
+import { type Messages, startMessages } from './streams/messages.ts'
 import { streamsOf } from './streams/streams.ts'
-import { createSwarm } from './swarm.ts'
+import { createSwarm, type Swarm } from './swarm.ts'
 import type { Network, NetworkOptions } from './types.ts'
 
 export async function startNetwork(options: NetworkOptions): Promise<Network> {
-  const {
-    isInside: isClusterInternal,
-    members: memberCount = () => 0,
-    knownWhileForming = () => null,
-  } = options
-  const pathTo = (peer: string) => options.pathTo?.(nodeId(peer)) ?? null
   const listen = options.listen.map((text) => parseAddress(text))
-  const configured = options.peers.map((text) => ({ text, address: parseAddress(text) }))
+  const configuredPeers = options.peers.map((text) => ({ text, address: parseAddress(text) }))
   const cleanup = new DisposableStack()
 
   const gatekeeper = createGatekeeper(options)
@@ -49,104 +45,34 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     multicast: options.mdns ? { tag: options.mdnsTag, former: formerTags } : null,
   })
   dhtStore.keepPeer(swarm.peerId)
-  const self = swarm.peerId.toString()
 
-  const connections = watchConnections(swarm)
-  cleanup.defer(connections.stop)
-  const revocation = startAccessRevocation(gatekeeper, swarm, connections)
-  cleanup.defer(revocation.stop)
-  const roundTrips = new RoundTrips(pingConnection)
-  const farPeers = watchFarPeers({
-    connections,
-    roundTrips,
-    meshMs: (peer) => {
-      const path = pathTo(peer)
-      return path?.relay === undefined ? (path?.rttMs ?? null) : null
-    },
-    tell: (peers) => options.onDistances?.(peers),
-  })
-  connections.watch(farPeers)
-  cleanup.defer(farPeers.stop)
-  const dialling = startDialling(swarm, connections, options)
-  cleanup.defer(dialling.stop)
-  const messages = await startMessages({
-    node: swarm,
-    connections,
-    ports: options,
-    wanted: dialling.want,
-    ping: (connection) => void roundTrips.pingNow(connection),
-    shun: (peer, reason) => {
-      dialling.postpone(peer, BLOCKED_MS)
-      revocation.block(peer, reason)
-    },
-  })
-  cleanup.defer(messages.stop)
-  const peers = trackConnectedPeers(connections, roundTrips, options)
-  const relay = await startRelay({
-    node: swarm,
-    connections,
-    targets: dialling.targets,
-    count: options.count,
-    isBlocked: gatekeeper.isBlocked,
-    isGreeting: gatekeeper.strangers.isGreeting,
-    isOverTcp: (peer) => pathTo(peer)?.relay?.udp === false,
-    roundTripOf: (connection) => roundTrips.of(connection, performance.now()),
-  })
-  cleanup.defer(relay.stop)
-  cleanup.defer(limitConnections(swarm.services.connectionManager, memberCount))
-  const leader = (): string | null => options.leader?.() ?? null
-  cleanup.defer(closeIdleConnections({ self, connections, targets: dialling.targets, leader }))
-
+  const services = await startConnectionServices(swarm, gatekeeper, options, cleanup)
+  const { connections, revocation, dialling, messages, peers, relay } = services
   try {
     await swarm.start()
   } catch (error) {
     cleanup.dispose()
     throw listenError(error, listen)
   }
-  const listeners = listen.map((listener) => withChosenPort(listener, ownAddresses(swarm)))
+
   // Listen for UDP traffic to relay on the same port numbers that libp2p uses for TCP, so that users have to forward
   // only one port number. Skip the port that WireGuard already uses.
+  const listeners = listen.map((listener) => withChosenPort(listener, ownAddresses(swarm)))
   await relay.listen(listeners.filter((listener) => portOf(listener) !== options.meshPort))
-  dialling.begin(configured, options.remembered)
+  dialling.begin(configuredPeers, options.remembered)
 
-  const addresses = (): Multiaddr[] =>
-    announcedAddresses(ownAddresses(swarm), isClusterInternal).map((address) => withoutPeerId(address))
+  const problems = startProblemWatch(swarm, services, options)
+  cleanup.defer(problems.stop)
 
   const { multicast = null, dht = null } = swarm.services
-  const problems = watchNetworkProblems({
-    addresses,
-    multicast,
-    redial: dialling,
-    onAddresses: options.onAddresses,
-    labels: () => interfaceLabels(isClusterInternal),
-    cluster: {
-      isMember: (peer) => options.isMember(nodeId(peer)),
-      isWhole: () => options.isWhole?.() ?? false,
-      isOutside: (ip) => options.isOutside?.(ip) ?? false,
-    },
-    onMoved: () => messages.suspect(null),
-  })
-  cleanup.defer(problems.stop)
-  swarm.addEventListener('self:peer:update', problems.refresh)
   const dhtClient = dht && startDhtClient(dht, dhtStore, options)
   cleanup.defer(() => dhtClient?.stop())
-  await multicast?.begin({
-    onPeer: (peer, announced) => {
-      dialling.heard(peer, announced)
-      // Two large groups that each have enough connections would otherwise never meet, and would form two clusters.
-      const isUnknown = knownWhileForming()?.has(nodeId(peer)) === false
-      if (isUnknown && connections.peers().length >= CONNECTIONS_KEPT) dialling.want(peer)
-    },
-    peers: () => connections.peers().length,
-    isConnected: (peer) => connections.direct(peer) !== null,
-    members: () => knownWhileForming()?.size ?? memberCount(),
-    isForming: () => knownWhileForming() !== null,
-  })
+  await multicast?.begin(createMdnsListener(services, options))
   problems.refresh()
 
   return {
-    id: nodeId(self),
-    addresses,
+    id: nodeId(swarm.peerId.toString()),
+    addresses: () => advertisedAddresses(swarm, options),
     ...peers,
     dial: dialling.dial,
     dialUnverified: dialling.dialUnverified,
@@ -174,5 +100,124 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
       await multicast?.end()
       await swarm.stop()
     },
+  }
+}
+
+interface ConnectionServices {
+  readonly connections: Connections
+  readonly revocation: AccessRevocation
+  readonly dialling: Dialling
+  readonly messages: Messages
+  readonly peers: ReturnType<typeof trackConnectedPeers>
+  readonly relay: Relay
+}
+
+/** Starts everything that must see the node's first connection, and registers each service's stop with `cleanup`. */
+async function startConnectionServices(
+  swarm: Swarm,
+  gatekeeper: Gatekeeper,
+  options: NetworkOptions,
+  cleanup: DisposableStack,
+): Promise<ConnectionServices> {
+  const { members: memberCount = () => 0 } = options
+  const meshPathTo = (peer: string) => options.pathTo?.(nodeId(peer)) ?? null
+
+  const connections = watchConnections(swarm)
+  cleanup.defer(connections.stop)
+  const revocation = startAccessRevocation(gatekeeper, swarm, connections)
+  cleanup.defer(revocation.stop)
+
+  const roundTrips = new RoundTrips(pingConnection)
+  const farPeers = watchFarPeers({
+    connections,
+    roundTrips,
+    meshMs: (peer) => {
+      const path = meshPathTo(peer)
+      return path?.relay === undefined ? (path?.rttMs ?? null) : null
+    },
+    tell: (peers) => options.onDistances?.(peers),
+  })
+  connections.watch(farPeers)
+  cleanup.defer(farPeers.stop)
+
+  const dialling = startDialling(swarm, connections, options)
+  cleanup.defer(dialling.stop)
+
+  const messages = await startMessages({
+    node: swarm,
+    connections,
+    ports: options,
+    wanted: dialling.want,
+    ping: (connection) => void roundTrips.pingNow(connection),
+    shun: (peer, reason) => {
+      dialling.postpone(peer, BLOCKED_MS)
+      revocation.block(peer, reason)
+    },
+  })
+  cleanup.defer(messages.stop)
+  const peers = trackConnectedPeers(connections, roundTrips, options)
+
+  const relay = await startRelay({
+    node: swarm,
+    connections,
+    targets: dialling.targets,
+    count: options.count,
+    isBlocked: gatekeeper.isBlocked,
+    isGreeting: gatekeeper.strangers.isGreeting,
+    isOverTcp: (peer) => meshPathTo(peer)?.relay?.udp === false,
+    roundTripOf: (connection) => roundTrips.of(connection, performance.now()),
+  })
+  cleanup.defer(relay.stop)
+
+  const self = swarm.peerId.toString()
+  const leader = (): string | null => options.leader?.() ?? null
+  cleanup.defer(limitConnections(swarm.services.connectionManager, memberCount))
+  cleanup.defer(closeIdleConnections({ self, connections, targets: dialling.targets, leader }))
+
+  return { connections, revocation, dialling, messages, peers, relay }
+}
+
+function advertisedAddresses(swarm: Swarm, options: NetworkOptions): Multiaddr[] {
+  return announcedAddresses(ownAddresses(swarm), options.isInside).map((address) => withoutPeerId(address))
+}
+
+function startProblemWatch(
+  swarm: Swarm,
+  { dialling, messages }: ConnectionServices,
+  options: NetworkOptions,
+): NetworkProblems {
+  const problems = watchNetworkProblems({
+    addresses: () => advertisedAddresses(swarm, options),
+    multicast: swarm.services.multicast ?? null,
+    redial: dialling,
+    onAddresses: options.onAddresses,
+    labels: () => interfaceLabels(options.isInside),
+    cluster: {
+      isMember: (peer) => options.isMember(nodeId(peer)),
+      isWhole: () => options.isWhole?.() ?? false,
+      isOutside: (ip) => options.isOutside?.(ip) ?? false,
+    },
+    onMoved: () => messages.suspect(null),
+  })
+  swarm.addEventListener('self:peer:update', problems.refresh)
+  return problems
+}
+
+function createMdnsListener(
+  { connections, dialling }: ConnectionServices,
+  options: NetworkOptions,
+): MdnsListener {
+  const { members: memberCount = () => 0, knownWhileForming = () => null } = options
+  return {
+    onPeer: (peer, addresses) => {
+      dialling.heard(peer, addresses)
+      // Two large groups that each have enough connections would otherwise never meet, and would form two clusters.
+      const isUnknown = knownWhileForming()?.has(nodeId(peer)) === false
+      if (isUnknown && connections.peers().length >= CONNECTIONS_KEPT) dialling.want(peer)
+    },
+    peers: () => connections.peers().length,
+    isConnected: (peer) => connections.direct(peer) !== null,
+    members: () => knownWhileForming()?.size ?? memberCount(),
+    isForming: () => knownWhileForming() !== null,
   }
 }

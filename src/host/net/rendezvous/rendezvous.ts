@@ -18,6 +18,7 @@ import type { NetworkCallbacks } from '../p2p/network-callbacks.ts'
 import type { Network } from '../p2p/types.ts'
 import { type VisitResult, visitDht } from './dht-visit.ts'
 import { watchObservedPort } from './observed-port.ts'
+import type { ProxyAccess } from './proxy-transport.ts'
 import { limitProblem, rendezvousProblems, type VisitOutcome } from './rendezvous-problems.ts'
 import { RoomClient } from './room-client.ts'
 import { VisitSchedule } from './visit-schedule.ts'
@@ -70,134 +71,182 @@ export interface RendezvousOptions extends Pick<NetworkCallbacks, 'log' | 'count
 }
 
 export function startRendezvous(options: RendezvousOptions): Rendezvous {
-  const { network } = options
-  const ending = new AbortController()
-  let outcome: VisitOutcome | null = null
-  let failingSince: number | null = null
-  let connected = 0
-  const ownAddresses = (): string => network.addresses().map(String).sort().join()
-  let publishedAddresses = ''
-  let publishedDay = today()
-  const proxy = { rendezvous: options.rendezvous, env: options.outbound ?? {} }
-  const rooms = new RoomClient({ ...options, proxy })
-  network.useRendezvous(rooms)
-  const schedule = new VisitSchedule()
+  return new RendezvousDiscovery(options)
+}
 
-  const visit = async (): Promise<VisitResult> => {
-    const day = today()
-    publishedDay = day
-    const [token] = options.tokens()
-    publishedAddresses = ownAddresses()
-    const seen = await visitDht({
-      ...proxy,
-      protocol: options.rendezvousProtocol,
-      key: await keyOfDay(options.privateKey, day),
-      former: await Promise.all([day - 1, day + 1].map((other) => keyOfDay(options.privateKey, other))),
-      place: rendezvousKey(token, day),
-      places: [day, day - 1, day + 1].map((other) => rendezvousKey(token, other)),
-      own: network.addresses(),
-      isInside: options.isInside,
-      signal: ending.signal,
-    })
-    if (seen.seen !== null) options.outside.seenAt(seen.seen)
-    const [byAddress, byRoom] = await Promise.all([
-      dialDiscovered(network, seen.found, ending.signal),
-      joinRooms(seen, ending.signal),
+class RendezvousDiscovery implements Rendezvous {
+  readonly #options: RendezvousOptions
+  readonly #proxy: ProxyAccess
+  readonly #relayGroups: RoomClient
+  readonly #schedule = new VisitSchedule()
+  readonly #stopping = new AbortController()
+  readonly #backgroundLoops: Promise<unknown>
+  #lastOutcome: VisitOutcome | null = null
+  #failingSince: number | null = null
+  #peerCountAfterVisit = 0
+  #publishedAddressesKey = ''
+  #publishedDay = today()
+
+  constructor(options: RendezvousOptions) {
+    this.#options = options
+    this.#proxy = { rendezvous: options.rendezvous, env: options.outbound ?? {} }
+    this.#relayGroups = new RoomClient({ ...options, proxy: this.#proxy })
+    options.network.useRendezvous(this.#relayGroups)
+
+    this.#backgroundLoops = Promise.all([
+      this.#keepRunning(() => this.#runVisitLoop()),
+      this.#keepRunning(() =>
+        watchObservedPort({ ...options, rooms: this.#relayGroups }, this.#stopping.signal),
+      ),
     ])
-    const connectedCount = byAddress + byRoom
-    outcome = { ...seen, met: connectedCount }
-    connected = network.connected().length
-    const open = seen.statuses.filter(({ failure }) => failure === null).length
-    failingSince = open > 0 && seen.keepers > 0 ? null : (failingSince ?? performance.now())
-    options.count('rendezvous.visit', { reached: open > 0 ? 'yes' : 'no' })
-    options.log('debug', 'rendezvous.visit', {
-      open,
-      keepers: seen.keepers,
-      found: seen.found.length,
-      met: connectedCount,
-    })
-    return seen
   }
 
-  const joinRooms = async ({ statuses }: VisitResult, signal: AbortSignal): Promise<number> => {
-    rooms.joinAt(statuses.flatMap(({ address, relays }) => (relays ? [address] : [])))
+  readonly problems = (): HostProblem[] => {
+    // Suppress the warning that the last rendezvous lookup reached no other machine if this machine has since found
+    // its cluster or connected to another peer.
+    const isSettled =
+      this.#schedule.hasCluster(performance.now()) ||
+      this.#options.network.connected().length > this.#peerCountAfterVisit
+    const isInGracePeriod =
+      this.#failingSince !== null && performance.now() - this.#failingSince < FAILURE_GRACE_MS
+    const isReachable = this.#lastOutcome?.statuses.some(({ failure }) => failure === null) ?? true
+
+    if (isReachable && this.#relayGroups.limits.length > 0) return [limitProblem(this.#relayGroups.limits)]
+    if (this.#lastOutcome === null || isInGracePeriod) return []
+    return rendezvousProblems(this.#lastOutcome, isSettled)
+  }
+
+  readonly stop = async (): Promise<void> => {
+    this.#stopping.abort()
+    // Close the rendezvous sessions while waiting for the background loops to end. The loops may be blocked on a
+    // request to a server, and closing the session cancels that request.
+    await Promise.all([this.#backgroundLoops, this.#relayGroups.stop()])
+  }
+
+  /** Runs a loop until the client stops, and restarts it after an error. */
+  async #keepRunning(loop: () => Promise<void>): Promise<void> {
+    const { signal } = this.#stopping
+    while (!signal.aborted) {
+      await loop().catch((error: unknown) => this.#logFailure(error))
+      await sleep(RESTART_DELAY_MS, null, { signal }).catch(() => undefined)
+    }
+  }
+
+  async #runVisitLoop(): Promise<void> {
+    const { signal } = this.#stopping
+    while (!signal.aborted) {
+      const { isPublished, isReached } = await this.#visit().then(
+        ({ keepers, statuses }) => ({
+          isPublished: keepers > 0,
+          isReached: statuses.some(({ failure }) => failure === null),
+        }),
+        (error: unknown) => {
+          this.#logFailure(error)
+          return { isPublished: false, isReached: true }
+        },
+      )
+      const visitedAt = this.#updateSchedule()
+      this.#schedule.visited(isPublished, isReached, visitedAt)
+
+      // Add jitter, so that machines that boot together do not all query at the same time.
+      const jitter = 0.75 + Math.random() / 2
+      let now = visitedAt
+      while (now - visitedAt < this.#schedule.pauseMs(now) * jitter) {
+        await sleep(POLL_INTERVAL_MS, null, { signal })
+        now = this.#updateSchedule()
+      }
+    }
+  }
+
+  /** Publishes this machine's addresses in the DHT, and connects to the machines that it finds there. */
+  async #visit(): Promise<VisitResult> {
+    const { network, privateKey } = this.#options
+    const { signal } = this.#stopping
+    const day = today()
+    this.#publishedDay = day
+    const [token] = this.#options.tokens()
+    this.#publishedAddressesKey = this.#localAddressesKey()
+
+    const result = await visitDht({
+      ...this.#proxy,
+      protocol: this.#options.rendezvousProtocol,
+      key: await keyOfDay(privateKey, day),
+      former: await Promise.all([day - 1, day + 1].map((otherDay) => keyOfDay(privateKey, otherDay))),
+      place: rendezvousKey(token, day),
+      places: [day, day - 1, day + 1].map((lookupDay) => rendezvousKey(token, lookupDay)),
+      own: network.addresses(),
+      isInside: this.#options.isInside,
+      signal,
+    })
+    if (result.seen !== null) this.#options.outside.seenAt(result.seen)
+
+    const [directCount, relayedCount] = await Promise.all([
+      dialDiscovered(network, result.found, signal),
+      this.#joinRelayGroups(result),
+    ])
+    this.#recordVisit(result, directCount + relayedCount)
+    return result
+  }
+
+  /** Registers with the servers that relay, and returns how many of the machines that they list are connected. */
+  async #joinRelayGroups({ statuses }: VisitResult): Promise<number> {
+    this.#relayGroups.joinAt(statuses.flatMap(({ address, relays }) => (relays ? [address] : [])))
     // Give direct dials time to succeed before connecting through the relay.
-    await sleep(DIRECT_HEAD_START_MS, null, { signal })
+    await sleep(DIRECT_HEAD_START_MS, null, { signal: this.#stopping.signal })
+
     // Connect to the machines that the rendezvous servers list only while this machine has not found its cluster. After
     // that, it learns peer addresses from the cluster, and new machines dial it themselves.
-    return schedule.hasCluster(performance.now()) ? 0 : await rooms.meet()
+    return this.#schedule.hasCluster(performance.now()) ? 0 : await this.#relayGroups.meet()
   }
 
-  const updateSchedule = (): number => {
+  #recordVisit(result: VisitResult, connectedCount: number): void {
+    this.#lastOutcome = { ...result, met: connectedCount }
+    this.#peerCountAfterVisit = this.#options.network.connected().length
+
+    const reachableCount = result.statuses.filter(({ failure }) => failure === null).length
+    const isPublished = reachableCount > 0 && result.keepers > 0
+    this.#failingSince = isPublished ? null : (this.#failingSince ?? performance.now())
+
+    this.#options.count('rendezvous.visit', { reached: reachableCount > 0 ? 'yes' : 'no' })
+    this.#options.log('debug', 'rendezvous.visit', {
+      open: reachableCount,
+      keepers: result.keepers,
+      found: result.found.length,
+      met: connectedCount,
+    })
+  }
+
+  /** Gives the schedule the current state of the cluster and the network, and returns the current time. */
+  #updateSchedule(): number {
     const now = performance.now()
-    rooms.joinNewRooms()
-    const { cluster, nodes } = options.status()
-    const unreachable = new Set(nodes.flatMap(({ id, alive }) => (alive ? [] : [id])))
-    schedule.sees(cluster.leader !== null, now)
-    schedule.stands(
+    this.#relayGroups.joinNewRooms()
+
+    const { cluster, nodes } = this.#options.status()
+    const unreachableMembers = new Set(nodes.flatMap(({ id, alive }) => (alive ? [] : [id])))
+    this.#schedule.sees(cluster.leader !== null, now)
+
+    // Republish this machine's addresses if they changed, or if the clock jumped by more than a day. The DHT key
+    // depends on the date, so peers would no longer find the old record.
+    const hasMoved =
+      this.#localAddressesKey() !== this.#publishedAddressesKey || Math.abs(today() - this.#publishedDay) > 1
+    this.#schedule.stands(
       {
-        // Republish this machine's addresses if they changed, or if the clock jumped by more than a day. The DHT key
-        // depends on the date, so peers would no longer find the old record.
-        hasMoved: ownAddresses() !== publishedAddresses || Math.abs(today() - publishedDay) > 1,
-        callers: network.inboundPeers(),
-        isUnreachable: (member) => unreachable.has(member),
+        hasMoved,
+        callers: this.#options.network.inboundPeers(),
+        isUnreachable: (member) => unreachableMembers.has(member),
       },
       now,
     )
     return now
   }
 
-  const logFailure = (error: unknown): void => {
-    if (!ending.signal.aborted) options.log('warn', 'rendezvous.failed', { message: String(error) })
+  #localAddressesKey(): string {
+    return this.#options.network.addresses().map(String).sort().join()
   }
 
-  const keepRunning = async (loop: () => Promise<void>): Promise<void> => {
-    while (!ending.signal.aborted) {
-      await loop().catch(logFailure)
-      await sleep(RESTART_DELAY_MS, null, { signal: ending.signal }).catch(() => undefined)
-    }
-  }
-
-  const run = async (): Promise<void> => {
-    while (!ending.signal.aborted) {
-      const [isPublished, isReached] = await visit().then(
-        ({ keepers, statuses }) => [keepers > 0, statuses.some(({ failure }) => failure === null)] as const,
-        (error: unknown) => {
-          logFailure(error)
-          return [false, true] as const
-        },
-      )
-      const since = updateSchedule()
-      schedule.visited(isPublished, isReached, since)
-      // Add jitter, so that machines that boot together do not all query at the same time.
-      const jitter = 0.75 + Math.random() / 2
-      for (let now = since; now - since < schedule.pauseMs(now) * jitter; now = updateSchedule()) {
-        await sleep(POLL_INTERVAL_MS, null, { signal: ending.signal })
-      }
-    }
-  }
-
-  const running = Promise.all([
-    keepRunning(run),
-    keepRunning(() => watchObservedPort({ ...options, rooms }, ending.signal)),
-  ])
-
-  return {
-    problems: () => {
-      // Suppress the warning that the last rendezvous lookup reached no other machine if this machine has since found
-      // its cluster or connected to another peer.
-      const isSettled = schedule.hasCluster(performance.now()) || network.connected().length > connected
-      const isBrief = failingSince !== null && performance.now() - failingSince < FAILURE_GRACE_MS
-      const isReachable = outcome?.statuses.some(({ failure }) => failure === null) ?? true
-      if (isReachable && rooms.limits.length > 0) return [limitProblem(rooms.limits)]
-      return outcome === null || isBrief ? [] : rendezvousProblems(outcome, isSettled)
-    },
-    stop: async () => {
-      ending.abort()
-      // Close the rendezvous sessions while waiting for the background loops (`running`) to end. The loops may be
-      // blocked on a request to a server, and closing the session cancels that request.
-      await Promise.all([running, rooms.stop()])
-    },
+  #logFailure(error: unknown): void {
+    if (!this.#stopping.signal.aborted)
+      this.#options.log('warn', 'rendezvous.failed', { message: String(error) })
   }
 }
 

@@ -40,90 +40,113 @@ export interface PeerCallServer {
 }
 
 export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
-  const { isMember, isServer, log, answerMs = RESPONSE_TIMEOUT_MS } = options
-  const requests = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
-  const bytes = new RateLimit(BYTES_PER_SECOND, BYTES_BURST, performance.now())
-  const open = new Set<AbortController>()
-  const warnedAt = new Map<string, number>()
+  return new RateLimitedCallServer(options)
+}
 
-  const warnOnce = (peer: NodeId, event: string, fields: Readonly<Record<string, string>> = {}): void => {
-    const now = performance.now()
-    for (const [key, at] of warnedAt) if (now - at >= WARNING_INTERVAL_MS) warnedAt.delete(key)
-    const key = `${event} ${peer}`
-    if (warnedAt.has(key)) return
-    warnedAt.set(key, now)
-    log('warn', event, { peer, ...fields })
+/** The public members are arrow functions, because callers pass them on as callbacks. */
+class RateLimitedCallServer implements PeerCallServer {
+  readonly #options: PeerCallServerOptions
+  readonly #requestLimits = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
+  readonly #bandwidthLimit = new RateLimit(BYTES_PER_SECOND, BYTES_BURST, performance.now())
+  readonly #activeCalls = new Set<AbortController>()
+  /** When each warning was last logged, by event and peer. */
+  readonly #warnedAt = new Map<string, number>()
+
+  constructor(options: PeerCallServerOptions) {
+    this.#options = options
   }
 
-  const reply = async (conversation: TypedStream, message: PeerReply): Promise<void> => {
-    const waitMs = bytes.spend(JSON.stringify(message).length, performance.now())
-    if (waitMs > 0) await new Promise((resolve) => setTimeout(resolve, waitMs))
-    await conversation.send(message)
+  readonly take = (from: NodeId, stream: Stream): void => {
+    if (!this.#options.isMember(from)) {
+      stream.abort(new Error('no member'))
+      return
+    }
+
+    const conversation = new TypedStream(stream, REQUEST_CODEC)
+    if (
+      this.#activeCalls.size >= CONCURRENT_CALLS_MAX ||
+      !this.#requestLimits.take(from, performance.now())
+    ) {
+      this.#warnThrottled(from, 'inquiry.refused')
+      void refuse(conversation, BUSY_ERROR).then(() => stream.abort(new Error('too many requests')))
+      return
+    }
+    void this.#serve(from, conversation).catch(() => undefined)
   }
 
-  const dispatch = async (
-    from: NodeId,
-    conversation: TypedStream,
-    ending: AbortController,
-  ): Promise<void> => {
-    const received = await conversation.receive(z.unknown(), AbortSignal.timeout(REQUEST_TIMEOUT_MS))
-    const { handler, request } = findHandler(options.handlers(), received)
+  readonly stop = (): void => {
+    for (const call of this.#activeCalls) call.abort()
+  }
+
+  /** Serves one call, and aborts it if the stream closes or the caller leaves the cluster. */
+  async #serve(from: NodeId, conversation: TypedStream): Promise<void> {
+    const { stream } = conversation
+    const call = new AbortController()
+    this.#activeCalls.add(call)
+
+    stream.addEventListener('close', () => call.abort())
+    const membershipCheck = setInterval(() => {
+      if (!this.#options.isMember(from)) stream.abort(new Error('the caller is no longer a member'))
+    }, MEMBERSHIP_CHECK_INTERVAL_MS)
+
+    try {
+      await this.#dispatch(from, conversation, call.signal)
+      await waitForClose(stream)
+    } catch (error) {
+      if (!(error instanceof PeerCallError) && !call.signal.aborted) {
+        this.#warnThrottled(from, 'inquiry.failed', { message: errorText(error) })
+      }
+      await refuse(conversation, error)
+    } finally {
+      clearInterval(membershipCheck)
+      call.abort()
+      this.#activeCalls.delete(call)
+      stream.abort(new Error('answered'))
+    }
+  }
+
+  /** Reads the request, runs its handler and streams the response. */
+  async #dispatch(from: NodeId, conversation: TypedStream, signal: AbortSignal): Promise<void> {
+    const { isServer, log, answerMs: responseTimeoutMs = RESPONSE_TIMEOUT_MS } = this.#options
+    const rawRequest = await conversation.receive(z.unknown(), AbortSignal.timeout(REQUEST_TIMEOUT_MS))
+    const { handler, request } = findHandler(this.#options.handlers(), rawRequest)
     if (!handler.isRoutine) log('info', 'inquiry.answered', { peer: from, about: handler.about })
+
     const isEndless = request.follow === true
     const timer = isEndless
       ? undefined
-      : setTimeout(() => conversation.stream.abort(new Error('took too long')), answerMs)
+      : setTimeout(() => conversation.stream.abort(new Error('took too long')), responseTimeoutMs)
+
     try {
-      await reply(conversation, { k: 'begin' })
+      await this.#reply(conversation, { k: 'begin' })
       if (handler.isForServers && !isServer(from)) throw NOT_SERVER_ERROR
-      for await (const item of await handler.run(request as never, ending.signal, from)) {
-        if (ending.signal.aborted) return
-        await reply(conversation, { k: 'item', item })
+
+      for await (const item of await handler.run(request as never, signal, from)) {
+        if (signal.aborted) return
+        await this.#reply(conversation, { k: 'item', item })
       }
-      await reply(conversation, { k: 'end' })
+      await this.#reply(conversation, { k: 'end' })
     } finally {
       clearTimeout(timer)
     }
   }
 
-  const serve = async (from: NodeId, conversation: TypedStream): Promise<void> => {
-    const { stream } = conversation
-    const ending = new AbortController()
-    open.add(ending)
-    const end = (): void => ending.abort()
-    stream.addEventListener('close', end)
-    const membershipCheck = setInterval(() => {
-      if (!isMember(from)) stream.abort(new Error('the caller is no longer a member'))
-    }, MEMBERSHIP_CHECK_INTERVAL_MS)
-    try {
-      await dispatch(from, conversation, ending)
-      await waitForClose(stream)
-    } catch (error) {
-      if (!(error instanceof PeerCallError) && !ending.signal.aborted) {
-        warnOnce(from, 'inquiry.failed', { message: errorText(error) })
-      }
-      await refuse(conversation, error)
-    } finally {
-      clearInterval(membershipCheck)
-      end()
-      open.delete(ending)
-      stream.abort(new Error('answered'))
-    }
+  async #reply(conversation: TypedStream, message: PeerReply): Promise<void> {
+    const delayMs = this.#bandwidthLimit.spend(JSON.stringify(message).length, performance.now())
+    if (delayMs > 0) await new Promise((resolve) => setTimeout(resolve, delayMs))
+    await conversation.send(message)
   }
 
-  return {
-    take(from, stream) {
-      if (!isMember(from)) return stream.abort(new Error('no member'))
-      const conversation = new TypedStream(stream, REQUEST_CODEC)
-      if (open.size >= CONCURRENT_CALLS_MAX || !requests.take(from, performance.now())) {
-        warnOnce(from, 'inquiry.refused')
-        return void refuse(conversation, BUSY_ERROR).then(() => stream.abort(new Error('too many requests')))
-      }
-      void serve(from, conversation).catch(() => undefined)
-    },
-    stop: () => {
-      for (const ending of open) ending.abort()
-    },
+  #warnThrottled(peer: NodeId, event: string, fields: Readonly<Record<string, string>> = {}): void {
+    const now = performance.now()
+    for (const [key, warnedAt] of this.#warnedAt) {
+      if (now - warnedAt >= WARNING_INTERVAL_MS) this.#warnedAt.delete(key)
+    }
+
+    const key = `${event} ${peer}`
+    if (this.#warnedAt.has(key)) return
+    this.#warnedAt.set(key, now)
+    this.#options.log('warn', event, { peer, ...fields })
   }
 }
 

@@ -61,155 +61,201 @@ export interface ObservedAddressWatch {
   stop(): void
 }
 
+type MeshAccess = Pick<Mesh, 'endpoints' | 'isUnwanted' | 'facts'>
+
 export function watchObservedAddress(
-  mesh: Pick<Mesh, 'endpoints' | 'isUnwanted' | 'facts'>,
+  mesh: MeshAccess,
   meshPort: number,
   onAddresses: (event: Event) => void,
 ): ObservedAddressWatch {
-  const stopping = new AbortController()
-  const peerNatTypes = new Map<NodeId, NatType | null>()
-  const observations = new ObservedEndpoints()
-  const changeRateLimit = new RateLimit(CHANGES_PER_SECOND, CHANGES_BURST, performance.now())
-  let advertised = NO_PUBLIC_ENDPOINTS
-  const observers = new Observers()
-  let addresses: readonly Multiaddr[] = []
-  /** Maps this machine's former endpoints to the time until which peers may still report them. */
-  const formerEndpoints = new Map<string, number>()
-  let seenIp: string | null = null
-  const announce = (): void => onAddresses(addressesEvent(addresses, meshPort, advertised.endpoints))
-  let cached = { at: Number.NEGATIVE_INFINITY, seen: mesh.endpoints() }
+  return new ObservedAddressWatcher(mesh, meshPort, onAddresses)
+}
 
-  const observedEndpointOf = async (peer: NodeId): Promise<string | undefined> => {
-    const ageMs = performance.now() - cached.at
-    if (ageMs > CACHE_TTL_MS || (ageMs > CACHE_MISS_TTL_MS && !(await cached.seen).has(peer))) {
-      cached = { at: performance.now(), seen: mesh.endpoints() }
-    }
-    return (await cached.seen).get(peer)
+/** The public members are arrow functions, because callers pass them on as callbacks. */
+class ObservedAddressWatcher implements ObservedAddressWatch {
+  readonly #mesh: MeshAccess
+  readonly #meshPort: number
+  readonly #onAddresses: (event: Event) => void
+  readonly #stopping = new AbortController()
+  readonly #peerNatTypes = new Map<NodeId, NatType | null>()
+  readonly #observations = new ObservedEndpoints()
+  readonly #observers = new Observers()
+  readonly #changeRateLimit = new RateLimit(CHANGES_PER_SECOND, CHANGES_BURST, performance.now())
+  /** Maps this machine's former endpoints to the time until which peers may still report them. */
+  readonly #formerEndpoints = new Map<string, number>()
+  #advertised = NO_PUBLIC_ENDPOINTS
+  #localAddresses: readonly Multiaddr[] = []
+  /** This machine's IP address as the rendezvous servers see it. */
+  #publicIp: string | null = null
+  #peerEndpoints: Promise<ReadonlyMap<NodeId, string>>
+  #peerEndpointsReadAt = Number.NEGATIVE_INFINITY
+
+  constructor(mesh: MeshAccess, meshPort: number, onAddresses: (event: Event) => void) {
+    this.#mesh = mesh
+    this.#meshPort = meshPort
+    this.#onAddresses = onAddresses
+    this.#peerEndpoints = mesh.endpoints()
   }
 
-  const answerQuery = async (
+  readonly moved = (newAddresses: readonly Multiaddr[]): void => {
+    // Remember the previous local addresses, because peers keep reporting for a while that they see us there. muster
+    // would otherwise mistake such an address for our NAT's public address, and advertise an endpoint that is dead.
+    for (const endpoint of endpointsAt(this.#localAddresses, this.#meshPort)) {
+      this.#formerEndpoints.set(endpoint, performance.now() + KEPT_MS)
+    }
+    for (const endpoint of endpointsAt(newAddresses, this.#meshPort)) this.#formerEndpoints.delete(endpoint)
+
+    this.#localAddresses = newAddresses
+    this.#observers.restart()
+    this.#announce()
+  }
+
+  readonly seenAt = (ip: string): void => {
+    this.#publicIp = ip
+    this.#updateEndpoints(performance.now())
+  }
+
+  readonly sighted = (observedEndpoints: ReadonlyMap<string, string>): void => {
+    const now = performance.now()
+    for (const [observer, endpoint] of observedEndpoints) {
+      this.#observations.add(observer, { endpoint: parseEndpoint(endpoint, null), dialled: null }, now)
+    }
+    this.#updateEndpoints(now)
+  }
+
+  readonly join: ObservedAddressWatch['join'] = async (network) => {
+    await network.streams.handle(OBSERVED_ADDRESS.protocol, OBSERVED_ADDRESS.streamsMax, (from, stream) => {
+      void respond(stream, OBSERVED_ADDRESS, ({ nat }) => this.#answerQuery(from, nat, network))
+    })
+    void this.#runQueryLoop(network)
+  }
+
+  readonly isAt = (ip: string): boolean =>
+    this.#advertised.endpoints.some((endpoint) => hostOfEndpoint(endpoint) === ip)
+
+  readonly natOf = (peer: NodeId | null): NatType | null =>
+    peer === null ? this.#advertised.nat : (this.#peerNatTypes.get(peer) ?? null)
+
+  readonly stop = (): void => this.#stopping.abort()
+
+  #announce(): void {
+    this.#onAddresses(addressesEvent(this.#localAddresses, this.#meshPort, this.#advertised.endpoints))
+  }
+
+  /** Returns the source endpoint of a peer's WireGuard packets, from the cache if it is fresh enough. */
+  async #observedEndpointOf(peer: NodeId): Promise<string | undefined> {
+    const ageMs = performance.now() - this.#peerEndpointsReadAt
+    if (ageMs > CACHE_TTL_MS || (ageMs > CACHE_MISS_TTL_MS && !(await this.#peerEndpoints).has(peer))) {
+      this.#peerEndpointsReadAt = performance.now()
+      this.#peerEndpoints = this.#mesh.endpoints()
+    }
+    return (await this.#peerEndpoints).get(peer)
+  }
+
+  /** Tells a peer at which addresses this machine sees it. */
+  async #answerQuery(
     from: NodeId,
     peerNatType: NatType | null,
     { dialledAt }: Pick<Network, 'dialledAt'>,
-  ): Promise<z.infer<typeof responseSchema>> => {
-    peerNatTypes.set(from, peerNatType)
-    const endpoint = await observedEndpointOf(from)
+  ): Promise<z.infer<typeof responseSchema>> {
+    this.#peerNatTypes.set(from, peerNatType)
+
+    const endpoint = await this.#observedEndpointOf(from)
     const isValid = endpoint !== undefined && parseEndpoint(endpoint, null) !== null
     const address = dialledAt(from)
     const dialled = address === null ? null : ipOf(address)
-    return { nat: advertised.nat, endpoint: isValid ? endpoint : null, dialled }
+    return { nat: this.#advertised.nat, endpoint: isValid ? endpoint : null, dialled }
   }
 
-  const queryPeer = async (
-    peer: NodeId,
-    { streams }: Pick<Network, 'streams'>,
-  ): Promise<ObservedEndpoint> => {
+  async #queryPeer(peer: NodeId, { streams }: Pick<Network, 'streams'>): Promise<ObservedEndpoint> {
+    const request = { nat: this.#advertised.nat }
     const response = await sendRequest(
       viaPeer(streams, peer),
       OBSERVED_ADDRESS,
-      { nat: advertised.nat },
-      stopping.signal,
+      request,
+      this.#stopping.signal,
     )
 
-    peerNatTypes.set(peer, response.nat)
+    this.#peerNatTypes.set(peer, response.nat)
     const endpoint = response.endpoint === null ? null : parseEndpoint(response.endpoint, null)
     return { endpoint, dialled: response.dialled }
   }
 
-  const queryPeers = async (peers: readonly NodeId[], network: Pick<Network, 'streams'>): Promise<void> => {
+  async #queryPeers(peers: readonly NodeId[], network: Pick<Network, 'streams'>): Promise<void> {
     const answers = await Promise.all(
-      peers.map(async (peer) => ({ peer, observation: await queryPeer(peer, network).catch(() => null) })),
+      peers.map(async (peer) => ({
+        peer,
+        observation: await this.#queryPeer(peer, network).catch(() => null),
+      })),
     )
 
     const now = performance.now()
     for (const { peer, observation } of answers) {
-      if (observation !== null) observations.add(peer, observation, now)
-      if (observation?.endpoint != null) observers.saw(peer)
+      if (observation !== null) this.#observations.add(peer, observation, now)
+      if (observation?.endpoint != null) this.#observers.saw(peer)
     }
-    updateEndpoints(now)
+    this.#updateEndpoints(now)
   }
 
-  const updateEndpoints = (now: number): void => {
-    for (const [endpoint, expiresAt] of formerEndpoints)
-      if (now >= expiresAt) formerEndpoints.delete(endpoint)
-    const localEndpoints = new Set([...endpointsAt(addresses, meshPort), ...formerEndpoints.keys()])
-    const { endpoints, nat } = publicEndpoints(observations.all(now), localEndpoints, meshPort, seenIp)
+  /** Recomputes the public endpoints, and announces them if they changed and the rate limit allows it. */
+  #updateEndpoints(now: number): void {
+    for (const [endpoint, expiresAt] of this.#formerEndpoints) {
+      if (now >= expiresAt) this.#formerEndpoints.delete(endpoint)
+    }
+    const localEndpoints = new Set([
+      ...endpointsAt(this.#localAddresses, this.#meshPort),
+      ...this.#formerEndpoints.keys(),
+    ])
 
-    const isNew = endpoints.join() !== advertised.endpoints.join() && changeRateLimit.take(1, now)
-    advertised = { endpoints: isNew ? endpoints : advertised.endpoints, nat }
+    const observations = this.#observations.all(now)
+    const { endpoints, nat } = publicEndpoints(observations, localEndpoints, this.#meshPort, this.#publicIp)
+    const isNew = endpoints.join() !== this.#advertised.endpoints.join() && this.#changeRateLimit.take(1, now)
+    this.#advertised = { endpoints: isNew ? endpoints : this.#advertised.endpoints, nat }
     if (!isNew) return
-    observers.restart()
-    announce()
+
+    this.#observers.restart()
+    this.#announce()
   }
 
-  const directPeers = (): ReadonlySet<NodeId> =>
-    new Set(mesh.facts().peers.flatMap(({ id, path }) => (path === 'direct' ? id : [])))
+  #directPeers(): ReadonlySet<NodeId> {
+    return new Set(this.#mesh.facts().peers.flatMap(({ id, path }) => (path === 'direct' ? id : [])))
+  }
 
-  const waitForNextRound = async (): Promise<void> => {
-    const hasPath = (): boolean => directPeers().size > 0
+  /** Waits for one query interval. Right after an address change, the first direct path ends the wait early. */
+  async #waitForNextRound(): Promise<void> {
+    const { signal } = this.#stopping
+    const hasDirectPath = (): boolean => this.#directPeers().size > 0
     const deadline = performance.now() + QUERY_INTERVAL_MS
-    if (!observers.isEager || hasPath()) {
-      await coalescedSleep(QUERY_INTERVAL_MS, stopping.signal)
-    } else {
-      while (performance.now() < deadline && !stopping.signal.aborted && !hasPath()) {
-        await coalescedSleep(FIRST_PATH_POLL_INTERVAL_MS, stopping.signal)
-      }
+
+    if (!this.#observers.isEager || hasDirectPath()) {
+      await coalescedSleep(QUERY_INTERVAL_MS, signal)
+      return
+    }
+    while (performance.now() < deadline && !signal.aborted && !hasDirectPath()) {
+      await coalescedSleep(FIRST_PATH_POLL_INTERVAL_MS, signal)
     }
   }
 
-  const run = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
-    let lastPeers = ''
-    while (!stopping.signal.aborted) {
+  async #runQueryLoop(network: Pick<Network, 'streams' | 'connected'>): Promise<void> {
+    let previousPeersKey = ''
+    while (!this.#stopping.signal.aborted) {
       const peers = network.connected()
-      for (const peer of peerNatTypes.keys()) if (!peers.includes(peer)) peerNatTypes.delete(peer)
+      for (const peer of this.#peerNatTypes.keys()) if (!peers.includes(peer)) this.#peerNatTypes.delete(peer)
 
-      const currentPeers = peers.toSorted().join()
       // If no peer has told us our public endpoint yet, start asking again whenever the set of peers changes. Once the
       // endpoint is known, ignore such changes, because they happen constantly in a large cluster.
-      if (currentPeers !== lastPeers && observations.all(performance.now()).length === 0) observers.restart()
-      lastPeers = currentPeers
+      const peersKey = peers.toSorted().join()
+      if (peersKey !== previousPeersKey && this.#observations.all(performance.now()).length === 0) {
+        this.#observers.restart()
+      }
+      previousPeersKey = peersKey
 
-      const isBehindNat = advertised.endpoints.length > 0 || advertised.nat !== null
-      const selectedPeers = mesh.isUnwanted() ? [] : observers.next(peers, isBehindNat, directPeers())
-      if (selectedPeers.length > 0) await queryPeers(selectedPeers, network)
-      await waitForNextRound()
+      const isBehindNat = this.#advertised.endpoints.length > 0 || this.#advertised.nat !== null
+      const selectedPeers = this.#mesh.isUnwanted()
+        ? []
+        : this.#observers.next(peers, isBehindNat, this.#directPeers())
+      if (selectedPeers.length > 0) await this.#queryPeers(selectedPeers, network)
+      await this.#waitForNextRound()
     }
-  }
-
-  return {
-    moved: (newAddresses) => {
-      // Remember the previous local addresses, because peers keep reporting for a while that they see us there. muster
-      // would otherwise mistake such an address for our NAT's public address, and advertise an endpoint that is dead.
-      for (const endpoint of endpointsAt(addresses, meshPort)) {
-        formerEndpoints.set(endpoint, performance.now() + KEPT_MS)
-      }
-      for (const endpoint of endpointsAt(newAddresses, meshPort)) formerEndpoints.delete(endpoint)
-
-      addresses = newAddresses
-      observers.restart()
-      announce()
-    },
-    seenAt: (ip) => {
-      seenIp = ip
-      updateEndpoints(performance.now())
-    },
-    sighted: (observedEndpoints) => {
-      const now = performance.now()
-      for (const [observer, endpoint] of observedEndpoints) {
-        observations.add(observer, { endpoint: parseEndpoint(endpoint, null), dialled: null }, now)
-      }
-      updateEndpoints(now)
-    },
-    async join(network) {
-      await network.streams.handle(OBSERVED_ADDRESS.protocol, OBSERVED_ADDRESS.streamsMax, (from, stream) => {
-        void respond(stream, OBSERVED_ADDRESS, ({ nat: peerNatType }) =>
-          answerQuery(from, peerNatType, network),
-        )
-      })
-      void run(network)
-    },
-    isAt: (ip) => advertised.endpoints.some((endpoint) => hostOfEndpoint(endpoint) === ip),
-    natOf: (peer) => (peer === null ? advertised.nat : (peerNatTypes.get(peer) ?? null)),
-    stop: () => stopping.abort(),
   }
 }

@@ -127,13 +127,14 @@ export function publicEndpoints(
       .filter((endpoint) => !localEndpoints.has(endpoint))
       .sort()
       .slice(0, ENDPOINTS_MAX),
-    nat:
-      2 * majorityEndpoints.length <= reportedEndpoints.length && reportedEndpoints.length > 0
-        ? 'symmetric'
-        : reportedEndpoints.length > 1
-          ? 'steady'
-          : null,
+    nat: classifyNat(majorityEndpoints.length, reportedEndpoints.length),
   }
+}
+
+/** A NAT counts as symmetric if at most half of the reports name the majority port of their IP address. */
+function classifyNat(majorityCount: number, reportCount: number): NatType | null {
+  if (reportCount > 0 && 2 * majorityCount <= reportCount) return 'symmetric'
+  return reportCount > 1 ? 'steady' : null
 }
 
 export const endpointAt = (ip: string, port: number): string => `${isIPv6(ip) ? `[${ip}]` : ip}:${port}`

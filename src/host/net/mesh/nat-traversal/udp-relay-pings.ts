@@ -27,7 +27,8 @@ export function pongTo(ping: Uint8Array): Buffer {
 /** Classifies a datagram as ping or pong. Returns null for anything else, including types from newer releases. */
 export function pingKind(datagram: Uint8Array): PingKind | null {
   if (datagram.length < HEADER_BYTES || datagram[0] !== 0) return null
-  return datagram[1] === TYPE_PING ? 'ping' : datagram[1] === TYPE_PONG ? 'pong' : null
+  if (datagram[1] === TYPE_PING) return 'ping'
+  return datagram[1] === TYPE_PONG ? 'pong' : null
 }
 
 export const ticketIn = (datagram: Uint8Array): string =>

@@ -81,7 +81,7 @@ export class PreferredPath {
     return null
   }
 
-  /** Updates the endpoints to probe, and returns whether the current endpoint is worse than one that was used before. */
+  /** Updates the endpoints to probe, and returns whether the current endpoint is worse than an earlier one. */
   #compareWithBest(currentEndpoint: string, candidates: readonly string[], lans: readonly Lan[]): boolean {
     const isOnLan = (endpoint: string): boolean =>
       candidates.includes(endpoint) && lanOf(endpoint, lans) !== undefined

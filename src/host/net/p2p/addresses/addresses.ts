@@ -64,7 +64,7 @@ function parseHostPort(text: string, defaultPort: number): Multiaddr {
     throw new Error(`${JSON.stringify(host)} is neither an IP nor a host name`)
   }
 
-  const protocol = family === 4 ? 'ip4' : family === 6 ? 'ip6' : 'dns'
+  const protocol = family === 0 ? 'dns' : `ip${family}`
   return multiaddr(`/${protocol}/${host}/tcp/${port}`)
 }
 
@@ -137,7 +137,8 @@ export function dialableAddresses(
 
   const rank = (address: Multiaddr): number => {
     const ip = ipOf(address) ?? ''
-    return isLoopback(ip) ? 2 : isLinkLocal(ip) ? 1 : 0
+    if (isLoopback(ip)) return 2
+    return isLinkLocal(ip) ? 1 : 0
   }
 
   const worstAcceptedRank = Math.min(

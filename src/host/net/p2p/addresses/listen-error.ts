@@ -19,14 +19,15 @@ export function listenError(error: unknown, listen: readonly Multiaddr[]): Netwo
     )
   }
 
-  const reason = message.includes('EADDRNOTAVAIL')
-    ? 'this machine does not have that address'
-    : message.includes('EACCES')
-      ? 'only root may use that port'
-      : message
   return new NetworkError(
     'MUSTER_E_LISTEN',
-    `cannot listen on ${addresses}: ${reason}`,
+    `cannot listen on ${addresses}: ${describeBindFailure(message)}`,
     'set muster.listen or --listen to an address of this machine, and a port of 1024 or higher',
   )
+}
+
+function describeBindFailure(message: string): string {
+  if (message.includes('EADDRNOTAVAIL')) return 'this machine does not have that address'
+  if (message.includes('EACCES')) return 'only root may use that port'
+  return message
 }

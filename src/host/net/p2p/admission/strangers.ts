@@ -59,6 +59,8 @@ export function remoteIp(connection: object): string {
   const address = 'remoteAddr' in connection ? connection.remoteAddr : null
   if (!isMultiaddr(address)) return 'unknown'
   const isRelayed = address.getComponents().some(({ name }) => name === 'p2p-circuit')
-  const peer = peerIdOf(address)?.slice(-8)
-  return isRelayed ? (peer === undefined ? 'a rendezvous' : `…${peer}`) : (ipOf(address) ?? 'unknown')
+  if (!isRelayed) return ipOf(address) ?? 'unknown'
+
+  const peerSuffix = peerIdOf(address)?.slice(-8)
+  return peerSuffix === undefined ? 'a rendezvous' : `…${peerSuffix}`
 }

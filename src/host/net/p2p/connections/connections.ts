@@ -59,11 +59,12 @@ export function watchConnections(node: Libp2p): Connections {
     }
 
     const isWorseRoute = existing.every((other) => relayCost(other) < relayCost(connection))
-    if (isWorseRoute) for (const watcher of watchers) watcher.suspected?.(peer)
-    scheduleDuplicateCleanup(
-      peer,
-      isWorseRoute ? CLOSE_SUSPECT_AFTER_MS : self < peer ? CLOSE_AFTER_MS : CLOSE_FALLBACK_AFTER_MS,
-    )
+    if (isWorseRoute) {
+      for (const watcher of watchers) watcher.suspected?.(peer)
+      scheduleDuplicateCleanup(peer, CLOSE_SUSPECT_AFTER_MS)
+    } else {
+      scheduleDuplicateCleanup(peer, self < peer ? CLOSE_AFTER_MS : CLOSE_FALLBACK_AFTER_MS)
+    }
   })
 
   node.addEventListener('connection:close', ({ detail: connection }) => {
@@ -139,8 +140,11 @@ export function preferredConnection<
   return simultaneous.find((connection) => connection.direction === smallerIdDirection) ?? newest
 }
 
-const relayCost = ({
+/** Ranks a connection's route: 0 if direct, 1 if relayed by a member, and 2 if relayed by a rendezvous server. */
+function relayCost({
   direct,
   remoteAddr,
-}: Pick<Connection, 'direct'> & Partial<Pick<Connection, 'remoteAddr'>>): number =>
-  direct ? 0 : relayOf(remoteAddr) === RENDEZVOUS ? 2 : 1
+}: Pick<Connection, 'direct'> & Partial<Pick<Connection, 'remoteAddr'>>): number {
+  if (direct) return 0
+  return relayOf(remoteAddr) === RENDEZVOUS ? 2 : 1
+}

@@ -10,7 +10,7 @@ import { withoutPeerId } from '../addresses/addresses.ts'
 import { CONNECTIONS_KEPT } from '../connections/connection-limit.ts'
 import type { Connections } from '../connections/connections.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
-import { startAdaptivePolling } from './adaptive-polling.ts'
+import { type AdaptivePolling, startAdaptivePolling } from './adaptive-polling.ts'
 import { type DialFailure, dialFailure } from './dial-failure.ts'
 import {
   dialOrder,
@@ -70,206 +70,253 @@ export interface Redial {
 export function startRedial(
   node: Libp2p,
   connections: Connections,
-  targets: PeerStore,
-  ports: Pick<NetworkCallbacks, 'count'>,
+  peerStore: PeerStore,
+  callbacks: Pick<NetworkCallbacks, 'count'>,
 ): Redial {
-  const self = node.peerId.toString()
-  let dialling = 0
-  let stopped = false
+  return new Redialler(node, connections, peerStore, callbacks)
+}
 
-  const sooner = (target: StoredPeer, at: number): void => {
-    target.nextAt = Math.min(target.nextAt, at)
-    rounds.wake()
+/** The public members are arrow functions, because callers pass them on as callbacks. */
+class Redialler implements Redial {
+  readonly #node: Libp2p
+  readonly #connections: Connections
+  readonly #peerStore: PeerStore
+  readonly #callbacks: Pick<NetworkCallbacks, 'count'>
+  readonly #self: string
+  readonly #polling: AdaptivePolling
+  #activeDials = 0
+  #lastForgetAt = performance.now()
+  #isStopped = false
+
+  constructor(
+    node: Libp2p,
+    connections: Connections,
+    peerStore: PeerStore,
+    callbacks: Pick<NetworkCallbacks, 'count'>,
+  ) {
+    this.#node = node
+    this.#connections = connections
+    this.#peerStore = peerStore
+    this.#callbacks = callbacks
+    this.#self = node.peerId.toString()
+
+    this.#polling = startAdaptivePolling(() => this.#poll(), ROUND_INTERVAL_MS, IDLE_ROUND_INTERVAL_MS)
+    connections.watch({
+      opened: (peer) => this.#onConnected(peer),
+      closed: (peer) => this.#onDisconnected(peer),
+    })
   }
 
-  const tieBreakMs = (peer: string): number => (self < peer ? 0 : LARGER_ID_DELAY_MS)
+  readonly learn: Redial['learn'] = (peer, addresses, { answered = false } = {}) => {
+    if (this.#isStopped) return
+    const learnt = this.#peerStore.learn(peer, addresses)
+    if (learnt === null || !(learnt.isNew || answered)) return
 
-  const dial = async (target: StoredPeer): Promise<void> => {
+    if (answered) learnt.target.failure = null
+    this.#dialNoLaterThan(learnt.target, performance.now() + this.#tieBreakMs(peer))
+    this.#dialDuePeers()
+  }
+
+  readonly remember = ({ id, addresses }: KnownPeer): void => {
+    this.learn(id, addresses)
+    for (const target of this.#peerStore.of(id)) target.seenAt ??= performance.now()
+  }
+
+  readonly want = (peer: string): void => {
+    const now = performance.now()
+    for (const target of this.#peerStore.want(peer, now + WANTED_MS)) {
+      // Dial the peer at once, unless its last dial failed. An unreachable peer keeps its backoff, however often
+      // callers ask for a connection.
+      if (target.failure === null) this.#dialNoLaterThan(target, now)
+    }
+    this.#dialDuePeers()
+  }
+
+  readonly begin = (): void => this.#polling.wake()
+
+  readonly postpone = (peer: string, delayMs: number): void => {
+    for (const target of this.#peerStore.of(peer)) target.nextAt = performance.now() + delayMs
+  }
+
+  readonly failing = (): FailingAddress[] =>
+    this.#peerStore.all().flatMap((target) => {
+      const { written, failure, failingSince: since } = target
+      if (written === null || failure === null || since === null) return []
+      if (this.#peerStore.isConnected(target)) return []
+      if (failure.kind === 'unreachable' && this.#peerStore.isHostConnected(target)) return []
+      return [{ written, peer: target.peer, hosts: hostsOf(target), since, failure }]
+    })
+
+  readonly stop = (): void => {
+    this.#isStopped = true
+    this.#polling.stop()
+  }
+
+  /** Runs one round, and returns whether some peer still has no direct connection. */
+  #poll(): boolean {
+    this.#dialDuePeers()
+    this.#forgetExpiredPeers()
+    return this.#peerStore.all().some((target) => target.addresses.size > 0 && !this.#isReached(target))
+  }
+
+  #dialDuePeers(): void {
+    const now = performance.now()
+    const dueTargets = this.#peerStore
+      .all()
+      .filter(({ dialling, nextAt, addresses }) => !dialling && nextAt <= now && addresses.size > 0)
+    // Also redial configured peer addresses that led to this machine itself last time, because a DNS name may now point
+    // to another machine.
+    for (const target of dueTargets) if (target.peer === this.#self) target.peer = null
+
+    const unreachedTargets = dueTargets.filter((target) => !this.#isReached(target))
+    const chosenTargets = choosePeers(unreachedTargets, {
+      room: CONNECTIONS_KEPT - this.#connections.peers().length - this.#activeDials,
+      relayedRoom: CONCURRENT_UPGRADE_DIALS_MAX - this.#activeDials,
+      isRelayed: (target) => this.#peerStore.isConnected(target),
+      now,
+    })
+
+    const freeDials = Math.max(CONCURRENT_DIALS_MAX - this.#activeDials, 0)
+    for (const target of chosenTargets.slice(0, freeDials)) void this.#dial(target)
+  }
+
+  #forgetExpiredPeers(): void {
+    const now = performance.now()
+    if (now - this.#lastForgetAt < FORGET_INTERVAL_MS) return
+    this.#lastForgetAt = now
+    this.#peerStore.forget(now)
+  }
+
+  async #dial(target: StoredPeer): Promise<void> {
     target.dialling = true
-    dialling += 1
+    this.#activeDials += 1
     try {
-      const connection = await dialAddresses(target)
-      succeeded(target, connection)
+      const connection = await this.#dialAddresses(target)
+      recordDialSuccess(target, connection)
     } catch (error) {
-      if (!stopped) failed(target, dialFailure(error))
+      if (!this.#isStopped) this.#recordDialFailure(target, dialFailure(error))
     } finally {
       target.dialling = false
-      dialling -= 1
+      this.#activeDials -= 1
     }
   }
 
-  const dialAddresses = async (target: StoredPeer): Promise<Connection> => {
+  async #dialAddresses(target: StoredPeer): Promise<Connection> {
     const signal = AbortSignal.timeout(DIAL_TIMEOUT_MS)
     // When dialling a configured address, accept any peer ID, because reinstalling a machine changes its ID.
-    if (target.peer === null || target.written !== null) return await node.dial(dialOrder(target), { signal })
+    if (target.peer === null || target.written !== null) {
+      return await this.#node.dial(dialOrder(target), { signal })
+    }
+
     // Skip peer addresses that this machine also has, such as Docker's 172.17.0.1, because it would dial itself.
-    const localAddresses = new Set(node.getMultiaddrs().map((address) => withoutPeerId(address).toString()))
+    const localAddresses = new Set(
+      this.#node.getMultiaddrs().map((address) => withoutPeerId(address).toString()),
+    )
     const remoteAddresses = dialOrder(target).filter((address) => !localAddresses.has(address.toString()))
     if (remoteAddresses.length === 0) throw new Error('all its addresses are addresses of this machine too')
-    return await node.dial(
+
+    return await this.#node.dial(
       remoteAddresses.map((address) => address.encapsulate(`/p2p/${target.peer}`)),
       { signal },
     )
   }
 
-  const succeeded = (target: StoredPeer, connection: Connection): void => {
-    target.peer = connection.remotePeer.toString()
-    target.seenAt = performance.now()
-    target.connectedAt = target.seenAt
-    target.failure = null
-    target.failingSince = null
-    const entry = target.addresses.get(withoutPeerId(connection.remoteAddr).toString())
-    if (entry !== undefined) entry.failedAt = 0
-  }
-
-  const failed = (target: StoredPeer, failure: DialFailure): void => {
+  #recordDialFailure(target: StoredPeer, failure: DialFailure): void {
     const now = performance.now()
     if (failure.kind === 'self' && target.written !== null) {
-      target.peer = self
+      target.peer = this.#self
       target.nextAt = now + SELF_REDIAL_DELAY_MS
       return
     }
-    ports.count('network.dial.failed', { kind: failure.kind })
+
+    this.#callbacks.count('network.dial.failed', { kind: failure.kind })
     // The dial may have timed out before it reached the peer's last addresses. Give those addresses slightly older
     // failure times, so that the next dial tries them first.
     dialOrder(target).forEach((address, i) => {
       const entry = target.addresses.get(address.toString())
       if (entry !== undefined) entry.failedAt = now - i
     })
+
     target.failure = failure
     target.failingSince ??= new Date()
-    target.nextAt = now + pauseOf(target, now)
-    if (target.written !== null) void resolve(target)
+    target.nextAt = now + this.#backoffMs(target, now)
+    if (target.written !== null) void resolveHostNames(target)
   }
 
-  const resolve = async (target: StoredPeer): Promise<void> => {
-    const names = [...hostsOf(target)].filter((host) => isIP(host) === 0)
-    const lookups = names.map((name) => lookup(name, { all: true }).catch(() => []))
-    target.resolved = (await Promise.all(lookups)).flat().map(({ address }) => address)
+  #onConnected(peer: string): void {
+    const now = performance.now()
+    for (const target of this.#peerStore.of(peer)) {
+      target.seenAt = now
+      target.connectedAt = now
+      target.failure = null
+      target.failingSince = null
+    }
+    if (this.#connections.peers().length > 1) return
+
+    // This machine had no connections until now, so a network outage has probably just ended. Redial all other peers
+    // soon instead of waiting for their backoff.
+    for (const target of this.#peerStore.all()) {
+      if (!this.#peerStore.isConnected(target))
+        this.#dialNoLaterThan(target, now + Math.random() * BACKOFF_MIN_MS)
+    }
   }
 
-  const isReached = ({ peer }: StoredPeer): boolean =>
-    peer !== null && (peer === self || connections.direct(peer) !== null)
+  #onDisconnected(peer: string): void {
+    const now = performance.now()
+    for (const target of this.#peerStore.of(peer)) {
+      target.seenAt = now
+      const isShortLived = now - target.connectedAt < STABLE_AFTER_MS
+      if (!isShortLived) target.absentSince = now
 
-  const pauseOf = (target: StoredPeer, now: number): number => {
-    const absentCount = targets.all().filter((other) => !targets.isConnected(other)).length
-    const baseMaxMs = targets.isConnected(target) ? RELAYED_BACKOFF_MAX_MS : BACKOFF_MAX_MS
-    const backoffMaxMs = Math.max(baseMaxMs, absentCount * BACKOFF_PER_TARGET_MS)
-    const delayMs = Math.min(
-      Math.max((now - target.absentSince) * BACKOFF_RATIO, BACKOFF_MIN_MS),
-      backoffMaxMs,
-    )
+      const delayMs = isShortLived
+        ? this.#backoffMs(target, now)
+        : this.#tieBreakMs(peer) + Math.random() * 100
+      if (target.nextAt <= now) target.nextAt = now + delayMs
+    }
+    this.#polling.wake()
+  }
+
+  #dialNoLaterThan(target: StoredPeer, deadline: number): void {
+    target.nextAt = Math.min(target.nextAt, deadline)
+    this.#polling.wake()
+  }
+
+  #tieBreakMs(peer: string): number {
+    return this.#self < peer ? 0 : LARGER_ID_DELAY_MS
+  }
+
+  /** Whether the target needs no dial, because it is connected directly or is this machine. */
+  #isReached({ peer }: StoredPeer): boolean {
+    return peer !== null && (peer === this.#self || this.#connections.direct(peer) !== null)
+  }
+
+  /** Returns the delay until the next dial, with jitter. It grows with the length of the peer's absence. */
+  #backoffMs(target: StoredPeer, now: number): number {
+    const absentCount = this.#peerStore.all().filter((other) => !this.#peerStore.isConnected(other)).length
+    const baseMaxMs = this.#peerStore.isConnected(target) ? RELAYED_BACKOFF_MAX_MS : BACKOFF_MAX_MS
+    const maxMs = Math.max(baseMaxMs, absentCount * BACKOFF_PER_TARGET_MS)
+
+    const delayMs = Math.min(Math.max((now - target.absentSince) * BACKOFF_RATIO, BACKOFF_MIN_MS), maxMs)
     return delayMs * (0.75 + Math.random() / 2)
   }
+}
 
-  const round = (): void => {
-    const now = performance.now()
+function recordDialSuccess(target: StoredPeer, connection: Connection): void {
+  target.peer = connection.remotePeer.toString()
+  target.seenAt = performance.now()
+  target.connectedAt = target.seenAt
+  target.failure = null
+  target.failingSince = null
 
-    const isDue = ({ dialling, nextAt, addresses }: StoredPeer): boolean =>
-      !dialling && nextAt <= now && addresses.size > 0
+  const entry = target.addresses.get(withoutPeerId(connection.remoteAddr).toString())
+  if (entry !== undefined) entry.failedAt = 0
+}
 
-    const due = targets.all().filter(isDue)
-    // Also redial configured peer addresses that led to this machine itself last time, because a DNS name may now point
-    // to another machine.
-    for (const target of due) if (target.peer === self) target.peer = null
-    const unreached = due.filter((target) => !isReached(target))
-    const chosen = choosePeers(unreached, {
-      room: CONNECTIONS_KEPT - connections.peers().length - dialling,
-      relayedRoom: CONCURRENT_UPGRADE_DIALS_MAX - dialling,
-      isRelayed: (target) => targets.isConnected(target),
-      now,
-    })
-    for (const target of chosen.slice(0, Math.max(CONCURRENT_DIALS_MAX - dialling, 0))) void dial(target)
-  }
-
-  let forgottenAt = performance.now()
-
-  const forget = (): void => {
-    const now = performance.now()
-    if (now - forgottenAt < FORGET_INTERVAL_MS) return
-    forgottenAt = now
-    targets.forget(now)
-  }
-
-  const rounds = startAdaptivePolling(
-    () => {
-      round()
-      forget()
-      return targets.all().some((target) => target.addresses.size > 0 && !isReached(target))
-    },
-    ROUND_INTERVAL_MS,
-    IDLE_ROUND_INTERVAL_MS,
-  )
-
-  const learn: Redial['learn'] = (peer, addresses, { answered = false } = {}) => {
-    if (stopped) return
-    const learnt = targets.learn(peer, addresses)
-    if (learnt === null || !(learnt.isNew || answered)) return
-    if (answered) learnt.target.failure = null
-    sooner(learnt.target, performance.now() + tieBreakMs(peer))
-    round()
-  }
-
-  connections.watch({
-    opened: (peer) => {
-      const now = performance.now()
-      for (const target of targets.of(peer)) {
-        target.seenAt = now
-        target.connectedAt = now
-        target.failure = null
-        target.failingSince = null
-      }
-      if (connections.peers().length > 1) return
-      // This machine had no connections until now, so a network outage has probably just ended. Redial all other peers
-      // soon instead of waiting for their backoff.
-      for (const target of targets.all()) {
-        if (!targets.isConnected(target)) sooner(target, now + Math.random() * BACKOFF_MIN_MS)
-      }
-    },
-    closed: (peer) => {
-      const now = performance.now()
-      for (const target of targets.of(peer)) {
-        target.seenAt = now
-        const isShortLived = now - target.connectedAt < STABLE_AFTER_MS
-        if (!isShortLived) target.absentSince = now
-        const delayMs = isShortLived ? pauseOf(target, now) : tieBreakMs(peer) + Math.random() * 100
-        if (target.nextAt <= now) target.nextAt = now + delayMs
-      }
-      rounds.wake()
-    },
-  })
-
-  return {
-    learn,
-    remember: ({ id, addresses }) => {
-      learn(id, addresses)
-      for (const target of targets.of(id)) target.seenAt ??= performance.now()
-    },
-    want: (peer) => {
-      const now = performance.now()
-      for (const target of targets.want(peer, now + WANTED_MS)) {
-        // Dial the peer at once, unless its last dial failed. An unreachable peer keeps its backoff, however often
-        // callers ask for a connection.
-        if (target.failure === null) sooner(target, now)
-      }
-      round()
-    },
-    begin: rounds.wake,
-    postpone: (peer, ms) => {
-      for (const target of targets.of(peer)) target.nextAt = performance.now() + ms
-    },
-    failing: () =>
-      targets.all().flatMap((target) => {
-        const { written, failure, failingSince: since } = target
-        if (written === null || failure === null || since === null || targets.isConnected(target)) return []
-        if (failure.kind === 'unreachable' && targets.isHostConnected(target)) return []
-        return [{ written, peer: target.peer, hosts: hostsOf(target), since, failure }]
-      }),
-    stop: () => {
-      stopped = true
-      rounds.stop()
-    },
-  }
+/** Looks up the target's host names, and stores their IP addresses in the target. */
+async function resolveHostNames(target: StoredPeer): Promise<void> {
+  const names = [...hostsOf(target)].filter((host) => isIP(host) === 0)
+  const lookups = names.map((name) => lookup(name, { all: true }).catch(() => []))
+  target.resolved = (await Promise.all(lookups)).flat().map(({ address }) => address)
 }
 
 interface DialBudget<T> {

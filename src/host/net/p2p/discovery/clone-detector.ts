@@ -24,7 +24,7 @@ export interface CloneDetector {
 }
 
 export function startCloneDetector(node: Pick<Libp2p, 'dial' | 'getMultiaddrs'>): CloneDetector {
-  const suspects = new Map<string, { readonly address: Multiaddr; vain: number }>()
+  const suspects = new Map<string, { readonly address: Multiaddr; failedProbes: number }>()
 
   const probe = async (text: string): Promise<void> => {
     const suspect = suspects.get(text)
@@ -36,8 +36,8 @@ export function startCloneDetector(node: Pick<Libp2p, 'dial' | 'getMultiaddrs'>)
         () => false,
         (error: unknown) => isDialSelf(error),
       )
-    suspect.vain = hasSameKey ? 0 : suspect.vain + 1
-    if (suspect.vain >= FAILURES_MAX) suspects.delete(text)
+    suspect.failedProbes = hasSameKey ? 0 : suspect.failedProbes + 1
+    if (suspect.failedProbes >= FAILURES_MAX) suspects.delete(text)
   }
 
   const stop = pollEvery(PROBE_INTERVAL_MS, () => {
@@ -58,7 +58,7 @@ export function startCloneDetector(node: Pick<Libp2p, 'dial' | 'getMultiaddrs'>)
           suspects.size >= SUSPECTS_MAX
         )
           continue
-        suspects.set(key, { address: bareAddress, vain: 0 })
+        suspects.set(key, { address: bareAddress, failedProbes: 0 })
         void probe(key)
       }
     },

@@ -37,11 +37,9 @@ export class DhtStore extends BoundedStore {
   }
 
   protected override roomOf(keyText: string): BoundedKeys | null {
-    return keyText.startsWith(RECORDS_PREFIX)
-      ? this.#records
-      : keyText.startsWith(PEERS_PREFIX)
-        ? this.#peers
-        : null
+    if (keyText.startsWith(RECORDS_PREFIX)) return this.#records
+    if (keyText.startsWith(PEERS_PREFIX)) return this.#peers
+    return null
   }
 }
 

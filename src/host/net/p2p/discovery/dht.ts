@@ -3,7 +3,7 @@
  * each lookup collects answers from several peers.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type KadDHT, kadDHT, passthroughMapper } from '@libp2p/kad-dht'
+import { type KadDHT, kadDHT, passthroughMapper, type QueryEvent } from '@libp2p/kad-dht'
 import { nextBackOffMs } from '../../../../core/base/back-off.ts'
 import { LogThrottle } from '../../../base/log/log-throttle.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
@@ -178,12 +178,7 @@ function collectAnswers(dht: KadDHT, key: string, signal: AbortSignal): Promise<
     const runQuery = async (): Promise<void> => {
       try {
         for await (const event of dht.get(new TextEncoder().encode(key), { signal })) {
-          const value =
-            event.name === 'VALUE'
-              ? event.value
-              : event.name === 'PEER_RESPONSE'
-                ? event.record?.value
-                : undefined
+          const value = recordValueOf(event)
           if (value !== undefined && values.length < ANSWERS_MAX) values.push(value)
           if (values.length === TARGET_ANSWERS) resolve([...values])
         }
@@ -195,4 +190,9 @@ function collectAnswers(dht: KadDHT, key: string, signal: AbortSignal): Promise<
 
     void runQuery()
   })
+}
+
+function recordValueOf(event: QueryEvent): Uint8Array | undefined {
+  if (event.name === 'VALUE') return event.value
+  return event.name === 'PEER_RESPONSE' ? event.record?.value : undefined
 }

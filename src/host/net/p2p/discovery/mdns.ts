@@ -53,7 +53,7 @@ export interface MdnsDiscovery {
   end(): Promise<void>
 }
 
-interface MdnsListener {
+export interface MdnsListener {
   onPeer(peer: string, addresses: readonly string[]): void
   peers(): number
   isConnected(peer: string): boolean

@@ -28,52 +28,106 @@ interface ReplaceRelaysOptions extends RelayNeighbours {
   readonly isOverTcp: (peer: string) => boolean
 }
 
+/** Starts looking for better relays, and returns the function that stops it. */
 export function replaceRelays(options: ReplaceRelaysOptions): () => void {
-  const { self, connections, relay, roundTripOf, isOverTcp } = options
   const stopping = new AbortController()
-  const comparisons = new Map<string, RelayComparison>()
+  new RelayReplacer(options, stopping.signal).run().catch(() => undefined)
+  return () => stopping.abort()
+}
 
-  const switchTo = (peer: string, relayConnection: Connection): Promise<boolean> =>
-    relay.connect(peer, relayConnection).then(
-      () => true,
-      () => false,
-    )
+class RelayReplacer {
+  readonly #options: ReplaceRelaysOptions
+  readonly #stopSignal: AbortSignal
+  readonly #comparisons = new Map<string, RelayComparison>()
 
-  const relayTo = (peer: string): string | null => relayOf(connections.to(peer)?.remoteAddr)
-  const relayedPeers = (): string[] =>
-    connections.peers().filter((peer) => self < peer && relayTo(peer) !== null)
+  constructor(options: ReplaceRelaysOptions, stopSignal: AbortSignal) {
+    this.#options = options
+    this.#stopSignal = stopSignal
+  }
 
-  const switchToMemberRelay = async (peer: string): Promise<void> => {
-    for (const relayConnection of relayCandidates(peer, options)) {
-      if ((await switchTo(peer, relayConnection)) || stopping.signal.aborted) return
+  async run(): Promise<void> {
+    const { connections } = this.#options
+    let previousMembersKey = ''
+    let backoffMs = ROUND_INTERVAL_MS
+    let searchedAt = 0
+    let comparedAt = 0
+
+    for (;;) {
+      await coalescedSleep(ROUND_INTERVAL_MS, this.#stopSignal)
+      if (this.#stopSignal.aborted) return
+
+      const now = performance.now()
+      const directMembers = connections.peers().filter((peer) => connections.direct(peer) !== null)
+      const membersKey = directMembers.toSorted().join()
+      const haveMembersChanged = membersKey !== previousMembersKey
+      if (directMembers.length > 0 && (haveMembersChanged || now - searchedAt >= backoffMs)) {
+        previousMembersKey = membersKey
+        backoffMs = haveMembersChanged ? ROUND_INTERVAL_MS : nextBackOffMs(backoffMs, SEARCH_BACKOFF_MAX_MS)
+        searchedAt = now
+        for (const peer of this.#relayedPeers()) {
+          if (this.#currentRelayOf(peer) === RENDEZVOUS) await this.#switchToMemberRelay(peer)
+        }
+      }
+
+      if (now - comparedAt < COMPARE_INTERVAL_MS) continue
+      comparedAt = now
+      await this.#compareSample()
     }
   }
 
-  const routeVia = async (relayConnection: Connection, peer: string): Promise<RelayRoute | null> => {
-    const toRelayMs = roundTripOf(relayConnection)
-    const toPeerMs = await relay.latencyFrom(peer, relayConnection)
-    return toRelayMs === null || toPeerMs === null
-      ? null
-      : { relay: relayConnection.remotePeer.toString(), ms: toRelayMs + toPeerMs }
+  #currentRelayOf(peer: string): string | null {
+    return relayOf(this.#options.connections.to(peer)?.remoteAddr)
   }
 
-  const compareRelays = async (peer: string, currentRelay: string): Promise<void> => {
+  /** Lists the relayed peers for which this machine chooses the relay, because it has the smaller ID. */
+  #relayedPeers(): string[] {
+    const { self, connections } = this.#options
+    return connections.peers().filter((peer) => self < peer && this.#currentRelayOf(peer) !== null)
+  }
+
+  #trySwitch(peer: string, relayConnection: Connection): Promise<boolean> {
+    return this.#options.relay.connect(peer, relayConnection).then(
+      () => true,
+      () => false,
+    )
+  }
+
+  async #switchToMemberRelay(peer: string): Promise<void> {
+    for (const relayConnection of relayCandidates(peer, this.#options)) {
+      if ((await this.#trySwitch(peer, relayConnection)) || this.#stopSignal.aborted) return
+    }
+  }
+
+  async #compareSample(): Promise<void> {
+    const peers = this.#relayedPeers()
+    for (const peer of this.#comparisons.keys()) if (!peers.includes(peer)) this.#comparisons.delete(peer)
+
+    for (const peer of shuffled(peers).slice(0, COMPARED_PEERS_MAX)) {
+      const currentRelay = this.#currentRelayOf(peer)
+      if (currentRelay !== null && currentRelay !== RENDEZVOUS) await this.#compareRelays(peer, currentRelay)
+    }
+  }
+
+  /** Measures the routes to a peer through its current relay and the candidates, and switches if one is better. */
+  async #compareRelays(peer: string, currentRelay: string): Promise<void> {
+    const { connections, isOverTcp } = this.#options
     const currentConnection = connections.direct(currentRelay)
-    const candidates = relayCandidates(peer, options).filter(
-      (relayConnection) => relayConnection !== currentConnection,
+    const candidates = relayCandidates(peer, this.#options).filter(
+      (candidate) => candidate !== currentConnection,
     )
     if (candidates.length === 0) return
 
     const routes = await Promise.all(
       [currentConnection, ...candidates].map(
-        (relayConnection) => relayConnection && routeVia(relayConnection, peer),
+        (connection) => connection && this.#measureRoute(connection, peer),
       ),
     )
     const now = performance.now()
-    const comparison = comparisons.get(peer) ?? new RelayComparison()
-    comparisons.set(peer, comparison)
     const measuredRoutes = routes.filter((route) => route !== null)
     const currentRttMs = measuredRoutes.find((route) => route.relay === currentRelay)?.ms ?? null
+
+    const comparison = this.#comparisons.get(peer) ?? new RelayComparison()
+    this.#comparisons.set(peer, comparison)
     const betterRelay = comparison.next(
       { relay: currentRelay, ms: currentRttMs },
       measuredRoutes,
@@ -82,43 +136,14 @@ export function replaceRelays(options: ReplaceRelaysOptions): () => void {
     )
 
     const relayConnection = betterRelay === null ? null : connections.direct(betterRelay)
-    if (relayConnection !== null) await switchTo(peer, relayConnection)
+    if (relayConnection !== null) await this.#trySwitch(peer, relayConnection)
   }
 
-  const compareSample = async (): Promise<void> => {
-    const peers = relayedPeers()
-    for (const peer of comparisons.keys()) if (!peers.includes(peer)) comparisons.delete(peer)
-    for (const peer of shuffled(peers).slice(0, COMPARED_PEERS_MAX)) {
-      const currentRelay = relayTo(peer)
-      if (currentRelay !== null && currentRelay !== RENDEZVOUS) await compareRelays(peer, currentRelay)
-    }
+  async #measureRoute(relayConnection: Connection, peer: string): Promise<RelayRoute | null> {
+    const { relay, roundTripOf } = this.#options
+    const toRelayMs = roundTripOf(relayConnection)
+    const toPeerMs = await relay.latencyFrom(peer, relayConnection)
+    if (toRelayMs === null || toPeerMs === null) return null
+    return { relay: relayConnection.remotePeer.toString(), ms: toRelayMs + toPeerMs }
   }
-
-  const run = async (): Promise<void> => {
-    let lastMembers = ''
-    let backoffMs = ROUND_INTERVAL_MS
-    let searchedAt = 0
-    let comparedAt = 0
-    for (;;) {
-      await coalescedSleep(ROUND_INTERVAL_MS, stopping.signal)
-      if (stopping.signal.aborted) return
-
-      const now = performance.now()
-      const members = connections.peers().filter((peer) => connections.direct(peer) !== null)
-      const haveMembersChanged = members.toSorted().join() !== lastMembers
-      if (members.length > 0 && (haveMembersChanged || now - searchedAt >= backoffMs)) {
-        lastMembers = members.toSorted().join()
-        backoffMs = haveMembersChanged ? ROUND_INTERVAL_MS : nextBackOffMs(backoffMs, SEARCH_BACKOFF_MAX_MS)
-        searchedAt = now
-        for (const peer of relayedPeers()) if (relayTo(peer) === RENDEZVOUS) await switchToMemberRelay(peer)
-      }
-
-      if (now - comparedAt < COMPARE_INTERVAL_MS) continue
-      comparedAt = now
-      await compareSample()
-    }
-  }
-
-  run().catch(() => undefined)
-  return () => stopping.abort()
 }

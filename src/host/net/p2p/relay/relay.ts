@@ -19,7 +19,7 @@ import type { NetworkCallbacks } from '../network-callbacks.ts'
 import type { Swarm } from '../swarm.ts'
 import { RELAYED_MAX, RelayBudget } from './relay-budget.ts'
 import type { RelayNeighbours } from './relay-candidates.ts'
-import { type Relay, type RendezvousRelay, startRelayDialling } from './relay-dialling.ts'
+import { type Relay, type RelayDialling, type RendezvousRelay, startRelayDialling } from './relay-dialling.ts'
 import { startRelayLatency } from './relay-latency.ts'
 import {
   acceptOrReject,
@@ -44,114 +44,159 @@ interface RelayOptions extends RelayNeighbours {
 }
 
 export async function startRelay(options: RelayOptions): Promise<Relay> {
-  const { node, connections, isBlocked, count } = options
-  const upgrader: Upgrader = node.services.upgrader
-  const budget = new RelayBudget()
-  let carriedCount = 0
-  const udpRelay = new UdpRelay({ allowance: budget, perOwner: STREAMS_MAX, isBlocked, count })
-  let sockets: UdpRelaySockets | null = null
-  let rendezvous: RendezvousRelay | null = null
+  const relay = new RelayService(options)
+  await relay.start()
+  return relay
+}
+
+/**
+ * Relays for other peers, and connects this machine through their relays. The members of {@link Relay} are arrow
+ * functions, because callers pass them on as callbacks.
+ */
+class RelayService implements Relay {
+  readonly #options: RelayOptions
+  readonly #upgrader: Upgrader
+  readonly #budget = new RelayBudget()
+  readonly #udpRelay: UdpRelay
+  /** How many connections this machine is relaying for other peers. */
+  #carriedCount = 0
+  #udpSockets: UdpRelaySockets | null = null
+  #rendezvous: RendezvousRelay | null = null
+  #dialling: RelayDialling | null = null
+  #stopReplacements = (): void => undefined
+  #queryLatency: Relay['latencyFrom'] = async () => null
+
+  constructor(options: RelayOptions) {
+    const { node, isBlocked, count } = options
+    this.#options = options
+    this.#upgrader = node.services.upgrader
+    this.#udpRelay = new UdpRelay({ allowance: this.#budget, perOwner: STREAMS_MAX, isBlocked, count })
+  }
+
+  /** Registers the protocol handlers, and starts dialling through relays and looking for better ones. */
+  async start(): Promise<void> {
+    const { node } = this.#options
+    await node.handle(RELAY_PROTOCOL, (stream, from) => this.#serveRelay(stream, from), {
+      maxInboundStreams: STREAMS_MAX,
+      maxOutboundStreams: STREAMS_MAX,
+    })
+    await node.handle(RELAYED_PROTOCOL, (stream, relay) => this.#acceptRelayed(stream, relay), {
+      maxInboundStreams: RELAYED_MAX,
+      maxOutboundStreams: RELAYED_MAX,
+    })
+    await node.handle(
+      TICKET_REQUEST.protocol,
+      (stream, from) => this.#serveTicketRequest(stream, from),
+      streamLimits(TICKET_REQUEST),
+    )
+    this.#queryLatency = await startRelayLatency(this.#options)
+
+    const context = { ...this.#options, self: node.peerId.toString(), relay: this }
+    this.#dialling = startRelayDialling(context)
+    this.#stopReplacements = replaceRelays(context)
+  }
+
+  get hasRendezvous(): boolean {
+    return this.#rendezvous?.isOpen ?? false
+  }
+
+  readonly connect: Relay['connect'] = async (peer, relayConnection) => {
+    if (relayConnection !== null) {
+      const address = relayedAddress(relayConnection.remotePeer.toString(), peer)
+      await this.#upgrade(await requestRelay(peer, relayConnection, STREAMS_MAX), address)
+    } else if (this.#rendezvous !== null) {
+      await this.upgradeStream(await this.#rendezvous.reach(peer), peer)
+    }
+  }
+
+  readonly relayTicket: Relay['relayTicket'] = async (peer) => {
+    const { connections } = this.#options
+    const relay = relayOf(connections.to(peer)?.remoteAddr)
+    if (relay === RENDEZVOUS && this.#rendezvous !== null) return await this.#rendezvous.relayTicket(peer)
+
+    const relayConnection = relay === null ? null : connections.direct(relay)
+    return relayConnection && (await requestTicket(peer, relayConnection))
+  }
+
+  readonly latencyFrom: Relay['latencyFrom'] = (peer, relayConnection) =>
+    this.#queryLatency(peer, relayConnection)
+
+  readonly upgradeStream: Relay['upgradeStream'] = (stream, peer) =>
+    this.#upgrade(stream, rendezvousAddress(peer))
+
+  readonly useRendezvous: Relay['useRendezvous'] = (rendezvous) => {
+    this.#rendezvous = rendezvous
+  }
+
+  readonly listen: Relay['listen'] = async (listeners) => {
+    this.#udpSockets = await openUdpRelaySockets(listeners, {
+      relay: this.#udpRelay,
+      count: this.#options.count,
+    })
+  }
+
+  readonly problems: Relay['problems'] = () => this.#udpSockets?.problems ?? []
+
+  readonly stop: Relay['stop'] = () => {
+    this.#dialling?.stop()
+    this.#stopReplacements()
+    this.#udpSockets?.close()
+  }
 
   /** Handles a request to act as the relay between two peers. */
-  const serveRelay = async (stream: Stream, from: Connection): Promise<void> => {
+  async #serveRelay(stream: Stream, from: Connection): Promise<void> {
+    const { connections, count } = this.#options
     const isCarried = await relayStream(stream, (peerId) => {
       const target = from.direct ? connections.direct(peerIdFromString(peerId).toString()) : null
       if (target === null) return 'absent'
-      if (carriedCount >= RELAYED_MAX) return 'full'
-      carriedCount += 1
+      if (this.#carriedCount >= RELAYED_MAX) return 'full'
+
+      this.#carriedCount += 1
       const pair = [from.remotePeer, target.remotePeer].map(String).sort().join()
       return {
         to: target,
         from: from.remotePeer.toString(),
-        share: budget.share(pair),
+        share: this.#budget.share(pair),
         ended: () => {
-          carriedCount -= 1
+          this.#carriedCount -= 1
         },
       }
     })
     if (isCarried) count('network.relay.carried')
   }
 
-  /** Accepts a stream that a relay offers, and treats it like an incoming TCP connection. */
-  const acceptRelayed = async (stream: Stream, relay: Connection): Promise<void> => {
-    await acceptOrReject(stream, async (offer, signal) => {
-      const peer = await offer.receive(peerIdSchema, signal)
-      if (!relay.direct || isBlocked(relay.remotePeer.toString()) || isBlocked(peer)) return 'no'
-      const address = relayedAddress(relay.remotePeer.toString(), peer)
-      return () => void upgrade(offer.frames.unwrap(), address).catch(() => undefined)
+  /** Issues a ticket for the UDP relay, if this machine is directly connected to both peers. */
+  async #serveTicketRequest(stream: Stream, from: Connection): Promise<void> {
+    const udpPort = (await this.#udpSockets?.renew()) ?? null
+    await issueTicket(stream, udpPort, (peerId) => {
+      const targetPeer = peerIdFromString(peerId).toString()
+      if (!from.direct || this.#options.connections.direct(targetPeer) === null) return null
+      return this.#udpRelay.issue(from.remotePeer.toString(), targetPeer, performance.now())
     })
   }
 
-  const upgrade = async (stream: Stream, address: Multiaddr): Promise<void> => {
+  /** Accepts a stream that a relay offers, and treats it like an incoming TCP connection. */
+  async #acceptRelayed(stream: Stream, relay: Connection): Promise<void> {
+    const { isBlocked } = this.#options
+    await acceptOrReject(stream, async (offer, signal) => {
+      const peer = await offer.receive(peerIdSchema, signal)
+      if (!relay.direct || isBlocked(relay.remotePeer.toString()) || isBlocked(peer)) return 'no'
+
+      const address = relayedAddress(relay.remotePeer.toString(), peer)
+      return () => void this.#upgrade(offer.frames.unwrap(), address).catch(() => undefined)
+    })
+  }
+
+  /** Runs libp2p's handshake over a relayed stream, which turns the stream into a connection. */
+  async #upgrade(stream: Stream, address: Multiaddr): Promise<void> {
     const rawConnection = new RelayedConnection(stream, address)
     const options = { signal: AbortSignal.timeout(UPGRADE_TIMEOUT_MS) }
     try {
-      if (stream.direction === 'inbound') await upgrader.upgradeInbound(rawConnection, options)
-      else await upgrader.upgradeOutbound(rawConnection, options)
+      if (stream.direction === 'inbound') await this.#upgrader.upgradeInbound(rawConnection, options)
+      else await this.#upgrader.upgradeOutbound(rawConnection, options)
     } catch (error) {
       rawConnection.abort(asError(error))
       throw error
     }
   }
-
-  await node.handle(RELAY_PROTOCOL, serveRelay, {
-    maxInboundStreams: STREAMS_MAX,
-    maxOutboundStreams: STREAMS_MAX,
-  })
-  await node.handle(RELAYED_PROTOCOL, acceptRelayed, {
-    maxInboundStreams: RELAYED_MAX,
-    maxOutboundStreams: RELAYED_MAX,
-  })
-
-  const ticket = async (stream: Stream, from: Connection): Promise<void> => {
-    await issueTicket(stream, (await sockets?.renew()) ?? null, (peerId) => {
-      const targetPeer = peerIdFromString(peerId).toString()
-      const reachesBothDirectly = from.direct && connections.direct(targetPeer) !== null
-      return reachesBothDirectly
-        ? udpRelay.issue(from.remotePeer.toString(), targetPeer, performance.now())
-        : null
-    })
-  }
-
-  await node.handle(TICKET_REQUEST.protocol, ticket, streamLimits(TICKET_REQUEST))
-  const latencyFrom = await startRelayLatency(options)
-  const upgradeStream: Relay['upgradeStream'] = (stream, peer) => upgrade(stream, rendezvousAddress(peer))
-
-  const relay: Relay = {
-    relayTicket: async (peer) => {
-      const relay = relayOf(connections.to(peer)?.remoteAddr)
-      if (relay === RENDEZVOUS && rendezvous !== null) return await rendezvous.relayTicket(peer)
-      const relayConnection = relay === null ? null : connections.direct(relay)
-      return relayConnection && (await requestTicket(peer, relayConnection))
-    },
-    latencyFrom,
-    upgradeStream,
-    useRendezvous: (client) => {
-      rendezvous = client
-    },
-    get hasRendezvous() {
-      return rendezvous?.isOpen ?? false
-    },
-    listen: async (listeners) => {
-      sockets = await openUdpRelaySockets(listeners, { relay: udpRelay, count })
-    },
-    problems: () => sockets?.problems ?? [],
-    stop: () => {
-      dialling.stop()
-      endReplacements()
-      sockets?.close()
-    },
-    connect: async (peer, relayConnection) => {
-      if (relayConnection !== null) {
-        const address = relayedAddress(relayConnection.remotePeer.toString(), peer)
-        await upgrade(await requestRelay(peer, relayConnection, STREAMS_MAX), address)
-      } else if (rendezvous !== null) {
-        await upgradeStream(await rendezvous.reach(peer), peer)
-      }
-    },
-  }
-  const context = { ...options, self: node.peerId.toString(), relay }
-  const dialling = startRelayDialling(context)
-  const endReplacements = replaceRelays(context)
-  return relay
 }

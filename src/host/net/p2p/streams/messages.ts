@@ -53,209 +53,258 @@ interface MessagesOptions {
   readonly shun: (peer: string, reason: Error) => void
 }
 
-export async function startMessages({
-  node,
-  connections,
-  ports,
-  ping,
-  wanted,
-  shun,
-}: MessagesOptions): Promise<Messages> {
-  const channels = new Map<string, PeerChannel>()
-  const allowances = new Map<string, PeerLimits>()
-  const liveness = new Liveness()
-  const probes = new ConnectionProbes(connections, ping)
-  const throttle = new LogThrottle()
+export async function startMessages(options: MessagesOptions): Promise<Messages> {
+  const transport = new MessageTransport(options)
+  await transport.start()
+  return transport
+}
 
-  const warn = (event: string, peer: string, fields: Readonly<Record<string, number>> = {}): void => {
-    ports.count(event)
-    if (throttle.mayLog(`${event} ${peer}`, performance.now())) ports.log('warn', event, { peer, ...fields })
+/** The members of {@link Messages} are arrow functions, because callers pass them on as callbacks. */
+class MessageTransport implements Messages {
+  readonly #options: MessagesOptions
+  readonly #connections: Connections
+  readonly #callbacks: MessagesOptions['ports']
+  readonly #probes: ConnectionProbes
+  readonly #channels = new Map<string, PeerChannel>()
+  readonly #rateLimits = new Map<string, PeerLimits>()
+  readonly #liveness = new Liveness()
+  readonly #logThrottle = new LogThrottle()
+  #lastTickAt = 0
+  #stopTicks = (): void => undefined
+
+  constructor(options: MessagesOptions) {
+    this.#options = options
+    this.#connections = options.connections
+    this.#callbacks = options.ports
+    this.#probes = new ConnectionProbes(options.connections, options.ping)
   }
 
-  const allowanceOf = (peer: string): PeerLimits => {
-    const allowance = allowances.get(peer) ?? limitsOfPeer(performance.now())
-    allowances.set(peer, allowance)
-    return allowance
+  async start(): Promise<void> {
+    await this.#options.node.handle(
+      MESSAGE_PROTOCOLS,
+      (stream, connection) => this.#receive(stream, connection),
+      {
+        maxInboundStreams: INBOUND_STREAMS_MAX,
+        maxOutboundStreams: INBOUND_STREAMS_MAX,
+      },
+    )
+
+    this.#lastTickAt = performance.now()
+    this.#stopTicks = pollEvery(TICK_INTERVAL_MS, () => this.#tick())
+    this.#connections.watch({
+      opened: (peer) => this.#onConnected(peer),
+      closed: (peer) => this.#onDisconnected(peer),
+      suspected: (peer) => this.suspect(peer, SUSPECT_MS),
+    })
   }
 
-  const accept = (peer: string, bytes: Uint8Array, allowance: PeerLimits): void => {
+  readonly send = (peer: string, bytes: Uint8Array): void => {
+    if (bytes.length > 0 && bytes.length <= MESSAGE_BYTES_MAX) this.#enqueue(peer, bytes)
+    else this.#warn('network.message.unsendable', peer, { bytes: bytes.length, limit: MESSAGE_BYTES_MAX })
+  }
+
+  readonly suspect = (peer: string | null, timeoutMs?: number): void => {
     const now = performance.now()
-    liveness.heard(peer, bytes.length === 0, now)
-    if (!allowance.messages.take(1, now)) {
-      warn('network.message.flood', peer, { perSecond: MESSAGES_PER_SECOND })
-    } else if (bytes.length > 0) {
-      deliver(peer, bytes)
-    }
+    if (peer === null) this.#probes.probeSome(now)
+    else this.#probes.probe(peer, now, timeoutMs)
   }
 
-  const deliver = (peer: string, bytes: Uint8Array): void => {
-    try {
-      ports.onMessage(nodeId(peer), bytes)
-    } catch (error) {
-      // Our own message handler threw. Log the error but keep the stream open, because the peer is not at fault.
-      ports.count('network.handler.failed')
-      ports.log('error', 'network.handler.failed', { peer, message: asError(error).message })
-    }
+  readonly stop = (): void => this.#stopTicks()
+
+  #onConnected(peer: string): void {
+    this.#liveness.begin(peer, performance.now())
+    const channel = this.#channels.get(peer)
+    if (channel !== undefined && !channel.pumping) void this.#sendQueued(peer, channel)
   }
 
-  const receive = async (stream: Stream, connection: Connection): Promise<void> => {
+  #onDisconnected(peer: string): void {
+    this.#liveness.end(peer)
+    const channel = this.#channels.get(peer)
+    if (channel !== undefined) channel.open = null
+  }
+
+  /** Reads a peer's message stream until it ends. */
+  async #receive(stream: Stream, connection: Connection): Promise<void> {
     const peer = connection.remotePeer.toString()
-    const allowance = allowanceOf(peer)
+    const rateLimits = this.#rateLimitsOf(peer)
     // A new stream proves that the peer is alive, so stop waiting for acknowledgements of our earlier messages. Those
     // may have been lost with an old connection, and their timeout would close this healthy one.
-    liveness.heard(peer, true, performance.now())
+    this.#liveness.heard(peer, true, performance.now())
+
     try {
       const frames = new Frames(stream, { frameBytesMax: MESSAGE_BYTES_MAX })
       for await (const frame of frames.all()) {
-        accept(peer, frame, allowance)
-        const debtMs = allowance.bytes.spend(frame.length, performance.now())
-        if (debtMs > 0) await frames.rest(debtMs)
+        this.#handleFrame(peer, frame, rateLimits)
+        const delayMs = rateLimits.bytes.spend(frame.length, performance.now())
+        if (delayMs > 0) await frames.rest(delayMs)
       }
       await stream.close({ signal: AbortSignal.timeout(OPEN_TIMEOUT_MS) })
     } catch (error) {
       const reason = asError(error)
       stream.abort(reason)
       if (!(reason instanceof FrameError)) return
-      if (reason.kind === 'oversized') warn('network.frame.oversized', peer, { limit: MESSAGE_BYTES_MAX })
-      else warn('network.frame.malformed', peer)
-      shun(peer, reason)
+
+      if (reason.kind === 'oversized')
+        this.#warn('network.frame.oversized', peer, { limit: MESSAGE_BYTES_MAX })
+      else this.#warn('network.frame.malformed', peer)
+      this.#options.shun(peer, reason)
     }
   }
 
-  await node.handle(MESSAGE_PROTOCOLS, receive, {
-    maxInboundStreams: INBOUND_STREAMS_MAX,
-    maxOutboundStreams: INBOUND_STREAMS_MAX,
-  })
-
-  const streamOf = async (channel: PeerChannel, connection: Connection): Promise<Stream> => {
-    const { open } = channel
-    if (open?.connection === connection && open.stream.status === 'open') return open.stream
-    channel.open = null
-    // The previous message stream has ended, or is on a connection that is no longer the preferred one. Close the
-    // stream instead of aborting it, so that its buffered messages are still delivered.
-    open?.stream.close({ signal: AbortSignal.timeout(OPEN_TIMEOUT_MS) }).catch(() => undefined)
-    const signal = AbortSignal.timeout(OPEN_TIMEOUT_MS)
-    const stream = await connection.newStream(MESSAGE_PROTOCOLS, { signal }).catch((error: unknown) => {
-      throw signal.aborted
-        ? new UnreachablePeerError('timed out while opening a message stream to the peer')
-        : error
-    })
-    channel.open = { stream, connection }
-    return stream
+  #rateLimitsOf(peer: string): PeerLimits {
+    const rateLimits = this.#rateLimits.get(peer) ?? limitsOfPeer(performance.now())
+    this.#rateLimits.set(peer, rateLimits)
+    return rateLimits
   }
 
-  const expire = ({ outbox }: PeerChannel): void => {
-    const expired = outbox.expire(performance.now())
-    for (let i = 0; i < expired; i++) ports.count('network.queue.expired')
+  #handleFrame(peer: string, bytes: Uint8Array, rateLimits: PeerLimits): void {
+    const now = performance.now()
+    this.#liveness.heard(peer, bytes.length === 0, now)
+    if (!rateLimits.messages.take(1, now)) {
+      this.#warn('network.message.flood', peer, { perSecond: MESSAGES_PER_SECOND })
+    } else if (bytes.length > 0) {
+      this.#deliver(peer, bytes)
+    }
   }
 
-  /**
-   * Logs that a connection is unresponsive, and closes it by calling `end`. Closing it causes the peer to be redialled.
-   */
-  const closeDead = (peer: string, end: () => void): void => {
-    warn('network.connection.silent', peer)
-    end()
-    // Ping some of the other peers, because the outage that killed this connection may have killed theirs too.
-    probes.probeSome(performance.now())
+  #deliver(peer: string, bytes: Uint8Array): void {
+    try {
+      this.#callbacks.onMessage(nodeId(peer), bytes)
+    } catch (error) {
+      // Our own message handler threw. Log the error but keep the stream open, because the peer is not at fault.
+      this.#callbacks.count('network.handler.failed')
+      this.#callbacks.log('error', 'network.handler.failed', { peer, message: asError(error).message })
+    }
   }
 
-  const pump = async (peer: string, channel: PeerChannel): Promise<void> => {
+  #enqueue(peer: string, bytes: Uint8Array): void {
+    const channel = this.#channels.get(peer) ?? { outbox: new SendQueue(), pumping: false, open: null }
+    this.#channels.set(peer, channel)
+
+    const droppedCount = channel.outbox.add(bytes, performance.now())
+    for (let i = 0; i < droppedCount; i++) this.#callbacks.count('network.queue.dropped')
+
+    if (!this.#connections.has(peer)) this.#options.wanted(peer)
+    else if (!channel.pumping) void this.#sendQueued(peer, channel)
+  }
+
+  /** Sends a peer's queued frames until the queue is empty, the peer disconnects or a write fails. */
+  async #sendQueued(peer: string, channel: PeerChannel): Promise<void> {
     const { outbox } = channel
     channel.pumping = true
     let connection: Connection | null = null
+
     try {
       for (;;) {
-        expire(channel)
-        connection = connections.to(peer)
+        this.#dropExpiredFrames(channel)
+        connection = this.#connections.to(peer)
         if (outbox.size === 0 || connection === null) return
-        const stream = await streamOf(channel, connection)
+
+        const stream = await ensureStream(channel, connection)
         const bytes = outbox.take()
         if (bytes === undefined) return
-        liveness.sent(peer, bytes.length === 0, performance.now())
+        this.#liveness.sent(peer, bytes.length === 0, performance.now())
         await writeFrame(stream, bytes, STALL_TIMEOUT_MS)
       }
     } catch (error) {
-      const reason = asError(error)
-      ports.count('network.send.failed')
-      ports.log('debug', 'network.send.failed', { peer, message: reason.message })
-      channel.open?.stream.abort(reason)
-      channel.open = null
-      if (reason instanceof UnreachablePeerError) {
-        closeDead(peer, () => connections.abort(peer, reason))
-      } else if (connection?.status === 'open') {
-        // Sending failed although the connection is open. Drop the peer's queued messages, which would fail too.
-        while (outbox.take() !== undefined) ports.count('network.queue.dropped')
-      }
+      this.#onSendFailed(peer, channel, connection, asError(error))
     } finally {
       channel.pumping = false
     }
   }
 
-  const send = (peer: string, bytes: Uint8Array): void => {
-    const channel = channels.get(peer) ?? { outbox: new SendQueue(), pumping: false, open: null }
-    channels.set(peer, channel)
-    const dropped = channel.outbox.add(bytes, performance.now())
-    for (let i = 0; i < dropped; i++) ports.count('network.queue.dropped')
-    if (!connections.has(peer)) wanted(peer)
-    else if (!channel.pumping) void pump(peer, channel)
+  #onSendFailed(peer: string, channel: PeerChannel, connection: Connection | null, reason: Error): void {
+    this.#callbacks.count('network.send.failed')
+    this.#callbacks.log('debug', 'network.send.failed', { peer, message: reason.message })
+    channel.open?.stream.abort(reason)
+    channel.open = null
+
+    if (reason instanceof UnreachablePeerError) {
+      this.#closeDead(peer, () => this.#connections.abort(peer, reason))
+    } else if (connection?.status === 'open') {
+      // Sending failed although the connection is open. Drop the peer's queued messages, which would fail too.
+      while (channel.outbox.take() !== undefined) this.#callbacks.count('network.queue.dropped')
+    }
   }
 
-  let tickedAt = performance.now()
+  #dropExpiredFrames({ outbox }: PeerChannel): void {
+    const expiredCount = outbox.expire(performance.now())
+    for (let i = 0; i < expiredCount; i++) this.#callbacks.count('network.queue.expired')
+  }
 
-  const tick = (): void => {
+  #tick(): void {
     const now = performance.now()
-    const late = now - tickedAt - TICK_INTERVAL_MS
-    tickedAt = now
-    const excused = stallGraceMs(late)
-    liveness.excuse(excused)
-    probes.excuse(excused)
-    const reason = (): Error => new UnreachablePeerError('the peer does not answer')
-    for (const peer of liveness.dead(now)) closeDead(peer, () => connections.abort(peer, reason()))
-    for (const connection of probes.dead(now)) {
+    const graceMs = stallGraceMs(now - this.#lastTickAt - TICK_INTERVAL_MS)
+    this.#lastTickAt = now
+    this.#liveness.excuse(graceMs)
+    this.#probes.excuse(graceMs)
+
+    this.#closeDeadConnections(now)
+    for (const peer of this.#liveness.owed(now)) this.#enqueue(peer, EMPTY_FRAME)
+    this.#prunePeerState(now)
+  }
+
+  #closeDeadConnections(now: number): void {
+    const timeoutError = (): Error => new UnreachablePeerError('the peer does not answer')
+
+    for (const peer of this.#liveness.dead(now)) {
+      this.#closeDead(peer, () => this.#connections.abort(peer, timeoutError()))
+    }
+
+    for (const connection of this.#probes.dead(now)) {
       const peer = connection.remotePeer.toString()
-      closeDead(peer, () => connection.abort(reason()))
+      this.#closeDead(peer, () => connection.abort(timeoutError()))
       // The peer may be waiting for an acknowledgement that was lost with the dead connection. If we have a second
       // connection to the peer, acknowledge there with an empty frame, or the peer would close that connection too.
-      if (connections.to(peer) !== null) send(peer, EMPTY_FRAME)
-    }
-    for (const peer of liveness.owed(now)) send(peer, EMPTY_FRAME)
-    for (const [peer, channel] of channels) {
-      if (channel.outbox.size > 0) expire(channel)
-      if (channel.outbox.size === 0 && !connections.has(peer)) channels.delete(peer)
-    }
-    for (const [peer, { messages, bytes }] of allowances) {
-      if (!connections.has(peer) && messages.isFull(now) && bytes.isFull(now)) allowances.delete(peer)
+      if (this.#connections.to(peer) !== null) this.#enqueue(peer, EMPTY_FRAME)
     }
   }
 
-  const endTicks = pollEvery(TICK_INTERVAL_MS, tick)
-
-  const suspect: Messages['suspect'] = (peer, timeoutMs) => {
-    const now = performance.now()
-    if (peer === null) probes.probeSome(now)
-    else probes.probe(peer, now, timeoutMs)
+  /** Logs that a connection is unresponsive, and closes it. Closing it causes the peer to be redialled. */
+  #closeDead(peer: string, close: () => void): void {
+    this.#warn('network.connection.silent', peer)
+    close()
+    // Ping some of the other peers, because the outage that killed this connection may have killed theirs too.
+    this.#probes.probeSome(performance.now())
   }
 
-  connections.watch({
-    opened: (peer) => {
-      liveness.begin(peer, performance.now())
-      const channel = channels.get(peer)
-      if (channel !== undefined && !channel.pumping) void pump(peer, channel)
-    },
-    closed: (peer) => {
-      liveness.end(peer)
-      const channel = channels.get(peer)
-      if (channel !== undefined) channel.open = null
-    },
-    suspected: (peer) => suspect(peer, SUSPECT_MS),
+  /** Drops expired frames, and forgets the empty queues and refilled rate limits of disconnected peers. */
+  #prunePeerState(now: number): void {
+    for (const [peer, channel] of this.#channels) {
+      if (channel.outbox.size > 0) this.#dropExpiredFrames(channel)
+      if (channel.outbox.size === 0 && !this.#connections.has(peer)) this.#channels.delete(peer)
+    }
+
+    for (const [peer, { messages, bytes }] of this.#rateLimits) {
+      if (!this.#connections.has(peer) && messages.isFull(now) && bytes.isFull(now))
+        this.#rateLimits.delete(peer)
+    }
+  }
+
+  #warn(event: string, peer: string, fields: Readonly<Record<string, number>> = {}): void {
+    this.#callbacks.count(event)
+    if (this.#logThrottle.mayLog(`${event} ${peer}`, performance.now())) {
+      this.#callbacks.log('warn', event, { peer, ...fields })
+    }
+  }
+}
+
+/** Returns the channel's message stream on this connection, and opens it if necessary. */
+async function ensureStream(channel: PeerChannel, connection: Connection): Promise<Stream> {
+  const { open } = channel
+  if (open?.connection === connection && open.stream.status === 'open') return open.stream
+
+  // The previous message stream has ended, or is on a connection that is no longer the preferred one. Close the
+  // stream instead of aborting it, so that its buffered messages are still delivered.
+  channel.open = null
+  open?.stream.close({ signal: AbortSignal.timeout(OPEN_TIMEOUT_MS) }).catch(() => undefined)
+
+  const signal = AbortSignal.timeout(OPEN_TIMEOUT_MS)
+  const stream = await connection.newStream(MESSAGE_PROTOCOLS, { signal }).catch((error: unknown) => {
+    throw signal.aborted
+      ? new UnreachablePeerError('timed out while opening a message stream to the peer')
+      : error
   })
-
-  return {
-    send: (peer, bytes) => {
-      if (bytes.length > 0 && bytes.length <= MESSAGE_BYTES_MAX) send(peer, bytes)
-      else warn('network.message.unsendable', peer, { bytes: bytes.length, limit: MESSAGE_BYTES_MAX })
-    },
-    suspect,
-    stop: endTicks,
-  }
+  channel.open = { stream, connection }
+  return stream
 }
