@@ -11,7 +11,7 @@ import { backOffMs } from '../../../../core/base/back-off.ts'
 import { errorCode, errorText } from '../../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../base/files/checksum.ts'
 import { reasonOf } from '../../../base/outbound/failure-reason.ts'
-import { SlotError, type SlotErrorCode } from '../../slot-engine.ts'
+import { SlotError } from '../../slot-engine.ts'
 import { hexDigestOf, type OciDescriptor } from '../oci.ts'
 import { RegistryClient, RegistryError, readBounded, settingsOf } from './authentication.ts'
 import { checkFile, damaged, type ImageBlobs, requireSmall } from './blobs.ts'
@@ -40,11 +40,6 @@ const RETRY_BACKOFF_MS = 1_000
 /** The longest Retry-After to wait for. A longer delay is reported as an error: Docker Hub's can last for hours. */
 const RETRY_DELAY_MAX_MS = 5 * 60_000
 
-const BAD_RESPONSE_CODES: ReadonlySet<SlotErrorCode> = new Set([
-  'MUSTER_E_SLOT_DIGEST',
-  'MUSTER_E_SLOT_SOURCE',
-])
-
 /** Talos and containerd write a mirror as HOST/v2/PROJECT, but a project can also have the name v2. */
 const mirrorPaths = (mirror: string): ReadonlySet<string> =>
   new Set([mirror.replace(/^([^/]+)\/v2(?=\/|$)/, '$1'), mirror])
@@ -62,6 +57,8 @@ class RegistryBlobs implements ImageBlobs {
   readonly #hosts: string[]
   /** Whether a mirror accepted the latest request, so that a broken or wrong response body is the mirror's fault. */
   #isFromMirror = false
+  /** Whether a mirror has accepted any request. The registry may have completed a layer that the mirror began. */
+  #hasUsedMirror = false
 
   constructor(options: RegistryOptions) {
     const { reference, registries, env, signal } = options
@@ -87,12 +84,17 @@ class RegistryBlobs implements ImageBlobs {
     try {
       return await action()
     } catch (error) {
-      const isDamaged = error instanceof SlotError && BAD_RESPONSE_CODES.has(error.code)
-      if (!isDamaged || !this.#isFromMirror) throw error
+      if (!this.#mayBeMirrorFault(error)) throw error
 
       this.#hosts.splice(0, this.#hosts.length - 1)
       return await action()
     }
+  }
+
+  #mayBeMirrorFault(error: unknown): boolean {
+    if (!(error instanceof SlotError) || this.#hosts.length === 1) return false
+    if (error.code === 'MUSTER_E_SLOT_DIGEST') return this.#hasUsedMirror
+    return error.code === 'MUSTER_E_SLOT_SOURCE' && this.#isFromMirror
   }
 
   async #fetchRoot(): Promise<Uint8Array> {
@@ -218,6 +220,7 @@ class RegistryBlobs implements ImageBlobs {
       try {
         const response = await this.#getFromHost(host, path, headers)
         this.#isFromMirror = host !== this.#options.reference.registry
+        this.#hasUsedMirror ||= this.#isFromMirror
         return response
       } catch (error) {
         if (!(error instanceof RegistryError)) throw error

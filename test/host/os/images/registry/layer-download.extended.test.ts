@@ -93,6 +93,16 @@ describe('a layer is pulled from the registry if the mirror', () => {
     expect(readdirSync(work)).toEqual([HEX])
   })
 
+  it('sends a wrong first part and then fails', async () => {
+    const mirror = await startServer()
+    mirror.respond = (response) => {
+      mirror.respond = (next) => next.writeHead(503).end()
+      response.end('<html>Please log in</html>')
+    }
+
+    expect(await pull(mirror)).toBe(HEX)
+  })
+
   it('is down', async () => {
     const mirror = await startServer()
     mirror.close()
