@@ -78,7 +78,8 @@ export function localHealth({
     async appWarnings() {
       const [workloads, jobs] = await Promise.all([
         reader.readCached(),
-        readForPeer(controlPlane, ({ api }) => readJobs(api)),
+        // Only one warning needs the Jobs, so a failure to list them must not hide the other warnings.
+        readForPeer(controlPlane, ({ api }) => readJobs(api)).catch(() => []),
       ])
       const index = buildIndex(workloads)
       const interruptedJobs = interruptedJobsOf(jobs, workloads.placement?.pods ?? [])

@@ -4,24 +4,27 @@ import { localHealth } from '../../../../src/host/observe/health/local-health.ts
 import { readWorkloads } from '../../../../src/host/observe/health/read-workloads.ts'
 import { readyStatus } from '../../api/fixtures.ts'
 import { useFakeClock } from '../../base/faults.ts'
+import { answering, apiServer } from '../../distribution/faults.ts'
 import { apiOf, pod, waiting } from './kubernetes.ts'
+
+const healthWith = (kubeconfig: () => Promise<string>) =>
+  localHealth({
+    directory: '/',
+    imageDirectory: () => '/nowhere',
+    newestBackup: () => null,
+    replicatedVolumes: async () => [],
+    settings: () => null,
+    distribution: () => ({ kind: 'k3s', index: 1 }),
+    status: readyStatus,
+    kubeconfig,
+  })
 
 describe('a server whose Kubernetes API refuses connections', () => {
   async function startHealth() {
     const cluster = { server: `https://127.0.0.1:${await freePort()}`, 'certificate-authority-data': '' }
     const user = { 'client-certificate-data': '', 'client-key-data': '' }
     const kubeconfig = vi.fn(async () => JSON.stringify({ clusters: [{ cluster }], users: [{ user }] }))
-    const health = localHealth({
-      directory: '/',
-      imageDirectory: () => '/nowhere',
-      newestBackup: () => null,
-      replicatedVolumes: async () => [],
-      settings: () => null,
-      distribution: () => ({ kind: 'k3s', index: 1 }),
-      status: readyStatus,
-      kubeconfig,
-    })
-    return { health, kubeconfig }
+    return { health: healthWith(kubeconfig), kubeconfig }
   }
 
   it('reports an error instead of no apps or volumes, so that the caller asks the next server', async () => {
@@ -59,4 +62,11 @@ it('the pods are still listed if Kubernetes cannot list the events that would ex
   const { placement } = await readWorkloads({ request }, false)
   expect(refused).not.toEqual([])
   expect(placement?.pods).toMatchObject([{ name: 'till-rack-1', sandboxError: undefined }])
+})
+
+it('the other warnings about apps are still reported if Kubernetes cannot list the Jobs', async () => {
+  const { kubeconfig, requests } = await apiServer(answering({ 'GET /apis/batch/v1/jobs': 500 }))
+
+  expect(await healthWith(kubeconfig).appWarnings()).toMatchObject({ risks: [], unanswered: [] })
+  expect(requests).toContain('GET /apis/batch/v1/jobs')
 })
