@@ -61,61 +61,9 @@ const IDLE_TIMEOUT_MS = 30_000
 const SLICE_BYTES = 64 * 1024
 
 export function openBucket(options: BucketOptions): BucketClient {
-  const { bucket: Bucket, keys, signal: abortSignal } = options
-  const client = new S3Client({
-    endpoint: options.endpoint,
-    forcePathStyle: !options.isByHost,
-    region: options.region,
-    credentials: {
-      accessKeyId: keys.id,
-      secretAccessKey: keys.secret,
-      ...(keys.sessionToken === null ? {} : { sessionToken: keys.sessionToken }),
-    },
-    requestHandler: {
-      httpAgent: options.agent,
-      httpsAgent: options.agent as HttpsAgent,
-      connectionTimeout: CONNECT_TIMEOUT_MS,
-      socketTimeout: IDLE_TIMEOUT_MS,
-    },
-    maxAttempts: 3,
-    retryMode: 'standard',
-    // Providers other than AWS reject the newer checksum headers, so the middleware below sends Content-MD5.
-    requestChecksumCalculation: 'WHEN_REQUIRED',
-    responseChecksumValidation: 'WHEN_REQUIRED',
-    expectContinueHeader: false,
-    defaultsMode: 'standard',
-    authSchemePreference: [],
-    sigv4aSigningRegionSet: [],
-    disableS3ExpressSessionAuth: true,
-    useArnRegion: false,
-    useDualstackEndpoint: false,
-    useFipsEndpoint: false,
-    disableClockSkewCorrection: false,
-    userAgentAppId: 'muster',
-  })
-
-  // Object Lock requires a checksum of each body, and every provider supports Content-MD5.
-  client.middlewareStack.add(
-    (next) => (args) => {
-      const { request } = args as { request: { body?: unknown; headers: Record<string, string> } }
-      if (request.body instanceof Uint8Array) {
-        request.headers['content-md5'] = createHash('md5').update(request.body).digest('base64')
-      }
-      return next(args)
-    },
-    { step: 'build', name: 'contentMd5' },
-  )
-
-  // Convert the request body into a stream of small chunks. This middleware runs after the SDK's signing and retry
-  // middleware, which both need the body as a single buffer.
-  client.middlewareStack.add(
-    (next) => (args) => {
-      const { request } = args as { request: { body?: unknown } }
-      if (!(request.body instanceof Uint8Array)) return next(args)
-      return next({ ...args, request: { ...request, body: Readable.from(slicesOf(request.body)) } })
-    },
-    { step: 'deserialize', priority: 'low', name: 'slices' },
-  )
+  const { bucket: Bucket, signal: abortSignal } = options
+  const client = createSdkClient(options)
+  addBodyMiddleware(client)
 
   return {
     async list(Prefix, after) {
@@ -165,6 +113,67 @@ export function openBucket(options: BucketOptions): BucketClient {
     },
     close: () => client.destroy(),
   }
+}
+
+function createSdkClient(options: BucketOptions): S3Client {
+  const { keys } = options
+  return new S3Client({
+    endpoint: options.endpoint,
+    forcePathStyle: !options.isByHost,
+    region: options.region,
+    credentials: {
+      accessKeyId: keys.id,
+      secretAccessKey: keys.secret,
+      ...(keys.sessionToken === null ? {} : { sessionToken: keys.sessionToken }),
+    },
+    requestHandler: {
+      httpAgent: options.agent,
+      httpsAgent: options.agent as HttpsAgent,
+      connectionTimeout: CONNECT_TIMEOUT_MS,
+      socketTimeout: IDLE_TIMEOUT_MS,
+    },
+    maxAttempts: 3,
+    retryMode: 'standard',
+    // Providers other than AWS reject the newer checksum headers, so the middleware below sends Content-MD5.
+    requestChecksumCalculation: 'WHEN_REQUIRED',
+    responseChecksumValidation: 'WHEN_REQUIRED',
+    expectContinueHeader: false,
+    defaultsMode: 'standard',
+    authSchemePreference: [],
+    sigv4aSigningRegionSet: [],
+    disableS3ExpressSessionAuth: true,
+    useArnRegion: false,
+    useDualstackEndpoint: false,
+    useFipsEndpoint: false,
+    disableClockSkewCorrection: false,
+    userAgentAppId: 'muster',
+  })
+}
+
+/** Makes the client add a checksum to each request body, and send the body in small slices. */
+function addBodyMiddleware(client: S3Client): void {
+  // Object Lock requires a checksum of each body, and every provider supports Content-MD5.
+  client.middlewareStack.add(
+    (next) => (args) => {
+      const { request } = args as { request: { body?: unknown; headers: Record<string, string> } }
+      if (request.body instanceof Uint8Array) {
+        request.headers['content-md5'] = createHash('md5').update(request.body).digest('base64')
+      }
+      return next(args)
+    },
+    { step: 'build', name: 'contentMd5' },
+  )
+
+  // Convert the request body into a stream of small chunks. This middleware runs after the SDK's signing and retry
+  // middleware, which both need the body as a single buffer.
+  client.middlewareStack.add(
+    (next) => (args) => {
+      const { request } = args as { request: { body?: unknown } }
+      if (!(request.body instanceof Uint8Array)) return next(args)
+      return next({ ...args, request: { ...request, body: Readable.from(slicesOf(request.body)) } })
+    },
+    { step: 'deserialize', priority: 'low', name: 'slices' },
+  )
 }
 
 function* slicesOf(bytes: Uint8Array): Generator<Uint8Array> {

@@ -43,106 +43,52 @@ export interface Bundles {
   /** Verifies a bundle and stores its files, which can take minutes. */
   load(path: string, signal: AbortSignal): Promise<BundleAnswer>
   /** Fetches a file from a bundle that was loaded on any machine. */
-  get(stillNeeded: FileWanted, signal: AbortSignal): Promise<BundleFileAnswer>
+  get(request: FileWanted, signal: AbortSignal): Promise<BundleFileAnswer>
   system(name: string): Promise<{ readonly file: BundledFile; readonly path: string } | null>
   /** Lists the k3s binaries in this machine's bundles, newest first. */
   k3s(): (Pick<BundledFile, 'arch' | 'sha256'> & { readonly version: string })[]
 }
 
-export function startBundles(options: BundlesOptions): Bundles {
-  const { stateDirectory, content, configured, etcd, planned, log, room: requireSpace = needSpace } = options
-  const statePath = join(stateDirectory, 'bundles.json')
-  let retained: readonly BundleManifest[] = readJsonFile(statePath, retainedSchema) ?? []
-  const loads = new SerialQueue()
+export const startBundles = (options: BundlesOptions): Bundles => new LoadedBundles(options)
+
+class LoadedBundles implements Bundles {
+  readonly #options: BundlesOptions
+  readonly #statePath: string
+  /** Bundles are loaded one at a time. Concurrent loads could each pass the free space check, and together fill the disk. */
+  readonly #loads = new SerialQueue()
   /**
    * The files requested with `muster bundle fetch`. They are exempt from garbage collection until the daemon stops, so
    * that the CLI can copy them out of the content store.
    */
-  const fetchedChecksums = new Set<string>()
+  readonly #fetchedChecksums = new Set<string>()
+  /** The loaded bundles whose files are retained, oldest first. */
+  #retained: readonly BundleManifest[]
   /** The bundle that is being loaded. Its files must not be garbage-collected in the meantime. */
-  let arriving: BundleManifest | null = null
+  #loading: BundleManifest | null = null
 
-  const retainFiles = async (bundles: readonly BundleManifest[]): Promise<void> => {
-    const files = [...bundles, ...(arriving === null ? [] : [arriving])]
-      .flatMap(filesOf)
-      .map(({ sha256 }) => sha256)
-    await content
-      .keep([...files, ...fetchedChecksums], 'bundles')
-      .catch((error: unknown) => log('warn', 'bundles.not-cleared', { message: String(error) }))
+  constructor(options: BundlesOptions) {
+    this.#options = options
+    this.#statePath = join(options.stateDirectory, 'bundles.json')
+    this.#retained = readJsonFile(this.#statePath, retainedSchema) ?? []
+    void this.#retainFiles(this.#retained)
   }
 
-  void retainFiles(retained)
+  readonly load: Bundles['load'] = (path, signal) => this.#loads.run(() => this.#load(path, signal))
 
-  const retainedWith = (bundle: BundleManifest): BundleManifest[] =>
-    [...retained.filter((other) => JSON.stringify(other) !== JSON.stringify(bundle)), bundle].slice(
-      -RETAINED_BUNDLES_MAX,
-    )
-
-  const prepareLoad = async (path: string, manifest: BundleManifest): Promise<void> => {
-    const settings = planned()
-    const target = {
-      settings: settings ?? configured,
-      etcd,
-      isFormed: settings !== null,
-      arch: ownArchitecture(),
-    }
-    const incompatibility = findIncompatibility(manifest, target)
-    if (incompatibility !== null) {
-      const message = `${path} is not compatible with this machine: ${incompatibility.message}`
-      throw new ContentError('MUSTER_E_CONTENT_FILE', message, incompatibility.hint)
-    }
-
-    arriving = manifest
-    await retainFiles(retained)
-
-    let bytes = 0
-    for (const { sha256, size } of filesOf(manifest)) if ((await content.find(sha256)) === null) bytes += size
-    const nextRetained = retainedWith(manifest)
-    const reclaimableBytes = bytesWithout(retained, nextRetained)
-
-    // If the new bundle does not fit on the disk, delete the oldest bundle first, if that frees enough space.
-    await requireSpace(stateDirectory, bytes - reclaimableBytes, path)
-    await requireSpace(stateDirectory, bytes, path).catch(() => retainFiles(nextRetained))
-    await requireSpace(stateDirectory, bytes, path)
-  }
-
-  const load = async (path: string, signal: AbortSignal): Promise<BundleAnswer> => {
-    try {
-      const bundle = await readBundle(path, {
-        begin: (manifest) => prepareLoad(path, manifest),
-        take: (file, chunks) => content.take(file, chunks, signal),
-      })
-      const nextRetained = retainedWith(bundle)
-      await writeDurably(statePath, `${JSON.stringify(nextRetained)}\n`)
-      retained = nextRetained
-      log('info', 'bundles.loaded', { path, files: filesOf(bundle).length })
-      return { ok: true, bundle }
-    } catch (error) {
-      signal.throwIfAborted()
-      if (!(error instanceof ContentError)) throw error
-      log('warn', 'bundles.refused', { path, message: error.message })
-      const isFull = error.code === 'MUSTER_E_CONTENT_SPACE'
-      return { ok: false, message: error.message, hint: isFull ? DISK_FULL_HINT : error.hint }
-    } finally {
-      arriving = null
-      await retainFiles(retained)
-    }
-  }
-
-  const get = async ({ name, sha256 }: FileWanted, signal: AbortSignal): Promise<BundleFileAnswer> => {
-    const bundledFiles = retained.toReversed().flatMap(filesOf)
+  readonly get: Bundles['get'] = async ({ name, sha256 }, signal) => {
+    const bundledFiles = this.#retained.toReversed().flatMap(filesOf)
     const checksum = sha256 ?? bundledFiles.find((file) => file.name === name)?.sha256
     if (checksum === undefined) {
       const message = `no bundle loaded on this machine contains ${name}`
       return { ok: false, message, hint: NOT_LOADED_HINT }
     }
 
-    fetchedChecksums.add(checksum)
-    await retainFiles(retained)
+    this.#fetchedChecksums.add(checksum)
+    await this.#retainFiles(this.#retained)
 
     const abort = new AbortController()
     try {
-      const path = await content.ensure(
+      const path = await this.#options.content.ensure(
         { sha256: checksum, size: null, url: null, name: name.slice(0, 128) },
         {
           signal: AbortSignal.any([signal, abort.signal]),
@@ -157,30 +103,102 @@ export function startBundles(options: BundlesOptions): Bundles {
     }
   }
 
-  return {
-    get,
-    // Load one bundle at a time. Concurrent loads could each pass the free space check, and together fill the disk.
-    load: (path, signal) => loads.run(() => load(path, signal)),
-    k3s: () =>
-      retained
-        .toReversed()
-        .flatMap(({ distribution: { kind, version }, files }) =>
-          kind === 'k3s' && version !== null
-            ? files
-                .filter(({ what }) => what === 'program')
-                .map(({ arch, sha256 }) => ({ version, arch, sha256 }))
-            : [],
-        ),
-    system: async (name) => {
-      for (const { files } of retained.toReversed()) {
-        const file = files.find(
-          (candidate) => candidate.name === name && ['os', 'container'].includes(candidate.what),
-        )
-        const path = file === undefined ? null : await content.find(file.sha256)
-        if (file !== undefined && path !== null) return { file, path }
-      }
-      return null
-    },
+  readonly k3s: Bundles['k3s'] = () =>
+    this.#retained.toReversed().flatMap(({ distribution: { kind, version }, files }) => {
+      if (kind !== 'k3s' || version === null) return []
+      const binaries = files.filter(({ what }) => what === 'program')
+      return binaries.map(({ arch, sha256 }) => ({ version, arch, sha256 }))
+    })
+
+  readonly system: Bundles['system'] = async (name) => {
+    for (const { files } of this.#retained.toReversed()) {
+      const file = files.find(
+        (candidate) => candidate.name === name && ['os', 'container'].includes(candidate.what),
+      )
+      const path = file === undefined ? null : await this.#options.content.find(file.sha256)
+      if (file !== undefined && path !== null) return { file, path }
+    }
+    return null
+  }
+
+  async #load(path: string, signal: AbortSignal): Promise<BundleAnswer> {
+    const { content, log } = this.#options
+    try {
+      const bundle = await readBundle(path, {
+        begin: (manifest) => this.#prepareLoad(path, manifest),
+        take: (file, chunks) => content.take(file, chunks, signal),
+      })
+
+      const nextRetained = this.#retainedWith(bundle)
+      await writeDurably(this.#statePath, `${JSON.stringify(nextRetained)}\n`)
+      this.#retained = nextRetained
+      log('info', 'bundles.loaded', { path, files: filesOf(bundle).length })
+      return { ok: true, bundle }
+    } catch (error) {
+      signal.throwIfAborted()
+      if (!(error instanceof ContentError)) throw error
+
+      log('warn', 'bundles.refused', { path, message: error.message })
+      const isFull = error.code === 'MUSTER_E_CONTENT_SPACE'
+      return { ok: false, message: error.message, hint: isFull ? DISK_FULL_HINT : error.hint }
+    } finally {
+      this.#loading = null
+      await this.#retainFiles(this.#retained)
+    }
+  }
+
+  /** Checks that the bundle suits this machine and fits on its disk, before any of its files is stored. */
+  async #prepareLoad(path: string, manifest: BundleManifest): Promise<void> {
+    const { stateDirectory, content, room: requireSpace = needSpace } = this.#options
+    this.#requireCompatible(path, manifest)
+
+    this.#loading = manifest
+    await this.#retainFiles(this.#retained)
+
+    let newBytes = 0
+    for (const { sha256, size } of filesOf(manifest)) {
+      if ((await content.find(sha256)) === null) newBytes += size
+    }
+    const nextRetained = this.#retainedWith(manifest)
+    const reclaimableBytes = bytesWithout(this.#retained, nextRetained)
+
+    // If the new bundle does not fit on the disk, delete the oldest bundle first, if that frees enough space.
+    await requireSpace(stateDirectory, newBytes - reclaimableBytes, path)
+    await requireSpace(stateDirectory, newBytes, path).catch(() => this.#retainFiles(nextRetained))
+    await requireSpace(stateDirectory, newBytes, path)
+  }
+
+  #requireCompatible(path: string, manifest: BundleManifest): void {
+    const { configured, etcd, planned } = this.#options
+    const settings = planned()
+    const incompatibility = findIncompatibility(manifest, {
+      settings: settings ?? configured,
+      etcd,
+      isFormed: settings !== null,
+      arch: ownArchitecture(),
+    })
+    if (incompatibility === null) return
+
+    const message = `${path} is not compatible with this machine: ${incompatibility.message}`
+    throw new ContentError('MUSTER_E_CONTENT_FILE', message, incompatibility.hint)
+  }
+
+  /** Returns the bundles that are retained once `bundle` has been loaded. */
+  #retainedWith(bundle: BundleManifest): BundleManifest[] {
+    const otherBundles = this.#retained.filter((other) => JSON.stringify(other) !== JSON.stringify(bundle))
+    return [...otherBundles, bundle].slice(-RETAINED_BUNDLES_MAX)
+  }
+
+  /** Exempts the files of these bundles, and the files that are in use, from garbage collection. */
+  async #retainFiles(bundles: readonly BundleManifest[]): Promise<void> {
+    const { content, log } = this.#options
+    const checksums = [...bundles, ...(this.#loading === null ? [] : [this.#loading])]
+      .flatMap(filesOf)
+      .map(({ sha256 }) => sha256)
+
+    await content
+      .keep([...checksums, ...this.#fetchedChecksums], 'bundles')
+      .catch((error: unknown) => log('warn', 'bundles.not-cleared', { message: String(error) }))
   }
 }
 
@@ -192,8 +210,5 @@ const DISK_FULL_HINT = 'free some space on the file system of the state director
 function bytesWithout(retained: readonly BundleManifest[], nextRetained: readonly BundleManifest[]): number {
   const stillNeeded = new Set(nextRetained.flatMap(filesOf).map(({ sha256 }) => sha256))
   const sizes = new Map(retained.flatMap(filesOf).map(({ sha256, size }) => [sha256, size]))
-  return [...sizes].reduce(
-    (checksum, [sha256, size]) => (stillNeeded.has(sha256) ? checksum : checksum + size),
-    0,
-  )
+  return [...sizes].reduce((total, [sha256, size]) => (stillNeeded.has(sha256) ? total : total + size), 0)
 }

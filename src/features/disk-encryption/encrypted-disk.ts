@@ -90,7 +90,9 @@ export class EncryptedDisk {
         view.departed,
       ])
       if (membership !== lastMembership) {
-        ;[lastMembership, bindPasses, polls] = [membership, 0, 0]
+        lastMembership = membership
+        bindPasses = 0
+        polls = 0
         bindLoop.wake()
         pollLoop.wake()
       }

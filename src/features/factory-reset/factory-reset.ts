@@ -66,122 +66,145 @@ export interface FactoryReset {
   stop(): Promise<void>
 }
 
-export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
-  const { root, bootId, log } = options
-  const recordPath = join(options.stateDirectory, 'factory-reset')
-  let record = readRecord(recordPath)
-  let lastError: string | null = null
-  let isRebooting = false
-  const queue = new SerialQueue()
+export const startFactoryReset = (options: FactoryResetOptions): FactoryReset =>
+  new FactoryResetController(options)
 
-  const save = async (newRecord: ResetRecord): Promise<void> => {
-    await writeDurably(recordPath, JSON.stringify(newRecord))
-    record = newRecord
+/** The public members are arrow functions, because the feature spreads them and passes them as callbacks. */
+class FactoryResetController implements FactoryReset {
+  readonly #options: FactoryResetOptions
+  readonly #recordPath: string
+  readonly #queue = new SerialQueue()
+  /** Null if this system did not support a factory reset when the daemon started. */
+  readonly #methodAtStartup: ResetMethod | null
+  readonly #loop: ControllerLoop | null
+  #record: ResetRecord | null
+  #lastError: string | null = null
+  #isRebooting = false
+  #savedRejoinConfig: string | null = null
+  /**
+   * Tracks a one-time cleanup at startup: deleting the marker file that requests a disk erase at the next boot. A
+   * Kairos reset or an interrupted factory reset can leave that file behind.
+   */
+  #isCleanedUp: boolean
+
+  constructor(options: FactoryResetOptions) {
+    this.#options = options
+    this.#recordPath = join(options.stateDirectory, 'factory-reset')
+    this.#record = readRecord(this.#recordPath)
+    this.#methodAtStartup = methodOrNull(options)
+    this.#isCleanedUp = this.#record !== null || this.#methodAtStartup === null
+
+    const reconcile = async (): Promise<number> => {
+      await this.reconcileOnce()
+      return this.#lastError === null ? POLL_INTERVAL_MS : RETRY_DELAY_MS
+    }
+
+    const hasNoWork = this.#methodAtStartup === null && this.#record === null
+    this.#loop = hasNoWork ? null : new ControllerLoop({ reconcile, isCoalesced: true })
   }
 
-  const buildRejoinConfig = (): string | null => {
-    const cluster = options.cluster()
-    return cluster && rejoinText(options.configured, pinToken(cluster.token, cluster.id))
+  readonly prepare: FactoryReset['prepare'] = (mark) =>
+    this.#queue.run(async () => {
+      const { kind } = resetMethodOf(this.#options)
+      const { self, act: lock, turns: rolloutSteps } = this.#options.status()
+      if ([lock, ...rolloutSteps].some((operation) => operation?.node === self.name)) {
+        throw new NoResetError(
+          'the machine holds a disruption lock (permission to go offline) for another operation, so it cannot be reset now',
+          'wait until `muster lock list` no longer shows the machine',
+        )
+      }
+
+      if (mark === null) return kind
+      await this.#saveRejoinConfig()
+      await this.#saveRecord({ mark, orderedIn: null })
+      return kind
+    })
+
+  readonly reconcileOnce = (): Promise<void> =>
+    this.#queue.run(async () => {
+      const { log } = this.#options
+      const method = this.#methodAtStartup
+      try {
+        if (!this.#isCleanedUp && method !== null) await this.#cancelErase(method)
+        this.#isCleanedUp = true
+
+        if (this.#record !== null) await this.#resetIfDue(this.#record)
+        if (method?.kind === 'muster') await this.#saveRejoinConfig()
+        this.#lastError = null
+      } catch (error) {
+        if (this.#lastError !== errorText(error)) log('error', 'reset.failed', { message: errorText(error) })
+        this.#lastError = errorText(error)
+      }
+    })
+
+  readonly problems = (): HostProblem[] =>
+    this.#lastError !== null && this.#isDue() ? [resetFailedProblem(this.#lastError)] : []
+
+  readonly stop = async (): Promise<void> => {
+    await this.#loop?.stop()
+    await this.#queue.idle()
   }
 
-  const methodAtStartup = methodOrNull(options)
-  let savedRejoinConfig: string | null = null
-
-  const saveRejoinConfig = async (): Promise<void> => {
-    const text = buildRejoinConfig()
-    if (text === null || text === savedRejoinConfig) return
-    const path = join(root, CLUSTER_FILE)
-    if (readTextOrNull(path) !== text) await writeDurably(path, text)
-    savedRejoinConfig = text
+  /** Whether the cluster has removed this machine for the prepared reset, or has forgotten why it removed it. */
+  #isDue(): boolean {
+    return (
+      this.#record !== null && [this.#record.mark, MARK_FORGOTTEN].includes(this.#options.resetMark() ?? '')
+    )
   }
 
-  const cancelErase = async (method: ResetMethod): Promise<void> => {
-    await method.withdraw()
-    await removeDurably(join(root, REJOIN_FILE))
-  }
-
-  const isDue = (): boolean =>
-    record !== null && [record.mark, MARK_FORGOTTEN].includes(options.resetMark() ?? '')
-
-  const performReset = async ({ mark, orderedIn: scheduledInBoot }: ResetRecord): Promise<void> => {
-    if (isRebooting || !isDue()) return
-    if (scheduledInBoot === null && options.resetMark() !== mark) {
+  /** Schedules the erase and reboots, once the cluster has removed this machine. */
+  async #resetIfDue({ mark, orderedIn: scheduledInBoot }: ResetRecord): Promise<void> {
+    const { root, bootId, log } = this.#options
+    if (this.#isRebooting || !this.#isDue()) return
+    if (scheduledInBoot === null && this.#options.resetMark() !== mark) {
       throw new Error(
         'the machine was offline for so long that the cluster no longer knows whether its removal was part of a reset',
       )
     }
 
-    const method = resetMethodOf(options)
+    const method = resetMethodOf(this.#options)
     if (scheduledInBoot !== null && scheduledInBoot !== bootId) {
       // The machine has rebooted but was not erased. Cancel the erase, because scheduling it again
       // would cause a reboot loop.
-      await cancelErase(method)
+      await this.#cancelErase(method)
       throw new Error('the machine has rebooted, but its data was not erased')
     }
 
     // Get the configuration with which the machine rejoins after its factory reset. Fall back to the copy on disk,
     // because the machine may have deleted its network token when it was removed from the cluster.
-    const text = buildRejoinConfig() ?? readTextOrNull(join(root, CLUSTER_FILE))
-    if (text !== null) await writeDurably(join(root, REJOIN_FILE), text)
+    const rejoinConfig = this.#buildRejoinConfig() ?? readTextOrNull(join(root, CLUSTER_FILE))
+    if (rejoinConfig !== null) await writeDurably(join(root, REJOIN_FILE), rejoinConfig)
 
     await method.order()
-    await save({ mark, orderedIn: bootId })
+    await this.#saveRecord({ mark, orderedIn: bootId })
     log('warn', 'reset.ordered', { way: method.kind })
-    await options.reboot()
-    isRebooting = true
+    await this.#options.reboot()
+    this.#isRebooting = true
   }
 
-  /**
-   * Tracks a one-time cleanup at startup: deleting the marker file that requests a disk erase at the next boot. A
-   * Kairos reset or an interrupted factory reset can leave that file behind.
-   */
-  let isCleanedUp = record !== null || methodAtStartup === null
-
-  const reconcileOnce = (): Promise<void> =>
-    queue.run(async () => {
-      try {
-        if (!isCleanedUp && methodAtStartup !== null) await cancelErase(methodAtStartup)
-        isCleanedUp = true
-        if (record !== null) await performReset(record)
-        if (methodAtStartup?.kind === 'muster') await saveRejoinConfig()
-        lastError = null
-      } catch (error) {
-        if (lastError !== errorText(error)) log('error', 'reset.failed', { message: errorText(error) })
-        lastError = errorText(error)
-      }
-    })
-
-  const reconcile = async (): Promise<number> => {
-    await reconcileOnce()
-    return lastError === null ? POLL_INTERVAL_MS : RETRY_DELAY_MS
+  async #cancelErase(method: ResetMethod): Promise<void> {
+    await method.withdraw()
+    await removeDurably(join(this.#options.root, REJOIN_FILE))
   }
 
-  const loop =
-    methodAtStartup === null && record === null ? null : new ControllerLoop({ reconcile, isCoalesced: true })
+  async #saveRecord(record: ResetRecord): Promise<void> {
+    await writeDurably(this.#recordPath, JSON.stringify(record))
+    this.#record = record
+  }
 
-  return {
-    prepare: (mark) =>
-      queue.run(async () => {
-        const { kind } = resetMethodOf(options)
-        const { self, act: lock, turns: rolloutSteps } = options.status()
-        if ([lock, ...rolloutSteps].some((operation) => operation?.node === self.name)) {
-          throw new NoResetError(
-            'the machine holds a disruption lock (permission to go offline) for another operation, so it cannot be reset now',
-            'wait until `muster lock list` no longer shows the machine',
-          )
-        }
+  #buildRejoinConfig(): string | null {
+    const cluster = this.#options.cluster()
+    return cluster && rejoinText(this.#options.configured, pinToken(cluster.token, cluster.id))
+  }
 
-        if (mark === null) return kind
-        await saveRejoinConfig()
-        await save({ mark, orderedIn: null })
-        return kind
-      }),
-    reconcileOnce,
-    problems: () => (lastError !== null && isDue() ? [resetFailedProblem(lastError)] : []),
-    async stop() {
-      await loop?.stop()
-      await queue.idle()
-    },
+  /** Keeps the copy on disk of the configuration with which the machine rejoins up to date. */
+  async #saveRejoinConfig(): Promise<void> {
+    const rejoinConfig = this.#buildRejoinConfig()
+    if (rejoinConfig === null || rejoinConfig === this.#savedRejoinConfig) return
+
+    const path = join(this.#options.root, CLUSTER_FILE)
+    if (readTextOrNull(path) !== rejoinConfig) await writeDurably(path, rejoinConfig)
+    this.#savedRejoinConfig = rejoinConfig
   }
 }
 

@@ -1,3 +1,5 @@
+/** Downloads the backup for a disaster recovery, and previews what restoring it would change. */
+
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import { joinNames } from '../../core/base/join-names.ts'
@@ -40,12 +42,7 @@ export async function prepareRecovery(
   signal: AbortSignal,
 ): Promise<{ preview: RecoveryPreview | null; missing: Missing[] }> {
   const { self, cluster } = context.status()
-  if (self.role !== 'server') {
-    throw new BackupError(
-      'cannot recover the cluster from here, because this machine is not a server',
-      'run the command on a server that `muster status` shows as ready',
-    )
-  }
+  requireServer(self.role)
 
   const listing = await backups.list()
   const isRepeated = hasRestored(context, listing.backups)
@@ -75,12 +72,7 @@ export async function prepareRecovery(
           obstacles: await obstaclesTo(context, savedSetup, opened, request),
         })
 
-  for (const { name, why: reason } of lostImages) {
-    missing.push({
-      what: `the image ${name}`,
-      why: `${reason}; upload it with \`muster app apply FILE --image ARCHIVE\``,
-    })
-  }
+  missing.push(...lostImages.map(describeLostImage))
 
   const plan: NewCluster['plan'] = context.driver.plan() ?? {}
   // The cluster that made the backup may have lifted a revocation since.
@@ -103,9 +95,8 @@ export async function prepareRecovery(
     opened.volumes && about.cluster !== cluster.id
       ? await backups.previewVolumes(opened.volumes, signal).catch(errorText)
       : undefined
-  const extraKeys = writtenKeys(desired).filter(
-    (key) => savedSetup === null || !writtenKeys(savedSetup.settings).includes(key),
-  )
+  const lacksVolumeIndex =
+    opened.volumes === undefined && about.cluster !== cluster.id && isKubernetes(desired.distribution)
 
   const preview = {
     backup: backupDocumentOf({ ...opened, places: [] }),
@@ -117,18 +108,48 @@ export async function prepareRecovery(
       savedSetup?.archives.filter(({ sha256 }) => !lostImages.some((lost) => lost.sha256 === sha256)) ?? [],
     volumes: typeof volumes === 'string' ? undefined : volumes,
     warnings: [
-      ...(typeof volumes === 'string' ? [`the backups of the volumes could not be listed: ${volumes}`] : []),
-      ...(opened.volumes === undefined && about.cluster !== cluster.id && isKubernetes(desired.distribution)
-        ? [
-            'the backup does not list its volumes: it is from muster 0.4.0 or older, was imported, or was saved while Kubernetes did not answer',
-          ]
-        : []),
+      ...volumeWarnings(volumes, lacksVolumeIndex),
       ...(newerBackup ? [`a newer backup of the same cluster exists: ${newerBackup.about.name}`] : []),
       ...(request.from === null ? listing.unreadable.map(unreadableText) : []),
-      ...extraKeys.map((key) => `the key ${key} stays authorized, although the backup does not list it`),
+      ...extraKeyWarnings(desired, savedSetup),
     ],
   }
   return { preview, missing }
+}
+
+function requireServer(role: string): void {
+  if (role === 'server') return
+  throw new BackupError(
+    'cannot recover the cluster from here, because this machine is not a server',
+    'run the command on a server that `muster status` shows as ready',
+  )
+}
+
+const describeLostImage = ({ name, why: reason }: RecoverableBackup['lostImages'][number]): Missing => ({
+  what: `the image ${name}`,
+  why: `${reason}; upload it with \`muster app apply FILE --image ARCHIVE\``,
+})
+
+/**
+ * Explains why the preview cannot show the backups of the volumes.
+ * @param volumes the preview of the volumes, or the error that prevented it
+ */
+function volumeWarnings(volumes: RecoveryPreview['volumes'] | string, lacksVolumeIndex: boolean): string[] {
+  const warnings: string[] = []
+  if (typeof volumes === 'string') warnings.push(`the backups of the volumes could not be listed: ${volumes}`)
+  if (lacksVolumeIndex) {
+    warnings.push(
+      'the backup does not list its volumes: it is from muster 0.4.0 or older, was imported, or was saved while Kubernetes did not answer',
+    )
+  }
+  return warnings
+}
+
+/** Warns about the keys that the cluster will have after the recovery, but that are not in the backup. */
+function extraKeyWarnings(desired: Setup['settings'], savedSetup: Setup | null): string[] {
+  return writtenKeys(desired)
+    .filter((key) => savedSetup === null || !writtenKeys(savedSetup.settings).includes(key))
+    .map((key) => `the key ${key} stays authorized, although the backup does not list it`)
 }
 
 /**

@@ -65,13 +65,10 @@ export async function runTool(tool: string, args: readonly string[], options: To
   const errorLines = result.stderr
     .split('\n')
     .filter((line) => line.trim() && !(isLive && VANISHED_PATTERN.test(line)))
-  if (
-    result.ok
-      ? !failsOn?.test(result.stderr)
-      : isLive && result.exitCode === PARTIAL_EXIT_CODES[tool] && errorLines.length === 0
-  ) {
-    return result.stdout
-  }
+  const hasOnlyVanishedFiles =
+    isLive && result.exitCode === PARTIAL_EXIT_CODES[tool] && errorLines.length === 0
+  const isSuccess = result.ok ? !failsOn?.test(result.stderr) : hasOnlyVanishedFiles
+  if (isSuccess) return result.stdout
 
   if (result.exitCode === 127 || isFromBusyBox(result)) {
     const reason = isFromBusyBox(result) ? 'does not work with BusyBox’s programs' : 'is not installed'

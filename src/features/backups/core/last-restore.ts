@@ -19,9 +19,6 @@ export function lastRestore({ history, settings }: Pick<Plan, 'history' | 'setti
     .find(({ cause }) => endingCauses.includes(cause))
 
   const { index, node } = startEntry
-  return {
-    index,
-    node,
-    state: endEntry === undefined ? 'running' : endEntry.cause === 'restored' ? 'done' : 'cancelled',
-  }
+  if (endEntry === undefined) return { index, node, state: 'running' }
+  return { index, node, state: endEntry.cause === 'restored' ? 'done' : 'cancelled' }
 }

@@ -311,12 +311,7 @@ export class OrderRun {
     // later anyway.
     await wakeClaim(server.api, server.clock, claim).catch(() => undefined)
 
-    const previousDataNote =
-      previousDataPath !== null
-        ? `; what was there is in ${previousDataPath}`
-        : to !== machine && isAlive(server.view(), machine)
-          ? `; ${machine} keeps the old copy as ${path}.aside-…`
-          : ''
+    const previousDataNote = this.#describePreviousData(previousDataPath, to)
     await this.#recordOutcome(
       true,
       {
@@ -336,6 +331,15 @@ export class OrderRun {
           : { since: this.#server.clock.now() }),
       }),
     )
+  }
+
+  /** Returns the part of the success message that says where the volume's previous data is, if it was kept. */
+  #describePreviousData(previousDataPath: string | null, targetMachine: string): string {
+    if (previousDataPath !== null) return `; what was there is in ${previousDataPath}`
+
+    const { machine, path } = this.#volume
+    const isOnFormerMachine = targetMachine !== machine && isAlive(this.#server.view(), machine)
+    return isOnFormerMachine ? `; ${machine} keeps the old copy as ${path}.aside-…` : ''
   }
 
   async #rollBack({ message, hint }: Reason, isDataUntouched = true): Promise<void> {

@@ -20,7 +20,7 @@ import {
 } from '../core/record.ts'
 import { alternativesTo, chooseSnapshot, hasShrunk, type Snapshot } from '../core/snapshots.ts'
 import { VolumeError } from '../errors.ts'
-import { readInventory } from '../kubernetes/inventory.ts'
+import { type Inventory, readInventory } from '../kubernetes/inventory.ts'
 import { podsUsing } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
 import { type BackupServer, livingMachine, wakeServers } from './backup-server.ts'
@@ -39,18 +39,7 @@ export async function placeOrder(
   const { kind, claim } = request
   const { volumes, unsaved, deleted } = await readInventory(server.api)
   const volume = volumes.find((candidate) => candidate.claim === claim)
-  if (volume === undefined) {
-    const unsavedVolume = unsaved.find(({ name }) => name === claim)
-    throw unsavedVolume === undefined
-      ? new VolumeError(
-          `the claim ${claim} does not exist or has no volume`,
-          'see `muster volume list`; if the claim was deleted, apply its app again first',
-        )
-      : new VolumeError(
-          `muster does not back up ${claim}: ${unsavedVolume.why}`,
-          'back up the volume with the tools of its storage provider',
-        )
-  }
+  if (volume === undefined) throw noLocalVolumeError(claim, unsaved)
 
   const view = server.view()
   if (kind === 'cancel') return await cancel(server, volume, request.dryRun)
@@ -64,30 +53,8 @@ export async function placeOrder(
       : { backup: null, warnings: [] as string[] }
 
   const pods = kind === 'save' ? [] : await podsUsing(server.api, claim)
-  const barePod = pods.find(({ isBare, machine }) => isBare && machine !== null && isAlive(view, machine))
-  if (barePod !== undefined && !awaitsRecovery(volume, view)) {
-    throw new VolumeError(
-      `the pod ${barePod.name} uses ${claim}, and has no controller that would recreate it after muster stops it to replace or move the volume`,
-      'delete that pod first',
-    )
-  }
-
-  const volumesElsewhere = volumes.filter(
-    (other) =>
-      other !== volume && other.machine !== to && pods.some(({ claims }) => claims.includes(other.claim)),
-  )
-  if (volumesElsewhere.length > 0) {
-    warnings.push(
-      `its app also needs ${joinNames(volumesElsewhere.map((other) => other.claim))} on ${to}, and cannot start until all its volumes are there`,
-    )
-  }
-  if (machineCalled(view, volume.machine)?.alive === false) {
-    warnings.push(
-      `if ${volume.machine} is only disconnected, the app keeps running there on the old data until it reconnects`,
-    )
-  }
-  const running = volume.record?.order
-  if (running?.kind === 'move') warnings.push(`the restore cancels the running move to ${running.to}`)
+  requireRecreatablePods(pods, volume, view)
+  warnings.push(...disruptionWarnings(volume, volumes, pods, to, view))
 
   const planned = {
     id: randomUUID(),
@@ -120,17 +87,92 @@ export async function placeOrder(
     progress: 'beginning',
     acceptsSize: request.acceptsSize,
   }
+  await storeRequest(server, volume, request, order, view)
 
+  server.log('info', 'volume.ordered', { claim, kind, to, warnings: warnings.join('; ') })
+  wakeServers(server)
+  return planned
+}
+
+function noLocalVolumeError(claim: string, unsaved: Inventory['unsaved']): VolumeError {
+  const unsavedVolume = unsaved.find(({ name }) => name === claim)
+  if (unsavedVolume === undefined) {
+    return new VolumeError(
+      `the claim ${claim} does not exist or has no volume`,
+      'see `muster volume list`; if the claim was deleted, apply its app again first',
+    )
+  }
+
+  return new VolumeError(
+    `muster does not back up ${claim}: ${unsavedVolume.why}`,
+    'back up the volume with the tools of its storage provider',
+  )
+}
+
+type VolumePods = Awaited<ReturnType<typeof podsUsing>>
+
+/** Throws if the operation would stop a pod that no controller recreates. */
+function requireRecreatablePods(pods: VolumePods, volume: LocalVolume, view: ClusterView): void {
+  const { claim } = volume
+  const barePod = pods.find(({ isBare, machine }) => isBare && machine !== null && isAlive(view, machine))
+  if (barePod !== undefined && !awaitsRecovery(volume, view)) {
+    throw new VolumeError(
+      `the pod ${barePod.name} uses ${claim}, and has no controller that would recreate it after muster stops it to replace or move the volume`,
+      'delete that pod first',
+    )
+  }
+}
+
+/** Warns about the side effects of an operation that leaves the volume on the machine `to`. */
+function disruptionWarnings(
+  volume: LocalVolume,
+  volumes: readonly LocalVolume[],
+  pods: VolumePods,
+  to: string,
+  view: ClusterView,
+): string[] {
+  const warnings: string[] = []
+
+  const volumesElsewhere = volumes.filter(
+    (other) =>
+      other !== volume && other.machine !== to && pods.some(({ claims }) => claims.includes(other.claim)),
+  )
+  if (volumesElsewhere.length > 0) {
+    warnings.push(
+      `its app also needs ${joinNames(volumesElsewhere.map((other) => other.claim))} on ${to}, and cannot start until all its volumes are there`,
+    )
+  }
+
+  if (machineCalled(view, volume.machine)?.alive === false) {
+    warnings.push(
+      `if ${volume.machine} is only disconnected, the app keeps running there on the old data until it reconnects`,
+    )
+  }
+
+  const running = volume.record?.order
+  if (running?.kind === 'move') warnings.push(`the restore cancels the running move to ${running.to}`)
+  return warnings
+}
+
+/** Writes `order` to the volume's record. Throws if another operation has started or finished in the meantime. */
+async function storeRequest(
+  server: BackupServer,
+  volume: LocalVolume,
+  request: VolumeRequest,
+  order: Order,
+  view: ClusterView,
+): Promise<void> {
+  const { claim } = request
   await changeRecord(server, volume, (record) => {
     // Do nothing if an earlier attempt already stored this request and only the response was lost.
     if ([record.order?.id, record.outcome?.id].includes(order.id)) return {}
     requireIdle(request, record.order, view)
+
     // Refuse if another operation finished while this one was being planned, because it may have moved the volume.
     const { outcome, order: replaced } = volume.record ?? {}
-    if (
-      record.outcome?.id !== outcome?.id &&
-      !(replaced?.kind === 'save' && record.outcome?.id === replaced.id)
-    ) {
+    const hasNewOutcome = record.outcome?.id !== outcome?.id
+    const isOutcomeOfReplacedBackup = replaced?.kind === 'save' && record.outcome?.id === replaced.id
+    if (hasNewOutcome && !isOutcomeOfReplacedBackup) {
       throw new VolumeError(
         `another backup, restore or move of the volume ${claim} finished while this command was being prepared`,
         'try again',
@@ -148,10 +190,6 @@ export async function placeOrder(
       ...(record.order.kind === 'move' && { left: [...new Set([...record.left, record.order.to])] }),
     }
   })
-
-  server.log('info', 'volume.ordered', { claim, kind, to, warnings: warnings.join('; ') })
-  wakeServers(server)
-  return planned
 }
 
 /** Cancels a requested volume operation by revoking its lease. If there is none, aborts any scheduled backup. */

@@ -87,6 +87,12 @@ async function list(claimArg: string | undefined, options: Options, context: Con
 const incompleteListWarning = ({ name, why: reason }: NamedWhy): string =>
   `warning: the list from ${name} is incomplete: ${reason}`
 
+/** Formats the age of the off-site backup. The text is empty if an older daemon does not report that backup. */
+function offSiteText(offSite: ListedVolume['offSite'], now: number): string {
+  if (offSite) return agoText(now - offSite.at)
+  return offSite === null ? 'no' : ''
+}
+
 function volumeLines({ volumes, unsaved, notCopied = [] }: Listing, now: number): string[] {
   const row = ({
     claim,
@@ -104,7 +110,7 @@ function volumeLines({ volumes, unsaved, notCopied = [] }: Listing, now: number)
     `${backup === null ? 'none' : agoText(now - backup.at)}${isScheduled ? '' : ', switched off'}`,
     backup === null ? '' : KIND_TEXT[backup.kind],
     locations.join(', '),
-    offSite ? agoText(now - offSite.at) : offSite === null ? 'no' : '',
+    offSiteText(offSite, now),
     request?.progress ?? '',
   ]
 

@@ -1,7 +1,7 @@
 /** Derives the status problems of volume backups. None is an error, because the cluster itself still works. */
 
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { COMMAND, DUMP_FILE, HOW, PAUSE } from './policy.ts'
+import { COMMAND, DUMP_FILE, HOW, type Method, PAUSE } from './policy.ts'
 import { isBackupOnOwnMachine, offSiteOf } from './protection.ts'
 import {
   awaitsRecovery,
@@ -11,6 +11,7 @@ import {
   type LocalVolume,
   machineCalled,
   type Reason,
+  type VolumeRecord,
 } from './record.ts'
 
 /** The grace period after a volume backup is due, before it is reported as overdue. It allows for a few retries. */
@@ -43,11 +44,17 @@ const isOverdue = (at: number, { everyMs, now }: ClusterView): boolean =>
 export const isLate = ({ record, policy }: LocalVolume, view: ClusterView): boolean =>
   record !== null && policy.method !== null && isOverdue(record.backup?.at ?? record.since, view)
 
+type AddWarning = (code: HostProblem['code'], message: string, hint: string) => void
+
+const annotateCommand = (claim: string): string =>
+  `kubectl annotate --overwrite pvc -n ${claim.replace('/', ' ')}`
+const saveCommand = (claim: string): string => `\`muster volume save ${claim}\``
+
 export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[] {
   const { claim, record, policy } = volume
   const problems: HostProblem[] = []
 
-  const warn = (code: HostProblem['code'], message: string, hint: string): void => {
+  const warn: AddWarning = (code, message, hint) => {
     problems.push({ code, severity: 'warning', message, hint })
   }
 
@@ -57,39 +64,63 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
     return problems
   }
 
-  const annotateCommand = `kubectl annotate --overwrite pvc -n ${claim.replace('/', ' ')}`
-  const saveCommand = `\`muster volume save ${claim}\``
   if (policy.mistake !== null) {
     warn(
       `volume.annotation.${claim}`,
       `muster ignores an annotation of ${claim}: ${policy.mistake}`,
-      `correct the annotation with \`${annotateCommand} KEY=VALUE\``,
+      `correct the annotation with \`${annotateCommand(claim)} KEY=VALUE\``,
     )
   }
 
   if (record === null || policy.method === null) return problems
-  const { backup, fault, copies } = record
+  checkLastAttempt(volume, record, view, warn)
+  checkBackupServer(volume, view, warn)
+  checkBackupContents(volume, record, policy.method, warn)
+  checkCopies(volume, record, view, warn)
+  return problems
+}
+
+/** Warns if the backup is overdue, or if the last attempt failed. */
+function checkLastAttempt(
+  volume: LocalVolume,
+  { fault: error }: VolumeRecord,
+  view: ClusterView,
+  warn: AddWarning,
+): void {
+  const { claim } = volume
   if (isLate(volume, view)) {
-    const reason = absence(volume, view) ?? fault
+    const reason = absence(volume, view) ?? error
     warn(
       `volume.late.${claim}`,
       `the backup of ${claim} is overdue${reason === null ? '' : `: ${reason.message}`}`,
-      reason?.hint ?? `${saveCommand} makes a backup now, or shows why it fails`,
+      reason?.hint ?? `${saveCommand(claim)} makes a backup now, or shows why it fails`,
     )
-  } else if (fault !== null) {
-    warn(`volume.failed.${claim}`, `the last backup of ${claim} failed: ${fault.message}`, fault.hint)
+  } else if (error !== null) {
+    warn(`volume.failed.${claim}`, `the last backup of ${claim} failed: ${error.message}`, error.hint)
   }
+}
 
-  if (
-    isBackupOnOwnMachine(volume) &&
-    view.machines.some(({ name, isServer }) => isServer && name !== volume.machine)
-  ) {
+/** Warns if the newest backup is on the volume's own machine, although the cluster has another server. */
+function checkBackupServer(volume: LocalVolume, view: ClusterView, warn: AddWarning): void {
+  const { claim } = volume
+  const hasOtherServer = view.machines.some(({ name, isServer }) => isServer && name !== volume.machine)
+  if (isBackupOnOwnMachine(volume) && hasOtherServer) {
     warn(
       `volume.same-machine.${claim}`,
       `no other server has the newest backup of ${claim}: it is on ${volume.machine}, like the volume`,
-      `check that another server is ready and has free disk space; ${view.everyMs ? 'muster then repeats the backup there within five minutes' : `then run ${saveCommand}`}`,
+      `check that another server is ready and has free disk space; ${view.everyMs ? 'muster then repeats the backup there within five minutes' : `then run ${saveCommand(claim)}`}`,
     )
   }
+}
+
+/** Warns if the newest backup is too sparse to restore, possibly inconsistent, or almost empty. */
+function checkBackupContents(
+  volume: LocalVolume,
+  { backup }: VolumeRecord,
+  method: Method,
+  warn: AddWarning,
+): void {
+  const { claim } = volume
   if (backup?.isTooSparse) {
     warn(
       `volume.sparse.${claim}`,
@@ -97,20 +128,23 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
       SPARSE_HINT,
     )
   }
-  if (backup?.misfit && policy.method.kind === 'dump') {
+
+  if (backup?.misfit && method.kind === 'dump') {
     warn(
       `volume.unfit.${claim}`,
       `the backup of ${claim} contains no new database dump: ${backup.misfit}`,
       `make ${COMMAND} write a file in the volume, and set ${DUMP_FILE} to its path relative to the volume`,
     )
   }
-  if (backup?.misfit && policy.method.kind === 'paused') {
+
+  if (backup?.misfit && method.kind === 'paused') {
     warn(
       `volume.unfit.${claim}`,
       `${claim} was backed up while its app was running, so a database in the backup may be inconsistent: ${backup.misfit}`,
-      `free up space on the volume’s disk, or allow a longer pause with \`${annotateCommand} ${PAUSE}=10s\`. To back up a database dump instead, annotate the claim with ${COMMAND}. If the volume has only plain files, use ${HOW}=live (docs/volumes.md)`,
+      `free up space on the volume’s disk, or allow a longer pause with \`${annotateCommand(claim)} ${PAUSE}=10s\`. To back up a database dump instead, annotate the claim with ${COMMAND}. If the volume has only plain files, use ${HOW}=live (docs/volumes.md)`,
     )
   }
+
   if (backup?.isShrunk) {
     warn(
       `volume.shrunk.${claim}`,
@@ -118,6 +152,12 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
       `if data was lost, run \`muster volume restore ${claim}\`; otherwise run \`muster volume save ${claim} --accept-size\``,
     )
   }
+}
+
+/** Warns if a backup location has an outdated copy, no copy or a damaged repository. */
+function checkCopies(volume: LocalVolume, record: VolumeRecord, view: ClusterView, warn: AddWarning): void {
+  const { claim } = volume
+  const { copies } = record
 
   const locationsWithApp = view.placesWithApp(volume)
   if (
@@ -140,15 +180,15 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
       `${failedCopy.fault.hint}; muster then copies the backup automatically`,
     )
   }
+
   const damaged = copies.find(({ damage }) => damage !== null)
   if (damaged !== undefined) {
     warn(
       `volume.damaged.${claim}`,
       `the backups of ${claim} on ${damaged.place} cannot be read back: ${damaged.damage}`,
-      `run ${saveCommand} to verify the backups again. If that fails too, check the disk, move the repository aside (docs/volumes.md gives its path), and create a new backup`,
+      `run ${saveCommand(claim)} to verify the backups again. If that fails too, check the disk, move the repository aside (docs/volumes.md gives its path), and create a new backup`,
     )
   }
-  return problems
 }
 
 /** Reports a requested backup, restore or move whose step and progress text have not changed for `unchangedMs`. */

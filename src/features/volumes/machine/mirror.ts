@@ -131,7 +131,8 @@ export class Mirror {
     const deleted: string[] = []
     for (const path of outdated) {
       const isPatched = await this.#patch(path, volumeTree.get(path), mirrorTree.get(path), jobOptions.signal)
-      ;(isPatched ? patched : deleted).push(path)
+      if (isPatched) patched.push(path)
+      else deleted.push(path)
     }
 
     await runOnPaths(deleted, this.path, ['rm', '-rf'], jobOptions)

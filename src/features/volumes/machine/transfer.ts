@@ -145,7 +145,8 @@ export class Transfers {
     const previousTree = lastSent?.order === requestId ? lastSent.tree : undefined
     this.#sent.delete(path)
 
-    const [patched, replaced]: [string[], string[]] = [[], []]
+    const patched: string[] = []
+    const replaced: string[] = []
     for (const [file, entry] of tree) {
       if (entry.changedAt >= settledAt || mapped.has(entry.inode)) tree.set(file, { ...entry, stamp: '' })
       const previous = previousTree?.get(file)

@@ -76,7 +76,8 @@ export class VolumeMachine {
   readonly handlers: Omit<CallHandlers, 'backups' | 'wake'> = {
     look: this.#queued(async ({ path }) => {
       this.#lastCheckedAt.set(path, this.#clock.now())
-      return !existsSync(path) ? 'missing' : existsSync(workPathOf(path, 'known')) ? 'known' : 'unknown'
+      if (!existsSync(path)) return 'missing'
+      return existsSync(workPathOf(path, 'known')) ? 'known' : 'unknown'
     }),
     save: this.#queued((request, signal) => this.#save(request, signal)),
     clear: this.#queued(async (request, signal) => {
@@ -191,7 +192,7 @@ export class VolumeMachine {
         ? await this.#copyQueue.run(() => this.#copy(path, method.pauseMs, jobOptions))
         : ({
             source: path,
-            kind: inconsistency !== null ? 'unfit' : method.kind === 'stopped' ? 'consistent' : method.kind,
+            kind: directCopyKind(method.kind, inconsistency),
             pausedMs: 0,
             misfit: inconsistency,
           } as const)
@@ -279,6 +280,12 @@ export class VolumeMachine {
       throw new VolumeError(`a pod still uses ${path}`, 'stop that pod, and try again')
     }
   }
+}
+
+/** Classifies a backup that reads the volume's files directly, without a mirror. */
+function directCopyKind(method: 'dump' | 'live' | 'stopped', inconsistency: string | null): Saved['kind'] {
+  if (inconsistency !== null) return 'unfit'
+  return method === 'stopped' ? 'consistent' : method
 }
 
 async function markKnown(path: string): Promise<void> {
