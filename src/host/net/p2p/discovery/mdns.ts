@@ -215,7 +215,19 @@ class MdnsQuerier implements MdnsDiscovery {
     this.#formerServices.set(this.#tag, this.#service)
     this.#tag = tag
     this.#service = this.#serviceFor(tag)
+    await this.#stopFormerService(tag)
     if (this.#isRunning) await this.#startQuerying()
+  }
+
+  /** Stops the service of an old network token that is current again, because a new service has replaced it. */
+  async #stopFormerService(tag: string): Promise<void> {
+    const service = this.#formerServices.get(tag)
+    this.#formerServices.delete(tag)
+    if (service?.mdns === undefined) return
+
+    this.#ipv6Sockets.get(service.mdns)?.destroy()
+    this.#ipv6Sockets.delete(service.mdns)
+    await service.stop()
   }
 
   #serviceFor(tag: string): MdnsService {

@@ -20,3 +20,11 @@ it('discovery resumes once the mDNS port is free, and keeps trying names that do
     resolved: ['192.0.2.7/32'],
   })
 })
+
+it('discovery keeps one socket for each service name, and closes all, if it returns to an earlier name', async () => {
+  const script = join(import.meta.dirname, 'repeated-tags.ts')
+  const command = ['--net', 'sh', '-ec', NETWORK, 'sh', process.execPath, script]
+  const { stdout } = await execa('unshare', command, { timeout: 120_000 })
+
+  expect(JSON.parse(stdout)).toEqual({ running: 2, ended: 0 })
+})
