@@ -107,7 +107,7 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
 
     this.#localAddresses = newAddresses
     this.#observers.restart()
-    this.#announce()
+    this.#onAddresses(addressesEvent(this.#localAddresses, this.#meshPort, this.#advertised.endpoints))
   }
 
   readonly seenAt = (ip: string): void => {
@@ -137,10 +137,6 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
     peer === null ? this.#advertised.nat : (this.#peerNatTypes.get(peer) ?? null)
 
   readonly stop = (): void => this.#stopping.abort()
-
-  #announce(): void {
-    this.#onAddresses(addressesEvent(this.#localAddresses, this.#meshPort, this.#advertised.endpoints))
-  }
 
   /** Returns the source endpoint of a peer's WireGuard packets, from the cache if it is fresh enough. */
   async #observedEndpointOf(peer: NodeId): Promise<string | undefined> {
@@ -209,12 +205,16 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
 
     const observations = this.#observations.all(now)
     const { endpoints, nat } = publicEndpoints(observations, localEndpoints, this.#meshPort, this.#publicIp)
-    const isNew = endpoints.join() !== this.#advertised.endpoints.join() && this.#changeRateLimit.take(1, now)
-    this.#advertised = { endpoints: isNew ? endpoints : this.#advertised.endpoints, nat }
-    if (!isNew) return
+    this.#advertised = { endpoints: this.#advertised.endpoints, nat }
+    if (endpoints.join() === this.#advertised.endpoints.join()) return
 
+    // Build the event first. It lists the interfaces, which can fail, and the change must then remain pending.
+    const event = addressesEvent(this.#localAddresses, this.#meshPort, endpoints)
+    if (!this.#changeRateLimit.take(1, now)) return
+
+    this.#advertised = { endpoints, nat }
     this.#observers.restart()
-    this.#announce()
+    this.#onAddresses(event)
   }
 
   #directPeers(): ReadonlySet<NodeId> {
@@ -254,7 +254,10 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
       const selectedPeers = this.#mesh.isUnwanted()
         ? []
         : this.#observers.next(peers, isBehindNat, this.#directPeers())
-      if (selectedPeers.length > 0) await this.#queryPeers(selectedPeers, network)
+      if (selectedPeers.length > 0) {
+        // If the result cannot be announced, for example for lack of file descriptors, ask again in the next round.
+        await this.#queryPeers(selectedPeers, network).catch(() => this.#observers.restart())
+      }
       await this.#waitForNextRound()
     }
   }

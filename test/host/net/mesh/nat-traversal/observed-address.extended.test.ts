@@ -1,5 +1,7 @@
+import { syncBuiltinESMExports } from 'node:module'
+import os from 'node:os'
 import { multiaddr } from '@multiformats/multiaddr'
-import { afterEach, expect, it, vi } from 'vitest'
+import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
 import type { NodeId } from '../../../../../src/core/base/ids.ts'
 import type { Event } from '../../../../../src/core/events.ts'
 import {
@@ -95,4 +97,33 @@ it('a machine whose IP address changed does not announce its former address, eve
   watched.moved([multiaddr('/ip4/10.20.0.10/tcp/7946')])
   watched.sighted(former)
   expect(endpoints()).toEqual(['10.20.0.10:51871'])
+})
+
+it('a machine announces its public endpoint at a later attempt if it cannot list its interfaces at first', async () => {
+  const first = await peers.start()
+  const home = await peers.start({ listen: [], peers: [first.address] })
+  const sees = new Map<NodeId, string>()
+  // A stopped watch still answers, but announces nothing itself.
+  const observer = await watch(first, sees)
+  observer.watched.stop()
+  const atHome = await watch(home, new Map())
+
+  const { networkInterfaces } = os
+  let failures = 0
+  const spy = vi.spyOn(os, 'networkInterfaces').mockImplementation(() => {
+    // libp2p lists the interfaces too, and must not use up the failure.
+    const error = new Error('uv_interface_addresses returned EMFILE')
+    if (failures > 0 || !error.stack?.includes('observed-address.ts')) return networkInterfaces()
+    failures += 1
+    throw error
+  })
+  syncBuiltinESMExports()
+  onTestFinished(() => {
+    spy.mockRestore()
+    syncBuiltinESMExports()
+  })
+  sees.set(home.id, '203.0.113.7:51871')
+
+  await vi.waitFor(() => expect(atHome.endpoints()).toContain('203.0.113.7:51871'), SOON)
+  expect(failures).toBe(1)
 })
