@@ -1,4 +1,5 @@
 /** Tests how a download recovers from a failing peer, and how a machine ends the transfers that it serves. */
+
 import { readFileSync } from 'node:fs'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Artefact } from '../../../src/core/file-sources.ts'
@@ -13,6 +14,7 @@ import {
 import { getFile } from '../../../src/host/downloads/get-file.ts'
 import { type ServedFile, serveFiles, wholeFile } from '../../../src/host/downloads/serve-files.ts'
 import { TypedStream } from '../../../src/host/net/p2p/streams/typed-stream.ts'
+import { defined } from '../../defined.ts'
 import { eventually } from '../../eventually.ts'
 import type { TestPeer } from '../net/p2p/peers.ts'
 import { manualTimeouts, skippableClock } from './clocks.ts'
@@ -332,6 +334,19 @@ describe('a machine that serves a file', () => {
     })
   })
 
+  it('resets an answered stream that the peer has not closed after 30 seconds', async () => {
+    using timers = vi.spyOn(globalThis, 'setTimeout')
+    const conversation = await openStream()
+    await conversation.send({ file: artefact.sha256, from: null, others: 0 })
+    await conversation.receive(answerSchema)
+    const expire = await eventually(() => defined(timers.mock.calls.findLast(([, ms]) => ms === 30_000))[0])
+    expect(conversation.stream.status).toBe('open')
+
+    expire()
+
+    await eventually(() => expect(conversation.stream.status).toBe('reset'))
+  })
+
   it('logs a malformed request, and keeps serving', async () => {
     const conversation = await openStream()
 
@@ -341,4 +356,49 @@ describe('a machine that serves a file', () => {
     expect(logged(holder, 'content.breach')).toMatchObject([{ peer: client.peer.id }])
     expect(await download(client, { ...artefact, url: null })).toBe(artefact.sha256)
   })
+})
+
+it('a download settles for a busy peer after it has waited 15 seconds for an idle one', async () => {
+  const sender = await startSender(goodFile)
+  const receiver = await startNode()
+  // This transfer keeps the sender busy, because nothing reads it.
+  await getFile(
+    receiver.peer.network.streams,
+    { peer: sender.id, protocol: FILE_PROTOCOL, timeoutMs: 120_000 },
+    { file: artefact.sha256, from: 0, others: 0 },
+    new ByteRateLimit(null),
+    new AbortController().signal,
+  )
+  // This peer always reports progress, but never has any of the file to give.
+  let polls = 0
+  const follower = await nodes.startMember()
+  await serveFiles(follower.network.streams, {
+    protocol: FILE_PROTOCOL,
+    pace: new ByteRateLimit(null),
+    fileStatus: async () => ({
+      wants: true,
+      asks: ++polls % 2 === 0,
+      follows: true,
+      failed: false,
+      wrong: null,
+      given: null,
+    }),
+    mayHave: () => true,
+    onBreach: () => undefined,
+  })
+  const node = await startNode(3)
+  const startedAt = performance.now()
+  nodes.revoked.add(sender.id)
+  const stored = download(node, { ...artefact, url: null })
+  await eventually(() => expect(polls).toBeGreaterThan(1))
+  nodes.revoked.clear()
+
+  await eventually(() => {
+    skip(200)
+    expect(logged(node, 'content.fetched')).toMatchObject([{ fromPeers: BYTES.length }])
+  })
+
+  expect(performance.now() - startedAt).toBeGreaterThan(15_000)
+  expect(performance.now() - startedAt).toBeLessThan(25_000)
+  expect(await stored).toBe(artefact.sha256)
 })

@@ -56,3 +56,42 @@ it('the checks fail if the pod’s process has exited', async () => {
     'cross-node': { state: 'failed', reason: expect.stringContaining('the probe did not run: nsenter') },
   })
 })
+
+it('the checks fail if the probe has not finished after 20 seconds', async () => {
+  const directory = testDirectory()
+  putFile(join(directory, 'nsenter'), '#!/bin/sh\nexec /bin/sleep 600\n', 0o755)
+  const hungProbe = `
+    import timers from 'node:timers/promises'
+    import { syncBuiltinESMExports } from 'node:module'
+    const sleep = timers.setTimeout
+    timers.setTimeout = (ms, ...rest) => sleep(ms === 20_000 ? 0 : ms, ...rest)
+    syncBuiltinESMExports()
+    process.env.PATH = '${directory}'`
+
+  expect(await probe({ peers }, hungProbe)).toMatchObject({
+    'cross-node': { state: 'failed', reason: expect.stringMatching(/^the probe did not run: .*timed out/) },
+  })
+})
+
+/** Gives the namespace a default route. The router's address is local, and refuses TCP and UDP. */
+const WITH_ROUTER = `
+  import { execSync, spawn } from 'node:child_process'
+  execSync(\`set -e; ip link add eth0 type veth peer name cable; ip address add 192.0.2.1/24 dev eth0
+    ip link set eth0 up; ip link set cable up; ip route add default via 192.0.2.1\`)`
+
+it('the egress check passes if the router refuses the pod just as it refuses the machine', async () => {
+  expect(await probe({}, WITH_ROUTER)).toMatchObject({ egress: PASSED })
+})
+
+it('the egress check fails if only the machine reaches the router', async () => {
+  const isolatedPod = `${WITH_ROUTER}
+    const pod = spawn('unshare', ['--net', 'sh', '-c', 'echo ready; read line'])
+    await new Promise((resolve) => pod.stdout.once('data', resolve))
+    pid = String(pod.pid)`
+
+  expect(await probe({}, isolatedPod)).toMatchObject({
+    egress: failed(
+      'a new pod cannot reach the router 192.0.2.1 over TCP, although its machine can (ENETUNREACH)',
+    ),
+  })
+})

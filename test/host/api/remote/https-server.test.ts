@@ -1,7 +1,7 @@
 import { generateKeyPairSync, X509Certificate } from 'node:crypto'
 import { once } from 'node:events'
 import { request } from 'node:http'
-import { type AddressInfo, connect as connectPlainly, createServer, type Socket } from 'node:net'
+import { type AddressInfo, connect as connectPlainly, createServer, Server, type Socket } from 'node:net'
 import { type ConnectionOptions, connect, type TLSSocket } from 'node:tls'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { freePort, listenOnLoopback } from '../../../../lab/machines/free-port.ts'
@@ -257,3 +257,73 @@ describe('the remote API server', () => {
     await remote.close()
   })
 })
+
+describe('a connection whose key is removed during a request', () => {
+  /** Sends a request without its body, removes the key, and lets the server notice that. */
+  async function removeKeyDuring(path: string): Promise<TLSSocket> {
+    const operator = await newKey()
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setInterval', 'clearInterval'] })
+    const member = await startMember()
+    member.authorize({ operators: [operator.id] })
+    const socket = await secured(member, operator.credentials)
+    const headers = ['host: x', 'content-type: application/json', 'content-length: 2', 'expect: 100-continue']
+    socket.write([`POST ${path} HTTP/1.1`, ...headers, '', ''].join('\r\n'))
+    await once(socket, 'data')
+
+    member.authorize({ operators: [] })
+    vi.advanceTimersByTime(500)
+    return socket
+  }
+  afterEach(() => vi.useRealTimers())
+
+  it('delivers the answer to a change of the settings, and is closed a second later', async () => {
+    const socket = await removeKeyDuring('/v1/commands/config')
+    const received = readAll(socket)
+    socket.write('{}')
+    await Promise.race([once(socket, 'data'), received])
+
+    vi.advanceTimersByTime(1_000)
+    socket.write('GET /v1/status HTTP/1.1\r\nhost: x\r\n\r\n')
+
+    expect((await received).match(/HTTP\/1\.1 \d+/g)).toHaveLength(1)
+  })
+
+  it('is closed without an answer to any other request', async () => {
+    const socket = await removeKeyDuring('/v1/commands/revoke')
+    socket.write('{}')
+
+    expect(await readAll(socket)).toBe('')
+  })
+})
+
+it.each([
+  ['EAFNOSUPPORT', []],
+  ['EADDRNOTAVAIL', []],
+  ['EADDRINUSE', [{ code: 'remote.address' }]],
+])(
+  'if listening on IPv6 fails with %s, the remote API listens on IPv4 and reports %j',
+  async (code, problems) => {
+    const { credentials } = await newKey()
+    const port = await freePort()
+    // Only a kernel without IPv6 refuses this address. The sysctl disable_ipv6 does not.
+    using _listen = vi.spyOn(Server.prototype, 'listen').mockImplementationOnce(function (this: Server) {
+      process.nextTick(() => this.emit('error', Object.assign(new Error(code), { code })))
+      return this
+    })
+    const log = vi.fn()
+    const remote = startRemoteApi({
+      view: new FakeDaemon(),
+      port,
+      listen: ['::', '127.0.0.1'],
+      credentials,
+      log,
+    })
+    await eventually(() =>
+      expect(log).toHaveBeenCalledWith('info', 'remote.opened', { address: '127.0.0.1', port }),
+    )
+    const reported = remote.problems()
+    await remote.close()
+
+    expect(reported).toMatchObject(problems)
+  },
+)

@@ -1,10 +1,13 @@
 /** Tests failed recoveries from quorum loss, with a shell script as etcd. */
+
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest'
+import { freePort } from '../../../../lab/machines/free-port.ts'
 import { digest } from '../../../../src/core/base/ids.ts'
+import type { DistributionOrder } from '../../../../src/core/plan/orders.ts'
 import { forceNewClusterFailed } from '../../../../src/host/distribution/datastore-problems.ts'
 import {
   dataDirectory,
@@ -12,6 +15,7 @@ import {
   markerPath,
   readData,
 } from '../../../../src/host/distribution/etcd/data.ts'
+import { EtcdBackend } from '../../../../src/host/distribution/etcd/etcd.ts'
 import {
   type ForceNewClusterOptions,
   forceNewCluster,
@@ -21,7 +25,7 @@ import { writeMarker } from '../../../../src/host/distribution/marker.ts'
 import { RESET_MS } from '../../../../src/host/distribution/timing.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { linesOf, problem, putScript, reconcilerFor, untilExited } from '../faults.ts'
-import { k3sOrder } from '../k3s/fixtures.ts'
+import { k3sOrder, member } from '../k3s/fixtures.ts'
 
 const root = useEmptyDirectory()
 const order = k3sOrder({ action: 'reset', epoch: 2 })
@@ -80,4 +84,41 @@ it('a recovery does not start etcd on another cluster’s data', async () => {
   await writeMarker(markerPath(root), { genesis: digest('b2'.repeat(32)), epoch: 1 })
   await expect(recover(RUNS, async () => true)).rejects.toMatchObject(problem('datastore.foreign-data'))
   expect(existsSync(`${binary}.pid`)).toBe(false)
+})
+
+it.each([
+  [
+    'its last message',
+    'panic: broken',
+    problem('datastore.keeps-failing', '(--force-new-cluster); its last message: panic: broken'),
+  ],
+  ['a known cause', 'panic: write wal: no space left on device', problem('datastore.no-space')],
+])('a failed recovery of standalone etcd reports %s', async (_, output, expected) => {
+  putScript(
+    binary,
+    `[ "$1" = --version ] && echo 'etcd Version: 3.5.0' && exit; echo '${output}' >&2; exit 1`,
+  )
+  const self = member('ada', '127.0.0.1')
+  const spec: Extract<DistributionOrder, { kind: 'etcd' }> = {
+    ...order,
+    kind: 'etcd',
+    action: 'reset',
+    self,
+    members: [self],
+    secret: new Uint8Array(32),
+  }
+  const options = {
+    directory: root,
+    runDirectory: join(root, 'run'),
+    etcdBinary: binary,
+    release: null,
+    clientPort: await freePort(),
+    peerPort: await freePort(),
+    log: () => undefined,
+  }
+  const backend = new EtcdBackend(options, reconcilerFor(spec))
+  onTestFinished(() => backend.close())
+
+  await expect(backend.reset(spec)).rejects.toMatchObject(expected)
+  expect(readData(root).marker?.epoch).toBe(1)
 })

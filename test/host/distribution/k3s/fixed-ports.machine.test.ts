@@ -1,4 +1,5 @@
 /** Tests requests to the fixed local ports of k3s and its etcd, which are redirected to servers of the test. */
+
 import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
@@ -7,9 +8,11 @@ import { sign } from '../../../../lab/kubernetes/pki.ts'
 import { freePort, listenOnLoopback } from '../../../../lab/machines/free-port.ts'
 import { type EtcdClient, EtcdError } from '../../../../src/host/distribution/etcd/client.ts'
 import { createAuthorities } from '../../../../src/host/distribution/k3s/authorities.ts'
+import { K3sClients } from '../../../../src/host/distribution/k3s/clients.ts'
 import { reissueServingCertificate } from '../../../../src/host/distribution/k3s/future-certificates.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import { observeServer } from '../../../../src/host/distribution/k3s/observe.ts'
+import { agentPassword, serverPassword } from '../../../../src/host/distribution/k3s/tokens.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { answering, apiServer, CREDENTIALS, problem, type Routes } from '../faults.ts'
 import { directoriesIn, k3sOrder, MACHINE, pathsIn } from './fixtures.ts'
@@ -23,7 +26,7 @@ vi.mock('node:http', async (original) => {
 vi.mock('node:https', async (original) => {
   const https = await original<typeof import('node:https')>()
   const request = (url: string, ...rest: [object]) =>
-    https.request(url.replace(':6444', `:${ports.apiServer}`), ...rest)
+    https.request(url.replace(/:644[34]/, `:${ports.apiServer}`), ...rest)
   return { ...https, request }
 })
 vi.mock('../../../../src/host/distribution/kubernetes/paths.ts', async (original) => {
@@ -99,4 +102,45 @@ it('a k3s backup fails with an explanation while etcd is down', async () => {
   putFile(join(paths.server, 'tls/etcd/client.key'), CREDENTIALS.key)
   const saved = distro.save(k3sOrder(), { path: 'k3s', version: 'v1.35.1+k3s1', identity: null }, root, '')
   await expect(saved).rejects.toMatchObject(problem('datastore.not-saved', 'ECONNREFUSED'))
+})
+
+describe('the readiness check of k3s’ supervisor', () => {
+  const secret = new Uint8Array(32).fill(1)
+  const agentSecret = new Uint8Array(32).fill(2)
+
+  it.each([
+    ['the password in the token file', 'K10ab::node:stored\n', { secret, agentSecret }, ['stored']],
+    [
+      'the plan’s agent secret if the token file is missing',
+      null,
+      { secret, agentSecret },
+      [agentPassword(agentSecret, 1)],
+    ],
+    [
+      'the plan’s server secret if there is no agent secret',
+      '',
+      { secret, agentSecret: null },
+      [serverPassword(secret, 1)],
+    ],
+    ['no request if the plan has no secret', null, { secret: null, agentSecret: null }, []],
+  ])('uses %s', async (_, tokenFile, secrets, passwords) => {
+    putFile(join(paths.server, 'tls/server-ca.crt'), CREDENTIALS.ca)
+    putFile(join(paths.server, 'tls/client-admin.crt'), CREDENTIALS.cert)
+    putFile(join(paths.server, 'tls/client-admin.key'), CREDENTIALS.key)
+    if (tokenFile !== null) putFile(join(paths.server, 'agent-token'), tokenFile)
+    const logins: unknown[] = []
+    const { url } = await apiServer((request, response) => {
+      if (request.url === '/v1-k3s/readyz') logins.push(request.headers.authorization)
+      response.end('ok')
+    })
+    ports.apiServer = Number(new URL(url).port)
+    const clients = new K3sClients(paths)
+    onTestFinished(() => clients.close())
+
+    const settings = { ...k3sOrder().settings, external: true }
+    const { apiReady } = await clients.observe(k3sOrder({ ...secrets, settings, epoch: 2, made: 1 }))
+
+    expect(logins).toEqual(passwords.map((password) => `Basic ${btoa(`node:${password}`)}`))
+    expect(apiReady).toBe(true)
+  })
 })

@@ -81,6 +81,27 @@ describe.concurrent('the mesh', () => {
     await vi.waitFor(() => expect(host.events()).toContain('traffic of 1 peers'), WAIT)
   })
 
+  it('reports an interface that is gone right after its creation, and creates it again', async ({
+    lab,
+    toolsOf,
+  }) => {
+    const host = lab.host(1)
+    const { path } = toolsOf([])
+    const script = `#!/bin/sh
+      PATH='${process.env.PATH}'
+      if [ "$1" = show ] && [ ! -e "$0.deleted" ] && ip link delete ${host.interfaceName} 2>/dev/null; then
+        : >"$0.deleted"
+        while wg "$@" >/dev/null 2>&1; do sleep 0.1; done
+      fi
+      exec wg "$@"`
+    putFile(join(path, 'wg'), script, 0o755)
+    start(host, [], { path: `${path}:${process.env.PATH}` })
+
+    await comesUp(host)
+    expect(host.output()).toContain('there is no WireGuard interface of that name')
+    expect(await host.exec('ip -brief address')).toContain(host.mesh)
+  })
+
   it('does not replace another program’s TUN device that has the same name', async ({ lab }) => {
     const host = lab.host(1)
     await host.exec(`ip tuntap add ${host.interfaceName} mode tun`)

@@ -1,4 +1,8 @@
+import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
+import { SnapperTool } from '../../../../src/host/os/engines/snapper.ts'
+import { systemShell } from '../../../../src/host/os/shell.ts'
+import { putFile, testDirectory } from '../../../directories.ts'
 import { stageOn } from '../slot-engine.ts'
 import { by } from './fake.ts'
 import { microOsContract } from './microos.ts'
@@ -51,5 +55,33 @@ describe('on MicroOS, muster', () => {
     machine.files.set('/var/log/transactional-update.log', 'zypper: nothing to update\n')
     await machine.failPluginOnClose()
     await expect(stageOn(machine, by('dup', 'v2'))).rejects.toThrow(/kept no new snapshot/)
+  })
+})
+
+describe('the fingerprint of the zypper repositories', () => {
+  const repository = (alias: string, url = `https://mirror.invalid/${alias}`): string =>
+    `<repo alias="${alias}"><url>${url}</url></repo>`
+
+  async function originWith(repositories: string, exitCode = 0): Promise<unknown> {
+    const root = testDirectory()
+    putFile(join(root, 'var/cache/zypp/raw/oss/repodata/repomd.xml'), 'index')
+    putFile(join(root, 'bin/zypper'), `#!/bin/sh\necho '${repositories}'; exit ${exitCode}\n`, 0o755)
+    const tool = await SnapperTool.start(systemShell({ env: { PATH: join(root, 'bin') }, notes: root, root }))
+    return await tool.origin(by('dup', 'v2'))
+  }
+
+  it('is known if each remote repository has a cached index', async () => {
+    expect(await originWith(repository('oss') + repository('dvd', 'dvd:/'))).toEqual({
+      repositories: expect.any(String),
+      offer: expect.any(String),
+    })
+  })
+
+  it.each([
+    ['zypper fails', repository('oss'), 7],
+    ['one repository has no cached index', repository('oss') + repository('update'), 0],
+    ['all repositories are local', repository('oss', 'dir:/srv/oss'), 0],
+  ])('is unknown if %s', async (_, repositories, exitCode) => {
+    expect(await originWith(repositories, exitCode)).toBeNull()
   })
 })

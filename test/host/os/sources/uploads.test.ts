@@ -2,11 +2,12 @@ import { createHash, randomBytes } from 'node:crypto'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { zstdCompressSync } from 'node:zlib'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { type Content, startContent } from '../../../../src/host/downloads/content.ts'
 import { UPLOAD_PIECE_BYTES } from '../../../../src/host/os/sources/upload-requests.ts'
 import { Uploads } from '../../../../src/host/os/sources/uploads.ts'
 import { testDirectory } from '../../../directories.ts'
+import { eventually } from '../../../eventually.ts'
 
 const MIB = 2 ** 20
 const DAY_MS = 24 * 3_600_000
@@ -129,5 +130,21 @@ describe('a chunked file upload to a machine', () => {
       await uploads.sweep()
       expect([await parts(), kept]).toEqual([[], []])
     },
+  )
+})
+
+it('a periodic sweep that fails is repeated at the next interval', async () => {
+  await uploads.stop()
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+  onTestFinished(() => void vi.useRealTimers())
+  const keep = vi.fn(async (): Promise<void> => undefined)
+  uploads = await Uploads.open({ directory, content, keep })
+  // Vitest fails the run if this rejection is not handled.
+  keep.mockClear().mockRejectedValueOnce(new Error('the disk is failing'))
+
+  vi.advanceTimersByTime(2 * 10 * 60_000)
+
+  await eventually(() =>
+    expect(keep.mock.settledResults).toMatchObject([{ type: 'rejected' }, { type: 'fulfilled' }]),
   )
 })

@@ -1,4 +1,5 @@
 /** Tests the clean-up of pods and their network, with shell scripts as the containers and the network tools. */
+
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -11,6 +12,7 @@ import { stopContainers } from '../../../../../src/host/distribution/kubernetes/
 import { CONTAINER_GRACE_MS } from '../../../../../src/host/distribution/timing.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 import { eventually } from '../../../../eventually.ts'
+import { skippableClock } from '../../../downloads/clocks.ts'
 import { linesOf, putScript, stubPath } from '../../faults.ts'
 
 const root = useEmptyDirectory()
@@ -73,4 +75,22 @@ it('the reset of the pod network continues after failed commands, and uses the b
     'path/ip route flush dev test0',
     'bundled/iptables -w -t nat -F CNI-HOSTPORT-DNAT',
   ])
+})
+
+it('a container that survives SIGKILL is left behind, and its sandbox is still stopped', async () => {
+  const pod = await startPod()
+  const stuckPid = Number(linesOf(join(pod.cwd, 'app.pid'))[0])
+  const kill = process.kill.bind(process)
+  // Signals have no effect on a process that is stuck in the kernel.
+  using signals = vi
+    .spyOn(process, 'kill')
+    .mockImplementation((pid, signal) => pid === stuckPid || kill(pid, signal))
+  const skip = skippableClock()
+  const clock = setInterval(() => skip(1_000), 10)
+  onTestFinished(() => clearInterval(clock))
+
+  expect(await stopContainers([pod.id])).toBe(1)
+
+  expect(signals).toHaveBeenCalledWith(stuckPid, 'SIGKILL')
+  await eventually(() => expect(pod.running()).toEqual(['app']))
 })

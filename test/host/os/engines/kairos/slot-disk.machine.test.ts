@@ -102,6 +102,22 @@ describe('the partition with the OS images', () => {
     expect(isStillFrozen).toBe(false)
   })
 
+  it('is written only after the OEM partition, which a killed daemon has left frozen, is unfrozen too', async () => {
+    execFileSync('mount', ['-o', 'loop', image, point])
+    execFileSync('fsfreeze', ['--freeze', point])
+    const withOem = slotDisk({
+      mountPoint: join(directory, 'other'),
+      oemPoint: point,
+      recoveryPoint: join(directory, 'recovery'),
+    })
+
+    const isStillFrozen = await withOem.writable(
+      async () => spawnSync('fsfreeze', ['--unfreeze', point]).status === 0,
+    )
+
+    expect(isStillFrozen).toBe(false)
+  })
+
   it('is unfrozen if the flush of its journal times out', async () => {
     execFileSync('mount', ['-o', 'loop', image, point])
     // Hang after the real freeze, until the timeout has killed the calling shell.
