@@ -5,8 +5,12 @@ import { createLog } from '../../../src/host/base/log/log.ts'
 import { openContext } from '../../../src/host/daemon/context.ts'
 import { type DaemonExit, runUntilEnded, stopsServices } from '../../../src/host/daemon/ending.ts'
 import { createMetrics } from '../../../src/host/observe/metrics/metrics.ts'
+import { rejoinToken } from '../../../src/host/state/rejoin.ts'
 import { read, TOKEN } from '../../config/config-files.ts'
 import { putFile, useEmptyDirectory } from '../../directories.ts'
+
+// A new machine would take the rejoin token that a reset has left on this computer.
+vi.mock('../../../src/host/state/rejoin.ts', { spy: true })
 
 const root = useEmptyDirectory()
 const log = createLog({ format: 'text', level: 'error' }, () => undefined)
@@ -14,6 +18,7 @@ const log = createLog({ format: 'text', level: 'error' }, () => undefined)
 async function open(stateDirectory: string, end: (exit: DaemonExit) => void = () => undefined) {
   const file = putFile(join(root, 'muster.yaml'), `#cloud-config\nmuster: {token: ${TOKEN}}\n`, 0o600)
   const config = read([file], { env: { MUSTER_STATE: stateDirectory }, root })
+  vi.mocked(rejoinToken).mockResolvedValue(null)
   const context = await openContext({ config, version: '1.0.0', log, metrics: createMetrics(), end })
   onTestFinished(() => context.opened.disposeAsync())
   return context
