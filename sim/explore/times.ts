@@ -19,7 +19,7 @@ export function disableTimers(state: NodeState): void {
   state.problemsAt = millis(FAR_FUTURE)
   state.since.clear()
   state.heard.clear()
-  state.lastOrders = { ...state.lastOrders, meshBasis: [], mesh: '', distributionBasis: [], distribution: '' }
+  state.lastSpecs = { ...state.lastSpecs, meshBasis: [], mesh: '', distributionBasis: [], distribution: '' }
   gossip.renewAt = millis(FAR_FUTURE)
   gossip.roundAt = millis(FAR_FUTURE)
   gossip.changes = 0

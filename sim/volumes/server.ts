@@ -236,7 +236,7 @@ export class SimulatedServer {
           : Promise.race([timeout, backupsHere(peer.server, asked, signal)]))
       },
       wake: async () => {
-        this.#peers.get(host)?.scheduler.expectOrder()
+        this.#peers.get(host)?.scheduler.expectRequest()
         return null
       },
     }

@@ -36,7 +36,7 @@ function emitMeshAndDistributionSpecs(step: Step): void {
 
 function emitMeshSpec(step: Step, { plan, term, index }: CertifiedPlan): void {
   const { state } = step
-  const lastSent = state.lastOrders
+  const lastSent = state.lastSpecs
   const inputs = [plan.era, term, index, isOldCopy(state), isRecalling(state), state.gossip.moves]
   if (sameItems(lastSent.meshBasis, inputs)) return
   lastSent.meshBasis = inputs
@@ -52,7 +52,7 @@ function emitMeshSpec(step: Step, { plan, term, index }: CertifiedPlan): void {
 
 function emitDistributionSpec(step: Step, { plan, term, index }: CertifiedPlan): void {
   const { state } = step
-  const lastSent = state.lastOrders
+  const lastSent = state.lastSpecs
   const { dataEpoch, revision, voter } = state.distribution
   const mayRestart = isRestartPermitted(state, plan)
   const inputs = [
@@ -90,7 +90,7 @@ function emitDistributionSpec(step: Step, { plan, term, index }: CertifiedPlan):
 
 /** Sends the desired state of the A/B OS slots to the host layer, if that state has changed. */
 function emitOsSpec(step: Step): void {
-  const { lastOrders: lastSent } = step.state
+  const { lastSpecs: lastSent } = step.state
   const spec = osOrder(step)
   const specText = spec === null ? '' : JSON.stringify(spec)
   if (specText === lastSent.os) return
@@ -105,8 +105,8 @@ function emitGuardedCommandSpec(step: Step): void {
 
   const spec = guardedCommandOrder(state)
   const specText = spec === null ? '' : JSON.stringify(spec)
-  if (specText === state.lastOrders.errand) return
+  if (specText === state.lastSpecs.errand) return
 
-  state.lastOrders.errand = specText
+  state.lastSpecs.errand = specText
   step.effects.push({ kind: 'errand-order', order: spec })
 }

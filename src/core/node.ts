@@ -203,7 +203,7 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
     meshUpAt: null,
     meshed: false,
     startedAt: now,
-    lastOrders: {
+    lastSpecs: {
       meshBasis: [],
       mesh: '',
       distributionBasis: [],
@@ -484,7 +484,7 @@ function enterCluster(step: Step): void {
 
 function publishRecordChanges(step: Step): void {
   const { state } = step
-  const { lastOrders: lastSent } = state
+  const { lastSpecs: lastSent } = state
   if (!state.meshed && isMeshedNow(step)) {
     state.meshed = true
     log(step, 'info', 'mesh.up', { peers: state.mesh.peers.length })

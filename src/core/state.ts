@@ -250,7 +250,7 @@ export interface NodeState extends StateOfGeneration {
   meshed: boolean
   startedAt: Millis
   /** The configuration last requested for the mesh, Kubernetes and the OS. It is kept so that only changes are sent. */
-  lastOrders: {
+  lastSpecs: {
     meshBasis: readonly unknown[]
     mesh: string
     distributionBasis: readonly unknown[]
@@ -313,8 +313,8 @@ export interface Lease {
 export interface ManifestState {
   lease: Lease | null
   /** The state that was last sent to the manifest reconciler. It is kept so that only changes are sent. */
-  ordered: readonly unknown[]
-  orderedUntil: Millis
+  lastSpecInputs: readonly unknown[]
+  lastSpecUntil: Millis
 }
 
 export type Fitness = MessageOf<'address.ask'>['fitness']
@@ -362,7 +362,7 @@ export interface AddressState {
   holder: { readonly id: NodeId; readonly at: Millis } | null
   /** When any server of this cluster last held the currently configured virtual IP. */
   heldAt: Millis | null
-  order: AddressOrder
+  spec: AddressOrder
 }
 
 export type SharedProblem = NonNullable<MessageOf<'trouble'>['problem']>

@@ -13,10 +13,10 @@ test('a member updates its mesh configuration when a peer’s daemon restarts', 
   const world = await formed({ count: 3 })
   const [a, b] = [world.actor(0), world.actor(1)]
   const sessionOfB = () => meshOrder(a.state)?.peers.find(({ id }) => id === b.id)?.session
-  const before = a.state.lastOrders.mesh
+  const before = a.state.lastSpecs.mesh
   expect(sessionOfB()).toBe(b.state.session)
   world.restart(b)
-  world.until(() => a.state.lastOrders.mesh !== before)
+  world.until(() => a.state.lastSpecs.mesh !== before)
   expect(sessionOfB()).toBe(b.state.session)
 })
 

@@ -174,7 +174,7 @@ function localRevision(state: NodeState, plan: Plan): Revision | null {
 
   // New settings cancel the permit. The permitted revision may already run, although the host has not reported it yet.
   const startedRevision =
-    (isUpgrading ? state.lastOrders.permittedRevision : null) ?? state.distribution.revision
+    (isUpgrading ? state.lastSpecs.permittedRevision : null) ?? state.distribution.revision
   return (
     revisionsInUse(plan).find(({ revision }) => revision === startedRevision) ?? revisionFor(plan, state.id)
   )

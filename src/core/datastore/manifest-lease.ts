@@ -23,8 +23,8 @@ import type { Lease, ManifestState, NodeState } from '../state.ts'
 
 export const startManifests = (now: Millis): ManifestState => ({
   lease: null,
-  ordered: [],
-  orderedUntil: now,
+  lastSpecInputs: [],
+  lastSpecUntil: now,
 })
 
 /**
@@ -56,11 +56,13 @@ export function tickManifests(step: Step): void {
 
   const inputs = [k3s?.manifests, isServerRole, lease, dueManifests.length]
   const isRenewal =
-    until !== null && dueManifests.length > 0 && until - manifestState.orderedUntil >= RENEWAL_MIN_INTERVAL_MS
-  if (sameItems(manifestState.ordered, inputs) && !isRenewal) return
+    until !== null &&
+    dueManifests.length > 0 &&
+    until - manifestState.lastSpecUntil >= RENEWAL_MIN_INTERVAL_MS
+  if (sameItems(manifestState.lastSpecInputs, inputs) && !isRenewal) return
 
-  manifestState.ordered = inputs
-  manifestState.orderedUntil = until ?? step.now
+  manifestState.lastSpecInputs = inputs
+  manifestState.lastSpecUntil = until ?? step.now
   step.effects.push({
     kind: 'manifests',
     order: { kind, planned: manifestsOf(k3s), isWanted: isServerRole, due: dueManifests, until },

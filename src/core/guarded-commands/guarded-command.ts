@@ -144,7 +144,7 @@ export function tickGuardedCommand(step: Step): void {
   if (!holdsLock) {
     commandState.wanted = null
     commandState.waitsSince = null
-    commandState.ordered = null
+    commandState.rolloutLockId = null
     commandState.wellSince = null
     return
   }
@@ -159,10 +159,10 @@ export function tickGuardedCommand(step: Step): void {
     commandState.wanted = { attempt: lockId, at: now }
   }
   if (isRolloutStep) {
-    commandState.ordered = lockId
+    commandState.rolloutLockId = lockId
   }
   // After `muster rollout abort`, a command that still waits for permits must not start.
-  else if (commandState.ordered === lockId) {
+  else if (commandState.rolloutLockId === lockId) {
     cancelGuardedCommand(step, { kind: 'errand.cancel', attempt: lockId })
   }
 

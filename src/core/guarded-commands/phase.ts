@@ -10,7 +10,7 @@ export const startGuardedCommand = (): GuardedCommandState => ({
   asking: null,
   wanted: null,
   waitsSince: null,
-  ordered: null,
+  rolloutLockId: null,
   over: null,
   ended: null,
   wellSince: null,

@@ -12,7 +12,7 @@ export interface GuardedCommandState {
   /** When a command first asked to start under this lock. */
   waitsSince: { readonly attempt: number; readonly at: Millis } | null
   /** The last disruption lock that this node held as a rollout step of `muster run --all`. */
-  ordered: number | null
+  rolloutLockId: number | null
   /** The last disruption lock whose command has ended without a reboot. */
   over: number | null
   /** When the `muster run` command exited, if it should reboot the machine and the reboot has not happened yet. */

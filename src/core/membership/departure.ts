@@ -55,18 +55,18 @@ export function disconnectRevoked(step: Step, connectedPeer: NodeId | null = nul
   const { state } = step
   const plan = planOf(state)
   if (plan === null) return
-  if (plan.departed.length === 0 && state.lastOrders.shunned === '') return
+  if (plan.departed.length === 0 && state.lastSpecs.shunned === '') return
 
   const revokedIds = plan.departed.filter(({ why: reason }) => reason === 'revoked').map(({ id }) => id)
   const revokedText = revokedIds.join()
   if (
-    revokedText === state.lastOrders.shunned &&
+    revokedText === state.lastSpecs.shunned &&
     (connectedPeer === null || !revokedIds.includes(connectedPeer))
   ) {
     return
   }
 
-  state.lastOrders.shunned = revokedText
+  state.lastSpecs.shunned = revokedText
   // Send the plan before disconnecting, so that the node learns that it was revoked.
   const committed = certifiedOf(state)
   for (const id of connectedPeer === null ? revokedIds : []) {

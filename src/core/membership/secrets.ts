@@ -148,9 +148,9 @@ export function passNetworkSecret(step: Step): void {
   const generation = plan.agentGeneration
   const isKnown = hasNewestSecret(state, plan)
   const rotationKey = `${plan.era} ${generation} ${isKnown}`
-  if (state.lastOrders.network === rotationKey) return
+  if (state.lastSpecs.network === rotationKey) return
 
-  state.lastOrders.network = rotationKey
+  state.lastSpecs.network = rotationKey
   const secret = isKnown ? networkSecretOf(step, plan) : null
   const wrappedSecret = secret === null ? null : new Secret(secret)
   step.effects.push({ kind: 'network-secret', generation, genesis, secret: wrappedSecret })

@@ -57,7 +57,7 @@ export function rollbackWhileDiskFull(
   state.os.selfRollbackAt = now
   // Clear the cached desired state of the OS slots, because this emergency rollback bypasses the cache. The normal
   // desired state is then applied again once the disk accepts writes.
-  state.lastOrders.os = ''
+  state.lastSpecs.os = ''
 
   const { number, isBack, target, policy } = plan.os
   const reason = 'its time on trial is over, and the disk with muster’s state refuses writes'

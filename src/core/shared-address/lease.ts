@@ -61,7 +61,7 @@ export const startAddress = (now: Millis): AddressState => ({
   wallOffsetMs: 0,
   holder: null,
   heldAt: null,
-  order: { number: 0, address: null, hold: 'as-is', isNew: true },
+  spec: { number: 0, address: null, hold: 'as-is', isNew: true },
 })
 
 /** Returns the server that holds the cluster's virtual IP, as far as this node knows. */
@@ -78,7 +78,7 @@ export function tickAddress(step: Step): void {
   const { state, now } = step
   const leaseState = state.address
   const address = planOf(state)?.settings.address ?? null
-  if (address === null && leaseState.order.address === null) return
+  if (address === null && leaseState.spec.address === null) return
 
   trackVoterSet(step)
   if (isDistributionReady(state)) leaseState.wellAt = now
@@ -215,7 +215,7 @@ function requestLease(step: Step): void {
     if (leaseState.granted.size > 0) {
       // Just after a daemon restart, the virtual IP may still be on this machine's network interface. In that case,
       // remove the IP before letting another server take it.
-      if (leaseState.order.hold === 'as-is') dropAddress(step, 'too few servers answer')
+      if (leaseState.spec.hold === 'as-is') dropAddress(step, 'too few servers answer')
       else releaseLease(step)
       leaseState.askAt = after(step, RETRY_DELAY_MS + jitter(state, RETRY_DELAY_MS))
       return
@@ -273,7 +273,7 @@ function countAnswer(step: Step, from: NodeId, answer: MessageOf<'address.answer
     if (leaseStart === undefined || now >= leaseStart + ADDRESS_LEASE_MS) return
 
     if (leaseState.heldUntil === null) {
-      log(step, 'info', 'address.held', { address: leaseState.order.address })
+      log(step, 'info', 'address.held', { address: leaseState.spec.address })
     }
     leaseState.heldUntil = millis(Math.max(leaseStart + ADDRESS_LEASE_MS, leaseState.heldUntil ?? 0))
   } else if (answer === 'taken') {
@@ -374,9 +374,9 @@ function yieldsTo({ id, address }: NodeState, from: NodeId, { fitness }: Message
 /** Ends the lease, and has the host layer remove the virtual IP. The voters are told once the host has confirmed. */
 function dropAddress(step: Step, reason: string): void {
   const leaseState = step.state.address
-  log(step, 'info', 'address.dropped', { address: leaseState.order.address, why: reason })
+  log(step, 'info', 'address.dropped', { address: leaseState.spec.address, why: reason })
   leaseState.heldUntil = null
-  leaseState.dropping = leaseState.order.number + 1
+  leaseState.dropping = leaseState.spec.number + 1
 }
 
 /** Tells the servers that this node gives up the virtual IP. The IP must already be removed from the interface. */
@@ -443,7 +443,7 @@ const RECENTLY_HELD_WINDOW_MS = 60_000
 function emitAddressSpec(step: Step, address: string | null): void {
   const { state, now } = step
   const leaseState = state.address
-  const { order: lastSpec } = leaseState
+  const { spec: lastSpec } = leaseState
 
   // In a single-server cluster the virtual IP never expires, so that it stays up while the daemon restarts.
   const isAlone = votersOf(state).length === 1
@@ -463,9 +463,9 @@ function emitAddressSpec(step: Step, address: string | null): void {
 
   if (address !== lastSpec.address) leaseState.heldAt = null
   const isNew = leaseState.heldAt === null || now >= leaseState.heldAt + RECENTLY_HELD_WINDOW_MS
-  leaseState.order = { number: lastSpec.number + 1, address, hold, isNew }
+  leaseState.spec = { number: lastSpec.number + 1, address, hold, isNew }
   if (heldLease !== null && leaseState.facts?.isSet === true) leaseState.heldAt = now
-  step.effects.push({ kind: 'address', order: leaseState.order })
+  step.effects.push({ kind: 'address', order: leaseState.spec })
 }
 
 export function addressDeadlines(state: NodeState, now: Millis): Deadline[] {

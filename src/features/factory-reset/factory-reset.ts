@@ -175,7 +175,7 @@ class FactoryResetController implements FactoryReset {
     const rejoinConfig = this.#buildRejoinConfig() ?? readTextOrNull(join(root, CLUSTER_FILE))
     if (rejoinConfig !== null) await writeDurably(join(root, REJOIN_FILE), rejoinConfig)
 
-    await method.order()
+    await method.scheduleErase()
     await this.#saveRecord({ mark, orderedIn: bootId })
     log('warn', 'reset.ordered', { way: method.kind })
     await this.#options.reboot()

@@ -10,7 +10,7 @@ import { NoResetError, WITHOUT_ERASING } from './errors.ts'
 
 export interface ResetMethod {
   readonly kind: 'muster' | 'kairos'
-  order(): Promise<void>
+  scheduleErase(): Promise<void>
   /** Deletes the file that schedules the erase, whether or not the erase has run. */
   withdraw(): Promise<void>
 }
@@ -79,7 +79,7 @@ export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): R
     }
     return {
       kind: 'muster',
-      order: () => writeDurably(underRoot(RESET_REQUEST_FILE), ''),
+      scheduleErase: () => writeDurably(underRoot(RESET_REQUEST_FILE), ''),
       withdraw: () => removeDurably(underRoot(RESET_REQUEST_FILE)),
     }
   }
@@ -92,7 +92,7 @@ export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): R
   }
   return {
     kind: 'kairos',
-    async order() {
+    async scheduleErase() {
       await writeDurably(underRoot(KAIROS_ORDER), KAIROS_ORDER_TEXT)
       await runOrThrow(shell, 'kairos-agent', ['bootentry', '--select', KAIROS_ENTRY])
     },

@@ -61,7 +61,7 @@ export function volumesFeature(
       setAsideCopies: () => volumeAnswer(volumes.withServer((server) => setAsideCopies(server, ask))),
       discardCopy: (copy, signal) =>
         volumeAnswer(volumes.withServer((server) => discardCopy(server, ask, copy, signal))),
-      orderVolume: (request, signal) => volumeAnswer(volumes.order(request, signal)),
+      orderVolume: (request, signal) => volumeAnswer(volumes.submitRequest(request, signal)),
     }).concat(claimRoutes),
     peerCalls: [
       handleCall(CLAIMS_CALL, () => finalBackups.claims()),

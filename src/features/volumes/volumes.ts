@@ -147,7 +147,7 @@ export class Volumes {
       ...this.machine.handlers,
       backups: (request, signal) => this.withServer((server) => backupsHere(server, request, signal)),
       wake: async () => {
-        this.#scheduler.expectOrder()
+        this.#scheduler.expectRequest()
         return null
       },
     })
@@ -174,7 +174,7 @@ export class Volumes {
     return this.withServer((server) => findBackups(server, claim, signal))
   }
 
-  order(request: VolumeRequest, signal: AbortSignal): Promise<Planned> {
+  submitRequest(request: VolumeRequest, signal: AbortSignal): Promise<Planned> {
     return this.withServer((server) => placeOrder(server, request, signal))
   }
 

@@ -92,7 +92,9 @@ export function viewOf(context: DaemonContext, parts: Parts, ask: AskPeer): Daem
     async order(command, issuer) {
       const findSelf = () => driver.status().nodes.find(({ id }) => id === context.identity.id)
       const adjustedCommand = withDowntime(command, issuer, config.os.acceptDowntime)
-      return architectureMismatch(command, findSelf) ?? (await departures.order(adjustedCommand, issuer))
+      return (
+        architectureMismatch(command, findSelf) ?? (await departures.submitCommand(adjustedCommand, issuer))
+      )
     },
     checkDeparture: async ({ allowUnchecked, ...departure }) =>
       (await refusalToLeave(features, departure, allowUnchecked)) ??

@@ -121,15 +121,7 @@ export function startCore(
 function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
   const { bugs, config, identity, log, network, report, redactor, token } = context
   const { stateDirectory } = config
-  const {
-    mesh,
-    names,
-    sharedAddress,
-    distribution,
-    slots,
-    commandWatch,
-    guardedCommandOrders: guardedCommandRunner,
-  } = parts
+  const { mesh, names, sharedAddress, distribution, slots, commandWatch, guardedCommandRunner } = parts
   const { send, dial, publish, lookup, shun } = network
 
   const readProblemsSafely = (problems: CoreHost['problems']) =>
@@ -144,22 +136,22 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
     shun,
     save: context.store.save,
     saveBootstrapLevels: (levels) => BOOTSTRAP_LEVELS_FILE.save(stateDirectory, levels),
-    orderMesh: (spec) => {
+    applyMeshSpec: (spec) => {
       mesh.apply(spec)
       names.update(config.names ? meshNames(spec) : [])
     },
-    orderDistribution: (spec) => distribution.apply(spec),
-    orderManifests: (spec) => parts.manifests.apply(spec),
-    orderAddress: sharedAddress.apply,
-    orderFailover: parts.failover.apply,
+    applyDistributionSpec: (spec) => distribution.apply(spec),
+    applyManifestsSpec: (spec) => parts.manifests.apply(spec),
+    applyAddressSpec: sharedAddress.apply,
+    applyFailoverSpec: parts.failover.apply,
     isKubeletUnreachable,
     shortApps: () =>
       observe(controlPlaneOf(context, distribution), ({ api }) =>
         lackingIn(api, context.core.driver.status().nodes, replicatedVolumesOf(context.features)),
       ),
-    orderOs: (spec) => void slots.then((osUpdater) => osUpdater.apply(spec)),
-    orderServing: parts.serving.apply,
-    orderGuardedCommand: guardedCommandRunner.apply,
+    applyOsSpec: (spec) => void slots.then((osUpdater) => osUpdater.apply(spec)),
+    applyServingSpec: parts.serving.apply,
+    applyGuardedCommandSpec: guardedCommandRunner.apply,
     watchGuardedCommand: commandWatch.watch,
     renewNetwork: (rotation) => {
       token.rotate(rotation)

@@ -11,7 +11,7 @@ import { refusalToLeave, sendThroughFeatures } from './vetoes.ts'
 
 export interface Departures {
   /** Submits any cluster command. */
-  order(command: Command, issuer: ApiIssuer): Promise<CommandAnswer>
+  submitCommand(command: Command, issuer: ApiIssuer): Promise<CommandAnswer>
   reset(options: DepartureOptions, execute: () => Promise<CommandAnswer>): Promise<CommandAnswer>
 }
 
@@ -29,7 +29,7 @@ export function departuresOf(
   }
 
   return {
-    order(command, { drain = 'wait', ...issuer }) {
+    submitCommand(command, { drain = 'wait', ...issuer }) {
       const execute = (): Promise<CommandAnswer> => sendThroughFeatures(features, driver, command, issuer)
       if (!servesClients()) return execute()
 

@@ -242,7 +242,7 @@ export interface SystemParts {
   readonly rebooters: RebooterWatch
   readonly commandWatch: GuardedCommandWatch
   readonly guardedCommandDrain: GuardedCommandDrain
-  readonly guardedCommandOrders: GuardedCommandRunner
+  readonly guardedCommandRunner: GuardedCommandRunner
 }
 
 export function startSystemParts(
@@ -359,7 +359,7 @@ function startGuardedCommands(
   })
   cleanup.defer(() => guardedCommandRunner.stop())
 
-  return { commandWatch, guardedCommandDrain, guardedCommandOrders: guardedCommandRunner }
+  return { commandWatch, guardedCommandDrain, guardedCommandRunner }
 }
 
 export interface Parts extends MeshParts, FileParts, SystemParts {

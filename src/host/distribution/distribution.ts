@@ -95,7 +95,7 @@ class SwitchingDistribution implements Distribution {
     const renewal = new CertificateRenewal({
       manager: manager ?? serviceManager(root),
       socketPath,
-      order: () => this.#spec,
+      spec: () => this.#spec,
       dataOf: (kind) => dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],
       log: this.#options.log,
     })

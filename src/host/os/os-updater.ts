@@ -220,7 +220,7 @@ class RunningOsUpdater implements OsUpdater {
 
     const digests = spec.target?.images.map(({ digest }) => digest) ?? []
     this.#storage.keptImages
-      .order(digests)
+      .setRolloutImages(digests)
       .catch((error: unknown) => log('warn', 'slots.not-kept', { message: String(error) }))
   }
 

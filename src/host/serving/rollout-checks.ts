@@ -65,7 +65,7 @@ export interface CheckedMachine {
 
 /** The progress of the pod and network checks that run on this machine before or after a rollout changes it. */
 interface CheckRun {
-  readonly order: ServingOrder
+  readonly spec: ServingOrder
   /** A random ID for the test pod, so that a pod from before the machine's upgrade is not mistaken for a new one. */
   readonly podId: string
   readonly startedAt: number
@@ -93,7 +93,7 @@ const BASELINE_RETRY_WINDOW_MS = 15_000
 const POLICY_RETRY_WINDOW_MS = 5_000
 
 const newRun = (spec: ServingOrder): CheckRun => ({
-  order: spec,
+  spec,
   podId: randomBytes(6).toString('hex'),
   startedAt: performance.now(),
   settledAt: null,
@@ -138,7 +138,7 @@ export class RolloutChecks {
 
     const image = this.#machine.sandboxImage()
     if (image === null) return null
-    if (this.#requestedRun?.order.change !== id) {
+    if (this.#requestedRun?.spec.change !== id) {
       this.#requestedRun = newRun({
         change: id,
         phase: 'after',
@@ -158,11 +158,11 @@ export class RolloutChecks {
   }
 
   get awaitsBaseline(): boolean {
-    return this.#rolloutRun?.order.phase === 'before' && !this.#rolloutRun.isDone
+    return this.#rolloutRun?.spec.phase === 'before' && !this.#rolloutRun.isDone
   }
 
   get isVerifying(): boolean {
-    return this.#rolloutRun?.order.phase === 'after' && !this.#rolloutRun.isDone
+    return this.#rolloutRun?.spec.phase === 'after' && !this.#rolloutRun.isDone
   }
 
   /** Whether the pod, Service or Ingress check failed, or had no result, before the current rollout step. */
@@ -172,7 +172,7 @@ export class RolloutChecks {
     return states.includes('failed') || states.includes('unknown')
   }
 
-  #baselineOf({ order: spec }: CheckRun): Baseline | null {
+  #baselineOf({ spec }: CheckRun): Baseline | null {
     return this.#storedBaseline?.change === spec.change ? this.#storedBaseline : null
   }
 
@@ -180,7 +180,7 @@ export class RolloutChecks {
   async reconcile(): Promise<number> {
     const run = this.#rolloutRun
     if (run?.isDone === false) {
-      await (run.order.phase === 'before' ? this.#recordBaseline(run) : this.#verify(run))
+      await (run.spec.phase === 'before' ? this.#recordBaseline(run) : this.#verify(run))
       if (!run.isDone) return isOverdue(run) ? OVERDUE_ROUND_INTERVAL_MS : ROUND_INTERVAL_MS
     }
 
@@ -191,7 +191,7 @@ export class RolloutChecks {
 
   async #recordBaseline(run: CheckRun): Promise<void> {
     const { sandboxImage, report, log } = this.#machine
-    const { change, baselineMs, deadlineMs } = run.order
+    const { change, baselineMs, deadlineMs } = run.spec
     if (this.#baselineOf(run) === null) {
       const image = sandboxImage()
       const outcomes = await this.#runRound(run, image, [])
@@ -235,11 +235,11 @@ export class RolloutChecks {
       run.hasSaveFailed = true
       // The health check results could not be saved. Block only an OS upgrade, which compares against them after the
       // reboot. Other rollouts continue, so that a full disk cannot block a rollback or a command that frees space.
-      if (!run.order.isTrial) return true
+      if (!run.spec.isTrial) return true
       const failure = `the serving checks cannot save their baseline: ${errorText(error)}`
       report({
         kind: 'serving.result',
-        order: run.order,
+        order: run.spec,
         result: { failure, skipped: null, isOverdue: false },
       })
       return false
@@ -262,7 +262,7 @@ export class RolloutChecks {
     const summary = { ...summarize(outcomes), ...(!hasKubernetes() && { skipped: null }) }
     run.isDone = summary.failure === null
     if (run.isDone) log('info', 'serving.passed', { skipped: summary.skipped, tookMs: elapsedMs(run) })
-    report({ kind: 'serving.result', order: run.order, result: { ...summary, isOverdue: isOverdue(run) } })
+    report({ kind: 'serving.result', order: run.spec, result: { ...summary, isOverdue: isOverdue(run) } })
 
     // Uncordon the node if the only remaining failure is that its earlier workloads are not ready. A pod with a local
     // volume cannot run elsewhere, and stays pending while the node is cordoned.
@@ -295,7 +295,7 @@ export class RolloutChecks {
     for (const check of CHECKS) if (outcomes[check].state === 'passed') run.passed.add(check)
     // After a rollout step, check the apps in every round, even if they were ready earlier. Containers that survived a
     // k3s restart may still stop later.
-    if (run.order.phase === 'after') run.passed.delete('workloads')
+    if (run.spec.phase === 'after') run.passed.delete('workloads')
 
     return mapChecks((check) =>
       run.passed.has(check)
@@ -314,7 +314,7 @@ export class RolloutChecks {
 
     // Without the checks of pods, only a new image is checked, because the machine may have no Node to annotate.
     const withoutPods = async (reason: string): Promise<Outcomes> => {
-      const isChecked = run.order.isTrial && !(system.state === 'failed' && (await this.#skipsSystemCheck()))
+      const isChecked = run.spec.isTrial && !(system.state === 'failed' && (await this.#skipsSystemCheck()))
       return { ...mapChecks(() => skipped(reason)), ...(isChecked && { system }) }
     }
 
@@ -354,9 +354,9 @@ export class RolloutChecks {
     }
 
     const mayRepeat =
-      run.order.phase === 'before' &&
+      run.spec.phase === 'before' &&
       !hasRetried(run, POLICY_RETRY_WINDOW_MS) &&
-      elapsedMs(run) < run.order.baselineMs / 2
+      elapsedMs(run) < run.spec.baselineMs / 2
     return mapChecks((check) => {
       if (isWaived(scan.skipAnnotation, check)) return skipped(`the Node has ${SKIP_ANNOTATION}`)
       const { state, reason } = outcomes[check]
@@ -408,11 +408,11 @@ export class RolloutChecks {
 function optionalIfUnknown(run: CheckRun, baseline: Baseline | null): readonly Check[] {
   // The Kubernetes API was already down before this rollout step. Tolerate all failed checks, because the rollout may
   // be the fix and may have to reach every machine first. Only a newly booted OS image must still pass them.
-  if (baseline !== null) return run.order.isTrial ? [] : CHECKS
+  if (baseline !== null) return run.spec.isTrial ? [] : CHECKS
   // The upgrade began under muster 0.3.0 or older, which did not record which apps were ready. An app may have been
   // broken all along, so wait for unready apps for only half of the timeout.
-  return elapsedMs(run) >= run.order.deadlineMs / 2 ? [...POLICY_CHECKS, 'workloads'] : []
+  return elapsedMs(run) >= run.spec.deadlineMs / 2 ? [...POLICY_CHECKS, 'workloads'] : []
 }
 
 const elapsedMs = ({ startedAt }: CheckRun): number => Math.round(performance.now() - startedAt)
-const isOverdue = (run: CheckRun): boolean => elapsedMs(run) >= run.order.deadlineMs
+const isOverdue = (run: CheckRun): boolean => elapsedMs(run) >= run.spec.deadlineMs

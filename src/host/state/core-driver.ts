@@ -84,22 +84,22 @@ export interface CoreHost {
   dial(peer: NodeId, addresses: readonly string[]): void
   publish(key: string, value: Uint8Array): void
   lookup(key: string): Promise<Uint8Array[]>
-  orderMesh(spec: MeshOrder): void
-  orderDistribution(spec: DistributionOrder): void
-  orderManifests(spec: ManifestsOrder): void
-  orderAddress(spec: AddressOrder): void
-  orderFailover(spec: FailoverOrder): void
+  applyMeshSpec(spec: MeshOrder): void
+  applyDistributionSpec(spec: DistributionOrder): void
+  applyManifestsSpec(spec: ManifestsOrder): void
+  applyAddressSpec(spec: AddressOrder): void
+  applyFailoverSpec(spec: FailoverOrder): void
   /** Resolves to true if the kubelet at this address does not respond within PROBE_MS. */
   isKubeletUnreachable(address: string): Promise<boolean>
   /** Asks Kubernetes which apps lack replicas. The list is null if Kubernetes does not answer. */
   shortApps(): Promise<Observation<Lacking>>
-  orderOs(spec: OsOrder): void
-  orderServing(spec: ServingOrder | null): void
+  applyOsSpec(spec: OsOrder): void
+  applyServingSpec(spec: ServingOrder | null): void
   /**
    * Runs this machine's part of `muster run --all`, which executes a command on every machine as a rollout. A null
    * `spec` means that this machine's rollout step is over.
    */
-  orderGuardedCommand(spec: GuardedCommandOrder | null): void
+  applyGuardedCommandSpec(spec: GuardedCommandOrder | null): void
   /** Watches the process of a `muster run` command, and notifies the core state machine when the process has exited. */
   watchGuardedCommand(process: string): void
   /** Saves the hardware IDs, so that the next start can detect that the disk was moved to another machine. */
@@ -515,7 +515,7 @@ class RunningCoreDriver implements CoreDriver {
 
     // A new OS image may have filled the disk, so its rollback cannot wait for a successful save.
     const rollbackSpec = rollbackWhileDiskFull(this.#detachedStep(), startedAt, this.#eventQueue)
-    if (rollbackSpec !== null) this.#host.orderOs(rollbackSpec)
+    if (rollbackSpec !== null) this.#host.applyOsSpec(rollbackSpec)
   }
 
   /** Passes one effect to the host component that performs it. */
@@ -535,19 +535,19 @@ class RunningCoreDriver implements CoreDriver {
         host.dial(effect.peer, effect.addresses)
         return
       case 'mesh':
-        host.orderMesh(effect.order)
+        host.applyMeshSpec(effect.order)
         return
       case 'distribution':
-        host.orderDistribution(effect.order)
+        host.applyDistributionSpec(effect.order)
         return
       case 'manifests':
-        host.orderManifests(effect.order)
+        host.applyManifestsSpec(effect.order)
         return
       case 'address':
-        host.orderAddress(effect.order)
+        host.applyAddressSpec(effect.order)
         return
       case 'failover':
-        host.orderFailover(effect.order)
+        host.applyFailoverSpec(effect.order)
         return
       case 'probe':
         void this.#probeKubelets(effect)
@@ -556,10 +556,10 @@ class RunningCoreDriver implements CoreDriver {
         void host.shortApps().then((lacking) => this.handle({ kind: 'apps', at: effect.at, lacking }))
         return
       case 'serving':
-        host.orderServing(effect.order)
+        host.applyServingSpec(effect.order)
         return
       case 'os':
-        host.orderOs(effect.order)
+        host.applyOsSpec(effect.order)
         return
       case 'answer': {
         const { kind: _, request, ...answer } = effect
@@ -580,7 +580,7 @@ class RunningCoreDriver implements CoreDriver {
         host.watchGuardedCommand(effect.process)
         return
       case 'errand-order':
-        host.orderGuardedCommand(effect.order)
+        host.applyGuardedCommandSpec(effect.order)
         return
       case 'surveyed':
         this.#pendingSurveys.get(effect.request)?.(effect.survey)

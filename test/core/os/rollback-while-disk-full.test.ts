@@ -91,8 +91,8 @@ describe('a server whose disk rejects writes after an OS upgrade', () => {
 
   test('clears its cache of the last OS command when falling back, so that the same command can be issued again later', async () => {
     const fixture = await onTrial()
-    fixture.server.state.lastOrders.os = 'the order of before'
+    fixture.server.state.lastSpecs.os = 'the order of before'
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS)?.kind).toBe('rollback')
-    expect(fixture.server.state.lastOrders.os).toBe('')
+    expect(fixture.server.state.lastSpecs.os).toBe('')
   })
 })

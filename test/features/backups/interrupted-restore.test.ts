@@ -97,7 +97,7 @@ describe('a k0s server’s data', () => {
       const loop = {
         throwIfSuperseded,
         stopped: new AbortController().signal,
-        order: null,
+        spec: null,
         addProblem: nothing,
         wake: nothing,
       }

@@ -119,11 +119,11 @@ export function openBackup(root: string, secrets: object = {}): void {
 }
 
 /** A reconciler whose desired state never changes, and which records what a backend reports. */
-export function reconcilerFor(order: ReconcilerHandle['loop']['order']) {
+export function reconcilerFor(order: ReconcilerHandle['loop']['spec']) {
   const events: string[] = []
   const problems: HostProblem[] = []
   const loop: ReconcilerHandle['loop'] = {
-    order,
+    spec: order,
     throwIfSuperseded: () => undefined,
     addProblem: (problem) => void (problem && problems.push(problem)),
     wake: () => undefined,

@@ -87,16 +87,16 @@ class RecordingHost implements CoreHost {
   dial = (): void => undefined
   publish = (): void => undefined
   lookup = async (): Promise<Uint8Array[]> => []
-  orderMesh = (): void => undefined
-  orderDistribution = (): void => undefined
-  orderManifests: CoreHost['orderManifests'] = () => undefined
-  orderAddress: CoreHost['orderAddress'] = () => undefined
-  orderOs: CoreHost['orderOs'] = () => undefined
-  orderFailover = (): void => undefined
+  applyMeshSpec = (): void => undefined
+  applyDistributionSpec = (): void => undefined
+  applyManifestsSpec: CoreHost['applyManifestsSpec'] = () => undefined
+  applyAddressSpec: CoreHost['applyAddressSpec'] = () => undefined
+  applyOsSpec: CoreHost['applyOsSpec'] = () => undefined
+  applyFailoverSpec = (): void => undefined
   isKubeletUnreachable = async () => false
-  orderServing = (): void => undefined
+  applyServingSpec = (): void => undefined
   shortApps = async () => ({ state: 'unknown', reason: 'no Kubernetes' }) as const
-  orderGuardedCommand = (): void => undefined
+  applyGuardedCommandSpec = (): void => undefined
   watchGuardedCommand = (): void => undefined
   keepSigns = (): void => undefined
   saveDowntime = (): void => undefined
@@ -253,7 +253,7 @@ describe('the daemon’s consensus event loop', () => {
     const facts = defined(world.slots.get(server)?.facts)
     machine.disk = () => Promise.reject(new Error('no space left'))
     const ordered: OsOrder[] = []
-    machine.orderOs = (order) => void ordered.push(order)
+    machine.applyOsSpec = (order) => void ordered.push(order)
     const real = performance.now.bind(performance)
     let elapsedMs = 0
     const clock = vi.spyOn(performance, 'now').mockImplementation(() => real() + elapsedMs)

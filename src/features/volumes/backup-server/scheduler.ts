@@ -78,7 +78,7 @@ export class Scheduler {
   /**
    * Notifies the scheduler that a user has just requested a volume backup, restore or move that this server must run.
    */
-  expectOrder(): void {
+  expectRequest(): void {
     this.#announcedAt = this.#options.clock.monotonic()
     this.#options.wake()
   }

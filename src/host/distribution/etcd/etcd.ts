@@ -100,7 +100,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
       {
         ...reconciler.owner,
         exitProblem: (reason, exitStatus, failures) => {
-          const { order: spec } = reconciler.loop
+          const { spec } = reconciler.loop
           const cluster = spec?.kind === 'etcd' ? spec : { self: { name: 'NAME' }, members: [] }
           return exitProblem(reason, exitStatus, failures, options, cluster)
         },

@@ -59,7 +59,7 @@ export async function forceNewCluster(
   const etcd = await startDetached(binary, [...args, FORCE_NEW_CLUSTER], environment, log, ignoreExit)
   const deadline = AbortSignal.any([loop.stopped, AbortSignal.timeout(RESET_MS)])
   let isSingleMember = false
-  while (!isSingleMember && etcd.isRunning() && !deadline.aborted && loop.order === spec) {
+  while (!isSingleMember && etcd.isRunning() && !deadline.aborted && loop.spec === spec) {
     await sleep(POLL_FAST_MS)
     isSingleMember = await isAlone()
   }

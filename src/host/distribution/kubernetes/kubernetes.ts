@@ -174,7 +174,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#serverToJoin = new ServerToJoin(distro.isReachable)
     this.drainer = localDrainer(
       distro,
-      { order: () => reconciler.loop.order, isAlone: () => reconciler.facts().nodes.length === 1 },
+      { order: () => reconciler.loop.spec, isAlone: () => reconciler.facts().nodes.length === 1 },
       options,
     )
 
@@ -196,7 +196,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   #currentSpec(): KubernetesOrder | null {
-    const { order: spec } = this.#reconciler.loop
+    const { spec } = this.#reconciler.loop
     return spec?.kind === this.kind ? spec : null
   }
 
@@ -777,7 +777,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   async #writeFiles(spec: KubernetesOrder, desired: DesiredStart): Promise<void> {
-    await this.#distro.writeFiles(this.#tokens.orderWithToken(spec), desired)
+    await this.#distro.writeFiles(this.#tokens.specWithToken(spec), desired)
   }
 
   /**

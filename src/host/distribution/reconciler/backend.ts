@@ -17,7 +17,7 @@ import type { ReconcileLoop } from './reconcile-loop.ts'
 export type MemberOrder = Exclude<DistributionOrder, { readonly kind: 'none' }>
 
 export interface ReconcilerHandle {
-  readonly loop: Pick<ReconcileLoop, 'order' | 'throwIfSuperseded' | 'addProblem' | 'wake' | 'stopped'>
+  readonly loop: Pick<ReconcileLoop, 'spec' | 'throwIfSuperseded' | 'addProblem' | 'wake' | 'stopped'>
   readonly owner: Pick<ServiceOwner, 'onExit' | 'note'>
   facts(): DistributionFacts
   note(event: string, fields: LogFields): void

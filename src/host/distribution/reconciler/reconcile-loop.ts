@@ -34,7 +34,7 @@ export class ReconcileLoop {
     this.#loop = new ControllerLoop(this.#begin())
   }
 
-  get order(): DistributionOrder | null {
+  get spec(): DistributionOrder | null {
     return this.#spec
   }
 

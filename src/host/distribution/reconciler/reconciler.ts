@@ -92,7 +92,7 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
   }
 
   apply(spec: DistributionOrder): void {
-    const previousSpec = this.#loop.order
+    const previousSpec = this.#loop.spec
     if (!this.#loop.apply(spec)) return
     // If this node's own desired state has changed, reset the restart backoff to try the new settings at once.
     if (!isDeepStrictEqual(localPart(spec), previousSpec && localPart(previousSpec))) {
@@ -280,7 +280,7 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
   }
 
   #backendSpec(): Spec | null {
-    const { order: spec } = this.#loop
+    const { spec } = this.#loop
     return spec !== null && this.#isForBackend(spec) ? spec : null
   }
 

@@ -111,7 +111,7 @@ export class RolloutStepActions {
         return
       case 'rollback':
         if (await this.#failTrial(step.attempt, step.reason, status)) {
-          await this.#rebootRequest.order(step.attempt, engine.declares.rollbackReboots)
+          await this.#rebootRequest.request(step.attempt, engine.declares.rollbackReboots)
         }
         return
     }
@@ -365,9 +365,9 @@ export class RolloutStepActions {
     const { armReboots, rollbackReboots } = engine.declares
     if (state.undoes === null) {
       if (armReboots) await engine.arm({ attempt, digest: image?.digest ?? '' })
-      await this.#rebootRequest.order(attempt, armReboots)
+      await this.#rebootRequest.request(attempt, armReboots)
     } else if (!rollbackReboots || (await this.#rollBack(attempt, status.reversible ?? state.undoes))) {
-      await this.#rebootRequest.order(attempt, rollbackReboots)
+      await this.#rebootRequest.request(attempt, rollbackReboots)
     }
   }
 

@@ -38,7 +38,7 @@ export class RebootRequest {
    * Requests a reboot. Later calls repeat the request and throw if the machine has not shut down within the timeout.
    * @param isAlreadyRequested whether the system's update tool has already requested the reboot
    */
-  async order(attempt: number, isAlreadyRequested: boolean): Promise<void> {
+  async request(attempt: number, isAlreadyRequested: boolean): Promise<void> {
     const { reboot, log, downMs: shutdownTimeoutMs = SHUTDOWN_TIMEOUT_MS } = this.#options
     const previousRequest = this.#lastRequest?.attempt === attempt ? this.#lastRequest : null
     if (previousRequest === null || performance.now() - previousRequest.at >= shutdownTimeoutMs) {

@@ -39,7 +39,7 @@ export class KeptImages {
     })
   }
 
-  async order(digests: readonly string[]): Promise<void> {
+  async setRolloutImages(digests: readonly string[]): Promise<void> {
     await this.#update({ ...this.#keptImages, ordered: [...digests] })
   }
 

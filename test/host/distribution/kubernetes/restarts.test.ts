@@ -139,9 +139,9 @@ it('during a token rotation, a k3s server that exits because of its token gets t
 
 it('a machine returns to the plan’s preferred token when the plan’s tokens change', () => {
   const tokens = new TokenChoice()
-  tokens.orderWithToken(k3sOrder({ secret: OLD, otherSecret: NEW }))
+  tokens.specWithToken(k3sOrder({ secret: OLD, otherSecret: NEW }))
   tokens.switchToken()
-  expect(tokens.orderWithToken(k3sOrder({ secret: NEW, otherSecret: OLD })).secret).toBe(NEW)
+  expect(tokens.specWithToken(k3sOrder({ secret: NEW, otherSecret: OLD })).secret).toBe(NEW)
 })
 
 it.each([

@@ -194,10 +194,10 @@ describe('the OS updater', () => {
 it('a new rollout’s image is kept, and the previous one released, even if the list cannot be saved', async () => {
   const keep = vi.fn()
   const kept = new KeptImages(join(directory, 'kept.json'), keep)
-  await kept.order(['old'])
+  await kept.setRolloutImages(['old'])
   blockWrites('kept.json')
 
-  await expect(kept.order(['new'])).rejects.toThrow('EISDIR')
+  await expect(kept.setRolloutImages(['new'])).rejects.toThrow('EISDIR')
 
   expect(keep).toHaveBeenLastCalledWith(['new'])
 })

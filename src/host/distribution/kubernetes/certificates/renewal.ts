@@ -31,7 +31,7 @@ const BINARIES = { k3s: K3S, k0s: K0S } as const
 export interface RenewalOptions {
   readonly manager: ServiceManager
   readonly socketPath: string
-  order(): DistributionOrder | null
+  spec(): DistributionOrder | null
   dataOf(kind: KubernetesKind): string
   readonly log: WriteLog
   readonly run?: (command: readonly string[]) => Promise<boolean>
@@ -61,7 +61,7 @@ export class CertificateRenewal {
 
   async reconcile(now = Date.now()): Promise<void> {
     const { manager, dataOf, log, run = runRestart } = this.#options
-    const spec = this.#options.order()
+    const spec = this.#options.spec()
     // Certificate renewal restarts a systemd or OpenRC service, so skip it if muster runs k3s or k0s directly.
     if (spec === null || manager === 'own') return
     if ((spec.kind !== 'k3s' && spec.kind !== 'k0s') || spec.action !== 'run') return

@@ -8,7 +8,7 @@ export class TokenChoice {
   #usesOtherToken = false
   #tokenPair = ''
 
-  orderWithToken(spec: KubernetesOrder): KubernetesOrder {
+  specWithToken(spec: KubernetesOrder): KubernetesOrder {
     const { role, secret, otherSecret, agentSecret, otherAgentSecret } = spec
     const tokenPair = [role, secret, otherSecret, agentSecret, otherAgentSecret].map(String).join(' ')
     if (tokenPair !== this.#tokenPair) {

@@ -30,7 +30,7 @@ function renewalOf(order: DistributionOrder | null, manager: ServiceManager = 's
   const renewal = new CertificateRenewal({
     manager,
     socketPath: '/run/muster.sock',
-    order: () => order,
+    spec: () => order,
     dataOf: () => data,
     log: () => undefined,
     run: async (args) => {
@@ -146,7 +146,7 @@ it('the hourly certificate renewal continues after an unreadable certificate and
   const renewal = new CertificateRenewal({
     manager: 'systemd',
     socketPath: join(data, 'muster.sock'),
-    order: () => k3sOrder({ role: 'agent' }),
+    spec: () => k3sOrder({ role: 'agent' }),
     dataOf: () => data,
     log: (_level, event) => void (event.endsWith('renewed') && logged.resolve(event)),
   })
