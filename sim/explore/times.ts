@@ -26,9 +26,9 @@ export function disableTimers(state: NodeState): void {
   gossip.moves = 0
   gossip.digest = null
   heartbeats.nextAt = millis(FAR_FUTURE)
-  heartbeats.sentFacts = ''
+  heartbeats.sentStatus = ''
   heartbeats.sentNews = ''
-  heartbeats.told = { facts: '', planIndex: 0, at: millis(FAR_FUTURE) }
+  heartbeats.told = { statuses: '', planIndex: 0, at: millis(FAR_FUTURE) }
   heartbeats.askNext = 0
   heartbeats.view = {
     term: term(0),
@@ -39,7 +39,7 @@ export function disableTimers(state: NodeState): void {
     ahead: null,
     holder: null,
   }
-  heartbeats.facts.clear()
+  heartbeats.statuses.clear()
   heartbeats.indexes.clear()
   heartbeats.seen.clear()
   admission.askAt = millis(FAR_FUTURE)

@@ -251,7 +251,7 @@ function handleEvent(step: Step, event: Event): void {
       state.links.set(event.peer, now)
       if (announceRecovery(step)) return
       noteAlive(step, event.peer)
-      state.heartbeats.sentFacts = ''
+      state.heartbeats.sentStatus = ''
       handleConnected(step, event.peer)
       voterConnected(step, event.peer)
       recallFrom(step, event.peer)
@@ -291,7 +291,7 @@ function handleEvent(step: Step, event: Event): void {
       state.distribution = event.facts
       return
     case 'address':
-      state.address.facts = event.facts
+      state.address.observed = event.facts
       return
     case 'address.leave':
       state.address.leaves = true

@@ -330,7 +330,7 @@ interface AddressPromise {
 }
 
 export interface AddressState {
-  facts: AddressFacts | null
+  observed: AddressFacts | null
   promise: AddressPromise | null
   voters: readonly string[]
   votersSince: Millis

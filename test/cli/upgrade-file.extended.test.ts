@@ -92,7 +92,7 @@ async function startDaemon(kind: SlotKind = 'none'): Promise<void> {
     drainer: noDrainer('a test', log),
     content,
     peers,
-    onFacts: log,
+    onObserved: log,
     log,
   })
 }

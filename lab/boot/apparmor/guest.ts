@@ -18,7 +18,7 @@ const mesh = startMesh({
   isInside: () => false,
   services: () => [],
   podsBypassMesh: () => false,
-  onFacts: (facts) => console.log(JSON.stringify(facts)),
+  onObservedState: (facts) => console.log(JSON.stringify(facts)),
   log: () => undefined,
   count: () => undefined,
 })

@@ -124,7 +124,7 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   if (replication.role !== 'idle') return
   // Keep an earlier deadline, or a connection that keeps breaking would hide that the leader never replies.
   replication.reconnectBy ??= after(step, LEADER_RECONNECT_MS)
-  state.heartbeats.told = { facts: '', planIndex: 0, at: step.now }
+  state.heartbeats.told = { statuses: '', planIndex: 0, at: step.now }
   state.heartbeats.nextAt = earlyElectionAt
 }
 

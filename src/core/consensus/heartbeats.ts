@@ -34,15 +34,15 @@ export const startHeartbeats = (now: Millis): HeartbeatState => ({
     ahead: null,
     holder: null,
   },
-  facts: new Map(),
+  statuses: new Map(),
   heartbeatsAt: new Map(),
   backBy: new Map(),
   indexes: new Map(),
   seen: new Map(),
   nextAt: now,
-  sentFacts: '',
-  sentFactsAt: now,
-  told: { facts: '', planIndex: 0, at: now },
+  sentStatus: '',
+  sentStatusAt: now,
+  told: { statuses: '', planIndex: 0, at: now },
   sentNews: '',
   askNext: 0,
   lastLead: null,
@@ -96,7 +96,7 @@ function hasStaleStatus(state: NodeState, id: NodeId): boolean {
  * `blocked`, but only after a delay, because it may just have resumed from suspend.
  */
 function reportedStage(state: NodeState, id: NodeId): NodeStage {
-  const status = state.heartbeats.facts.get(id)
+  const status = state.heartbeats.statuses.get(id)
   if (status === undefined) return 'discovering'
   if (!hasStaleStatus(state, id)) return status.stage
 
@@ -169,14 +169,14 @@ function refreshView(step: Step, localStatus: NodeFacts): void {
   const { heartbeats, replication } = state
   if (heartbeats.view.term !== replication.leaderTerm) resetView(state)
 
-  heartbeats.facts.set(state.id, localStatus)
+  heartbeats.statuses.set(state.id, localStatus)
   const { view } = heartbeats
   const version = view.version + 1
   let hasChanged = false
 
   for (const { id } of planOf(state)?.members ?? []) {
     const alive = id === state.id || isRecentlySeen(state, id, now)
-    const status = heartbeats.facts.get(id)
+    const status = heartbeats.statuses.get(id)
     const stage = reportedStage(state, id)
     const os = osSummary(status?.os ?? null)
     const slotless = status?.slotless ?? false
@@ -226,7 +226,7 @@ function resetView({ heartbeats, replication }: NodeState): void {
     excused: heartbeats.view.excused,
     holder: null,
   }
-  heartbeats.facts.clear()
+  heartbeats.statuses.clear()
   heartbeats.heartbeatsAt.clear()
   heartbeats.backBy.clear()
   heartbeats.indexes.clear()
@@ -273,7 +273,7 @@ function isSameOs(a: OsSeen | null, b: OsSeen | null): boolean {
 
 function bestDatastoreReport(state: NodeState, now: Millis): DatastoreView | null {
   const members = new Set(planOf(state)?.members.map(({ id }) => id))
-  const reportingNodes = [...state.heartbeats.facts].filter(
+  const reportingNodes = [...state.heartbeats.statuses].filter(
     ([id]) => id === state.id || (members.has(id) && isReporting(state, id, now)),
   )
 
@@ -389,7 +389,7 @@ function isLeaderUpToDate({ state, now }: Step, leader: NodeId, status: NodeFact
   ) {
     return false
   }
-  return lastSent.facts === serialiseStatus(state, leader, status)
+  return lastSent.statuses === serialiseStatus(state, leader, status)
 }
 
 const serialiseStatus = ({ replication }: NodeState, to: NodeId, status: NodeFacts): string =>
@@ -404,7 +404,7 @@ function sendMemberHeartbeat(step: Step, to: NodeId, status: NodeFacts): void {
   const serialisedStatus = serialiseStatus(state, to, status)
   const isSameLeader = heartbeats.view.term === replication.leaderTerm
   const isAlreadySent =
-    serialisedStatus === heartbeats.sentFacts && step.now < heartbeats.sentFactsAt + FACTS_REPEAT_MS
+    serialisedStatus === heartbeats.sentStatus && step.now < heartbeats.sentStatusAt + FACTS_REPEAT_MS
 
   send(step, to, {
     kind: 'beat',
@@ -415,11 +415,11 @@ function sendMemberHeartbeat(step: Step, to: NodeId, status: NodeFacts): void {
     facts: isAlreadySent ? null : status,
   })
 
-  heartbeats.told = { facts: serialisedStatus, planIndex: committed.index, at: step.now }
+  heartbeats.told = { statuses: serialisedStatus, planIndex: committed.index, at: step.now }
   if (to === replication.leader) replication.askedLeader ??= step.now
   if (isAlreadySent) return
-  heartbeats.sentFacts = serialisedStatus
-  heartbeats.sentFactsAt = step.now
+  heartbeats.sentStatus = serialisedStatus
+  heartbeats.sentStatusAt = step.now
 }
 
 const isLocalGeneration = ({ root }: NodeState, tag: string): boolean =>
@@ -454,7 +454,7 @@ export function handleMemberHeartbeat(step: Step, from: NodeId, message: Message
   state.heartbeats.heartbeatsAt.set(from, step.now)
   const isCurrentTerm = message.term === state.replication.leaderTerm
   state.heartbeats.seen.set(from, isCurrentTerm ? message.seen : 0)
-  if (message.facts !== null) state.heartbeats.facts.set(from, message.facts)
+  if (message.facts !== null) state.heartbeats.statuses.set(from, message.facts)
 
   const committed = certifiedOf(state)
   if (committed !== null && message.planIndex < committed.index) {
@@ -536,7 +536,7 @@ function applyView(state: NodeState, fromTerm: Term, leaderView: LeaderView | nu
 
 /** Returns the status that a node last reported to this leader, or undefined if it is missing or stale. */
 export const factsOf = (state: NodeState, id: NodeId): NodeFacts | undefined =>
-  hasStaleStatus(state, id) ? undefined : state.heartbeats.facts.get(id)
+  hasStaleStatus(state, id) ? undefined : state.heartbeats.statuses.get(id)
 
 export function heartbeatDeadlines(state: NodeState): Deadline[] {
   if (certifiedOf(state) === null || state.blocked !== null || isLeader(state)) return []

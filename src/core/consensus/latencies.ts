@@ -52,7 +52,7 @@ function localLatency({ id, latencies }: NodeState, from: NodeId, to: NodeId): n
 /** Whether any node has a high latency. This lets callers skip checking every pair of nodes on a LAN. */
 export const isAnyNodeFar = (state: NodeState): boolean =>
   state.latencies.size > 0 ||
-  (isLeader(state) && [...state.heartbeats.facts.values()].some(({ far }) => far !== undefined))
+  (isLeader(state) && [...state.heartbeats.statuses.values()].some(({ far }) => far !== undefined))
 
 /** Returns the latency that a node reported, or 0. Only the current leader has up-to-date reports. */
 const reportedLatency = (state: NodeState, from: NodeId, to: NodeId): number =>

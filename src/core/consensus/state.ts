@@ -53,7 +53,7 @@ export interface HeartbeatState {
     holder: NodeId | null
   }
   /** Leader only: the status that each node last reported. */
-  readonly facts: Map<NodeId, NodeFacts>
+  readonly statuses: Map<NodeId, NodeFacts>
   /** Leader only: when each node last sent a heartbeat. */
   readonly heartbeatsAt: Map<NodeId, Millis>
   /** Leader only: until when each disconnected node still counts as alive. */
@@ -64,10 +64,10 @@ export interface HeartbeatState {
   readonly seen: Map<NodeId, number>
   nextAt: Millis
   /** The last status sent, serialised with the leader and term, so that an unchanged status is not resent. */
-  sentFacts: string
-  sentFactsAt: Millis
+  sentStatus: string
+  sentStatusAt: Millis
   /** The content and time of the last heartbeat sent. An agent sends fewer heartbeats while nothing changes. */
-  told: { readonly facts: string; readonly planIndex: number; readonly at: Millis }
+  told: { readonly statuses: string; readonly planIndex: number; readonly at: Millis }
   /** The urgent part of this node's status, as last sent to the leader. If it changes, a heartbeat is sent at once. */
   sentNews: string
   /** A counter for contacting the servers round-robin while no leader is known. */

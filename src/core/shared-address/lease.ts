@@ -43,7 +43,7 @@ const FITNESS_UNHEALTHY = 1
 const FITNESS_HEALTHY = 2
 
 export const startAddress = (now: Millis): AddressState => ({
-  facts: null,
+  observed: null,
   promise: null,
   voters: [],
   votersSince: now,
@@ -66,7 +66,7 @@ export const startAddress = (now: Millis): AddressState => ({
 
 /** Returns the server that holds the cluster's virtual IP, as far as this node knows. */
 export function addressHolder(state: NodeState, now: Millis): NodeId | null {
-  const { holder, facts: observed } = state.address
+  const { holder, observed } = state.address
   if (observed?.isSet === true) return state.id
   if (isVoter(state)) return holder !== null && now < holder.at + ADDRESS_LEASE_MS ? holder.id : null
   // A removed server gets no more heartbeats, and a demoted one may have an old view that names itself.
@@ -85,7 +85,8 @@ export function tickAddress(step: Step): void {
   expireLease(step)
 
   if (leaseState.heldUntil !== null && !mayHold(state)) dropAddress(step, 'this machine cannot hold it')
-  if (leaseState.dropping !== null && (leaseState.facts?.done ?? 0) >= leaseState.dropping) releaseLease(step)
+  if (leaseState.dropping !== null && (leaseState.observed?.done ?? 0) >= leaseState.dropping)
+    releaseLease(step)
   if (now >= nextRequestAt(state, now)) requestLease(step)
 
   emitAddressSpec(step, address)
@@ -103,7 +104,7 @@ export const mayGrantNewLease = (state: NodeState, now: Millis): boolean =>
   mayVote(state) && now >= state.address.votersSince + ADDRESS_PROMISE_MS
 
 export function mayHold(state: NodeState): boolean {
-  const { facts: observed } = state.address
+  const { observed } = state.address
   return mayVote(state) && observed?.canHold === true && observed.address === planOf(state)?.settings.address
 }
 
@@ -234,7 +235,7 @@ function requestLease(step: Step): void {
     run: sessionTag(state),
     asked: now,
     holds: leaseState.heldUntil !== null,
-    isSet: leaseState.heldUntil !== null && leaseState.facts?.isSet === true,
+    isSet: leaseState.heldUntil !== null && leaseState.observed?.isSet === true,
     fitness: leaseState.askedAs,
   }
 
@@ -464,7 +465,7 @@ function emitAddressSpec(step: Step, address: string | null): void {
   if (address !== lastSpec.address) leaseState.heldAt = null
   const isNew = leaseState.heldAt === null || now >= leaseState.heldAt + RECENTLY_HELD_WINDOW_MS
   leaseState.spec = { number: lastSpec.number + 1, address, hold, isNew }
-  if (heldLease !== null && leaseState.facts?.isSet === true) leaseState.heldAt = now
+  if (heldLease !== null && leaseState.observed?.isSet === true) leaseState.heldAt = now
   step.effects.push({ kind: 'address', order: leaseState.spec })
 }
 

@@ -12,7 +12,7 @@ export function addressProblems(state: NodeState, now: Millis): HostProblem[] {
   const address = plan?.settings.address
   if (plan === null || address === undefined || !isServer(plan, state.id)) return []
 
-  const { facts: observed } = state.address
+  const { observed } = state.address
   return [
     ...(observed?.problems ?? []),
     ...(observed?.isLeased === true ? dhcpPoolNote(state, address, now) : []),

@@ -90,7 +90,7 @@ export function startCore(
     entropy: randomBytes(32),
     wallMs: Date.now(),
     durable,
-    distribution: redactor.facts(parts.distribution.facts()),
+    distribution: redactor.observedState(parts.distribution.facts()),
     hasServingChecks: true,
     preflight: initialResult.problems.map(({ code }) => code),
   }

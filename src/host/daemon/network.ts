@@ -37,7 +37,7 @@ export async function openNetwork(
     isWhole: () => driver.members().length > 0 && driver.members().every(({ alive }) => alive),
     isOutside: observedAddress.isAt,
     leader: () => driver.status().cluster.leader,
-    pathTo: (peer) => mesh.facts().peers.find(({ id }) => id === peer) ?? null,
+    pathTo: (peer) => mesh.observedState().peers.find(({ id }) => id === peer) ?? null,
     onMessage: driver.receive,
     onConnected: (peer, addresses) => {
       preflight.connected(peer, addresses)

@@ -81,7 +81,7 @@ export function startMeshParts({
     isInside,
     services: () => clusterCidrs(core.settings())['service-cidr'],
     podsBypassMesh: () => core.settings().distribution === 'k0s',
-    onFacts: (observed) => core.report({ kind: 'mesh', facts: redactor.facts(observed) }),
+    onObservedState: (observed) => core.report({ kind: 'mesh', facts: redactor.observedState(observed) }),
   })
   cleanup.defer(() => mesh.stop(keepServices.isOn))
 
@@ -93,7 +93,7 @@ export function startMeshParts({
     bundledTools: join(config.k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s, 'data/current/bin'),
     expected: context.cluster.address ?? null,
     log: report.log,
-    onFacts: (observed) => core.report({ kind: 'address', facts: observed }),
+    onObservedState: (observed) => core.report({ kind: 'address', facts: observed }),
   })
   cleanup.defer(() => sharedAddress.stop(keepServices.isOn))
 
@@ -187,7 +187,7 @@ export function startDatastore(context: DaemonContext, { content }: FileParts): 
     onFacts: (observed) => {
       const noexec = () => noexecProblems({ ...config, cluster: core.settings() })
       const problems = observed.problems.map((problem) => withNoexecCause(problem, noexec))
-      core.report({ kind: 'distribution', facts: redactor.facts({ ...observed, problems }) })
+      core.report({ kind: 'distribution', facts: redactor.observedState({ ...observed, problems }) })
     },
   })
   context.opened.defer(() => distribution.stop(context.keep.isOn))
@@ -287,7 +287,8 @@ export function startSystemParts(
     isNew: durable === null && damaged === null,
     level: () => levelOf(core.driver.status().cluster),
     log: report.log,
-    onFacts: (observed) => core.report({ kind: 'os', facts: observed && redactor.osFacts(observed) }),
+    onObserved: (observed) =>
+      core.report({ kind: 'os', facts: observed && redactor.observedOsState(observed) }),
   })
   cleanup.defer(async () => (await slots).stop())
 

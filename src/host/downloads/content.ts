@@ -80,7 +80,7 @@ export interface Content {
    * default until the daemon stops.
    */
   keep(sha256s: Iterable<string>, owner?: ArtefactOwner): Promise<string[]>
-  facts(): readonly { readonly artefact: Artefact; readonly progress: Progress }[]
+  activeDownloads(): readonly { readonly artefact: Artefact; readonly progress: Progress }[]
   problems(): HostProblem[]
   stop(): Promise<void>
 }
@@ -223,7 +223,7 @@ class ContentService implements Content {
     return await this.#collectGarbage()
   }
 
-  readonly facts: Content['facts'] = () =>
+  readonly activeDownloads: Content['activeDownloads'] = () =>
     [...this.#downloads.values()].map(({ download: { artefact, progress } }) => ({ artefact, progress }))
 
   readonly problems: Content['problems'] = () =>

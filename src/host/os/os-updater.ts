@@ -65,7 +65,7 @@ export interface OsUpdaterOptions {
   readonly peers: ImagePeers
   readonly bundled?: OfferOptions['bundled']
   /** Receives the OS status, or null if this machine has no supported A/B update mechanism. */
-  onFacts(facts: OsFacts | null): void
+  onObserved(facts: OsFacts | null): void
   /** Whether this is the first time that muster runs on this machine. */
   readonly isNew?: boolean
   /** Returns the cluster's format level, which the muster version in a new image must support. */
@@ -301,14 +301,14 @@ class RunningOsUpdater implements OsUpdater {
       onError: (error) => {
         this.#slotError = error
         log('warn', 'slots.unreadable', { message: error.message, hint: error.hint })
-        options.onFacts(unreadable(os.slots, error))
+        options.onObserved(unreadable(os.slots, error))
         this.#firstDetection.resolve()
       },
     })
     this.#slotError = null
 
     if (foundEngine === null) {
-      if (!signal.aborted) options.onFacts(null)
+      if (!signal.aborted) options.onObserved(null)
     } else {
       this.#slotKind = foundEngine.kind
       this.#engine = foundEngine.engine
@@ -374,7 +374,7 @@ function createSlotController(
   conversions: Conversions,
   options: OsUpdaterOptions,
 ): SlotController {
-  const { directory, root, env, os, drainer, content, onFacts, log } = options
+  const { directory, root, env, os, drainer, content, onObserved: onFacts, log } = options
   log('info', 'slots.found', { engine: kind })
 
   const ensure = (artefact: Artefact, ensureOptions: EnsureOptions) =>
@@ -407,7 +407,7 @@ function createSlotController(
         log,
       }),
     health: startHealthChecks({ ...os.health, env: outboundVariables(process.env) }),
-    onFacts,
+    onObserved: onFacts,
     log,
   })
 }

@@ -34,7 +34,7 @@ export interface SlotControllerOptions extends RolloutStepActionsOptions {
   ): Promise<StageTarget>
   readonly health: HealthChecks
   levelsOf?(status: SlotStatus): Promise<SlotLevels>
-  onFacts(observed: OsFacts): void
+  onObserved(observed: OsFacts): void
   readonly pollMs?: number
   readonly upMs?: () => number
   readonly reserveBytes?: number
@@ -191,6 +191,6 @@ export class SlotController {
     if (this.#lastObserved !== null && isDeepStrictEqual(comparableState, previousState)) return
 
     this.#lastObserved = observed
-    this.#options.onFacts(observed)
+    this.#options.onObserved(observed)
   }
 }

@@ -100,7 +100,7 @@ describe('an agent of a large cluster', () => {
     const { world, leader, agent, beatsIn } = await largeCluster()
     beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS)
     world.dispatch(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
-    expect(leader.state.heartbeats.facts.get(agent.id)?.mesh).toBe(false)
+    expect(leader.state.heartbeats.statuses.get(agent.id)?.mesh).toBe(false)
   })
 
   test('is marked unreachable within seconds of powering off, but only after two missed heartbeats if the connection stays open', async () => {

@@ -266,8 +266,8 @@ test('a failover tries the leader’s own API first, but last if the leader’s 
   expect(local).toBe(memberOf(leader).address)
   expect(others.toSorted()).toEqual([second, third].map((server) => memberOf(server).address).toSorted())
 
-  const report = node.state.heartbeats.facts.get(leader.id) ?? expect.fail('no report')
-  node.state.heartbeats.facts.set(leader.id, { ...report, stage: 'distributing' })
+  const report = node.state.heartbeats.statuses.get(leader.id) ?? expect.fail('no report')
+  node.state.heartbeats.statuses.set(leader.id, { ...report, stage: 'distributing' })
   for (const { id } of [second, third]) node.state.heartbeats.heartbeatsAt.set(id, node.step().now)
   node.after(1_000)
   expect(node.orders().at(-1)?.servers).toEqual([...others, local])

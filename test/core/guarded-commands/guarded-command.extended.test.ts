@@ -334,9 +334,9 @@ describe('a guarded command (`muster run`)', () => {
     const members = bare.members.map(({ name }) => ({ name, voter: true, healthy: true }))
     state.heartbeats.view.datastore = { version: null, healthy: true, members }
     for (const { id } of [leader, a, b]) {
-      const facts = state.heartbeats.facts.get(id)
+      const facts = state.heartbeats.statuses.get(id)
       if (facts !== undefined)
-        state.heartbeats.facts.set(id, { ...facts, datastore: state.heartbeats.view.datastore })
+        state.heartbeats.statuses.set(id, { ...facts, datastore: state.heartbeats.view.datastore })
     }
     const datastore = { ...bare.datastore, epoch: 1, made: 1, clusterId: 'ds-1', members: bare.voters }
     const settings = { ...bare.settings, distribution: 'etcd' as const }

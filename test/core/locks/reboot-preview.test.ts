@@ -14,7 +14,7 @@ async function leading(isLastHealthy: boolean) {
   const leader = leaderOf(world)
   const [goes, last] = followersOf(world)
   if (goes === undefined || last === undefined) throw new Error('nobody follows')
-  const { facts } = leader.state.heartbeats
+  const { statuses: facts } = leader.state.heartbeats
   const reported = facts.get(last.id)
   if (reported?.datastore == null) throw new Error('it told of no datastore')
   facts.set(last.id, { ...reported, datastore: { ...reported.datastore, healthy: isLastHealthy } })

@@ -36,8 +36,8 @@ async function setUp() {
   state.heartbeats.view.datastore = view()
   /** Reports this datastore state from the server, which makes the leader re-evaluate the servers. */
   const reportDatastore = (reported: DatastoreView): void => {
-    const facts = defined(state.heartbeats.facts.get(server.id))
-    state.heartbeats.facts.set(server.id, { ...facts, datastore: reported })
+    const facts = defined(state.heartbeats.statuses.get(server.id))
+    state.heartbeats.statuses.set(server.id, { ...facts, datastore: reported })
     state.heartbeats.view.datastore = reported
     state.membership.checkAt = world.now
     world.dispatch(leader, { kind: 'timer' })
@@ -207,8 +207,8 @@ describe('when managing the set of servers, the leader', () => {
   test('concludes that etcd has dropped a reachable server if the server is missing from etcd’s member list, unless the list is empty', async () => {
     const { world, leader, state, server, plan, members, nameOf, view } = await setUp()
     patchPlan(leader, { datastore: plan.datastore, settings: plan.settings })
-    const facts = defined(state.heartbeats.facts.get(server.id))
-    state.heartbeats.facts.set(server.id, { ...facts, datastore: view({ healthy: false }) })
+    const facts = defined(state.heartbeats.statuses.get(server.id))
+    state.heartbeats.statuses.set(server.id, { ...facts, datastore: view({ healthy: false }) })
     const isDropped = (seen: DatastoreView['members']): boolean => {
       state.heartbeats.view.datastore = view({ members: seen })
       state.membership.checkAt = world.now

@@ -49,23 +49,23 @@ it('muster stages an OS deployment with the real ostree, selects it for the next
   const shell = systemShell({ env: process.env, notes: join(directory, 'notes'), root: sysroot })
   const tool = new OstreeTool(shell, options, ['--os=test'])
   const armed = { attempt: 1, digest: v2, slot: v2, from: v1 }
-  expect(await tool.facts()).toEqual({
+  expect(await tool.observe()).toEqual({
     booted: null,
     next: { slot: v1, once: false },
     slots: [{ slot: v1, digest: v1, version: '1', state: 'unknown' }],
   })
   const target = { digest: v2, version: '2', path: null, size: null, ref: v2 }
   expect(await tool.stage(target)).toBe(v2)
-  expect((await tool.facts()).slots.map(({ slot, version }) => [slot, version])).toEqual([
+  expect((await tool.observe()).slots.map(({ slot, version }) => [slot, version])).toEqual([
     [v1, '1'],
     [v2, '2'],
   ])
   expect(await tool.rootOf(v2)).toBe(join(sysroot, `ostree/deploy/test/deploy/${v2}.0`))
   expect(await tool.rootOf('f'.repeat(64))).toBeNull()
   await tool.arm(armed)
-  expect((await tool.facts()).next.slot).toBe(v2)
+  expect((await tool.observe()).next.slot).toBe(v2)
   await tool.rollback(armed)
-  expect((await tool.facts()).next.slot).toBe(v1)
+  expect((await tool.observe()).next.slot).toBe(v1)
   // Stage from a remote repository, both by branch name and by a specific commit, as a rollout does.
   const remote = join(directory, 'remote')
   ostree(`--repo=${remote}`, 'init', '--mode=archive')

@@ -71,7 +71,7 @@ describe('peer-to-peer file distribution', {
     const directory = await nodes.directory()
     const first = await nodes.start({ directory })
     const ended = first.content.ensure(artefact).catch(String)
-    const held = (): number => first.content.facts()[0]?.progress.bytes ?? 0
+    const held = (): number => first.content.activeDownloads()[0]?.progress.bytes ?? 0
     await vi.waitFor(() => expect(held()).toBeGreaterThan(5 * MEBIBYTE), SOON)
     await first.end()
     expect(await ended).toContain('content has stopped')

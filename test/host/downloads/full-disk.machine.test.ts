@@ -52,7 +52,7 @@ it('a download keeps its data if the disk fills up in the middle of a write', as
     return true
   }
   const stored = content.ensure(artefactOf(BYTES, origin.url))
-  await eventually(() => expect(content.facts()[0]?.progress.bytes).toBe(1_001))
+  await eventually(() => expect(content.activeDownloads()[0]?.progress.bytes).toBe(1_001))
   resizeDisk(directory, 1)
   sendRest.resolve()
   await eventually(() => expect(content.problems()).toMatchObject([{ code: 'content.no-space' }]))

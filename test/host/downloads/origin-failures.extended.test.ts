@@ -110,7 +110,7 @@ describe('a download from a URL', () => {
       if (start + step >= BYTES.length) return false
       response.writeHead(206, { 'content-range': `bytes ${start}-${BYTES.length - 1}/${BYTES.length}` })
       response.write(BYTES.subarray(start, start + step))
-      const hasArrived = (): void => expect(content.facts()[0]?.progress.bytes).toBe(start + step)
+      const hasArrived = (): void => expect(content.activeDownloads()[0]?.progress.bytes).toBe(start + step)
       void eventually(hasArrived).then(() => response.destroy())
       return true
     }
@@ -259,7 +259,7 @@ describe('the download cache', () => {
     }
     const cancel = new AbortController()
     const first = download(artefact, cancel.signal)
-    await eventually(() => expect(content.facts()[0]?.progress.bytes).toBe(1_000))
+    await eventually(() => expect(content.activeDownloads()[0]?.progress.bytes).toBe(1_000))
 
     cancel.abort(new Error('cancelled'))
     expect(await first).toContain('cancelled')
@@ -273,12 +273,12 @@ describe('the download cache', () => {
     beforeEach(async () => {
       blockers = new AbortController()
       for (const length of [1, 2]) void download(artefactOf(randomContent(length), null), blockers.signal)
-      await eventually(() => expect(content.facts()).toHaveLength(2))
+      await eventually(() => expect(content.activeDownloads()).toHaveLength(2))
     })
 
     it('starts a third download once they are cancelled', async () => {
       const stored = download()
-      await eventually(() => expect(content.facts()).toHaveLength(3))
+      await eventually(() => expect(content.activeDownloads()).toHaveLength(3))
       expect(origin.requests).toEqual([])
 
       blockers.abort()
@@ -290,10 +290,10 @@ describe('the download cache', () => {
       for (const reason of ['first', 'second']) {
         const cancel = new AbortController()
         const stored = download(artefact, cancel.signal)
-        await eventually(() => expect(content.facts()).toHaveLength(3))
+        await eventually(() => expect(content.activeDownloads()).toHaveLength(3))
         cancel.abort(new Error(reason))
         expect(await stored).toContain(reason)
-        await eventually(() => expect(content.facts()).toHaveLength(2))
+        await eventually(() => expect(content.activeDownloads()).toHaveLength(2))
       }
 
       blockers.abort()
@@ -302,7 +302,7 @@ describe('the download cache', () => {
 
     it('ends a waiting download when the daemon stops', async () => {
       const stored = download()
-      await eventually(() => expect(content.facts()).toHaveLength(3))
+      await eventually(() => expect(content.activeDownloads()).toHaveLength(3))
 
       await content.stop()
 

@@ -90,7 +90,7 @@ const logged = ({ log }: ContentNode, name: string): Record<string, unknown>[] =
   log.filter(({ event }) => event === name).map(({ fields }) => fields)
 
 const expectBytes = ({ content }: ContentNode, bytes: number): Promise<void> =>
-  eventually(() => expect(content.facts()[0]?.progress.bytes).toBe(bytes))
+  eventually(() => expect(content.activeDownloads()[0]?.progress.bytes).toBe(bytes))
 
 describe('a download continues from a second peer, at the same offset,', () => {
   it.each<[string, (first: TestPeer) => unknown]>([

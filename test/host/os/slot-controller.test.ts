@@ -32,7 +32,7 @@ describe('an OS image download', () => {
         await downloadFinished.promise
         return { path: '/image', digest: NEW, size: 1_000, version: 'v2', ref: null }
       },
-      onFacts: (facts) => {
+      onObserved: (facts) => {
         problems.add(facts.problem)
         if (facts.fetched !== null) seen.push(facts.fetched)
       },
@@ -310,7 +310,7 @@ describe('if a requested reboot does not happen during an OS upgrade,', () => {
     const problems = new Set<string | null>()
     await restart({
       reboot,
-      onFacts: (now) => {
+      onObserved: (now) => {
         if (reboots() > 0) problems.add(now.problem)
       },
     })

@@ -44,9 +44,9 @@ export const start = (changes: Partial<SlotControllerOptions> = {}): SlotControl
     pollMs: 5,
     upMs: () => 7_000,
     ...changes,
-    onFacts: (next) => {
+    onObserved: (next) => {
       facts = next
-      changes.onFacts?.(next)
+      changes.onObserved?.(next)
     },
   })
   return running

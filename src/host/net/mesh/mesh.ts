@@ -62,7 +62,7 @@ import {
 
 export interface Mesh {
   apply(spec: MeshOrder): void
-  facts(): MeshFacts
+  observedState(): MeshFacts
   /** Gives the mesh access to libp2p, over which it tunnels WireGuard traffic to peers that direct UDP cannot reach. */
   join(network: TunnelNetwork, natOf: NatTypeOf): Promise<void>
   /** Calls the listener with the mesh address now and on each change, or with null while it is not assigned. */
@@ -96,7 +96,7 @@ export interface MeshOptions {
   services(): readonly string[]
   /** Whether pod traffic to other machines is routed outside the WireGuard interface, as it can be with k0s. */
   podsBypassMesh(): boolean
-  onFacts(observedState: MeshFacts): void
+  onObservedState(observedState: MeshFacts): void
   readonly log: WriteLog
   count(counter: string): void
 }
@@ -185,7 +185,7 @@ class MeshReconciler implements Mesh {
     this.#loop.wake()
   }
 
-  facts(): MeshFacts {
+  observedState(): MeshFacts {
     return this.#observedState
   }
 
@@ -558,14 +558,14 @@ class MeshReconciler implements Mesh {
     const observedState: MeshFacts = {
       up: isDisabled || hasAddress,
       peers: spec.peers.map(({ id }) => {
-        if (isDisabled) return this.#paths.factsWithoutMesh(id)
-        return this.#paths.to(id)?.facts ?? { id, path: 'none' }
+        if (isDisabled) return this.#paths.observedWithoutMesh(id)
+        return this.#paths.to(id)?.observedState ?? { id, path: 'none' }
       }),
       problems: this.#problem === null ? this.#pathProblems(spec) : [this.#problem],
     }
 
     if (JSON.stringify(observedState) === JSON.stringify(this.#observedState)) return
     this.#observedState = observedState
-    this.#options.onFacts(observedState)
+    this.#options.onObservedState(observedState)
   }
 }

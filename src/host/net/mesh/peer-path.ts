@@ -200,7 +200,7 @@ export class PeerPath {
     if (this.#changes.length > ROUTE_HISTORY_MAX) this.#changes.shift()
   }
 
-  get facts(): MeshFacts['peers'][number] {
+  get observedState(): MeshFacts['peers'][number] {
     const { id } = this.peer
     const { kind } = this
     if (kind === null || kind === 'none') return { id, path: 'none' }

@@ -79,7 +79,7 @@ export class PeerPaths implements SharedPathState {
   }
 
   /** Reports a peer's path when the mesh is disabled, using the round-trip time of the libp2p connection. */
-  factsWithoutMesh(id: NodeId): MeshFacts['peers'][number] {
+  observedWithoutMesh(id: NodeId): MeshFacts['peers'][number] {
     const { via, rttMs } = this.network?.routeTo(id) ?? { via: null, rttMs: null }
     return { id, path: 'direct', rttMs: via === null ? rttMs : null }
   }

@@ -30,7 +30,7 @@ const BACKOFF_MIN_MS = KEEPALIVE_S * 1_000
 const BACKOFF_MAX_MS = 10 * 60_000
 
 interface ObservedPortOptions {
-  readonly mesh: Pick<Mesh, 'beacon' | 'facts'>
+  readonly mesh: Pick<Mesh, 'beacon' | 'observedState'>
   readonly network: Pick<Network, 'addresses' | 'routeTo'>
   readonly rooms: {
     readonly connections: readonly string[]
@@ -48,7 +48,7 @@ export async function watchObservedPort(
   stopSignal: AbortSignal,
 ): Promise<void> {
   const isDiscoveryNeeded = (): boolean => {
-    const { up, peers } = mesh.facts()
+    const { up, peers } = mesh.observedState()
     return up && peers.some(({ id, path }) => path !== 'direct' && network.routeTo(id)?.via === RENDEZVOUS)
   }
 

@@ -61,7 +61,7 @@ export interface RendezvousOptions extends Pick<NetworkCallbacks, 'log' | 'count
     | 'upgradeStream'
     | 'routeTo'
   >
-  readonly mesh: Pick<Mesh, 'beacon' | 'facts'>
+  readonly mesh: Pick<Mesh, 'beacon' | 'observedState'>
   readonly outside: Pick<ObservedAddressWatch, 'seenAt' | 'sighted'>
   /** Returns the cluster status. Once it names a leader, the rendezvous client stops searching for the cluster. */
   readonly status: () => {

@@ -36,7 +36,7 @@ interface SharedAddressOptions {
   /** The cluster's virtual IP according to the plan stored on disk, or null if there is none. */
   readonly expected: string | null
   readonly log: WriteLog
-  readonly onFacts: (observed: AddressFacts) => void
+  readonly onObservedState: (observed: AddressFacts) => void
 }
 
 export interface SharedAddress {
@@ -260,7 +260,7 @@ class AddressController implements SharedAddress {
   #report(observed: AddressFacts): void {
     if (isDeepStrictEqual(observed, this.#lastReported)) return
     this.#lastReported = observed
-    this.#options.onFacts(observed)
+    this.#options.onObservedState(observed)
   }
 }
 

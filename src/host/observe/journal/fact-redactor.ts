@@ -27,11 +27,11 @@ export class FactRedactor {
     }))
   }
 
-  facts<T extends { readonly problems: readonly HostProblem[] }>(observed: T): T {
+  observedState<T extends { readonly problems: readonly HostProblem[] }>(observed: T): T {
     return { ...observed, problems: this.problems(observed.problems) }
   }
 
-  osFacts(observed: OsFacts): OsFacts {
+  observedOsState(observed: OsFacts): OsFacts {
     const { failedCheck, fallback, problem } = observed
     return {
       ...observed,

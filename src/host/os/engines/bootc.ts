@@ -51,7 +51,7 @@ export class BootcTool implements SlotTool {
     return new BootcTool(shell, await shell.has(GREENBOOT))
   }
 
-  async facts(): Promise<ToolFacts> {
+  async observe(): Promise<ToolFacts> {
     const { staged, booted, rollback, rollbackQueued } = await this.#status()
 
     // A staged image comes first in the boot order, even if a rollback was queued earlier.
@@ -92,7 +92,7 @@ export class BootcTool implements SlotTool {
         : this.#switch(ref),
     )
 
-    const { booted, next } = await this.facts()
+    const { booted, next } = await this.observe()
     return next.slot === booted ? null : next.slot
   }
 
@@ -114,11 +114,11 @@ export class BootcTool implements SlotTool {
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
-    return deploymentFailure(this.#shell, slot, await this.facts())
+    return deploymentFailure(this.#shell, slot, await this.observe())
   }
 
   async rollback({ from }: ArmedSlot): Promise<void> {
-    const { booted, next } = await this.facts()
+    const { booted, next } = await this.observe()
     if (from !== null && next.slot === from) return
 
     const { staged, rollbackQueued } = await this.#status()

@@ -86,7 +86,7 @@ async function isImageBased(shell: Shell): Promise<boolean> {
 async function wasUpgradedWithRpmOstree({ shell, stateDirectory }: EngineContext): Promise<boolean> {
   const lastArmedSlot = await lastArmed(join(stateDirectory, SLOT_RECORD_FILE))
   if (lastArmedSlot === null || !(await shell.has('rpm-ostree'))) return false
-  const { slots } = await (await RpmOstreeTool.start(shell)).facts()
+  const { slots } = await (await RpmOstreeTool.start(shell)).observe()
   return slots.some(({ slot }) => slot === lastArmedSlot)
 }
 

@@ -72,7 +72,7 @@ export class ExecTool implements SlotTool {
     return new ExecTool(program, shell, { ...NO_TRAITS, ...withoutUndefined(declares) })
   }
 
-  async facts(): Promise<ToolFacts> {
+  async observe(): Promise<ToolFacts> {
     const { booted, next, slots } = await this.#call('status', {}, statusSchema, QUESTION_MS)
     return { booted: booted.slot, next, slots }
   }

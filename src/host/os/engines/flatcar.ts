@@ -59,7 +59,7 @@ export class FlatcarTool implements SlotTool {
     this.#savedStatePath = join(stateDirectory, 'flatcar-before.json')
   }
 
-  async facts(): Promise<ToolFacts> {
+  async observe(): Promise<ToolFacts> {
     const { booted, partitions } = await this.#readPartitions()
     const version =
       /^VERSION=["']?([^"'\n]+)/m.exec((await this.#shell.read('/etc/os-release')) ?? '')?.[1] ?? null
@@ -109,7 +109,7 @@ export class FlatcarTool implements SlotTool {
     await this.#saveState({ settings, spare: await this.#fingerprintSpare() })
     await selectingNextBoot(this.#shell, this, () => this.#runUpdate(targetVersion, path))
     await this.#saveState({ settings, spare: null })
-    return (await this.facts()).next.slot ?? 'no partition'
+    return (await this.observe()).next.slot ?? 'no partition'
   }
 
   async undoStage(): Promise<void> {
@@ -121,7 +121,7 @@ export class FlatcarTool implements SlotTool {
     const spare = savedState.spare === null ? null : await this.#fingerprintSpare()
     const isChanged =
       spare !== null && spare.label === savedState.spare?.label && spare.hash !== savedState.spare.hash
-    if (isChanged && (await this.facts()).next.slot !== spare.label) {
+    if (isChanged && (await this.observe()).next.slot !== spare.label) {
       await runOrThrow(this.#shell, 'cgpt', ['add', '-P0', '-S0', '-T0', partitionPath(spare.label)])
     }
 

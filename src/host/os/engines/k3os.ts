@@ -37,7 +37,7 @@ export class K3osTool implements SlotTool {
     this.#savedComponentsPath = join(stateDirectory, 'k3os-before.json')
   }
 
-  async facts(): Promise<ToolFacts> {
+  async observe(): Promise<ToolFacts> {
     const runningRelease = await this.#runningRelease()
     const nextRelease = await this.#readLink('k3os/current')
     const links = [runningRelease, nextRelease, await this.#readLink('k3os/previous')]
@@ -60,7 +60,7 @@ export class K3osTool implements SlotTool {
     }
 
     await this.undoStage()
-    const { booted, next } = await this.facts()
+    const { booted, next } = await this.observe()
     if (next.slot !== booted && next.slot !== ref) {
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',

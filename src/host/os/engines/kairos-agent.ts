@@ -39,7 +39,7 @@ export class KairosAgentTool implements SlotTool {
     return new KairosAgentTool(shell, isUki((await shell.read('/proc/cmdline')) ?? ''))
   }
 
-  async facts(): Promise<ToolFacts> {
+  async observe(): Promise<ToolFacts> {
     const reportedSlot = SLOTS_BY_BOOT_MODE[(await this.#runAgent('state', 'get', 'boot')).trim()] ?? null
     const version = (await this.#runAgent('state', 'get', 'kairos.version')).trim() || null
     const stagedSource = await this.#shell.noted(STAGED_MARKER)
@@ -81,7 +81,7 @@ export class KairosAgentTool implements SlotTool {
     }
 
     await this.#rejectAutoReboot()
-    if (this.#isUki && (await this.facts()).booted === 'passive') await this.#preservePassiveImage()
+    if (this.#isUki && (await this.observe()).booted === 'passive') await this.#preservePassiveImage()
     await this.#runAgent('upgrade', '--source', source)
     await this.#shell.note(STAGED_MARKER, source)
     return 'active'

@@ -26,7 +26,7 @@ export class OstreeTool implements SlotTool {
     this.#deployOptions = deployOptions
   }
 
-  async facts(): Promise<ToolFacts> {
+  async observe(): Promise<ToolFacts> {
     const lines = (await this.#runAdmin('status')).split('\n')
     const slots: ToolSlot[] = []
     let booted: string | null = null

@@ -36,17 +36,17 @@ export async function refusePendingChange(
 /** Runs an action that may select another slot for the next boot, and records that selection as muster's own. */
 export async function selectingNextBoot<T>(
   shell: Shell,
-  tool: Pick<SlotTool, 'facts'>,
+  tool: Pick<SlotTool, 'observe'>,
   action: () => Promise<T>,
 ): Promise<T> {
-  const slotBefore = (await tool.facts()).next.slot
+  const slotBefore = (await tool.observe()).next.slot
   const recordedSelection = (await shell.noted(SELECTION_MARKER)) ?? ''
 
   await shell.note(SELECTION_MARKER, IN_PROGRESS)
   try {
     return await action()
   } finally {
-    const slotAfter = (await tool.facts()).next.slot
+    const slotAfter = (await tool.observe()).next.slot
     await shell.note(
       SELECTION_MARKER,
       slotAfter === slotBefore && recordedSelection !== IN_PROGRESS ? recordedSelection : (slotAfter ?? ''),

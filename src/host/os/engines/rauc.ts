@@ -52,7 +52,7 @@ export class RaucTool implements SlotTool {
     return new RaucTool(shell, { ...NO_TRAITS, stageArms }, options)
   }
 
-  async facts(): Promise<ToolFacts> {
+  async observe(): Promise<ToolFacts> {
     const { primary, slots } = await this.#status()
     const booted = slots.find(({ details }) => details.state === 'booted')
     return {

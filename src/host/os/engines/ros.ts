@@ -26,7 +26,7 @@ export class RosTool implements SlotTool {
     this.#shell = shell
   }
 
-  async facts(): Promise<ToolFacts> {
+  async observe(): Promise<ToolFacts> {
     const runningVersion = await this.#runningVersion()
     const stagedVersion = await this.#shell.noted(STAGED_MARKER)
 

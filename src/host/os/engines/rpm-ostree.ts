@@ -52,7 +52,7 @@ export class RpmOstreeTool implements SlotTool {
     return new RpmOstreeTool(shell, command, await shell.has(GREENBOOT))
   }
 
-  async facts(): Promise<ToolFacts> {
+  async observe(): Promise<ToolFacts> {
     const deployments = await this.#deployments()
     return {
       booted: deployments.find(({ booted }) => booted)?.checksum ?? null,
@@ -82,7 +82,7 @@ export class RpmOstreeTool implements SlotTool {
       )
     }
 
-    const { booted, next } = await this.facts()
+    const { booted, next } = await this.observe()
     return next.slot === booted ? null : next.slot
   }
 
@@ -105,11 +105,11 @@ export class RpmOstreeTool implements SlotTool {
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
-    return deploymentFailure(this.#shell, slot, await this.facts())
+    return deploymentFailure(this.#shell, slot, await this.observe())
   }
 
   async rollback({ slot, from }: ArmedSlot): Promise<void> {
-    const { booted, next } = await this.facts()
+    const { booted, next } = await this.observe()
     if (next.slot === from || (from === null && next.slot !== slot)) return
 
     // If the old deployment is still running, just discard the pending new deployment. `rpm-ostree rollback` would

@@ -31,7 +31,7 @@ export class SnapTool implements SlotTool {
     this.#shell = shell
   }
 
-  async facts(): Promise<ToolFacts> {
+  async observe(): Promise<ToolFacts> {
     const rows = parseSnapList(await runOrThrow(this.#shell, 'snap', ['list', '--all']))
     const kernels = rows.filter(({ notes }) => notes.includes('kernel'))
 
@@ -78,7 +78,7 @@ export class SnapTool implements SlotTool {
     }
 
     const slot = `${name}=${revision}`
-    const { booted } = await this.facts()
+    const { booted } = await this.observe()
     if (booted === slot) return null
 
     // Only the kernel's revision shows what has booted, so the upgrade of another snap would look like a fallback.

@@ -70,7 +70,7 @@ export class SnapperTool implements SlotTool {
     return new SnapperTool(shell, await shell.has(HEALTH_CHECKER), arch)
   }
 
-  async facts(): Promise<ToolFacts> {
+  async observe(): Promise<ToolFacts> {
     // To report the used space, snapper would rescan the btrfs quotas at every call.
     const text = await runOrThrow(this.#shell, 'snapper', ['--jsonout', 'list', '--disable-used-space'])
     const { root = [] } = parseToolOutput('snapper', text, listSchema)
@@ -94,7 +94,7 @@ export class SnapperTool implements SlotTool {
 
   async prefetch(target: StageTarget): Promise<void> {
     const ref = referenceOf(target)
-    const { booted, next } = await this.facts()
+    const { booted, next } = await this.observe()
     if (next.slot !== null && next.slot !== booted) {
       const discardCommand = 'transactional-update rollback'
       await refusePendingChange(this.#shell, { slot: next.slot, noun: 'snapshot', discardCommand })
@@ -109,12 +109,12 @@ export class SnapperTool implements SlotTool {
     const args = ['--non-interactive', ...(PACKAGE_COMMANDS.has(ref) ? [ref] : ['apply-oci', '--image', ref])]
 
     return await selectingNextBoot(this.#shell, this, async () => {
-      const before = await this.facts()
+      const before = await this.observe()
       const oldLog = (await this.#shell.read(LOG_FILE)) ?? ''
       const result = await this.#shell.run('transactional-update', args, { timeoutMs: STAGE_MS })
       if (result.exitCode !== 0) throw toolError('transactional-update', args, result)
 
-      const { booted, next } = await this.facts()
+      const { booted, next } = await this.observe()
       if (next.slot !== before.next.slot) return next.slot
 
       // transactional-update also exits with 0 if it has discarded the snapshot because it could not close it.
@@ -212,7 +212,7 @@ export class SnapperTool implements SlotTool {
     // cannot verify this, because health-checker 1.13 with systemd-boot clears its state after the next healthy boot.
     if (!this.declares.confirmsItself) return null
 
-    const { booted } = await this.facts()
+    const { booted } = await this.observe()
     return {
       reason: 'died',
       evidence: `health-checker went back from ${slot} to ${booted}; its journal says why`,
@@ -222,7 +222,7 @@ export class SnapperTool implements SlotTool {
   async rollback({ from }: ArmedSlot): Promise<void> {
     // Skip the rollback if the previous btrfs snapshot is already the default, because snapper treats that as an error
     // (snapper: cmd-rollback.cc).
-    if (from === null || (await this.facts()).next.slot !== from) {
+    if (from === null || (await this.observe()).next.slot !== from) {
       await selectingNextBoot(this.#shell, this, () => this.#makeDefault(from))
     }
     if (this.declares.confirmsItself) {

@@ -36,7 +36,7 @@ export class TalosTool implements SlotTool {
     return new TalosTool(shell, node, major !== undefined && Number(major) * 1_000 + Number(minor) < 1_013)
   }
 
-  async facts(): Promise<ToolFacts> {
+  async observe(): Promise<ToolFacts> {
     const tag = await readTalosVersion(this.#shell, this.#node)
     const stagedVersion = await this.#shell.noted(STAGED_MARKER)
 

@@ -211,7 +211,7 @@ export class ToolEngine implements SlotEngine {
     })
     if (slot === null) return
 
-    const observedAfter = await this.#tool.facts()
+    const observedAfter = await this.#tool.observe()
     const writtenSlot = observedAfter.slots.find((toolSlot) => toolSlot.slot === slot)
     if (writtenSlot === undefined || slot === observedAfter.booted) {
       throw new SlotError(
@@ -292,7 +292,7 @@ export class ToolEngine implements SlotEngine {
   }
 
   async #checkNextBoot(slot: string): Promise<void> {
-    const { next } = await this.#tool.facts()
+    const { next } = await this.#tool.observe()
     if (next.slot === slot) return
     throw new SlotError(
       'MUSTER_E_SLOT_NOT_STAGED',
@@ -372,7 +372,7 @@ export class ToolEngine implements SlotEngine {
   }
 
   async #readState(): Promise<EngineState> {
-    const state = await this.#tool.facts()
+    const state = await this.#tool.observe()
     const running = state.slots.find(({ slot }) => slot === state.booted) ?? null
     const bootId = await this.#readBootId()
     const record = resolveRollback(await this.#readRecord(), running, bootId)

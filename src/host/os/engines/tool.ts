@@ -25,7 +25,7 @@ export interface SlotTool {
   readonly name: string
   readonly declares: EngineTraits
   /** Reads the slots and the boot order from the update tool. */
-  facts(): Promise<ToolFacts>
+  observe(): Promise<ToolFacts>
   /** Downloads the image or checks preconditions before this machine's rollout step, without changing a slot. */
   prefetch?(target: StageTarget): Promise<void>
   /**

@@ -231,7 +231,7 @@ test('a server reports a problem if it cannot download a manifest, while an agen
   await order({}, { planned })
   await expect.poll(() => reconciler.problems()).toMatchObject([{ code: 'k3s.not-fetched' }])
   await order({}, { planned, isWanted: false })
-  await expect.poll(() => [reconciler.problems(), content.facts()]).toEqual([[], []])
+  await expect.poll(() => [reconciler.problems(), content.activeDownloads()]).toEqual([[], []])
   expect(existsSync(directory.path)).toBe(false)
 })
 

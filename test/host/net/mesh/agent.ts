@@ -70,7 +70,7 @@ if (process.argv[1] === import.meta.filename) {
         isInside: () => false,
         services: () => [],
         podsBypassMesh: () => false,
-        onFacts: (facts) => emit({ facts, at: Date.now() }),
+        onObservedState: (facts) => emit({ facts, at: Date.now() }),
         log: (level, event, fields) => emit({ level, event, fields }),
         count: () => undefined,
       })

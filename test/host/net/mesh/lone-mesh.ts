@@ -49,7 +49,7 @@ if (process.argv[1] === import.meta.filename) {
       isInside: () => false,
       services: () => ['10.43.0.0/16'],
       podsBypassMesh: () => false,
-      onFacts: () => {
+      onObservedState: () => {
         for (const poll of waiting) poll()
       },
       log: (_, event) => {
@@ -61,7 +61,7 @@ if (process.argv[1] === import.meta.filename) {
   const facts = (test: (facts: MeshFacts) => boolean): Promise<void> =>
     new Promise((resolve) => {
       const poll = (): void => {
-        if (test(mesh.facts()) && waiting.delete(poll)) resolve()
+        if (test(mesh.observedState()) && waiting.delete(poll)) resolve()
       }
       waiting.add(poll)
       poll()

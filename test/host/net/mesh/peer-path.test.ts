@@ -62,13 +62,13 @@ function poll(path: PeerPath, now: number, seen: Partial<WireguardPeer> | null, 
 
 it('the connection history of a mesh peer records a reason each time the direct WireGuard connection is established or lost', () => {
   const path = make()
-  expect(path.facts).toMatchObject({ path: 'none' })
+  expect(path.observedState).toMatchObject({ path: 'none' })
   expect(poll(path, 0, null)).toBe(A)
   expect(poll(path, 1_000, { endpoint: A })).toBe(B)
-  expect(path.facts).toMatchObject({ path: 'none' })
+  expect(path.observedState).toMatchObject({ path: 'none' })
   // The path works, so WireGuard keeps its endpoint.
   expect(poll(path, 2_000, { endpoint: B, handshakeS: WALL_S + 1 })).toBe(null)
-  expect(path.facts).toMatchObject({ path: 'direct' })
+  expect(path.observedState).toMatchObject({ path: 'direct' })
   // The tunnel of an earlier daemon no longer exists.
   expect(poll(path, 3_000, { endpoint: TUNNEL, handshakeS: WALL_S + 2 })).toBe(A)
   expect(path.changes.map(({ by, why }) => [by, why])).toEqual([
@@ -87,7 +87,7 @@ it('WireGuard endpoint selection for a peer starts over after the mesh interface
   poll(path, 0, { endpoint: A, handshakeS: WALL_S })
   expect(path.kind).toBe('direct')
   path.forget()
-  expect(path.facts).toMatchObject({ path: 'none' })
+  expect(path.observedState).toMatchObject({ path: 'none' })
   expect(poll(path, 1_000, null)).toBe(A)
 })
 

@@ -86,7 +86,7 @@ it('the mesh reports a failing `ip`, retries, and logs that it could not remove 
     isInside: () => false,
     services: () => [],
     podsBypassMesh: () => false,
-    onFacts: () => undefined,
+    onObservedState: () => undefined,
     log: (_, event) => events.push(event),
     count: () => undefined,
   })
@@ -94,7 +94,7 @@ it('the mesh reports a failing `ip`, retries, and logs that it could not remove 
   mesh.apply({ ...ORDER, peers: [{ ...peer, wireguardKey: new Uint8Array(32) }] })
 
   await eventually(() => expect(calls().length).toBeGreaterThan(1))
-  const facts = mesh.facts()
+  const facts = mesh.observedState()
   await mesh.stop(false)
 
   expect(facts).toMatchObject({ up: false, peers: [{ path: 'none' }], problems: [{ code: 'mesh.failed' }] })

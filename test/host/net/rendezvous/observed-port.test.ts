@@ -55,7 +55,7 @@ it('a machine asks for its public port with exponential backoff while no rendezv
   const ending = new AbortController()
   const watching = watchObservedPort(
     {
-      mesh: { beacon: async () => undefined, facts: () => ({ up: true, peers, problems: [] }) },
+      mesh: { beacon: async () => undefined, observedState: () => ({ up: true, peers, problems: [] }) },
       network: { addresses: () => [], routeTo: () => ({ via: RENDEZVOUS, rttMs: null }) },
       rooms: { ports, connections: ['first'] },
       outside: { sighted: () => undefined },

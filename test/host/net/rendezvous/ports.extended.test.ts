@@ -30,14 +30,14 @@ async function wireguard(peers: readonly string[]) {
   const heard: Buffer[] = []
   socket.on('message', (datagram) => heard.push(datagram))
   const beacons = new Map<string, string>()
-  const mesh: Pick<Mesh, 'beacon' | 'facts'> = {
+  const mesh: Pick<Mesh, 'beacon' | 'observedState'> = {
     beacon: async (key, endpoint) => {
       if (endpoint === null) return void beacons.delete(key)
       beacons.set(key, endpoint)
       const [host, port] = endpoint.split(':')
       socket.send(initiationTo(Buffer.from(key, 'base64')), Number(port), host)
     },
-    facts: () => ({
+    observedState: () => ({
       up: true,
       peers: peers.map((id) => ({ id: nodeId(id), path: 'relayed' as const })),
       problems: [],
@@ -74,7 +74,7 @@ it('a machine looks up its own public UDP port once per connection to a rendezvo
     {
       mesh: {
         beacon: async () => undefined,
-        facts: () => {
+        observedState: () => {
           now.looks += 1
           return { up: true, peers: [{ id: other, path: now.path }], problems: [] }
         },

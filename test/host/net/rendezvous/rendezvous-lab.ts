@@ -74,7 +74,10 @@ export function makeRendezvousServers(): RendezvousLab {
         tokens: typeof tokens === 'function' ? tokens : () => [tokens],
         isInside: () => false,
         network: peer.network,
-        mesh: { beacon: async () => undefined, facts: () => ({ up: false, peers: [], problems: [] }) },
+        mesh: {
+          beacon: async () => undefined,
+          observedState: () => ({ up: false, peers: [], problems: [] }),
+        },
         outside: { seenAt: () => undefined, sighted: () => undefined },
         status: () => ({ cluster: { leader: null }, nodes: [] }),
         log: () => undefined,

@@ -16,7 +16,7 @@ const shared = startSharedAddress({
   bundledTools: stateDirectory,
   expected: null,
   log: () => undefined,
-  onFacts: (facts) => console.log(JSON.stringify(facts)),
+  onObservedState: (facts) => console.log(JSON.stringify(facts)),
 })
 let number = 0
 let overrides: Partial<AddressOrder> = {}

@@ -88,7 +88,7 @@ test('a permanent shared address that the daemon fails to remove stays recorded,
     bundledTools: '',
     expected: null,
     log: ignore,
-    onFacts: ignore,
+    onObservedState: ignore,
   })
   await shared.stop(false)
   // The daemon tries once when it starts, and once when it stops.

@@ -14,7 +14,7 @@ it('secrets are redacted from program output in problem messages', () => {
     message: `a command in muster.distribution.hooks.before failed (mount -o pass=${SECRET} //nas/x): --token abcdef.0123456789abcdef`,
     hint: 'correct the command in this machine’s configuration; muster keeps trying',
   }
-  expect(redactor.facts({ ready: false, problems: [problem] })).toEqual({
+  expect(redactor.observedState({ ready: false, problems: [problem] })).toEqual({
     ready: false,
     problems: [
       {
@@ -45,7 +45,7 @@ it('secrets are redacted from health check output and rollback reasons', () => {
     fallback: { attempt: 3, reason: `unhealthy: ${SECRET}` },
     problem: null,
   }
-  expect(redactor.osFacts(facts)).toEqual({
+  expect(redactor.observedOsState(facts)).toEqual({
     ...facts,
     failedCheck: 'curl -u admin:[secret] exited with code 22',
     fallback: { attempt: 3, reason: 'unhealthy: [secret]' },

@@ -37,7 +37,7 @@ async function start(settings: SlotsSettings): Promise<void> {
     },
     peers: NO_PEERS,
     againMs: 20,
-    onFacts: (reported) => void facts.push(reported),
+    onObserved: (reported) => void facts.push(reported),
     log: (_, event) => void logged.push(event),
   })
 }

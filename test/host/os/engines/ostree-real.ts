@@ -108,11 +108,11 @@ export class RealOstree implements TestMachine {
     return this.machine.engine({
       name: ostree.name,
       declares: { ...ostree.declares, stageArms: true },
-      facts: () => ostree.facts(),
+      observe: () => ostree.observe(),
       rootOf: (slot) => ostree.rootOf(slot),
       confirm: () => ostree.confirm(),
       rollback: (armed) => ostree.rollback(armed),
-      why: async ({ slot }) => deploymentFailure(this.shell, slot, await ostree.facts()),
+      why: async ({ slot }) => deploymentFailure(this.shell, slot, await ostree.observe()),
       stage: async ({ digest }) => {
         await this.machine.sh('ostree pull fedora "stable@$0"; ostree admin deploy --stage "$0"', digest)
         return digest

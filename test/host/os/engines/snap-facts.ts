@@ -10,7 +10,7 @@ export function snapFacts(name: string, start: () => Promise<Shell>): void {
       const name = `pc-kernel=${revision}`
       return { slot: name, digest: name, version: `v${revision}`, state: 'unknown' }
     }
-    expect(await tool.facts()).toEqual({
+    expect(await tool.observe()).toEqual({
       booted: 'pc-kernel=1',
       next: { slot: 'pc-kernel=2', once: true },
       slots: [slot(1), slot(2)],

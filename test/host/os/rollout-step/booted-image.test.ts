@@ -33,7 +33,7 @@ test('an image that the update tool reports as running once it is staged counts 
   await beginStep()
   await expectFacts({ drained: 7, booted: bootedOn(OLD), trial: null })
   const reported = Promise.withResolvers<unknown>()
-  await restart({ onFacts: reported.resolve })
+  await restart({ onObserved: reported.resolve })
   expect(await reported.promise).toMatchObject({ drained: 7, booted: bootedOn(OLD), trial: null })
 
   machine.boot()

@@ -70,7 +70,7 @@ test('muster reads the status of the OS slots only twice per polling interval wh
   await slots.stop()
   const status = vi.spyOn(machine, 'status')
   const polled = Promise.withResolvers<unknown>()
-  start({ pollMs: 60_000, onFacts: polled.resolve }).apply(order({ kind: 'rest' }))
+  start({ pollMs: 60_000, onObserved: polled.resolve }).apply(order({ kind: 'rest' }))
   await polled.promise
   expect(status).toHaveBeenCalledTimes(2)
 })

@@ -58,7 +58,7 @@ async function firstReport({ declares, status }: Recorded): Promise<OsFacts | nu
     prepare: () => Promise.reject(new Error('fetched')),
     reboot: () => Promise.reject(new Error('it was to go down')),
     health: { failure: () => null, stop: async () => undefined },
-    onFacts: (reported) => {
+    onObserved: (reported) => {
       facts = reported
     },
     log: () => undefined,

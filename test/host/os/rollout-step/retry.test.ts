@@ -35,7 +35,7 @@ function start(): void {
     prepare: async () => v2,
     reboot: async () => undefined,
     health: { failure: () => null, stop: async () => undefined },
-    onFacts: (reported) => {
+    onObserved: (reported) => {
       facts = reported
     },
     log: () => undefined,

@@ -82,7 +82,7 @@ async function stage(
     },
     reboot: () => Promise.reject(new Error('it was to go down')),
     health: { failure: () => null, stop: async () => undefined },
-    onFacts: (expectFacts) => {
+    onObserved: (expectFacts) => {
       facts = expectFacts
     },
     log: () => undefined,

@@ -45,7 +45,7 @@ async function withoutWaiting<T>(action: () => Promise<T>): Promise<T> {
   const skip = skippableClock()
   const result = action()
   result.catch(() => undefined)
-  await eventually(() => expect(content.facts()).toHaveLength(1))
+  await eventually(() => expect(content.activeDownloads()).toHaveLength(1))
   skip(10_001)
   return await result
 }
@@ -154,7 +154,7 @@ describe('the OS updater', () => {
       drainer: { drain: async () => true, uncordon: async () => undefined },
       content,
       peers: NO_PEERS,
-      onFacts: () => undefined,
+      onObserved: () => undefined,
       log: (_level, event) => void events.push(event),
     })
     onTestFinished(() => updater.stop())
@@ -262,14 +262,14 @@ describe('asking the other members for a part of an OS image', () => {
 
   it('finds nothing, and ends the download, if the member with the file disconnects', async () => {
     expect(await withoutWaiting(() => fetch(hasFile))).toBeNull()
-    await eventually(() => expect(content.facts()).toEqual([]))
+    await eventually(() => expect(content.activeDownloads()).toEqual([]))
   })
 
   it('starts the download if the first member is unreachable but another has the file, and can be cancelled', async () => {
     const ask = vi.fn(hasFile).mockImplementationOnce(unreachable)
     const cancel = new AbortController()
     const fetched = fetch(ask, cancel.signal).catch(String)
-    await eventually(() => expect(content.facts()).toHaveLength(1))
+    await eventually(() => expect(content.activeDownloads()).toHaveLength(1))
 
     cancel.abort(new Error('cancelled'))
 

@@ -61,7 +61,7 @@ export interface ObservedAddressWatch {
   stop(): void
 }
 
-type MeshAccess = Pick<Mesh, 'endpoints' | 'isUnwanted' | 'facts'>
+type MeshAccess = Pick<Mesh, 'endpoints' | 'isUnwanted' | 'observedState'>
 
 export function watchObservedAddress(
   mesh: MeshAccess,
@@ -218,7 +218,7 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
   }
 
   #directPeers(): ReadonlySet<NodeId> {
-    return new Set(this.#mesh.facts().peers.flatMap(({ id, path }) => (path === 'direct' ? id : [])))
+    return new Set(this.#mesh.observedState().peers.flatMap(({ id, path }) => (path === 'direct' ? id : [])))
   }
 
   /** Waits for one query interval. Right after an address change, the first direct path ends the wait early. */

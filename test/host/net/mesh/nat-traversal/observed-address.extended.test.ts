@@ -23,7 +23,7 @@ const SOON = { timeout: 120_000, interval: 20 }
 async function watch(peer: TestPeer, sees: ReadonlyMap<NodeId, string>) {
   const events: Event[] = []
   const facts = () => ({ up: true, peers: [], problems: [] })
-  const mesh = { endpoints: async () => sees, isUnwanted: () => false, facts }
+  const mesh = { endpoints: async () => sees, isUnwanted: () => false, observedState: facts }
   const watched = watchObservedAddress(mesh, 51_871, (event) => events.push(event))
   watches.push(watched)
   watched.moved([multiaddr('/ip4/192.168.1.10/tcp/7946')])
