@@ -51,7 +51,7 @@ export class SimulatedServer {
         nodes: async () => world.hosts.map(({ name, isUp }) => ({ ...NODE, name, ready: isUp })),
       },
       call: this.#call,
-      own: this.#store('server', host.name),
+      localStore: this.#store('server', host.name),
       external: [this.#store('bucket', BUCKET)],
       tools: this.#tools(),
       log: (_, event, fields) => world.log(`${host.name} ${event} ${JSON.stringify(fields)}`),

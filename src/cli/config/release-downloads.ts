@@ -176,7 +176,7 @@ export function proxyAndCa({ io: { env } }: Context): Parameters<typeof fetchTex
     return originOptionsOf(readConfig({ files: [], env, flags: {}, mayBeMember: true }))
   } catch {
     // A machine's proxy also applies while its configuration has an error.
-    const { own: localFiles, cloud: cloudFiles } = defaultFiles('/')
+    const { local: localFiles, cloud: cloudFiles } = defaultFiles('/')
     const isMachine = localFiles.length + cloudFiles.length > 0
     return { caFile: null, env: isMachine ? machineEnvironment(env).outbound : outboundVariables(env) }
   }

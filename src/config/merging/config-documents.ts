@@ -143,7 +143,7 @@ const explicitSources = (files: readonly string[]): CandidateFile[] =>
   files.map((file) => ({ file, isFound: false }))
 
 function defaultSources(root: string): CandidateFile[] {
-  const { own: localFiles, cloud: cloudFiles } = defaultFiles(root)
+  const { local: localFiles, cloud: cloudFiles } = defaultFiles(root)
   return [
     ...localFiles.map((file) => ({ file, isFound: false })),
     ...cloudFiles.map((file) => ({ file, isFound: true })),

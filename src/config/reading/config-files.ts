@@ -50,7 +50,7 @@ export function defaultFiles(root: string): DefaultFiles {
   )
   const path = ({ name }: Dirent): string => join(root, CONFIG_DIRECTORY, name)
   return {
-    own: configEntries.filter(({ name }) => isYaml(name)).map(path),
+    local: configEntries.filter(({ name }) => isYaml(name)).map(path),
     others: configEntries.filter((entry) => entry.isFile() && !isYaml(entry.name)).map(path),
     cloud: [...CLOUD_DIRECTORIES, dirname(KAIROS_CLOUD_CONFIG)].flatMap((directory) =>
       findYamlFiles(join(root, directory)),
@@ -63,7 +63,7 @@ export const besideFile = (file: string | null, configuredPath: string): string 
   resolve(file === null ? '.' : dirname(file), configuredPath)
 
 interface DefaultFiles {
-  readonly own: readonly string[]
+  readonly local: readonly string[]
   /** The files in /etc/muster that have no YAML extension. */
   readonly others: readonly string[]
   readonly cloud: readonly string[]

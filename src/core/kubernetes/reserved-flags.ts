@@ -129,7 +129,7 @@ const RESERVED_KUBELET_FLAGS: Reasons = { 'hostname-override': PLAN_REASON, 'nod
 const KUBELET_ARGS_FLAG = '--kubelet-extra-args'
 
 export interface SplitArguments {
-  readonly own: readonly string[]
+  readonly k0s: readonly string[]
   /** The values of `--kubelet-extra-args`. k0s uses only one such flag, so muster merges all values into one. */
   readonly kubelet: readonly string[]
 }
@@ -149,7 +149,7 @@ export function splitKubeletArguments(args: readonly string[]): SplitArguments {
     }
   }
 
-  return { own: k0sArgs, kubelet: kubeletArgs.filter((text) => text !== '') }
+  return { k0s: k0sArgs, kubelet: kubeletArgs.filter((text) => text !== '') }
 }
 
 export interface ReservedWord {
@@ -165,8 +165,8 @@ const withValues = ({ name, value }: Flag): { readonly name: string }[] => [
 
 export function reservedFlag(kind: KubernetesKind, args: readonly string[]): ReservedWord | null {
   const { letters, flags } = RESERVED[kind]
-  const { own: distributionArgs, kubelet: kubeletArgs } =
-    kind === 'k0s' ? splitKubeletArguments(args) : { own: args, kubelet: [] }
+  const { k0s: distributionArgs, kubelet: kubeletArgs } =
+    kind === 'k0s' ? splitKubeletArguments(args) : { k0s: args, kubelet: [] }
   const kubeletWords = kubeletArgs.flatMap((text) => text.split(/\s+/))
 
   return (

@@ -34,7 +34,7 @@ export interface ClusterImages {
   /** The release of the latest OS rollout. */
   readonly target: OsRelease | null
   /** This machine's architecture, which an image without an architecture in `target` is meant for. */
-  readonly ownArchitecture: string
+  readonly localArchitecture: string
   /** The digests of the images that the members report as booted. */
   readonly booted: readonly string[]
   readonly failed: readonly FailedImage[]
@@ -73,7 +73,7 @@ export function conversionsOf(
 
 /** Finds a conversion by its pinned reference. Servers have no record if an agent or a release before 0.7.0 made it. */
 function conversionsInTarget(
-  { target, ownArchitecture }: ClusterImages,
+  { target, localArchitecture: ownArchitecture }: ClusterImages,
   { id, rootDigest, architecture }: ContainerIdentity,
 ): Conversion[] {
   if (target === null) return []

@@ -57,7 +57,7 @@ export function alertsFeature(
 
   const settingHandlers = serveSetting(context, {
     setting: webhook.setting,
-    ownKey: 'events.webhook',
+    localConfigKey: 'events.webhook',
     isForAgents: true,
     summaryOf: (value) => summaryOfWebhook(webhook.webhookOf(value)),
     inEffect: () => webhook.inEffect(),

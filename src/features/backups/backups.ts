@@ -138,7 +138,7 @@ export function startBackups(options: BackupOptions): Backups {
     destinations() {
       const { usesDefault, schedule } = options.settings
       const names = usesDefault || schedule !== null ? locations.external.places.map(({ name }) => name) : []
-      return names.length > 0 && options.cluster()?.isOwnDatastore ? names : []
+      return names.length > 0 && options.cluster()?.hasManagedDatastore ? names : []
     },
     isDrill: () => options.settings.isDrill,
     newest: () => scheduled.newest(),

@@ -41,7 +41,7 @@ function summaryOfTarget(target: S3Target): Summary {
 
 export class ClusterBucket implements ServedSetting<Bucket> {
   readonly setting: SealedSetting<Bucket>
-  readonly ownKey = 'backups.s3'
+  readonly localConfigKey = 'backups.s3'
   readonly isForAgents = false
   readonly #context: FeatureContext
   readonly #localTarget: BackupSettings['s3']

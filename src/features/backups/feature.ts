@@ -90,7 +90,7 @@ function clusterOf(context: FeatureContext): BackupCluster | null {
     isRestoring: lock?.kind === 'reset',
     setup: setupOf(context),
     lastRestore: plan && lastRestore(plan),
-    isOwnDatastore: kubernetes?.external !== true,
+    hasManagedDatastore: kubernetes?.external !== true,
     isFounder: driver.era()?.first.plan.members.some(({ id }) => id === self.id) === true,
     servers: members().filter(({ role }) => role === 'server'),
   }

@@ -154,7 +154,7 @@ export class ScheduledBackups {
     failure: string | null,
   ): ScheduleState {
     const { settings } = this.#options
-    const usesDefault = settings.usesDefault && cluster.isOwnDatastore
+    const usesDefault = settings.usesDefault && cluster.hasManagedDatastore
     const schedule = usesDefault && this.#defaultSchedule.isDaily ? DAILY : settings.schedule
 
     const hasQueriedPeers = Number.isFinite(this.#peers.caughtUpAt)

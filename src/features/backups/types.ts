@@ -25,7 +25,7 @@ export interface BackupCluster {
   readonly level?: number | undefined
   readonly isReady: boolean
   readonly isRestoring: boolean
-  readonly isOwnDatastore: boolean
+  readonly hasManagedDatastore: boolean
   readonly isFounder: boolean
   /** All servers, including this machine if it is a server. */
   readonly servers: readonly { readonly id: NodeId; readonly name: string; readonly alive: boolean }[]

@@ -15,7 +15,7 @@ import type { SealedSetting } from './sealed-setting.ts'
 export interface ServedSetting<Value> {
   readonly setting: SealedSetting<Value>
   /** The key with which a machine's own configuration overrides the cluster's value. */
-  readonly ownKey?: string
+  readonly localConfigKey?: string
   readonly isForAgents: boolean
   summaryOf(value: Value): Summary
   inEffect(): InEffect
@@ -79,7 +79,7 @@ export function serveSetting<Value>(
     const overriding = (await queryMachines()).filter(({ source }) => source === 'machine')
     if (overriding.length === 0) return []
     return [
-      `The cluster’s ${name} has no effect on ${joinNames(overriding.map((machine) => machine.name))}, where \`${served.ownKey}\` in the machine’s own configuration takes precedence.`,
+      `The cluster’s ${name} has no effect on ${joinNames(overriding.map((machine) => machine.name))}, where \`${served.localConfigKey}\` in the machine’s own configuration takes precedence.`,
     ]
   }
 

@@ -79,7 +79,7 @@ export class Volumes {
   readonly machine: VolumeMachine
   readonly peerCalls: readonly PeerCallHandler[]
   readonly #loops: readonly ControllerLoop[]
-  readonly #stores: () => Pick<BackupServer, 'own' | 'external'>
+  readonly #stores: () => Pick<BackupServer, 'localStore' | 'external'>
   readonly #keyReads = new SerialQueue()
   readonly #scheduler: Scheduler
   #lastSeen: (Omit<Inventory, 'unsaved'> & { readonly view: ClusterView }) | null = null
@@ -140,7 +140,7 @@ export class Volumes {
     this.#stores = perTarget(options.bucket, (target) => {
       const buckets =
         target === null ? [] : [bucketStore({ ...target, origin, signal: schedulerLoop.stopped })]
-      return { own: localStore, external: [...folders, ...buckets] }
+      return { localStore, external: [...folders, ...buckets] }
     })
 
     const jobCalls = volumeCallHandler({

@@ -119,7 +119,7 @@ function setUp(
       lastRestore: null,
       isReady: true,
       isRestoring: false,
-      isOwnDatastore,
+      hasManagedDatastore: isOwnDatastore,
       isFounder: true,
       servers: [SELF],
       ...cluster,

@@ -62,7 +62,7 @@ function scenario(weed: string): void {
         ...server.api,
         request: async (method, path, body) => JSON.stringify(world.kubernetes.handle(method, path, body)),
       },
-      own: directoryStore('server', testDirectory(), () => 'a'),
+      localStore: directoryStore('server', testDirectory(), () => 'a'),
       external: [bucket],
       view: () => ({ ...server.view(), external: [bucket.place()] }),
     }
@@ -107,7 +107,7 @@ function scenario(weed: string): void {
         const tags = { ...saved, baseline: 0, machine: 'a', volume: volume.name, cluster: 'first' }
         const data = testDirectory()
         putFile(join(data, 'books'), style)
-        const repository = await server.own.findOrCreate('key', CLAIM, PACE)
+        const repository = await server.localStore.findOrCreate('key', CLAIM, PACE)
         await saveDirectory(repository, data, tags, { ...PACE, distrustsTimes: false })
         const record = await changeRecord(server, volume, () => ({
           backup: { ...saved, pausedMs: 0, misfit: null },

@@ -67,7 +67,7 @@ it('a server whose disk is full starts no backup, and prunes without repacking',
 
   const saving = makingRoom(
     { ...server, tools: { ...server.tools, forgetAndPrune } },
-    server.own,
+    server.localStore,
     repository,
     work,
     () => expect.fail('the backup has started'),

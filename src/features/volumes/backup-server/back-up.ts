@@ -49,7 +49,7 @@ export async function backUp(
   })
 
   const previousCopies = volume.record?.copies ?? []
-  const localCopy = copyStateIn(server.own, previousCopies)
+  const localCopy = copyStateIn(server.localStore, previousCopies)
   // Keep only the off-site locations that have an error, so that their errors stay visible. The other off-site
   // locations are listed again once the new backup has been copied to them.
   const failingCopies = previousCopies
@@ -71,7 +71,7 @@ export async function backUp(
   }))
 
   const isFinal = record.order?.isFinal === true
-  const checkedCopy = await maintain(server, server.own, repository, localCopy, job, isFinal)
+  const checkedCopy = await maintain(server, server.localStore, repository, localCopy, job, isFinal)
   const updatedRecord = await copyOffSite(
     server,
     { ...volume, record },
@@ -114,14 +114,14 @@ export async function copyOffSite(
     return snapshots.some(({ at }) => at === record?.backup?.at) ? repository : null
   }
 
-  const copies = [copyStateIn(server.own, previousCopies)]
+  const copies = [copyStateIn(server.localStore, previousCopies)]
 
   const copyTo = async (store: Store, signal: AbortSignal): Promise<Copy> => {
     const limitedJob = { ...job, signal }
-    const sourceRepository = await findNewest(server.own, limitedJob)
+    const sourceRepository = await findNewest(server.localStore, limitedJob)
     if (sourceRepository === null) {
       throw new VolumeError(
-        `${server.own.place()} no longer has the volume’s newest backup`,
+        `${server.localStore.place()} no longer has the volume’s newest backup`,
         `run \`muster volume save ${claim}\` to create a new backup`,
       )
     }
@@ -202,7 +202,7 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
   await server.key()
   const repository = await ownRepository(server, volume, job)
 
-  const progressText = `saving it to ${server.own.place()}`
+  const progressText = `saving it to ${server.localStore.place()}`
   job.report(progressText)
   const snapshotInfo = {
     ...(await reserveNextSerial(server, volume, job.signal)),
@@ -220,7 +220,7 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
     onBytes: (totalBytes: number) => job.report(`${progressText}: ${inMebibytes(totalBytes)}`),
   }
 
-  const { given: saveResult, snapshot } = await makingRoom(server, server.own, repository, job, () =>
+  const { given: saveResult, snapshot } = await makingRoom(server, server.localStore, repository, job, () =>
     server.tools.lend(repository, accessOptions, async (servedRepository, signal) => {
       const saved = await server.call(
         source,
@@ -266,7 +266,7 @@ async function reserveNextSerial(server: BackupServer, volume: LocalVolume, sign
   const isCacheTrusted =
     record?.serial !== undefined &&
     record.baseline !== undefined &&
-    !isCheckDue(server, copyStateIn(server.own, record.copies))
+    !isCheckDue(server, copyStateIn(server.localStore, record.copies))
   const [newestSnapshot] = isCacheTrusted
     ? []
     : newestFirst((await findBackups(server, claim, signal)).backups)

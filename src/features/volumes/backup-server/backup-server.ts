@@ -30,7 +30,7 @@ export interface BackupServer {
   readonly api: Pick<KubernetesApi, 'request' | 'nodes'>
   readonly call: Call
   /** The backup storage on this server's own disk. */
-  readonly own: Store
+  readonly localStore: Store
   readonly external: readonly Store[]
   readonly log: WriteLog
   view(): ClusterView

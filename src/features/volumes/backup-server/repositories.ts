@@ -32,7 +32,7 @@ export async function ownRepository(
   { claim, record }: Pick<LocalVolume, 'claim' | 'record'>,
   jobContext: Work,
 ): Promise<Repository> {
-  const { own: localStore, external, log } = server
+  const { localStore, external, log } = server
   const key = await server.key()
   const existing = await localStore.find(key, claim)
   if (existing !== null) return existing
@@ -69,7 +69,7 @@ export async function ownRepository(
     .catch((error: unknown) => Promise.reject(withServerName(server, error)))
 }
 
-function withServerName({ own: localStore }: BackupServer, error: unknown): VolumeError {
+function withServerName({ localStore }: BackupServer, error: unknown): VolumeError {
   const { message, hint } = errorOf(error)
   return new (error instanceof NoRoom ? NoRoom : VolumeError)(`on ${localStore.place()}, ${message}`, hint)
 }

@@ -231,7 +231,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     const { clientPort } = this.#options
     const knownMembers = [self, ...members]
     const observed = await observeMembers(await this.#connect(spec), {
-      own: urlOf(self.address, clientPort),
+      localUrl: urlOf(self.address, clientPort),
       address: self.address,
       clientPort,
       others: members.map(({ address }) => address),

@@ -74,7 +74,7 @@ export async function promote(
   url: string,
   { members }: Pick<EtcdObservation, 'members'>,
 ): Promise<boolean> {
-  const localMember = members.find(({ isOwn, isLearner }) => isOwn && isLearner)
+  const localMember = members.find(({ isLocal: isOwn, isLearner }) => isOwn && isLearner)
   return (
     localMember !== undefined &&
     changeMembership('promote this learner', () => etcd.promote(url, localMember.id))
@@ -156,7 +156,7 @@ function decideRemoval(
   const hosts = member.peerUrls.map(hostOf)
   // Never remove the local etcd member, or a member at the address of a machine in the plan. Addresses are checked
   // before names, because a new machine may have reused the name of a removed machine.
-  if (member.isOwn || knownMembers.some(({ address }) => hosts.includes(address))) return null
+  if (member.isLocal || knownMembers.some(({ address }) => hosts.includes(address))) return null
 
   if (gone.includes(member.node)) return { event: 'datastore.removed', delayMs: removalMs }
   if (knownMembers.some(({ name }) => name === member.node)) return null

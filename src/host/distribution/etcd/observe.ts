@@ -10,7 +10,7 @@ type RaftRole = 'voter' | 'learner'
 export interface ObservedMember extends EtcdMember {
   /** Whether the member responds and knows a leader. */
   readonly isHealthy: boolean
-  readonly isOwn: boolean
+  readonly isLocal: boolean
   readonly node: string
 }
 
@@ -45,7 +45,7 @@ export const ETCD_UNOBSERVED: EtcdObservation = {
 
 export interface EtcdAddresses {
   /** The local member's client URL. */
-  readonly own: string
+  readonly localUrl: string
   readonly address: string
   readonly clientPort: number
   /**
@@ -65,7 +65,7 @@ export async function observeMembers(
   addresses: EtcdAddresses,
   readEarlyRole: () => Promise<RaftRole | null> = async () => null,
 ): Promise<EtcdObservation> {
-  const pendingStatus = nullOnEtcdError(etcd.status(addresses.own))
+  const pendingStatus = nullOnEtcdError(etcd.status(addresses.localUrl))
   const earlyRole = await readEarlyRole()
   const status = await (earlyRole === null ? pendingStatus : withTimeout(OWN_ANSWER_MS, pendingStatus))
 
@@ -79,7 +79,7 @@ async function observeServing(
   addresses: EtcdAddresses,
   status: MemberStatus,
 ): Promise<EtcdObservation> {
-  const { own: localUrl, clientPort, nodeOf } = addresses
+  const { localUrl, clientPort, nodeOf } = addresses
   const isVoter = !status.isLearner
   const localList = isVoter ? await nullOnEtcdError(etcd.members(localUrl)) : null
   const members = localList?.members ?? (await listFromOthers(etcd, addresses))
@@ -88,7 +88,7 @@ async function observeServing(
   const observeMember = async (member: EtcdMember): Promise<ObservedMember> => {
     const isOwn = member.id === status.memberId
     const isHealthy = isOwn ? hasQuorum : await knowsLeader(etcd, member, clientPort)
-    return { ...member, isOwn, node: nodeOf(member), isHealthy }
+    return { ...member, isLocal: isOwn, node: nodeOf(member), isHealthy }
   }
 
   return {
@@ -120,7 +120,7 @@ async function observeStarting(
     const isHealthy = isOwn
       ? hasQuorum
       : await withTimeout(OTHERS_ANSWER_MS, knowsLeader(etcd, member, clientPort))
-    return { ...member, isOwn, node: nodeOf(member), isHealthy: isHealthy ?? false }
+    return { ...member, isLocal: isOwn, node: nodeOf(member), isHealthy: isHealthy ?? false }
   }
 
   return {

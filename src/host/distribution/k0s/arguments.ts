@@ -104,7 +104,7 @@ export const k0sYaml = (config: object): string => `${HEADER}\n${stringify(confi
 /** Builds k0s' command line. With `isNewCluster`, the join token is omitted, so that k0s creates a new cluster. */
 export function k0sArguments(spec: KubernetesOrder, paths: K0sPaths, isNewCluster: boolean): string[] {
   const { role, self, settings } = spec
-  const { own: args, kubelet: userKubeletArgs } = splitKubeletArguments(settings[role].args)
+  const { k0s: args, kubelet: userKubeletArgs } = splitKubeletArguments(settings[role].args)
   const { labels, taints } = labelsAndTaintsFor(settings.rules, self.name, role)
   const kubeletLabels = Object.entries(labels).filter(([label]) => isForKubelet(label))
   const kubeletArgs = [`--hostname-override=${self.name}`, `--node-ip=${self.address}`, ...userKubeletArgs]
@@ -143,7 +143,7 @@ export function restartFingerprint(spec: KubernetesOrder, paths: K0sPaths, searc
 
 /** Returns the last value of a k0s flag, ignoring the flags that are passed on to the kubelet. */
 const lastFlagValue = (args: readonly string[], name: string): string | null =>
-  parseFlags(splitKubeletArguments(args).own, RESERVED.k0s.letters).findLast((flag) => flag.name === name)
+  parseFlags(splitKubeletArguments(args).k0s, RESERVED.k0s.letters).findLast((flag) => flag.name === name)
     ?.value ?? null
 
 export const hasNode = ({

@@ -101,7 +101,7 @@ export class K0sClients {
       ...datastore,
       // The cluster ID is the hash of the CA certificate on disk. Report the ID only if etcd or the API server has
       // responded over TLS, which shows that the running k0s uses the certificates on disk.
-      clusterId: datastore.memberState !== 'unknown' || nodes !== null ? this.#authority.own() : null,
+      clusterId: datastore.memberState !== 'unknown' || nodes !== null ? this.#authority.localDigest() : null,
       version: null,
       apiReady,
       nodes: observedNodes,

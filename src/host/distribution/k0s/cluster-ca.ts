@@ -23,7 +23,7 @@ export class ClusterCa {
   }
 
   /** Returns the SHA-256 of the CA certificate in k0s' data directory, or null if there is no certificate. */
-  own(): string | null {
+  localDigest(): string | null {
     const text = readTextIfExists(join(this.#paths.pki, 'ca.crt'))
     return text === null ? null : sha256Hex(text)
   }

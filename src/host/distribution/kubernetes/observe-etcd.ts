@@ -26,7 +26,7 @@ export async function observeEtcd(
   const { self, members, servers, gone, evict } = spec
   const knownMembers = [self, ...members, ...servers]
   const addresses = {
-    own: urlOf('127.0.0.1', ETCD_CLIENT_PORT),
+    localUrl: urlOf('127.0.0.1', ETCD_CLIENT_PORT),
     address: self.address,
     clientPort: ETCD_CLIENT_PORT,
     others: members.map(({ address }) => address),

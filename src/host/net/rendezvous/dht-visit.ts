@@ -47,7 +47,7 @@ export interface VisitOptions extends ProxyAccess {
   /** The DHT key under which this machine publishes its addresses. */
   readonly place: Uint8Array
   readonly places: readonly Uint8Array[]
-  readonly own: readonly Multiaddr[]
+  readonly localAddresses: readonly Multiaddr[]
   readonly isInside: IsClusterInternal
   readonly signal: AbortSignal
 }
@@ -71,7 +71,7 @@ interface ContactResult {
 }
 
 export async function visitDht(options: VisitOptions): Promise<VisitResult> {
-  const { isInside: isClusterInternal, own: localAddresses } = options
+  const { isInside: isClusterInternal, localAddresses } = options
   const signal = AbortSignal.any([options.signal, AbortSignal.timeout(VISIT_TIMEOUT_MS)])
   const gate = new DhtConnectionGater(options.rendezvous, isClusterInternal)
 

@@ -174,7 +174,7 @@ class RendezvousDiscovery implements Rendezvous {
       former: await Promise.all([day - 1, day + 1].map((otherDay) => keyOfDay(privateKey, otherDay))),
       place: rendezvousKey(token, day),
       places: [day, day - 1, day + 1].map((lookupDay) => rendezvousKey(token, lookupDay)),
-      own: network.addresses(),
+      localAddresses: network.addresses(),
       isInside: this.#options.isInside,
       signal,
     })

@@ -45,7 +45,7 @@ export function imagePeers(
     },
     images: async () => ({
       target: cluster.plan()?.os?.target ?? null,
-      ownArchitecture: platformArchitecture(),
+      localArchitecture: platformArchitecture(),
       booted: cluster.status().nodes.flatMap(({ os }) => os.digest ?? []),
       failed: (await pastUpgrades(cluster, askPeer)).failed,
     }),

@@ -94,7 +94,7 @@ describe('a machine that joins the etcd cluster', () => {
     await expect(addAsLearner(busy, joining(3))).rejects.toMatchObject({
       problem: { code: 'datastore.change-refused' },
     })
-    const own = { ...member(3, { isLearner: true }), node: 'node-3', isOwn: true, isHealthy: true }
+    const own = { ...member(3, { isLearner: true }), node: 'node-3', isLocal: true, isHealthy: true }
     const url = 'https://10.86.0.1:2379'
     expect(await promote(busy, url, { members: [own] })).toBe(false)
     expect(await promote(api, url, { members: [own] })).toBe(true)
@@ -158,7 +158,7 @@ describe('the clean-up of stale etcd members', () => {
       const observed = members.map((each) => ({
         ...each,
         node: each.name || hostOf(each.peerUrls[0] ?? ''),
-        isOwn: each.id === '1',
+        isLocal: each.id === '1',
         isHealthy: each.name !== '' && !each.isLearner,
       }))
       const found = await orphans.remove(
@@ -251,7 +251,7 @@ describe('while some etcd members are down', () => {
   })
 
   it('a k3s or k0s server whose request for promotion fails stays a learner without an error', async () => {
-    const own = { ...member(3, { isLearner: true }), node: 'node-3', isOwn: true, isHealthy: true }
+    const own = { ...member(3, { isLearner: true }), node: 'node-3', isLocal: true, isHealthy: true }
     expect(
       await promoteLearner({ ...NOTHING_OBSERVED, members: [own] }, { promote: down }, '10.86.0.1'),
     ).toBe(false)

@@ -126,7 +126,7 @@ describe('the k0s cluster CA', () => {
   it('is read from the k0s PKI directory on a server', () => {
     put(join(paths.pki, 'ca.crt'), CA)
     const authority = new ClusterCa(paths, null)
-    expect(authority.own()).toBe(CA_SUM)
+    expect(authority.localDigest()).toBe(CA_SUM)
     expect(authority.path(orderOf({ clusterId: CA_SUM }))).toBe(join(paths.pki, 'ca.crt'))
   })
 })

@@ -163,7 +163,7 @@ it('a lookup in a DHT that never answers ends at its deadline, and is reported a
     former: [],
     place,
     places: [place],
-    own: [multiaddr('/ip4/127.0.0.1/tcp/7946')],
+    localAddresses: [multiaddr('/ip4/127.0.0.1/tcp/7946')],
     isInside: () => false,
     signal: deadline.signal,
   })

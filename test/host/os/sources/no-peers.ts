@@ -4,7 +4,7 @@ import { Conversions } from '../../../../src/host/os/sources/conversions.ts'
 import type { ImagePeers } from '../../../../src/host/os/sources/image-peers.ts'
 import { testDirectory } from '../../../directories.ts'
 
-export const NO_IMAGES: ClusterImages = { target: null, ownArchitecture: 'amd64', booted: [], failed: [] }
+export const NO_IMAGES: ClusterImages = { target: null, localArchitecture: 'amd64', booted: [], failed: [] }
 
 /** The view of a machine that is alone, and has never been upgraded. */
 export const NO_PEERS: ImagePeers = {

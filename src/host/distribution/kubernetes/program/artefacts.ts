@@ -5,7 +5,7 @@ import { ownArchitecture } from './elf.ts'
 
 export interface NamedArtefacts {
   /** The expected SHA-256 of the k3s or k0s binary for this CPU architecture, or null if the settings list none. */
-  readonly own: string | null
+  readonly localBinary: string | null
   /** The SHA-256 of every k3s or k0s binary and image archive that the cluster settings list, for all architectures. */
   readonly all: readonly string[]
 }
@@ -13,7 +13,7 @@ export interface NamedArtefacts {
 export function artefactsOf({ artefacts, images }: KubernetesSettings): NamedArtefacts {
   const architecture = ownArchitecture()
   return {
-    own: artefacts.find(({ arch }) => arch === architecture)?.sha256 ?? null,
+    localBinary: artefacts.find(({ arch }) => arch === architecture)?.sha256 ?? null,
     all: [...artefacts, ...images].map(({ sha256 }) => sha256),
   }
 }

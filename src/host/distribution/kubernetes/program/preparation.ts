@@ -93,8 +93,8 @@ export class Preparations {
     }
 
     const prepare = async (): Promise<PreparedProgram> => {
-      const binary = await findProgram(settings, this.#sources, { signal, onProblem: onProblem })
-      await placeImages(settings, this.#sources, { signal, onProblem: onProblem })
+      const binary = await findProgram(settings, this.#sources, { signal, onProblem })
+      await placeImages(settings, this.#sources, { signal, onProblem })
       return { program: binary, problem: null }
     }
 
@@ -131,7 +131,7 @@ export class Preparations {
     const { store, paths } = this.#sources
     if (store === null) return
 
-    const { own: binarySha256 } = artefactsOf(settings)
+    const { localBinary: binarySha256 } = artefactsOf(settings)
     const files = settings.images.map(({ sha256, name }) => ({ sha256, path: imagePath(paths, name) }))
     if (binarySha256 !== null) files.unshift({ sha256: binarySha256, path: binary.path })
     for (const { sha256, path } of files) if (!signal.aborted) await store.offer(sha256, path)

@@ -32,7 +32,7 @@ export function encryptWithToken(keyring: Keyring): () => ConnectionProtector {
         bytes.read({ ...options, bytes: NONCE_BYTES }),
         bytes.write(localNonce, options),
       ])
-      const nonces = { own: localNonce, theirs: remoteNonce.subarray() }
+      const nonces = { local: localNonce, theirs: remoteNonce.subarray() }
       keyring.receives(connection, nonces.theirs)
 
       const isOutbound = connection.direction === 'outbound'
@@ -79,7 +79,7 @@ export class XSalsa20 {
 }
 
 interface Nonces {
-  readonly own: Uint8Array
+  readonly local: Uint8Array
   readonly theirs: Uint8Array
 }
 
@@ -134,7 +134,7 @@ class PrivateStream extends AbstractMessageStream {
     this.#onKey(key, matchingKey !== undefined)
 
     this.#inbound = new XSalsa20(key, this.#nonces.theirs)
-    this.#outbound ??= new XSalsa20(key, this.#nonces.own)
+    this.#outbound ??= new XSalsa20(key, this.#nonces.local)
     this.onData(this.#inbound.update(this.#bufferedBytes))
   }
 
@@ -148,7 +148,7 @@ class PrivateStream extends AbstractMessageStream {
   override sendData(data: Exclude<Bytes, Uint8Array>): SendResult {
     // For an outbound connection, create the cipher from the first pre-shared key on the first write. For an inbound
     // connection, the cipher was already created from the key that the peer used.
-    this.#outbound ??= new XSalsa20(this.#keys[0], this.#nonces.own)
+    this.#outbound ??= new XSalsa20(this.#keys[0], this.#nonces.local)
     const canSendMore = this.#inner.send(this.#outbound.update(data))
     return { sentBytes: data.byteLength, canSendMore }
   }

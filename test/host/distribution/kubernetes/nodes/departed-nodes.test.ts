@@ -78,7 +78,7 @@ describe('an etcd learner', () => {
     peerUrls: ['https://10.86.0.2:2380'],
     isLearner: true,
     isHealthy: false,
-    isOwn: false,
+    isLocal: false,
   }
 
   /** Returns the milliseconds until a server removes the learner, or null if it stays for an hour. */
