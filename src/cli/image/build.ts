@@ -128,7 +128,7 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
     isEncrypted: disk.isEncrypted,
     arch,
     proxies,
-    program: process.argv[1] ?? '',
+    entryScript: process.argv[1] ?? '',
     kubernetes: config.k3s.bin === null ? kubernetes : null,
     temporary: resolve(env.TMPDIR || '/var/tmp'),
     signal: run.signal,

@@ -121,7 +121,7 @@ export class DiskRun {
         for (const { message, hint } of checkManifests(manifestContents)) this.warn(`${message}; ${hint}`)
       },
       wanted: {
-        program: requiredBinaryOf(config),
+        binary: requiredBinaryOf(config),
         blocks,
         others,
         machineErrors: [...this.#disk.machineErrors, ...this.#disk.review.warnings].map(errorLine),

@@ -78,7 +78,7 @@ export function startPeerCalls(context: DaemonContext, parts: Parts): Peers {
     ...createDiagnosticHandlers(context, parts),
     ...parts.serving.peerCalls,
     // Tells a peer which k3s or k0s binary it can download from this machine.
-    handleCall(PROGRAM_CALL, async (request) => [(await distribution.offerProgram(request)) ?? []].flat()),
+    handleCall(PROGRAM_CALL, async (request) => [(await distribution.offerBinary(request)) ?? []].flat()),
     handleCall(K3S_VERSION_CALL, async (request) => [await distribution.versionReport(request)]),
     handleCall(STORE_CALL, async (file, signal, from) => {
       if (!isServerInPlan(from)) return []

@@ -143,8 +143,8 @@ class SwitchingDistribution implements Distribution {
     return this.#reconciler.save(directory)
   }
 
-  offerProgram(request: ProgramRequest): Promise<ProgramOffer | null> {
-    return this.#reconciler.offerProgram(request)
+  offerBinary(request: ProgramRequest): Promise<ProgramOffer | null> {
+    return this.#reconciler.offerBinary(request)
   }
 
   versionReport(request: VersionQuery): Promise<VersionReport> {

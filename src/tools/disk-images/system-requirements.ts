@@ -19,7 +19,7 @@ export interface SystemRequirements {
    * The k3s or k0s binary that the OS image must contain, or null if machines download it at run time. `path` is null
    * unless the user configured one.
    */
-  readonly program: { readonly name: string; readonly path: string | null } | null
+  readonly binary: { readonly name: string; readonly path: string | null } | null
   readonly blocks: CloudConfig
   /** The cloud-config keys that are meant for other programs, such as `users`. */
   readonly others: readonly string[]
@@ -38,7 +38,7 @@ const PERSISTENT_MOUNT = '/usr/local/'
  */
 export async function checkSystemRequirements(
   image: string,
-  { program: binary, blocks, others: otherKeys, machineErrors, files }: SystemRequirements,
+  { binary, blocks, others: otherKeys, machineErrors, files }: SystemRequirements,
   arch: string = process.arch,
 ): Promise<readonly string[]> {
   const isKairos = await hasFile(image, '/etc/kairos-release')
@@ -138,7 +138,7 @@ async function refuseOtherProvider(image: string, blocks: CloudConfig): Promise<
 /** Checks that the OS image has a k3s or k0s binary for the target CPU architecture, and returns any warnings. */
 async function requireKubernetesBinary(
   image: string,
-  { name, path }: NonNullable<SystemRequirements['program']>,
+  { name, path }: NonNullable<SystemRequirements['binary']>,
   targetArch: string,
 ): Promise<string[]> {
   const candidatePaths =

@@ -40,7 +40,7 @@ interface BootNetwork {
 /** Creates the TFTP root with the boot loaders, the kernel and the initrd. */
 export async function writeBootPrograms(
   tftpRoot: string,
-  { kernel, initrd, programs: bootLoaders }: Installer,
+  { kernel, initrd, bootLoaders }: Installer,
   network: BootNetwork,
 ): Promise<Offer> {
   const { arch, signed } = bootLoaders

@@ -31,7 +31,7 @@ export interface Installer {
    * skips the installer on machines that have this ID, so that --wipe does not reinstall them at every boot.
    */
   readonly mark: string
-  readonly programs: BootPrograms
+  readonly bootLoaders: BootPrograms
   /** The OS image's `console=` kernel arguments, separated by spaces. The installer prompts on the same consoles. */
   readonly consoles: string
 }
@@ -97,7 +97,7 @@ export async function makeInstaller(
   return {
     kernel,
     initrd,
-    programs: bootLoaders,
+    bootLoaders,
     consoles: kernelArguments.filter((arg) => /^console=[\w,]+$/.test(arg)).join(' '),
     mark: mark.reverse().toString('hex').toUpperCase().replace(/^.{4}/, '$&-'),
   }

@@ -45,7 +45,7 @@ export async function makeStick(path: string, options: StickOptions): Promise<nu
     onStep('reading the disk')
     const chunks = await piecesOf(path, image.size, signal)
     const installer = await makeInstaller(image, chunks, workDirectory, signal)
-    if (installer.programs.signed === null) onStep(NEEDS_SECURE_BOOT_OFF)
+    if (installer.bootLoaders.signed === null) onStep(NEEDS_SECURE_BOOT_OFF)
 
     const stickImage = join(workDirectory, 'stick.img')
     await writeStick(stickImage, {
@@ -110,8 +110,8 @@ async function writeStick(
     core: SECTORS_PER_MIB,
     efi: { at: 2 * MIB, size: bootMib * MIB, label: VOLUME_LABEL },
   }
-  const grub = { early: EARLY_GRUB_CONFIG, modules: installerModules(installer.programs.arch) }
-  await installGrub(path, workDirectory, grubLocations, installer.programs, grub)
+  const grub = { early: EARLY_GRUB_CONFIG, modules: installerModules(installer.bootLoaders.arch) }
+  await installGrub(path, workDirectory, grubLocations, installer.bootLoaders, grub)
 
   const configPath = join(workDirectory, 'grub.cfg')
   await writeFile(configPath, buildGrubConfig(image, installer, wipe))

@@ -18,7 +18,7 @@ const WORK_DIRECTORY_BYTES = 2.5 * 1024 ** 3
 
 export interface SystemOptions extends Omit<DebianOptions, 'added'> {
   /** The path of the running muster entry script. */
-  readonly program: string
+  readonly entryScript: string
   /** Where to get k3s or k0s, or null if the cloud-config points to a binary in the image. */
   readonly kubernetes: KubernetesSource | null
   /** The directory for temporary build files. */
@@ -57,7 +57,7 @@ export function withSystem<T>(options: SystemOptions, use: (root: string) => Pro
 
     onStep(hasNodeFor(arch) ? 'taking muster from this computer' : `downloading Node for ${arch}`)
     await placeProgram(await nodeFor(arch, workDirectory, signal), join(addedFiles, 'usr/lib/muster/node'))
-    await placeMuster(options.program, join(addedFiles, 'usr'), signal)
+    await placeMuster(options.entryScript, join(addedFiles, 'usr'), signal)
 
     const root = join(workDirectory, 'root')
     await makeDebian(root, { ...options, added: addedFiles })

@@ -10,8 +10,8 @@ import {
 } from '../../../src/tools/disk-images/system-requirements.ts'
 import { useEmptyDirectory } from '../../directories.ts'
 
-const NOTHING: SystemRequirements = { program: null, blocks: {}, others: [], machineErrors: [], files: [] }
-const K3S: SystemRequirements = { ...NOTHING, program: { name: 'k3s', path: null } }
+const NOTHING: SystemRequirements = { binary: null, blocks: {}, others: [], machineErrors: [], files: [] }
+const K3S: SystemRequirements = { ...NOTHING, binary: { name: 'k3s', path: null } }
 const HOOK = 'etc/initramfs-tools/scripts/slots'
 const SERVICE = 'etc/systemd/system/multi-user.target.wants/muster.service'
 /** The files of an image built from config/debian/Dockerfile. */
@@ -41,7 +41,7 @@ it.each([
   [
     'with k3s at a custom path',
     [...KAIROS, 'opt/k3s'],
-    { ...K3S, program: { name: 'k3s', path: '/opt/k3s' } },
+    { ...K3S, binary: { name: 'k3s', path: '/opt/k3s' } },
   ],
 ])('the OS image check accepts a bootable root file system %s', async (_, files, wanted) => {
   expect(await checkSystemRequirements(await imageOf(files), wanted)).toEqual([])
@@ -88,14 +88,14 @@ it.each([
   [
     'no k0s binary, if k0s is configured without a download',
     DEBIAN,
-    { ...K3S, program: { name: 'k0s', path: null } },
+    { ...K3S, binary: { name: 'k0s', path: null } },
     /it has no k0s .* specifies no download/,
     /\/usr\/bin/,
   ],
   [
     'k3s in /usr/local, which the persistent partition hides',
     [...DEBIAN, 'usr/local/bin/k3s'],
-    { ...K3S, program: { name: 'k3s', path: '/usr/local/bin/k3s' } },
+    { ...K3S, binary: { name: 'k3s', path: '/usr/local/bin/k3s' } },
     /\/usr\/local\/bin\/k3s, but .* is mounted over/,
     /remove distribution\.bin from/,
   ],

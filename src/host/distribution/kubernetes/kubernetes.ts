@@ -645,7 +645,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#distro.checkBackup(backup)
   }
 
-  async offerProgram(
+  async offerBinary(
     spec: KubernetesOrder | null,
     { kind, arch, version }: ProgramRequest,
   ): Promise<ProgramOffer | null> {

@@ -107,7 +107,7 @@ export interface DatastoreBackend<Spec extends MemberOrder, Desired> {
   kubeconfig(spec: Spec | null, address: string): Promise<string>
   save(spec: Spec, directory: string): Promise<DatastoreSnapshot>
   checkBackup(backup: OpenedBackup): Promise<void>
-  offerProgram?(spec: Spec | null, request: ProgramRequest): Promise<ProgramOffer | null>
+  offerBinary?(spec: Spec | null, request: ProgramRequest): Promise<ProgramOffer | null>
   versionReport?(request: VersionQuery): Promise<VersionReport>
   /** Cancels any running downloads of etcd, k3s or k0s when the backend is shut down. */
   stop(): void

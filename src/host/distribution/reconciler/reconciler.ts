@@ -114,8 +114,8 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
     return this.#backend.save(spec, directory)
   }
 
-  async offerProgram(request: ProgramRequest): Promise<ProgramOffer | null> {
-    return (await this.#backend.offerProgram?.(this.#backendSpec(), request)) ?? null
+  async offerBinary(request: ProgramRequest): Promise<ProgramOffer | null> {
+    return (await this.#backend.offerBinary?.(this.#backendSpec(), request)) ?? null
   }
 
   async versionReport(request: VersionQuery): Promise<VersionReport> {
@@ -333,7 +333,7 @@ export interface Distribution {
   /** Throws a DatastoreError if the backup cannot be restored on this machine. */
   checkBackup(backup: OpenedBackup): Promise<void>
   /** Offers the local k3s or k0s binary to another machine. Returns null if no local version matches the request. */
-  offerProgram(request: ProgramRequest): Promise<ProgramOffer | null>
+  offerBinary(request: ProgramRequest): Promise<ProgramOffer | null>
   /** Reports which k3s binary this machine has, so that a machine without k3s can choose a version. */
   versionReport(request: VersionQuery): Promise<VersionReport>
   readonly drainer: NodeDrainer
