@@ -302,23 +302,23 @@ function findTokenText(
   const { token, token_file } = muster.values
   const fileLocation =
     tokenFileFromEnv === undefined
-      ? muster.place('token_file')
+      ? muster.locationOf('token_file')
       : { file: null, line: null, key: 'MUSTER_TOKEN_FILE' }
   const file = tokenFileFromEnv ?? token_file
 
   if (token !== undefined && file !== undefined) {
     errors.push({
       ...fileLocation,
-      message: `this setting names a token file, but a token is also set in ${locationText(muster.place('token'))}`,
+      message: `this setting names a token file, but a token is also set in ${locationText(muster.locationOf('token'))}`,
       hint: 'set either the token or the token file, not both',
     })
     return null
   }
 
   if (file !== undefined) return readTokenFile(file, fileLocation, errors, warnings)
-  if (token !== undefined) return { text: token, place: muster.place('token'), isKairos: false }
+  if (token !== undefined) return { text: token, location: muster.locationOf('token'), isKairos: false }
   if (kairos.draft.token !== null) {
-    return { text: kairos.draft.token, place: kairos.place('p2p.network_token'), isKairos: true }
+    return { text: kairos.draft.token, location: kairos.locationOf('p2p.network_token'), isKairos: true }
   }
 
   const isAlreadyReported =
@@ -340,7 +340,7 @@ function missingTokenError(documents: readonly ConfigDocument[], kairos: KairosR
 
   const [oldTokenError] = documents.flatMap((document) => oldToken(document) ?? [])
   if (oldTokenError !== undefined) return oldTokenError
-  const kairosTokenLocation = kairos.place('p2p.network_token')
+  const kairosTokenLocation = kairos.locationOf('p2p.network_token')
   return {
     ...(kairosTokenLocation.file === null ? { ...NOWHERE, key: 'muster.token' } : kairosTokenLocation),
     message:

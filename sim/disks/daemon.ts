@@ -36,7 +36,7 @@ export function startDaemon(machine: Machine): void {
     machine,
     () =>
       new EncryptedDisk({
-        places: DISK_PATHS,
+        paths: DISK_PATHS,
         self: machine.id as NodeId,
         plan: () => machine.plan as Plan,
         members: () => machine.plan.members.map(member),

@@ -140,7 +140,7 @@ export class SimulatedServer {
       everyMs,
       now: this.#clock.now(),
       external: [BUCKET],
-      placesWithApp: this.#apps.placesWithApp,
+      placesWithApp: this.#apps.destinationsWithApp,
     }
   }
 
@@ -258,7 +258,7 @@ export class SimulatedServer {
     }
     return {
       kind,
-      place: () => address,
+      locationName: () => address,
       find,
       claims: async () => [],
       async findOrCreate() {

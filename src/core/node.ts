@@ -161,7 +161,7 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
     preference: startInfo.claim.serverPreference,
     addresses: [],
     endpoints: [],
-    places: '',
+    addressesText: '',
     durable,
     genesisId: durable.genesis === null ? null : genesisIdOf(crypto, durable.genesis.genesis),
     ...startOfGeneration(now, rootOnDisk(crypto, durable)),
@@ -266,7 +266,7 @@ function handleEvent(step: Step, event: Event): void {
     case 'addresses':
       state.addresses = event.addresses
       state.endpoints = event.endpoints
-      state.places = `${event.addresses.join()} ${event.endpoints.join()}`
+      state.addressesText = `${event.addresses.join()} ${event.endpoints.join()}`
       state.claim = {
         ...state.claim,
         lanAddress: event.lanAddress,
@@ -492,7 +492,14 @@ function publishRecordChanges(step: Step): void {
 
   const { lanAddress, name } = state.claim
   const { dataPresent } = state.distribution
-  const recordInputs = [state.genesisId, dataPresent, mayPromise(state), state.places, lanAddress, name]
+  const recordInputs = [
+    state.genesisId,
+    dataPresent,
+    mayPromise(state),
+    state.addressesText,
+    lanAddress,
+    name,
+  ]
   if (sameItems(lastSent.shown, recordInputs)) return
 
   lastSent.shown = recordInputs

@@ -204,7 +204,7 @@ export interface NodeState extends StateOfGeneration {
   addresses: readonly string[]
   endpoints: readonly string[]
   /** This node's libp2p addresses and WireGuard endpoints joined into one string, to detect changes cheaply. */
-  places: string
+  addressesText: string
   durable: Durable
   genesisId: Digest | null
   blocked: Blocked | null

@@ -65,7 +65,7 @@ async function startTang() {
 
 const binderFor = (tang: UnlockServer[] | null) =>
   new Binder({
-    ...{ places, signal, clock: SYSTEM_CLOCK, log: () => undefined, tang: () => tang },
+    ...{ paths: places, signal, clock: SYSTEM_CLOCK, log: () => undefined, tang: () => tang },
     clusterView: () => ({ self: 'a', others: [], departed: [] }),
     askOffer: () => Promise.reject(new Error('there are no machines')),
   })

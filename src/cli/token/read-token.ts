@@ -30,7 +30,7 @@ export async function tokenOfFile(file: string, context: Context): Promise<Token
   const tokenText = readTokenFile(file, NOWHERE, issues, warnings)
   printWarnings(warnings, context)
   if (tokenText === null) throw new ConfigError(issues)
-  return parseTokenText(tokenText.text, tokenText.place, context)
+  return parseTokenText(tokenText.text, tokenText.location, context)
 }
 
 export function configuredToken(files: readonly string[], { io }: Context): Token {
@@ -40,7 +40,7 @@ export function configuredToken(files: readonly string[], { io }: Context): Toke
 function parseTokenText(text: string, location: ConfigLocation, context: Context): Token {
   const issues: ConfigIssue[] = []
   const warnings: HostProblem[] = []
-  const parsed = readToken({ text, place: location, isKairos: false }, null, issues, warnings)
+  const parsed = readToken({ text, location, isKairos: false }, null, issues, warnings)
   printWarnings(warnings, context)
   if (parsed === null) throw new ConfigError(issues)
   return parsed.token

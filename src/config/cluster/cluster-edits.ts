@@ -136,7 +136,7 @@ function parseSettingsText(text: string, currentSettings: ClusterSettings): Pars
   const muster = mergeBlocks(block === null ? [] : [block], false, errors)
   for (const key of musterKeys()) {
     const error = muster.isNamed(key) && !isClusterKey(key) ? localKeyError(key) : null
-    if (error !== null) errors.push({ ...error, ...muster.place(key) })
+    if (error !== null) errors.push({ ...error, ...muster.locationOf(key) })
   }
 
   const kairos = readKairosBlocks([], () => true, [])

@@ -43,9 +43,9 @@ export function ignoredKeys(muster: MergedConfig, kairos: KairosReading): string
     )
 
   const keyLocations: [string, ConfigLocation][] = [
-    ...musterKeys().map((key): [string, ConfigLocation] => [key, muster.place(key)]),
+    ...musterKeys().map((key): [string, ConfigLocation] => [key, muster.locationOf(key)]),
     ...KAIROS_TABLE.flatMap(({ key, becomes }): [string, ConfigLocation][] =>
-      becomes === null ? [] : [[becomes, kairos.place(key)]],
+      becomes === null ? [] : [[becomes, kairos.locationOf(key)]],
     ),
   ]
   return keyLocations

@@ -37,7 +37,7 @@ export function readK0s(
   for (const [key, reason] of Object.entries(K3S_ONLY_KEYS)) {
     if (!muster.isNamed(`distribution.${key}`)) continue
     errors.push({
-      ...muster.place(`distribution.${key}`),
+      ...muster.locationOf(`distribution.${key}`),
       key: `muster.distribution.${key}`,
       message: `this key cannot be used when distribution.kind is k0s: ${reason}`,
       hint: 'remove this key, or set distribution.kind to k3s',
@@ -59,7 +59,7 @@ export function readK0s(
   const overlappingRange =
     vpn.mode === 'none' ? undefined : K0S_RANGES.find(({ range }) => overlaps(range, vpn.cidr))
   if (overlappingRange !== undefined) {
-    const location = muster.place('vpn.cidr')
+    const location = muster.locationOf('vpn.cidr')
     errors.push({
       ...(location.file === null ? { ...NOWHERE, key: 'muster.vpn.cidr' } : location),
       message: `${vpn.cidr} overlaps with ${overlappingRange.range}, which k0s uses for ${overlappingRange.what}`,

@@ -92,12 +92,12 @@ export function checkArguments(
   const locationsFor = (musterKey: string, kairosKey: string): ArgumentLocations => ({
     argument: (index) =>
       muster.isNamed(`${musterKey}.args`)
-        ? muster.place(`${musterKey}.args.${index}`)
-        : kairos.place(`${kairosKey}.args`),
+        ? muster.locationOf(`${musterKey}.args.${index}`)
+        : kairos.locationOf(`${kairosKey}.args`),
     variable: (name) =>
       muster.isNamed(`${musterKey}.env`)
-        ? muster.place(`${musterKey}.env.${name}`)
-        : kairos.place(`${kairosKey}.env`),
+        ? muster.locationOf(`${musterKey}.env.${name}`)
+        : kairos.locationOf(`${kairosKey}.env`),
   })
 
   const roles = [
@@ -133,7 +133,7 @@ export function checkedKubernetes(
   const { version, artefacts } = settings
 
   if (version !== null) {
-    const location = muster.place('distribution.version')
+    const location = muster.locationOf('distribution.version')
     const error = releaseError(version, kind)
     if (error !== null) errors.push({ ...location, ...error })
     const tooOldError = ageError(version)
@@ -142,7 +142,7 @@ export function checkedKubernetes(
 
   if (artefacts.length > 0 && version === null && !muster.mayBeSet('distribution.version')) {
     errors.push({
-      ...muster.place('distribution.download'),
+      ...muster.locationOf('distribution.download'),
       message: `this key specifies a download of ${kind}, but muster.distribution.version is not set`,
       hint: 'set muster.distribution.version to the version of the downloaded binary',
     })
@@ -156,7 +156,7 @@ export function checkedKubernetes(
   const key = configKeyOf(issue?.path ?? [])
   const unit = issue?.code === 'too_big' && issue.origin === 'string' ? 'characters' : 'items'
   errors.push({
-    ...muster.place(key),
+    ...muster.locationOf(key),
     key: keyText(['muster', ...key.split('.')]),
     message:
       issue?.code === 'too_big'
@@ -221,10 +221,10 @@ export function readArtefacts(
     const { url, checksum } = download[arch] ?? {}
     const key = `distribution.download.${arch}`
     if (url === undefined && checksum === undefined) return []
-    if (checksum === undefined) return missingChecksum(muster.place(`${key}.url`), errors)
+    if (checksum === undefined) return missingChecksum(muster.locationOf(`${key}.url`), errors)
 
     const name = url === undefined ? releaseName(arch) : fileNameOf(url)
-    const sha256 = readChecksum(checksum, name, muster.place(`${key}.checksum`), bootstrapErrors)
+    const sha256 = readChecksum(checksum, name, muster.locationOf(`${key}.checksum`), bootstrapErrors)
     return sha256 === null ? [] : [{ arch, url: url ?? null, sha256 }]
   })
 }
@@ -240,12 +240,12 @@ export function readImages({
     const fileName = name ?? (url === undefined ? undefined : fileNameOf(url))
     if (fileName === undefined) {
       const message = 'has neither url nor name'
-      errors.push({ ...muster.place(key), message, hint: 'set the archive’s url or name' })
+      errors.push({ ...muster.locationOf(key), message, hint: 'set the archive’s url or name' })
       return []
     }
-    if (checksum === undefined) return missingChecksum(muster.place(key), errors)
+    if (checksum === undefined) return missingChecksum(muster.locationOf(key), errors)
 
-    const sha256 = readChecksum(checksum, fileName, muster.place(`${key}.checksum`), bootstrapErrors)
+    const sha256 = readChecksum(checksum, fileName, muster.locationOf(`${key}.checksum`), bootstrapErrors)
     // Cluster members accept only letters, digits, `.`, `_` and `-` in an archive's file name. Replace all other
     // characters, such as the `+` in the names of k0s archives.
     const safeName = fileName.replace(/^[^A-Za-z0-9]+|[^A-Za-z0-9._-]+/g, '-').replace(/^-+/, '')
@@ -258,7 +258,7 @@ export function readImages({
   if (duplicateIndex !== -1) {
     const message = `names ${shown(archives[duplicateIndex]?.name)} twice`
     errors.push({
-      ...muster.place('distribution.images'),
+      ...muster.locationOf('distribution.images'),
       message,
       hint: 'give each archive its own name',
     })
@@ -295,7 +295,7 @@ function readKubevip(
     )
     if (configuredKey !== undefined && !muster.mayBeSet('distribution.kubevip.eip')) {
       errors.push({
-        ...muster.place(`distribution.kubevip.${configuredKey}`),
+        ...muster.locationOf(`distribution.kubevip.${configuredKey}`),
         message: 'this kube-vip setting has no effect without distribution.kubevip.eip',
         hint: 'set eip to the virtual IP address that the servers share',
       })
@@ -305,7 +305,9 @@ function readKubevip(
 
   if (ipaddr.IPv4.isValid(eip) && overlaps(`${eip}/32`, vpnCidr)) {
     errors.push({
-      ...(kubevip.eip === undefined ? kairos.place('kubevip.eip') : muster.place('distribution.kubevip.eip')),
+      ...(kubevip.eip === undefined
+        ? kairos.locationOf('kubevip.eip')
+        : muster.locationOf('distribution.kubevip.eip')),
       message: `this address is in ${vpnCidr}, the range of the mesh`,
       hint: 'use a free address on the network through which clients reach the servers',
     })
@@ -324,7 +326,7 @@ function readKubevip(
 export function readRules({ muster, errors }: KubernetesInputs): KubernetesSettings['rules'] {
   return (muster.values.distribution?.rules ?? []).map(({ names, role, labels = {}, taints = [] }, index) => {
     if (Object.keys(labels).length === 0 && taints.length === 0) {
-      const location = muster.place(`distribution.rules.${index}`)
+      const location = muster.locationOf(`distribution.rules.${index}`)
       errors.push({
         ...location,
         message: 'this node rule has neither labels nor taints, so it has no effect',
@@ -370,8 +372,8 @@ function readRanges({ muster, kairos }: KubernetesInputs, args: readonly string[
     if (flagOccurrence === null) return { flag, what, location: null, prefixes: [range] }
 
     const location = hasMusterArgs
-      ? muster.place(`distribution.args.${flagOccurrence.index}`)
-      : kairos.place('k3s.args')
+      ? muster.locationOf(`distribution.args.${flagOccurrence.index}`)
+      : kairos.locationOf('k3s.args')
     return { flag, what, location, prefixes: flagOccurrence.value.split(',') }
   })
 }
@@ -412,7 +414,7 @@ function checkMeshOverlap(
     const range = prefixes.find((candidate) => overlaps(candidate.trim(), cidr))
     if (range === undefined) continue
 
-    const meshLocation = muster.place('vpn.cidr')
+    const meshLocation = muster.locationOf('vpn.cidr')
     errors.push({
       ...(location ?? (meshLocation.file === null ? { ...NOWHERE, key: 'muster.vpn.cidr' } : meshLocation)),
       message:

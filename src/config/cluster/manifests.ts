@@ -37,8 +37,8 @@ type Manifest = Manifests[number]
 /** One item of the list, and its location for errors. */
 interface Entry {
   readonly item: NonNullable<NonNullable<MergedConfig['values']['distribution']>['manifests']>[number]
-  readonly place: ConfigLocation
-  readonly checksumPlace: ConfigLocation
+  readonly location: ConfigLocation
+  readonly checksumLocation: ConfigLocation
 }
 
 interface NamedEntry extends Entry {
@@ -52,9 +52,9 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
   const { muster, errors } = inputs
   const items = muster.values.distribution?.manifests ?? []
   const manifests = items.flatMap((item, index) => {
-    const location = muster.place(`distribution.manifests.${index}`)
-    const checksumLocation = muster.place(`distribution.manifests.${index}.checksum`)
-    const entry = nameEntry({ item, place: location, checksumPlace: checksumLocation }, errors)
+    const location = muster.locationOf(`distribution.manifests.${index}`)
+    const checksumLocation = muster.locationOf(`distribution.manifests.${index}.checksum`)
+    const entry = nameEntry({ item, location, checksumLocation }, errors)
     if (entry === null) return []
     return readEntry(entry, inputs, kind) ?? []
   })
@@ -64,7 +64,7 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
   )
   if (duplicate !== undefined) {
     errors.push({
-      ...muster.place('distribution.manifests'),
+      ...muster.locationOf('distribution.manifests'),
       message: `this key lists the manifest name ${shown(duplicate.name)} twice`,
       hint: 'give each manifest a unique name; to update an existing manifest, use `muster app apply FILE`',
     })
@@ -80,7 +80,7 @@ function recordError(errors: ConfigIssue[], location: ConfigLocation, message: s
 }
 
 function nameEntry(entry: Entry, errors: ConfigIssue[]): NamedEntry | null {
-  const { item, place: location } = entry
+  const { item, location } = entry
   const sources = [item.url, item.file, item.content, item.chart].filter((each) => each !== undefined)
   if (sources.length > 1) {
     return recordError(
@@ -116,14 +116,14 @@ function readEntry(entry: NamedEntry, inputs: KubernetesInputs, kind: 'k3s' | 'k
 }
 
 function readDownload(entry: NamedEntry, inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): Manifest | null {
-  const { item, place: location, name } = entry
+  const { item, location, name } = entry
   const { url, checksum } = item
   if (checksum === undefined) {
     const message = 'this download has no checksum, which muster needs to verify the file'
     return recordError(inputs.errors, location, message, 'add a checksum key with the SHA-256 of the file')
   }
 
-  const sha256 = readChecksum(checksum, entry.givenName, entry.checksumPlace, inputs.bootstrapErrors)
+  const sha256 = readChecksum(checksum, entry.givenName, entry.checksumLocation, inputs.bootstrapErrors)
   if (sha256 === null) return null
 
   if (!isChartEntry(item)) return { name, url: url ?? null, sha256 }
@@ -132,7 +132,7 @@ function readDownload(entry: NamedEntry, inputs: KubernetesInputs, kind: 'k3s' |
 }
 
 function readChart(
-  { item, place: location, name }: NamedEntry,
+  { item, location, name }: NamedEntry,
   download: ChartDownload | null,
   inputs: KubernetesInputs,
   kind: 'k3s' | 'k0s',
@@ -165,7 +165,7 @@ function readChart(
 
 /** Reads a file or inline content. Errors are fatal only when forming a cluster, because members use the cluster's copy. */
 function readLocalManifest(entry: NamedEntry, inputs: KubernetesInputs): Manifest | null {
-  const { place: location, name } = entry
+  const { location, name } = entry
   const { file = '', content } = entry.item
   const raw =
     content === undefined
@@ -189,7 +189,7 @@ function readLocalManifest(entry: NamedEntry, inputs: KubernetesInputs): Manifes
     const message = `does not match: ${raw.source} has the checksum ${sha256Hex(raw.bytes)}`
     const hint =
       'if the manifest is as intended, update the checksum or leave it out: local manifests do not need a checksum'
-    return recordError(inputs.bootstrapErrors, entry.checksumPlace, message, hint)
+    return recordError(inputs.bootstrapErrors, entry.checksumLocation, message, hint)
   }
 
   inputs.localManifests.push({ name, sha256, text })
@@ -201,7 +201,7 @@ function readLocalManifest(entry: NamedEntry, inputs: KubernetesInputs): Manifes
  * with Unix line endings, as `muster config print --plan` prints it.
  */
 function hasChecksumMismatch(
-  { item, givenName: providedName, checksumPlace: checksumLocation }: NamedEntry,
+  { item, givenName: providedName, checksumLocation }: NamedEntry,
   raw: ManifestBytes,
   textSha256: string,
   { bootstrapErrors }: KubernetesInputs,

@@ -19,7 +19,7 @@ const DEFAULT_NETWORK_NAME = 'kairos'
 /** The unparsed token and its location in the configuration. The text is secret. */
 export interface TokenText {
   readonly text: string
-  readonly place: ConfigLocation
+  readonly location: ConfigLocation
   /**
    * Whether the token comes from the Kairos `p2p:` block. If so, `p2p.network_id` must match the token's network name.
    */
@@ -76,7 +76,7 @@ export function readTokenFile(
 
   if (source.isPublic) warnings.push(worldReadableWarning(file))
   const line = source.text.split('\n').indexOf(text.split('\n')[0] ?? '') + 1
-  return { text, place: { file, line, key: null }, isKairos: false }
+  return { text, location: { file, line, key: null }, isKairos: false }
 }
 
 export function publicFileWarnings(
@@ -86,7 +86,7 @@ export function publicFileWarnings(
 ): HostProblem[] {
   const tokenFiles = new Set<string | null>([
     ...blocks.filter(({ values }) => values.token !== undefined).map(({ document }) => document.file),
-    kairos.place('p2p.network_token').file,
+    kairos.locationOf('p2p.network_token').file,
   ])
   return documents
     .filter(({ file, isPublic }) => isPublic && tokenFiles.has(file))
@@ -105,7 +105,7 @@ type TokenWarn = (code: ProblemCode, message: string, hint: string, location?: C
 
 /** Parses a muster or EdgeVPN token. @param kairos supplies the network name if the token has none */
 export function readToken(
-  { text: rawText, place: location }: TokenText,
+  { text: rawText, location }: TokenText,
   kairos: KairosReading | null,
   errors: ConfigIssue[],
   warnings: HostProblem[],
@@ -198,7 +198,7 @@ function convertEdgevpnToken(
       'config.network-name',
       `the network name was normalised to ${network}, because names are limited to 63 characters from a-z, 0-9 and -`,
       'nothing needs to be done: every machine derives the same name',
-      kairos?.place('p2p.network_id'),
+      kairos?.locationOf('p2p.network_id'),
     )
   }
 

@@ -43,7 +43,7 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
   if (expect > maxNodes) {
     const hasConfiguredMaxNodes = values.max_nodes !== undefined
     errors.push({
-      ...muster.place(hasConfiguredMaxNodes ? 'max_nodes' : 'vpn.cidr'),
+      ...muster.locationOf(hasConfiguredMaxNodes ? 'max_nodes' : 'vpn.cidr'),
       message: `this setting allows only ${maxNodes} nodes, but the cluster is configured to start with ${expect} machines`,
       hint: hasConfiguredMaxNodes ? 'increase max_nodes' : 'use a larger address range',
     })
@@ -84,7 +84,7 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
   if (kind !== null && !isKubernetes(kind)) {
     checkUnusedKubernetesKeys(inputs, kind)
     const message = kubernetesError(vpnCidr)
-    if (message !== null) errors.push({ ...muster.place('vpn.cidr'), message, hint: FREE_RANGE_HINT })
+    if (message !== null) errors.push({ ...muster.locationOf('vpn.cidr'), message, hint: FREE_RANGE_HINT })
   }
 
   const maxNodes = values.max_nodes ?? Math.min(DEFAULTS.maxNodes, addressCapacity(vpnCidr))
@@ -92,13 +92,13 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
     warnings.push({
       code: 'config.public-range',
       severity: 'warning',
-      message: `${locationText(muster.place('vpn.cidr'))}: ${vpnCidr} is not a private range, so internet hosts in that range cannot be reached`,
+      message: `${locationText(muster.locationOf('vpn.cidr'))}: ${vpnCidr} is not a private range, so internet hosts in that range cannot be reached`,
       hint: 'use a range within 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 or 100.64.0.0/10',
     })
   }
   if (maxNodes > addressCapacity(vpnCidr)) {
     errors.push({
-      ...muster.place('max_nodes'),
+      ...muster.locationOf('max_nodes'),
       message: `the node limit is ${maxNodes}, but the range ${vpnCidr} has addresses for only ${addressCapacity(vpnCidr)} nodes`,
       hint: 'use a larger vpn.cidr, or a smaller max_nodes',
     })
@@ -138,7 +138,7 @@ function withoutOldVariables(
 
   for (const name of OLD_VARIABLES.filter((variable) => variable in k3s.server.env)) {
     bootstrapErrors.push({
-      ...muster.place('distribution.env'),
+      ...muster.locationOf('distribution.env'),
       message: `this key sets the environment variable ${name}, which is reserved for muster`,
       hint: 'remove this variable. If you set it to tune failover, use muster.failover_after instead',
     })
@@ -161,8 +161,8 @@ function readServerPreference({ muster, kairos, errors }: SettingsInputs): Setti
 
   if (preference !== undefined && preference !== 'avoid') {
     errors.push({
-      ...muster.place('server_preference'),
-      message: `the server preference is ${preference}, but ${locationText(role === undefined ? kairos.place('p2p.role') : muster.place('role'))} specifies that this machine is never a server`,
+      ...muster.locationOf('server_preference'),
+      message: `the server preference is ${preference}, but ${locationText(role === undefined ? kairos.locationOf('p2p.role') : muster.locationOf('role'))} specifies that this machine is never a server`,
       hint: 'remove one of the two conflicting settings',
     })
   }
@@ -195,7 +195,7 @@ function checkUnusedKubernetesKeys(inputs: KubernetesInputs, kind: DistributionK
 
   for (const key of failover === undefined ? keys : [...keys, 'failover_after']) {
     errors.push({
-      ...muster.place(key),
+      ...muster.locationOf(key),
       message: `this key cannot be used when distribution.kind is ${kind}`,
       hint: 'remove this key, or set distribution.kind to k3s',
     })
@@ -209,7 +209,7 @@ function warnIgnoredK3sKeys({ kairos, warnings }: KubernetesInputs, kind: Distri
     warnings.push({
       code: 'config.ignored',
       severity: 'warning',
-      message: `${locationText(kairos.place(key))}: this key is ignored, because distribution.kind is ${kind}`,
+      message: `${locationText(kairos.locationOf(key))}: this key is ignored, because distribution.kind is ${kind}`,
       hint: 'remove this key, or write `muster: {distribution: {kind: k3s}}`',
     })
   }
@@ -225,14 +225,14 @@ function readExpectedMachineCount(inputs: SettingsInputs): number | null {
   const fromToken = token.token.expect
   if (fromToken !== null) {
     const location =
-      configuredCount !== undefined ? muster.place('expect') : kairos.place('p2p.minimum_nodes')
+      configuredCount !== undefined ? muster.locationOf('expect') : kairos.locationOf('p2p.minimum_nodes')
     const statedCount =
       configuredCount ??
       (tokenText.isKairos && fromKairos?.isFrom === 'minimum_nodes' ? fromKairos.count : fromToken)
     if (statedCount !== fromToken) {
       errors.push({
         ...location,
-        message: `the initial number of machines is set to ${statedCount} here, but the token in ${locationText(tokenText.place)} was created for ${fromToken} machines`,
+        message: `the initial number of machines is set to ${statedCount} here, but the token in ${locationText(tokenText.location)} was created for ${fromToken} machines`,
         hint: 'remove this key to use the token’s number, or give all machines a new token from `muster token new --expect N`',
       })
     }
@@ -245,7 +245,7 @@ function readExpectedMachineCount(inputs: SettingsInputs): number | null {
       errors.push({
         ...NOWHERE,
         key: 'muster.expect',
-        message: `this key is missing: the token in ${locationText(tokenText.place)} does not say how many machines form the cluster`,
+        message: `this key is missing: the token in ${locationText(tokenText.location)} does not say how many machines form the cluster`,
         hint: 'set this key to the same number on every machine, or use a token from `muster token new`, which includes the number',
       })
     }
@@ -253,7 +253,7 @@ function readExpectedMachineCount(inputs: SettingsInputs): number | null {
   }
 
   const isFromMasterNodes = fromKairos.isFrom === 'master_nodes'
-  const location: ConfigLocation = kairos.place(
+  const location: ConfigLocation = kairos.locationOf(
     isFromMasterNodes ? 'p2p.auto.ha.master_nodes' : 'p2p.minimum_nodes',
   )
   const meaning = `"${fromKairos.count} initial machines"; further machines join as agents`
@@ -281,7 +281,7 @@ function checkNetworkId({ kairos, text: tokenText, token, errors }: SettingsInpu
   if (networkId === token.token.network) return
 
   errors.push({
-    ...kairos.place('p2p.network_id'),
+    ...kairos.locationOf('p2p.network_id'),
     message: `this network name differs from the token’s network, ${token.token.network}`,
     hint: 'remove this key, or create a token for this network: `muster token new --network NAME`',
   })
@@ -292,7 +292,7 @@ function checkFounders({ muster, errors }: SettingsInputs, expect: number): void
   const quorum = bootstrapQuorum(expect)
   if (founders === undefined || new Set(founders).size >= quorum) return
   errors.push({
-    ...muster.place('founders'),
+    ...muster.locationOf('founders'),
     message: `this list allows only ${new Set(founders).size} of the machines to form the cluster, but forming a cluster of ${expect} machines needs at least ${quorum}`,
     hint: 'list more of the initial machines, or remove this key',
   })

@@ -27,7 +27,8 @@ export function readSharedAddress(
   // configuration, so ignore its virtual IP, which the production cluster is still using.
   if (address === null || values.backups?.drill) return {}
 
-  const location = values.address === undefined ? kairos.place('kubevip.eip') : muster.place('address')
+  const location =
+    values.address === undefined ? kairos.locationOf('kubevip.eip') : muster.locationOf('address')
   const hint = 'use a free address on the network through which clients reach the servers'
   if (overlaps(`${address}/32`, cluster.vpnCidr)) {
     errors.push({

@@ -7,7 +7,7 @@ import type { MergedConfig } from '../merging/merged-config.ts'
 export function unsetSettings(muster: MergedConfig, kairos: KairosReading): SettingName[] {
   const keysSetByKairos = new Set(
     KAIROS_TABLE.flatMap(({ key, becomes }) =>
-      becomes === null || kairos.place(key).file === null ? [] : [becomes],
+      becomes === null || kairos.locationOf(key).file === null ? [] : [becomes],
     ),
   )
   const isSet = (key: string): boolean => muster.isNamed(key) || keysSetByKairos.has(key)

@@ -80,7 +80,7 @@ export function readDiskConfig(
     const message =
       'is for one machine (`expect` is 1): each machine that boots from this disk would form its own cluster'
     const hint = `make a new token: \`muster token new --expect 3 --network ${config.settings.network}\`; if there will be only one machine, add --one-machine`
-    errors.push({ ...document.place(['muster', 'token']), message, hint })
+    errors.push({ ...document.locationOf(['muster', 'token']), message, hint })
   }
   if (errors.length > 0) throw new ConfigError(errors)
 
@@ -88,7 +88,7 @@ export function readDiskConfig(
   const { config: machine, faults: machineErrors } = review
   if (machine.network !== undefined && !isSingleMachine) {
     checkAddresses(machine.network, config.settings.cluster.address ?? null, (keyPath, message, hint) => {
-      machineErrors.push({ ...document.place(['network', ...keyPath]), message, hint })
+      machineErrors.push({ ...document.locationOf(['network', ...keyPath]), message, hint })
     })
   }
 
@@ -167,7 +167,7 @@ function checkUncopiedFiles(
   for (const { at: keyPath, file } of uncopiedFiles) {
     if (!isTokenFile(keyPath) && isAbsolute(file)) continue
     errors.push({
-      ...document.place(keyPath),
+      ...document.locationOf(keyPath),
       message:
         'this key refers to a local file that is not copied into the disk image, so the machines cannot read it',
       hint: hintForLocalFile(keyPath),

@@ -132,7 +132,7 @@ function readSourceImage(
   if (image?.from === undefined) return null
 
   const refuse = (keyPath: readonly string[], message: string, hint: string): void =>
-    void errors.push({ ...document.place(keyPath), message, hint })
+    void errors.push({ ...document.locationOf(keyPath), message, hint })
 
   const conflict = 'cannot be combined with image.from'
   if (packages?.length) refuse(['packages'], conflict, 'install the packages in the Dockerfile')
@@ -179,7 +179,7 @@ function ignoredKeyWarnings(recipe: RecipeKeys, document: ConfigDocument): Confi
     Object.keys(value ?? {})
       .filter((key) => !Object.hasOwn(shape, key))
       .map((key) => ({
-        ...document.place([...keyPath, key]),
+        ...document.locationOf([...keyPath, key]),
         message: 'has no effect in muster’s image',
         hint: `muster reads only ${Object.keys(shape).join(' and ')} here`,
       })),
@@ -189,20 +189,20 @@ function ignoredKeyWarnings(recipe: RecipeKeys, document: ConfigDocument): Confi
 function toConfigIssues(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssue[] {
   if (issue.code === 'unrecognized_keys') {
     const hint = `the keys here are ${Object.keys(imageSchema.shape).join(', ')}`
-    return issue.keys.map((key) => ({ ...document.place(['image', key]), message: 'unknown key', hint }))
+    return issue.keys.map((key) => ({ ...document.locationOf(['image', key]), message: 'unknown key', hint }))
   }
 
   const [expectedType, example] =
     EXPECTED_TYPES[String(issue.path.findLast((part) => typeof part === 'string'))] ?? []
   const message = issue.code === 'custom' ? issue.message : `must be ${expectedType}`
-  return [{ ...document.place(issue.path), message, hint: `for example: \`${example}\`` }]
+  return [{ ...document.locationOf(issue.path), message, hint: `for example: \`${example}\`` }]
 }
 
 /** Directories of the image that are hidden by mounts on a running machine. */
 const MOUNT_POINTS = ['usr/local', 'oem', 'tmp', 'run']
 
 function folderErrors(folder: string, cloudConfig: string, document: ConfigDocument): ConfigIssue[] {
-  const location = document.place(['image', 'files'])
+  const location = document.locationOf(['image', 'files'])
   if (!isFolder(folder)) {
     const hint = 'specify a folder next to this file; its contents are copied into the image’s root directory'
     return [{ ...location, message: `${folder} is not a folder`, hint }]

@@ -17,7 +17,7 @@ import type { KairosDraft } from './types.ts'
 
 interface LocatedValue {
   readonly value: unknown
-  readonly place: ConfigLocation
+  readonly location: ConfigLocation
 }
 
 export interface KairosReading {
@@ -25,7 +25,7 @@ export interface KairosReading {
   readonly warnings: readonly HostProblem[]
   /** The Kairos keys that are set to a value other than false or empty. */
   readonly given: readonly string[]
-  place(key: string): ConfigLocation
+  locationOf(key: string): ConfigLocation
   isFaulty(key: string): boolean
   hasWarning(key: string): boolean
   /** Returns the location of an unknown key that is probably a misspelling of `key`. */
@@ -70,7 +70,12 @@ export function readKairosBlocks(
       collector.section(document.block(block, errors), [block])
       if (collector.passedOver > 0) {
         const message = `has ${collector.passedOver} more keys that are not Kairos keys`
-        warn(document.place([block]), 'config.ignored', message, 'check that you specified the correct file')
+        warn(
+          document.locationOf([block]),
+          'config.ignored',
+          message,
+          'check that you specified the correct file',
+        )
       }
     }
   }
@@ -82,7 +87,7 @@ export function readKairosBlocks(
     if (provided === undefined && !(hasP2p && key.startsWith('p2p.'))) continue
     if (musterKey !== null && isSetInMuster(musterKey)) continue
 
-    const location = provided?.place ?? { file: null, line: null, key }
+    const location = provided?.location ?? { file: null, line: null, key }
     if (entry.isIdle?.(draft)) {
       if (!isEmptyOrFalse(provided?.value)) {
         warn(location, 'config.ignored', 'is ignored, as in Kairos', 'set k3s-agent.enabled to true')
@@ -103,14 +108,14 @@ export function readKairosBlocks(
 
   raiseExpectToMasterCount(draft, providedValues)
   const locationOf = (key: string): ConfigLocation =>
-    providedValues.get(key)?.place ?? { file: null, line: null, key }
+    providedValues.get(key)?.location ?? { file: null, line: null, key }
   return {
     draft,
     warnings,
     given: KAIROS_TABLE.map(({ key }) => key).filter(
       (key) => !isEmptyOrFalse(providedValues.get(key)?.value),
     ),
-    place: locationOf,
+    locationOf,
     hasWarning: (key) => warnedLocations.has(locationText(locationOf(key))),
     isFaulty: (key) =>
       errors
@@ -170,7 +175,7 @@ class KairosKeyCollector {
 
   section(data: unknown, path: readonly string[]): void {
     if (data === undefined || data === null) return
-    const location = this.#document.place(path)
+    const location = this.#document.locationOf(path)
     if (typeof data !== 'object' || Array.isArray(data)) {
       this.#errors.push({
         ...location,
@@ -189,10 +194,10 @@ class KairosKeyCollector {
 
     if (KAIROS_TABLE.some((candidate) => candidate.key === key)) {
       if (value === null) return
-      const location = this.#document.place(path)
+      const location = this.#document.locationOf(path)
       this.#providedValues.set(key, {
         value: mergeValues(this.#providedValues.get(key)?.value, value),
-        place: location,
+        location,
       })
     } else if (KAIROS_TABLE.some((candidate) => candidate.key.startsWith(`${key}.`))) {
       this.section(value, path)
@@ -206,7 +211,7 @@ class KairosKeyCollector {
         entry.key.startsWith(`${block}.`) ? [entry.key.slice(block.length + 1)] : [],
       )
       this.#onUnknownKey(
-        this.#document.place(path),
+        this.#document.locationOf(path),
         keyText(path.slice(-1)),
         suggestion(keysInBlock, knownKeys, block),
       )

@@ -43,7 +43,7 @@ export function readBackups({ muster, errors, optionalFiles }: FileInputs): Back
   const intervalMs = configuredIntervalMs ?? (timeOfDayMs === undefined ? 0 : DAY_MS)
 
   const addError = (key: string, message: string, hint: string): void => {
-    errors.push({ ...muster.place(`backups.${key}`), message, hint })
+    errors.push({ ...muster.locationOf(`backups.${key}`), message, hint })
   }
 
   if (
@@ -79,7 +79,8 @@ export function readBackups({ muster, errors, optionalFiles }: FileInputs): Back
   }
 
   const credentialsFile =
-    s3_credentials_file && besideFile(muster.place('backups.s3_credentials_file').file, s3_credentials_file)
+    s3_credentials_file &&
+    besideFile(muster.locationOf('backups.s3_credentials_file').file, s3_credentials_file)
   if (credentialsFile !== undefined) {
     optionalFiles.add('to reach the bucket', ({ warnings }) =>
       warnings.push(...credentialsFileWarnings(credentialsFile)),

@@ -27,7 +27,7 @@ export function readEvents({ muster, errors, optionalFiles }: FileInputs): Event
     const orphanedKey = keyFile === undefined ? 'format' : 'key_file'
     if ((keyFile ?? configuredFormat) === undefined) return null
     const hint = 'set webhook to the URL that receives the events'
-    errors.push({ ...muster.place(`events.${orphanedKey}`), message: 'needs webhook too', hint })
+    errors.push({ ...muster.locationOf(`events.${orphanedKey}`), message: 'needs webhook too', hint })
     return null
   }
 
@@ -35,7 +35,7 @@ export function readEvents({ muster, errors, optionalFiles }: FileInputs): Event
   if (lacksTopic(webhook, format)) {
     const hint = 'write the URL as in the ntfy app on your phone: https://ntfy.sh/TOPIC'
     errors.push({
-      ...muster.place('events.webhook'),
+      ...muster.locationOf('events.webhook'),
       message: 'the webhook URL has no ntfy topic after the host name',
       hint,
     })
@@ -44,7 +44,7 @@ export function readEvents({ muster, errors, optionalFiles }: FileInputs): Event
 
   if (format === 'json' && keyFile === undefined) {
     errors.push({
-      ...muster.place('events.webhook'),
+      ...muster.locationOf('events.webhook'),
       message: 'needs key_file too',
       hint:
         unsupportedAt(webhook) ??
@@ -100,7 +100,7 @@ export function unsupportedAt(webhook: string): string | null {
 }
 
 function readSigningKey(keyFile: string, { muster, errors, warnings }: SectionInputs): Secret<string> | null {
-  const location = muster.place('events.key_file')
+  const location = muster.locationOf('events.key_file')
   const file = besideFile(location.file, keyFile)
   const source = readConfigFile(file, false, errors, location, KEY_FILE_BYTES_MAX)
   if (source === null) return null

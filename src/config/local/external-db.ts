@@ -26,9 +26,9 @@ export function readExternalDb({
   optionalFiles,
 }: ExternalDbInputs): FileValue<Secret<string>> | null {
   const { external_db: inlineUrl, external_db_file: urlFile } = muster.values.distribution ?? {}
-  const location = muster.place('distribution.external_db_file')
+  const location = muster.locationOf('distribution.external_db_file')
   if (inlineUrl !== undefined && urlFile !== undefined) {
-    const inlineLocation = locationText(muster.place('distribution.external_db'))
+    const inlineLocation = locationText(muster.locationOf('distribution.external_db'))
     errors.push({
       ...location,
       message: `this key names a file with the database URL, but a URL is also set in ${inlineLocation}`,
@@ -74,8 +74,8 @@ export function publicDatabaseWarnings(
   kairos: KairosReading,
 ): HostProblem[] {
   const secretFiles = [
-    muster.place('distribution.external_db').file,
-    kairos.place(kairos.draft.k3s.externalDbKey).file,
+    muster.locationOf('distribution.external_db').file,
+    kairos.locationOf(kairos.draft.k3s.externalDbKey).file,
   ]
   return documents
     .filter(({ file, isPublic }) => isPublic && secretFiles.includes(file))

@@ -120,7 +120,9 @@ function warnIfLanOnly({ muster, kairos, warnings }: HostInputs): void {
   const { peers = [], rendezvous = [] } = muster.values.discovery ?? {}
   if (!kairos.draft.wantsInternet || peers.length + rendezvous.length > 0) return
 
-  const location = ['p2p.dht_enabled', 'p2p.disable_dht'].map(kairos.place).find(({ file }) => file !== null)
+  const location = ['p2p.dht_enabled', 'p2p.disable_dht']
+    .map(kairos.locationOf)
+    .find(({ file }) => file !== null)
   warnings.push({
     code: 'config.one-lan',
     severity: 'warning',
@@ -129,7 +131,7 @@ function warnIfLanOnly({ muster, kairos, warnings }: HostInputs): void {
   })
 }
 
-function proxyWarnings({ outbound, placeOf: locationOf }: MachineEnvironment): HostProblem[] {
+function proxyWarnings({ outbound, locationOf }: MachineEnvironment): HostProblem[] {
   return [...proxyErrors(outbound)].map(([name, { message }]) => {
     const location = locationOf(name)
     return {
@@ -190,7 +192,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     origin: {
       caFile: readCaFile(inputs),
       proxies: new Secret(machine?.outbound ?? outboundVariables(env)),
-      k3s: new Secret(readReleaseSource(machine?.service ?? env, errors, machine?.placeOf)),
+      k3s: new Secret(readReleaseSource(machine?.service ?? env, errors, machine?.locationOf)),
     },
     contentRate: content?.rate ?? null,
     backups: readBackups(inputs),
@@ -221,7 +223,12 @@ function readCaFile(inputs: HostInputs): string | null {
   const { muster } = inputs
   const path = muster.values.origin?.ca_file
   if (path === undefined) return null
-  return trackCaFile(path, muster.place('origin.ca_file'), 'for HTTPS downloads, alerts and backups', inputs)
+  return trackCaFile(
+    path,
+    muster.locationOf('origin.ca_file'),
+    'for HTTPS downloads, alerts and backups',
+    inputs,
+  )
 }
 
 /**

@@ -9,7 +9,7 @@ type Variables = Readonly<Record<string, string | undefined>>
 export function readReleaseSource(
   env: Variables,
   errors: ConfigIssue[],
-  locationOf: MachineEnvironment['placeOf'] = () => null,
+  locationOf: MachineEnvironment['locationOf'] = () => null,
 ): ReleaseSource {
   const locate = (key: string): ConfigLocation => ({ ...NOWHERE, ...locationOf(key), key })
   // Treat empty variables as unset, because service scripts often export unconfigured options as `NAME=`.

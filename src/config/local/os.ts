@@ -61,11 +61,11 @@ function readSlots({ muster, errors, optionalFiles }: FileInputs): SlotsSettings
   for (const { kind, key, value, what: description } of requiredKeys) {
     if (slots === kind && value === null) {
       const message = `is ${kind}, but os.${key} is not set`
-      errors.push({ ...muster.place('os.slots'), message, hint: `set os.${key} too: ${description}` })
+      errors.push({ ...muster.locationOf('os.slots'), message, hint: `set os.${key} too: ${description}` })
     } else if (value !== null && !['auto', 'none', kind].includes(slots)) {
       const message = `has no effect: os.slots is ${slots}`
       const hint = `remove this key, or set os.slots to ${kind}, which uses it`
-      errors.push({ ...muster.place(`os.${key}`), message, hint })
+      errors.push({ ...muster.locationOf(`os.${key}`), message, hint })
     }
   }
 
@@ -75,7 +75,7 @@ function readSlots({ muster, errors, optionalFiles }: FileInputs): SlotsSettings
     warnings.push({
       code: 'config.no-program',
       severity: 'warning',
-      message: `${locationText(muster.place('os.exec'))}: ${exec} is missing or not executable`,
+      message: `${locationText(muster.locationOf('os.exec'))}: ${exec} is missing or not executable`,
       hint:
         noexecMountOf(exec)?.hint ??
         'install the program at that path and run `chmod +x` on it: until then, this machine cannot install OS upgrades',
@@ -97,7 +97,7 @@ function isExecutable(path: string): boolean {
 /** Validates the registry settings at startup. Otherwise a typo would surface in the middle of an upgrade. */
 function readRegistries(inputs: FileInputs): ReadonlyMap<string, RegistrySettings> {
   const { muster, errors } = inputs
-  const location = muster.place('os.registries')
+  const location = muster.locationOf('os.registries')
   const registries = new Map<string, RegistrySettings>()
 
   for (const entry of muster.values.os?.registries ?? []) {

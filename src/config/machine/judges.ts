@@ -78,7 +78,7 @@ export async function judge(
   }
 
   const issueAt = (path: readonly PropertyKey[], message: string, hint: string): ConfigIssue => ({
-    ...document.place(path),
+    ...document.locationOf(path),
     message,
     hint,
   })

@@ -193,7 +193,7 @@ function readMachineConfig(document: ConfigDocument, errors: ConfigIssue[]): Mac
   for (const { key, fix: hint } of findUnsupportedKeys(document)) {
     if (hint !== null) {
       errors.push({
-        ...document.place([key]),
+        ...document.locationOf([key]),
         message: UNSUPPORTED_KEYS.has(key) ? 'cannot work in muster’s image' : UNREAD,
         hint,
       })
@@ -228,7 +228,7 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   const reportTo =
     (list: ConfigIssue[]): Refuse =>
     (path, message, hint) =>
-      void list.push({ ...document.place(path), message, hint })
+      void list.push({ ...document.locationOf(path), message, hint })
 
   const { config, written: rawValues } = readMachineConfig(document, errors)
   const ignoredKeys = findUnsupportedKeys(document).flatMap(({ key, fix: hint }) =>

@@ -103,6 +103,10 @@ export function errorsOf(
   const hint: unknown = issue.code === 'custom' ? issue.params?.hint : undefined
   const defaultHint = `${inManual('docs/cloud-config.md')} has an example`
   return [
-    { ...document.place(path), message: issue.message, hint: typeof hint === 'string' ? hint : defaultHint },
+    {
+      ...document.locationOf(path),
+      message: issue.message,
+      hint: typeof hint === 'string' ? hint : defaultHint,
+    },
   ]
 }

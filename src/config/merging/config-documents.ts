@@ -159,7 +159,7 @@ export function checkTopKeys(document: ConfigDocument, errors: ConfigIssue[]): v
   const misplacedKeys = [...new Set(document.topKeys())].filter((key) => key !== 'muster')
   for (const key of misplacedKeys.slice(0, REPORTED_KEYS_MAX)) {
     errors.push({
-      ...document.place([key]),
+      ...document.locationOf([key]),
       key: keyText([key]),
       message: 'this key is outside the `muster:` block, so muster cannot use it',
       hint: hintForMisplacedKey(key, `must begin with the line #cloud-config${headerNote}`),
@@ -170,7 +170,7 @@ export function checkTopKeys(document: ConfigDocument, errors: ConfigIssue[]): v
   if (firstUnreportedKey === undefined) return
   const message = `and ${misplacedKeys.length - REPORTED_KEYS_MAX} more keys from here on are outside the \`muster:\` block`
   errors.push({
-    ...document.place([firstUnreportedKey]),
+    ...document.locationOf([firstUnreportedKey]),
     message,
     hint: 'check that you specified the correct file',
   })
@@ -193,7 +193,7 @@ function missingBlockError(document: ConfigDocument): ConfigIssue {
 
   const misspelledKey = document.topKeys().find(resemblesMuster)
   return {
-    ...document.place(misspelledKey === undefined ? [] : [misspelledKey]),
+    ...document.locationOf(misspelledKey === undefined ? [] : [misspelledKey]),
     key: misspelledKey === undefined ? null : keyText([misspelledKey]),
     message: 'there is no `muster:` block in this file',
     hint:

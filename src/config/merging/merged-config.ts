@@ -11,7 +11,7 @@ const KEYS_THAT_MUST_AGREE = ['token', 'token_file', 'expect'] as const
 
 export interface MergedConfig {
   readonly values: MusterKeys
-  place(key: string): ConfigLocation
+  locationOf(key: string): ConfigLocation
   /** Whether any file sets the key, even to an invalid value. */
   isNamed(key: string): boolean
   /**
@@ -34,8 +34,8 @@ export function mergeBlocks(
     )
     if (firstBlock === undefined || conflictingBlock === undefined) continue
     errors.push({
-      ...conflictingBlock.place(key),
-      message: `differs from ${locationText(firstBlock.place(key))}`,
+      ...conflictingBlock.locationOf(key),
+      message: `differs from ${locationText(firstBlock.locationOf(key))}`,
       hint: 'remove one of the two values, because they describe different clusters',
     })
   }
@@ -52,7 +52,7 @@ export function mergeBlocks(
 
   return {
     values: blocks.reduce<MusterKeys>((merged, { values }) => overlay(merged, values), {}),
-    place: (key) => lastBlockWith(key)?.place(key) ?? NOWHERE,
+    locationOf: (key) => lastBlockWith(key)?.locationOf(key) ?? NOWHERE,
     isNamed: (key) => lastBlockWith(key) !== undefined || isInvalid(key),
     mayBeSet: (key) => isPartial || isInvalid(key) || isMistyped(key),
   }

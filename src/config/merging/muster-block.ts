@@ -11,7 +11,7 @@ export interface MusterBlock {
   readonly values: MusterKeys
   /** The paths of invalid keys under `muster:`. An empty string stands for the whole block. */
   readonly faulty: readonly string[]
-  place(key: string): ConfigLocation
+  locationOf(key: string): ConfigLocation
 }
 
 export const TOKEN_HINT =
@@ -47,7 +47,7 @@ export function readMusterBlock(document: ConfigDocument, errors: ConfigIssue[])
   if (!document.topKeys().includes('muster')) return null
 
   const errorCountBefore = errors.length
-  const locationOf = (key: string): ConfigLocation => document.place(['muster', ...key.split('.')])
+  const locationOf = (key: string): ConfigLocation => document.locationOf(['muster', ...key.split('.')])
   let data = document.block('muster', errors)
   const invalidKeys: string[] = errors.length > errorCountBefore ? [''] : []
   const schema = musterSchema()
@@ -55,7 +55,7 @@ export function readMusterBlock(document: ConfigDocument, errors: ConfigIssue[])
   // The loop terminates, because each iteration removes at least one invalid key.
   for (;;) {
     const result = schema.safeParse(data)
-    if (result.success) return { document, values: result.data, faulty: invalidKeys, place: locationOf }
+    if (result.success) return { document, values: result.data, faulty: invalidKeys, locationOf }
     for (const issue of result.error.issues.filter(isDistinctIssue)) {
       errors.push(...toConfigIssues(issue, document))
       const paths = invalidPaths(issue)
@@ -103,7 +103,7 @@ function toConfigIssues(issue: z.core.$ZodIssue, document: ConfigDocument): Conf
     const isInList = issue.path.some((part) => typeof part === 'number')
     const reportedIssues = issue.keys.slice(0, REPORTED_KEYS_MAX).map((key): ConfigIssue => {
       const path = [...issue.path.map(String), key]
-      const location = document.place(['muster', ...path])
+      const location = document.locationOf(['muster', ...path])
       if (isInList) {
         return { ...location, message: issue.message, hint: 'correct the key’s name, or remove the key' }
       }
@@ -118,11 +118,11 @@ function toConfigIssues(issue: z.core.$ZodIssue, document: ConfigDocument): Conf
     const firstUnreportedKey = issue.keys[REPORTED_KEYS_MAX]
     if (firstUnreportedKey === undefined) return reportedIssues
     const message = `and ${issue.keys.length - REPORTED_KEYS_MAX} more unknown keys from here on`
-    const location = document.place(['muster', ...issue.path, firstUnreportedKey])
+    const location = document.locationOf(['muster', ...issue.path, firstUnreportedKey])
     return [...reportedIssues, { ...location, message, hint: 'check that you specified the correct file' }]
   }
 
   const key = keyText(issue.path.filter((part) => typeof part !== 'number'))
   const hint = HINTS_BY_KEY[key] ?? `${inManual('config/reference.yaml')} explains every key`
-  return [{ ...document.place(['muster', ...issue.path]), message: issue.message, hint }]
+  return [{ ...document.locationOf(['muster', ...issue.path]), message: issue.message, hint }]
 }

@@ -44,7 +44,7 @@ export function oldToken(document: ConfigDocument): ConfigIssue | null {
   const block = document.block('kairos', [])
   if (typeof block !== 'object' || block === null || !('network_token' in block)) return null
   return {
-    ...document.place(['kairos', 'network_token']),
+    ...document.locationOf(['kairos', 'network_token']),
     message: 'this token is ignored: Kairos renamed the `kairos:` block to `p2p:`',
     hint: 'move the settings to `p2p:`',
   }
@@ -55,7 +55,7 @@ export function remoteConfig(document: ConfigDocument): ConfigIssue | null {
   const url = document.isCloudConfig ? document.block('config_url', []) : null
   if (typeof url !== 'string' || url === '') return null
   return {
-    ...document.place(['config_url']),
+    ...document.locationOf(['config_url']),
     message:
       'this key points to a remote configuration, but kairos-agent has not passed that configuration to muster',
     hint: 'start muster with `kairos-agent start`, or write muster’s settings into a file in /oem',
@@ -68,7 +68,7 @@ export function forOtherProvider(document: ConfigDocument, root: string): Config
   for (const key of document.topKeys()) {
     const provider = otherProvider(root, { [key]: document.block(key, []) })
     if (provider !== null) {
-      return { ...document.place([key]), ...otherProviderProblem(provider), kind: 'other-provider' }
+      return { ...document.locationOf([key]), ...otherProviderProblem(provider), kind: 'other-provider' }
     }
   }
   return null

@@ -9,7 +9,7 @@ export function templateWarnings(document: ConfigDocument): HostProblem[] {
   return findPlaceholderPaths(document.block('muster', []), ['muster']).map((path) => ({
     code: 'config.template',
     severity: 'warning',
-    message: `${locationText(document.place(path))}: this value contains a Jinja template placeholder, which muster does not render`,
+    message: `${locationText(document.locationOf(path))}: this value contains a Jinja template placeholder, which muster does not render`,
     hint: `use a literal value, or ${OWN_FILE}`,
   }))
 }
@@ -27,7 +27,7 @@ export function writtenLater(document: ConfigDocument): ConfigIssue | null {
   )
   if (key === undefined) return null
   return {
-    ...document.place([key]),
+    ...document.locationOf([key]),
     message: 'this key embeds a muster configuration file, but muster cannot read embedded files',
     hint: 'save the embedded content as a separate file, and specify that file. Alternatively, move the `muster:` block to the top level',
   }

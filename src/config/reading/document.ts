@@ -144,14 +144,14 @@ export class ConfigDocument {
       const duplicatePaths = [...topLevelDuplicates, ...repeated(node, [key], Number.MAX_SAFE_INTEGER)]
       for (const path of duplicatePaths) {
         const message = 'appears twice in the same map'
-        errors.push({ ...this.place(path), message, hint: 'remove the duplicate key' })
+        errors.push({ ...this.locationOf(path), message, hint: 'remove the duplicate key' })
       }
 
       keepTexts(node)
       return duplicatePaths.length > 0 ? undefined : node.toJS(this.#document, { maxAliasCount: ALIASES_MAX })
     } catch {
       const message = `cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined or referenced more than ${ALIASES_MAX} times`
-      errors.push({ ...this.place([key]), message, hint: 'replace the YAML aliases with their values' })
+      errors.push({ ...this.locationOf([key]), message, hint: 'replace the YAML aliases with their values' })
       return undefined
     }
   }
@@ -171,7 +171,7 @@ export class ConfigDocument {
     return isNode(node) ? node.toJS(copy, { maxAliasCount: ALIASES_MAX }) : undefined
   }
 
-  place(path: readonly PropertyKey[]): ConfigLocation {
+  locationOf(path: readonly PropertyKey[]): ConfigLocation {
     return { file: this.file, line: lineAt(this.#document, this.#lines, path), key: keyText(path) }
   }
 

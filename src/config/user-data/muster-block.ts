@@ -54,7 +54,7 @@ function localFileErrors(input: ConfigDocument): ConfigIssue[] {
       return hint === null
         ? []
         : {
-            ...input.place(keyPath),
+            ...input.locationOf(keyPath),
             message:
               'this key refers to a local file that is not included in the user data, so the machines cannot read it',
             hint,

@@ -309,7 +309,7 @@ class AppMonitor {
   }
 
   #readLocalLeftovers(name: string): Promise<boolean> {
-    return this.#withApi((kind, api) => HAS_OBJECTS[kind](api, this.#options.placeOf(kind, name).owner))
+    return this.#withApi((kind, api) => HAS_OBJECTS[kind](api, this.#options.locationOf(kind, name).owner))
   }
 
   async #queryLeftovers(name: string): Promise<boolean | null> {

@@ -34,7 +34,7 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
     readObjects: manifestObjects,
     find: context.content.find,
     supplyChart: chartSupplier(context.content, context.clock, dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s),
-    placeOf: (kind, name) => ({
+    locationOf: (kind, name) => ({
       path: manifestPath(manifestDirectory(kind, dataDirectory), name),
       owner: ownerOf(name),
     }),

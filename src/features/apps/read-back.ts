@@ -27,7 +27,7 @@ export interface ReadBackOptions {
   /** Returns the path of a manifest in this machine's content store. */
   find(sha256: string): Promise<string | null>
   /** Returns the path at which k3s or k0s reads the manifest, and the name of its Addon or stack. */
-  placeOf(kind: KubernetesKind, name: string): { readonly path: string; readonly owner: string }
+  locationOf(kind: KubernetesKind, name: string): { readonly path: string; readonly owner: string }
   readonly supplyChart: SupplyChart
   readonly clock: Clock
 }
@@ -169,7 +169,7 @@ export class ReadBack {
     const chart = kind === 'k3s' ? await readHelmChart(api, name) : null
     const releasedObjects =
       chart?.digest === undefined ? [] : (await releaseObjects(api, chart)).map(knownObjectOf)
-    return await findStrays(api, kind, this.#options.placeOf(kind, name).owner, [
+    return await findStrays(api, kind, this.#options.locationOf(kind, name).owner, [
       ...manifestObjects,
       ...releasedObjects,
     ])
@@ -206,7 +206,7 @@ export class ReadBack {
 
   /** Checks all due manifests, and then throws the first API error. A failed check keeps the previous state. */
   async check(server: ReadingServer): Promise<void> {
-    const { clock, placeOf: locationOf } = this.#options
+    const { clock, locationOf } = this.#options
     const errors: unknown[] = []
     const recordError = (error: unknown): void => void errors.push(error)
 
@@ -267,18 +267,18 @@ export class ReadBack {
 
   /** Whether the directory of k3s or k0s has this version of the manifest. */
   async #isInstalled({ name, sha256 }: TrackedApp, kind: KubernetesKind): Promise<boolean> {
-    return (await this.#checksums.sha256(this.#options.placeOf(kind, name).path)) === sha256
+    return (await this.#checksums.sha256(this.#options.locationOf(kind, name).path)) === sha256
   }
 
   async #triggerApply(app: TrackedApp, { kind, api }: ReadingServer): Promise<void> {
-    if (kind === 'k3s') await forgetAddon(api, this.#options.placeOf(kind, app.name).owner, app.sha256)
+    if (kind === 'k3s') await forgetAddon(api, this.#options.locationOf(kind, app.name).owner, app.sha256)
     await this.#touch(app, kind)
     app.isWantedAgain = false
     resetTimeouts(app)
   }
 
   async #touch(app: TrackedApp, kind: KubernetesKind): Promise<void> {
-    const { clock, placeOf: locationOf } = this.#options
+    const { clock, locationOf } = this.#options
     if (clock.monotonic() - app.touchedAt < TOUCH_INTERVAL_MS || !(await this.#isInstalled(app, kind))) return
     app.touchedAt = clock.monotonic()
     await lutimes(locationOf(kind, app.name).path, new Date(clock.now()), new Date(clock.now()))
@@ -289,7 +289,7 @@ export class ReadBack {
     storedPath: string,
     { kind, ...server }: ReadingServer,
   ): Promise<ManifestCheck> {
-    const { path, owner } = this.#options.placeOf(kind, app.name)
+    const { path, owner } = this.#options.locationOf(kind, app.name)
     return {
       ...server,
       owner,

@@ -137,7 +137,8 @@ export function startBackups(options: BackupOptions): Backups {
     },
     destinations() {
       const { usesDefault, schedule } = options.settings
-      const names = usesDefault || schedule !== null ? locations.external.places.map(({ name }) => name) : []
+      const names =
+        usesDefault || schedule !== null ? locations.external.destinations.map(({ name }) => name) : []
       return names.length > 0 && options.cluster()?.hasManagedDatastore ? names : []
     },
     isDrill: () => options.settings.isDrill,

@@ -40,7 +40,7 @@ export async function applyRetention(
 }
 
 export class ExternalCopies {
-  readonly places: readonly BackupDestination[]
+  readonly destinations: readonly BackupDestination[]
   readonly lacking: ReadonlyMap<BackupDestination, Map<string, BackupError>>
   readonly #local: BackupFolder
   readonly #retainCount: number
@@ -57,7 +57,7 @@ export class ExternalCopies {
     retainCount: number,
     context: Context,
   ) {
-    this.places = destinations
+    this.destinations = destinations
     this.lacking = new Map(destinations.map((destination) => [destination, new Map()]))
     this.#local = local
     this.#retainCount = retainCount
@@ -66,7 +66,7 @@ export class ExternalCopies {
   }
 
   async put(cluster: Cluster, backup: CheckedBackup): Promise<void> {
-    await Promise.all(this.places.map((destination) => this.#upload(destination, cluster, [backup])))
+    await Promise.all(this.destinations.map((destination) => this.#upload(destination, cluster, [backup])))
     // Allow an immediate retry of earlier failed uploads, because their backup destination may be reachable again.
     this.#retriedAt = Number.NEGATIVE_INFINITY
   }
@@ -90,7 +90,9 @@ export class ExternalCopies {
       for (const missingBackups of this.lacking.values()) {
         for (const name of missingBackups.keys()) if (!names.has(name)) missingBackups.delete(name)
       }
-      await Promise.all(this.places.map((destination) => this.#upload(destination, cluster, backupsToUpload)))
+      await Promise.all(
+        this.destinations.map((destination) => this.#upload(destination, cluster, backupsToUpload)),
+      )
     } catch (error) {
       this.#context.log('warn', 'backup.not-copied', { message: errorText(error) })
     } finally {

@@ -23,7 +23,7 @@ import { Luks, newPassphrase, RECOVERY_SLOT, type StoredBinding } from './luks.t
 const FULL_TEST_INTERVAL_MS = 24 * 3_600_000
 
 export interface BinderOptions {
-  readonly places: DiskPlaces
+  readonly paths: DiskPlaces
   clusterView(): Omit<ClusterView, 'tang'>
   /**
    * Returns the configured Tang servers, or null if the cloud-config is invalid. The disk then
@@ -56,8 +56,8 @@ export class Binder {
 
   constructor(options: BinderOptions) {
     this.#options = options
-    this.#luks = new Luks(options.places.device)
-    this.#clevis = new Clevis(options.places.run, options.signal)
+    this.#luks = new Luks(options.paths.device)
+    this.#clevis = new Clevis(options.paths.run, options.signal)
   }
 
   async reconcile(): Promise<DiskReport> {
@@ -110,7 +110,7 @@ export class Binder {
     clearKeySlot: number | undefined,
     needsClearKey: boolean,
   ): Promise<void> {
-    const { places: paths, log } = this.#options
+    const { paths, log } = this.#options
     const addsClearKey = needsClearKey && clearKeySlot === undefined
     const deletesClearKey = !needsClearKey && clearKeySlot !== undefined
     if (addsClearKey) await this.#luks.addClearKey(paths.passphrase)
@@ -148,7 +148,7 @@ export class Binder {
   async #verifyRecoverySlot(jwe: string): Promise<boolean> {
     if (this.#isRecentlyVerified(jwe)) return true
     try {
-      await this.#luks.open(RECOVERY_SLOT, await readFile(this.#options.places.passphrase, 'utf8'), null)
+      await this.#luks.open(RECOVERY_SLOT, await readFile(this.#options.paths.passphrase, 'utf8'), null)
       this.#verifiedAt.set(jwe, this.#options.clock.monotonic())
       return true
     } catch {
@@ -174,7 +174,7 @@ export class Binder {
    * necessary.
    */
   async #ensureBinding(server: UnlockServer, bindings: readonly StoredBinding[]): Promise<StoredBinding> {
-    const { clusterView, askOffer, places: paths, log } = this.#options
+    const { clusterView, askOffer, paths, log } = this.#options
     const { self } = clusterView()
     const { id, name, thumbprint } = server
     const tangOffer = isTang(server) ? await this.#clevis.offerOf(server) : null

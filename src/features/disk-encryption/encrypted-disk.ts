@@ -38,7 +38,7 @@ const INTERVAL_MAX_MS = 60_000
 const REBOOT_TEST_TIMEOUT_MS = 60_000
 
 export interface EncryptedDiskOptions
-  extends Pick<BinderOptions, 'places' | 'tang'>,
+  extends Pick<BinderOptions, 'paths' | 'tang'>,
     Pick<FeatureContext, 'self' | 'members' | 'send' | 'clock' | 'log'> {
   plan(): Plan | null
 }
@@ -56,7 +56,7 @@ export class EncryptedDisk {
 
   constructor(options: EncryptedDiskOptions) {
     this.#options = options
-    this.#keys = new TangKeys(options.places)
+    this.#keys = new TangKeys(options.paths)
     this.#binder = new Binder({
       ...options,
       clusterView: () => this.#clusterView(),

@@ -40,7 +40,7 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
 
   const disk = new EncryptedDisk({
     ...context,
-    places: diskPlaces('/'),
+    paths: diskPlaces('/'),
     plan: driver.plan,
     tang: () => encryptionOf('/')?.tang ?? null,
   })

@@ -40,7 +40,7 @@ async function localRepository(
     ?.find(await key(), claim)
   if (repository) return repository
   throw new VolumeError(
-    `${localStore.place()} cannot read the storage location (${store}) that contains the backup`,
+    `${localStore.locationName()} cannot read the storage location (${store}) that contains the backup`,
     'run the command on another server',
   )
 }

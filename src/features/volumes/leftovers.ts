@@ -56,7 +56,7 @@ async function listLocalClaims({ localStore, external, key }: BackupServer): Pro
   const lists = [localStore, ...external].map(async (store) =>
     store.claims(await key()).then(
       (names) => names.filter((name) => claimSchema.safeParse(name).success),
-      (error: unknown) => ({ name: store.place(), why: errorOf(error).message }),
+      (error: unknown) => ({ name: store.locationName(), why: errorOf(error).message }),
     ),
   )
   return (await Promise.all(lists)).flat()

@@ -270,7 +270,7 @@ export class Volumes {
 
   #view(): ClusterView {
     const { cluster, self } = this.#options.status()
-    const external = this.#stores().external.map((store) => store.place())
+    const external = this.#stores().external.map((store) => store.locationName())
     // The cluster's bucket is named by its URL. A former one no longer counts, because its owner may delete it.
     const isInUse = (location: string): boolean => !/^https?:/i.test(location) || external.includes(location)
     const taintRules = this.#options.rules().filter(({ taints }) => taints.length > 0)
@@ -289,7 +289,7 @@ export class Volumes {
       })),
       removed: removedMachines(this.#options.departed(), this.#options.members()),
       external: this.#options.datastore.isDrill() ? [] : external,
-      placesWithApp: (volume) => this.#apps.placesWithApp(volume)?.filter(isInUse) ?? null,
+      placesWithApp: (volume) => this.#apps.destinationsWithApp(volume)?.filter(isInUse) ?? null,
       everyMs: this.#options.everyMs(),
       now: this.#options.clock.now(),
     }

@@ -42,7 +42,7 @@ function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<s
       clock: { ...SYSTEM_CLOCK, monotonic: () => now, now: () => WRITTEN.getTime() + now + 1_000 },
     },
     supplyChart: () => null,
-    placeOf: () => ({ path, owner: 'shop' }),
+    locationOf: () => ({ path, owner: 'shop' }),
   })
   readBack.follow([{ name: 'shop', sha256: createHash('sha256').update(text).digest('hex') }])
   return {

@@ -64,7 +64,7 @@ function scenario(weed: string): void {
       },
       localStore: directoryStore('server', testDirectory(), () => 'a'),
       external: [bucket],
-      view: () => ({ ...server.view(), external: [bucket.place()] }),
+      view: () => ({ ...server.view(), external: [bucket.locationName()] }),
     }
   }
 

@@ -62,7 +62,7 @@ it('an older k3s from a fallback boot is refused although the refusal cannot be 
   const own = { program: { path: 'k3s', version: 'v1.35.1+k3s1', identity: null }, problem: null }
   const started = { role: 'server', name: 'ada', revision: 1, digest: '', target: null } as const
   const last = { ...started, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] }
-  expect(guard.inPlaceOf(own, undefined, last)).toMatchObject({
+  expect(guard.replacementFor(own, undefined, last)).toMatchObject({
     program: null,
     problem: { code: 'k3s.wrong-version' },
   })

@@ -154,7 +154,7 @@ export function parseFleetFile(source: ConfigFile): FleetFile {
 function issuesOf({ issues }: z.ZodError, document: ConfigDocument): ConfigIssue[] {
   const unknownKeyIssues = issues.flatMap((issue) =>
     (issue.code === 'unrecognized_keys' ? issue.keys.slice(0, 1) : []).map((key) => ({
-      ...document.place([...issue.path, key]),
+      ...document.locationOf([...issue.path, key]),
       message: 'unknown key',
       hint: issue.message,
     })),
@@ -163,7 +163,7 @@ function issuesOf({ issues }: z.ZodError, document: ConfigDocument): ConfigIssue
   // A mistyped key also causes a less helpful error about a missing key.
   if (unknownKeyIssues.length > 0) return unknownKeyIssues
   return issues.map(({ path, message, input }) => ({
-    ...document.place(path),
+    ...document.locationOf(path),
     message: input === undefined ? 'is missing' : message,
     hint: EXAMPLE_HINT,
   }))
@@ -173,7 +173,7 @@ function nameIssues(fleet: FleetFile['fleet'], document: ConfigDocument): Config
   const issues: ConfigIssue[] = []
 
   const addIssue = (path: readonly PropertyKey[], message: string, hint: string): void =>
-    void issues.push({ ...document.place(path), message, hint })
+    void issues.push({ ...document.locationOf(path), message, hint })
 
   const listedSites = new Set<string>()
   for (const [index, wave] of fleet.waves.entries()) {

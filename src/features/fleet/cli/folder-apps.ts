@@ -116,7 +116,7 @@ async function loadApp(name: string, layers: readonly AppLayer[], reader: Folder
   const values: string[] = []
   for (const layer of layers) values.push(...(await loadValues(layer, origin, reader)))
 
-  const app = { name, namespace, location: reader.file.document.place(lastPath) }
+  const app = { name, namespace, location: reader.file.document.locationOf(lastPath) }
   if ('text' in loaded) {
     const input = [origin, options, namespace]
     const namespaced = await reader.load(keyPathOf('source'), input, () =>

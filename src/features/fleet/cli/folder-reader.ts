@@ -45,7 +45,7 @@ export class FolderReader {
   }
 
   mistake(keyPath: KeyPath, message: string, hint: string): ConfigError {
-    const location = this.file.document.place(keyPath)
+    const location = this.file.document.locationOf(keyPath)
     return new ConfigError([{ ...location, message: withKeyNames(message), hint: withKeyNames(hint) }])
   }
 }

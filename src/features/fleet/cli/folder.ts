@@ -148,7 +148,7 @@ function loadSettings({ layers }: PlacedSite, reader: FolderReader): ClusterFile
     const issues = error.faults.map((issue) => {
       const path = inlinePaths.get(issue.file ?? '')
       const nestedKeys = issue.key?.split('.').slice(1) ?? []
-      return path === undefined ? issue : { ...issue, ...document.place([...path, ...nestedKeys]) }
+      return path === undefined ? issue : { ...issue, ...document.locationOf([...path, ...nestedKeys]) }
     })
     throw new ConfigError(issues)
   }

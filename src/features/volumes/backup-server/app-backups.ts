@@ -90,7 +90,7 @@ export class AppBackups {
     this.#datastore = datastore
   }
 
-  readonly placesWithApp = (volume: LocalVolume): string[] | null =>
+  readonly destinationsWithApp = (volume: LocalVolume): string[] | null =>
     this.#saved &&
     Object.entries(this.#saved).flatMap(([destination, { volumes }]) =>
       volumes.includes(this.#keyOf(volume)) ? destination : [],

@@ -85,10 +85,10 @@ export async function backUp(
 }
 
 const copyStateIn = (store: Store, copies: readonly Copy[]): Copy => ({
-  place: store.place(),
+  place: store.locationName(),
   checkedAt: null,
   damage: null,
-  ...copies.find(({ place }) => place === store.place()),
+  ...copies.find(({ place }) => place === store.locationName()),
   fault: null,
 })
 
@@ -121,7 +121,7 @@ export async function copyOffSite(
     const sourceRepository = await findNewest(server.localStore, limitedJob)
     if (sourceRepository === null) {
       throw new VolumeError(
-        `${server.localStore.place()} no longer has the volume’s newest backup`,
+        `${server.localStore.locationName()} no longer has the volume’s newest backup`,
         `run \`muster volume save ${claim}\` to create a new backup`,
       )
     }
@@ -154,8 +154,10 @@ export async function copyOffSite(
     )
   }
 
-  for (const store of server.external.filter(({ place }) => server.view().external.includes(place()))) {
-    job.report(`copying it to ${store.place()}`)
+  for (const store of server.external.filter(({ locationName: place }) =>
+    server.view().external.includes(place()),
+  )) {
+    job.report(`copying it to ${store.locationName()}`)
     const copying = withDeadline(server, transferMs(volume), job.signal, (deadline) =>
       whileResponding(server, store, claim, deadline, (signal) => copyTo(store, signal)),
     )
@@ -202,7 +204,7 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
   await server.key()
   const repository = await ownRepository(server, volume, job)
 
-  const progressText = `saving it to ${server.localStore.place()}`
+  const progressText = `saving it to ${server.localStore.locationName()}`
   job.report(progressText)
   const snapshotInfo = {
     ...(await reserveNextSerial(server, volume, job.signal)),

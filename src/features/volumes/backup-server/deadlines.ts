@@ -83,7 +83,7 @@ export function whileResponding<T>(
         () => failures + 1,
       )
     }
-    return new VolumeError(`${store.place()} has stopped responding`, TIMEOUT_HINT)
+    return new VolumeError(`${store.locationName()} has stopped responding`, TIMEOUT_HINT)
   }
 
   return withWatchdog(signal, watch, abandoning(task))

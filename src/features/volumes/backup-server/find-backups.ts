@@ -37,7 +37,7 @@ export async function backupsHere(
           ...snapshot,
           server: server.view().self,
           store: store.kind,
-          place: store.place(),
+          place: store.locationName(),
         }))
 
       try {
@@ -49,7 +49,7 @@ export async function backupsHere(
         return { backups: withLocation(await withDeadline(server, LIST_TIMEOUT_MS, ended, list)), silent: [] }
       } catch (error) {
         return {
-          ...failedListing(store.place(), error),
+          ...failedListing(store.locationName(), error),
           backups: error instanceof IncompleteListing ? withLocation(error.readable) : [],
         }
       }

@@ -75,7 +75,7 @@ export class HeldClaims {
 
 /** Whether this server's repository has just failed its check. The next attempt is then left to the other servers. */
 function hasJustFoundDamage({ localStore, clock }: BackupServer, { record }: LocalVolume): boolean {
-  const copy = record?.copies.find(({ place }) => place === localStore.place())
+  const copy = record?.copies.find(({ place }) => place === localStore.locationName())
   if (copy?.damage == null || copy.checkedAt === null) return false
   return Math.abs(clock.now() - copy.checkedAt) < DAMAGED_RETRY_INTERVAL_MS
 }

@@ -46,7 +46,7 @@ export async function ownRepository(
   } catch (error) {
     log('info', 'volume.chunker-unknown', {
       claim,
-      place: localStore.place(),
+      place: localStore.locationName(),
       message: errorOf(error).message,
     })
   }
@@ -60,7 +60,11 @@ export async function ownRepository(
         )
       }
     } catch (error) {
-      log('info', 'volume.chunker-unknown', { claim, place: store.place(), message: errorOf(error).message })
+      log('info', 'volume.chunker-unknown', {
+        claim,
+        place: store.locationName(),
+        message: errorOf(error).message,
+      })
     }
   }
 
@@ -71,7 +75,10 @@ export async function ownRepository(
 
 function withServerName({ localStore }: BackupServer, error: unknown): VolumeError {
   const { message, hint } = errorOf(error)
-  return new (error instanceof NoRoom ? NoRoom : VolumeError)(`on ${localStore.place()}, ${message}`, hint)
+  return new (error instanceof NoRoom ? NoRoom : VolumeError)(
+    `on ${localStore.locationName()}, ${message}`,
+    hint,
+  )
 }
 
 export const isCheckDue = ({ clock }: BackupServer, { checkedAt }: Copy): boolean =>
@@ -118,7 +125,7 @@ async function prune(
     await server.tools.forgetAndPrune(repository, ids, isLowOnSpace, jobContext)
   } catch (error) {
     jobContext.signal.throwIfAborted()
-    server.log('warn', 'volume.not-pruned', { place: store.place(), message: errorOf(error).message })
+    server.log('warn', 'volume.not-pruned', { place: store.locationName(), message: errorOf(error).message })
   }
 }
 
@@ -138,7 +145,7 @@ export async function maintain(
   const isDamaged = copy.damage !== null
   if (!isLastCopy && !isCheckDue(server, copy) && !(isDamaged && jobContext.isUrgent)) return copy
 
-  jobContext.report(`reading it back from ${store.place()}`)
+  jobContext.report(`reading it back from ${store.locationName()}`)
   try {
     // If the repository is known to be damaged, read all its data, because a random sample could miss the damage.
     await server.tools.readBack(repository, isDamaged || isLastCopy ? 100 : READ_BACK_PERCENT, jobContext)

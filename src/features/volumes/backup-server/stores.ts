@@ -22,7 +22,7 @@ import { type Pace, removeTree } from '../tools.ts'
 export interface Store {
   readonly kind: Found['store']
   /** The backup location's display name. */
-  place(): string
+  locationName(): string
   /** Lists the repositories as `NAMESPACE/NAME`. */
   claims(key: string): Promise<string[]>
   /**
@@ -93,7 +93,7 @@ export function directoryStore(
 
   return {
     kind,
-    place: displayName,
+    locationName: displayName,
     find,
     async claims(key) {
       const baseRepository = await find(key, '')
@@ -155,7 +155,7 @@ export function bucketStore(options: S3Options): Store {
 
   return {
     kind: 'bucket',
-    place: () => destination.name,
+    locationName: () => destination.name,
     claims: (key) => listClaimFolders((subpath) => destination.foldersIn(pathOf(key, subpath))),
     find: (key, claim) =>
       locate(key, claim).then(({ repository, isThere: exists }) => (exists ? repository : null)),

@@ -25,14 +25,14 @@ export interface MachineEnvironment {
   readonly service: Variables
   readonly warnings: readonly HostProblem[]
   /** Returns where a variable's value comes from, or null if only the process' environment has it. */
-  placeOf(name: string): SourceLocation | null
+  locationOf(name: string): SourceLocation | null
 }
 
 interface EnvironmentFile {
   /** The variables that PAM or systemd take from the file. */
   readonly exact: Assignments
   readonly outbound: Record<string, string>
-  readonly places: Map<string, SourceLocation>
+  readonly locations: Map<string, SourceLocation>
   readonly warnings: HostProblem[]
 }
 
@@ -50,14 +50,16 @@ export function machineEnvironment(env: Variables, root = '/'): MachineEnvironme
     outbound: outboundVariables(processVariables, serviceFile.outbound, loginFile.outbound),
     service: { ...Object.fromEntries(musterVariables), ...env },
     warnings: [...serviceFile.warnings, ...loginFile.warnings],
-    placeOf: (name) =>
-      name in processVariables ? null : (serviceFile.places.get(name) ?? loginFile.places.get(name) ?? null),
+    locationOf: (name) =>
+      name in processVariables
+        ? null
+        : (serviceFile.locations.get(name) ?? loginFile.locations.get(name) ?? null),
   }
 }
 
 function readEnvironmentFile(format: FileFormat, root: string): EnvironmentFile {
   const path = join(root, format.path)
-  const file: EnvironmentFile = { exact: new Map(), outbound: {}, places: new Map(), warnings: [] }
+  const file: EnvironmentFile = { exact: new Map(), outbound: {}, locations: new Map(), warnings: [] }
 
   let bytes: Buffer
   try {
@@ -81,7 +83,7 @@ function readEnvironmentFile(format: FileFormat, root: string): EnvironmentFile 
 
     if (value === null) continue
     if (OUTBOUND_NAMES.includes(name)) file.outbound[name] = value
-    file.places.set(name, { file: path, line })
+    file.locations.set(name, { file: path, line })
   }
   return { ...file, exact }
 }

@@ -697,7 +697,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       const revision = index === 0 ? spec : prepare
       const usesOsBinary = previousStart !== null && revision.settings.version === null
       const fallback = usesOsBinary
-        ? this.#fallback.inPlaceOf(prepared, preparations[2], previousStart)
+        ? this.#fallback.replacementFor(prepared, preparations[2], previousStart)
         : null
       return (
         fallback ?? replacements[index]?.prepared ?? unlessOlderMinor(kind, prepared, revision, previousStart)

@@ -20,7 +20,7 @@ const BLOCKS_PER_FILE_MAX = 2 ** 28
  */
 interface BlockRun {
   readonly first: number
-  readonly place: number
+  readonly location: number
   count: number
 }
 
@@ -69,13 +69,13 @@ export class BlockIndex {
       const location = this.#locations[this.#findBucket(idAt(firstBlock).readUInt32BE())] ?? 0
       const run = runs.at(-1)
       const continuesRun =
-        run !== undefined && firstBlock - run.first === run.count && location - run.place === run.count
+        run !== undefined && firstBlock - run.first === run.count && location - run.location === run.count
       if (continuesRun && run.count < STEP_BLOCKS) run.count += 1
-      else if (location !== 0) runs.push({ first: firstBlock, place: location, count: 1 })
+      else if (location !== 0) runs.push({ first: firstBlock, location, count: 1 })
     }
 
     await this.#forEachFile(async (file, baseLocation) => {
-      for (const { first: firstBlock, place: location, count } of runs) {
+      for (const { first: firstBlock, location, count } of runs) {
         if (location < baseLocation || location >= baseLocation + BLOCKS_PER_FILE_MAX) continue
         const part = bytes.subarray(firstBlock * BLOCK_BYTES, (firstBlock + count) * BLOCK_BYTES)
         await file.read(part, 0, part.length, (location - baseLocation) * BLOCK_BYTES)

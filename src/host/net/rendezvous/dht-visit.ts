@@ -45,8 +45,8 @@ export interface VisitOptions extends ProxyAccess {
   /** This machine's identity keys for the adjacent days, whose entries are left out of the results. */
   readonly former: readonly PrivateKey[]
   /** The DHT key under which this machine publishes its addresses. */
-  readonly place: Uint8Array
-  readonly places: readonly Uint8Array[]
+  readonly publishKey: Uint8Array
+  readonly lookupKeys: readonly Uint8Array[]
   readonly localAddresses: readonly Multiaddr[]
   readonly isInside: IsClusterInternal
   readonly signal: AbortSignal
@@ -106,7 +106,7 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
     // least one of them then finds the other.
     announcedAddresses = advertised
     const publishing =
-      advertised.length === 0 ? 0 : publishProviderRecord(node.services.dht, options.place, signal)
+      advertised.length === 0 ? 0 : publishProviderRecord(node.services.dht, options.publishKey, signal)
     // Our addresses are now in the DHT record, so hide them from libp2p again. libp2p would otherwise also send them in
     // its identify protocol, and DHT servers forget addresses learned that way after 15 minutes.
     announcedAddresses = []
@@ -114,7 +114,7 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
 
     const localPeerIds = [options.key, ...options.former].map(peerIdFromPrivateKey)
     const answers = await Promise.all(
-      options.places.map((dhtKey) => findProviders(node.services.dht, dhtKey, localPeerIds, signal)),
+      options.lookupKeys.map((dhtKey) => findProviders(node.services.dht, dhtKey, localPeerIds, signal)),
     )
 
     const advertisedTexts = new Set(advertised.map(String))

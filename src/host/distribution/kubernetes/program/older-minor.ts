@@ -64,7 +64,7 @@ export class FallbackGuard {
    * Chooses a replacement if the k3s or k0s binary in the OS image would downgrade Kubernetes. Returns the previously
    * used binary, an error if that binary is unavailable, or null if no replacement is needed.
    */
-  inPlaceOf(
+  replacementFor(
     osBinary: PreparedProgram,
     previousBinary: PreparedProgram | undefined,
     previousStart: LastStart,

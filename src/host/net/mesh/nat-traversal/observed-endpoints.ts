@@ -53,7 +53,7 @@ export class ObservedEndpoints {
 }
 
 interface AddressReport {
-  readonly place: string
+  readonly address: string
   readonly at: number
   readonly former: string | null
 }
@@ -69,7 +69,7 @@ class LatestByObserver {
     if (address === null) return
     const previous = this.#reports.get(peer) ?? null
     const former =
-      previous === null || previous.place === address ? (previous?.former ?? null) : previous.place
+      previous === null || previous.address === address ? (previous?.former ?? null) : previous.address
     this.#reports.delete(peer)
 
     // Peers report our public `ip:port`. When it changes, drop the reports of the old value (`former`) once a second
@@ -78,17 +78,17 @@ class LatestByObserver {
     const isConfirmed =
       former !== null && [...this.#reports.values()].some((report) => report.former === former)
     const outdatedReports = [...this.#reports].filter(
-      ([, report]) => report.place === former && report.at < now,
+      ([, report]) => report.address === former && report.at < now,
     )
     if (isConfirmed || outdatedReports.length === 1)
       for (const [observer] of outdatedReports) this.#reports.delete(observer)
 
-    setBounded(this.#reports, peer, { place: address, at: now, former }, OBSERVERS_MAX)
+    setBounded(this.#reports, peer, { address, at: now, former }, OBSERVERS_MAX)
   }
 
   all(now: number): string[] {
     for (const [peer, { at }] of this.#reports) if (now - at > KEPT_MS) this.#reports.delete(peer)
-    return [...this.#reports.values()].map(({ place: address }) => address)
+    return [...this.#reports.values()].map(({ address }) => address)
   }
 }
 

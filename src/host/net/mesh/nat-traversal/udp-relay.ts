@@ -30,7 +30,7 @@ interface RelayClient {
   readonly share: RelayShare
   /** The lookup key of the client to which the UDP relay forwards this client's datagrams. */
   readonly other: string
-  place: RelayClientAddress | null
+  address: RelayClientAddress | null
   heardAt: number
 }
 
@@ -74,7 +74,7 @@ export class UdpRelay {
       ticket,
       share,
       other: clientKey(peer, owner),
-      place: null,
+      address: null,
       heardAt: now,
     }
     this.#clients.set(key, client)
@@ -88,7 +88,7 @@ export class UdpRelay {
 
     client.heardAt = now
     this.#forgetAddress(client)
-    client.place = address
+    client.address = address
     this.#byAddress.set(addressKey(address), client)
   }
 
@@ -98,7 +98,7 @@ export class UdpRelay {
     const receiver = client === undefined ? null : this.#findReceiver(client, now)
     if (client === undefined || receiver === null) return null
 
-    if (client.share.mayPass(bytes)) return receiver.place
+    if (client.share.mayPass(bytes)) return receiver.address
     this.#options.count('network.lane.refused')
     return null
   }
@@ -115,7 +115,7 @@ export class UdpRelay {
     this.#forgetAddress(client)
   }
 
-  #forgetAddress({ ticket, place: address }: RelayClient): void {
+  #forgetAddress({ ticket, address }: RelayClient): void {
     const key = address === null ? '' : addressKey(address)
     if (this.#byAddress.get(key)?.ticket === ticket) this.#byAddress.delete(key)
   }
