@@ -91,7 +91,7 @@ export function overHttps(cluster: ClusterAccess): DaemonTransport {
   ): Promise<IncomingMessage> {
     const criteria: MemberCriteria = {
       bound: member,
-      whyNot: (id) =>
+      rejectionReason: (id) =>
         request.route.needsServer && !cluster.isServer(id)
           ? 'is an agent, and only servers can answer this'
           : null,
@@ -178,7 +178,7 @@ function sendHttpRequest(
 
 interface MemberCriteria {
   readonly bound: BoundMember | null
-  whyNot(id: NodeId): string | null
+  rejectionReason(id: NodeId): string | null
 }
 
 interface ReachedMember {
@@ -274,7 +274,7 @@ async function connectTls(
   { isMember, outbound = {} }: ClusterAccess,
   credentials: KeyCredentials,
   address: MemberAddress,
-  { bound, whyNot }: MemberCriteria,
+  { bound, rejectionReason: whyNot }: MemberCriteria,
   cancelSignal: AbortSignal,
 ): Promise<ReachedMember> {
   const { host, port, relayTo } = address

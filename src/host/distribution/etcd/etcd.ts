@@ -197,7 +197,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     return this.#memberConfig(spec)
   }
 
-  async whyRestart(spec: EtcdSpec, config: EtcdMemberConfig): Promise<string | null> {
+  async restartReason(spec: EtcdSpec, config: EtcdMemberConfig): Promise<string | null> {
     const { args } = this.service
     const isSame = isSameMember(args, etcdArguments(config, this.#restartBootstrap(spec)))
     if (!isSame || args.includes(FORCE_NEW_CLUSTER)) return 'it runs with another name, address or port'
@@ -259,7 +259,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     return isPromoted
   }
 
-  async whyEnd(spec: EtcdSpec, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<null> {
+  async stopReason(spec: EtcdSpec, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<null> {
     // Report why etcd last exited until etcd works again. A member that is still joining counts as working as soon as
     // it responds.
     const isJoining = spec.action === 'join' && observed.memberState !== 'unknown'

@@ -326,7 +326,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return { ...context, program, isSubstitute, started, alike: [null, context.version].map(digestWith) }
   }
 
-  async whyRestart(spec: KubernetesOrder, desired: DesiredBinaryStart): Promise<string | null> {
+  async restartReason(spec: KubernetesOrder, desired: DesiredBinaryStart): Promise<string | null> {
     const { program, machine } = desired
     const previousStart = lastStart(this.#paths.state)
     const now = performance.now()
@@ -465,7 +465,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return target !== null && this.#distro.promote(observed, target)
   }
 
-  async whyEnd(
+  async stopReason(
     spec: KubernetesOrder,
     desired: DesiredBinaryStart,
     observed: ClusterObservation,

@@ -70,7 +70,7 @@ export interface DatastoreBackend<Spec extends MemberOrder, Desired> {
    * Returns the reason why the process must restart, or null if no restart is needed. Throws if the process could not
    * be started again, so that the caller leaves it running.
    */
-  whyRestart(spec: Spec, desired: Desired): Promise<string | null>
+  restartReason(spec: Spec, desired: Desired): Promise<string | null>
   /** Prepares to start etcd, k3s or k0s, and returns the command to run. Null means that the caller must try again. */
   start(spec: Spec, desired: Desired): Promise<Launch | null>
 
@@ -83,7 +83,7 @@ export interface DatastoreBackend<Spec extends MemberOrder, Desired> {
    * Checks the running etcd, k3s or k0s and reports its problems. Returns a reason to stop it, or null if there is
    * none.
    */
-  whyEnd(spec: Spec, desired: Desired, observed: ClusterObservation): Promise<string | null>
+  stopReason(spec: Spec, desired: Desired, observed: ClusterObservation): Promise<string | null>
   /** Whether this node has fully joined the cluster. The periodic tasks in `maintain` run only after that. */
   isJoined(spec: Spec, observed: ClusterObservation): boolean
   /** Runs periodic tasks, such as removing departed nodes. Returns whether more work is pending. */

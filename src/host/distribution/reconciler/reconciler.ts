@@ -163,7 +163,7 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
     await this.#ensureOwnData(spec)
     const desired = await this.#backend.desired(spec)
     if (service.isRunning) {
-      const reason = await this.#backend.whyRestart(spec, desired)
+      const reason = await this.#backend.restartReason(spec, desired)
       if (reason === null) return this.#observe(spec, desired)
       this.#loop.throwIfSuperseded(spec)
       await this.#stopService(reason)
@@ -257,7 +257,7 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
       }
     }
 
-    const reason = await backend.whyEnd(spec, desired, observed)
+    const reason = await backend.stopReason(spec, desired, observed)
     if (reason !== null) {
       this.#loop.throwIfSuperseded(spec)
       await this.#stopService(reason)

@@ -113,7 +113,7 @@ export class BootcTool implements SlotTool {
     // bootc has no step that marks a boot as successful. greenboot, if installed, does that after its own checks.
   }
 
-  async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
+  async fallbackCause({ slot }: ArmedSlot): Promise<FallbackCause | null> {
     return deploymentFailure(this.#shell, slot, await this.observe())
   }
 

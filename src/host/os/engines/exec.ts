@@ -77,7 +77,7 @@ export class ExecTool implements SlotTool {
     return { booted: booted.slot, next, slots }
   }
 
-  async why(): Promise<FallbackCause | null> {
+  async fallbackCause(): Promise<FallbackCause | null> {
     return (await this.#call('status', {}, statusSchema, QUESTION_MS)).fallback
   }
 

@@ -133,7 +133,7 @@ export class FlatcarTool implements SlotTool {
     await removeDurably(this.#savedStatePath)
   }
 
-  async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
+  async fallbackCause({ slot }: ArmedSlot): Promise<FallbackCause | null> {
     const { partitions } = await this.#readPartitions()
     const trialPartition = partitions.find(({ label }) => label === slot)
     if (trialPartition === undefined || trialPartition.tries > 0 || trialPartition.successful) return null

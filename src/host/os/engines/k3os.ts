@@ -93,7 +93,7 @@ export class K3osTool implements SlotTool {
     // On k3OS, a successful boot does not have to be confirmed, because the booted version is already the default.
   }
 
-  async why(): Promise<FallbackCause | null> {
+  async fallbackCause(): Promise<FallbackCause | null> {
     return null
   }
 

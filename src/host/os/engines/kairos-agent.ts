@@ -103,7 +103,7 @@ export class KairosAgentTool implements SlotTool {
     // There is nothing to do, because Kairos marks every boot as successful as soon as userspace starts.
   }
 
-  async why(): Promise<FallbackCause | null> {
+  async fallbackCause(): Promise<FallbackCause | null> {
     if (this.#isUki) {
       const exhaustedEntry = (await this.#listDirectory(ENTRIES_DIRECTORY)).find((entry) =>
         /^active\+0/.test(entry),

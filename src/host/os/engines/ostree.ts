@@ -83,7 +83,7 @@ export class OstreeTool implements SlotTool {
     // With OSTree, a successful boot does not have to be confirmed, because the deployment is already the default.
   }
 
-  async why(): Promise<FallbackCause | null> {
+  async fallbackCause(): Promise<FallbackCause | null> {
     const stamp = await this.#shell.read('/boot/ostree/finalize-failure.stamp')
     return stamp === null
       ? null

@@ -99,7 +99,7 @@ export class RaucTool implements SlotTool {
     await runOrThrow(this.#shell, 'rauc', ['status', ...this.#options, 'mark-good'])
   }
 
-  async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
+  async fallbackCause({ slot }: ArmedSlot): Promise<FallbackCause | null> {
     const { primary, slots } = await this.#status()
     if (slots.find(({ name }) => name === slot)?.details.boot_status === 'bad') {
       return { reason: 'died', evidence: `rauc marked ${slot} as bad: it did not finish booting` }

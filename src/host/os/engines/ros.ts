@@ -59,7 +59,7 @@ export class RosTool implements SlotTool {
     // On RancherOS, a successful boot does not have to be confirmed, because the booted version is already the default.
   }
 
-  async why(): Promise<FallbackCause | null> {
+  async fallbackCause(): Promise<FallbackCause | null> {
     return null
   }
 

@@ -104,7 +104,7 @@ export class RpmOstreeTool implements SlotTool {
     // rpm-ostree needs no confirmation of a successful boot, because the booted deployment is already the default.
   }
 
-  async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
+  async fallbackCause({ slot }: ArmedSlot): Promise<FallbackCause | null> {
     return deploymentFailure(this.#shell, slot, await this.observe())
   }
 

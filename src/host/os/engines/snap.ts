@@ -104,7 +104,7 @@ export class SnapTool implements SlotTool {
     // There is nothing to do, because snapd marks the boot as successful when it starts.
   }
 
-  async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
+  async fallbackCause({ slot }: ArmedSlot): Promise<FallbackCause | null> {
     const changes = await runOrThrow(this.#shell, 'snap', ['changes'])
     const failedChange = changes
       .split('\n')

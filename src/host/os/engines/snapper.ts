@@ -207,7 +207,7 @@ export class SnapperTool implements SlotTool {
     // The boot does not have to be confirmed, because the booted btrfs snapshot is already the default.
   }
 
-  async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
+  async fallbackCause({ slot }: ArmedSlot): Promise<FallbackCause | null> {
     // If openSUSE's health-checker is installed (`confirmsItself`), assume that it rolled back the upgrade. muster
     // cannot verify this, because health-checker 1.13 with systemd-boot clears its state after the next healthy boot.
     if (!this.declares.confirmsItself) return null

@@ -85,7 +85,7 @@ export class TalosTool implements SlotTool {
     // There is nothing to do, because Talos marks the boot as successful by itself.
   }
 
-  async why(): Promise<FallbackCause | null> {
+  async fallbackCause(): Promise<FallbackCause | null> {
     return null
   }
 

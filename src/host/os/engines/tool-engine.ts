@@ -365,7 +365,7 @@ export class ToolEngine implements SlotEngine {
     // marks a partly written slot as bad. With a tool that reboots as soon as it selects an image (`armReboots`),
     // muster may have had no time to record the selection, so assume that it happened.
     const isSet = armed.isSet || this.declares.armReboots
-    const reportedCause = isSet ? await this.#tool.why(armed) : null
+    const reportedCause = isSet ? await this.#tool.fallbackCause(armed) : null
     const defaultCause = armed.isSet ? UNKNOWN_CAUSE : NEVER_ARMED_CAUSE
     const cause = reportedCause ?? defaultCause
     return { from: armed.digest, attempt: armed.attempt, ...cause }

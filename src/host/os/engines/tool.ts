@@ -66,7 +66,7 @@ export interface SlotTool {
   /** Marks the running trial boot as successful. */
   confirm(armed: ArmedSlot): Promise<void>
   /** Explains why the armed slot did not boot, or returns null if the update tool cannot tell. */
-  why(armed: ArmedSlot): Promise<FallbackCause | null>
+  fallbackCause(armed: ArmedSlot): Promise<FallbackCause | null>
   /** Makes the previous slot, `armed.from`, the default boot entry again. */
   rollback(armed: ArmedSlot, reason: string): Promise<void>
   /** Reboots the machine through the OS update tool. Only needed on systems without another way, such as Talos. */

@@ -59,7 +59,7 @@ function runningK3s(order: KubernetesOrder, output = '') {
   /** Returns the reason for a restart after a poll at this time. */
   const pollAt = (ms: number, observed: Partial<ClusterObservation> = {}): Promise<string | null> => {
     now.mockReturnValue(ms)
-    return backend.whyEnd(order, wanted, { ...NOTHING_OBSERVED, ...observed })
+    return backend.stopReason(order, wanted, { ...NOTHING_OBSERVED, ...observed })
   }
   return { backend, wanted, pollAt, problems: reconciler.problems }
 }

@@ -112,7 +112,7 @@ export class RealOstree implements TestMachine {
       rootOf: (slot) => ostree.rootOf(slot),
       confirm: () => ostree.confirm(),
       rollback: (armed) => ostree.rollback(armed),
-      why: async ({ slot }) => deploymentFailure(this.shell, slot, await ostree.observe()),
+      fallbackCause: async ({ slot }) => deploymentFailure(this.shell, slot, await ostree.observe()),
       stage: async ({ digest }) => {
         await this.machine.sh('ostree pull fedora "stable@$0"; ostree admin deploy --stage "$0"', digest)
         return digest

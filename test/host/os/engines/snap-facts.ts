@@ -16,7 +16,7 @@ export function snapFacts(name: string, start: () => Promise<Shell>): void {
       slots: [slot(1), slot(2)],
     })
     const armed = { attempt: 1, digest: 'pc-kernel=4', slot: 'pc-kernel=4', from: 'pc-kernel=1' }
-    expect(await tool.why(armed)).toMatchObject({
+    expect(await tool.fallbackCause(armed)).toMatchObject({
       reason: 'died',
       evidence: expect.stringContaining('rollback across reboot'),
     })
