@@ -157,7 +157,7 @@ export function enterGeneration(step: Step, generation: ClusterGeneration, newRo
   Object.assign(state, startOfGeneration(now, newRoot))
   // A concurrent `muster recover` must not use answers from the previous generation. They show the other survivors as
   // unable to vote, so the command would propose a second recovery.
-  state.recover.words.clear()
+  state.recover.answers.clear()
 
   // Let the node take part in the cluster again if `muster recover` has fixed what stopped it. That includes a removed
   // node, because the recovered plan may still list it as a member.

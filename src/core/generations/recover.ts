@@ -44,7 +44,7 @@ import {
 import type { Draft, NextGeneration, RecoverState, SurveyAnswer, SurveyRequest } from './state.ts'
 import type { GenerationProposal, RecoverySurvey, SurveyNode } from './survey.ts'
 
-export const startRecover = (): RecoverState => ({ asked: [], words: new Map(), drafts: new Map() })
+export const startRecover = (): RecoverState => ({ asked: [], answers: new Map(), drafts: new Map() })
 
 /** How many recovery proposals are kept. An operator may do several dry runs before confirming one. */
 const RECOVERY_DRAFTS_MAX = 8
@@ -58,7 +58,7 @@ export function takeSurvey(
   const { state } = step
   const generationId = generationOf(state)
   const { recover } = state
-  if (recover.asked.length === 0) recover.words.clear()
+  if (recover.asked.length === 0) recover.answers.clear()
 
   const author = redactedAuthor({ who, why: reason })
   const by = { who: author.who.slice(0, 64), where: state.id, why: author.why?.slice(0, 256) ?? null }
@@ -107,7 +107,7 @@ export function handleSurveyAnswer(step: Step, from: NodeId, message: MessageOf<
   if (committed === null || message.era !== committed.plan.era || state.recover.asked.length === 0) return
 
   const { kind: _, era: generationId, ...reply } = message
-  state.recover.words.set(from, reply)
+  state.recover.answers.set(from, reply)
   if (reply.plan.index > committed.index) {
     send(step, from, { kind: 'plan.pull', era: generationId, index: committed.index })
   }
@@ -136,8 +136,8 @@ function hasAllAnswers({ links, recover, durable }: NodeState): boolean {
   if (committed === null) return true
 
   const connected = committed.plan.members.filter(({ id }) => links.has(id))
-  const newestIndex = Math.max(-1, ...[...recover.words.values()].map(({ plan }) => plan.index))
-  return connected.every(({ id }) => recover.words.has(id)) && newestIndex <= committed.index
+  const newestIndex = Math.max(-1, ...[...recover.answers.values()].map(({ plan }) => plan.index))
+  return connected.every(({ id }) => recover.answers.has(id)) && newestIndex <= committed.index
 }
 
 function buildScanReport(step: Step, { from, by }: SurveyRequest): RecoverySurvey {
@@ -153,7 +153,7 @@ function buildScanReport(step: Step, { from, by }: SurveyRequest): RecoverySurve
 
   const { plan } = committed
   // Ignore replies from non-members, because anyone with the token can reply.
-  const memberReplies = [...state.recover.words].filter(([id]) => memberOf(plan, id) !== undefined)
+  const memberReplies = [...state.recover.answers].filter(([id]) => memberOf(plan, id) !== undefined)
   const replies = new Map([...memberReplies, [state.id, localAnswer(state, committed)] as const])
 
   const existing = from === null ? existingProposal(state) : null

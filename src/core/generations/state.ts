@@ -42,6 +42,6 @@ export interface Draft {
 
 export interface RecoverState {
   asked: SurveyRequest[]
-  readonly words: Map<NodeId, SurveyAnswer>
+  readonly answers: Map<NodeId, SurveyAnswer>
   readonly drafts: Map<Digest, Draft>
 }

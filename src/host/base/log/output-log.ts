@@ -74,7 +74,7 @@ export class OutputLog {
   }
 
   /** Returns the most recent output, including output that was just rotated. */
-  lastWords(): string {
+  recentOutput(): string {
     return `${new OutputLog(`${this.path}.1`).tail(0)}${this.tail(0)}`.slice(-LOG_TAIL_BYTES)
   }
 }

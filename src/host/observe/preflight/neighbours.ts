@@ -9,7 +9,7 @@ export const REPORT_AFTER_MS = 30_000
 export const FORGET_MS = 30_000
 
 interface Neighbour {
-  word: NeighbourReport
+  report: NeighbourReport
   aheadMs: number
   /**
    * The monotonic time since which this peer's clock has differed too much from ours, or null. It is used to report
@@ -28,7 +28,7 @@ export class Neighbours {
     const aheadMs = report.now - wallMs
     const isSkewed = Math.abs(aheadMs) > CLOCK_SKEW_MAX_MS
     const skewedSince = isSkewed ? (this.#neighbours.get(peer)?.apartSince ?? now) : null
-    this.#neighbours.set(peer, { word: report, aheadMs, apartSince: skewedSince, heardAt: now })
+    this.#neighbours.set(peer, { report, aheadMs, apartSince: skewedSince, heardAt: now })
   }
 
   tried(peer: string, path: NeighbourPath, hasArrived: boolean, now: number): void {
@@ -51,7 +51,7 @@ export class Neighbours {
     for (const path of NEIGHBOUR_PATHS) this.#failures.delete(`${peer} ${path}`)
     const neighbour = this.#neighbours.get(peer)
     if (neighbour !== undefined)
-      this.#neighbours.set(peer, { ...neighbour, word: { ...neighbour.word, lost: [] } })
+      this.#neighbours.set(peer, { ...neighbour, report: { ...neighbour.report, lost: [] } })
   }
 
   isDoubted(peer: string): boolean {
@@ -74,13 +74,13 @@ export class Neighbours {
     for (const [peer, { heardAt: lastSeenAt }] of this.#neighbours)
       if (now - lastSeenAt > FORGET_MS) this.#neighbours.delete(peer)
     const sortedNeighbours = [...this.#neighbours].sort(([, a], [, b]) =>
-      a.word.name < b.word.name ? -1 : 1,
+      a.report.name < b.report.name ? -1 : 1,
     )
 
     const namesWhere = (test: (peer: string, neighbour: Neighbour) => boolean): string[] =>
       sortedNeighbours
         .filter(([peer, neighbour]) => test(peer, neighbour))
-        .map(([, { word: report }]) => report.name)
+        .map(([, { report }]) => report.name)
 
     const ufwRules = { udp: `allow ${port}/udp`, mesh: `allow in on ${interfaceName}` }
     const pathTexts = { udp: `to ${port}/udp`, mesh: `through the mesh (${interfaceName})` }
@@ -100,7 +100,7 @@ export class Neighbours {
         })
       }
 
-      const senders = namesWhere((_, { word: report }) => report.lost.includes(path))
+      const senders = namesWhere((_, { report }) => report.lost.includes(path))
       if (senders.length > 0) {
         problems.push({
           code: path === 'udp' ? 'firewall.udp-here' : 'firewall.mesh-here',
@@ -112,10 +112,7 @@ export class Neighbours {
       }
     }
 
-    for (const [
-      ,
-      { word: report, aheadMs, apartSince: skewedSince, heardAt: lastSeenAt },
-    ] of sortedNeighbours) {
+    for (const [, { report, aheadMs, apartSince: skewedSince, heardAt: lastSeenAt }] of sortedNeighbours) {
       if (skewedSince !== null && lastSeenAt - skewedSince >= REPORT_AFTER_MS) {
         problems.push({
           code: `clock.differs.${report.name}`,

@@ -46,7 +46,7 @@ export async function readGuardedCommandOutput(
     readFile(join(directory, logName.replace(/log$/, extension)), 'utf8').catch(() => null)
 
   const log = new OutputLog(join(directory, logName))
-  const text = log.lastWords()
+  const text = log.recentOutput()
   const isTruncated = log.size() + new OutputLog(`${log.path}.1`).size() > Buffer.byteLength(text)
 
   // Drop the first line of truncated output, because it may start in the middle of a secret and escape redaction.

@@ -212,7 +212,7 @@ class DetachedCommandRunner implements GuardedCommandRunner {
       exitCode === null
         ? 'the command did not finish: the machine lost power or crashed, or something killed the command'
         : `the command exited with code ${exitCode}`
-    const redactedOutput = this.#options.withoutSecrets(stripVTControlCharacters(log.lastWords()))
+    const redactedOutput = this.#options.withoutSecrets(stripVTControlCharacters(log.recentOutput()))
     const output = redactedOutput.replace(/\s+/g, ' ').trim()
     if (output === '') return summary
 
