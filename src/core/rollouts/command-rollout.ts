@@ -70,7 +70,7 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
     next: servers.length > 0 ? 'servers' : 'agents',
     order: remainingNodes,
     servers,
-    lacks: (id) => waitReasonOf(view, plan, id, acceptDowntime),
+    waitReasonOf: (id) => waitReasonOf(view, plan, id, acceptDowntime),
     under: [],
     unasked: [],
     patienceMs: plan.errand?.timeoutMs ?? 0,

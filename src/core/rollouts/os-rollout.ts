@@ -118,7 +118,7 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
     // Put machines whose retry has failed too at the end, so that they cannot keep blocking the others.
     order: [...waitingNodes].sort((a, b) => fallbackRank(a) - fallbackRank(b)),
     servers: firstToRollBack(os) === null ? servers : [],
-    lacks: waitReasonOf,
+    waitReasonOf,
     under: os.under.map(({ node }) => node),
     // Machines that the rollout has not reached may already run the new OS image, for example after a reinstall.
     unasked: waitingNodes.filter((id) => plan.act?.node !== id),
@@ -156,7 +156,7 @@ function isCanaryPending(view: StateAt, plan: Plan, id: NodeId): boolean {
 const localTimeText = ({ localTime }: Pick<OsReport, 'localTime'>): string =>
   localTime === undefined ? '' : `; its local time is ${localTime}`
 
-function waitReasonsFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['lacks'] {
+function waitReasonsFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['waitReasonOf'] {
   const { number, isBack, policy } = os
   const snapshotServer = firstToRollBack(os)
   const tooFewServersError = downtimeError(plan, policy)

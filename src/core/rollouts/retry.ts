@@ -27,7 +27,7 @@ export function retryingFirst(
   failedNodes: readonly NodeId[],
   strategy: RolloutStrategy,
 ): RolloutStrategy {
-  const { rollout, under: nodesInStep, lacks: waitReasonOf } = strategy
+  const { rollout, under: nodesInStep, waitReasonOf } = strategy
   const retriedNode = failedNodes.find(
     (id) => rollout.left.includes(id) && (nodesInStep.includes(id) || isAwaited(view, id)),
   )
@@ -38,7 +38,7 @@ export function retryingFirst(
     next: isServer(plan, retriedNode) ? 'servers' : 'agents',
     // A failed leader does not wait for the other servers.
     servers: [],
-    lacks: (id) =>
+    waitReasonOf: (id) =>
       id === retriedNode ? waitReasonOf(id) : `waits for the retry on ${nameOf(plan, retriedNode)}`,
   }
 }

@@ -28,7 +28,7 @@ export interface RolloutStrategy {
   /** The servers that the rollout still has to update. The leader updates itself only after all the others. */
   readonly servers: readonly NodeId[]
   /** Returns why a machine cannot start its rollout step yet, or null if it can. */
-  readonly lacks: (id: NodeId) => string | null
+  readonly waitReasonOf: (id: NodeId) => string | null
   /** The agents whose rollout step is in progress, and whose outcome the leader is watching. */
   readonly under: readonly NodeId[]
   /** The machines that the rollout has not reached yet. Any that turn out to be up to date are marked as done. */
@@ -49,7 +49,7 @@ export function nextOf(view: StateAt, plan: Plan, strategy: RolloutStrategy): No
 /** Returns why a machine must wait for its rollout step, or null if the step may start now. */
 export function waitsFor(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: NodeId): string | null {
   const isServerStep = isServer(plan, id)
-  const waitReason = strategy.lacks(id) ?? waitForOthersReason(plan, strategy, isServerStep)
+  const waitReason = strategy.waitReasonOf(id) ?? waitForOthersReason(plan, strategy, isServerStep)
   if (waitReason !== null) return waitReason
 
   const awaitedApps = appsAwaited(view.state, strategy.rollout.kind)

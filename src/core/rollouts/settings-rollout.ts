@@ -65,7 +65,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
     // Update healthy agents first, because a failure on a healthy agent clearly points to the new settings.
     order: [...servers, ...agents.filter(isHealthy), ...agents.filter((id) => !isHealthy(id))],
     servers,
-    lacks: (id) => {
+    waitReasonOf: (id) => {
       if (!isAlive(state, id, now)) return 'is unreachable, and follows once it is back'
       return isLeader(state) && reportOf(id)?.prepared !== number
         ? 'is downloading the files for the new settings'

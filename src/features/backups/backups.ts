@@ -128,8 +128,8 @@ export function startBackups(options: BackupOptions): Backups {
 
       // Find the backup destinations that may have the backup file, but still lack the container images that belong to
       // it.
-      const incompleteDestinations = [...locations.external.lacking].flatMap(([{ name }, missingBackups]) =>
-        missingBackups.has(backup.about.name) ? name : [],
+      const incompleteDestinations = [...locations.external.missingBackups].flatMap(
+        ([{ name }, missingBackups]) => (missingBackups.has(backup.about.name) ? name : []),
       )
       return backup.places.flatMap(({ name, verifiedAt }) =>
         verifiedAt === null || incompleteDestinations.includes(name) ? [] : name,

@@ -41,7 +41,7 @@ export async function applyRetention(
 
 export class ExternalCopies {
   readonly destinations: readonly BackupDestination[]
-  readonly lacking: ReadonlyMap<BackupDestination, Map<string, BackupError>>
+  readonly missingBackups: ReadonlyMap<BackupDestination, Map<string, BackupError>>
   readonly #local: BackupFolder
   readonly #retainCount: number
   readonly #images: Images
@@ -58,7 +58,7 @@ export class ExternalCopies {
     context: Context,
   ) {
     this.destinations = destinations
-    this.lacking = new Map(destinations.map((destination) => [destination, new Map()]))
+    this.missingBackups = new Map(destinations.map((destination) => [destination, new Map()]))
     this.#local = local
     this.#retainCount = retainCount
     this.#images = images
@@ -73,7 +73,7 @@ export class ExternalCopies {
 
   /** Uploads the backups that a destination has missed, for example while it was offline. */
   async retryMissing(cluster: Cluster): Promise<void> {
-    const intervalMs = this.lacking.values().some(({ size }) => size > 0)
+    const intervalMs = this.missingBackups.values().some(({ size }) => size > 0)
       ? RETRY_INTERVAL_MS
       : CHECK_INTERVAL_MS
     if (this.#isRetrying || this.#context.clock.monotonic() - this.#retriedAt < intervalMs) return
@@ -87,7 +87,7 @@ export class ExternalCopies {
       )
 
       const names = new Set(backupsToUpload.map(({ about }) => about.name))
-      for (const missingBackups of this.lacking.values()) {
+      for (const missingBackups of this.missingBackups.values()) {
         for (const name of missingBackups.keys()) if (!names.has(name)) missingBackups.delete(name)
       }
       await Promise.all(
@@ -107,7 +107,7 @@ export class ExternalCopies {
     backups: readonly CheckedBackup[],
   ): Promise<void> {
     const { log, clock } = this.#context
-    const missingBackups = this.lacking.get(destination) ?? new Map<string, BackupError>()
+    const missingBackups = this.missingBackups.get(destination) ?? new Map<string, BackupError>()
     const pending = [...backups].sort((a, b) => b.about.at - a.about.at)
     let isChanged = false
 
@@ -170,7 +170,7 @@ export class ExternalCopies {
         to: destination.name,
         message: failure.message,
       })
-      this.lacking.get(destination)?.set(about.name, failure)
+      this.missingBackups.get(destination)?.set(about.name, failure)
     }
   }
 }

@@ -18,7 +18,7 @@ import type { BackupCluster, BackupOptions } from './types.ts'
 
 export class PeerCopies {
   /** The backups that this server could not copy, by name. */
-  readonly lacking = new Map<string, BackupError>()
+  readonly missingBackups = new Map<string, BackupError>()
   readonly #options: BackupOptions
   readonly #locations: BackupPlaces
   readonly #defaultSchedule: DefaultSchedule
@@ -78,7 +78,7 @@ export class PeerCopies {
 
       const peers = this.#locations.peersOf(cluster)
       await this.#learnSchedule(peers)
-      this.lacking.clear()
+      this.missingBackups.clear()
 
       const lists = await Promise.all(
         peers.map(async (peer) => ({ peer, kept: await withListTimeout(peer.list()).catch(() => []) })),
@@ -124,10 +124,10 @@ export class PeerCopies {
       if (checked.id !== backup.id) throw new Error(`${peer.name} sent a different backup`)
       await local.put(checked, downloadPath)
       log('info', 'backup.copied', { name, from: peer.name })
-      this.lacking.delete(name)
+      this.missingBackups.delete(name)
     } catch (error) {
       log('warn', 'backup.not-copied', { name, from: peer.name, message: errorText(error) })
-      this.lacking.set(name, asBackupError(error))
+      this.missingBackups.set(name, asBackupError(error))
     } finally {
       await rm(downloadPath, { force: true })
     }

@@ -185,7 +185,7 @@ export class BackupSaver {
           why: 'it has not copied the backup',
           hint: `see \`muster logs ${name}\``,
         })),
-      ...[...this.#locations.external.lacking].flatMap(([{ name }, missingBackups]) => {
+      ...[...this.#locations.external.missingBackups].flatMap(([{ name }, missingBackups]) => {
         const error = missingBackups.get(header.name)
         return error === undefined ? [] : [{ name, why: error.message, hint: error.hint }]
       }),

@@ -109,9 +109,9 @@ export class ScheduledBackups {
         : overdueMs(schedule, summaries, this.#wallClockStartTime(), this.#clock.now())
 
     const missingCopies = new Map<{ readonly name: string }, ReadonlyMap<string, BackupError>>(
-      this.#locations.external.lacking,
+      this.#locations.external.missingBackups,
     )
-    missingCopies.set({ name: 'this server' }, this.#peers.lacking)
+    missingCopies.set({ name: 'this server' }, this.#peers.missingBackups)
     return [...backupProblems(overdueAgeMs, failure, missingCopies), ...(isUnscheduled ? [UNSCHEDULED] : [])]
   }
 

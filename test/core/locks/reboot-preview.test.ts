@@ -50,7 +50,7 @@ test('a rollout waits before updating a server if etcd has a voting member that 
       ...{ left: [goes], moved: [], holder: null, under: [], failed: [] },
     },
     ...{ next: 'servers', order: [goes], servers: [], under: [], unasked: [], patienceMs: 1 },
-    lacks: () => null,
+    waitReasonOf: () => null,
     errorOf: () => null,
     endOf: () => null,
   }

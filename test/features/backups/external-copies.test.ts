@@ -33,7 +33,7 @@ async function setUp(names: readonly string[], keep = 8) {
       count: () => undefined,
     },
   )
-  const problems = () => backupProblems(null, null, externalCopies.lacking)
+  const problems = () => backupProblems(null, null, externalCopies.missingBackups)
   const copiedNames = async () => (await place.list()).map(({ about }) => about.name).sort()
   return { directory, place, local, backups, externalCopies, problems, copiedNames }
 }

@@ -101,11 +101,11 @@ it('a server keeps nothing of another server’s damaged backup, and copies that
 
   await copies.catchUp()
   expect([await local.list(), readdirSync(work)]).toEqual([[], []])
-  expect(copies.lacking.get('first')?.message).toContain('checksum is wrong')
+  expect(copies.missingBackups.get('first')?.message).toContain('checksum is wrong')
 
   await third.put(made, made.path)
   await copies.catchUp()
-  expect([(await local.verify('first')).id, copies.lacking.size]).toEqual([made.id, 0])
+  expect([(await local.verify('first')).id, copies.missingBackups.size]).toEqual([made.id, 0])
 })
 
 it('a server keeps nothing of a valid backup that is not the one that the other server has listed', async () => {
@@ -117,7 +117,7 @@ it('a server keeps nothing of a valid backup that is not the one that the other 
 
   await copies.catchUp()
   expect([await local.list(), readdirSync(work)]).toEqual([[], []])
-  expect(copies.lacking.get('first')?.message).toContain('rack-1 sent a different backup')
+  expect(copies.missingBackups.get('first')?.message).toContain('rack-1 sent a different backup')
 })
 
 it('a server stores no more bytes than another server has announced', async () => {

@@ -11,7 +11,7 @@ import { MEBIBYTE, randomContent, sha256, testNodes } from './nodes.ts'
 async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
   const piece = await index.pieceOf(await idsOf(bytes), bytes.length)
   if (piece === null) throw new Error('the IDs were refused')
-  const lacking = lackingIn(bytes, piece.lacks)
+  const lacking = lackingIn(bytes, piece.missingBitmap)
   piece.fill(lacking)
   expect(sha256(Buffer.concat([...piece.take()]))).toBe(sha256(bytes))
   return lacking.length

@@ -46,7 +46,7 @@ export async function* fromBlocks(
       const length = bytes.readUInt32BE()
       chunk = length > PIECE_BYTES ? null : await index.pieceOf(bytes.subarray(LENGTH_BYTES), length)
       if (chunk === null) throw new ProtocolViolation('the peer sent the wrong number of block IDs')
-      await sendMissing(chunk.lacks)
+      await sendMissing(chunk.missingBitmap)
     } else if (!chunk.fill(bytes)) {
       throw new ProtocolViolation('the peer sent blocks that were not requested')
     }

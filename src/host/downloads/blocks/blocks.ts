@@ -48,7 +48,7 @@ export const lackingIn = (chunk: Uint8Array, missingBitmap: Uint8Array): Buffer 
 
 /** A partly assembled chunk of an image, waiting for the sender to supply the missing blocks. */
 export class PieceWithGaps {
-  readonly lacks: Buffer
+  readonly missingBitmap: Buffer
   readonly #bytes: Buffer
   readonly #gaps: number[]
   #yieldedBytes = 0
@@ -57,8 +57,8 @@ export class PieceWithGaps {
   constructor(bytes: Buffer, gaps: number[]) {
     this.#bytes = bytes
     this.#gaps = gaps
-    this.lacks = Buffer.alloc(Math.ceil(bytes.length / BLOCK_BYTES / 8))
-    for (const i of gaps) this.lacks[i >> 3] = (this.lacks[i >> 3] ?? 0) | (1 << (i & 7))
+    this.missingBitmap = Buffer.alloc(Math.ceil(bytes.length / BLOCK_BYTES / 8))
+    for (const i of gaps) this.missingBitmap[i >> 3] = (this.missingBitmap[i >> 3] ?? 0) | (1 << (i & 7))
   }
 
   get isWhole(): boolean {

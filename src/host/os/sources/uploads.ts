@@ -159,7 +159,7 @@ export class Uploads {
 
       this.#comparedChunks.set(sha256, { offset, piece: chunk, index })
       const bytes = chunk.isWhole ? await this.#append(upload, part, chunk) : offset
-      return { bytes, lacks: chunk.lacks.toString('base64') }
+      return { bytes, lacks: chunk.missingBitmap.toString('base64') }
     })
   }
 
