@@ -154,7 +154,7 @@ export class BackupPeer implements BackupSource {
           gives: isSending,
           isWhole,
           bytes,
-          pieces: chunks,
+          chunks,
         } = await this.#request(file, 0, RESPONSE_TIMEOUT_MS, timeout.signal)
         if (!isWhole) throw new Error('it does not have that file')
         timer.refresh()

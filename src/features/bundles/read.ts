@@ -25,7 +25,7 @@ export async function readBundle(path: string, reader: BundleReader): Promise<Bu
 
   let manifest: BundleManifest | null = null
   const verifiedPaths = new Set<string>()
-  for await (const { name, size: length, pieces: chunks } of readEntries(path)) {
+  for await (const { name, size: length, chunks } of readEntries(path)) {
     if (manifest === null) {
       if (name !== MANIFEST) throw notABundleError(path, `it does not start with ${MANIFEST}`)
       manifest = await readManifest(path, chunks)
@@ -61,7 +61,7 @@ export async function readBundle(path: string, reader: BundleReader): Promise<Bu
 interface Entry {
   readonly name: string
   readonly size: number
-  readonly pieces: AsyncIterable<Uint8Array>
+  readonly chunks: AsyncIterable<Uint8Array>
 }
 
 async function* readEntries(path: string): AsyncGenerator<Entry> {
@@ -70,7 +70,7 @@ async function* readEntries(path: string): AsyncGenerator<Entry> {
   try {
     for await (const { header, body } of entries) {
       hasReadEntry = true
-      yield { name: header.name.replace(/^\.\//, ''), size: header.size, pieces: readChunks(path, body) }
+      yield { name: header.name.replace(/^\.\//, ''), size: header.size, chunks: readChunks(path, body) }
     }
   } catch (error) {
     throw hasReadEntry ? damagedError(path, error) : unreadableError(path, error)

@@ -258,7 +258,7 @@ export class Download {
     offset: number,
     signal: AbortSignal,
   ): Promise<AsyncIterable<Uint8Array> | null> {
-    const { gives, isWhole, bytes, pieces: chunks } = await this.#peers.take(id, offset, others, signal)
+    const { gives, isWhole, bytes, chunks } = await this.#peers.take(id, offset, others, signal)
     this.#size = this.artefact.size ?? (isWhole ? bytes : null)
 
     if (gives) return chunks

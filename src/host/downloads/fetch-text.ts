@@ -15,7 +15,7 @@ export async function fetchBytes(
   bytesMax: number,
 ): Promise<Buffer> {
   try {
-    const { pieces: chunks } = await openOrigin(url, 0, options, signal)
+    const { chunks } = await openOrigin(url, 0, options, signal)
     const bytes = await readLimited(chunks, bytesMax)
     if (bytes === null) throw new Error('the response is too long')
     return bytes

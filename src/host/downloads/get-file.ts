@@ -20,7 +20,7 @@ const ROUND_TRIP_MAX_MS = 700
 
 export interface FileResponse extends FileInfo {
   /** The file data from the requested offset. The generator throws if the transfer is interrupted. */
-  readonly pieces: AsyncGenerator<Uint8Array, void, undefined>
+  readonly chunks: AsyncGenerator<Uint8Array, void, undefined>
 }
 
 export async function getFile(
@@ -44,14 +44,14 @@ export async function getFile(
 
   if (!answer.gives) {
     conversation.stream.abort(new Error('answered'))
-    return { ...answer, pieces: emptyStream() }
+    return { ...answer, chunks: emptyStream() }
   }
 
   const data = receiveData(conversation, new FlowWindow(roundTripMs), rateLimit, signal)
-  if (localBlocks === null || answer.inBlocks !== true) return { ...answer, pieces: data }
+  if (localBlocks === null || answer.inBlocks !== true) return { ...answer, chunks: data }
   return {
     ...answer,
-    pieces: fromBlocks(data, localBlocks, (missingBitmap) => conversation.send({ lacks: missingBitmap })),
+    chunks: fromBlocks(data, localBlocks, (missingBitmap) => conversation.send({ lacks: missingBitmap })),
   }
 }
 

@@ -27,7 +27,7 @@ export async function* fetchFromOrigin(
   for (let offset = startOffset; ; ) {
     const attemptStartOffset = offset
     try {
-      const { size, pieces: chunks } = await openOrigin(url, offset, options, signal)
+      const { size, chunks } = await openOrigin(url, offset, options, signal)
       const isSizeUnexpected = artefact.size !== null && size !== artefact.size
       if (size !== null && (isSizeUnexpected || size > ARTEFACT_BYTES_MAX)) {
         throw sizeMismatch(artefact, redactedUrl(url), size)

@@ -23,7 +23,7 @@ export interface OriginOptions extends OutboundOptions {
 
 export interface OriginBody {
   readonly size: number | null
-  readonly pieces: AsyncIterable<Uint8Array>
+  readonly chunks: AsyncIterable<Uint8Array>
 }
 
 export class OriginError extends Error {
@@ -73,17 +73,17 @@ export async function openOrigin(
     }
 
     if (statusCode === 200) {
-      return { size: parseSize(headers['content-length'], 0), pieces: readBody(response, offset) }
+      return { size: parseSize(headers['content-length'], 0), chunks: readBody(response, offset) }
     }
     if (statusCode === 206) {
       const range = /^bytes (\d+)-\d+\/(\d+|\*)$/.exec(headers['content-range'] ?? '')
       if (Number(range?.[1]) === offset)
-        return { size: parseSize(range?.[2], 0), pieces: readBody(response, 0) }
+        return { size: parseSize(range?.[2], 0), chunks: readBody(response, 0) }
     }
 
     response.destroy()
     // HTTP 416 on a resumed download means that no bytes are left. The caller's checksum test detects a truncated file.
-    if (statusCode === 416 && offset > 0) return { size: null, pieces: emptyStream() }
+    if (statusCode === 416 && offset > 0) return { size: null, chunks: emptyStream() }
 
     const retryDelayMs = retryAfterMs(headers['retry-after'], Date.now())
     const description =

@@ -50,7 +50,7 @@ export async function makeStick(path: string, options: StickOptions): Promise<nu
     const stickImage = join(workDirectory, 'stick.img')
     await writeStick(stickImage, {
       image,
-      pieces: chunks,
+      chunks,
       installer,
       work: workDirectory,
       wipe: options.wipe,
@@ -77,7 +77,7 @@ export async function makeStick(path: string, options: StickOptions): Promise<nu
 
 interface StickContents {
   readonly image: DiskImage
-  readonly pieces: readonly Piece[]
+  readonly chunks: readonly Piece[]
   readonly installer: Installer
   readonly work: string
   readonly wipe: readonly string[]
@@ -85,7 +85,7 @@ interface StickContents {
 
 async function writeStick(
   path: string,
-  { image, pieces: chunks, installer, work: workDirectory, wipe }: StickContents,
+  { image, chunks, installer, work: workDirectory, wipe }: StickContents,
 ): Promise<void> {
   const { kernel, initrd } = installer
   const dataChunks = chunks.filter(({ sha256 }) => sha256 !== null)

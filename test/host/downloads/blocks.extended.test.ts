@@ -9,7 +9,7 @@ import { MEBIBYTE, randomContent, sha256, testNodes } from './nodes.ts'
 
 /** Transfers the bytes as a delta, and returns how many bytes the receiver did not already have. */
 async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
-  const piece = await index.pieceOf(await idsOf(bytes), bytes.length)
+  const piece = await index.assembleChunk(await idsOf(bytes), bytes.length)
   if (piece === null) throw new Error('the IDs were refused')
   const lacking = lackingIn(bytes, piece.missingBitmap)
   piece.fill(lacking)
@@ -54,9 +54,9 @@ describe('a delta transfer of part of an OS image', () => {
   it('rejects a block hash list or block data whose length does not match the expected size', async () => {
     const index = await BlockIndex.of([])
     const ids = await idsOf(randomContent(BLOCK_BYTES))
-    expect(await index.pieceOf(ids, BLOCK_BYTES + 1)).toBeNull()
+    expect(await index.assembleChunk(ids, BLOCK_BYTES + 1)).toBeNull()
     for (const length of [0, 1, 2 * BLOCK_BYTES])
-      expect((await index.pieceOf(ids, BLOCK_BYTES))?.fill(randomContent(length))).toBe(false)
+      expect((await index.assembleChunk(ids, BLOCK_BYTES))?.fill(randomContent(length))).toBe(false)
   })
 })
 

@@ -57,7 +57,7 @@ afterAll(() => {
 })
 
 async function read(url: string, options: OriginOptions): Promise<string> {
-  const { pieces } = await openOrigin(url, 0, options, new AbortController().signal)
+  const { chunks: pieces } = await openOrigin(url, 0, options, new AbortController().signal)
   let text = ''
   for await (const piece of pieces) text += Buffer.from(piece).toString()
   return text

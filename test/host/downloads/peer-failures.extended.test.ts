@@ -305,7 +305,7 @@ describe('a machine that serves a file', () => {
   }
 
   it('ends the transfer if the receiver is revoked meanwhile', async () => {
-    const { pieces } = await request(0)
+    const { chunks: pieces } = await request(0)
     await pieces.next()
 
     nodes.revoked.add(client.peer.id)
@@ -315,7 +315,7 @@ describe('a machine that serves a file', () => {
 
   it('no longer counts a receiver that has abandoned its transfer', async () => {
     const other = await startNode(2)
-    const { pieces } = await request(0)
+    const { chunks: pieces } = await request(0)
     await pieces.next()
     await pieces.return()
 

@@ -57,7 +57,7 @@ export class BlockIndex {
    * Builds a chunk of an OS image from the blocks that exist locally, leaving gaps for the blocks to download. `ids`
    * has one hash per block. Returns null if the number of hashes does not match `length`.
    */
-  async pieceOf(ids: Buffer, length: number): Promise<PieceWithGaps | null> {
+  async assembleChunk(ids: Buffer, length: number): Promise<PieceWithGaps | null> {
     if (length <= 0 || ids.length !== Math.ceil(length / BLOCK_BYTES) * ID_BYTES) return null
 
     const bytes = Buffer.alloc(length)

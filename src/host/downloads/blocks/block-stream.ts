@@ -44,7 +44,7 @@ export async function* fromBlocks(
     const bytes = await promisify(zstdDecompress)(compressed.subarray(), { maxOutputLength: BATCH_BYTES })
     if (chunk === null || chunk.isWhole) {
       const length = bytes.readUInt32BE()
-      chunk = length > PIECE_BYTES ? null : await index.pieceOf(bytes.subarray(LENGTH_BYTES), length)
+      chunk = length > PIECE_BYTES ? null : await index.assembleChunk(bytes.subarray(LENGTH_BYTES), length)
       if (chunk === null) throw new ProtocolViolation('the peer sent the wrong number of block IDs')
       await sendMissing(chunk.missingBitmap)
     } else if (!chunk.fill(bytes)) {

@@ -149,7 +149,7 @@ export class Uploads {
 
       const index =
         this.#comparedChunks.get(sha256)?.index ?? (await BlockIndex.of(similarFiles, this.#stopping.signal))
-      const chunk = await index.pieceOf(
+      const chunk = await index.assembleChunk(
         await decompress(compressed),
         Math.min(UPLOAD_PIECE_BYTES, upload.size - offset),
       )
