@@ -325,7 +325,7 @@ class ContentService implements Content {
       pace: this.#receiveRateLimit,
       known: localBlocks,
       network: () => this.#network,
-      makeRoom: async () => void (await this.#collectGarbage()),
+      freeDiskSpace: async () => void (await this.#collectGarbage()),
       onProgress: (progress) => {
         for (const listener of listeners) listener(progress)
       },

@@ -45,6 +45,6 @@ export interface DownloadOptions extends LogAndCount {
   /** The index of blocks that exist locally, which peers do not need to send. */
   readonly known: BlockIndex | null
   network(): ContentNetwork | null
-  makeRoom(): Promise<void>
+  freeDiskSpace(): Promise<void>
   onProgress(progress: Progress): void
 }

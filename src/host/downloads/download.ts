@@ -316,7 +316,7 @@ export class Download {
   }
 
   async #ensureSpace(bytes: number): Promise<void> {
-    const { store, makeRoom } = this.#options
+    const { store, freeDiskSpace: makeRoom } = this.#options
     try {
       await store.needSpace(bytes, this.artefact.name)
     } catch {

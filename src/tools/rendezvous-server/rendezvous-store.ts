@@ -47,7 +47,7 @@ export class RendezvousStore extends BoundedStore {
     for (const key of keysWithKnownPeer.slice(-ANSWERS_MAX)) yield { key, value: await super.get(key) }
   }
 
-  protected override roomOf(keyText: string): BoundedKeys | null {
+  protected override keySetFor(keyText: string): BoundedKeys | null {
     if (keyText.startsWith(PROVIDER_KEY_PREFIX)) return this.#providers
     return keyText.startsWith(PEER_KEY_PREFIX) ? this.#peers : null
   }

@@ -219,7 +219,7 @@ class RendezvousDiscovery implements Rendezvous {
   /** Gives the schedule the current state of the cluster and the network, and returns the current time. */
   #updateSchedule(): number {
     const now = performance.now()
-    this.#relayGroups.joinNewRooms()
+    this.#relayGroups.joinNewGroups()
 
     const { cluster, nodes } = this.#options.status()
     const unreachableMembers = new Set(nodes.flatMap(({ id, alive }) => (alive ? [] : [id])))

@@ -88,10 +88,10 @@ export class RoomClient implements RendezvousRelay {
     for (const [id, serverAddresses] of groupByRendezvous(addresses)) {
       if (this.#servers.size < SERVERS_MAX) this.#servers.set(id, serverAddresses)
     }
-    this.joinNewRooms()
+    this.joinNewGroups()
   }
 
-  joinNewRooms(): void {
+  joinNewGroups(): void {
     if (this.#isStopped || this.#servers.size === 0) return
 
     const tokens = new Map(this.#options.tokens().map((token) => [tableName(token, null), token]))

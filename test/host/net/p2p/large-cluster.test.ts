@@ -13,7 +13,12 @@ describe('in a large cluster,', () => {
       failure: null,
     }))
     const chosen = (room: number, relayedRoom = 8): number[] =>
-      choosePeers(absent, { room, relayedRoom, isRelayed: ({ id }) => id === 3, now: 1 }).map(({ id }) => id)
+      choosePeers(absent, {
+        freeSlots: room,
+        freeUpgradeSlots: relayedRoom,
+        isRelayed: ({ id }) => id === 3,
+        now: 1,
+      }).map(({ id }) => id)
     expect([-1, 0].map((room) => chosen(room))).toEqual([
       [4, 3],
       [4, 3],
@@ -31,7 +36,7 @@ describe('in a large cluster,', () => {
       wantedUntil: 2,
       failure: each,
     }))
-    const chosen = choosePeers(wanted, { room: 0, relayedRoom: 0, isRelayed: () => false, now: 1 })
+    const chosen = choosePeers(wanted, { freeSlots: 0, freeUpgradeSlots: 0, isRelayed: () => false, now: 1 })
     expect(chosen.map(({ id }) => id)).toEqual([2, 0, 1])
   })
 

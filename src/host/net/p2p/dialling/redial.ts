@@ -170,8 +170,8 @@ class Redialler implements Redial {
 
     const unreachedTargets = dueTargets.filter((target) => !this.#isReached(target))
     const chosenTargets = choosePeers(unreachedTargets, {
-      room: CONNECTIONS_KEPT - this.#connections.peers().length - this.#activeDials,
-      relayedRoom: CONCURRENT_UPGRADE_DIALS_MAX - this.#activeDials,
+      freeSlots: CONNECTIONS_KEPT - this.#connections.peers().length - this.#activeDials,
+      freeUpgradeSlots: CONCURRENT_UPGRADE_DIALS_MAX - this.#activeDials,
       isRelayed: (target) => this.#peerStore.isConnected(target),
       now,
     })
@@ -321,16 +321,16 @@ async function resolveHostNames(target: StoredPeer): Promise<void> {
 
 interface DialBudget<T> {
   /** How many more peers this node may dial before it reaches its target number of connections. */
-  readonly room: number
+  readonly freeSlots: number
   /** How many more direct dials may be started now to peers that are connected only through a relay. */
-  readonly relayedRoom: number
+  readonly freeUpgradeSlots: number
   readonly isRelayed: (target: T) => boolean
   readonly now: number
 }
 
 export function choosePeers<T extends Pick<StoredPeer, 'written' | 'wantedUntil' | 'failure'>>(
   candidates: readonly T[],
-  { room: freeSlots, relayedRoom: freeUpgradeSlots, isRelayed, now }: DialBudget<T>,
+  { freeSlots, freeUpgradeSlots, isRelayed, now }: DialBudget<T>,
 ): T[] {
   const isRequested = (target: T): boolean => target.written !== null || target.wantedUntil > now
   const disconnected = candidates.filter((target) => !isRelayed(target))

@@ -4,13 +4,13 @@ import type { BoundedKeys, DatastoreKey } from './bounded-keys.ts'
 
 export abstract class BoundedStore extends MemoryDatastore {
   protected abstract takes(keyText: string, value: Uint8Array): boolean
-  protected abstract roomOf(keyText: string): BoundedKeys | null
+  protected abstract keySetFor(keyText: string): BoundedKeys | null
 
   override put(key: DatastoreKey, value: Uint8Array): DatastoreKey {
     const keyText = key.toString()
     if (!this.takes(keyText, value)) return key
 
-    const evictedKey = this.roomOf(keyText)?.add(keyText, key)
+    const evictedKey = this.keySetFor(keyText)?.add(keyText, key)
     if (evictedKey !== undefined) super.delete(evictedKey)
     super.put(key, value)
     return key
@@ -18,7 +18,7 @@ export abstract class BoundedStore extends MemoryDatastore {
 
   override delete(key: DatastoreKey): void {
     const keyText = key.toString()
-    this.roomOf(keyText)?.remove(keyText)
+    this.keySetFor(keyText)?.remove(keyText)
     super.delete(key)
   }
 }

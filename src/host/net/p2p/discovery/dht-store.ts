@@ -36,7 +36,7 @@ export class DhtStore extends BoundedStore {
     return !isTooLarge || this.#peers.isKept(keyText)
   }
 
-  protected override roomOf(keyText: string): BoundedKeys | null {
+  protected override keySetFor(keyText: string): BoundedKeys | null {
     if (keyText.startsWith(RECORDS_PREFIX)) return this.#records
     if (keyText.startsWith(PEERS_PREFIX)) return this.#peers
     return null
