@@ -114,11 +114,11 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     return readData(this.#options.directory)
   }
 
-  setAside(epoch: number): Promise<string> {
+  quarantineData(epoch: number): Promise<string> {
     return moveAside(this.data.path, epoch)
   }
 
-  aside(): string[] {
+  quarantinedPaths(): string[] {
     return asideOf(this.data.path)
   }
 

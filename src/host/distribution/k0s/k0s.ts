@@ -94,7 +94,7 @@ class K0sDistro implements Distro {
     return readData(this.paths)
   }
 
-  setAside(epoch: number): Promise<string> {
+  quarantineData(epoch: number): Promise<string> {
     return setAside(this.paths, epoch)
   }
 
@@ -102,7 +102,7 @@ class K0sDistro implements Distro {
     return undoRestore(this.paths, spec)
   }
 
-  aside(): string[] {
+  quarantinedPaths(): string[] {
     return asideIn(this.paths)
   }
 

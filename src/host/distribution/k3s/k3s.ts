@@ -115,7 +115,7 @@ class K3sDistro implements Distro {
     return readData(this.paths)
   }
 
-  setAside(epoch: number): Promise<string> {
+  quarantineData(epoch: number): Promise<string> {
     return moveAside(this.paths.server, epoch)
   }
 
@@ -127,7 +127,7 @@ class K3sDistro implements Distro {
     return false
   }
 
-  aside(): string[] {
+  quarantinedPaths(): string[] {
     return asideOf(this.paths.server)
   }
 

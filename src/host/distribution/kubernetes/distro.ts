@@ -46,9 +46,9 @@ export interface Distro {
 
   // --- Data directory ---
   readData(): KubernetesData
-  setAside(epoch: number): Promise<string>
+  quarantineData(epoch: number): Promise<string>
   undoRestore(spec: KubernetesOrder): Promise<boolean>
-  aside(): string[]
+  quarantinedPaths(): string[]
   /**
    * Discards files that a power cut has corrupted, and enables durable writes, before each start. Returns the discarded
    * paths, which k3s or k0s regenerates.

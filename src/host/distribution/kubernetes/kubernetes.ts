@@ -254,14 +254,14 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return this.#distro.undoRestore(spec)
   }
 
-  async setAside(epoch: number): Promise<string> {
-    const path = await this.#distro.setAside(epoch)
+  async quarantineData(epoch: number): Promise<string> {
+    const path = await this.#distro.quarantineData(epoch)
     this.#isRemoved = false
     return path
   }
 
-  aside(): string[] {
-    return this.#distro.aside()
+  quarantinedPaths(): string[] {
+    return this.#distro.quarantinedPaths()
   }
 
   async reset(spec: KubernetesOrder): Promise<void> {

@@ -54,8 +54,8 @@ export interface DatastoreBackend<Spec extends MemberOrder, Desired> {
    * Moves the datastore's data to a backup directory, and returns that directory's path. The marker file, which
    * identifies the data's cluster, moves last, so that an interrupted move leaves no unidentified data.
    */
-  setAside(epoch: number): Promise<string>
-  aside(): string[]
+  quarantineData(epoch: number): Promise<string>
+  quarantinedPaths(): string[]
   /**
    * Rebuilds the datastore as a single-member cluster, from a backup or from this machine's existing data, and keeps a
    * copy of the old data. The marker file is written last, because it records the reset as complete.

@@ -20,7 +20,7 @@ export interface OwnedData {
   wasRemoved(): boolean
   end(reason: string): Promise<unknown>
   undoRestore(): Promise<boolean>
-  setAside(epoch: number): Promise<void>
+  quarantine(epoch: number): Promise<void>
   explainForeign(): DatastoreError | null
   throwIfSuperseded(): void
 }
@@ -61,7 +61,7 @@ export async function ensureOwnData(
     throw memberRemoved(data.path)
   }
 
-  if (isPresent && (isAbandoned || wasRemoved)) await data.setAside(marker?.epoch ?? epoch)
+  if (isPresent && (isAbandoned || wasRemoved)) await data.quarantine(marker?.epoch ?? epoch)
   if (!isMember) return
 
   const { hasLog, marker: currentMarker } = data.read()

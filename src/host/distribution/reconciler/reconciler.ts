@@ -84,7 +84,7 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
       end: (reason) => this.#stopService(reason),
     })
 
-    this.#reported = new ReportedFacts(factsFromDisk(this.#backend), () => this.#backend.aside())
+    this.#reported = new ReportedFacts(factsFromDisk(this.#backend), () => this.#backend.quarantinedPaths())
   }
 
   get drainer(): NodeDrainer {
@@ -205,10 +205,10 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
         (spec.action === 'join' && service.failure?.code === DATA_DAMAGED),
       end: (reason: string) => this.#stopService(reason),
       undoRestore: async () => (await backend.undoRestore?.(spec)) === true,
-      setAside: async (epoch: number) => {
+      quarantine: async (epoch: number) => {
         await this.#stopService('its data is moved aside')
         this.#loop.throwIfSuperseded(spec)
-        const path = await backend.setAside(epoch)
+        const path = await backend.quarantineData(epoch)
         service.forgetFailures()
         if (isBootstrapBroken) {
           const { times: retries } = this.#bootstrapRetries

@@ -44,7 +44,7 @@ const state = () => ({
   epoch: distro.readData().marker?.epoch,
 })
 const copies = (): string[] =>
-  distro.aside().map((aside) => readFileSync(log.replace(paths.server, aside), 'utf8'))
+  distro.quarantinedPaths().map((aside) => readFileSync(log.replace(paths.server, aside), 'utf8'))
 
 beforeEach(async () => {
   openBackup(root, { 'server-password': 'of-the-backup' })

@@ -40,7 +40,7 @@ async function reconcile(
       await writeMarker(markerPath, { genesis: OURS, epoch: 2 })
       return done.push('undo') > 0
     },
-    setAside: async () => {
+    quarantine: async () => {
       isPresent = false
       rmSync(markerPath)
       done.push('aside')
