@@ -195,7 +195,7 @@ export class Site {
     return {
       name: this.traits.name,
       digests: new Map([...folder].map(([part, { number }]) => [part, String(number)])),
-      survey: async () => {
+      scan: async () => {
         if (this.refusesKey)
           return { kind: 'failed', problem: { reason: 'unknown key', hint: null, cause: 'no-access' } }
         const changes = PARTS.flatMap((part) => this.#changeOf(part, folder) ?? [])

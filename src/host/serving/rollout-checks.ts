@@ -43,12 +43,12 @@ export interface CheckedMachine {
   /** Whether k3s or k0s has started and is ready. */
   isReady(): boolean
   /** Whether this machine can start a test pod. Agents need a server newer than muster 0.3.0 to create it for them. */
-  canSurvey(): boolean
+  canScanNode(): boolean
   /**
    * Reads this Node's pods and the addresses that its network checks connect to. Returns null if the Node does not
    * exist, and throws if the Kubernetes API is unavailable.
    */
-  survey(pod: TestPodRequest): Promise<Survey | null>
+  scanNode(pod: TestPodRequest): Promise<Survey | null>
   runningContainers(): Promise<ReadonlyMap<string, string>>
   probeFromPod(pid: string, scan: Survey): Promise<PodNetwork>
   probeEntryPoint(entryPoint: EntryPoint): Promise<Outcome>
@@ -184,7 +184,7 @@ export class RolloutChecks {
       if (!run.isDone) return isOverdue(run) ? OVERDUE_ROUND_INTERVAL_MS : ROUND_INTERVAL_MS
     }
 
-    if (this.#mayHavePod) await this.#machine.survey(null)
+    if (this.#mayHavePod) await this.#machine.scanNode(null)
     this.#mayHavePod = false
     return IDLE_INTERVAL_MS
   }
@@ -319,7 +319,7 @@ export class RolloutChecks {
     }
 
     if (image === null) return await withoutPods('no built-in containerd')
-    if (!machine.canSurvey()) return await withoutPods('all servers run muster 0.3.0 or older')
+    if (!machine.canScanNode()) return await withoutPods('all servers run muster 0.3.0 or older')
 
     // Delete the test pod as soon as no check needs it, because it counts towards the Node's pod limit.
     const isRequired = (check: Check): boolean =>
@@ -327,7 +327,7 @@ export class RolloutChecks {
 
     const needsPod = POD_CHECKS.some((check) => isRequired(check) && !run.passed.has(check))
     this.#mayHavePod = true
-    const scan = await machine.survey(needsPod ? { id: run.podId, image } : null)
+    const scan = await machine.scanNode(needsPod ? { id: run.podId, image } : null)
     if (scan === null) return await withoutPods('the machine has no Node')
 
     const containerPids = await machine.runningContainers()
@@ -370,7 +370,7 @@ export class RolloutChecks {
   async #skipsSystemCheck(): Promise<boolean> {
     if (!this.#machine.hasKubernetes()) return false
     // Ignore an error, which a lost network would cause, so that the failed check is reported instead.
-    const scan = await this.#machine.survey(null).catch(() => null)
+    const scan = await this.#machine.scanNode(null).catch(() => null)
     return isWaived(scan?.skipAnnotation ?? '', 'system')
   }
 

@@ -45,8 +45,8 @@ function start(order: Partial<ServingOrder>, state: Partial<Survey> | null, stor
     hasKubernetes: (): boolean => true,
     sandboxImage: (): string | null => 'pause',
     isReady: (): boolean => true,
-    canSurvey: (): boolean => true,
-    survey: async (pod): Promise<Survey | null> =>
+    canScanNode: (): boolean => true,
+    scanNode: async (pod): Promise<Survey | null> =>
       state === null && pod !== null ? Promise.reject(new Error('timeout')) : { ...HEALTHY, ...state },
     runningContainers: async () => new Map([['live', '7']]),
     probeFromPod: async () => wholePodNetwork(PASSED),
@@ -82,7 +82,7 @@ async function change(
   const { machine, round } = start({ isTrial }, after, first.machine.saveBaseline.mock.lastCall?.[0])
   if (losesLastRequest) {
     await round()
-    machine.survey = () => Promise.reject(new Error('timeout'))
+    machine.scanNode = () => Promise.reject(new Error('timeout'))
   }
   return { ...(await round()), isUncordoned: machine.uncordon.mock.calls.length > 0 }
 }
@@ -158,7 +158,7 @@ describe('without saved pre-upgrade health check results,', () => {
 
   test('an agent skips the serving checks if the servers run a muster release that is too old to support the checks', async () => {
     const { machine, round } = start({}, null)
-    machine.canSurvey = () => false
+    machine.canScanNode = () => false
     expect(await round()).toMatchObject({ failure: null, skipped: expect.stringContaining('0.3.0') })
   })
 })
@@ -342,7 +342,7 @@ const WITHOUT_KUBERNETES = { hasKubernetes: () => false, sandboxImage: (): null 
 test.each([
   ['Kubernetes', WITHOUT_KUBERNETES],
   ['a built-in containerd', { sandboxImage: (): null => null }],
-  ['a Node', { survey: async () => null }],
+  ['a Node', { scanNode: async () => null }],
 ])('a machine without %s accepts a new OS image only once its network is back', async (_, traits) => {
   const before = start({ phase: 'before' }, {})
   Object.assign(before.machine, traits, { prerequisites: async () => ({ address: true }) })
@@ -380,7 +380,7 @@ test('a machine with its own container runtime reports its lost network, althoug
   await before.round()
 
   const { machine, round } = start({}, {}, before.machine.saveBaseline.mock.lastCall?.[0])
-  machine.survey = () => Promise.reject(new Error('timeout'))
+  machine.scanNode = () => Promise.reject(new Error('timeout'))
   expect((await round())?.failure).toMatch(/^the system check fails: .*gateway/)
 })
 
@@ -391,7 +391,7 @@ test('the pause image from before the reboot is used while containerd has no con
     { change: 'a', image: 'pause:3.6', outcomes: { pod: PASSED }, workloads: [] },
   )
   machine.sandboxImage = () => null
-  const survey = vi.spyOn(machine, 'survey')
+  const survey = vi.spyOn(machine, 'scanNode')
   expect(await round()).toMatchObject({ failure: null })
   expect(survey.mock.calls).toEqual([[{ id: expect.any(String), image: 'pause:3.6' }], [null]])
 })

@@ -176,7 +176,7 @@ class FleetRun {
       site.notes.add('the later waves wait until it returns or is skipped')
     }
 
-    if (site.isSkipped && site.site.revoked.length > 0) await site.survey()
+    if (site.isSkipped && site.site.revoked.length > 0) await site.scan()
     if (!this.#isInRun(site) || state.phase === 'offline') return
     if (this.#options.dryRun || state.pending.some(isApp)) await site.inspect()
   }
@@ -221,7 +221,7 @@ class FleetRun {
   /** Replaces `preview` and `apply` for a folder of which only the revocations can be used. */
   async revokeOnly(): Promise<void> {
     const { io } = this.#context
-    await Promise.all(this.#sites.map((site) => this.#limitReads(() => site.survey())))
+    await Promise.all(this.#sites.map((site) => this.#limitReads(() => site.scan())))
     const lines = groupedLines(this.#sites, ({ differences, notes }) => [...differences, ...notes])
     const hasChanges = this.#sites.some(({ differences }) => differences.length > 0)
     const preview = ['The folder has an error, so only its revocations apply:', ...lines]

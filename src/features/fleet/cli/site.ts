@@ -99,7 +99,7 @@ export class RemoteSite implements SiteAccess {
     this.#comparisons = new Map(isSkipped ? comparisons.slice(0, 1) : comparisons)
   }
 
-  async survey(): Promise<Survey> {
+  async scan(): Promise<Survey> {
     try {
       return await this.#scanWithRetries()
     } catch (error) {

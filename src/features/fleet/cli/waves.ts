@@ -55,7 +55,7 @@ const CONCURRENT_CHANGES_MAX = 16
 export interface SiteAccess {
   readonly name: string
   readonly digests: Digests
-  survey(): Promise<Survey>
+  scan(): Promise<Survey>
   look(): Promise<Look>
   /** Returns null if the site keeps no record, or cannot read it now. */
   readRecord(): Promise<ReleaseRecord | null>
@@ -290,7 +290,7 @@ export class WaveRunner {
   }
 
   async #previewSite(site: SiteAccess): Promise<void> {
-    const scanResult = await this.#limitReads(() => site.survey())
+    const scanResult = await this.#limitReads(() => site.scan())
     const previewed =
       scanResult.kind === 'compared' ? scanResult.changes.flatMap(({ sensitive }) => sensitive) : []
     this.#setState(site, { ...afterSurvey(this.stateOf(site), scanResult), previewed })
@@ -313,15 +313,15 @@ export class WaveRunner {
     const state = this.stateOf(site)
     // A site that has failed after its change keeps that result.
     if (state.phase === 'failed' && state.baseline !== null) return
-    const scanResult = await this.#limitReads(() => site.survey())
+    const scanResult = await this.#limitReads(() => site.scan())
     this.#setState(site, withFailedImageJudged(afterSurvey(state, scanResult), this.#release))
   }
 
   async #verify(site: SiteAccess): Promise<void> {
     const state = this.stateOf(site)
     if (!hasSoaked(state)) return
-    let scanResult = await this.#limitReads(() => site.survey())
-    if (scanResult.kind === 'unreachable') scanResult = await this.#limitReads(() => site.survey())
+    let scanResult = await this.#limitReads(() => site.scan())
+    if (scanResult.kind === 'unreachable') scanResult = await this.#limitReads(() => site.scan())
     this.#setState(site, afterFinalSurvey(state, scanResult))
   }
 
