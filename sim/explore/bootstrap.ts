@@ -76,7 +76,7 @@ export function bootstrapModel(
       if (founding.candidacy === null) state.draws = 0
       if (durable.genesis === null) return
       state.replication = startReplication(millis(NOW))
-      state.recall.until = null
+      state.staleDiskCheck.until = null
     },
     isOver: ({ sender, message }, receiver, from) => {
       const { durable } = receiver

@@ -7,7 +7,7 @@ import { FAR_FUTURE, NOW } from './model.ts'
 
 /** Disables the timers for gossip, heartbeats and problems. Models have transitions for the timers that matter. */
 export function disableTimers(state: NodeState): void {
-  const { founding, gossip, replication, heartbeats, admission, membership, recall } = state
+  const { founding, gossip, replication, heartbeats, admission, membership, staleDiskCheck: recall } = state
   // The models have no stale disks.
   recall.remembered = null
   recall.began = false

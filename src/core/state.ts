@@ -170,7 +170,7 @@ export interface StateOfGeneration {
   formerPlans: readonly CertifiedPlan[]
   replication: ReplicationState
   heartbeats: HeartbeatState
-  readonly recall: RecallState
+  readonly staleDiskCheck: RecallState
   readonly eras: GenerationsState
   readonly admission: AdmissionState
   readonly acts: LockState

@@ -37,20 +37,20 @@ export const OLD_COPY: Blocked = {
 
 // --- asking peers at startup what this server has signed -----------------------------------------------
 
-export const isRecalling = (state: NodeState): boolean => state.recall.until !== null
+export const isRecalling = (state: NodeState): boolean => state.staleDiskCheck.until !== null
 
 export function beginRecall(step: Step): void {
   const { state, now } = step
   if (!isVoter(state) || state.blocked !== null) return
 
-  const { recall: diskCheck } = state
+  const { staleDiskCheck: diskCheck } = state
   diskCheck.remembered = { last: lastEntry(state), voting: state.durable.voting }
   diskCheck.began = true
   diskCheck.until = after(step, RECALL_MS)
   diskCheck.askAt = now
 }
 
-export function noteSigned({ recall: diskCheck }: NodeState): void {
+export function noteSigned({ staleDiskCheck: diskCheck }: NodeState): void {
   diskCheck.remembered = null
 }
 
@@ -60,7 +60,7 @@ export function noteSigned({ recall: diskCheck }: NodeState): void {
  */
 export function tickRecall(step: Step): boolean {
   const { state, now } = step
-  const { recall: diskCheck } = state
+  const { staleDiskCheck: diskCheck } = state
   if (diskCheck.until === null) return false
 
   const unansweredIds = awaitedMembers(state)
@@ -79,13 +79,13 @@ export function tickRecall(step: Step): boolean {
 
 function awaitedMembers(state: NodeState): NodeId[] {
   const members = planOf(state)?.members ?? []
-  return members.map(({ id }) => id).filter((id) => id !== state.id && !state.recall.told.has(id))
+  return members.map(({ id }) => id).filter((id) => id !== state.id && !state.staleDiskCheck.told.has(id))
 }
 
 /** Asks a newly connected member what this server has signed, to detect that its disk was restored from an old copy. */
 export function recallFrom(step: Step, peer: NodeId): void {
   const { state } = step
-  if (state.recall.began && state.blocked === null && awaitedMembers(state).includes(peer)) {
+  if (state.staleDiskCheck.began && state.blocked === null && awaitedMembers(state).includes(peer)) {
     requestSignatures(step, peer)
   }
 }
@@ -100,7 +100,7 @@ export function handleRecalled(step: Step, from: NodeId, message: MessageOf<'rec
   const { entry, vote, era: generationId } = message
   if (generationId !== generationOf(state)) return
 
-  if (awaitedMembers(state).includes(from)) state.recall.told.add(from)
+  if (awaitedMembers(state).includes(from)) state.staleDiskCheck.told.add(from)
   const { last: lastPosition, voting } = positionAtStartup(state)
 
   if (entry !== null && isAfter(entry, lastPosition)) {
@@ -120,7 +120,7 @@ export function handleRecalled(step: Step, from: NodeId, message: MessageOf<'rec
 }
 
 const positionAtStartup = (state: NodeState): NonNullable<RecallState['remembered']> =>
-  state.recall.remembered ?? { last: lastEntry(state), voting: state.durable.voting }
+  state.staleDiskCheck.remembered ?? { last: lastEntry(state), voting: state.durable.voting }
 
 const isForgotten = (
   voting: Durable['voting'],
@@ -130,7 +130,7 @@ const isForgotten = (
 // --- telling a restarted server what it has signed -----------------------------------------------------
 
 export function handleRecall(step: Step, from: NodeId, message: MessageOf<'recall'>): void {
-  const { recall: diskCheck } = step.state
+  const { staleDiskCheck: diskCheck } = step.state
   const generationId = generationOf(step.state)
   if (generationId === null || message.era !== generationId) return
   send(step, from, {
@@ -164,14 +164,18 @@ export function keepSignatures(
   }
 }
 
-export function keepEntry({ recall: diskCheck, id }: NodeState, node: NodeId, entry: SignedEntry): void {
+export function keepEntry(
+  { staleDiskCheck: diskCheck, id }: NodeState,
+  node: NodeId,
+  entry: SignedEntry,
+): void {
   const storedEntry = diskCheck.entries.get(node)
   if (node !== id && (storedEntry === undefined || isAfter(entry, storedEntry))) {
     diskCheck.entries.set(node, entry)
   }
 }
 
-export function keepVote({ recall: diskCheck }: NodeState, node: NodeId, vote: SignedVote): void {
+export function keepVote({ staleDiskCheck: diskCheck }: NodeState, node: NodeId, vote: SignedVote): void {
   if (vote.term >= (diskCheck.votes.get(node)?.term ?? -1)) diskCheck.votes.set(node, vote)
 }
 
@@ -217,7 +221,7 @@ function markDiskStale(step: Step, forgotten: string): void {
 }
 
 export function recallDeadlines(state: NodeState, now: Millis): Deadline[] {
-  const { recall: diskCheck } = state
+  const { staleDiskCheck: diskCheck } = state
   if (diskCheck.until === null) return []
   return [
     ...cloneDeadlines(state, now),

@@ -14,7 +14,7 @@ export const startOfGeneration = (now: Millis, root: GenerationRoot | null): Sta
   formerPlans: [],
   replication: startReplication(now, root?.first.term),
   heartbeats: startHeartbeats(now),
-  recall: startRecall(now),
+  staleDiskCheck: startRecall(now),
   eras: startGenerations(now),
   admission: startAdmission(now),
   acts: startLocks(now),

@@ -142,7 +142,7 @@ export function mayPromise(state: NodeState): boolean {
 }
 
 export function handleConnected(step: Step, peer: NodeId): void {
-  const { gossip, id, recall: diskCheck } = step.state
+  const { gossip, id, staleDiskCheck: diskCheck } = step.state
   const localRecord = gossip.records.get(id)
   if (localRecord !== undefined) {
     // A restarted server asks the peer which addresses it had before, and only then announces its new addresses. If a

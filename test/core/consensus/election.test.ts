@@ -180,9 +180,9 @@ describe('in Raft leader elections, a node', () => {
     }
     expect(doesAnswer()).toBe(true)
     // The node is still checking whether its disk is stale.
-    agent.state.recall.until = millis(world.now + 1_000)
+    agent.state.staleDiskCheck.until = millis(world.now + 1_000)
     expect(doesAnswer()).toBe(false)
-    agent.state.recall.until = null
+    agent.state.staleDiskCheck.until = null
     agent.state.blocked = { code: 'node.cloned', message: '', hint: '' }
     expect(doesAnswer()).toBe(false)
   })

@@ -68,12 +68,12 @@ describe('a server whose disk was restored from an old copy', () => {
   test('stays detectable: its peers never replace the newest Raft log entry that the server signed with an older entry', async () => {
     const { world, voter } = await backup()
     const [other] = atLeast(1, followersOf(world))
-    const known = defined(other?.state.recall.entries.get(voter.id))
+    const known = defined(other?.state.staleDiskCheck.entries.get(voter.id))
     keepEntry(other.state, voter.id, { ...known, index: known.index + 5 })
     keepEntry(other.state, voter.id, known)
-    expect(other.state.recall.entries.get(voter.id)?.index).toBe(known.index + 5)
+    expect(other.state.staleDiskCheck.entries.get(voter.id)?.index).toBe(known.index + 5)
     keepEntry(other.state, other.id, known)
-    expect(other.state.recall.entries.has(other.id)).toBe(false)
+    expect(other.state.staleDiskCheck.entries.has(other.id)).toBe(false)
   })
 
   test('still answers a peer that asks for the last Raft log entry with the peer’s signature', async () => {
@@ -249,7 +249,7 @@ describe('while checking at startup that its disk is not an old copy, a server',
     const signature = new Uint8Array(1)
     for (const inTerm of [7, 6])
       keepVote(other.state, voter.id, { term: term(inTerm), candidate: other.id, signature })
-    expect(other.state.recall.votes.get(voter.id)?.term).toBe(7)
+    expect(other.state.staleDiskCheck.votes.get(voter.id)?.term).toBe(7)
   })
 
   test('ignores forgeries of its own signature in the peers’ replies', async () => {

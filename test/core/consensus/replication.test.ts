@@ -143,7 +143,7 @@ describe('in Raft log replication,', () => {
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toContain('another entry was signed')
     world.switchOff(voter)
     world.switchOn(voter)
-    world.until(() => voter.state.recall.until === null)
+    world.until(() => voter.state.staleDiskCheck.until === null)
     world.receive(voter, leader.id, forged)
     expect(sent(voter, 'signed')).toHaveLength(count)
     world.receive(voter, leader.id, offer)

@@ -123,7 +123,7 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
     ],
     [
       'is checking whether its disk is an old copy',
-      ({ state }) => Object.assign(state.recall, { until: world.now }),
+      ({ state }) => Object.assign(state.staleDiskCheck, { until: world.now }),
     ],
     [
       'finds that its disk was restored from an old copy',
