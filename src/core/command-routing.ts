@@ -56,7 +56,7 @@ import { rolloutsOf } from './status/rollout-status.ts'
 type CommandEvent = Extract<Event, { kind: 'command' }>
 
 export const startCommands = (): CommandState => ({
-  given: 0,
+  receivedCount: 0,
   waiting: new Map(),
   askNext: 0,
 })
@@ -90,7 +90,7 @@ function queueCommand(step: Step, event: CommandEvent): CommandAnswer | null {
   // Host names in a signed command are not resolved, because any change would invalidate the signature.
   const command = operator === null ? resolveHostNames(state, committed.plan, event.command) : event.command
   const index = operator?.index ?? event.once?.index ?? committed.index
-  commands.given += 1
+  commands.receivedCount += 1
   const idData = idStatement(state, committed.plan, event, index)
 
   const ordered: OrderedCommand = {
@@ -158,7 +158,7 @@ function idStatement(
 ): Statement {
   if (operator !== null) return commandStatement(generationId, command, index)
   if (once !== undefined) return statement('command once', generationId, once.name, index)
-  return statement('command number', id, session, commands.given)
+  return statement('command number', id, session, commands.receivedCount)
 }
 
 export function tickCommands(step: Step): void {

@@ -321,7 +321,7 @@ function handleEvent(step: Step, event: Event): void {
       beginGuardedCommand(step, event)
       return
     case 'errand.wanted':
-      state.errand.wanted = { attempt: event.attempt, at: now }
+      state.errand.lastUse = { attempt: event.attempt, at: now }
       return
     case 'errand.cancel':
       cancelGuardedCommand(step, event)

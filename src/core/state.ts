@@ -281,7 +281,7 @@ export interface PendingCommand {
 
 export interface CommandState {
   /** The number of commands received since the daemon started. It makes command IDs unique. */
-  given: number
+  receivedCount: number
   readonly waiting: Map<Digest, PendingCommand>
   /** The round-robin index of the server that an agent asks while it knows no leader. */
   askNext: number

@@ -403,7 +403,7 @@ test('the simulator’s manifest check accepts a lease only if it dates from bef
     setTime(entered * 100)
     oracles.manifests.persisted(a.id, { ...diskOf(a), voting: { ...diskOf(a).voting, term: term(entered) } })
   }
-  const order = { kind: 'k3s', planned: [], isWanted: true, due: [] } as const
+  const order = { kind: 'k3s', planned: [], shouldFetch: true, due: [] } as const
   oracles.manifests.ordered(machine, { ...order, until: millis(1_200 + MANIFEST_LEASE_MS) })
   expect(violations).toEqual([])
   oracles.manifests.ordered(machine, { ...order, until: millis(1_201 + MANIFEST_LEASE_MS) })

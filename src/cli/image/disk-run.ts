@@ -120,7 +120,7 @@ export class DiskRun {
         }
         for (const { message, hint } of checkManifests(manifestContents)) this.warn(`${message}; ${hint}`)
       },
-      wanted: {
+      requirements: {
         binary: requiredBinaryOf(config),
         blocks,
         others,

@@ -12,7 +12,7 @@ export const ROLLBACK = { allowDowngrade: true, isRollback: true } as const
 
 export interface SettingsRollback {
   readonly current: ClusterSettings
-  readonly wanted: ClusterSettings
+  readonly desired: ClusterSettings
 }
 
 /**
@@ -27,7 +27,7 @@ export async function settingsToRollBack(
   if (!flags.has('settings') && !(await isSettingsRolloutLatest(client))) return null
 
   const { settings: current, before: previousSettings } = await client.settings()
-  if (previousSettings != null) return { current, wanted: { ...current, k3s: previousSettings } }
+  if (previousSettings != null) return { current, desired: { ...current, k3s: previousSettings } }
   throw new CliError(
     'MUSTER_E_REFUSED',
     'cannot roll back: this machine does not know the former settings',
@@ -69,6 +69,6 @@ export async function rollBackSettings(
     )
   }
 
-  await changeSettings(rollback.current, rollback.wanted, { ...options, ...ROLLBACK }, context)
+  await changeSettings(rollback.current, rollback.desired, { ...options, ...ROLLBACK }, context)
   return true
 }

@@ -43,7 +43,7 @@ interface Entry {
 
 interface NamedEntry extends Entry {
   /** The entry's `name`, or else the name of its file or chart. */
-  readonly givenName: string
+  readonly providedName: string
   readonly name: string
 }
 
@@ -97,7 +97,7 @@ function nameEntry(entry: Entry, errors: ConfigIssue[]): NamedEntry | null {
   }
 
   const name = manifestName(providedName)
-  if (name !== '') return { ...entry, givenName: providedName, name }
+  if (name !== '') return { ...entry, providedName, name }
   const message = `this manifest entry cannot be named ${shown(providedName)}`
   return recordError(errors, location, message, 'use a name that contains letters, such as shop')
 }
@@ -123,7 +123,7 @@ function readDownload(entry: NamedEntry, inputs: KubernetesInputs, kind: 'k3s' |
     return recordError(inputs.errors, location, message, 'add a checksum key with the SHA-256 of the file')
   }
 
-  const sha256 = readChecksum(checksum, entry.givenName, entry.checksumLocation, inputs.bootstrapErrors)
+  const sha256 = readChecksum(checksum, entry.providedName, entry.checksumLocation, inputs.bootstrapErrors)
   if (sha256 === null) return null
 
   if (!isChartEntry(item)) return { name, url: url ?? null, sha256 }
@@ -201,7 +201,7 @@ function readLocalManifest(entry: NamedEntry, inputs: KubernetesInputs): Manifes
  * with Unix line endings, as `muster config print --plan` prints it.
  */
 function hasChecksumMismatch(
-  { item, givenName: providedName, checksumLocation }: NamedEntry,
+  { item, providedName, checksumLocation }: NamedEntry,
   raw: ManifestBytes,
   textSha256: string,
   { bootstrapErrors }: KubernetesInputs,

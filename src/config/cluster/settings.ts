@@ -204,7 +204,7 @@ function checkUnusedKubernetesKeys(inputs: KubernetesInputs, kind: DistributionK
 }
 
 function warnIgnoredK3sKeys({ kairos, warnings }: KubernetesInputs, kind: DistributionKind): void {
-  for (const key of kairos.given.filter(isOfK3s)) {
+  for (const key of kairos.providedKeys.filter(isOfK3s)) {
     if (kairos.hasWarning(key)) continue
     warnings.push({
       code: 'config.ignored',

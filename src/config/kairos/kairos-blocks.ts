@@ -24,7 +24,7 @@ export interface KairosReading {
   readonly draft: KairosDraft
   readonly warnings: readonly HostProblem[]
   /** The Kairos keys that are set to a value other than false or empty. */
-  readonly given: readonly string[]
+  readonly providedKeys: readonly string[]
   locationOf(key: string): ConfigLocation
   isFaulty(key: string): boolean
   hasWarning(key: string): boolean
@@ -112,7 +112,7 @@ export function readKairosBlocks(
   return {
     draft,
     warnings,
-    given: KAIROS_TABLE.map(({ key }) => key).filter(
+    providedKeys: KAIROS_TABLE.map(({ key }) => key).filter(
       (key) => !isEmptyOrFalse(providedValues.get(key)?.value),
     ),
     locationOf,

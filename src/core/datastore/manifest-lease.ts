@@ -65,7 +65,7 @@ export function tickManifests(step: Step): void {
   manifestState.lastSpecUntil = until ?? step.now
   step.effects.push({
     kind: 'manifests',
-    order: { kind, planned: manifestsOf(k3s), isWanted: isServerRole, due: dueManifests, until },
+    order: { kind, planned: manifestsOf(k3s), shouldFetch: isServerRole, due: dueManifests, until },
   })
 }
 

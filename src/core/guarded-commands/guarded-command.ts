@@ -80,8 +80,8 @@ export function beginGuardedCommand(
     return
   }
 
-  commandState.wanted = { attempt: lock.attempt, at: step.now }
-  if (commandState.waitsSince?.attempt !== lock.attempt) commandState.waitsSince = commandState.wanted
+  commandState.lastUse = { attempt: lock.attempt, at: step.now }
+  if (commandState.waitsSince?.attempt !== lock.attempt) commandState.waitsSince = commandState.lastUse
   commandState.asking = { ...startRequest, until: after(step, GUARDED_COMMAND_ASK_MS) }
 }
 
@@ -94,7 +94,7 @@ export function cancelGuardedCommand(
   if (commandState.asking?.attempt === lockId) {
     answerPending(step, no('the command was cancelled', 'run the command again'))
   }
-  commandState.wanted = { attempt: lockId, at: LONG_AGO }
+  commandState.lastUse = { attempt: lockId, at: LONG_AGO }
 }
 
 /** Records a command's exit. A successful command that is expected to reboot is complete only after the reboot. */
@@ -142,7 +142,7 @@ export function tickGuardedCommand(step: Step): void {
   }
 
   if (!holdsLock) {
-    commandState.wanted = null
+    commandState.lastUse = null
     commandState.waitsSince = null
     commandState.rolloutLockId = null
     commandState.wellSince = null
@@ -150,13 +150,13 @@ export function tickGuardedCommand(step: Step): void {
   }
 
   const { attempt: lockId } = lock
-  if (commandState.wanted?.attempt !== lockId) commandState.wellSince = null
+  if (commandState.lastUse?.attempt !== lockId) commandState.wellSince = null
 
   // The disruption lock is normally released if the `muster run` client stops polling. With `muster run --all` the
   // daemon runs the command itself and no client polls, so keep marking the lock as in use.
   const isRolloutStep = commandRolloutStep(plan) !== null
-  if (commandState.wanted?.attempt !== lockId || isRolloutStep) {
-    commandState.wanted = { attempt: lockId, at: now }
+  if (commandState.lastUse?.attempt !== lockId || isRolloutStep) {
+    commandState.lastUse = { attempt: lockId, at: now }
   }
   if (isRolloutStep) {
     commandState.rolloutLockId = lockId
@@ -203,7 +203,7 @@ const awaitsChecks = (state: NodeState): boolean =>
  */
 function decideStart(step: Step, { era: generationId }: Plan, lockId: number): GuardedCommandDecision | null {
   const { state, now } = step
-  const { asking: pendingStart, wanted: lastUse, waitsSince } = state.errand
+  const { asking: pendingStart, lastUse, waitsSince } = state.errand
 
   if (pendingStart !== null && state.acts.permitted === lockId) {
     const { process, reboots } = pendingStart
@@ -265,7 +265,7 @@ function noPermitReason(state: NodeState): string {
 function answerPending(step: Step, reply: CommandAnswer): void {
   const { errand: commandState } = step.state
   if (commandState.asking === null) return
-  commandState.wanted = { attempt: commandState.asking.attempt, at: step.now }
+  commandState.lastUse = { attempt: commandState.asking.attempt, at: step.now }
   emitAnswer(step, commandState.asking.request, reply)
   commandState.asking = null
 }
@@ -356,7 +356,7 @@ export function resumeGuardedCommand({ state, effects }: Step): void {
 }
 
 export function guardedCommandDeadlines(state: NodeState): Deadline[] {
-  const { asking: pendingStart, wanted: lastUse, wellSince: healthySince } = state.errand
+  const { asking: pendingStart, lastUse, wellSince: healthySince } = state.errand
   const plan = planOf(state)
   const lock = ownLock(state)
   if (lock?.kind !== 'run' || plan === null || state.blocked !== null || isRecalling(state)) return []

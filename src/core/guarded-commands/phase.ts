@@ -8,7 +8,7 @@ import type { GuardedCommandState } from './state.ts'
 
 export const startGuardedCommand = (): GuardedCommandState => ({
   asking: null,
-  wanted: null,
+  lastUse: null,
   waitsSince: null,
   rolloutLockId: null,
   over: null,

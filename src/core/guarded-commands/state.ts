@@ -8,7 +8,7 @@ export interface GuardedCommandState {
    */
   asking: (CommandStartRequest & { readonly until: Millis }) | null
   /** When a command last asked to use this node's disruption lock. A lock that stays unused is released. */
-  wanted: { readonly attempt: number; readonly at: Millis } | null
+  lastUse: { readonly attempt: number; readonly at: Millis } | null
   /** When a command first asked to start under this lock. */
   waitsSince: { readonly attempt: number; readonly at: Millis } | null
   /** The last disruption lock that this node held as a rollout step of `muster run --all`. */

@@ -199,7 +199,7 @@ export interface ManifestsOrder {
   readonly kind: KubernetesKind
   readonly planned: readonly Manifest[]
   /** Whether this machine must fetch the manifests. Only servers do. */
-  readonly isWanted: boolean
+  readonly shouldFetch: boolean
   /** The names of the manifests that k3s or k0s may apply now. The files of all other manifests are hidden from it. */
   readonly due: readonly string[]
   /**

@@ -84,7 +84,7 @@ export async function serveBackups(
 }
 
 const toFileStatus = (servedFile: ServedFile | null) => ({
-  given: servedFile,
+  servedFile,
   wants: false,
   asks: false,
   follows: false,

@@ -256,7 +256,7 @@ class ContentService implements Content {
     const isWithheld = this.#withheldFiles.has(sha256) && this.#network?.mayHaveManifests(peer) !== true
     const storedFile = isWithheld ? null : await this.#openStored(sha256)
     const idleStatus = {
-      given: storedFile,
+      servedFile: storedFile,
       wants: false,
       asks: false,
       follows: false,

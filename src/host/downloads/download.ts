@@ -93,7 +93,7 @@ export class Download {
     const now = clock()
     const source = this.#transfer?.source ?? null
     return {
-      given: this.#partialFile,
+      servedFile: this.#partialFile,
       wants: true,
       asks: source === 'origin',
       follows: source !== null && source !== 'origin',

@@ -47,7 +47,7 @@ export const wholeFile = (source: ServedFile['source'], bytes: number): ServedFi
 })
 
 export type FileStatus = Pick<FileInfo, 'wants' | 'asks' | 'follows' | 'failed' | 'wrong'> & {
-  readonly given: ServedFile | null
+  readonly servedFile: ServedFile | null
 }
 
 export interface FileServerOptions {
@@ -72,7 +72,7 @@ export async function serveFiles(
     const conversation = new TypedStream(stream, REQUEST_CODEC)
     const request = await conversation.receive(questionSchema, AbortSignal.timeout(REQUEST_TIMEOUT_MS))
     const { file, from, others, inBlocks = false } = request
-    const { given: servedFile, ...status } = await options.fileStatus(request, peer)
+    const { servedFile, ...status } = await options.fileStatus(request, peer)
 
     const fileReceivers = receivers.get(file) ?? new Set()
     const existingIndex = [...fileReceivers].findIndex((receiver) => receiver.peer === peer)

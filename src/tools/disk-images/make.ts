@@ -50,7 +50,7 @@ export interface MakeDiskOptions extends SourceOptions {
   readonly cloudConfig: string
   /** Additional files to store with the cloud-config, by path relative to /oem. */
   readonly oemFiles: ReadonlyMap<string, string>
-  readonly wanted: SystemRequirements
+  readonly requirements: SystemRequirements
   /**
    * Validates the files in the OS image that the cloud-config refers to, such as manifests. Throws if a file is
    * invalid.
@@ -89,7 +89,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     onStep(source.startsWith('dir:') ? 'making the file system' : 'unpacking the operating system')
     const image = await slotImageOf(source, arch, join(workDirectory, 'system'), options)
 
-    for (const warning of await checkSystemRequirements(image.path, options.wanted, arch)) {
+    for (const warning of await checkSystemRequirements(image.path, options.requirements, arch)) {
       options.onWarning(warning)
     }
     await options.checkSystem(async (path, bytesMax) =>

@@ -265,12 +265,12 @@ describe('an agent', () => {
 
   test('neither requests nor receives Kubernetes manifests until it is promoted to server', async () => {
     const { world, agent, leader, isServed: isPromoted } = await withAgent()
-    expect(ordersOf(agent).filter(({ isWanted }) => isWanted)).toEqual([])
+    expect(ordersOf(agent).filter(({ shouldFetch: isWanted }) => isWanted)).toEqual([])
     expect(orderOf(agent).settings.manifests).toBeUndefined()
     expect(isPromoted()).toBe(false)
     const command = { verb: 'promote', node: agent.id } as const
     world.dispatch(leader, { kind: 'command', request: 'p', command, who: 'root', why: null, operator: null })
     world.until(isPromoted)
-    expect(ordersOf(agent).at(-1)).toMatchObject({ isWanted: true, planned: [shop('1')] })
+    expect(ordersOf(agent).at(-1)).toMatchObject({ shouldFetch: true, planned: [shop('1')] })
   })
 })

@@ -141,7 +141,7 @@ it('a server stores no more bytes than another server has announced', async () =
     mayHave: () => true,
     onBreach: () => undefined,
     fileStatus: async () => ({
-      given,
+      servedFile: given,
       wants: false,
       asks: false,
       follows: false,

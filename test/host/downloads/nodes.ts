@@ -157,7 +157,7 @@ export function makeNodes(): Nodes {
       await serveFiles(peer.network.streams, {
         protocol: FILE_PROTOCOL,
         pace: new ByteRateLimit(null),
-        fileStatus: async ({ file }) => ({ ...state, given: file === artefact ? given : null }),
+        fileStatus: async ({ file }) => ({ ...state, servedFile: file === artefact ? given : null }),
         mayHave: () => true,
         onBreach: () => undefined,
       })

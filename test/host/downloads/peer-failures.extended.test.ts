@@ -61,7 +61,7 @@ async function startSender(
   await serveFiles(peer.network.streams, {
     protocol: FILE_PROTOCOL,
     pace,
-    fileStatus: async (request) => ({ ...idle, given: await fileFor(request) }),
+    fileStatus: async (request) => ({ ...idle, servedFile: await fileFor(request) }),
     mayHave: () => true,
     onBreach: () => undefined,
   })

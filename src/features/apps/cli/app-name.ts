@@ -142,7 +142,7 @@ function mistakenAppReason(installedApp: AppReport, { objects, chart }: Target):
 
   const manifestReason = differentAppReason(installedObjects ?? [], objects)
   if (manifestReason !== null) return manifestReason
-  return chart?.wanted ? differentAppReason(chart.release.objects, chart.wanted) : null
+  return chart?.desiredObjects ? differentAppReason(chart.release.objects, chart.desiredObjects) : null
 }
 
 /** Throws if a derived name would replace a different app, or make a second app of an existing one. */

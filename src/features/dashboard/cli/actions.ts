@@ -104,7 +104,7 @@ const withSettingsRollback = (action: DashboardAction): DashboardAction => ({
     const settingsRollback = await settingsToRollBack(context.connect(options), flags)
     if (settingsRollback === null) return await action.prepare(formValues, options, context)
 
-    const { current, wanted: desired } = settingsRollback
+    const { current, desired } = settingsRollback
     const effects = await effectLines(current, desired, { ...options, ...ROLLBACK }, context)
     return {
       question: [...diffLines(changesBetween(current, desired)), ...effects],

@@ -113,7 +113,7 @@ export const compareApp =
     )
 
     const { target, isSameManifest, missing, atRisk, deleted, warnings } = change
-    const objects = target.chart?.wanted ?? target.objects
+    const objects = target.chart?.desiredObjects ?? target.objects
     const otherApps = otherAppsAfterRun(app, apps, site)
     const takenObjects = target.chart ? [] : takenFrom(change.old)
     const isShared = otherApps.some((otherApp) => sharedWith(otherApp, objects) !== null)

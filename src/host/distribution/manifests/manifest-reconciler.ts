@@ -119,7 +119,7 @@ export class ManifestReconciler {
   }
 
   async #applySpec(spec: ManifestsOrder, directory: ManifestDirectory): Promise<void> {
-    const desiredManifests = spec.isWanted ? spec.planned : []
+    const desiredManifests = spec.shouldFetch ? spec.planned : []
     const upToDateNames = new Set<string>()
 
     // Disable outdated manifest files before any slower work. Other servers may be about to apply a newer version, and
@@ -221,7 +221,7 @@ const downloadKey = ({ sha256, url }: Manifest): string => `${sha256} ${url}`
 const noManifests = (kind: KubernetesKind): ManifestsOrder => ({
   kind,
   planned: [],
-  isWanted: false,
+  shouldFetch: false,
   due: [],
   until: null,
 })

@@ -147,7 +147,7 @@ async function startConnectionServices(
     node: swarm,
     connections,
     ports: options,
-    wanted: dialling.want,
+    requestConnection: dialling.want,
     ping: (connection) => void roundTrips.pingNow(connection),
     shun: (peer, reason) => {
       dialling.postpone(peer, BLOCKED_MS)

@@ -66,7 +66,7 @@ async function server(
     )
     const renew = (): void => {
       const until = millis(performance.now() + 60_000)
-      reconciler.apply({ kind, planned, isWanted: true, due: Object.keys(texts), until, ...more })
+      reconciler.apply({ kind, planned, shouldFetch: true, due: Object.keys(texts), until, ...more })
     }
     clearInterval(renewing)
     renewing = setInterval(renew, 1_000)
@@ -103,7 +103,7 @@ describe('the manifest reconciler', () => {
       reconciler.apply({
         kind: 'k0s',
         planned,
-        isWanted: true,
+        shouldFetch: true,
         due,
         until: millis(performance.now() + 600_000),
       })
@@ -230,7 +230,7 @@ test('a server reports a problem if it cannot download a manifest, while an agen
   ]
   await order({}, { planned })
   await expect.poll(() => reconciler.problems()).toMatchObject([{ code: 'k3s.not-fetched' }])
-  await order({}, { planned, isWanted: false })
+  await order({}, { planned, shouldFetch: false })
   await expect.poll(() => [reconciler.problems(), content.activeDownloads()]).toEqual([[], []])
   expect(existsSync(directory.path)).toBe(false)
 })
@@ -256,7 +256,7 @@ test('the manifest reconciler writes only the newer version of a manifest if the
   ]
   const given = {
     kind: 'k3s',
-    isWanted: true,
+    shouldFetch: true,
     due: ['shop'],
     until: millis(performance.now() + 600_000),
   } as const
@@ -279,7 +279,7 @@ test('no manifest file is written for a manifest change that arrives while the d
   reconciler.apply({
     kind: 'k3s',
     planned,
-    isWanted: true,
+    shouldFetch: true,
     due: ['shop'],
     until: millis(performance.now() + 600_000),
   })
@@ -294,7 +294,7 @@ test('the manifest reconciler reports a problem while the manifest directory is 
   reconciler.apply({
     kind: 'k3s',
     planned,
-    isWanted: true,
+    shouldFetch: true,
     due: ['shop'],
     until: millis(performance.now() + 600_000),
   })

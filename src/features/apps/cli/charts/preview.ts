@@ -12,7 +12,7 @@ import { scoped } from '../namespace.ts'
 export interface ChartPreview {
   readonly rendered: string | null
   /** The release's objects afterwards. */
-  readonly wanted: readonly AppObject[] | null
+  readonly desiredObjects: readonly AppObject[] | null
   readonly added: readonly AppObject[] | null
   readonly deleted: readonly AppObject[] | null
   /** Everything that Helm may delete, including what it then creates anew. */
@@ -57,7 +57,7 @@ export function templateFlags(
 
 export const unchangedPreview = ({ isDeployed, rendered, objects }: ReleaseReport): ChartPreview => ({
   rendered: isDeployed ? rendered : null,
-  wanted: objects,
+  desiredObjects: objects,
   added: [],
   deleted: [],
   atRisk: [],
@@ -66,7 +66,7 @@ export const unchangedPreview = ({ isDeployed, rendered, objects }: ReleaseRepor
 
 export const unknownPreview = (reason: string, release: ReleaseReport): ChartPreview => ({
   rendered: null,
-  wanted: null,
+  desiredObjects: null,
   added: null,
   deleted: null,
   atRisk: [...without(release.objects, release.withData), ...hookClaims(release.rendered ?? '', release)],
@@ -110,7 +110,7 @@ export function previewOf(
   return {
     rendered,
     added: onlyIn(desiredObjects, release.objects),
-    wanted: desiredObjects.map(normalize),
+    desiredObjects: desiredObjects.map(normalize),
     deleted,
     atRisk: [...deleted, ...recreatedClaims],
     lines,

@@ -45,7 +45,9 @@ export function closeIdleConnections({
     const requestedPeers = new Set(
       targets
         .all()
-        .flatMap(({ peer, written, wantedUntil }) => (written !== null || wantedUntil > now ? [peer] : [])),
+        .flatMap(({ peer, written, requestedUntil: wantedUntil }) =>
+          written !== null || wantedUntil > now ? [peer] : [],
+        ),
     )
 
     const isClosable = (connection: Connection): boolean => {

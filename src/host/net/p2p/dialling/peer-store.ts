@@ -31,7 +31,7 @@ export interface StoredPeer {
   connectedAt: number
   /** When the peer became disconnected. Connections that last less than 5 s do not reset this time. */
   absentSince: number
-  wantedUntil: number
+  requestedUntil: number
   /** When the peer was last connected. For a peer loaded from disk, this is the daemon's start time. */
   seenAt: number | null
   failure: DialFailure | null
@@ -128,7 +128,7 @@ export class PeerStore {
     const existingTargets = this.of(peer)
     const requestedTargets =
       existingTargets.length > 0 ? existingTargets : [this.#createPeer(peer, peer, null)]
-    for (const target of requestedTargets) target.wantedUntil = until
+    for (const target of requestedTargets) target.requestedUntil = until
     return requestedTargets
   }
 
@@ -136,7 +136,7 @@ export class PeerStore {
     for (const [key, target] of this.#targets) {
       if (target.written !== null || target.dialling || this.isConnected(target)) continue
       const ttlMs = target.seenAt === null ? UNSEEN_PEER_TTL_MS : SEEN_PEER_TTL_MS
-      if (now - target.absentSince > ttlMs && target.wantedUntil < now) this.#targets.delete(key)
+      if (now - target.absentSince > ttlMs && target.requestedUntil < now) this.#targets.delete(key)
     }
   }
 
@@ -176,7 +176,7 @@ export class PeerStore {
       nextAt: Number.POSITIVE_INFINITY,
       connectedAt: now,
       absentSince: now,
-      wantedUntil: 0,
+      requestedUntil: 0,
       seenAt: null,
       failure: null,
       resolved: [],

@@ -328,11 +328,11 @@ interface DialBudget<T> {
   readonly now: number
 }
 
-export function choosePeers<T extends Pick<StoredPeer, 'written' | 'wantedUntil' | 'failure'>>(
+export function choosePeers<T extends Pick<StoredPeer, 'written' | 'requestedUntil' | 'failure'>>(
   candidates: readonly T[],
   { freeSlots, freeUpgradeSlots, isRelayed, now }: DialBudget<T>,
 ): T[] {
-  const isRequested = (target: T): boolean => target.written !== null || target.wantedUntil > now
+  const isRequested = (target: T): boolean => target.written !== null || target.requestedUntil > now
   const disconnected = candidates.filter((target) => !isRelayed(target))
 
   // A node connects to only some of its peers. Pick them at random, because a fixed order could split a large network

@@ -99,9 +99,9 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
     const relayedCount = connected.filter((peer) => connections.direct(peer) === null).length
     const freeSlots = Math.min(RELAYED_KEPT - relayedCount, CONNECTIONS_KEPT - connected.length) - activeDials
     const dueTargets = targets.all().filter((target) => isDue(target, now))
-    const requestedTargets = dueTargets.filter(({ wantedUntil }) => wantedUntil > now)
+    const requestedTargets = dueTargets.filter(({ requestedUntil: wantedUntil }) => wantedUntil > now)
     const otherTargets = dueTargets
-      .filter(({ wantedUntil }) => wantedUntil <= now)
+      .filter(({ requestedUntil: wantedUntil }) => wantedUntil <= now)
       .slice(0, Math.max(freeSlots, 0))
 
     const peers = new Map(

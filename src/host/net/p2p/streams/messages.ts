@@ -49,7 +49,7 @@ interface MessagesOptions {
   readonly connections: Connections
   readonly ports: Pick<NetworkCallbacks, 'onMessage' | 'log' | 'count'>
   readonly ping: (connection: Connection) => void
-  readonly wanted: (peer: string) => void
+  readonly requestConnection: (peer: string) => void
   readonly shun: (peer: string, reason: Error) => void
 }
 
@@ -184,7 +184,7 @@ class MessageTransport implements Messages {
     const droppedCount = channel.outbox.add(bytes, performance.now())
     for (let i = 0; i < droppedCount; i++) this.#callbacks.count('network.queue.dropped')
 
-    if (!this.#connections.has(peer)) this.#options.wanted(peer)
+    if (!this.#connections.has(peer)) this.#options.requestConnection(peer)
     else if (!channel.pumping) void this.#sendQueued(peer, channel)
   }
 
