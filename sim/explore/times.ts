@@ -12,13 +12,13 @@ export function disableTimers(state: NodeState): void {
   recall.remembered = null
   recall.began = false
   recall.askAt = millis(FAR_FUTURE)
-  recall.told.clear()
+  recall.answeredPeers.clear()
   recall.entries.clear()
   recall.votes.clear()
   state.jitter = 1
   state.problemsAt = millis(FAR_FUTURE)
   state.since.clear()
-  state.heard.clear()
+  state.lastSeen.clear()
   state.lastSpecs = { ...state.lastSpecs, meshBasis: [], mesh: '', distributionBasis: [], distribution: '' }
   gossip.renewAt = millis(FAR_FUTURE)
   gossip.roundAt = millis(FAR_FUTURE)
@@ -28,7 +28,7 @@ export function disableTimers(state: NodeState): void {
   heartbeats.nextAt = millis(FAR_FUTURE)
   heartbeats.sentStatus = ''
   heartbeats.sentNews = ''
-  heartbeats.told = { statuses: '', planIndex: 0, at: millis(FAR_FUTURE) }
+  heartbeats.lastSent = { statuses: '', planIndex: 0, at: millis(FAR_FUTURE) }
   heartbeats.askNext = 0
   heartbeats.view = {
     term: term(0),
@@ -45,7 +45,7 @@ export function disableTimers(state: NodeState): void {
   admission.askAt = millis(FAR_FUTURE)
   admission.lookupAt = millis(FAR_FUTURE)
   admission.askNext = 0
-  admission.toldOut.clear()
+  admission.nextRemovalNotificationAt.clear()
   membership.term = term(0)
   membership.checkAt = millis(FAR_FUTURE)
   state.downtime.members.clear()
@@ -64,7 +64,7 @@ export function disableTimers(state: NodeState): void {
     if (candidacy.quorumAt !== null) candidacy.quorumAt = millis(NOW)
   }
   replication.electionAt = millis(FAR_FUTURE)
-  replication.heardLeader = millis(NOW)
+  replication.leaderLastSeenAt = millis(NOW)
   replication.askedLeader = millis(NOW)
   replication.leaderlessSince = null
   const { leadership, acked } = replication

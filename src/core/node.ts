@@ -170,7 +170,7 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
     standIn: startInfo.standIn ?? null,
     links: new Map(),
     latencies: new Map(),
-    heard: new Map(),
+    lastSeen: new Map(),
     gossip: startGossip(now, durable.seq),
     founding: { ...startBootstrap(now), problems: (startInfo.preflight ?? []).filter(blocksBootstrap) },
     bootstrapLevels: new Map(startInfo.bootstrapLevels),

@@ -45,7 +45,7 @@ import { handleSharedProblem } from './status/shared-problems.ts'
  * create any number of peer IDs.
  */
 export function noteAlive(step: Step, from: NodeId): void {
-  const { heard: lastSeen, links, durable } = step.state
+  const { lastSeen, links, durable } = step.state
   if (!lastSeen.has(from) && lastSeen.size >= RECORDS_MAX) {
     const memberIds = new Set(durable.certified?.plan.members.map((member) => member.id))
     for (const id of lastSeen.keys()) if (!memberIds.has(id) && !links.has(id)) lastSeen.delete(id)

@@ -215,7 +215,7 @@ export interface NodeState extends StateOfGeneration {
   readonly links: Map<NodeId, Millis>
   latencies: ReadonlyMap<NodeId, number | null>
   /** When each peer last sent a message of any kind. */
-  readonly heard: Map<NodeId, Millis>
+  readonly lastSeen: Map<NodeId, Millis>
   gossip: GossipState
   founding: BootstrapState
   /** The format level that each initial member of the cluster supports, as stored on disk (consensus/level.ts). */
@@ -373,6 +373,6 @@ export interface SharedProblemsState {
     { readonly problem: SharedProblem; readonly inRecovery: boolean; readonly at: Millis }
   >
   /** The problem last sent to the peers, as JSON. Empty if there was no problem. */
-  told: string
+  lastSent: string
   resendAt: Millis
 }

@@ -20,7 +20,7 @@ export const startJoining = (now: Millis): JoiningState => ({
   proven: new Map(),
   claimed: new Map(),
   trusted: 0,
-  dataShownAt: null,
+  orphanDataSeenAt: null,
 })
 
 /** How many other clusters are remembered. The limit is low, because one token should have only one cluster. */
@@ -39,10 +39,10 @@ export function isSeen({ genesisId, joining }: NodeState, id: Digest, now: Milli
 
 /** Whether bootstrap should still wait because of a peer that has datastore files but no cluster. */
 export const isDataSeen = ({ joining }: NodeState, now: Millis): boolean =>
-  now < (joining.dataShownAt ?? now) + ORPHAN_DATA_MS
+  now < (joining.orphanDataSeenAt ?? now) + ORPHAN_DATA_MS
 
 export function considerRecord(step: Step, from: NodeId, { genesis, datastore }: NodeRecord): void {
-  if (genesis === null && datastore) step.state.joining.dataShownAt ??= step.now
+  if (genesis === null && datastore) step.state.joining.orphanDataSeenAt ??= step.now
   considerGenesis(step, from, genesis)
 }
 

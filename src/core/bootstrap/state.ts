@@ -59,5 +59,5 @@ export interface JoiningState {
   readonly claimed: Map<Digest, Millis>
   trusted: number
   /** When this node first saw a peer with leftover etcd data. Bootstrap then waits, in case a cluster exists. */
-  dataShownAt: Millis | null
+  orphanDataSeenAt: Millis | null
 }

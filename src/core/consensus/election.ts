@@ -81,7 +81,7 @@ function leaderLostAt(state: NodeState): Millis {
   const {
     leader,
     role,
-    heardLeader: leaderLastSeenAt,
+    leaderLastSeenAt,
     askedLeader: unansweredHeartbeatAt,
     reconnectBy,
   } = state.replication
@@ -124,7 +124,7 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   if (replication.role !== 'idle') return
   // Keep an earlier deadline, or a connection that keeps breaking would hide that the leader never replies.
   replication.reconnectBy ??= after(step, LEADER_RECONNECT_MS)
-  state.heartbeats.told = { statuses: '', planIndex: 0, at: step.now }
+  state.heartbeats.lastSent = { statuses: '', planIndex: 0, at: step.now }
   state.heartbeats.nextAt = earlyElectionAt
 }
 
@@ -209,7 +209,7 @@ export function handleVoteRequest(step: Step, from: NodeId, message: MessageOf<'
 
 /** Whether this node has a live leader other than the candidate. If so, it refuses to vote (leader stickiness). */
 export function hearsLeader({ state, now }: Step, candidate: NodeId): boolean {
-  const { leader, heardLeader: leaderLastSeenAt } = state.replication
+  const { leader, leaderLastSeenAt } = state.replication
   if (leader === null || leader === candidate) return false
   return leader === state.id || (now < leaderLastSeenAt + ELECTION_TIMEOUT_MS && state.links.has(leader))
 }

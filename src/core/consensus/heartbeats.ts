@@ -42,7 +42,7 @@ export const startHeartbeats = (now: Millis): HeartbeatState => ({
   nextAt: now,
   sentStatus: '',
   sentStatusAt: now,
-  told: { statuses: '', planIndex: 0, at: now },
+  lastSent: { statuses: '', planIndex: 0, at: now },
   sentNews: '',
   askNext: 0,
   lastLead: null,
@@ -70,7 +70,7 @@ const isRecentlySeen = (state: NodeState, id: NodeId, now: Millis): boolean => {
   if (isInRecovery(state, id, now)) return false
   if (!isLeader(state) && state.links.has(id)) return true
 
-  const lastSeenAt = state.heard.get(id)
+  const lastSeenAt = state.lastSeen.get(id)
   if (lastSeenAt === undefined) return false
   return now - lastSeenAt < peerTimeoutMs(state, id) || now < (state.heartbeats.backBy.get(id) ?? 0)
 }
@@ -84,7 +84,7 @@ export const isSlotless = (state: NodeState, id: NodeId): boolean =>
  * heartbeats that carry its status. This happens when a node learns that it was removed.
  */
 function hasStaleStatus(state: NodeState, id: NodeId): boolean {
-  const { replication, heartbeats, heard: lastSeen } = state
+  const { replication, heartbeats, lastSeen } = state
   const { leadership } = replication
   if (leadership === null) return false
   const lastHeartbeatAt = Math.max(heartbeats.heartbeatsAt.get(id) ?? 0, leadership.since)
@@ -100,7 +100,7 @@ function reportedStage(state: NodeState, id: NodeId): NodeStage {
   if (status === undefined) return 'discovering'
   if (!hasStaleStatus(state, id)) return status.stage
 
-  const connectedMs = (state.heard.get(id) ?? 0) - (state.links.get(id) ?? 0)
+  const connectedMs = (state.lastSeen.get(id) ?? 0) - (state.links.get(id) ?? 0)
   return connectedMs >= factsStaleAfterMs(state) ? 'blocked' : 'discovering'
 }
 
@@ -382,7 +382,7 @@ function sendDueHeartbeat(step: Step, status: NodeFacts): void {
 }
 
 function isLeaderUpToDate({ state, now }: Step, leader: NodeId, status: NodeFacts): boolean {
-  const { told: lastSent } = state.heartbeats
+  const { lastSent } = state.heartbeats
   if (
     now >= lastSent.at + agentHeartbeatMs(state) - MEMBER_HEARTBEAT_MS / 2 ||
     lastSent.planIndex !== certifiedOf(state)?.index
@@ -415,7 +415,7 @@ function sendMemberHeartbeat(step: Step, to: NodeId, status: NodeFacts): void {
     facts: isAlreadySent ? null : status,
   })
 
-  heartbeats.told = { statuses: serialisedStatus, planIndex: committed.index, at: step.now }
+  heartbeats.lastSent = { statuses: serialisedStatus, planIndex: committed.index, at: step.now }
   if (to === replication.leader) replication.askedLeader ??= step.now
   if (isAlreadySent) return
   heartbeats.sentStatus = serialisedStatus

@@ -23,7 +23,7 @@ export const startRecall = (now: Millis): RecallState => ({
   began: false,
   until: null,
   askAt: now,
-  told: new Set(),
+  answeredPeers: new Set(),
   entries: new Map(),
   votes: new Map(),
 })
@@ -79,7 +79,9 @@ export function tickRecall(step: Step): boolean {
 
 function awaitedMembers(state: NodeState): NodeId[] {
   const members = planOf(state)?.members ?? []
-  return members.map(({ id }) => id).filter((id) => id !== state.id && !state.staleDiskCheck.told.has(id))
+  return members
+    .map(({ id }) => id)
+    .filter((id) => id !== state.id && !state.staleDiskCheck.answeredPeers.has(id))
 }
 
 /** Asks a newly connected member what this server has signed, to detect that its disk was restored from an old copy. */
@@ -100,7 +102,7 @@ export function handleRecalled(step: Step, from: NodeId, message: MessageOf<'rec
   const { entry, vote, era: generationId } = message
   if (generationId !== generationOf(state)) return
 
-  if (awaitedMembers(state).includes(from)) state.staleDiskCheck.told.add(from)
+  if (awaitedMembers(state).includes(from)) state.staleDiskCheck.answeredPeers.add(from)
   const { last: lastPosition, voting } = positionAtStartup(state)
 
   if (entry !== null && isAfter(entry, lastPosition)) {

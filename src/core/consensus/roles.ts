@@ -30,7 +30,7 @@ export const startReplication = (now: Millis, initialTerm: Term = term(0)): Repl
   leader: null,
   leaderTerm: initialTerm,
   leadership: null,
-  heardLeader: now,
+  leaderLastSeenAt: now,
   askedLeader: null,
   reconnectBy: null,
   electionAt: NEVER,
@@ -68,7 +68,7 @@ export function becomeFollowerOf(step: Step, leader: NodeId, leaderTerm: Term): 
     become(step, { role: 'idle', leader, leaderTerm, leadership: null })
   }
 
-  replication.heardLeader = step.now
+  replication.leaderLastSeenAt = step.now
   replication.askedLeader = null
   replication.reconnectBy = null
 }

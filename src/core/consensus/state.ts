@@ -67,7 +67,7 @@ export interface HeartbeatState {
   sentStatus: string
   sentStatusAt: Millis
   /** The content and time of the last heartbeat sent. An agent sends fewer heartbeats while nothing changes. */
-  told: { readonly statuses: string; readonly planIndex: number; readonly at: Millis }
+  lastSent: { readonly statuses: string; readonly planIndex: number; readonly at: Millis }
   /** The urgent part of this node's status, as last sent to the leader. If it changes, a heartbeat is sent at once. */
   sentNews: string
   /** A counter for contacting the servers round-robin while no leader is known. */
@@ -94,7 +94,7 @@ export interface RecallState {
    */
   until: Millis | null
   askAt: Millis
-  readonly told: Set<NodeId>
+  readonly answeredPeers: Set<NodeId>
   /** The last log entry that each other server signed. A restarted server requests it to detect an outdated disk. */
   readonly entries: Map<NodeId, SignedEntry>
   readonly votes: Map<NodeId, SignedVote>
@@ -139,7 +139,7 @@ export interface RoleState {
 }
 
 export interface ReplicationState extends RoleState {
-  heardLeader: Millis
+  leaderLastSeenAt: Millis
   /** When this agent sent its oldest unanswered heartbeat to the leader. */
   askedLeader: Millis | null
   /** The deadline for the leader's next message, if this agent's connection to it has closed since the last one. */

@@ -125,7 +125,7 @@ function updateSuspects(step: Step, plan: Plan): boolean {
 function suspectAt(state: NodeState, id: NodeId, now: Millis): number {
   const { formerLeader, directUntil } = state.failover
   const leaderSince = state.replication.leadership?.since ?? now
-  const lastSeenAt = state.heard.get(id) ?? leaderSince
+  const lastSeenAt = state.lastSeen.get(id) ?? leaderSince
   const since = id === formerLeader ? lastSeenAt : Math.max(lastSeenAt, leaderSince)
   const dueAt = since + Math.max(failoverDelayMs(state), peerTimeoutMs(state, id))
   if (now < dueAt) return dueAt
@@ -149,7 +149,7 @@ export function noteDirectPaths({ state, now }: Step, observedMesh: MeshFacts): 
   for (const id of directUntil.keys()) if (!paths.has(id)) directUntil.delete(id)
 }
 
-export const isHeardSince = ({ heard: lastSeen }: NodeState, id: NodeId, since: Millis): boolean =>
+export const isHeardSince = ({ lastSeen }: NodeState, id: NodeId, since: Millis): boolean =>
   (lastSeen.get(id) ?? Number.NEGATIVE_INFINITY) >= since
 
 export function handleProbeAnswer(step: Step, from: NodeId, answer: MessageOf<'probe.answer'>): void {

@@ -25,7 +25,7 @@ export const startAdmission = (now: Millis): AdmissionState => ({
   answer: null,
   ledAt: now,
   lookupAt: now,
-  toldOut: new Map(),
+  nextRemovalNotificationAt: new Map(),
   returns: false,
 })
 

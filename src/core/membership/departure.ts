@@ -43,7 +43,7 @@ const asksForGeneration = (state: NodeState, message: Message): boolean =>
 export function notifyRemoved(step: Step, to: NodeId): void {
   const { state, now } = step
   const committed = certifiedOf(state)
-  const { toldOut: nextNotificationAt } = state.admission
+  const { nextRemovalNotificationAt: nextNotificationAt } = state.admission
   if (committed === null || !hasDeparted(state, to) || now < (nextNotificationAt.get(to) ?? now)) return
 
   nextNotificationAt.set(to, after(step, REMOVED_NOTIFY_MS))

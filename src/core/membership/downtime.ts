@@ -31,7 +31,7 @@ export function downtimeMs({ downtime }: NodeState, id: NodeId, now: Millis): nu
 
 export function trackDowntime(step: Step, plan: Plan): void {
   const { state, now } = step
-  const { downtime, heard: lastSeen } = state
+  const { downtime, lastSeen } = state
   const { members } = downtime
   if (now < downtime.checkAt) return
 

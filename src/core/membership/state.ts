@@ -13,7 +13,7 @@ export interface AdmissionState {
   ledAt: Millis
   lookupAt: Millis
   /** The earliest time at which each removed node is notified of its removal again. */
-  readonly toldOut: Map<NodeId, Millis>
+  readonly nextRemovalNotificationAt: Map<NodeId, Millis>
   /** Whether this server was replaced while it was unreachable, and is now asking to rejoin. */
   returns: boolean
 }

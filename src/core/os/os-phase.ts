@@ -174,7 +174,8 @@ function trialPhase(state: NodeState, plan: Plan, observed: OsFacts, now: Millis
 function reachesMajority(state: NodeState): boolean {
   const { os, replication } = state
   return (
-    isLeader(state) || (os.wellSince !== null && replication.heardLeader - os.wellSince >= LEADER_QUORUM_MS)
+    isLeader(state) ||
+    (os.wellSince !== null && replication.leaderLastSeenAt - os.wellSince >= LEADER_QUORUM_MS)
   )
 }
 

@@ -57,7 +57,7 @@ export function isCutOffFromAgents(state: NodeState): boolean {
   if (plan === null || stepId === null) return false
 
   const agents = agentsOfOnlyServer(state, plan)
-  if (agents.some((id) => state.heard.has(id))) return false
+  if (agents.some((id) => state.lastSeen.has(id))) return false
 
   const reachedBeforeReboot = savedReachedMembers(state, plan, stepId) ?? agents
   return agents.some((id) => reachedBeforeReboot.includes(id))

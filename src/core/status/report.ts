@@ -321,7 +321,7 @@ function versionOf(state: NodeState, id: NodeId): Pick<StatusNode, 'version' | '
 
 function lastSeen(state: NodeState, id: NodeId, now: Millis): number | null {
   if (id === state.id) return 0
-  const lastSeenAt = state.heard.get(id)
+  const lastSeenAt = state.lastSeen.get(id)
   return lastSeenAt === undefined ? null : Math.max(0, now - lastSeenAt)
 }
 

@@ -18,7 +18,7 @@ import { excusedByShutdown } from './after-shutdown.ts'
 
 export const startSharedProblems = (now: Millis): SharedProblemsState => ({
   others: new Map(),
-  told: '',
+  lastSent: '',
   resendAt: now,
 })
 
@@ -59,9 +59,9 @@ export function tickSharedProblems(step: Step): void {
 
   if (isLeader(state)) notifyOutdatedPeers(step)
   const isDue = serialized !== '' && now >= sharedProblems.resendAt
-  if (serialized === sharedProblems.told && !isDue) return
+  if (serialized === sharedProblems.lastSent && !isDue) return
 
-  sharedProblems.told = serialized
+  sharedProblems.lastSent = serialized
   sharedProblems.resendAt = after(step, SHARED_PROBLEM_REPEAT_MS)
 
   const inRecovery = state.standIn?.code === 'boot.recovery'

@@ -58,7 +58,7 @@ export class GoingDown {
     this.#calls = new MemberCalls({ call, uptime, record: record.current, onNews: record.wake })
   }
 
-  get calls(): Pick<MemberCalls, 'heardFrom' | 'callAgain'> {
+  get calls(): Pick<MemberCalls, 'recordRequestFrom' | 'callAgain'> {
     return this.#calls
   }
 

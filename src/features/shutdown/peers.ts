@@ -28,7 +28,7 @@ export class MemberCalls {
     return this.#lastKnownState(id)
   }
 
-  heardFrom(id: NodeId, request: ShutdownOrder): void {
+  recordRequestFrom(id: NodeId, request: ShutdownOrder): void {
     this.#callees.set(id, afterOrderFrom(this.#lastKnownState(id), request))
   }
 

@@ -94,7 +94,7 @@ export class Shutdown {
     const isFromServer = mayOrder(plan(), from)
     if (request !== null && isFromServer) {
       this.#acceptRequest(request)
-      this.#sequence?.calls.heardFrom(from, request)
+      this.#sequence?.calls.recordRequestFrom(from, request)
     }
     return {
       ...uptime(),

@@ -87,7 +87,7 @@ export function viewOf(context: DaemonContext, parts: Parts, ask: AskPeer): Daem
       const { labels = [], revokedKeys: revoked = [] } = driver.plan() ?? {}
       return { operators: settings.operators, readers: settings.readers ?? [], labels, revoked, text }
     },
-    networkToken: () => token.shown(),
+    networkToken: () => token.describeRotation(),
     kubeconfig: ({ address }) => kubeconfigOf(distribution, address),
     async order(command, issuer) {
       const findSelf = () => driver.status().nodes.find(({ id }) => id === context.identity.id)

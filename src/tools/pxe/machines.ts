@@ -13,7 +13,7 @@ export interface Machine {
   /** The progress from 0 to 100 while the disk is written and verified. */
   percent: number | null
   /** The time of the machine's last state change or PXE request, in milliseconds. */
-  heardAt: number
+  lastSeenAt: number
   /** Whether the current `muster image serve` process installed the machine. */
   isInstalledHere: boolean
   /** Whether the machine skips the installer and boots from its own disk at its next network boot. */
@@ -161,7 +161,7 @@ export class Machines {
     }
 
     if (kind !== 'asked') return
-    machine.heardAt = now
+    machine.lastSeenAt = now
     const isSupported = this.#supportedClientTypes.includes(Number(detail))
     const hardware = CLIENT_TYPE_NAMES[detail ?? ''] ?? `hardware of kind ${detail}`
     if (isSupported) this.#setState(machine, 'asked', `is requesting a network boot (${hardware})`, now)
@@ -213,7 +213,7 @@ export class Machines {
   /** Marks the machines whose network boot has timed out. */
   expire(now: number): void {
     for (const machine of this.all.values()) {
-      const { state, text, heardAt } = machine
+      const { state, text, lastSeenAt: heardAt } = machine
       if (state === 'asked' && now - heardAt > DOWNLOAD_TIMEOUT_MS) {
         this.#setState(machine, 'ignores', NO_DOWNLOAD_TEXT, now)
       }
@@ -232,7 +232,7 @@ export class Machines {
     if (existingMachine !== undefined || this.all.size >= MACHINES_MAX) return existingMachine ?? null
 
     const newMachine: Machine = {
-      ...{ card, address: null, state: 'asked', text: '', percent: null, heardAt: now },
+      ...{ card, address: null, state: 'asked', text: '', percent: null, lastSeenAt: now },
       ...{ isInstalledHere: false, leaves: 'no' },
     }
     this.all.set(card, newMachine)
@@ -244,7 +244,7 @@ export class Machines {
     Object.assign(machine, {
       state,
       text,
-      heardAt,
+      lastSeenAt: heardAt,
       percent: null,
       leaves: SKIPS_INSTALLER[state] ?? machine.leaves,
     })

@@ -37,7 +37,7 @@ interface PendingQuestion {
   readonly question: Question
   readonly withdrawal: AbortController
   answer: Answer
-  heardAt: number
+  lastSeenAt: number
 }
 
 /** A prompt expires if the machine does not repeat it within this time, which allows for two request timeouts. */
@@ -58,7 +58,7 @@ export class Questions {
 
     const existingPrompt = this.#byMac.get(question.card)
     if (existingPrompt !== undefined && isDeepStrictEqual(existingPrompt.question, question)) {
-      existingPrompt.heardAt = now
+      existingPrompt.lastSeenAt = now
       return existingPrompt.answer
     }
 
@@ -68,7 +68,7 @@ export class Questions {
       question,
       withdrawal: new AbortController(),
       answer: 'wait',
-      heardAt: now,
+      lastSeenAt: now,
     }
 
     this.#byMac.set(question.card, newPrompt)
@@ -86,6 +86,7 @@ export class Questions {
 
   /** Cancels the "erase this disk?" prompts of machines that have stopped polling for an answer. */
   expire(now: number): void {
-    for (const [mac, { heardAt }] of this.#byMac) if (now - heardAt > PROMPT_TTL_MS) this.withdraw(mac)
+    for (const [mac, { lastSeenAt: heardAt }] of this.#byMac)
+      if (now - heardAt > PROMPT_TTL_MS) this.withdraw(mac)
   }
 }

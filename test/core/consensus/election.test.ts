@@ -295,7 +295,7 @@ describe('in Raft leader elections, a node', () => {
     if (next === undefined || certified == null) throw new Error('no other leader')
     // Restore the agent's state from just after the election, when it still followed the old leader.
     Object.assign(agent.state.replication, { leader: former.id })
-    agent.state.replication.heardLeader = world.now
+    agent.state.replication.leaderLastSeenAt = world.now
     world.receive(agent, next.id, { kind: 'plan.share', certified })
     expect(agent.state.replication).toMatchObject({ leader: null, leaderTerm: certified.term })
     world.receive(agent, next.id, {

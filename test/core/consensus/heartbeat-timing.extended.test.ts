@@ -132,12 +132,12 @@ describe('an agent of a large cluster', () => {
 
 test('an agent does not count repeated disconnects as contact with the leader, and stops following it', async () => {
   const { world, leader, agent } = await largeCluster(4)
-  const { heardLeader } = agent.state.replication
+  const { leaderLastSeenAt: heardLeader } = agent.state.replication
   world.drop = () => true
   for (let ms = 0; ms <= LEADER_RECONNECT_MS; ms += 200) {
     world.dispatch(agent, { kind: 'disconnected', peer: leader.id })
     world.dispatch(agent, { kind: 'connected', peer: leader.id })
     world.pass(200)
   }
-  expect(agent.state.replication).toMatchObject({ leader: null, heardLeader })
+  expect(agent.state.replication).toMatchObject({ leader: null, leaderLastSeenAt: heardLeader })
 })

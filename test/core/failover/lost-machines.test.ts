@@ -29,7 +29,7 @@ function leaderWithout(...dead: Actor[]) {
   const unanswered = new Set(dead.map(({ id }) => id))
   const witnesses = new Set([leader, second])
   const rounds: MessageOf<'probe'>[] = []
-  for (const id of unanswered) state.heard.set(id, step().now)
+  for (const id of unanswered) state.lastSeen.set(id, step().now)
   const answer = (from: Actor, changes: Partial<MessageOf<'probe.answer'>> = {}): void => {
     const { run, asked, nodes } = rounds.at(-1) ?? expect.fail('nobody was asked')
     handleProbeAnswer(step(), from.id, { kind: 'probe.answer', run, asked, unreachable: nodes, ...changes })
@@ -49,7 +49,7 @@ function leaderWithout(...dead: Actor[]) {
       for (let left = ms; left > 0; left -= 100) {
         const { now } = step(100)
         for (const { id } of plan.members)
-          if (!unanswered.has(id) && id !== leader.id) state.heard.set(id, now)
+          if (!unanswered.has(id) && id !== leader.id) state.lastSeen.set(id, now)
         tickFailover({ ...step(), isBehind }, probe)
       }
       return orders().at(-1)?.lost.length ?? 0

@@ -36,7 +36,7 @@ test('a server that is asked to probe a machine reports it as unreachable only i
     ...nodes.map((to) => ({ to })),
     { machines: nodes.map((id) => ({ id })) },
   ])
-  node.state.heard.set(agents[1].id, node.step(10).now)
+  node.state.lastSeen.set(agents[1].id, node.step(10).now)
   node.knocked()
   expect(node.answers()).toEqual([[agent.id]])
 })

@@ -316,7 +316,7 @@ describe('confirming a quorum recovery', () => {
     const { id } = proposed(survey(world, left))
     const reply = (): string => answerTo(world, left, id).message
     Object.assign(left.state.replication, { leader: other.id })
-    left.state.replication.heardLeader = world.now
+    left.state.replication.leaderLastSeenAt = world.now
     expect(reply()).toMatch(/elected a leader.* nothing to recover/)
     Object.assign(left.state.replication, { leader: null })
     const { durable, root } = left.state

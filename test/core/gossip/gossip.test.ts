@@ -306,7 +306,7 @@ describe('the table of recently seen peers', () => {
       world.dispatch(a, { kind: 'connected', peer })
       world.dispatch(a, { kind: 'disconnected', peer })
     }
-    expect(a.state.heard.size).toBeLessThanOrEqual(RECORDS_MAX)
-    for (const other of world.actors.slice(1)) expect(a.state.heard.has(other.id)).toBe(true)
+    expect(a.state.lastSeen.size).toBeLessThanOrEqual(RECORDS_MAX)
+    for (const other of world.actors.slice(1)) expect(a.state.lastSeen.has(other.id)).toBe(true)
   })
 })

@@ -121,7 +121,7 @@ test('in an OS rollout, the status reports an agent’s overdue upgrade as a pro
     under: [{ node: agent.id, attempt: 1 }],
   }
   expect(problemCodes(world, leader, { history, os })).toEqual([])
-  leader.state.heard.delete(agent.id)
+  leader.state.lastSeen.delete(agent.id)
   expect(problemCodes(world, leader, { history, os })).toEqual(['act.ghost'])
 })
 

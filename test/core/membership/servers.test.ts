@@ -217,7 +217,7 @@ describe('when managing the set of servers, the leader', () => {
     }
     const others = members.filter(({ name }) => name !== nameOf(server.id))
     expect([isDropped([]), isDropped(members), isDropped(others)]).toEqual([false, false, true])
-    state.heard.delete(server.id)
+    state.lastSeen.delete(server.id)
     expect(isDropped(others)).toBe(false)
   })
 })
@@ -250,10 +250,10 @@ describe('a leader', () => {
     expect(stays({ healthy: false })).toBe(false)
     expect(stays({ members: as({ voter: false }) })).toBe(false)
     expect(stays({ members: as({ healthy: false }) })).toBe(false)
-    const heard = state.heard.get(server.id) ?? world.now
-    state.heard.delete(server.id)
+    const heard = state.lastSeen.get(server.id) ?? world.now
+    state.lastSeen.delete(server.id)
     expect(stays({})).toBe(false)
-    state.heard.set(server.id, heard)
+    state.lastSeen.set(server.id, heard)
     expect(stays({})).toBe(true)
   })
 

@@ -15,7 +15,7 @@ test('a machine’s trial boot succeeds only after the machine hears from a lead
   const wellSince = server?.state.os.wellSince
   if (server === undefined || wellSince == null) throw new Error('nothing is on trial')
   const phaseIfLastHeardAfter = (ms: number) => {
-    server.state.replication.heardLeader = millis(wellSince + ms)
+    server.state.replication.leaderLastSeenAt = millis(wellSince + ms)
     return osPhase(server.state, planIn(server).plan, millis(wellSince + OS_STEADY_MS))
   }
   expect(phaseIfLastHeardAfter(LEADER_QUORUM_MS - 1)).toBe('trial')

@@ -10,7 +10,7 @@ test('an exception while building one section of the status omits only that sect
   const world = await formed({ count: 3 })
   const leader = leaderOf(world)
   const whole = statusIn(world, leader)
-  leader.state.heard.get = planted
+  leader.state.lastSeen.get = planted
   const parts: string[] = []
   const status = statusOf(leader.state, world.now, {
     problems: [],

@@ -29,7 +29,7 @@ export interface EndpointSearch {
    */
   readonly cutBytes: number | null
   /** When the first packet from the peer was seen. It is tracked only until a WireGuard handshake completes. */
-  readonly heardAt: number | null
+  readonly firstPacketAt: number | null
   /** Whether muster has already restarted the WireGuard handshake after both peers initiated one at the same time. */
   readonly isRepeated: boolean
   readonly at: number
@@ -116,7 +116,7 @@ export function chooseEndpoint(
       stampS: handshake.stampS,
       handshakeAt: handshake.handshakeAt,
       cutBytes,
-      heardAt: firstPacketAt,
+      firstPacketAt,
       isRepeated: path === 'none' && (shouldRestart || wasRestarted),
       at: now,
     },
@@ -144,7 +144,7 @@ function handshakePendingSince(
   now: number,
 ): number | null {
   const isPending = observed !== null && observed.handshakeS === null && observed.receivedBytes > 0
-  return isPending ? (previous?.heardAt ?? now) : null
+  return isPending ? (previous?.firstPacketAt ?? now) : null
 }
 
 /**

@@ -210,7 +210,7 @@ function createMdnsListener(
   const { members: memberCount = () => 0, knownWhileForming = () => null } = options
   return {
     onPeer: (peer, addresses) => {
-      dialling.heard(peer, addresses)
+      dialling.recordAnnouncement(peer, addresses)
       // Two large groups that each have enough connections would otherwise never meet, and would form two clusters.
       const isUnknown = knownWhileForming()?.has(nodeId(peer)) === false
       if (isUnknown && connections.peers().length >= CONNECTIONS_KEPT) dialling.want(peer)

@@ -16,7 +16,7 @@ interface Neighbour {
    * only lasting skew, because clocks are often wrong just after a boot.
    */
   apartSince: number | null
-  heardAt: number
+  lastSeenAt: number
 }
 
 export class Neighbours {
@@ -28,7 +28,7 @@ export class Neighbours {
     const aheadMs = report.now - wallMs
     const isSkewed = Math.abs(aheadMs) > CLOCK_SKEW_MAX_MS
     const skewedSince = isSkewed ? (this.#neighbours.get(peer)?.apartSince ?? now) : null
-    this.#neighbours.set(peer, { report, aheadMs, apartSince: skewedSince, heardAt: now })
+    this.#neighbours.set(peer, { report, aheadMs, apartSince: skewedSince, lastSeenAt: now })
   }
 
   tried(peer: string, path: NeighbourPath, hasArrived: boolean, now: number): void {
@@ -71,7 +71,7 @@ export class Neighbours {
   }
 
   problems(now: number, port: number, interfaceName: string): HostProblem[] {
-    for (const [peer, { heardAt: lastSeenAt }] of this.#neighbours)
+    for (const [peer, { lastSeenAt }] of this.#neighbours)
       if (now - lastSeenAt > FORGET_MS) this.#neighbours.delete(peer)
     const sortedNeighbours = [...this.#neighbours].sort(([, a], [, b]) =>
       a.report.name < b.report.name ? -1 : 1,
@@ -112,7 +112,7 @@ export class Neighbours {
       }
     }
 
-    for (const [, { report, aheadMs, apartSince: skewedSince, heardAt: lastSeenAt }] of sortedNeighbours) {
+    for (const [, { report, aheadMs, apartSince: skewedSince, lastSeenAt }] of sortedNeighbours) {
       if (skewedSince !== null && lastSeenAt - skewedSince >= REPORT_AFTER_MS) {
         problems.push({
           code: `clock.differs.${report.name}`,

@@ -31,7 +31,7 @@ interface RelayClient {
   /** The lookup key of the client to which the UDP relay forwards this client's datagrams. */
   readonly other: string
   address: RelayClientAddress | null
-  heardAt: number
+  lastSeenAt: number
 }
 
 const clientKey = (owner: string, peer: string): string => `${owner} ${peer}`
@@ -59,7 +59,7 @@ export class UdpRelay {
     if (isBlocked(owner) || isBlocked(peer)) return null
 
     for (const [key, client] of this.#clients)
-      if (now - client.heardAt > CLIENT_TIMEOUT_MS) this.#removeClient(key, client)
+      if (now - client.lastSeenAt > CLIENT_TIMEOUT_MS) this.#removeClient(key, client)
     const key = clientKey(owner, peer)
     const existingClient = this.#clients.get(key)
     if (existingClient !== undefined) this.#removeClient(key, existingClient)
@@ -75,7 +75,7 @@ export class UdpRelay {
       share,
       other: clientKey(peer, owner),
       address: null,
-      heardAt: now,
+      lastSeenAt: now,
     }
     this.#clients.set(key, client)
     this.#byTicket.set(ticket, client)
@@ -86,7 +86,7 @@ export class UdpRelay {
     const client = this.#byTicket.get(ticket)
     if (client === undefined) return
 
-    client.heardAt = now
+    client.lastSeenAt = now
     this.#forgetAddress(client)
     client.address = address
     this.#byAddress.set(addressKey(address), client)
@@ -105,7 +105,7 @@ export class UdpRelay {
 
   #findReceiver(client: RelayClient, now: number): RelayClient | null {
     const receiver = this.#clients.get(client.other)
-    if (receiver === undefined || now - receiver.heardAt > CLIENT_TIMEOUT_MS) return null
+    if (receiver === undefined || now - receiver.lastSeenAt > CLIENT_TIMEOUT_MS) return null
     return this.#options.isBlocked(client.owner) || this.#options.isBlocked(receiver.owner) ? null : receiver
   }
 

@@ -46,7 +46,7 @@ export class TokenHistory {
     return [this.known(), this.#configuredToken]
   }
 
-  shown(): { readonly generation: number; readonly token: string | null } {
+  describeRotation(): { readonly generation: number; readonly token: string | null } {
     const { generation, token } = this.#rotation ?? { generation: 0, token: null }
     return { generation, token: token && encodeToken(token) }
   }

@@ -37,7 +37,7 @@ export const stallGraceMs = (lateMs: number): number =>
 
 interface PeerTimes {
   sentAt: number
-  heardAt: number
+  receivedAt: number
   /** When the first message that the peer has not yet acknowledged was sent. */
   askedAt: number | null
   answeredAt: number | null
@@ -52,7 +52,7 @@ export class Liveness {
   begin(peer: string, now: number): void {
     this.#peers.set(peer, {
       sentAt: now,
-      heardAt: now,
+      receivedAt: now,
       askedAt: null,
       answeredAt: null,
       wasAskedAt: null,
@@ -78,12 +78,12 @@ export class Liveness {
     else times.askedAt ??= now
   }
 
-  heard(peer: string, isEmpty: boolean, now: number): void {
+  recordReceived(peer: string, isEmpty: boolean, now: number): void {
     const times = this.#peers.get(peer)
     if (times === undefined) return
 
     const isReply = times.askedAt !== null
-    times.heardAt = now
+    times.receivedAt = now
     times.askedAt = null
     times.answeredAt = null
 
@@ -103,7 +103,7 @@ export class Liveness {
 
   dead(now: number): string[] {
     return this.#peersWhere(
-      ({ askedAt, answeredAt, heardAt }) =>
+      ({ askedAt, answeredAt, receivedAt: heardAt }) =>
         hasElapsed(askedAt, DEAD_MS, now) ||
         hasElapsed(answeredAt, LATER_DEAD_MS, now) ||
         hasElapsed(heardAt, IDLE_DEAD_MS, now),
@@ -113,7 +113,7 @@ export class Liveness {
   excuse(durationMs: number): void {
     if (durationMs === 0) return
     for (const times of this.#peers.values()) {
-      times.heardAt += durationMs
+      times.receivedAt += durationMs
       if (times.askedAt !== null) times.askedAt += durationMs
       if (times.answeredAt !== null) times.answeredAt += durationMs
     }

@@ -14,7 +14,7 @@ export interface Dialling
   extends Pick<Network, 'dial' | 'dialUnverified' | 'known'>,
     Pick<Redial, 'want' | 'postpone' | 'failing' | 'stop'> {
   readonly targets: PeerStore
-  heard(peer: string, addresses: readonly string[]): void
+  recordAnnouncement(peer: string, addresses: readonly string[]): void
   begin(
     configured: readonly { readonly text: string; readonly address: Multiaddr }[],
     remembered: readonly KnownPeer[],
@@ -49,7 +49,7 @@ export function startDialling(
     want: redial.want,
     postpone: redial.postpone,
     failing: redial.failing,
-    heard: (peer, addresses) => {
+    recordAnnouncement: (peer, addresses) => {
       if (peer === self) cloneDetector.seek(addresses)
       else redial.learn(peer, addresses, { answered: true })
     },

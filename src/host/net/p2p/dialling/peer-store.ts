@@ -16,7 +16,7 @@ interface StoredAddress {
   readonly address: Multiaddr
   /** When the last dial of this address failed, or 0 if it succeeded or was never attempted. */
   failedAt: number
-  toldAt: number
+  announcedAt: number
 }
 
 export interface StoredPeer {
@@ -86,7 +86,7 @@ export class PeerStore {
     target.addresses.set(bareAddress.toString(), {
       address: bareAddress,
       failedAt: 0,
-      toldAt: performance.now(),
+      announcedAt: performance.now(),
     })
   }
 
@@ -107,8 +107,8 @@ export class PeerStore {
       const existing = target.addresses.get(address.toString())
       isNew ||= existing === undefined
       if (existing === undefined)
-        target.addresses.set(address.toString(), { address, failedAt: 0, toldAt: announcedAt })
-      else existing.toldAt = announcedAt
+        target.addresses.set(address.toString(), { address, failedAt: 0, announcedAt })
+      else existing.announcedAt = announcedAt
     }
 
     for (const oldAddress of addressesByRecency(target).slice(ADDRESSES_MAX))
@@ -216,8 +216,8 @@ export function dialOrder(target: StoredPeer): Multiaddr[] {
 const addressesByRecency = ({ addresses, proven }: StoredPeer): string[] =>
   [...addresses]
     .sort(
-      ([a, { toldAt: announcedAt }], [b, other]) =>
-        Number(b === proven) - Number(a === proven) || other.toldAt - announcedAt,
+      ([a, { announcedAt }], [b, other]) =>
+        Number(b === proven) - Number(a === proven) || other.announcedAt - announcedAt,
     )
     .map(([text]) => text)
 

@@ -13,7 +13,7 @@ const PING_TIMEOUT_MS = 2_000
 
 interface RttState {
   readonly samples: number[]
-  told: number | null
+  reportedMs: number | null
   nextAt: number
   awaited: Promise<void> | null
 }
@@ -30,7 +30,7 @@ export class RoundTrips<Target extends object> {
   of(target: Target, now: number): number | null {
     const state = this.#stateOf(target, now)
     if (now >= state.nextAt) void this.#measure(target, state)
-    return state.told
+    return state.reportedMs
   }
 
   /** Pings the target, and returns its shortest recent round-trip time in ms, or Infinity if it has never replied. */
@@ -41,7 +41,7 @@ export class RoundTrips<Target extends object> {
   }
 
   #stateOf(target: Target, now: number): RttState {
-    const state = this.#states.get(target) ?? { samples: [], told: null, nextAt: now, awaited: null }
+    const state = this.#states.get(target) ?? { samples: [], reportedMs: null, nextAt: now, awaited: null }
     this.#states.set(target, state)
     return state
   }
@@ -72,9 +72,10 @@ function addSample(state: RttState, startedAt: number, now: number): void {
   const shortest = Math.min(...state.samples)
   // Ignore small changes in the round-trip time. Otherwise jitter would keep changing the reported value, and with it
   // the status output and the timeouts for this peer.
-  if (state.told === null || differsSignificantly(shortest, state.told)) state.told = shortest
+  if (state.reportedMs === null || differsSignificantly(shortest, state.reportedMs))
+    state.reportedMs = shortest
 
-  const isSettled = state.samples.length === SAMPLES_MAX && !differsSignificantly(sample, state.told)
+  const isSettled = state.samples.length === SAMPLES_MAX && !differsSignificantly(sample, state.reportedMs)
   state.nextAt = now + (isSettled ? STABLE_PING_INTERVAL_MS : INITIAL_PING_INTERVAL_MS)
 }
 

@@ -129,7 +129,7 @@ class MessageTransport implements Messages {
     const rateLimits = this.#rateLimitsOf(peer)
     // A new stream proves that the peer is alive, so stop waiting for acknowledgements of our earlier messages. Those
     // may have been lost with an old connection, and their timeout would close this healthy one.
-    this.#liveness.heard(peer, true, performance.now())
+    this.#liveness.recordReceived(peer, true, performance.now())
 
     try {
       const frames = new Frames(stream, { frameBytesMax: MESSAGE_BYTES_MAX })
@@ -159,7 +159,7 @@ class MessageTransport implements Messages {
 
   #handleFrame(peer: string, bytes: Uint8Array, rateLimits: PeerLimits): void {
     const now = performance.now()
-    this.#liveness.heard(peer, bytes.length === 0, now)
+    this.#liveness.recordReceived(peer, bytes.length === 0, now)
     if (!rateLimits.messages.take(1, now)) {
       this.#warn('network.message.flood', peer, { perSecond: MESSAGES_PER_SECOND })
     } else if (bytes.length > 0) {

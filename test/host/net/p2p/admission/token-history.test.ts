@@ -27,7 +27,7 @@ const joined = async () => {
 it('a machine uses the network token from its configuration if the token has never been rotated', async () => {
   const { token, network } = await joined()
   expect(token.newest()).toBe(first)
-  expect(token.shown()).toEqual({ generation: 0, token: null })
+  expect(token.describeRotation()).toEqual({ generation: 0, token: null })
   expect(token.problems()).toEqual([])
   expect(network.renew).not.toHaveBeenCalled()
 })
@@ -36,7 +36,7 @@ it('after a network token rotation, the old token’s key is kept so that member
   const { token, network } = await joined()
   token.rotate({ generation: 1, genesis, secret: new Secret(secret) })
   expect(token.newest()).toEqual(second)
-  expect(token.shown()).toEqual({ generation: 1, token: encodeToken(second) })
+  expect(token.describeRotation()).toEqual({ generation: 1, token: encodeToken(second) })
   expect(token.problems()).toEqual([FORMER_TOKEN])
   const { psk, mdnsTag } = deriveKeys(second)
   await eventually(() => expect(network.renew).toHaveBeenCalledWith(psk.reveal(), mdnsTag))
@@ -49,7 +49,7 @@ it('a machine marks its network token as outdated if it learns of a token rotati
   token.rotate({ generation: 1, genesis, secret: null })
   expect(token.newest()).toBeNull()
   expect(token.keys().isOutdated).toBe(true)
-  expect(token.shown()).toEqual({ generation: 1, token: null })
+  expect(token.describeRotation()).toEqual({ generation: 1, token: null })
   expect(network.markTokenOutdated).toHaveBeenCalledOnce()
 })
 

@@ -32,7 +32,7 @@ describe('the check for dead peer connections', () => {
         for (let now = 0; now < 600_000; now += 500) {
           while (inFlight[0] !== undefined && inFlight[0].at <= now) {
             const { to, by, isEmpty } = inFlight.shift() as (typeof inFlight)[0]
-            sides[to].heard(by, isEmpty, now)
+            sides[to].recordReceived(by, isEmpty, now)
           }
           for (; next < messages.length && at <= now; next += 1, at += messages[next]?.after ?? 0) {
             send(messages[next]?.by ?? 'a', false, now)
@@ -50,7 +50,7 @@ describe('the check for dead peer connections', () => {
     liveness.begin('b', 0)
     let keepalives = 0
     for (let now = 0; now <= 10 * IDLE_MS; now += 1_000) {
-      if (now % IDLE_MS === 0) liveness.heard('b', true, now)
+      if (now % IDLE_MS === 0) liveness.recordReceived('b', true, now)
       if (liveness.owed(now).length === 0) continue
       keepalives += 1
       liveness.sent('b', true, now)
@@ -62,11 +62,11 @@ describe('the check for dead peer connections', () => {
     const liveness = new Liveness()
     liveness.begin('b', 0)
     for (let now = 0; now < 20_000; now += 1_000) {
-      liveness.heard('b', false, now)
+      liveness.recordReceived('b', false, now)
       liveness.sent('b', false, now + 10)
       expect(liveness.owed(now + 990)).toEqual([])
     }
-    liveness.heard('b', false, 20_000)
+    liveness.recordReceived('b', false, 20_000)
     expect(liveness.owed(20_000 + ANSWER_MS)).toEqual(['b'])
   })
 
@@ -76,9 +76,9 @@ describe('the check for dead peer connections', () => {
     agent.begin('leader', 0)
     leader.begin('agent', 0)
     agent.sent('leader', false, 0)
-    leader.heard('agent', false, 0)
+    leader.recordReceived('agent', false, 0)
     leader.sent('agent', false, 0)
-    agent.heard('leader', false, 0)
+    agent.recordReceived('leader', false, 0)
     return { agent, leader }
   }
 
@@ -91,7 +91,7 @@ describe('the check for dead peer connections', () => {
   it('declares a peer dead after 5 s without a reply, even if the peer answered the previous request', () => {
     const { agent, leader } = afterHeartbeat()
     agent.sent('leader', false, 4_000)
-    leader.heard('agent', false, 4_000)
+    leader.recordReceived('agent', false, 4_000)
     expect(leader.owed(4_000 + ANSWER_MS)).toEqual(['agent'])
     expect(agent.dead(4_000 + DEAD_MS)).toEqual(['leader'])
   })
