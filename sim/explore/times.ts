@@ -11,7 +11,7 @@ export function disableTimers(state: NodeState): void {
   // The models have no stale disks.
   recall.remembered = null
   recall.began = false
-  recall.askAt = millis(FAR_FUTURE)
+  recall.nextRequestAt = millis(FAR_FUTURE)
   recall.answeredPeers.clear()
   recall.entries.clear()
   recall.votes.clear()
@@ -29,7 +29,7 @@ export function disableTimers(state: NodeState): void {
   heartbeats.sentStatus = ''
   heartbeats.sentNews = ''
   heartbeats.lastSent = { statuses: '', planIndex: 0, at: millis(FAR_FUTURE) }
-  heartbeats.askNext = 0
+  heartbeats.serverCursor = 0
   heartbeats.view = {
     term: term(0),
     version: 0,
@@ -42,9 +42,9 @@ export function disableTimers(state: NodeState): void {
   heartbeats.statuses.clear()
   heartbeats.indexes.clear()
   heartbeats.seen.clear()
-  admission.askAt = millis(FAR_FUTURE)
+  admission.nextRequestAt = millis(FAR_FUTURE)
   admission.lookupAt = millis(FAR_FUTURE)
-  admission.askNext = 0
+  admission.serverCursor = 0
   admission.nextRemovalNotificationAt.clear()
   membership.term = term(0)
   membership.checkAt = millis(FAR_FUTURE)
@@ -65,7 +65,7 @@ export function disableTimers(state: NodeState): void {
   }
   replication.electionAt = millis(FAR_FUTURE)
   replication.leaderLastSeenAt = millis(NOW)
-  replication.askedLeader = millis(NOW)
+  replication.unansweredHeartbeatAt = millis(NOW)
   replication.leaderlessSince = null
   const { leadership, acked } = replication
   // Disable check-quorum. A leader that steps down is equivalent to one whose messages are lost.

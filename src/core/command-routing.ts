@@ -58,7 +58,7 @@ type CommandEvent = Extract<Event, { kind: 'command' }>
 export const startCommands = (): CommandState => ({
   receivedCount: 0,
   waiting: new Map(),
-  askNext: 0,
+  serverCursor: 0,
 })
 
 // --- on the node that receives the command ----------------------------------------------------------------
@@ -112,7 +112,7 @@ function queueCommand(step: Step, event: CommandEvent): CommandAnswer | null {
   }
 
   const until = after(step, COMMAND_WAIT_MS)
-  commands.waiting.set(ordered.id, { request, ordered, basis, until, askAt: step.now, asked: null })
+  commands.waiting.set(ordered.id, { request, ordered, basis, until, nextSendAt: step.now, sentTo: null })
   log(step, 'info', 'command.given', { verb: command.verb, who: ordered.who })
   return null
 }
@@ -173,18 +173,19 @@ export function tickCommands(step: Step): void {
 function forwardToLeader(step: Step, pendingCommand: PendingCommand): void {
   const { state, now } = step
   const { leader, role } = state.replication
-  const isNewLeader = leader !== null && leader !== pendingCommand.asked
-  if (now < pendingCommand.askAt && !isNewLeader) return
+  const isNewLeader = leader !== null && leader !== pendingCommand.sentTo
+  if (now < pendingCommand.nextSendAt && !isNewLeader) return
 
-  pendingCommand.askAt = after(step, COMMAND_RETRY_MS)
+  pendingCommand.nextSendAt = after(step, COMMAND_RETRY_MS)
 
   // If no leader is known, a server waits for the election, but an agent sends the command to each server in turn.
-  if (leader === null) state.commands.askNext += 1
-  const recipient = leader ?? (role === 'idle' ? connectedServer(state, state.commands.askNext) : undefined)
+  if (leader === null) state.commands.serverCursor += 1
+  const recipient =
+    leader ?? (role === 'idle' ? connectedServer(state, state.commands.serverCursor) : undefined)
   const generationId = planOf(state)?.era
   if (recipient === undefined || generationId === undefined) return
 
-  pendingCommand.asked = recipient
+  pendingCommand.sentTo = recipient
   const { ordered, basis } = pendingCommand
   if (recipient === state.id) executeCommand(step, recipient, ordered, basis)
   else send(step, recipient, { kind: 'command', era: generationId, ordered, ...(basis && { basis }) })
@@ -192,7 +193,7 @@ function forwardToLeader(step: Step, pendingCommand: PendingCommand): void {
 
 function timeOutCommand(step: Step, id: Digest, pendingCommand: PendingCommand): void {
   step.state.commands.waiting.delete(id)
-  answerLocally(step, pendingCommand.request, pendingCommand.asked === null ? NO_LEADER : LEADER_TIMEOUT)
+  answerLocally(step, pendingCommand.request, pendingCommand.sentTo === null ? NO_LEADER : LEADER_TIMEOUT)
 }
 
 export function handleCommandAnswer(step: Step, from: NodeId, message: MessageOf<'command.answer'>): void {
@@ -203,7 +204,7 @@ export function handleCommandAnswer(step: Step, from: NodeId, message: MessageOf
   if (
     plan === null ||
     pendingCommand === undefined ||
-    pendingCommand.asked !== from ||
+    pendingCommand.sentTo !== from ||
     message.era !== plan.era
   ) {
     return
@@ -645,7 +646,7 @@ function guardedCommandErrorNow(
 }
 
 export function commandDeadlines({ commands }: NodeState): Deadline[] {
-  return [...commands.waiting.values()].map(({ askAt, until }) => ({
+  return [...commands.waiting.values()].map(({ nextSendAt: askAt, until }) => ({
     at: millis(Math.min(askAt, until)),
     why: 'waiting for a command’s answer',
   }))

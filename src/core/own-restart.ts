@@ -32,7 +32,7 @@ export function tickOwnRestart(step: Step): void {
   state.errand.restart = null
   const { attempt: lockId } = plan.act
   if (ownLock(state) === null || !isRestartLock(plan)) return
-  if (state.errand.asking !== null || guardedCommandDecision(state, plan, lockId) !== null) return
+  if (state.errand.pendingStart !== null || guardedCommandDecision(state, plan, lockId) !== null) return
 
   // No process has this identity, so the command ends at once, and only the server's health keeps the lock.
   const { request } = OWN_RESTART

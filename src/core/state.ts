@@ -274,9 +274,9 @@ export interface PendingCommand {
   readonly ordered: OrderedCommand
   readonly basis: Basis | undefined
   readonly until: Millis
-  askAt: Millis
+  nextSendAt: Millis
   /** The node that the command was last sent to. If the leader changes, the command is resent immediately. */
-  asked: NodeId | null
+  sentTo: NodeId | null
 }
 
 export interface CommandState {
@@ -284,7 +284,7 @@ export interface CommandState {
   receivedCount: number
   readonly waiting: Map<Digest, PendingCommand>
   /** The round-robin index of the server that an agent asks while it knows no leader. */
-  askNext: number
+  serverCursor: number
 }
 
 export type Proposals = Map<
@@ -323,7 +323,7 @@ interface AddressPromise {
   readonly to: NodeId
   readonly until: Millis
   readonly run: string
-  readonly asked: number
+  readonly requestedAt: number
   readonly fitness: Fitness
   /** When the server for which the virtual IP is reserved first reported its current health (`fitness`). */
   readonly since: Millis
@@ -340,12 +340,12 @@ export interface AddressState {
   readonly taken: Set<NodeId>
   heldUntil: Millis | null
   /** When this node last requested the lease on the virtual IP. */
-  askedAt: Millis
-  askedAs: Fitness
+  requestedAt: Millis
+  requestedFitness: Fitness
   /** Answers to requests that were sent up to this time are ignored, because their grants were given back. */
   void: Millis
   /** The earliest time at which this server may try again to acquire the virtual IP. It does not delay renewals. */
-  askAt: Millis
+  nextRequestAt: Millis
   /**
    * The sequence number of the pending request to remove the virtual IP from this machine, or null if there is none.
    */

@@ -67,7 +67,7 @@ const binderFor = (tang: UnlockServer[] | null) =>
   new Binder({
     ...{ paths: places, signal, clock: SYSTEM_CLOCK, log: () => undefined, tang: () => tang },
     clusterView: () => ({ self: 'a', others: [], departed: [] }),
-    askOffer: () => Promise.reject(new Error('there are no machines')),
+    requestOffer: () => Promise.reject(new Error('there are no machines')),
   })
 const unlocks = () => unlockWithServers(places, null, AbortSignal.timeout(25_000))
 const errors = async () => (await checkDisk(places, signal)).keepers.map(({ fault }) => fault)

@@ -15,7 +15,7 @@ import type { NodeState } from '../state.ts'
 import type { JoiningState } from './state.ts'
 
 export const startJoining = (now: Millis): JoiningState => ({
-  askAt: now,
+  nextRequestAt: now,
   refused: '',
   proven: new Map(),
   claimed: new Map(),
@@ -68,10 +68,13 @@ export function considerGenesis(step: Step, from: NodeId, advertisedId: Digest |
   // A node without a cluster fetches the genesis of the peer's cluster even if it refused to join that cluster before,
   // because the reason may have been fixed since.
   const mayJoin = genesisId === null && state.blocked === null
-  if ((isProven && !mayJoin) || now < joining.askAt) return
+  if ((isProven && !mayJoin) || now < joining.nextRequestAt) return
   if (genesisId === null && settings.pin !== null && settings.pin !== advertisedId) return
 
-  joining.askAt = after(step, joining.refused === '' || !isProven ? GENESIS_ASK_MS : GENESIS_REFUSED_MS)
+  joining.nextRequestAt = after(
+    step,
+    joining.refused === '' || !isProven ? GENESIS_ASK_MS : GENESIS_REFUSED_MS,
+  )
   send(step, from, { kind: 'genesis.pull' })
 }
 

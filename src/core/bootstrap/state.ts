@@ -50,7 +50,7 @@ export interface BootstrapState {
 }
 
 export interface JoiningState {
-  askAt: Millis
+  nextRequestAt: Millis
   /** Why this node last refused to join a cluster. It is kept so that the same reason is logged only once. */
   refused: string
   /** The verified initial states (geneses) of other clusters with this token, which this node passes on to peers. */

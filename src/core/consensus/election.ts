@@ -78,13 +78,7 @@ export function tickElection(step: Step): void {
  * agent also waits until one of its own heartbeats has gone unanswered.
  */
 function leaderLostAt(state: NodeState): Millis {
-  const {
-    leader,
-    role,
-    leaderLastSeenAt,
-    askedLeader: unansweredHeartbeatAt,
-    reconnectBy,
-  } = state.replication
+  const { leader, role, leaderLastSeenAt, unansweredHeartbeatAt, reconnectBy } = state.replication
   if (leader === null) return NEVER
   if (role === 'idle' && reconnectBy !== null) return reconnectBy
 

@@ -44,7 +44,7 @@ export const startHeartbeats = (now: Millis): HeartbeatState => ({
   sentStatusAt: now,
   lastSent: { statuses: '', planIndex: 0, at: now },
   sentNews: '',
-  askNext: 0,
+  serverCursor: 0,
   lastLead: null,
 })
 
@@ -376,8 +376,8 @@ function sendDueHeartbeat(step: Step, status: NodeFacts): void {
   }
 
   if (!isAgent || status.stage === 'joining') return
-  state.heartbeats.askNext += 1
-  const server = connectedServer(state, state.heartbeats.askNext)
+  state.heartbeats.serverCursor += 1
+  const server = connectedServer(state, state.heartbeats.serverCursor)
   if (server !== undefined) sendMemberHeartbeat(step, server, status)
 }
 
@@ -416,7 +416,7 @@ function sendMemberHeartbeat(step: Step, to: NodeId, status: NodeFacts): void {
   })
 
   heartbeats.lastSent = { statuses: serialisedStatus, planIndex: committed.index, at: step.now }
-  if (to === replication.leader) replication.askedLeader ??= step.now
+  if (to === replication.leader) replication.unansweredHeartbeatAt ??= step.now
   if (isAlreadySent) return
   heartbeats.sentStatus = serialisedStatus
   heartbeats.sentStatusAt = step.now

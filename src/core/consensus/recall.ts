@@ -22,7 +22,7 @@ export const startRecall = (now: Millis): RecallState => ({
   remembered: null,
   began: false,
   until: null,
-  askAt: now,
+  nextRequestAt: now,
   answeredPeers: new Set(),
   entries: new Map(),
   votes: new Map(),
@@ -47,7 +47,7 @@ export function beginRecall(step: Step): void {
   diskCheck.remembered = { last: lastEntry(state), voting: state.durable.voting }
   diskCheck.began = true
   diskCheck.until = after(step, RECALL_MS)
-  diskCheck.askAt = now
+  diskCheck.nextRequestAt = now
 }
 
 export function noteSigned({ staleDiskCheck: diskCheck }: NodeState): void {
@@ -71,8 +71,8 @@ export function tickRecall(step: Step): boolean {
     return state.blocked === null
   }
 
-  if (now < diskCheck.askAt) return false
-  diskCheck.askAt = after(step, RECALL_RETRY_MS)
+  if (now < diskCheck.nextRequestAt) return false
+  diskCheck.nextRequestAt = after(step, RECALL_RETRY_MS)
   for (const id of unansweredIds) if (state.links.has(id)) requestSignatures(step, id)
   return false
 }
@@ -228,6 +228,6 @@ export function recallDeadlines(state: NodeState, now: Millis): Deadline[] {
   return [
     ...cloneDeadlines(state, now),
     { at: diskCheck.until, why: 'silence permits' },
-    { at: diskCheck.askAt, why: 'asking what this voter signed' },
+    { at: diskCheck.nextRequestAt, why: 'asking what this voter signed' },
   ]
 }

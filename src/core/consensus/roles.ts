@@ -31,7 +31,7 @@ export const startReplication = (now: Millis, initialTerm: Term = term(0)): Repl
   leaderTerm: initialTerm,
   leadership: null,
   leaderLastSeenAt: now,
-  askedLeader: null,
+  unansweredHeartbeatAt: null,
   reconnectBy: null,
   electionAt: NEVER,
   votes: new Map(),
@@ -69,7 +69,7 @@ export function becomeFollowerOf(step: Step, leader: NodeId, leaderTerm: Term): 
   }
 
   replication.leaderLastSeenAt = step.now
-  replication.askedLeader = null
+  replication.unansweredHeartbeatAt = null
   replication.reconnectBy = null
 }
 

@@ -71,7 +71,7 @@ export interface HeartbeatState {
   /** The urgent part of this node's status, as last sent to the leader. If it changes, a heartbeat is sent at once. */
   sentNews: string
   /** A counter for contacting the servers round-robin while no leader is known. */
-  askNext: number
+  serverCursor: number
   /** Voters only: the last heartbeat received from the leader. */
   lastLead: (Pick<MessageOf<'lead'>, 'term' | 'planIndex' | 'indexOfAll'> & { readonly at: Millis }) | null
 }
@@ -93,7 +93,7 @@ export interface RecallState {
    * server signs nothing during the wait.
    */
   until: Millis | null
-  askAt: Millis
+  nextRequestAt: Millis
   readonly answeredPeers: Set<NodeId>
   /** The last log entry that each other server signed. A restarted server requests it to detect an outdated disk. */
   readonly entries: Map<NodeId, SignedEntry>
@@ -141,7 +141,7 @@ export interface RoleState {
 export interface ReplicationState extends RoleState {
   leaderLastSeenAt: Millis
   /** When this agent sent its oldest unanswered heartbeat to the leader. */
-  askedLeader: Millis | null
+  unansweredHeartbeatAt: Millis | null
   /** The deadline for the leader's next message, if this agent's connection to it has closed since the last one. */
   reconnectBy: Millis | null
   /** When the election timeout expires. */

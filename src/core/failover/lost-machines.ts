@@ -41,7 +41,7 @@ export const startFailover = (): FailoverState => ({
   directUntil: new Map(),
   suspects: new Map(),
   checkAt: millis(0),
-  askedAt: null,
+  probeRequestedAt: null,
   lost: [],
 })
 
@@ -71,10 +71,13 @@ export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) =>
   if (now < failover.checkAt || step.isBehind === true) return
 
   const hasNewSuspect = updateSuspects(step, plan)
-  if (failover.suspects.size > 0 && now >= (failover.askedAt ?? Number.NEGATIVE_INFINITY) + PROBE_ROUND_MS) {
+  if (
+    failover.suspects.size > 0 &&
+    now >= (failover.probeRequestedAt ?? Number.NEGATIVE_INFINITY) + PROBE_ROUND_MS
+  ) {
     const nodes = [...failover.suspects.keys()]
     const request: MessageOf<'probe'> = { kind: 'probe', run: state.session, asked: now, nodes }
-    failover.askedAt = now
+    failover.probeRequestedAt = now
     sendAll(step, votersOf(state), request)
     probe(request)
   }
@@ -156,7 +159,7 @@ export function handleProbeAnswer(step: Step, from: NodeId, answer: MessageOf<'p
   const { state, now } = step
   const failover = state.failover
   const { run: session, asked: requestedAt, unreachable } = answer
-  if (session !== state.session || requestedAt !== failover.askedAt || unreachable === null) return
+  if (session !== state.session || requestedAt !== failover.probeRequestedAt || unreachable === null) return
 
   for (const [id, { since, witnesses }] of failover.suspects) {
     if (requestedAt >= since && unreachable.includes(id)) witnesses.set(from, millis(requestedAt))

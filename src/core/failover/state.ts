@@ -20,7 +20,7 @@ export interface FailoverState {
   readonly directUntil: Map<NodeId, Millis>
   readonly suspects: Map<NodeId, Suspect>
   checkAt: Millis
-  askedAt: Millis | null
+  probeRequestedAt: Millis | null
   /** The failed machines that were last reported to the host layer. */
   lost: readonly NodeId[]
 }

@@ -44,7 +44,7 @@ import {
 import type { Draft, NextGeneration, RecoverState, SurveyAnswer, SurveyRequest } from './state.ts'
 import type { GenerationProposal, RecoverySurvey, SurveyNode } from './survey.ts'
 
-export const startRecover = (): RecoverState => ({ asked: [], answers: new Map(), drafts: new Map() })
+export const startRecover = (): RecoverState => ({ pendingScans: [], answers: new Map(), drafts: new Map() })
 
 /** How many recovery proposals are kept. An operator may do several dry runs before confirming one. */
 const RECOVERY_DRAFTS_MAX = 8
@@ -58,11 +58,11 @@ export function takeSurvey(
   const { state } = step
   const generationId = generationOf(state)
   const { recover } = state
-  if (recover.asked.length === 0) recover.answers.clear()
+  if (recover.pendingScans.length === 0) recover.answers.clear()
 
   const author = redactedAuthor({ who, why: reason })
   const by = { who: author.who.slice(0, 64), where: state.id, why: author.why?.slice(0, 256) ?? null }
-  recover.asked.push({ request, from, by, until: after(step, generationId === null ? 0 : SURVEY_MS) })
+  recover.pendingScans.push({ request, from, by, until: after(step, generationId === null ? 0 : SURVEY_MS) })
 
   if (generationId !== null) {
     for (const id of state.links.keys()) send(step, id, { kind: 'survey', era: generationId })
@@ -104,7 +104,8 @@ function localAnswer(state: NodeState, { plan, term, index }: CertifiedPlan): Su
 export function handleSurveyAnswer(step: Step, from: NodeId, message: MessageOf<'survey.word'>): void {
   const { state } = step
   const committed = certifiedOf(state)
-  if (committed === null || message.era !== committed.plan.era || state.recover.asked.length === 0) return
+  if (committed === null || message.era !== committed.plan.era || state.recover.pendingScans.length === 0)
+    return
 
   const { kind: _, era: generationId, ...reply } = message
   state.recover.answers.set(from, reply)
@@ -116,11 +117,11 @@ export function handleSurveyAnswer(step: Step, from: NodeId, message: MessageOf<
 export function tickRecover(step: Step): void {
   const { state, now } = step
   const { recover } = state
-  if (recover.asked.length === 0) return
+  if (recover.pendingScans.length === 0) return
 
   const isDone = hasAllAnswers(state)
-  const dueRequests = recover.asked.filter(({ until }) => isDone || now >= until)
-  recover.asked = recover.asked.filter((scanRequest) => !dueRequests.includes(scanRequest))
+  const dueRequests = recover.pendingScans.filter(({ until }) => isDone || now >= until)
+  recover.pendingScans = recover.pendingScans.filter((scanRequest) => !dueRequests.includes(scanRequest))
 
   for (const scanRequest of dueRequests) {
     step.effects.push({
@@ -579,4 +580,4 @@ function beginGeneration(step: Step, generation: ClusterGeneration, root: Genera
 }
 
 export const recoverDeadlines = ({ recover }: NodeState): Deadline[] =>
-  recover.asked.map(({ until }) => ({ at: until, why: 'surveying who is left' }))
+  recover.pendingScans.map(({ until }) => ({ at: until, why: 'surveying who is left' }))

@@ -41,7 +41,7 @@ export interface Draft {
 }
 
 export interface RecoverState {
-  asked: SurveyRequest[]
+  pendingScans: SurveyRequest[]
   readonly answers: Map<NodeId, SurveyAnswer>
   readonly drafts: Map<Digest, Draft>
 }

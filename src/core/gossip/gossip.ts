@@ -39,7 +39,7 @@ export const startGossip = (now: Millis, seq: number): GossipState => ({
   seq,
   renewAt: now,
   roundAt: now,
-  askedAt: millis(0),
+  recordsRequestedAt: millis(0),
   changes: 0,
   digest: null,
   parts: null,
@@ -172,8 +172,8 @@ export function handleDigest(step: Step, from: NodeId, message: MessageOf<'diges
 /** Requests missing gossip records. Larger networks rate-limit this, because every peer would send the same records. */
 function requestRecords(step: Step, peer: NodeId, buckets: number[] | null, pull: boolean): void {
   const { gossip } = step.state
-  if (gossip.records.size >= SHARED_WORK_FROM && step.now - gossip.askedAt < RECORDS_ASK_MS) return
-  gossip.askedAt = step.now
+  if (gossip.records.size >= SHARED_WORK_FROM && step.now - gossip.recordsRequestedAt < RECORDS_ASK_MS) return
+  gossip.recordsRequestedAt = step.now
   send(step, peer, { kind: 'inventory', seqs: inventoryOf(step.state, buckets), parts: buckets, pull })
 }
 

@@ -46,7 +46,7 @@ export interface GossipState extends RecordStore {
   seq: number
   renewAt: Millis
   roundAt: Millis
-  askedAt: Millis
+  recordsRequestedAt: Millis
   /** Counts gossip record updates, so that callers can detect changes cheaply. */
   changes: number
   /** Counts the restarts and endpoint changes of members, so that callers can tell when to reconfigure WireGuard. */

@@ -68,7 +68,7 @@ export function beginGuardedCommand(
     return
   }
 
-  if (decision !== null || commandState.asking !== null) {
+  if (decision !== null || commandState.pendingStart !== null) {
     emitAnswer(
       step,
       startRequest.request,
@@ -82,7 +82,7 @@ export function beginGuardedCommand(
 
   commandState.lastUse = { attempt: lock.attempt, at: step.now }
   if (commandState.waitsSince?.attempt !== lock.attempt) commandState.waitsSince = commandState.lastUse
-  commandState.asking = { ...startRequest, until: after(step, GUARDED_COMMAND_ASK_MS) }
+  commandState.pendingStart = { ...startRequest, until: after(step, GUARDED_COMMAND_ASK_MS) }
 }
 
 /** Cancels a waiting command. The disruption lock is then released, unless the command has already started. */
@@ -91,7 +91,7 @@ export function cancelGuardedCommand(
   { attempt: lockId }: Extract<Event, { kind: 'errand.cancel' }>,
 ): void {
   const { errand: commandState } = step.state
-  if (commandState.asking?.attempt === lockId) {
+  if (commandState.pendingStart?.attempt === lockId) {
     answerPending(step, no('the command was cancelled', 'run the command again'))
   }
   commandState.lastUse = { attempt: lockId, at: LONG_AGO }
@@ -131,7 +131,7 @@ export function tickGuardedCommand(step: Step): void {
   const lock = ownLock(state)
 
   const holdsLock = lock?.kind === 'run' && plan !== null && state.blocked === null && !isRecalling(state)
-  if (commandState.asking !== null && !holdsLock) {
+  if (commandState.pendingStart !== null && !holdsLock) {
     answerPending(
       step,
       no(
@@ -203,7 +203,7 @@ const awaitsChecks = (state: NodeState): boolean =>
  */
 function decideStart(step: Step, { era: generationId }: Plan, lockId: number): GuardedCommandDecision | null {
   const { state, now } = step
-  const { asking: pendingStart, lastUse, waitsSince } = state.errand
+  const { pendingStart, lastUse, waitsSince } = state.errand
 
   if (pendingStart !== null && state.acts.permitted === lockId) {
     const { process, reboots } = pendingStart
@@ -257,17 +257,17 @@ function noPermitReason(state: NodeState): string {
   }
 
   const missingVoters =
-    plan?.voters.filter((id) => !state.acts.asking?.signers.has(id) && id !== state.id) ?? []
+    plan?.voters.filter((id) => !state.acts.permitRound?.signers.has(id) && id !== state.id) ?? []
   const names = plan === null ? [] : missingVoters.map((id) => nameOf(plan, id))
   return `a majority of the servers must approve the command; still waiting for ${names.join(', ')}`
 }
 
 function answerPending(step: Step, reply: CommandAnswer): void {
   const { errand: commandState } = step.state
-  if (commandState.asking === null) return
-  commandState.lastUse = { attempt: commandState.asking.attempt, at: step.now }
-  emitAnswer(step, commandState.asking.request, reply)
-  commandState.asking = null
+  if (commandState.pendingStart === null) return
+  commandState.lastUse = { attempt: commandState.pendingStart.attempt, at: step.now }
+  emitAnswer(step, commandState.pendingStart.request, reply)
+  commandState.pendingStart = null
 }
 
 /** Signs the result that lets the leader release the disruption lock. */
@@ -356,7 +356,7 @@ export function resumeGuardedCommand({ state, effects }: Step): void {
 }
 
 export function guardedCommandDeadlines(state: NodeState): Deadline[] {
-  const { asking: pendingStart, lastUse, wellSince: healthySince } = state.errand
+  const { pendingStart, lastUse, wellSince: healthySince } = state.errand
   const plan = planOf(state)
   const lock = ownLock(state)
   if (lock?.kind !== 'run' || plan === null || state.blocked !== null || isRecalling(state)) return []

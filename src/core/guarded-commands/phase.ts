@@ -7,7 +7,7 @@ import type { Durable, NodeState } from '../state.ts'
 import type { GuardedCommandState } from './state.ts'
 
 export const startGuardedCommand = (): GuardedCommandState => ({
-  asking: null,
+  pendingStart: null,
   lastUse: null,
   waitsSince: null,
   rolloutLockId: null,
@@ -36,7 +36,7 @@ export function guardedCommandDecision(
 export const wantsGuardedCommandPermit = (
   { errand: commandState, os }: NodeState,
   { attempt: lockId }: OwnLock,
-): boolean => commandState.asking?.attempt === lockId && (os.facts?.armed ?? null) === null
+): boolean => commandState.pendingStart?.attempt === lockId && (os.facts?.armed ?? null) === null
 
 /** Returns the disruption lock if it was taken for a rollout step of `muster run --all`, or else null. */
 export const commandRolloutStep = ({ act: lock, errand: commandRollout }: Plan): OwnLock | null =>

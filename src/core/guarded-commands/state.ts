@@ -6,7 +6,7 @@ export interface GuardedCommandState {
   /**
    * The pending request of `muster run` to start its command. The command's process waits until the servers approve.
    */
-  asking: (CommandStartRequest & { readonly until: Millis }) | null
+  pendingStart: (CommandStartRequest & { readonly until: Millis }) | null
   /** When a command last asked to use this node's disruption lock. A lock that stays unused is released. */
   lastUse: { readonly attempt: number; readonly at: Millis } | null
   /** When a command first asked to start under this lock. */

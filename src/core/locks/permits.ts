@@ -22,12 +22,12 @@ import type { LockState, LockStep } from './state.ts'
 
 export const startLocks = (now: Millis): LockState => ({
   seen: null,
-  asking: null,
+  permitRound: null,
   rounds: 0,
   permitted: null,
   permittedFor: 'begin',
   permittedAt: now,
-  askAt: now,
+  nextRequestAt: now,
   result: null,
   waitsSince: null,
   heldSince: null,
@@ -65,29 +65,29 @@ export function askForPermits(step: Step, plan: Plan, lock: OwnLock, operation: 
   if (lockState.permitted === lock.attempt && lockState.permittedFor === operation && !isExpired) return
 
   lockState.permitted = null
-  if (operation === null || lockState.permittedFor !== operation) lockState.asking = null
+  if (operation === null || lockState.permittedFor !== operation) lockState.permitRound = null
   if (operation === null) return
 
   lockState.permittedFor = operation
   if (
-    lockState.asking === null ||
-    lockState.asking.attempt !== lock.attempt ||
-    now >= lockState.asking.until
+    lockState.permitRound === null ||
+    lockState.permitRound.attempt !== lock.attempt ||
+    now >= lockState.permitRound.until
   ) {
-    lockState.asking = startPermitRound(step, lock)
-    lockState.askAt = now
+    lockState.permitRound = startPermitRound(step, lock)
+    lockState.nextRequestAt = now
   }
-  if (countPermits(step, plan, lock) || now < lockState.askAt) return
+  if (countPermits(step, plan, lock) || now < lockState.nextRequestAt) return
 
-  lockState.askAt = after(step, PERMIT_RETRY_MS)
+  lockState.nextRequestAt = after(step, PERMIT_RETRY_MS)
   for (const voter of plan.voters) {
-    if (lockState.asking.signers.has(voter)) continue
+    if (lockState.permitRound.signers.has(voter)) continue
     send(step, voter, {
       kind: 'permit.ask',
       era: plan.era,
       act: lock.kind,
       attempt: lock.attempt,
-      nonce: lockState.asking.nonce,
+      nonce: lockState.permitRound.nonce,
     })
   }
 }
@@ -96,7 +96,7 @@ export function askForPermits(step: Step, plan: Plan, lock: OwnLock, operation: 
  * Starts a new round of asking the servers for approval (permits). Only approvals from one short round count together,
  * because approvals given a minute apart do not prove that a majority agreed at any one moment.
  */
-function startPermitRound(step: Step, lock: OwnLock): NonNullable<LockState['asking']> {
+function startPermitRound(step: Step, lock: OwnLock): NonNullable<LockState['permitRound']> {
   const { state } = step
   state.acts.rounds += 1
   return {
@@ -184,7 +184,7 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
   const { state } = step
   const lock = ownLock(state)
   const plan = planOf(state)
-  const { asking: round } = state.acts
+  const { permitRound: round } = state.acts
   // Ignore a server's approval unless it is for the disruption lock that this node is currently asking to use.
   if (lock === null || plan === null || round?.attempt !== message.attempt) return
 
@@ -203,15 +203,15 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
 function countPermits(step: Step, plan: Plan, lock: OwnLock): boolean {
   const { acts: lockState } = step.state
   if (
-    lockState.asking === null ||
-    voteOutcome(simpleConfig(plan.voters), lockState.asking.signers) !== 'won'
+    lockState.permitRound === null ||
+    voteOutcome(simpleConfig(plan.voters), lockState.permitRound.signers) !== 'won'
   ) {
     return false
   }
 
   lockState.permitted = lock.attempt
   lockState.permittedAt = step.now
-  lockState.asking = null
+  lockState.permitRound = null
   log(step, 'info', 'act.permitted', { act: lock.kind, attempt: lock.attempt })
   return true
 }

@@ -10,7 +10,7 @@ export interface LockState {
   /** When this node first saw the current disruption lock. */
   seen: { readonly attempt: number; readonly at: Millis } | null
   /** The current round of requests for permits, with the servers that have approved so far. */
-  asking: {
+  permitRound: {
     readonly attempt: number
     readonly nonce: string
     readonly until: Millis
@@ -22,7 +22,7 @@ export interface LockState {
   permitted: number | null
   permittedFor: LockStep
   permittedAt: Millis
-  askAt: Millis
+  nextRequestAt: Millis
   /** The signed result of this node's work under the disruption lock. It is kept until the cluster state records it. */
   result: LockResult | null
   /** When this node's rollout step became blocked, for example by a paused rollout or a closed maintenance window. */

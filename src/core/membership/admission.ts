@@ -20,8 +20,8 @@ import { isNameFree } from './server-replacement.ts'
 import type { AdmissionState } from './state.ts'
 
 export const startAdmission = (now: Millis): AdmissionState => ({
-  askAt: now,
-  askNext: 0,
+  nextRequestAt: now,
+  serverCursor: 0,
   answer: null,
   ledAt: now,
   lookupAt: now,
@@ -41,14 +41,14 @@ export function tickAdmission(step: Step): void {
   if (committed === null || !mayRequestJoin(state)) return
 
   lookForServers(step)
-  if (isMember(state) || now < state.admission.askAt) return
+  if (isMember(state) || now < state.admission.nextRequestAt) return
   const localRecord = state.gossip.records.get(state.id)
   if (localRecord === undefined) return
 
-  state.admission.askAt = after(step, state.admission.returns ? RETURN_RETRY_MS : JOIN_RETRY_MS)
+  state.admission.nextRequestAt = after(step, state.admission.returns ? RETURN_RETRY_MS : JOIN_RETRY_MS)
   const { leader } = state.replication
-  const nextServer = connectedServer(state, state.admission.askNext)
-  state.admission.askNext += 1
+  const nextServer = connectedServer(state, state.admission.serverCursor)
+  state.admission.serverCursor += 1
   const server = leader !== null && state.links.has(leader) ? leader : nextServer
   if (server === undefined) return
   send(step, server, { kind: 'join', era: committed.plan.era, record: localRecord.signed })
@@ -165,7 +165,7 @@ export function admissionDeadlines(state: NodeState): Deadline[] {
   if (certifiedOf(state) === null || !mayRequestJoin(state)) return []
 
   const lookupDeadline = { at: state.admission.lookupAt, why: 'looking for servers' }
-  const joinDeadlines = isMember(state) ? [] : [{ at: state.admission.askAt, why: 'asking to join' }]
+  const joinDeadlines = isMember(state) ? [] : [{ at: state.admission.nextRequestAt, why: 'asking to join' }]
 
   const plan = planOf(state)
   const hasNoServerLink = plan?.voters.every((id) => id === state.id || !state.links.has(id)) ?? false

@@ -20,7 +20,7 @@ import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import type { SecretsState } from './state.ts'
 
-export const startSecrets = (now: Millis): SecretsState => ({ askAt: now, askNext: 0 })
+export const startSecrets = (now: Millis): SecretsState => ({ nextRequestAt: now, serverCursor: 0 })
 
 const serversContext = (state: NodeState): string => `servers ${state.settings.networkId}`
 
@@ -175,11 +175,11 @@ export function tickSecrets(step: Step): void {
   const { state, now } = step
   const plan = planOf(state)
   const { secrets } = state
-  if (plan === null || !lacksSecret(state) || now < secrets.askAt) return
+  if (plan === null || !lacksSecret(state) || now < secrets.nextRequestAt) return
 
-  secrets.askAt = after(step, SECRET_RETRY_MS)
-  const server = connectedServer(state, secrets.askNext)
-  secrets.askNext += 1
+  secrets.nextRequestAt = after(step, SECRET_RETRY_MS)
+  const server = connectedServer(state, secrets.serverCursor)
+  secrets.serverCursor += 1
 
   if (server === undefined) return
   send(step, server, { kind: 'secret.ask', era: plan.era, generation: plan.agentGeneration })
@@ -231,4 +231,4 @@ export function handleSecret(step: Step, from: NodeId, message: MessageOf<'secre
 }
 
 export const secretDeadlines = (state: NodeState): Deadline[] =>
-  lacksSecret(state) ? [{ at: state.secrets.askAt, why: 'asking for the agents’ secret' }] : []
+  lacksSecret(state) ? [{ at: state.secrets.nextRequestAt, why: 'asking for the agents’ secret' }] : []

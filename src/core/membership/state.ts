@@ -6,8 +6,8 @@ import { countSchema, nodeIdSchema } from '../base/record.ts'
 import type { MessageOf } from '../protocol.ts'
 
 export interface AdmissionState {
-  askAt: Millis
-  askNext: number
+  nextRequestAt: Millis
+  serverCursor: number
   answer: MessageOf<'join.answer'>['state'] | null
   /** When a join request was last answered by the leader, or by a server that knows the leader. */
   ledAt: Millis
@@ -40,8 +40,8 @@ export const savedDowntimeSchema = z.object({
 export type SavedDowntime = z.infer<typeof savedDowntimeSchema>
 
 export interface SecretsState {
-  askAt: Millis
-  askNext: number
+  nextRequestAt: Millis
+  serverCursor: number
 }
 
 export interface MembershipState {

@@ -41,7 +41,7 @@ export function tickDecline(step: Step): void {
     if (now - lockState.waitsSince < DECLINE_MS || !isStillHealthy(state, lock)) return
 
     persist(step, { declined: { era: plan.era, attempt: lockId } })
-    lockState.asking = null
+    lockState.permitRound = null
     lockState.waitsSince = null
     log(step, 'warn', 'act.declined', { act: lock.kind, attempt: lockId })
   }
@@ -97,7 +97,7 @@ function isStillHealthy(state: NodeState, { kind }: RestartLock): boolean {
 
 /** Whether this server holds the disruption lock but cannot restart: it lacks approval, or the rollout is stopped. */
 function isKeptWaiting(state: NodeState, plan: Plan, lock: RestartLock): boolean {
-  const { asking: permitRequest, permitted: permittedLockId } = state.acts
+  const { permitRound: permitRequest, permitted: permittedLockId } = state.acts
   if (permittedLockId === lock.attempt) return false
   return permitRequest !== null || (lock.kind === 'upgrade' && plan.rollout?.state !== 'running')
 }

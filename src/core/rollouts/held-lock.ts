@@ -38,7 +38,7 @@ export function tickHeldLock(step: Step): void {
   }
 
   if (isIdle || lock === null || isObsoleteJoin(state, lock)) {
-    lockState.asking = null
+    lockState.permitRound = null
     lockState.permitted = null
     return
   }
@@ -138,5 +138,5 @@ export function heldLockDeadlines(state: NodeState, now: Millis): Deadline[] {
     return []
   }
 
-  return [{ at: state.acts.askAt, why: 'asking for permits' }]
+  return [{ at: state.acts.nextRequestAt, why: 'asking for permits' }]
 }

@@ -50,10 +50,10 @@ export const startAddress = (now: Millis): AddressState => ({
   granted: new Map(),
   taken: new Set(),
   heldUntil: null,
-  askedAt: millis(-1),
-  askedAs: FITNESS_UNHEALTHY,
+  requestedAt: millis(-1),
+  requestedFitness: FITNESS_UNHEALTHY,
   void: millis(-1),
-  askAt: now,
+  nextRequestAt: now,
   dropping: null,
   wellAt: null,
   leaves: false,
@@ -154,7 +154,7 @@ function trackVoterSet({ state, now }: Step): void {
   if (leaseState.voters.length > 0) leaseState.votersSince = now
   leaseState.voters = voterSet
   leaseState.granted.clear()
-  leaseState.void = leaseState.askedAt
+  leaseState.void = leaseState.requestedAt
 }
 
 const votersTag = ({ crypto, state }: Step): string =>
@@ -183,14 +183,14 @@ function nextRequestAt(state: NodeState, now: Millis): Millis {
 
   const fitness = fitnessOf(state, now)
   if (leaseState.heldUntil !== null) {
-    return fitness === leaseState.askedAs
-      ? millis(leaseState.askedAt + ADDRESS_RENEW_MS)
-      : millis(leaseState.askedAt + 1)
+    return fitness === leaseState.requestedFitness
+      ? millis(leaseState.requestedAt + ADDRESS_RENEW_MS)
+      : millis(leaseState.requestedAt + 1)
   }
   if (fitness === FITNESS_GOING_DOWN) return NEVER
 
   const { promise } = leaseState
-  if (promise?.to === state.id && leaseState.granted.size > 0) return leaseState.askAt
+  if (promise?.to === state.id && leaseState.granted.size > 0) return leaseState.nextRequestAt
 
   const otherVoters = votersOf(state).filter((id) => state.links.has(id) && id !== promise?.to)
   const rank = otherVoters.filter((id) => id < state.id).length
@@ -201,8 +201,8 @@ function nextRequestAt(state: NodeState, now: Millis): Millis {
   return millis(
     Math.max(
       dueAt + (FITNESS_HEALTHY - fitness) * FITNESS_DELAY_MS,
-      leaseState.askAt,
-      leaseState.askedAt + 1,
+      leaseState.nextRequestAt,
+      leaseState.requestedAt + 1,
     ),
   )
 }
@@ -218,15 +218,15 @@ function requestLease(step: Step): void {
       // remove the IP before letting another server take it.
       if (leaseState.spec.hold === 'as-is') dropAddress(step, 'too few servers answer')
       else releaseLease(step)
-      leaseState.askAt = after(step, RETRY_DELAY_MS + jitter(state, RETRY_DELAY_MS))
+      leaseState.nextRequestAt = after(step, RETRY_DELAY_MS + jitter(state, RETRY_DELAY_MS))
       return
     }
-    leaseState.askAt = after(step, ADDRESS_RENEW_MS)
+    leaseState.nextRequestAt = after(step, ADDRESS_RENEW_MS)
   }
 
   leaseState.taken.clear()
-  leaseState.askedAt = now
-  leaseState.askedAs = fitnessOf(state, now)
+  leaseState.requestedAt = now
+  leaseState.requestedFitness = fitnessOf(state, now)
   leaseState.wallOffsetMs = state.wallOffsetMs
 
   const request: MessageOf<'address.ask'> = {
@@ -236,7 +236,7 @@ function requestLease(step: Step): void {
     asked: now,
     holds: leaseState.heldUntil !== null,
     isSet: leaseState.heldUntil !== null && leaseState.observed?.isSet === true,
-    fitness: leaseState.askedAs,
+    fitness: leaseState.requestedFitness,
   }
 
   sendAll(step, votersOf(state), request)
@@ -253,7 +253,7 @@ export function handleAddressAnswer(step: Step, from: NodeId, message: MessageOf
   if (
     session !== sessionTag(step.state) ||
     requestedAt <= leaseState.void ||
-    requestedAt > leaseState.askedAt ||
+    requestedAt > leaseState.requestedAt ||
     leaseState.dropping !== null
   ) {
     return
@@ -269,7 +269,7 @@ function countAnswer(step: Step, from: NodeId, answer: MessageOf<'address.answer
   const { state, now } = step
   const leaseState = state.address
   if (answer === 'granted') {
-    if (from === state.id) leaseState.granted.set(from, leaseState.askedAt)
+    if (from === state.id) leaseState.granted.set(from, leaseState.requestedAt)
     const leaseStart = latestMajorityGrant(state)
     if (leaseStart === undefined || now >= leaseStart + ADDRESS_LEASE_MS) return
 
@@ -284,7 +284,7 @@ function countAnswer(step: Step, from: NodeId, answer: MessageOf<'address.answer
     if (leaseState.heldUntil !== null) dropAddress(step, 'another server has it')
     // This server can no longer win a majority for the virtual IP. End the attempt now, which gives back the votes
     // received so far, so that another server can win.
-    else if (leaseState.granted.size > 0) leaseState.askAt = now
+    else if (leaseState.granted.size > 0) leaseState.nextRequestAt = now
   }
 }
 
@@ -324,7 +324,7 @@ export function handleAddressAsk(step: Step, from: NodeId, message: MessageOf<'a
   dropAddress(step, 'a fitter server wants it')
   // Let the other server take the virtual IP even if this one recovers at once. Conntrack records connections that
   // arrive here during the handover without their DNAT rule, so this server would refuse their retransmissions.
-  leaseState.askAt = after(step, FITNESS_DELAY_MS)
+  leaseState.nextRequestAt = after(step, FITNESS_DELAY_MS)
 }
 
 /**
@@ -356,7 +356,7 @@ function answerRequest(
     to: from,
     until,
     run: session,
-    asked: requestedAt,
+    requestedAt,
     fitness,
     since: isSamePromise ? promise.since : now,
   }
@@ -365,7 +365,7 @@ function answerRequest(
 
 /** Whether this server should abandon its pending request for the virtual IP in favour of a higher-priority server. */
 function yieldsTo({ id, address }: NodeState, from: NodeId, { fitness }: MessageOf<'address.ask'>): boolean {
-  const { promise, heldUntil, dropping, askedAs: requestedFitness } = address
+  const { promise, heldUntil, dropping, requestedFitness } = address
   const hasPriority = fitness === requestedFitness ? from < id : fitness > requestedFitness
   return promise?.to === id && heldUntil === null && dropping === null && hasPriority
 }
@@ -386,12 +386,12 @@ function releaseLease(step: Step): void {
   const leaseState = state.address
   leaseState.dropping = null
   leaseState.granted.clear()
-  leaseState.void = leaseState.askedAt
+  leaseState.void = leaseState.requestedAt
 
   const message: MessageOf<'address.release'> = {
     kind: 'address.release',
     run: sessionTag(state),
-    asked: leaseState.askedAt,
+    asked: leaseState.requestedAt,
   }
   sendAll(step, votersOf(state), message)
   handleAddressRelease(step, state.id, message)
@@ -409,7 +409,7 @@ export function handleAddressRelease(
   if (
     promise?.to !== from ||
     promise.run !== session ||
-    promise.asked > requestedAt ||
+    promise.requestedAt > requestedAt ||
     now >= promise.until
   ) {
     return
@@ -417,7 +417,7 @@ export function handleAddressRelease(
 
   leaseState.promise = { ...promise, until: now }
   if (leaseState.holder?.id === from) leaseState.holder = null
-  if (from !== state.id) leaseState.askAt = now
+  if (from !== state.id) leaseState.nextRequestAt = now
 }
 
 function expireLease(step: Step): void {

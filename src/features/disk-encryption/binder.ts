@@ -30,7 +30,7 @@ export interface BinderOptions {
    * keeps its current servers.
    */
   tang(): readonly UnlockServer[] | null
-  askOffer(id: string): Promise<Offer>
+  requestOffer(id: string): Promise<Offer>
   readonly signal: AbortSignal
   readonly clock: Clock
   readonly log: WriteLog
@@ -174,7 +174,7 @@ export class Binder {
    * necessary.
    */
   async #ensureBinding(server: UnlockServer, bindings: readonly StoredBinding[]): Promise<StoredBinding> {
-    const { clusterView, askOffer, paths, log } = this.#options
+    const { clusterView, requestOffer: askOffer, paths, log } = this.#options
     const { self } = clusterView()
     const { id, name, thumbprint } = server
     const tangOffer = isTang(server) ? await this.#clevis.offerOf(server) : null

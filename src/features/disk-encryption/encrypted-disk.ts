@@ -60,7 +60,7 @@ export class EncryptedDisk {
     this.#binder = new Binder({
       ...options,
       clusterView: () => this.#clusterView(),
-      askOffer: (id) => this.#call(id, OFFER, {}),
+      requestOffer: (id) => this.#call(id, OFFER, {}),
       signal: this.#stopping.signal,
     })
 

@@ -154,7 +154,7 @@ function guardedCommandHandlers(
     beginGuardedCommand: driver.beginGuardedCommand,
     async drainForGuardedCommand({ attempt: lockId }) {
       driver.handle({ kind: 'errand.wanted', attempt: lockId })
-      const answer = guardedCommandDrain.ask(lockId)
+      const answer = guardedCommandDrain.requestDrain(lockId)
       const waiting = driver.status().nodes.find(({ id }) => id === identity.id)?.serving?.waiting
       return answer.later && waiting !== undefined ? { ...answer, message: waiting } : answer
     },

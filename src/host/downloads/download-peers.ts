@@ -32,8 +32,8 @@ interface DownloadPeer {
   answer: FileInfo | null
   /** When the peer last reported download progress. */
   movedAt: number
-  askedAt: number
-  isAsked: boolean
+  lastPolledAt: number
+  isPollPending: boolean
   /** Until this time, the download ignores this peer, because the peer sent corrupt data or violated the protocol. */
   bannedUntil: number
   /** The end of the backoff after a failed transfer. Until then, nothing is downloaded from the peer. */
@@ -84,7 +84,7 @@ export class DownloadPeers {
     }
 
     const duePeers = [...connectedMembers].filter((id) => {
-      const { isAsked, askedAt, bannedUntil, isOlder } = this.#stateOf(id)
+      const { isPollPending: isAsked, lastPolledAt: askedAt, bannedUntil, isOlder } = this.#stateOf(id)
       return (
         !isAsked &&
         askedAt + (isOlder ? OLD_RELEASE_POLL_INTERVAL_MS : intervalMs) <= now &&
@@ -199,8 +199,8 @@ export class DownloadPeers {
     const peer = this.#peerStates.get(id) ?? {
       answer: null,
       movedAt: never,
-      askedAt: never,
-      isAsked: false,
+      lastPolledAt: never,
+      isPollPending: false,
       isOlder: false,
       failures: 0,
       restsUntil: never,
@@ -213,8 +213,8 @@ export class DownloadPeers {
 
   async #pollPeer(id: NodeId): Promise<void> {
     const peer = this.#stateOf(id)
-    peer.isAsked = true
-    peer.askedAt = performance.now()
+    peer.isPollPending = true
+    peer.lastPolledAt = performance.now()
     try {
       this.#recordStatus(id, await this.#request(id, null, 0, this.#signal))
     } catch (error) {
@@ -222,7 +222,7 @@ export class DownloadPeers {
       peer.answer = null
       peer.isOlder = error instanceof Error && error.name === 'UnsupportedProtocolError'
     } finally {
-      peer.isAsked = false
+      peer.isPollPending = false
       this.#onChange()
     }
   }

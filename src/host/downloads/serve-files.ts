@@ -92,7 +92,7 @@ export async function serveFiles(
         gives,
         ...(inBlocks && { inBlocks }),
       } satisfies FileInfo)
-      if (gives) await sendFile(servedFile, from, { peer, asked: conversation, giving: options, inBlocks })
+      if (gives) await sendFile(servedFile, from, { peer, conversation, giving: options, inBlocks })
     } finally {
       fileReceivers.delete(receiver)
       if (fileReceivers.size === 0) receivers.delete(file)
@@ -112,7 +112,7 @@ export async function serveFiles(
 
 interface FileReceiver {
   readonly peer: NodeId
-  readonly asked: TypedStream
+  readonly conversation: TypedStream
   readonly giving: FileServerOptions
   readonly inBlocks: boolean
 }
@@ -120,7 +120,7 @@ interface FileReceiver {
 async function sendFile(
   servedFile: ServedFile,
   startOffset: number,
-  { peer, asked: conversation, giving: options, inBlocks }: FileReceiver,
+  { peer, conversation, giving: options, inBlocks }: FileReceiver,
 ): Promise<void> {
   let creditBytes = 0
   let missingBitmap: Uint8Array | null = null

@@ -45,7 +45,7 @@ test('a server may not run a guarded command until it has cancelled the trial bo
   const act = { kind: 'run', node: server.id, attempt: 9, acceptDowntime: false } as const
   const asking = { kind: 'errand.begin', request: 'r', attempt: 9, process: 'p', reboots: true } as const
   const isWanted = (): boolean => {
-    server.state.errand.asking = { ...asking, until: world.now }
+    server.state.errand.pendingStart = { ...asking, until: world.now }
     return wantsGuardedCommandPermit(server.state, act)
   }
   expect(isWanted()).toBe(false)

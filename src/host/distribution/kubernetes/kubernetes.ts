@@ -572,7 +572,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   onExit(): void {
     this.#wasReady.clear()
     this.close()
-    this.#serverToJoin.askAgain()
+    this.#serverToJoin.expireProbe()
   }
 
   close(): void {

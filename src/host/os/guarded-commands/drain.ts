@@ -12,7 +12,7 @@ export interface GuardedCommandDrain {
    * Starts draining this node for `muster run`, and returns at once. The CLI polls this method for as long as it
    * answers `later`, which means that the drain is still running.
    */
-  ask(lockId: number): CommandAnswer
+  requestDrain(lockId: number): CommandAnswer
   stop(): Promise<void>
 }
 
@@ -77,7 +77,7 @@ export function startGuardedCommandDrain({
 
   return {
     drain,
-    ask(lockId) {
+    requestDrain(lockId) {
       if (heldLock() !== lockId) {
         return no(
           `cannot drain this node, because it does not hold the permission to go offline (disruption lock ${lockId})`,

@@ -36,8 +36,8 @@ function machine(drain: NodeDrainer['drain'] = async () => true) {
 it('a machine stays drained across a reboot, and is uncordoned once the disruption lock is released', async () => {
   const { node, start } = machine()
   const before = start()
-  expect(before.ask(7)).toMatchObject({ ok: false, later: true })
-  await expect.poll(() => before.ask(7).ok).toBe(true)
+  expect(before.requestDrain(7)).toMatchObject({ ok: false, later: true })
+  await expect.poll(() => before.requestDrain(7).ok).toBe(true)
   await before.stop()
 
   node.looks = 0
@@ -54,7 +54,7 @@ it('if the drain before a guarded command fails, the caller gets an error that n
   )
   const service = start()
   await expect
-    .poll(() => service.ask(7))
+    .poll(() => service.requestDrain(7))
     .toEqual({ ok: false, later: false, message: 'shop/till-0 did not leave', hint: 'fix its budget' })
 })
 
@@ -62,7 +62,7 @@ it('releasing a guarded command’s disruption lock cancels an unfinished drain 
   const { node, start } = machine(
     (signal) => new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason))),
   )
-  start().ask(7)
+  start().requestDrain(7)
   expect(node.isCordoned).toBe(true)
   node.act = null
   await expect.poll(() => node.isCordoned).toBe(false)
@@ -70,7 +70,7 @@ it('releasing a guarded command’s disruption lock cancels an unfinished drain 
 
 it('a drain for a guarded command is refused unless the machine holds the disruption lock for that command', () => {
   const { node, start } = machine()
-  expect(start().ask(8)).toMatchObject({ ok: false, later: false })
+  expect(start().requestDrain(8)).toMatchObject({ ok: false, later: false })
   expect(node.isCordoned).toBe(false)
 })
 

@@ -45,7 +45,7 @@ export class ServerToJoin {
    * Forgets which servers were reachable, so that they are probed again. It is called when k3s or k0s exits, because
    * the server through which this node connects may have gone down.
    */
-  askAgain(): void {
+  expireProbe(): void {
     this.#lastProbe = null
   }
 

@@ -39,10 +39,10 @@ interface PeerTimes {
   sentAt: number
   receivedAt: number
   /** When the first message that the peer has not yet acknowledged was sent. */
-  askedAt: number | null
+  unackedMessageSentAt: number | null
   answeredAt: number | null
   /** When the first message that this node has not yet acknowledged was received. */
-  wasAskedAt: number | null
+  unackedMessageReceivedAt: number | null
   wasAnsweredAt: number | null
 }
 
@@ -53,9 +53,9 @@ export class Liveness {
     this.#peers.set(peer, {
       sentAt: now,
       receivedAt: now,
-      askedAt: null,
+      unackedMessageSentAt: null,
       answeredAt: null,
-      wasAskedAt: null,
+      unackedMessageReceivedAt: null,
       wasAnsweredAt: null,
     })
   }
@@ -68,33 +68,33 @@ export class Liveness {
     const times = this.#peers.get(peer)
     if (times === undefined) return
 
-    const isReply = times.wasAskedAt !== null
+    const isReply = times.unackedMessageReceivedAt !== null
     times.sentAt = now
-    times.wasAskedAt = null
+    times.unackedMessageReceivedAt = null
     times.wasAnsweredAt = null
 
     if (isEmpty) return
     if (isReply) times.answeredAt ??= now
-    else times.askedAt ??= now
+    else times.unackedMessageSentAt ??= now
   }
 
   recordReceived(peer: string, isEmpty: boolean, now: number): void {
     const times = this.#peers.get(peer)
     if (times === undefined) return
 
-    const isReply = times.askedAt !== null
+    const isReply = times.unackedMessageSentAt !== null
     times.receivedAt = now
-    times.askedAt = null
+    times.unackedMessageSentAt = null
     times.answeredAt = null
 
     if (isEmpty) return
     if (isReply) times.wasAnsweredAt ??= now
-    else times.wasAskedAt ??= now
+    else times.unackedMessageReceivedAt ??= now
   }
 
   owed(now: number): string[] {
     return this.#peersWhere(
-      ({ wasAskedAt, wasAnsweredAt, sentAt }) =>
+      ({ unackedMessageReceivedAt: wasAskedAt, wasAnsweredAt, sentAt }) =>
         hasElapsed(wasAskedAt, ANSWER_MS, now) ||
         hasElapsed(wasAnsweredAt, LATER_ANSWER_MS, now) ||
         hasElapsed(sentAt, IDLE_MS, now),
@@ -103,7 +103,7 @@ export class Liveness {
 
   dead(now: number): string[] {
     return this.#peersWhere(
-      ({ askedAt, answeredAt, receivedAt: heardAt }) =>
+      ({ unackedMessageSentAt: askedAt, answeredAt, receivedAt: heardAt }) =>
         hasElapsed(askedAt, DEAD_MS, now) ||
         hasElapsed(answeredAt, LATER_DEAD_MS, now) ||
         hasElapsed(heardAt, IDLE_DEAD_MS, now),
@@ -114,7 +114,7 @@ export class Liveness {
     if (durationMs === 0) return
     for (const times of this.#peers.values()) {
       times.receivedAt += durationMs
-      if (times.askedAt !== null) times.askedAt += durationMs
+      if (times.unackedMessageSentAt !== null) times.unackedMessageSentAt += durationMs
       if (times.answeredAt !== null) times.answeredAt += durationMs
     }
   }
