@@ -87,7 +87,7 @@ async function recover(options: RecoverOptions, context: Context): Promise<void>
   }
 
   if (shouldPrompt) await confirm(confirmationQuestion(proposal), context.io)
-  const { ok, message, hint } = await client.recover(proposal.id, key?.signEra(proposal.id) ?? null)
+  const { ok, message, hint } = await client.recover(proposal.id, key?.signGeneration(proposal.id) ?? null)
   if (!ok) {
     throw new CliError('MUSTER_E_REFUSED', message, hint ?? '`muster status` shows the state of the cluster')
   }

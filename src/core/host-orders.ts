@@ -64,7 +64,7 @@ function emitDistributionSpec(step: Step, { plan, term, index }: CertifiedPlan):
     awaitsBaseline(state),
     mayRestart,
     isLeader(state),
-    state.acts.permitted,
+    state.locks.permitted,
     removalUnderWay(state),
     dataEpoch,
     revision,
@@ -105,8 +105,8 @@ function emitGuardedCommandSpec(step: Step): void {
 
   const spec = guardedCommandOrder(state)
   const specText = spec === null ? '' : JSON.stringify(spec)
-  if (specText === state.lastSpecs.errand) return
+  if (specText === state.lastSpecs.guardedCommand) return
 
-  state.lastSpecs.errand = specText
+  state.lastSpecs.guardedCommand = specText
   step.effects.push({ kind: 'errand-order', order: spec })
 }

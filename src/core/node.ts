@@ -180,7 +180,7 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
     downtime: restoreDowntime(now, startInfo.downtime ?? null, startInfo.wallMs),
     restoring: new Map(),
     commands: startCommands(),
-    errand: startGuardedCommand(),
+    guardedCommand: startGuardedCommand(),
     lockQueue: new Map(),
     clones: startClones(),
     sharedProblems: startSharedProblems(now),
@@ -210,7 +210,7 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
       distribution: '',
       permittedRevision: null,
       os: '',
-      errand: '',
+      guardedCommand: '',
       shown: [],
       shunned: '',
       network: '',
@@ -321,7 +321,7 @@ function handleEvent(step: Step, event: Event): void {
       beginGuardedCommand(step, event)
       return
     case 'errand.wanted':
-      state.errand.lastUse = { attempt: event.attempt, at: now }
+      state.guardedCommand.lastUse = { attempt: event.attempt, at: now }
       return
     case 'errand.cancel':
       cancelGuardedCommand(step, event)
@@ -547,7 +547,7 @@ function localDatastoreStatus({ distribution }: NodeState): NodeFacts['datastore
 const LOCAL_STATUS: OwnFacts = {
   whole: buildLocalStatus,
   news: (step) => {
-    const { result } = step.state.acts
+    const { result } = step.state.locks
     const stage = stageOf(step.state, step.now)
     return result === null ? stage : `${stage} ${result.kind} ${signedResult(result).attempt}`
   },

@@ -29,10 +29,11 @@ export function tickOwnRestart(step: Step): void {
     return
   }
 
-  state.errand.restart = null
+  state.guardedCommand.restart = null
   const { attempt: lockId } = plan.act
   if (ownLock(state) === null || !isRestartLock(plan)) return
-  if (state.errand.pendingStart !== null || guardedCommandDecision(state, plan, lockId) !== null) return
+  if (state.guardedCommand.pendingStart !== null || guardedCommandDecision(state, plan, lockId) !== null)
+    return
 
   // No process has this identity, so the command ends at once, and only the server's health keeps the lock.
   const { request } = OWN_RESTART
@@ -46,7 +47,7 @@ export function tickOwnRestart(step: Step): void {
 }
 
 function requestLock(step: Step, plan: Plan): void {
-  const { id, errand: commandState, replication } = step.state
+  const { id, guardedCommand: commandState, replication } = step.state
   const { leader } = replication
   if (leader === null) return
 

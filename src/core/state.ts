@@ -171,9 +171,9 @@ export interface StateOfGeneration {
   replication: ReplicationState
   heartbeats: HeartbeatState
   readonly staleDiskCheck: RecallState
-  readonly eras: GenerationsState
+  readonly generations: GenerationsState
   readonly admission: AdmissionState
-  readonly acts: LockState
+  readonly locks: LockState
   /** The commands that this leader has proposed, and whose result is not in the plan yet. */
   readonly proposals: Proposals
 }
@@ -227,7 +227,7 @@ export interface NodeState extends StateOfGeneration {
   /** The machines that are not ready yet after a datastore restore, and until when the status waits for each. */
   readonly restoring: Map<NodeId, Millis>
   readonly commands: CommandState
-  errand: GuardedCommandState
+  guardedCommand: GuardedCommandState
   readonly lockQueue: GuardedCommandQueue
   readonly clones: CloneState
   readonly sharedProblems: SharedProblemsState
@@ -258,7 +258,7 @@ export interface NodeState extends StateOfGeneration {
     /** The settings revision that was requested with a permit. It is null once this node has released the lock. */
     permittedRevision: number | null
     os: string
-    errand: string
+    guardedCommand: string
     shown: readonly unknown[]
     /** The comma-separated IDs of the revoked nodes that the host layer blocks. */
     shunned: string

@@ -31,7 +31,7 @@ export interface OperatorKey {
    * generation (`generation`), which changes with each disaster recovery.
    */
   sign(generation: Digest, command: Command, index: number): SignedCommand
-  signEra(id: Digest): NonNullable<ClusterGeneration['operator']>
+  signGeneration(id: Digest): NonNullable<ClusterGeneration['operator']>
   /** Returns the TLS client credentials for the remote API. */
   credentials(): Promise<KeyCredentials>
 }
@@ -102,7 +102,7 @@ function createOperatorKey(privateKey: KeyObject, operator: NodeId): OperatorKey
       const bytes = bytesOf(commandStatement(generation, parsedCommand, index))
       return { operator, index, signature: new Uint8Array(signBytes(null, bytes, privateKey)) }
     },
-    signEra: (id) => ({
+    signGeneration: (id) => ({
       operator,
       signature: new Uint8Array(signBytes(null, bytesOf(generationStatement(id)), privateKey)),
     }),

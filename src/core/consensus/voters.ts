@@ -95,9 +95,9 @@ export function chainAfter(step: Step, committed: CertifiedPlan): CertifiedPlan[
 }
 
 /** Whether this server has learnt that a `muster recover` on other servers removed it from the cluster. */
-export const isDroppedByRecovery = ({ id, eras }: NodeState): boolean =>
+export const isDroppedByRecovery = ({ id, generations: eras }: NodeState): boolean =>
   [...eras.next.values()].some(
-    ({ proof, era: { start } }) =>
+    ({ proof, generation: { start } }) =>
       proof !== 'proposed' &&
       memberOf(start.base.plan, id)?.role === 'server' &&
       !start.survivors.includes(id),

@@ -61,18 +61,18 @@ export function handleGenerationShare(
   }
 
   const { consent } = state.durable
-  const announced = state.eras.next.get(newRoot.id)
+  const announced = state.generations.next.get(newRoot.id)
   const isConsented = consent !== null && rootOf(crypto, consent.start)?.id === newRoot.id
-  const localCopy = isConsented ? consent : (announced?.era ?? generation)
+  const localCopy = isConsented ? consent : (announced?.generation ?? generation)
   const merged = withConfirmations(crypto, newRoot.id, localCopy, generation)
   const nextGeneration: NextGeneration = {
     id: newRoot.id,
-    era: merged,
+    generation: merged,
     proof: proofOf(crypto, newRoot.id, merged) ?? proof,
   }
 
   if (nextGeneration.proof !== 'proposed' && (isConsented || entersUnattended(state, nextGeneration))) {
-    enterGeneration(step, nextGeneration.era, newRoot)
+    enterGeneration(step, nextGeneration.generation, newRoot)
     return
   }
 
@@ -84,20 +84,20 @@ export function handleGenerationShare(
   if (nextGeneration.proof === 'proposed' && !generation.start.survivors.includes(state.id)) return
   if (announced === undefined) {
     log(step, 'warn', 'era.seen', { era: nextGeneration.id, proof: nextGeneration.proof })
-    setBounded(state.eras.next, nextGeneration.id, nextGeneration, ANNOUNCED_GENERATIONS_MAX)
+    setBounded(state.generations.next, nextGeneration.id, nextGeneration, ANNOUNCED_GENERATIONS_MAX)
   } else {
-    state.eras.next.set(nextGeneration.id, nextGeneration)
+    state.generations.next.set(nextGeneration.id, nextGeneration)
   }
 }
 
-function entersUnattended(state: NodeState, { era: generation, proof }: NextGeneration): boolean {
+function entersUnattended(state: NodeState, { generation, proof }: NextGeneration): boolean {
   const { durable, blocked, replication } = state
   if (durable.consent !== null || (blocked !== null && !ENDS_WITH_GENERATION.has(blocked.code))) return false
 
   const { base } = generation.start
   const hasLeader = replication.leader !== null && !isChainFull(base)
   if (hasLeader || (certifiedOf(state)?.index ?? 0) > base.index) return false
-  return proof === 'operator' || (!isMember(state) && state.eras.next.size === 0)
+  return proof === 'operator' || (!isMember(state) && state.generations.next.size === 0)
 }
 
 /** The codes of the blocks that end when the node enters a new cluster generation. */
@@ -118,7 +118,7 @@ export function giveConsent(step: Step, generation: ClusterGeneration): void {
   const { state } = step
   becomeIdle(step, 'leaves the era')
   becomeLeaderless(step, state.replication.leaderTerm)
-  state.eras.resendConsentAt = step.now
+  state.generations.resendConsentAt = step.now
   log(step, 'warn', 'era.left', { era: generationOf(state) })
 }
 
@@ -187,18 +187,18 @@ export function enterGeneration(step: Step, generation: ClusterGeneration, newRo
 export function tickGenerations(step: Step): void {
   const { state, now } = step
   const { consent } = state.durable
-  const { others: divergedPeers } = state.eras
+  const { others: divergedPeers } = state.generations
 
   for (const [id, { at: lastSeenAt }] of divergedPeers) {
     if (now - lastSeenAt >= GENERATION_SHOWN_MS && !state.links.has(id)) divergedPeers.delete(id)
   }
 
-  if (consent === null || now < state.eras.resendConsentAt) return
-  state.eras.resendConsentAt = after(step, GENERATION_RETRY_MS)
+  if (consent === null || now < state.generations.resendConsentAt) return
+  state.generations.resendConsentAt = after(step, GENERATION_RETRY_MS)
   for (const id of consent.start.survivors) {
     if (state.links.has(id)) send(step, id, { kind: 'era.share', era: consent })
   }
 }
 
-export const generationDeadlines = ({ durable, eras }: NodeState): Deadline[] =>
+export const generationDeadlines = ({ durable, generations: eras }: NodeState): Deadline[] =>
   durable.consent === null ? [] : [{ at: eras.resendConsentAt, why: 'waiting for other survivors' }]

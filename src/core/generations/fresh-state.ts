@@ -15,8 +15,8 @@ export const startOfGeneration = (now: Millis, root: GenerationRoot | null): Sta
   replication: startReplication(now, root?.first.term),
   heartbeats: startHeartbeats(now),
   staleDiskCheck: startRecall(now),
-  eras: startGenerations(now),
+  generations: startGenerations(now),
   admission: startAdmission(now),
-  acts: startLocks(now),
+  locks: startLocks(now),
   proposals: new Map(),
 })

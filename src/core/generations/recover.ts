@@ -188,14 +188,14 @@ const scannedNode = (
 function existingProposal(state: NodeState): GenerationProposal | null {
   const localIndex = certifiedOf(state)?.index ?? 0
   // Skip a proposed disaster recovery that starts from an outdated plan, unless it is already fully authorised.
-  const candidates = [...state.eras.next.values()].filter(
-    ({ era: generation, proof }) => proof !== 'proposed' || generation.start.base.index >= localIndex,
+  const candidates = [...state.generations.next.values()].filter(
+    ({ generation, proof }) => proof !== 'proposed' || generation.start.base.index >= localIndex,
   )
   const nextGeneration = candidates.find(({ proof }) => proof !== 'proposed') ?? candidates[0]
   if (nextGeneration === undefined) return null
   return proposalOf(
     nextGeneration.id,
-    nextGeneration.era,
+    nextGeneration.generation,
     nextGeneration.proof === 'proposed' ? 'confirm' : 'follow',
     [],
   )
@@ -260,7 +260,7 @@ function proposeRecovery(
   setBounded(
     state.recover.drafts,
     root.id,
-    { era: generation, root, isForPlan: requiresNoLeader },
+    { generation, root, isForPlan: requiresNoLeader },
     RECOVERY_DRAFTS_MAX,
   )
   return proposalOf(root.id, generation, 'new', uncommittedWarnings(plan, committed, replies))
@@ -494,7 +494,7 @@ function applyRecovery(
   const { state, crypto } = step
   const { blocked } = state
   const draft = state.recover.drafts.get(id)
-  const nextGeneration = state.eras.next.get(id)
+  const nextGeneration = state.generations.next.get(id)
   const isBegun = nextGeneration !== undefined && nextGeneration.proof !== 'proposed'
 
   const mayRecover =
@@ -502,7 +502,7 @@ function applyRecovery(
   if (!mayRecover) return no(blocked.message, blocked.hint)
 
   const target = draft ?? draftFromPeer(step, nextGeneration)
-  if (target === null || target.era.start.base.plan.era !== generationOf(state)) {
+  if (target === null || target.generation.start.base.plan.era !== generationOf(state)) {
     return no(
       'this node does not know the recovery proposal that you confirmed',
       'run `muster recover --dry-run` again to get a current proposal, then confirm it with `muster recover`',
@@ -510,7 +510,7 @@ function applyRecovery(
   }
 
   const localIndex = certifiedOf(state)?.index ?? 0
-  if (localIndex > target.era.start.base.index && !isBegun) {
+  if (localIndex > target.generation.start.base.index && !isBegun) {
     return no(
       `the recovery proposal is outdated, because the cluster state has changed (it is now at revision ${localIndex})`,
       'run `muster recover --dry-run` again to get a current proposal',
@@ -524,7 +524,10 @@ function applyRecovery(
     )
   }
 
-  const proposed: ClusterGeneration = { ...target.era, operator: operator ?? target.era.operator }
+  const proposed: ClusterGeneration = {
+    ...target.generation,
+    operator: operator ?? target.generation.operator,
+  }
   const proof = proofOf(crypto, id, proposed)
   if (operator !== null && proof !== 'operator') {
     return no(
@@ -553,13 +556,13 @@ function applyRecovery(
 }
 
 function draftFromPeer({ crypto }: Step, nextGeneration: NextGeneration | undefined): Draft | null {
-  const root = nextGeneration === undefined ? null : rootOf(crypto, nextGeneration.era.start)
+  const root = nextGeneration === undefined ? null : rootOf(crypto, nextGeneration.generation.start)
   return nextGeneration === undefined || root === null
     ? null
     : {
-        era: nextGeneration.era,
+        generation: nextGeneration.generation,
         root,
-        isForPlan: nextGeneration.proof === 'proposed' && !isChainFull(nextGeneration.era.start.base),
+        isForPlan: nextGeneration.proof === 'proposed' && !isChainFull(nextGeneration.generation.start.base),
       }
 }
 

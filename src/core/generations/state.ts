@@ -7,7 +7,7 @@ import type { ClusterGeneration, GenerationProof, GenerationStart } from './gene
 /** A cluster generation that a peer has announced, and that this node has not entered. */
 export interface NextGeneration {
   readonly id: Digest
-  readonly era: ClusterGeneration
+  readonly generation: ClusterGeneration
   readonly proof: GenerationProof
 }
 
@@ -34,7 +34,7 @@ export interface SurveyRequest {
 
 /** A recovery that this node has proposed, and that waits for the operator's confirmation. */
 export interface Draft {
-  readonly era: ClusterGeneration
+  readonly generation: ClusterGeneration
   readonly root: GenerationRoot
   /** True if this disaster recovery is needed because muster has no leader. It is cancelled if a leader is elected. */
   readonly isForPlan: boolean

@@ -15,9 +15,9 @@ const NO_REBOOT_CODE = 'act.no-reboot'
 export const REBOOT_PATIENCE_MS = 20_000
 
 export function awaitedReboot(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
-  const { ended } = state.errand
+  const { ended } = state.guardedCommand
   if (ended === null || ended.attempt !== ownLock(state)?.attempt) return []
-  if (state.errand.over === ended.attempt || now - ended.at < REBOOT_PATIENCE_MS) return []
+  if (state.guardedCommand.over === ended.attempt || now - ended.at < REBOOT_PATIENCE_MS) return []
 
   const name = nameOf(plan, state.id)
   return [

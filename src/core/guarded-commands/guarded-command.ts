@@ -42,7 +42,7 @@ export function beginGuardedCommand(
   const { state } = step
   const lock = ownLock(state)
   const plan = planOf(state)
-  const { errand: commandState } = state
+  const { guardedCommand: commandState } = state
 
   if (plan === null || lock?.kind !== 'run' || lock.attempt !== startRequest.attempt) {
     emitAnswer(
@@ -90,7 +90,7 @@ export function cancelGuardedCommand(
   step: Step,
   { attempt: lockId }: Extract<Event, { kind: 'errand.cancel' }>,
 ): void {
-  const { errand: commandState } = step.state
+  const { guardedCommand: commandState } = step.state
   if (commandState.pendingStart?.attempt === lockId) {
     answerPending(step, no('the command was cancelled', 'run the command again'))
   }
@@ -106,14 +106,14 @@ export function noteGuardedCommandExit(step: Step, exitEvent: Extract<Event, { k
   const isFailed = exitEvent.code !== null && exitEvent.code !== 0
   if (!decision.reboots || isFailed) {
     endWithoutReboot(step, decision)
-  } else if (state.errand.ended?.attempt !== decision.attempt) {
-    state.errand.ended = { attempt: decision.attempt, at: now }
+  } else if (state.guardedCommand.ended?.attempt !== decision.attempt) {
+    state.guardedCommand.ended = { attempt: decision.attempt, at: now }
   }
 }
 
 /** Ends a command, and persists that no reboot is expected, because a restarted daemon may not learn the exit code. */
 function endWithoutReboot(step: Step, decision: GuardedCommandDecision): void {
-  step.state.errand.over = decision.attempt
+  step.state.guardedCommand.over = decision.attempt
   if (decision.reboots) persist(step, { errand: { ...decision, reboots: false } })
 }
 
@@ -126,7 +126,7 @@ function emitAnswer(step: Step, request: string, reply: CommandAnswer): void {
 export function tickGuardedCommand(step: Step): void {
   const { state, now } = step
   clearRecordedReboot(step)
-  const { errand: commandState } = state
+  const { guardedCommand: commandState } = state
   const plan = planOf(state)
   const lock = ownLock(state)
 
@@ -203,9 +203,9 @@ const awaitsChecks = (state: NodeState): boolean =>
  */
 function decideStart(step: Step, { era: generationId }: Plan, lockId: number): GuardedCommandDecision | null {
   const { state, now } = step
-  const { pendingStart, lastUse, waitsSince } = state.errand
+  const { pendingStart, lastUse, waitsSince } = state.guardedCommand
 
-  if (pendingStart !== null && state.acts.permitted === lockId) {
+  if (pendingStart !== null && state.locks.permitted === lockId) {
     const { process, reboots } = pendingStart
     const decision: GuardedCommandDecision = {
       era: generationId,
@@ -257,13 +257,13 @@ function noPermitReason(state: NodeState): string {
   }
 
   const missingVoters =
-    plan?.voters.filter((id) => !state.acts.permitRound?.signers.has(id) && id !== state.id) ?? []
+    plan?.voters.filter((id) => !state.locks.permitRound?.signers.has(id) && id !== state.id) ?? []
   const names = plan === null ? [] : missingVoters.map((id) => nameOf(plan, id))
   return `a majority of the servers must approve the command; still waiting for ${names.join(', ')}`
 }
 
 function answerPending(step: Step, reply: CommandAnswer): void {
-  const { errand: commandState } = step.state
+  const { guardedCommand: commandState } = step.state
   if (commandState.pendingStart === null) return
   commandState.lastUse = { attempt: commandState.pendingStart.attempt, at: step.now }
   emitAnswer(step, commandState.pendingStart.request, reply)
@@ -273,12 +273,12 @@ function answerPending(step: Step, reply: CommandAnswer): void {
 /** Signs the result that lets the leader release the disruption lock. */
 function signResult(step: Step, plan: Plan, { attempt: lockId, began }: GuardedCommandDecision): void {
   const { state, crypto } = step
-  if (state.acts.result !== null) return
+  if (state.locks.result !== null) return
 
   const error =
     commandRolloutStep(plan) === null ? null : (verdictFor(state, lockId)?.fault ?? servingFailure(state))
   const result = { node: state.id, attempt: lockId, began, ...(error !== null && { fault: error }) }
-  state.acts.result = { kind: 'ran', ran: signGuardedCommandResult(crypto, plan.era, result) }
+  state.locks.result = { kind: 'ran', ran: signGuardedCommandResult(crypto, plan.era, result) }
   log(step, 'info', 'errand.over', { attempt: lockId, began })
 }
 
@@ -311,7 +311,7 @@ export function noteGuardedCommandVerdict(
   step: Step,
   { attempt: lockId, fault: error }: Extract<Event, { kind: 'errand.verdict' }>,
 ): void {
-  const { errand: commandState, durable } = step.state
+  const { guardedCommand: commandState, durable } = step.state
   commandState.verdict = {
     attempt: lockId,
     fault: error === null ? null : error.slice(0, GUARDED_COMMAND_ERROR_MAX) || 'it failed',
@@ -319,8 +319,10 @@ export function noteGuardedCommandVerdict(
   if (error !== null && durable.errand?.attempt === lockId) endWithoutReboot(step, durable.errand)
 }
 
-const verdictFor = ({ errand: { verdict } }: NodeState, lockId: number): GuardedCommandState['verdict'] =>
-  verdict?.attempt === lockId ? verdict : null
+const verdictFor = (
+  { guardedCommand: { verdict } }: NodeState,
+  lockId: number,
+): GuardedCommandState['verdict'] => (verdict?.attempt === lockId ? verdict : null)
 
 /** Clears the local "rebooted without the disruption lock" flag once the cluster history records the reboot. */
 function clearRecordedReboot(step: Step): void {
@@ -356,11 +358,11 @@ export function resumeGuardedCommand({ state, effects }: Step): void {
 }
 
 export function guardedCommandDeadlines(state: NodeState): Deadline[] {
-  const { pendingStart, lastUse, wellSince: healthySince } = state.errand
+  const { pendingStart, lastUse, wellSince: healthySince } = state.guardedCommand
   const plan = planOf(state)
   const lock = ownLock(state)
   if (lock?.kind !== 'run' || plan === null || state.blocked !== null || isRecalling(state)) return []
-  if (state.acts.result !== null) return []
+  if (state.locks.result !== null) return []
 
   if (pendingStart !== null) return [{ at: pendingStart.until, why: 'permits for a command' }]
   if (awaitsChecks(state)) return []

@@ -34,7 +34,7 @@ export function guardedCommandDecision(
  * the next boot, because a command that reboots would then upgrade the OS by accident.
  */
 export const wantsGuardedCommandPermit = (
-  { errand: commandState, os }: NodeState,
+  { guardedCommand: commandState, os }: NodeState,
   { attempt: lockId }: OwnLock,
 ): boolean => commandState.pendingStart?.attempt === lockId && (os.facts?.armed ?? null) === null
 
@@ -42,7 +42,10 @@ export const wantsGuardedCommandPermit = (
 export const commandRolloutStep = ({ act: lock, errand: commandRollout }: Plan): OwnLock | null =>
   lock?.kind === 'run' && commandRollout?.attempt === lock.attempt ? lock : null
 
-export function isOver({ boot, errand: commandState }: NodeState, decision: GuardedCommandDecision): boolean {
+export function isOver(
+  { boot, guardedCommand: commandState }: NodeState,
+  decision: GuardedCommandDecision,
+): boolean {
   const isAnotherBoot = boot !== null && decision.boot !== null && boot !== decision.boot
   return isAnotherBoot || commandState.over === decision.attempt
 }
@@ -63,7 +66,7 @@ export const isRestartLock = ({ act: lock, history }: Plan): boolean =>
  */
 export function isRestartPermitted(state: NodeState, plan: Plan): boolean {
   const lock = ownLock(state)
-  if (state.distribution.awaitsRestart !== true || lock === null || state.acts.result !== null) return false
+  if (state.distribution.awaitsRestart !== true || lock === null || state.locks.result !== null) return false
 
   switch (lock.kind) {
     case 'run':

@@ -18,7 +18,7 @@ import type { NodeFacts } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
 /** Returns this node's signed lock result as fields of its status report. At most one field is set. */
-export function lockResultReport({ acts: { result } }: NodeState): Pick<
+export function lockResultReport({ locks: { result } }: NodeState): Pick<
   NodeFacts,
   'outcome' | 'decline' | 'ran'
 > & {
@@ -55,7 +55,7 @@ export function takeLockResult(step: Step, plan: Plan): boolean {
 }
 
 function lockResultsOf(state: NodeState, node: NodeId): LockResult[] {
-  const { result } = state.acts
+  const { result } = state.locks
   if (node === state.id) return result === null ? [] : [result]
   const { outcome = null, decline = null, ran = null, os = null } = factsOf(state, node) ?? {}
   const landing = os?.landing ?? null

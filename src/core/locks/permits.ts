@@ -42,7 +42,7 @@ export function ownLock(state: NodeState): OwnLock | null {
 /** Whether this node holds the disruption lock, and a majority of the servers has approved its operation. */
 export const isPermitted = (state: NodeState): boolean => {
   const lock = ownLock(state)
-  return lock !== null && state.acts.permitted === lock.attempt
+  return lock !== null && state.locks.permitted === lock.attempt
 }
 
 export const hasDeclined = (
@@ -58,7 +58,7 @@ const permitStatement = (generationId: Digest, lock: LockIdentity, nonce: string
 
 /** Asks the servers to approve `operation` until a majority has done so. Null withdraws the request. */
 export function askForPermits(step: Step, plan: Plan, lock: OwnLock, operation: LockStep | null): void {
-  const { acts: lockState } = step.state
+  const { locks: lockState } = step.state
   const { now } = step
   // The servers' approval of a reboot expires, because another server may have gone down since.
   const isExpired = operation === 'reboot' && now - lockState.permittedAt >= REBOOT_PERMIT_MS
@@ -98,10 +98,10 @@ export function askForPermits(step: Step, plan: Plan, lock: OwnLock, operation: 
  */
 function startPermitRound(step: Step, lock: OwnLock): NonNullable<LockState['permitRound']> {
   const { state } = step
-  state.acts.rounds += 1
+  state.locks.rounds += 1
   return {
     attempt: lock.attempt,
-    nonce: `${state.session}.${state.acts.rounds}`,
+    nonce: `${state.session}.${state.locks.rounds}`,
     until: after(step, PERMIT_ROUND_MS),
     signers: new Set(mayPermit(state, lock) ? [state.id] : []),
   }
@@ -184,7 +184,7 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
   const { state } = step
   const lock = ownLock(state)
   const plan = planOf(state)
-  const { permitRound: round } = state.acts
+  const { permitRound: round } = state.locks
   // Ignore a server's approval unless it is for the disruption lock that this node is currently asking to use.
   if (lock === null || plan === null || round?.attempt !== message.attempt) return
 
@@ -201,7 +201,7 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
 }
 
 function countPermits(step: Step, plan: Plan, lock: OwnLock): boolean {
-  const { acts: lockState } = step.state
+  const { locks: lockState } = step.state
   if (
     lockState.permitRound === null ||
     voteOutcome(simpleConfig(plan.voters), lockState.permitRound.signers) !== 'won'

@@ -166,12 +166,12 @@ function isGranted(state: NodeState, step: LockStep): boolean {
   if (lock?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
   // A server needs the other servers' approval. A stored approval is always for the current operation (drain, reboot or
   // rollback), because it is discarded when the operation changes.
-  return state.acts.permitted === lock.attempt
+  return state.locks.permitted === lock.attempt
 }
 
 /** Signs the result of this server's reboot, and withdraws the result if the machine becomes unhealthy. */
 function updateSignedRebootResult({ state, now, crypto }: Step): void {
-  const { acts: lockState } = state
+  const { locks: lockState } = state
   const plan = planOf(state)
   const signedResult = lockState.result?.kind === 'landed' ? lockState.result.landing : null
   const currentResult = plan === null ? null : currentRebootResult(state, plan, now)

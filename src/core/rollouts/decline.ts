@@ -20,7 +20,7 @@ import type { NodeState } from '../state.ts'
 
 export function tickDecline(step: Step): void {
   const { state, now, crypto } = step
-  const { acts: lockState } = state
+  const { locks: lockState } = state
   const plan = planOf(state)
   const lock = plan === null ? null : (ownLock(state) ?? agentStepAsLock(state, plan))
 
@@ -97,12 +97,12 @@ function isStillHealthy(state: NodeState, { kind }: RestartLock): boolean {
 
 /** Whether this server holds the disruption lock but cannot restart: it lacks approval, or the rollout is stopped. */
 function isKeptWaiting(state: NodeState, plan: Plan, lock: RestartLock): boolean {
-  const { permitRound: permitRequest, permitted: permittedLockId } = state.acts
+  const { permitRound: permitRequest, permitted: permittedLockId } = state.locks
   if (permittedLockId === lock.attempt) return false
   return permitRequest !== null || (lock.kind === 'upgrade' && plan.rollout?.state !== 'running')
 }
 
-export function declineDeadlines({ acts: { waitsSince } }: NodeState, now: Millis): Deadline[] {
+export function declineDeadlines({ locks: { waitsSince } }: NodeState, now: Millis): Deadline[] {
   return waitsSince === null || now >= waitsSince + DECLINE_MS
     ? []
     : [{ at: millis(waitsSince + DECLINE_MS), why: 'waiting for permits' }]

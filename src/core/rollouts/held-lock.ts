@@ -24,7 +24,7 @@ export function tickHeldLock(step: Step): void {
   const { state, now } = step
   const lock = ownLock(state)
   const plan = planOf(state)
-  const { acts: lockState } = state
+  const { locks: lockState } = state
 
   const heldLockId = plan?.act?.attempt ?? null
   if (lockState.seen?.attempt !== heldLockId) {
@@ -100,7 +100,7 @@ function isPrepared(state: NodeState, plan: Plan, lock: OwnLock): boolean {
 
 function signOutcome(step: Step, plan: Plan, lock: OwnLock, kind: LockOutcome['act']): void {
   const { state } = step
-  const { distribution: observed, acts: lockState } = state
+  const { distribution: observed, locks: lockState } = state
   const revision = revisionOf(plan)
   const isSigned = lockState.result?.kind === 'outcome' && lockState.result.outcome.revision === revision
 
@@ -131,12 +131,12 @@ export function heldLockDeadlines(state: NodeState, now: Millis): Deadline[] {
 
   const plan = planOf(state)
   if (
-    state.acts.permitted === lock.attempt ||
+    state.locks.permitted === lock.attempt ||
     plan === null ||
     stepNeedingPermit(state, plan, lock, now) === null
   ) {
     return []
   }
 
-  return [{ at: state.acts.nextRequestAt, why: 'asking for permits' }]
+  return [{ at: state.locks.nextRequestAt, why: 'asking for permits' }]
 }

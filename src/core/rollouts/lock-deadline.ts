@@ -15,16 +15,16 @@ export function watchHolder(step: Step, plan: Plan): void {
   const { state, now } = step
   const { act: lock } = plan
   if (lock === null) {
-    state.acts.heldSince = null
+    state.locks.heldSince = null
     return
   }
 
   const { kind } = lock
   if (!mayTimeOut(kind)) return
 
-  const { heldSince } = state.acts
+  const { heldSince } = state.locks
   if (heldSince === null || heldSince.attempt !== lock.attempt) {
-    state.acts.heldSince = { attempt: lock.attempt, at: now }
+    state.locks.heldSince = { attempt: lock.attempt, at: now }
     forgetError(step, lock.node)
     return
   }
@@ -36,7 +36,7 @@ export function watchHolder(step: Step, plan: Plan): void {
     lock.kind === 'join' && error !== null && areOthersWaitingToJoin(step, plan, lock.node)
   if (!blocksOtherJoins && now - heldSince.at < lockTimeoutMs(step, plan, lock)) return
 
-  state.acts.heldSince = null
+  state.locks.heldSince = null
   switch (kind) {
     case 'initialise':
       if (!proposeInitialiser(step, plan)) return

@@ -68,7 +68,7 @@ function startNextOperation(step: Step, plan: Plan): void {
   if (step.state.shutdown !== null) {
     // During a cluster shutdown no rollout step starts, and the timeouts of running steps are reset.
     for (const kind of ROLLOUT_KINDS) forgetRolloutSteps(step.state.rollouts[kind])
-    step.state.acts.heldSince = null
+    step.state.locks.heldSince = null
     return
   }
 

@@ -70,7 +70,7 @@ function specForCommand(state: NodeState, plan: Plan): ServingOrder | null {
 
   const decision = guardedCommandDecision(state, plan, lock.attempt)
   const rollout = commandRolloutStep(plan) === null ? undefined : plan.errand
-  const { verdict } = state.errand
+  const { verdict } = state.guardedCommand
   const hasFailed = verdict?.attempt === lock.attempt && verdict.fault !== null
   if (hasFailed || (decision !== null && !(decision.began && isOver(state, decision)))) return null
 

@@ -91,7 +91,7 @@ function clusterOf(context: FeatureContext): BackupCluster | null {
     setup: setupOf(context),
     lastRestore: plan && lastRestore(plan),
     hasManagedDatastore: kubernetes?.external !== true,
-    isFounder: driver.era()?.first.plan.members.some(({ id }) => id === self.id) === true,
+    isBootstrapMember: driver.generationRoot()?.first.plan.members.some(({ id }) => id === self.id) === true,
     servers: members().filter(({ role }) => role === 'server'),
   }
 }

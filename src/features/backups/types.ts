@@ -26,7 +26,7 @@ export interface BackupCluster {
   readonly isReady: boolean
   readonly isRestoring: boolean
   readonly hasManagedDatastore: boolean
-  readonly isFounder: boolean
+  readonly isBootstrapMember: boolean
   /** All servers, including this machine if it is a server. */
   readonly servers: readonly { readonly id: NodeId; readonly name: string; readonly alive: boolean }[]
 }

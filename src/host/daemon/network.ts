@@ -28,7 +28,7 @@ export async function openNetwork(
     remembered: readRememberedPeers(config.stateDirectory),
     isInside,
     rules: {
-      validate: (key, value) => leaderRecordError(crypto, driver.era(), key, value),
+      validate: (key, value) => leaderRecordError(crypto, driver.generationRoot(), key, value),
       newest: newestLeaderRecord,
     },
     isMember: driver.isMember,

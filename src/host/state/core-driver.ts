@@ -166,7 +166,7 @@ export interface CoreDriver {
    * Returns the ID of the factory reset that an operator requested when removing this node, or null if there is none.
    */
   resetMark(): string | null
-  era(): GenerationRoot | null
+  generationRoot(): GenerationRoot | null
   stop(): Promise<void>
 }
 
@@ -378,7 +378,7 @@ class RunningCoreDriver implements CoreDriver {
 
   readonly plan: CoreDriver['plan'] = () => planOf(this.#state)
 
-  readonly era = (): GenerationRoot | null => this.#state.root
+  readonly generationRoot = (): GenerationRoot | null => this.#state.root
 
   readonly clusterMembers: CoreDriver['clusterMembers'] = () => clusterMembers(this.#state, clock())
 
@@ -710,7 +710,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, startOptions: No
     recover: async () => answer,
     leaveCluster: async () => undefined,
     resetMark: () => null,
-    era: () => null,
+    generationRoot: () => null,
     stop: async () => undefined,
   }
 }

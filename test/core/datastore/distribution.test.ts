@@ -114,7 +114,7 @@ describe('during datastore initialisation,', () => {
     const { world, first } = await initialising()
     world.isolate(first)
     reportHealthy(world, first, 'ds-late')
-    expect(first.state.acts.result).toMatchObject({ outcome: { clusterId: 'ds-late' } })
+    expect(first.state.locks.result).toMatchObject({ outcome: { clusterId: 'ds-late' } })
     world.pass(2 * INITIALISE_DEADLINE_MS)
     const next = defined(world.actors.find((actor) => actor !== first && action(actor) === 'initialise'))
     world.rejoin(first)
@@ -174,7 +174,7 @@ describe('the etcd configuration that muster computes for a server', () => {
       const { datastore } = planIn(server).plan
       const members = [other.id, third.id, ...(isMember ? [server.id] : [])]
       patchPlan(server, { act, datastore: { ...datastore, members } })
-      server.state.acts.permitted = act?.attempt ?? null
+      server.state.locks.permitted = act?.attempt ?? null
       const { state, keys } = server
       const step = { now: world.now, crypto: keys.crypto, state, effects: [], dirty: false }
       const order = distributionOrder(step)
@@ -254,7 +254,7 @@ describe('adding a server to the datastore:', () => {
     const { world, joiner } = await joining()
     const leader = leaderOf(world)
     const at = millis(world.now - 10 * JOIN_DEADLINE_MS)
-    leader.state.acts.heldSince = { attempt: 0, at }
+    leader.state.locks.heldSince = { attempt: 0, at }
     world.pass(5_000)
     expect(planIn(leader).plan.act).toMatchObject({ kind: 'join', node: joiner.id })
   })
@@ -285,7 +285,7 @@ describe('adding a server to the datastore:', () => {
       revision: 0,
       signature: new Uint8Array(16),
     }
-    joiner.state.acts.result = { kind: 'outcome', outcome }
+    joiner.state.locks.result = { kind: 'outcome', outcome }
     world.pass(2 * JOIN_DEADLINE_MS + 30_000)
     expect(planIn(joiner).plan.datastore.aborted).toContain(joiner.id)
     expect(planIn(joiner).plan.datastore.members).not.toContain(joiner.id)

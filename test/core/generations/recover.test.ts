@@ -123,7 +123,7 @@ describe('`muster recover`', () => {
     const { nextAddress } = planIn(left).plan
     const nextAfter = (...replies: NonNullable<Parameters<typeof survey>[3]>): number | undefined => {
       const { id } = proposed(survey(world, left, null, replies))
-      return left.state.recover.drafts.get(id)?.era.start.nextAddress
+      return left.state.recover.drafts.get(id)?.generation.start.nextAddress
     }
     const server = [other, { blocked: 'state.restored', nextAddress: nextAddress + 9 }] as const
     expect(nextAfter(server)).toBe(nextAddress + 9)
@@ -239,7 +239,7 @@ describe('in a quorum recovery, the datastore', () => {
         [third, peerReply(8)],
       ]),
     )
-    const { sources } = left.state.recover.drafts.get(id)?.era.start ?? {}
+    const { sources } = left.state.recover.drafts.get(id)?.generation.start ?? {}
     expect(sources).toEqual([left.id, third.id, second.id])
   })
 

@@ -45,7 +45,7 @@ test('a server may not run a guarded command until it has cancelled the trial bo
   const act = { kind: 'run', node: server.id, attempt: 9, acceptDowntime: false } as const
   const asking = { kind: 'errand.begin', request: 'r', attempt: 9, process: 'p', reboots: true } as const
   const isWanted = (): boolean => {
-    server.state.errand.pendingStart = { ...asking, until: world.now }
+    server.state.guardedCommand.pendingStart = { ...asking, until: world.now }
     return wantsGuardedCommandPermit(server.state, act)
   }
   expect(isWanted()).toBe(false)
@@ -65,7 +65,7 @@ test('a server that has booted the image of an aborted OS rollout needs the disr
   world.pass(2 * OS_STEADY_MS)
   const stepIn = (changes: Parameters<typeof patchPlan>[1]) => {
     patchPlan(server, changes)
-    server.state.acts.permitted = trial
+    server.state.locks.permitted = trial
     const { state, keys } = server
     return osOrder({ now: world.now, crypto: keys.crypto, state, effects: [], dirty: false })?.step.kind
   }

@@ -22,7 +22,7 @@ export function commandHost(
     const process = `7 ${attempt}`
     if (order.process === null) {
       const request = `begin ${attempt} ${world.now}`
-      const isAsked = actor.state.errand.pendingStart !== null
+      const isAsked = actor.state.guardedCommand.pendingStart !== null
       if (!isAsked) world.dispatch(actor, { kind: 'errand.begin', request, attempt, process, reboots })
       return
     }

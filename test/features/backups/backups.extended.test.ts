@@ -120,7 +120,7 @@ function setUp(
       isReady: true,
       isRestoring: false,
       hasManagedDatastore: isOwnDatastore,
-      isFounder: true,
+      isBootstrapMember: true,
       servers: [SELF],
       ...cluster,
     }),
