@@ -67,7 +67,7 @@ function mistype(name: string, random: Random): string {
 function isAccepted(text: string): boolean {
   const file = parseFleetFile({ file: 'fleet.yaml', text, isFound: false, isPublic: false, brokenLine: null })
   const refusal = new ConfigError([{ ...file.document.locationOf([]), message: 'refused', hint: '' }])
-  const reader = { file, mistake: () => refusal }
+  const reader = { file, configError: () => refusal }
   try {
     checkLayout(layoutOf(reader, CONTEXTS), reader, CONTEXTS)
     return true

@@ -203,7 +203,7 @@ export class Site {
         const failedImage = hasFailed ? { problem: { reason: 'halted', hint: null }, record: record() } : null
         return this.#absence() ?? { kind: 'compared', changes, failedImage }
       },
-      look: async () => this.#look(),
+      checkHealth: async () => this.#look(),
       readRecord: async () => (this.traits.keepsRecord ? record() : null),
       writeRecord: async (entries) => {
         if (!this.traits.keepsRecord || this.#absence() !== null) return false

@@ -52,7 +52,7 @@ export class SimulatedServer {
       },
       call: this.#call,
       localStore: this.#store('server', host.name),
-      external: [this.#store('bucket', BUCKET)],
+      offSiteStores: [this.#store('bucket', BUCKET)],
       tools: this.#tools(),
       log: (_, event, fields) => world.log(`${host.name} ${event} ${JSON.stringify(fields)}`),
       view: () => this.#view(),
@@ -92,7 +92,7 @@ export class SimulatedServer {
   async #scheduleJobs(): Promise<void> {
     for (;;) {
       this.#woken = new AbortController()
-      const restMs = await this.scheduler.pass(this.server, this.#woken.signal).catch(() => IDLE_MS)
+      const restMs = await this.scheduler.reconcile(this.server, this.#woken.signal).catch(() => IDLE_MS)
       await this.#clock.sleep(restMs, this.#woken.signal).catch(() => undefined)
     }
   }
@@ -102,7 +102,9 @@ export class SimulatedServer {
       await this.#clock.sleep(IDLE_MS)
       const { volumes } = this.scheduler
       if (volumes !== null)
-        await this.#apps.pass(this.server, volumes).catch((error: unknown) => this.#world.log(String(error)))
+        await this.#apps
+          .reconcile(this.server, volumes)
+          .catch((error: unknown) => this.#world.log(String(error)))
     }
   }
 
@@ -111,7 +113,7 @@ export class SimulatedServer {
     const { signal } = new AbortController()
     for (;;) {
       await this.#clock.sleep(IDLE_MS)
-      await held.pass(this.server, signal).catch((error: unknown) => this.#world.log(String(error)))
+      await held.reconcile(this.server, signal).catch((error: unknown) => this.#world.log(String(error)))
     }
   }
 

@@ -66,7 +66,7 @@ async function startTang() {
 const binderFor = (tang: UnlockServer[] | null) =>
   new Binder({
     ...{ paths: places, signal, clock: SYSTEM_CLOCK, log: () => undefined, tang: () => tang },
-    clusterView: () => ({ self: 'a', others: [], departed: [] }),
+    clusterView: () => ({ self: 'a', otherMembers: [], departed: [] }),
     requestOffer: () => Promise.reject(new Error('there are no machines')),
   })
 const unlocks = () => unlockWithServers(places, null, AbortSignal.timeout(25_000))
@@ -186,7 +186,7 @@ it('an unlock server replaces a member’s key pair only if it is incomplete, an
   expect([first.key, second.key]).not.toContain((await keys.offerFor('a')).key)
   expect(second.key).not.toBe(first.key)
 
-  await keys.forget('a')
+  await keys.deleteKeysOf('a')
   expect(readdirSync(places.tang).sort()).toEqual([`${other.key}.exchange.jwk`, `${other.key}.sign.jwk`])
   expect(readdirSync(places.run).filter((name) => name.startsWith('work-'))).toEqual([])
 })

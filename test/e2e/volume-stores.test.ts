@@ -42,7 +42,7 @@ it.each([
     for (const serial of [1_000, 2_000]) {
       const own = directoryStore('server', testDirectory(), () => 'server')
       const from = await ownRepository(
-        { ...server, localStore: own, external: source === 'folder' ? [folder] : [] },
+        { ...server, localStore: own, offSiteStores: source === 'folder' ? [folder] : [] },
         { claim, record },
         {
           ...PACE,
@@ -121,7 +121,7 @@ it('a dry run of disaster recovery finds the volume backups of the destroyed clu
   const claims = ['shop/till', 'shop/new'].map((claim) => ({ claim, cluster: 'lost' }))
   expect(
     await previewVolumes(
-      { ...server, tools: TOOLS, localStore: own, external: [folder] },
+      { ...server, tools: TOOLS, localStore: own, offSiteStores: [folder] },
       { key: 'lost key', claims },
       PACE.signal,
     ),

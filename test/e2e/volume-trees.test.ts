@@ -87,7 +87,7 @@ it.each(SEEDS.flatMap((seed) => Object.entries(CP).map(([name, cp]) => [seed, na
       directory: `${rig.scratch}/disk/.muster/till/mirror`,
       cgroups: rig.cgroups,
       pauseMs: 1,
-      pauseNote: '',
+      pauseRecordFile: '',
     }
     const backups = new Map<string, string>()
     for (const [index, round] of fc.sample(changes, { seed, numRuns: ROUNDS, unbiased: true }).entries()) {

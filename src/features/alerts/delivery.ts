@@ -22,21 +22,21 @@ import type { EventDocument } from './webhook-payload.ts'
 
 export interface DeliveryTimings {
   /** The delay before a restarted daemon checks for events. Until then, ongoing problems would wrongly look resolved. */
-  readonly beginMs: number
+  readonly startDelayMs: number
   readonly pollMs: number
   /** How long a follower waits for the leader to deliver an event to the webhook before delivering it itself. */
-  readonly leaderMs: number
+  readonly leaderWaitMs: number
   /** How long a member waits for another member to deliver an event to the webhook if the cluster has no leader. */
-  readonly othersMs: number
+  readonly leaderlessWaitMs: number
   readonly retryMinMs: number
   readonly retryMaxMs: number
 }
 
 const DEFAULT_TIMINGS: DeliveryTimings = {
-  beginMs: 60_000,
+  startDelayMs: 60_000,
   pollMs: 10_000,
-  leaderMs: 60_000,
-  othersMs: 20_000,
+  leaderWaitMs: 60_000,
+  leaderlessWaitMs: 20_000,
   retryMinMs: 5_000,
   retryMaxMs: 10 * 60_000,
 }
@@ -112,7 +112,7 @@ class EventDeliveryLoop implements EventDelivery {
     this.#options = options
     this.#timings = { ...DEFAULT_TIMINGS, ...options.timings }
     this.#outbox = openClusterEventOutbox(options.directory)
-    this.#jitterMs = Math.random() * this.#timings.othersMs
+    this.#jitterMs = Math.random() * this.#timings.leaderlessWaitMs
     this.#loop = this.#run()
     this.storedOutages = this.#outbox.outages
   }
@@ -181,7 +181,7 @@ class EventDeliveryLoop implements EventDelivery {
 
     // A machine's very first check skips all past events, so a delay would lose the events of its first minute.
     const isFirstStart = this.#outbox.told === null
-    await coalescedSleep(isFirstStart ? this.#timings.pollMs : this.#timings.beginMs, signal)
+    await coalescedSleep(isFirstStart ? this.#timings.pollMs : this.#timings.startDelayMs, signal)
 
     while (!signal.aborted) {
       await this.#recordNewEvents().catch((error: unknown) => onBug('events.making', error))
@@ -209,7 +209,7 @@ class EventDeliveryLoop implements EventDelivery {
     const events = [...update.events, ...appEvents]
 
     await outbox.add({ ...update, events }, outages, webhook !== null)
-    await outbox.useReceiver(
+    await outbox.setReceiver(
       webhook && receiverId(webhook),
       openAlerts(this.recent(), update.told, outages, status),
     )
@@ -244,9 +244,9 @@ class EventDeliveryLoop implements EventDelivery {
       const isDue = this.#isDue(event, now)
       const isObsolete = this.#isObsolete(event)
       if (event.isShared && (await this.#wasSentByOthers(entry, isDue || isObsolete, now))) {
-        await this.#outbox.sent(number, 'another')
+        await this.#outbox.markSent(number, 'another')
       } else if (isObsolete) {
-        await this.#outbox.sent(number, 'nobody')
+        await this.#outbox.markSent(number, 'nobody')
       } else if (!isDue || !(await this.#send(webhook, entry))) {
         return
       }
@@ -258,7 +258,7 @@ class EventDeliveryLoop implements EventDelivery {
     const { self, cluster } = this.#options.status()
     if (!event.isShared || cluster.leader === self.id) return true
 
-    const waitMs = cluster.leader === null ? this.#timings.othersMs : this.#timings.leaderMs
+    const waitMs = cluster.leader === null ? this.#timings.leaderlessWaitMs : this.#timings.leaderWaitMs
     return now - this.#nextEvent.waitingSince >= waitMs + this.#jitterMs
   }
 
@@ -275,7 +275,7 @@ class EventDeliveryLoop implements EventDelivery {
     if (isRequeued && status().cluster.leader === status().self.id) return false
     if (!isDue && now < this.#nextEvent.queryOthersAt) return false
 
-    this.#nextEvent.queryOthersAt = now + this.#timings.othersMs
+    this.#nextEvent.queryOthersAt = now + this.#timings.leaderlessWaitMs
     const equivalentIds = idsOfSame(notice.id)
     const deliveredIds = await deliveredByOthers(equivalentIds, this.#stopping.signal)
     return equivalentIds.some((id) => deliveredIds.has(id))
@@ -301,7 +301,7 @@ class EventDeliveryLoop implements EventDelivery {
 
     this.#failures = 0
     this.#options.log('info', 'event.told', { event: notice.event })
-    await this.#outbox.sent(number, 'here')
+    await this.#outbox.markSent(number, 'here')
     return true
   }
 

@@ -32,7 +32,7 @@ const REVOKE_REMINDER =
 export function alertsFeature(
   context: FeatureContext,
   webhook: ClusterWebhook,
-  shutdown: Pick<Shutdown, 'isQuiet'>,
+  shutdown: Pick<Shutdown, 'suppressesAlerts'>,
 ): Feature {
   const { config, status } = context
   const delivery = startEventDelivery({
@@ -41,13 +41,13 @@ export function alertsFeature(
     history: context.driver.history,
     webhook: () => (config.backups.isDrill ? null : webhook.current()),
     outages: (): readonly Outage[] => outageWatch.outages(),
-    isQuiet: () => shutdown.isQuiet('machines'),
+    isQuiet: () => shutdown.suppressesAlerts('machines'),
     deliveredByOthers: (ids, signal) => deliveredByOthers(context, ids, signal),
   })
   const outageWatch = startOutageWatch({
     ...context,
     stored: delivery.storedOutages,
-    isQuiet: () => shutdown.isQuiet('apps'),
+    isQuiet: () => shutdown.suppressesAlerts('apps'),
   })
 
   const sendTestEvent: EventDelivery['test'] = async (hook) => {

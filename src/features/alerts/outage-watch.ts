@@ -67,7 +67,7 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
 class OutageTracker {
   readonly #options: OutageWatchOptions
   #state: OutageState
-  #unreportedRisks: RiskState['untold'] = new Map()
+  #unreportedRisks: RiskState['unreportedSince'] = new Map()
   #lastFullPollAt = 0
   /**
    * How long the last three polls of the apps took. Slower polls are repeated less often, to limit the API load. Only
@@ -141,10 +141,10 @@ class OutageTracker {
     this.#state = watchApps(this.#state, appList, status(), clock.now())
     if (!isFullPoll) return
 
-    const previousRisks: RiskState = { outages: this.#state.outages, untold: this.#unreportedRisks }
+    const previousRisks: RiskState = { outages: this.#state.outages, unreportedSince: this.#unreportedRisks }
     const risks = watchRisks(previousRisks, appList, status(), clock.now())
     this.#state = { ...this.#state, outages: risks.outages }
-    this.#unreportedRisks = risks.untold
+    this.#unreportedRisks = risks.unreportedSince
     this.#lastFullPollAt = clock.now()
   }
 

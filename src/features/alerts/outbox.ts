@@ -123,7 +123,7 @@ export class ClusterEventOutbox {
   }
 
   /** Records the webhook in effect. If it is a new one, the alerts with these IDs are queued again. */
-  async useReceiver(receiver: string | null, openAlertIds: readonly string[]): Promise<void> {
+  async setReceiver(receiver: string | null, openAlertIds: readonly string[]): Promise<void> {
     if (receiver === this.#content.receiver) return
 
     // An update of muster must not repeat the alerts that the older release has delivered.
@@ -143,7 +143,7 @@ export class ClusterEventOutbox {
     await this.#save({ ...this.#content, told: reportedState, entries, receiver })
   }
 
-  async sent(number: number, sender: Exclude<OutboxEntry['sentBy'], null>): Promise<void> {
+  async markSent(number: number, sender: Exclude<OutboxEntry['sentBy'], null>): Promise<void> {
     const entries = this.#content.entries.map((entry) =>
       entry.number === number ? { ...entry, sentBy: sender } : entry,
     )

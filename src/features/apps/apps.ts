@@ -143,7 +143,7 @@ class AppMonitor {
   async list(withObjects: boolean, checked?: string): Promise<AppReport[]> {
     await this.#refreshBriefly()
     // The plan may have changed during the refresh.
-    this.#tracker.follow(this.#manifests())
+    this.#tracker.track(this.#manifests())
 
     const apps: AppReport[] = []
     for (const app of this.#currentStates()) apps.push(await this.#localReport(app, withObjects, checked))
@@ -227,7 +227,7 @@ class AppMonitor {
   }
 
   async #refreshOnce(isRequested: boolean): Promise<void> {
-    const isDue = this.#tracker.follow(this.#manifests())
+    const isDue = this.#tracker.track(this.#manifests())
     if (!isDue) return
     if (runsControlPlane(this.#options)) return await this.#refreshFromLocalApi()
 
@@ -291,7 +291,7 @@ class AppMonitor {
   async *#streamList(withObjects: boolean, checked?: string): AsyncGenerator<ListFrame> {
     if (!withObjects && !runsControlPlane(this.#options)) throw noApiHere()
     if (runsControlPlane(this.#options)) await this.#refreshBriefly()
-    this.#tracker.follow(this.#manifests())
+    this.#tracker.track(this.#manifests())
 
     for (const app of this.#currentStates()) {
       const { objects, strays = [] } = await this.#localReport(app, withObjects, checked)
@@ -302,7 +302,7 @@ class AppMonitor {
   }
 
   #reapplyLocally(app: PlannedManifest): void {
-    this.#tracker.follow(this.#manifests())
+    this.#tracker.track(this.#manifests())
     this.#tracker.applyAgain(app)
     this.#cachedStates = this.#localStates()
     void this.refresh(true)

@@ -68,13 +68,13 @@ export class ClusterObjects {
     return resource?.namespaced === false ? null : (namespace ?? this.#defaultNamespace)
   }
 
-  async stored(object: ObjectName): Promise<StoredObject | null> {
+  async readMetadata(object: ObjectName): Promise<StoredObject | null> {
     const paths = await this.#apiPathsOf(object)
     return 'reason' in paths ? null : await readObject(this.#api, paths.object, storedObjectSchema)
   }
 
-  /** Like `stored`, but returns all fields of the object. */
-  async live(object: ObjectName): Promise<Record<string, unknown> | null> {
+  /** Like `readMetadata`, but returns all fields of the object. */
+  async readFull(object: ObjectName): Promise<Record<string, unknown> | null> {
     const paths = await this.#apiPathsOf(object)
     return 'reason' in paths ? null : await readObject(this.#api, paths.object, z.looseObject({}))
   }
@@ -83,12 +83,12 @@ export class ClusterObjects {
    * Applies an object as a server-side dry run. Returns Kubernetes' error, or null if the object would be accepted.
    * @param previous the previously applied version; fields that only this version has are removed
    */
-  async refusalOf(object: WantedObject, previous: unknown = null): Promise<Refusal | null> {
+  async dryRunApply(object: WantedObject, previous: unknown = null): Promise<Refusal | null> {
     const label = objectText(object)
     const paths = await this.#apiPathsOf(object)
     if ('reason' in paths) return { ...paths, reason: `${label}: ${paths.reason}` }
 
-    const isNew = (await this.stored(object)) === null
+    const isNew = (await this.readMetadata(object)) === null
     // Check for resourceVersion here, because the API server rejects it in a real create but not in a dry run.
     const metadata: object = Object(Reflect.get(object.value, 'metadata'))
     const hasResourceVersion = (Reflect.get(metadata, 'resourceVersion') ?? '') !== ''
@@ -114,7 +114,7 @@ export class ClusterObjects {
   }
 
   /** Returns an object with this label that no other object owns, or null. */
-  async anyLabelled(label: string): Promise<string | null> {
+  async findUnownedWithLabel(label: string): Promise<string | null> {
     const groups = (await readObject(this.#api, '/apis', groupsSchema))?.groups ?? []
     for (const apiVersion of ['v1', ...groups.map(({ preferredVersion }) => preferredVersion.groupVersion)]) {
       const resources = await this.#resourcesOf(apiVersion).catch((error: unknown) => {

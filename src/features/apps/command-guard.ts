@@ -22,7 +22,7 @@ export interface ClaimProtection {
 interface GuardDependencies {
   readonly context: Pick<FeatureContext, 'content' | 'log' | 'settings'>
   readonly apps: Pick<Apps, 'list' | 'hasLeftovers'>
-  readonly history: Pick<HistoryRecorder, 'record' | 'recordOutcomes' | 'needed'>
+  readonly history: Pick<HistoryRecorder, 'record' | 'recordOutcomes' | 'neededArchiveChecksums'>
   readonly volumes: ClaimProtection
 }
 
@@ -75,7 +75,7 @@ async function answerIfImagesStay(
 ): Promise<CommandAnswer | null> {
   if (add !== null || drop.length === 0) return null
 
-  const neededChecksums = await history.needed().catch((error: unknown) => {
+  const neededChecksums = await history.neededArchiveChecksums().catch((error: unknown) => {
     context.log('warn', 'app.not-protected', { message: errorText(error) })
     return null
   })

@@ -55,7 +55,10 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
       if (!isKubernetes(kind)) return null
       const installedBinary = join(binDirectory ?? join(config.stateDirectory, kind, 'bin'), kind)
       const data = dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind]
-      return localContainerd({ kind, data, binaries: [installedBinary, bin ?? []].flat() }, stopped)
+      return localContainerd(
+        { kind, dataDirectory: data, binaries: [installedBinary, bin ?? []].flat() },
+        stopped,
+      )
     },
   })
 

@@ -24,7 +24,7 @@ export async function readStack(check: ManifestCheck): Promise<Verdict> {
 
   const cluster = new ClusterObjects(check.api, null)
   if (objects.length === 0) {
-    const leftover = await cluster.anyLabelled(`${STACK}=${check.owner}`)
+    const leftover = await cluster.findUnownedWithLabel(`${STACK}=${check.owner}`)
     if (leftover === null) return { kind: 'applied' }
     if (check.stalledMs(leftover) >= STALLED_AFTER_MS) await check.touch()
     return { kind: 'missing', reason: null }
@@ -34,7 +34,7 @@ export async function readStack(check: ManifestCheck): Promise<Verdict> {
   // If the manifest lists an object twice, the last definition wins.
   const objectsByKey = new Map(objects.map((definition) => [objectKey(definition), definition]))
   for (const object of objectsByKey.values()) {
-    const previous = lastApplied(await cluster.stored(object))
+    const previous = lastApplied(await cluster.readMetadata(object))
     if (!isDeepStrictEqual(withoutNamespace(previous), withoutNamespace(object.value))) {
       unapplied.push({ object, last: previous })
     }
@@ -45,14 +45,14 @@ export async function readStack(check: ManifestCheck): Promise<Verdict> {
 
   const refusals = []
   for (const { object, last: previous } of unapplied.slice(0, DRY_RUNS_MAX)) {
-    refusals.push(await cluster.refusalOf(object, previous))
+    refusals.push(await cluster.dryRunApply(object, previous))
   }
   if (refusals.includes(null) || unapplied.length > DRY_RUNS_MAX) await check.touch()
   return { kind: 'missing', reason: null, ...refusals.find((refusal) => refusal !== null) }
 }
 
 export const stackHasObjects = async (api: Requests, owner: string): Promise<boolean> =>
-  (await new ClusterObjects(api, null).anyLabelled(`${STACK}=${owner}`)) !== null
+  (await new ClusterObjects(api, null).findUnownedWithLabel(`${STACK}=${owner}`)) !== null
 
 function lastApplied(stored: StoredObject | null): unknown {
   return jsonOrNull(stored?.metadata.annotations[LAST_APPLIED_ANNOTATION] ?? 'null')

@@ -68,10 +68,10 @@ async function dryRun({ api, content }: ManifestCheck): Promise<Refusal | null> 
 
   const cluster = new ClusterObjects(api, 'default')
   const missing = []
-  for (const object of objects) if ((await cluster.stored(object)) === null) missing.push(object)
+  for (const object of objects) if ((await cluster.readMetadata(object)) === null) missing.push(object)
 
   for (const object of [...new Set([...missing, ...objects])].slice(0, DRY_RUNS_MAX)) {
-    const refusal = await cluster.refusalOf(object)
+    const refusal = await cluster.dryRunApply(object)
     if (refusal !== null) return refusal
   }
   return null

@@ -142,7 +142,7 @@ export class ReadBack {
   }
 
   /** Updates the tracked manifests from the plan. Returns whether a check is due. */
-  follow(manifests: readonly PlannedManifest[]): boolean {
+  track(manifests: readonly PlannedManifest[]): boolean {
     const isRemoved = ({ name }: PlannedManifest): boolean =>
       !manifests.some((manifest) => manifest.name === name)
     this.#removed = [

@@ -44,7 +44,7 @@ async function readDrift(
     const objects = await readDesiredObjects(api, app, await context.content.find(sha256))
     if (objects === null) unread.push(app)
     for (const object of objects ?? []) {
-      const live = await cluster.live(object)
+      const live = await cluster.readFull(object)
       const fields = live === null ? [] : driftedFields(asStored(object), live)
       const { group, kind, namespace, name } = object
       if (fields.length > 0) drift.push({ app, object: { group, kind, namespace, name }, fields })

@@ -37,7 +37,7 @@ export async function findStrays(
   const cluster = new ClusterObjects(api, 'default')
   const strays: Stray[] = []
   for (const { object, apiVersion, isTransient } of knownObjects) {
-    const stored = await cluster.stored({ ...object, apiVersion })
+    const stored = await cluster.readMetadata({ ...object, apiVersion })
     const isDeleted = stored === null || stored.metadata.deletionTimestamp != null
     if (isDeleted && !isTransient) strays.push({ object, fate: 'deleted' })
     if (!isDeleted && (READ_OWNER[kind](stored) ?? owner) !== owner) strays.push({ object, fate: 'taken' })

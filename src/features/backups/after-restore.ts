@@ -30,7 +30,7 @@ export class BackupAfterRestore {
     this.#request = readJsonFile(this.#path, requestSchema)
   }
 
-  async noteRequest(backup: Digest, index: number): Promise<void> {
+  async recordRequest(backup: Digest, index: number): Promise<void> {
     this.#request = { backup, index }
     await writeDurably(this.#path, JSON.stringify(this.#request))
   }

@@ -17,7 +17,7 @@ export class BackupPlaces {
   /** The backups on this machine's disk. */
   readonly local: BackupFolder
   /** A temporary directory, for one job at a time. */
-  readonly work: string
+  readonly workDirectory: string
   readonly images: ImageCopies
   readonly #options: BackupOptions
   readonly #currentDestinations: () => Pick<BackupPlaces, 's3' | 'offSite' | 'external'>
@@ -29,7 +29,7 @@ export class BackupPlaces {
     const { directory, origin, settings } = options
     this.#options = options
     this.local = new BackupFolder('here', directory, true)
-    this.work = join(directory, 'work')
+    this.workDirectory = join(directory, 'work')
     const folder = settings.folder === null ? null : new BackupFolder(settings.folder, settings.folder, false)
     this.images = new ImageCopies(options)
 

@@ -53,7 +53,7 @@ export interface Backups {
    * Extends the time for which a decrypted backup is kept on disk for a restore. Returns the backup's manifests, or
    * null if there is no decrypted copy.
    */
-  hold(id: Digest): Promise<readonly Manifest[] | null>
+  retainUnpacked(id: Digest): Promise<readonly Manifest[] | null>
   /**
    * Saves one backup per rollout, before the first server changes. A failed backup is logged and does not block the
    * rollout, because the rollout takes its own datastore snapshot and may fix the cause of the failure.
@@ -87,11 +87,11 @@ export function startBackups(options: BackupOptions): Backups {
   const locations = new BackupPlaces(options, stopping.signal)
   const peers = new PeerCopies(options, locations, defaultSchedule, stopping.signal)
   const saver = new BackupSaver(options, locations, peers, (cluster, allBackups) =>
-    scheduled.noteSaved(cluster, allBackups),
+    scheduled.recordSaved(cluster, allBackups),
   )
   const scheduled: ScheduledBackups = new ScheduledBackups(options, locations, peers, saver, defaultSchedule)
   const afterRestore = new BackupAfterRestore(options, saver)
-  void locations.jobs.run(() => locations.local.clear())
+  void locations.jobs.run(() => locations.local.removeTemporaryFiles())
 
   let isPolling = false
   const stopPolling = pollEvery(POLL_INTERVAL_MS, () => {
@@ -116,9 +116,9 @@ export function startBackups(options: BackupOptions): Backups {
     open: (from, token) => locations.jobs.run(() => openForRestore(from, token, locations, options, false)),
     openWithImages: (from, token) =>
       locations.jobs.run(() => openForRestore(from, token, locations, options, true)),
-    beforeRestore: (backup, index) => afterRestore.noteRequest(backup, index),
+    beforeRestore: (backup, index) => afterRestore.recordRequest(backup, index),
     isDueAfterRestore: () => afterRestore.isDue,
-    hold: (id) => holdOpened(id, options),
+    retainUnpacked: (id) => holdOpened(id, options),
     beforeChange: (rollout) => saver.beforeChange(rollout),
     beforeShutdown: () => saver.save(null, true),
     afterAppChange: () => saver.save(nameFor('new-volume-or-app', options.clock.now()), true),

@@ -38,11 +38,11 @@ export class DefaultSchedule {
     return this.#marker === 'daily'
   }
 
-  async noteCluster(isBootstrapMember: boolean): Promise<void> {
+  async onClusterJoined(isBootstrapMember: boolean): Promise<void> {
     if (this.#marker === 'new') await this.#save(isBootstrapMember ? 'daily' : null)
   }
 
-  async becomeDaily(): Promise<void> {
+  async enableDaily(): Promise<void> {
     if (!this.isDaily) await this.#save('daily')
   }
 

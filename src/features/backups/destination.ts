@@ -29,10 +29,10 @@ export interface BackupDestination extends BackupSource {
   put(backup: CheckedBackup, path: string): Promise<void>
   remove(name: string): Promise<void>
   /** Returns a subfolder, which is created when something is first stored in it. */
-  below(path: string): Subfolder
+  subfolder(path: string): Subfolder
 }
 
-export type Subfolder = Omit<BackupDestination, 'below'>
+export type Subfolder = Omit<BackupDestination, 'subfolder'>
 
 export const BACKUP_EXTENSION = '.backup'
 export const VERIFIED_EXTENSION = '.verified'
@@ -58,7 +58,7 @@ export class BackupFolder implements BackupDestination {
     return join(this.#directory, `${name}${BACKUP_EXTENSION}`)
   }
 
-  below(path: string): Subfolder {
+  subfolder(path: string): Subfolder {
     const directory = join(this.#directory, path)
     const folder = new BackupFolder(this.name, directory, false, this.#root)
     return {
@@ -109,11 +109,11 @@ export class BackupFolder implements BackupDestination {
     if (!listed.some(({ id }) => id === backup.id)) {
       throw new Error(`${this.#directory} does not list the stored copy, so a recovery would not find it`)
     }
-    await this.verified(name)
+    await this.markVerified(name)
   }
 
   /** Deletes the temporary files that an earlier run of the daemon left behind. */
-  async clear(): Promise<void> {
+  async removeTemporaryFiles(): Promise<void> {
     const files = await readdir(this.#directory).catch(() => [])
     const leftovers = files.filter(
       (file) => file.includes(`${BACKUP_EXTENSION}.`) && /\.(part|back)$/.test(file),
@@ -123,11 +123,11 @@ export class BackupFolder implements BackupDestination {
 
   async verify(name: string): Promise<CheckedBackup> {
     const checked = await checkBackup(this.path(name), name)
-    await this.verified(name)
+    await this.markVerified(name)
     return checked
   }
 
-  async verified(name: string): Promise<void> {
+  async markVerified(name: string): Promise<void> {
     await writeDurably(`${this.path(name)}${VERIFIED_EXTENSION}`, '')
   }
 

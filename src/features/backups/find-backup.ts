@@ -20,7 +20,7 @@ export async function findBackup(
   locations: BackupPlaces,
   log: WriteLog,
 ): Promise<string> {
-  const { local, work: workDirectory } = locations
+  const { local, workDirectory } = locations
   if (isAbsolute(from)) return from
 
   const path = join(workDirectory, 'found.backup')

@@ -24,7 +24,7 @@ export const imageName = (token: Token, { sha256 }: OwnImage): string =>
   hash('sha256', backupKey(token, Buffer.from(`image ${sha256}`)).reveal()).slice(0, 12)
 
 const imageFolder = (destination: BackupDestination, cluster: string): Subfolder =>
-  destination.below(`images/${cluster.slice(0, 16)}`)
+  destination.subfolder(`images/${cluster.slice(0, 16)}`)
 
 export class ImageCopies {
   readonly #options: BackupOptions

@@ -20,7 +20,7 @@ interface RestoreContext {
 export async function prepareRestore(
   command: Command,
   { self, manifests: currentManifests, isSigned }: RestoreContext,
-  backups: Pick<Backups, 'hold'>,
+  backups: Pick<Backups, 'retainUnpacked'>,
 ): Promise<Command | CommandAnswer> {
   if (command.verb !== 'restore' || self === undefined) return command
 
@@ -34,7 +34,7 @@ export async function prepareRestore(
     )
   }
 
-  const backupManifests = await backups.hold(command.backup)
+  const backupManifests = await backups.retainUnpacked(command.backup)
   if (backupManifests === null) {
     return no(
       'cannot restore: this machine no longer has the unpacked backup',

@@ -107,7 +107,7 @@ export async function openForRestore(
       takeover: { ...takeover, remarks: warnings },
     }
   } finally {
-    await rm(locations.work, { recursive: true, force: true })
+    await rm(locations.workDirectory, { recursive: true, force: true })
   }
 }
 

@@ -104,12 +104,12 @@ export class PeerCopies {
   async #learnSchedule(peers: readonly BackupPeer[]): Promise<void> {
     if (!this.#options.settings.usesDefault || this.#defaultSchedule.isDaily) return
     const answers = await Promise.all(peers.map((peer) => withListTimeout(peer.isDaily()).catch(() => false)))
-    if (answers.includes(true)) await this.#defaultSchedule.becomeDaily()
+    if (answers.includes(true)) await this.#defaultSchedule.enableDaily()
   }
 
   async #copy(peer: BackupPeer, backup: CheckedBackup): Promise<void> {
     const { log } = this.#options
-    const { local, work: workDirectory } = this.#locations
+    const { local, workDirectory } = this.#locations
     const { name } = backup.about
     const downloadPath = join(workDirectory, `${name}.copy`)
 

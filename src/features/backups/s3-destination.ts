@@ -92,7 +92,7 @@ export class S3Destination implements BackupDestination {
     })
   }
 
-  below(path: string): S3Destination {
+  subfolder(path: string): S3Destination {
     const candidates = this.#isBucketFound ? [this.#address] : this.#candidates
     return new S3Destination(
       this.#options,

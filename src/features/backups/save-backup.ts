@@ -66,7 +66,7 @@ export class BackupSaver {
     restoredId?: Digest,
   ): Promise<CheckedBackup> {
     const { distribution, content, clock, log } = this.#options
-    const { local, work: workDirectory } = this.#locations
+    const { local, workDirectory } = this.#locations
     const cluster = this.#locations.cluster()
     const [token] = this.#options.tokens()
     if (token === null) {

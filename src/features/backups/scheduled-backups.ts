@@ -60,7 +60,7 @@ export class ScheduledBackups {
   /** Deletes stale unpacked backups, makes missing copies, and saves a backup if one is due on this server. */
   async reconcile(): Promise<void> {
     const cluster = this.#options.cluster()
-    if (cluster !== null) await this.#defaultSchedule.noteCluster(cluster.isBootstrapMember)
+    if (cluster !== null) await this.#defaultSchedule.onClusterJoined(cluster.isBootstrapMember)
     // An agent has an unpacked backup too if it was demoted after it opened one.
     if (cluster !== null && !cluster.isRestoring) await deleteStaleUnpacked(this.#options)
     if (cluster === null || !isServer(cluster)) {
@@ -85,7 +85,7 @@ export class ScheduledBackups {
       await this.#saveInLocalWindow(cluster, schedule)
   }
 
-  noteSaved(cluster: BackupCluster, backups: readonly ListedBackup[]): void {
+  recordSaved(cluster: BackupCluster, backups: readonly ListedBackup[]): void {
     this.#updateState(
       cluster,
       backups.filter(({ about }) => about.cluster === cluster.id).map(scheduleView),

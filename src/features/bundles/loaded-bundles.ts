@@ -126,7 +126,7 @@ class LoadedBundles implements Bundles {
     try {
       const bundle = await readBundle(path, {
         begin: (manifest) => this.#prepareLoad(path, manifest),
-        take: (file, chunks) => content.take(file, chunks, signal),
+        storeFile: (file, chunks) => content.take(file, chunks, signal),
       })
 
       const nextRetained = this.#retainedWith(bundle)

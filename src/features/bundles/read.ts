@@ -14,7 +14,7 @@ export interface BundleReader {
    * Stores one file of an offline bundle, and returns the SHA-256 of the stored file. An existing copy may be reused.
    * @param chunks the file's content; each chunk is valid only until the next chunk is read
    */
-  take(file: BundledFile, chunks: AsyncIterable<Uint8Array>): Promise<string>
+  storeFile(file: BundledFile, chunks: AsyncIterable<Uint8Array>): Promise<string>
 }
 
 const MANIFEST_BYTES_MAX = 1024 * 1024
@@ -47,7 +47,7 @@ export async function readBundle(path: string, reader: BundleReader): Promise<Bu
       )
     }
 
-    const actualChecksum = await reader.take(file, chunks)
+    const actualChecksum = await reader.storeFile(file, chunks)
     if (actualChecksum !== file.sha256) throw checksumMismatch(file, path, actualChecksum)
     verifiedPaths.add(name)
   }

@@ -7,6 +7,6 @@ import { startDashboardServer } from './server.ts'
 export function dashboardFeature(context: FeatureContext): Feature {
   const onFailure = (error: unknown): void => context.log('error', 'api.failed', { message: stackOf(error) })
   const server = startDashboardServer({ ...context, ...context.config.page, onFailure })
-  context.mesh.watchAddress(server.follow)
+  context.mesh.watchAddress(server.setMeshAddress)
   return { stop: server.close, problems: server.problems }
 }

@@ -48,20 +48,20 @@ const HISTORY_MAX = 200
 
 /** Renders the action buttons, which only the private dashboard (`muster dashboard`) has. */
 export interface DashboardActions {
-  ofCluster(status: StatusDocument): Html
-  ofMachine(node: StatusNode, status: StatusDocument): Html
-  ofRollout(rollout: StatusRollout): Html
-  ofLock(lock: StatusLock): Html
-  ofHint(hint: string): Html
+  forCluster(status: StatusDocument): Html
+  forMachine(node: StatusNode, status: StatusDocument): Html
+  forRollout(rollout: StatusRollout): Html
+  forLock(lock: StatusLock): Html
+  forHint(hint: string): Html
 }
 
 const renderNothing = (): Html => html``
 const NO_ACTIONS: DashboardActions = {
-  ofCluster: renderNothing,
-  ofMachine: renderNothing,
-  ofRollout: renderNothing,
-  ofLock: renderNothing,
-  ofHint: renderNothing,
+  forCluster: renderNothing,
+  forMachine: renderNothing,
+  forRollout: renderNothing,
+  forLock: renderNothing,
+  forHint: renderNothing,
 }
 
 export interface DashboardContent {
@@ -138,7 +138,7 @@ ${problemCount === 0 ? '' : html`<p><a href="#problems">See ${problemCount === 1
 <ul class="facts">${factsOf(status, health, now).map(([label, fact]) => html`<li><strong>${fact}</strong> ${label}</li>`)}</ul>
 <p><small>${leader === undefined ? html`<strong class="bad">No leader is reachable.</strong>` : `${leader.name} is the leader.`}
 Reported by ${self.name}, which is ${stageWord(self.stage, self.unready)}.</small></p>
-${actions.ofCluster(status)}</header>`
+${actions.forCluster(status)}</header>`
 }
 
 /** Prevents a line break inside a hyphenated name such as `rack-3`. */
@@ -171,7 +171,7 @@ const renderProblem = (
   actions: DashboardActions,
 ): Html => html`<li class="${PROBLEM_TONES[severity]}">
 <p><strong>${severity}</strong> ${withCode(message)} <small>for ${ageText(since, now)}, <code>${code}</code></small></p>
-${hint === '' ? '' : html`<p>${withCode(hint)}</p>${actions.ofHint(hint)}`}</li>`
+${hint === '' ? '' : html`<p>${withCode(hint)}</p>${actions.forHint(hint)}`}</li>`
 
 const renderProblemList = (problemItems: readonly Html[]): Html =>
   html`<section id="problems" aria-live="polite" aria-labelledby="problems-title"${problemItems.length === 0 ? html` hidden` : ''}>
@@ -194,7 +194,7 @@ function renderWorkInProgress(
 
   return html`<section id="work" aria-labelledby="work-title"${isIdle ? html` hidden` : ''}>
 <h2 id="work-title">In progress</h2>
-${lock === null ? '' : html`<p>${lock.node}: ${lockWord(lock.kind)}, for ${durationText(lock.ageMs)}</p>${actions.ofLock(lock)}`}
+${lock === null ? '' : html`<p>${lock.node}: ${lockWord(lock.kind)}, for ${durationText(lock.ageMs)}</p>${actions.forLock(lock)}`}
 ${rollouts.map((displayedRollout) => renderRollout(displayedRollout, actions))}
 <ul>${otherRollouts.map((other) => html`<li>${rolloutSummary(other)}</li>`)}${waitingFor.map((text) => html`<li>waiting for ${withCode(waitingText(text, now))}</li>`)}</ul></section>`
 }
@@ -217,7 +217,7 @@ function renderRollout(rollout: StatusRollout, actions: DashboardActions): Html 
 <p><label for="rollout-${kind}">${rolloutSummary(rollout)}</label></p>
 <progress id="rollout-${kind}" max="${Math.max(total, 1)}" value="${done}"></progress>
 ${reason === null ? '' : html`<p class="warn">${reason}</p>`}
-${actions.ofRollout(rollout)}<details id="rollout-${kind}-machines"><summary>Machines</summary><ul>${nodes.map(
+${actions.forRollout(rollout)}<details id="rollout-${kind}-machines"><summary>Machines</summary><ul>${nodes.map(
     ({ name, state: nodeState, detail }) =>
       html`<li>${name}: ${nodeState}${detail === null ? '' : withCode(`, ${detail}`)}</li>`,
   )}</ul></details></div>`
@@ -339,7 +339,7 @@ function renderMachines(
   const rows = status.nodes.map((node) => {
     const machineHealth = (node.alive && health?.machines.find(({ id }) => id === node.id)) || null
     return html`<tr>
-<th scope="row">${node.name} <small class="mark">${formatRole(status, node)}</small>${actions.ofMachine(node, status)}</th>
+<th scope="row">${node.name} <small class="mark">${formatRole(status, node)}</small>${actions.forMachine(node, status)}</th>
 <td data-name="state">${renderMachineState(node)}</td>
 ${renderUsageMeters(machineHealth, node.alive)}
 <td data-name="address">${node.address ?? ''}</td>

@@ -29,7 +29,7 @@ export interface DashboardOptions extends RouteOptions, Listener {
 }
 
 export interface DashboardServer {
-  follow(address: string | null): void
+  setMeshAddress(address: string | null): void
   problems(): readonly HostProblem[]
   close(): Promise<void>
 }
@@ -61,7 +61,7 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
 
   const listeners = new DashboardListeners(routes, options, clock)
   return {
-    follow: (address) => listeners.setMeshAddress(address),
+    setMeshAddress: (address) => listeners.setMeshAddress(address),
     problems: () => listeners.problems(),
     close: () => listeners.close(),
   }

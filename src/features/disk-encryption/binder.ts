@@ -117,7 +117,7 @@ export class Binder {
 
     const slotsToDelete = obsolete.map(({ slot }) => slot)
     if (deletesClearKey) slotsToDelete.push(clearKeySlot)
-    await this.#luks.drop(slotsToDelete)
+    await this.#luks.removeSlots(slotsToDelete)
 
     for (const { keeper: unlockServer } of obsolete)
       log('info', 'disk.unbound', { keeper: unlockServer.name })
@@ -161,7 +161,7 @@ export class Binder {
     const isRecentlyVerified = this.#isRecentlyVerified(jwe)
     try {
       if (isRecentlyVerified && !isTang(unlockServer)) return void (await this.#clevis.find(key))
-      if (isRecentlyVerified && (await this.#clevis.offerOf(unlockServer)).key === key) return
+      if (isRecentlyVerified && (await this.#clevis.fetchOffer(unlockServer)).key === key) return
       await this.#luks.open(slot, await this.#clevis.decrypt(binding), null)
       this.#verifiedAt.set(jwe, this.#options.clock.monotonic())
     } catch {
@@ -177,7 +177,7 @@ export class Binder {
     const { clusterView, requestOffer: askOffer, paths, log } = this.#options
     const { self } = clusterView()
     const { id, name, thumbprint } = server
-    const tangOffer = isTang(server) ? await this.#clevis.offerOf(server) : null
+    const tangOffer = isTang(server) ? await this.#clevis.fetchOffer(server) : null
 
     const existing = bindings
       .filter(

@@ -35,7 +35,7 @@ export class Clevis {
     this.#signal = signal
   }
 
-  async offerOf({ id: url }: UnlockServer): Promise<Offer> {
+  async fetchOffer({ id: url }: UnlockServer): Promise<Offer> {
     const text = await this.#run('curl', ['--silent', '--show-error', '--fail', '--globoff', `${url}/adv`])
     const { data: advertisement } = offerSchema.shape.advertisement.safeParse(jsonOrNull(text))
     if (advertisement === undefined) throw new EncryptionError('the response is not a Tang advertisement')

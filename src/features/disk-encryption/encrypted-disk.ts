@@ -76,7 +76,7 @@ export class EncryptedDisk {
     const pollLoop = this.#startLoop('check the disks of other members', async () => {
       const isServer = this.#self()?.role === 'server'
       const owners = new Set(this.#keys.owners())
-      const membersToQuery = this.#clusterView().others.filter(
+      const membersToQuery = this.#clusterView().otherMembers.filter(
         (member) => isServer || member.isServer || owners.has(member.id),
       )
       this.#reports = await this.#queryDisks(membersToQuery, false)
@@ -86,7 +86,7 @@ export class EncryptedDisk {
     const watchLoop = this.#startLoop('delete its key for a revoked disk', async () => {
       const view = this.#clusterView()
       const membership = JSON.stringify([
-        view.others.map(({ id, isAlive, isServer }) => [id, isAlive, isServer]),
+        view.otherMembers.map(({ id, isAlive, isServer }) => [id, isAlive, isServer]),
         view.departed,
       ])
       if (membership !== lastMembership) {
@@ -98,7 +98,7 @@ export class EncryptedDisk {
       }
 
       for (const owner of this.#keys.owners().filter((keyOwner) => forgetsKey(view, keyOwner))) {
-        await this.#keys.forget(owner)
+        await this.#keys.deleteKeysOf(owner)
         options.log('info', 'disk.key-deleted', { peer: owner })
       }
       return WATCH_INTERVAL_MS
@@ -148,7 +148,7 @@ export class EncryptedDisk {
    */
   async departureVeto(id: string): Promise<Veto | null> {
     const { self, plan, members } = this.#options
-    const otherMembers = await this.#queryDisks(this.#clusterView().others, true)
+    const otherMembers = await this.#queryDisks(this.#clusterView().otherMembers, true)
     const allDisks = [
       { id: self, name: this.#self()?.name ?? hostname(), ...this.#state(true) },
       ...otherMembers,
@@ -180,7 +180,9 @@ export class EncryptedDisk {
     if (this.#binder.report?.keepers.some(isTang)) {
       return 'your Tang servers can still unlock its disk until you rotate their keys (docs/encryption.md)'
     }
-    const unreachable = this.#clusterView().others.filter((member) => !member.isAlive && member.id !== id)
+    const unreachable = this.#clusterView().otherMembers.filter(
+      (member) => !member.isAlive && member.id !== id,
+    )
     if (unreachable.length === 0) return null
     return `${joinNames(unreachable.map(({ name }) => name))} may still unlock its disk until reconnected to the cluster`
   }
@@ -223,14 +225,14 @@ export class EncryptedDisk {
           isUnencrypted: this.#unencrypted.has(id),
         }
       })
-    return { self, others: otherMembers, departed: plan()?.departed ?? [] }
+    return { self, otherMembers, departed: plan()?.departed ?? [] }
   }
 
   #state(withKeys: boolean): { report: DiskReport | null; keeps: string[] } {
     return { report: this.#binder.report, keeps: withKeys ? this.#keys.owners() : [] }
   }
 
-  #queryDisks(members: ClusterView['others'], withKeys: boolean): Promise<MemberDisk[]> {
+  #queryDisks(members: ClusterView['otherMembers'], withKeys: boolean): Promise<MemberDisk[]> {
     const queries = members.map(async ({ id, name, isAlive }) => {
       const state = isAlive ? await this.#call(id, STATE, { withKeys }).catch(() => null) : null
       return { id, name, report: null, keeps: null, ...state }

@@ -110,7 +110,7 @@ export class Luks {
 
   async addClearKey(keyFile: string): Promise<void> {
     // First remove orphaned LUKS key slots from earlier failed calls. Otherwise they could use up all key slots.
-    await this.drop([])
+    await this.removeSlots([])
     const passphrase = newPassphrase()
     await this.add({ type: 'muster-clear', passphrase }, passphrase, keyFile)
   }
@@ -119,7 +119,7 @@ export class Luks {
    * Removes the given LUKS2 key slots. It also removes muster's orphaned key slots, which have no LUKS2 token because
    * their creation or removal was interrupted.
    */
-  async drop(slots: readonly number[]): Promise<void> {
+  async removeSlots(slots: readonly number[]): Promise<void> {
     const { keyslots, tokens } = await this.#metadata()
     const slotsInUse: number[] = []
     for (const [id, token] of Object.entries(tokens)) {

@@ -49,7 +49,7 @@ export class TangKeys {
     })
   }
 
-  forget(owner: string): Promise<void> {
+  deleteKeysOf(owner: string): Promise<void> {
     return this.#queue.run(async () => {
       for (const file of this.#files().filter((name) => ownerOf(name) === owner)) {
         await runTool('shred', ['--iterations=1', join(this.#paths.tang, file)])

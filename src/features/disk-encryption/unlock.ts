@@ -90,7 +90,7 @@ export async function checkDisk({ device, run: runDirectory }: DiskPlaces, signa
     const { slot, keeper: unlockServer, key } = binding
     try {
       await luks.open(slot, await clevis.decrypt(binding), null)
-      const isRetired = isTang(unlockServer) && (await clevis.offerOf(unlockServer)).key !== key
+      const isRetired = isTang(unlockServer) && (await clevis.fetchOffer(unlockServer)).key !== key
       return {
         name: unlockServer.name,
         fault: isRetired ? 'the disk is still bound to a key that this server has retired' : null,

@@ -183,7 +183,7 @@ class FactoryResetController implements FactoryReset {
   }
 
   async #cancelErase(method: ResetMethod): Promise<void> {
-    await method.withdraw()
+    await method.cancelErase()
     await removeDurably(join(this.#options.root, REJOIN_FILE))
   }
 

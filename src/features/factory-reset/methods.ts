@@ -12,7 +12,7 @@ export interface ResetMethod {
   readonly kind: 'muster' | 'kairos'
   scheduleErase(): Promise<void>
   /** Deletes the file that schedules the erase, whether or not the erase has run. */
-  withdraw(): Promise<void>
+  cancelErase(): Promise<void>
 }
 
 /** The initramfs script that erases the persistent partition for a factory reset. Only muster's OS images have it. */
@@ -80,7 +80,7 @@ export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): R
     return {
       kind: 'muster',
       scheduleErase: () => writeDurably(underRoot(RESET_REQUEST_FILE), ''),
-      withdraw: () => removeDurably(underRoot(RESET_REQUEST_FILE)),
+      cancelErase: () => removeDurably(underRoot(RESET_REQUEST_FILE)),
     }
   }
 
@@ -96,7 +96,7 @@ export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): R
       await writeDurably(underRoot(KAIROS_ORDER), KAIROS_ORDER_TEXT)
       await runOrThrow(shell, 'kairos-agent', ['bootentry', '--select', KAIROS_ENTRY])
     },
-    withdraw: () => removeDurably(underRoot(KAIROS_ORDER)),
+    cancelErase: () => removeDurably(underRoot(KAIROS_ORDER)),
   }
 }
 

@@ -4,9 +4,12 @@ import type { Shutdown } from '../shutdown/shutdown.ts'
 import { startSpreading } from './spread-add-ons.ts'
 import { startSpreadingApps } from './spread-apps.ts'
 
-export function placementFeature(context: FeatureContext, shutdown: Pick<Shutdown, 'isQuiet'>): Feature {
+export function placementFeature(
+  context: FeatureContext,
+  shutdown: Pick<Shutdown, 'suppressesAlerts'>,
+): Feature {
   const isEnabled = (): boolean =>
-    (context.settings().failoverAfterMs ?? 0) > 0 && !shutdown.isQuiet('machines')
+    (context.settings().failoverAfterMs ?? 0) > 0 && !shutdown.suppressesAlerts('machines')
 
   const loops = [startSpreading(context), startSpreadingApps(context, isEnabled)]
   return { stop: () => Promise.all(loops.map((loop) => loop.stop())) }

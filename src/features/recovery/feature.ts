@@ -70,7 +70,7 @@ export function recoveryFeature(
     peerCalls: [handleCall(DRILL_CALL, () => [isDrill])],
     async aroundCommand(command, _, send) {
       const answer = await send(command)
-      if (answer.ok && command.verb === 'restore') await notRecovered.noteRestore(command.backup)
+      if (answer.ok && command.verb === 'restore') await notRecovered.recordRestore(command.backup)
       return answer
     },
     routes: bindRoutes(RECOVERY_ROUTES, {

@@ -25,7 +25,7 @@ export class NotRecovered {
   }
 
   /** Saves the list of a previewed backup once the cluster has agreed to restore that backup. */
-  async noteRestore(backup: string): Promise<void> {
+  async recordRestore(backup: string): Promise<void> {
     const missing = this.previews.get(backup)
     if (missing !== undefined) await writeDurably(this.#path, JSON.stringify(missing))
   }

@@ -15,7 +15,7 @@ import { Shutdown } from './shutdown.ts'
 export function shutdownFeature(
   context: FeatureContext,
   backups: Pick<Backups, 'beforeShutdown'>,
-): Feature & Pick<Shutdown, 'isQuiet'> {
+): Feature & Pick<Shutdown, 'suppressesAlerts'> {
   const { config, driver, self } = context
   const machine: ShutdownMachine = {
     ...context,
@@ -25,7 +25,7 @@ export function shutdownFeature(
     call: shutdownCaller(context),
     withApi: (use) => withOwnApi(context, use),
     backUp: async () => (await backups.beforeShutdown()).about.name,
-    keep: (record) => keepShutdown(config.stateDirectory, record),
+    saveRecord: (record) => keepShutdown(config.stateDirectory, record),
     power: powerSwitch(machineEnvironment(process.env).service),
     onHold: (hold) => driver.handle({ kind: 'shutdown', hold }),
   }
@@ -35,7 +35,7 @@ export function shutdownFeature(
     problems: () => shutdown.problems(),
     routes: shutdownRoutes((request) => shutdown.begin(request)),
     peerCalls: shutdownHandlers((request, from) => shutdown.answer(request, from)),
-    isQuiet: (about) => shutdown.isQuiet(about),
+    suppressesAlerts: (about) => shutdown.suppressesAlerts(about),
   }
 }
 

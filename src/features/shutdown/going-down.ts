@@ -23,7 +23,7 @@ export interface StoredShutdown {
   current(): ShutdownRecord
   change(record: ShutdownRecord): void
   /** Resolves when the latest shutdown state has been written to disk, or the write has failed. */
-  kept(): Promise<void>
+  whenSaved(): Promise<void>
   wake(): void
 }
 
@@ -55,7 +55,7 @@ export class GoingDown {
     this.#machine = machine
     this.#record = record
     const { call, uptime } = machine
-    this.#calls = new MemberCalls({ call, uptime, record: record.current, onNews: record.wake })
+    this.#calls = new MemberCalls({ call, uptime, record: record.current, onUpdate: record.wake })
   }
 
   get calls(): Pick<MemberCalls, 'recordRequestFrom' | 'callAgain'> {
@@ -108,7 +108,7 @@ export class GoingDown {
     const peers = role === 'server' ? otherMembers(this.#machine) : []
     return {
       self: { id, role, isServing: isServing(status) },
-      peers: peers.map((member) => ({ ...member, ...this.#calls.of(member.id) })),
+      peers: peers.map((member) => ({ ...member, ...this.#calls.stateOf(member.id) })),
       hasApps: hasKubernetes(status),
       appsLeft: this.#remainingApps,
       hasDatastore: status.distribution.kind !== 'none',
@@ -166,7 +166,7 @@ export class GoingDown {
 
   async #powerOff(): Promise<void> {
     const { power, clock, uptime } = this.#machine
-    await Promise.race([this.#record.kept(), clock.sleep(SAVE_TIMEOUT_MS)])
+    await Promise.race([this.#record.whenSaved(), clock.sleep(SAVE_TIMEOUT_MS)])
     for (let attempt = 1; !this.#ending.signal.aborted; attempt += 1) {
       const error = await power.off(this.#record.current().until - uptime().now)
       this.#isPoweringOff = error === null

@@ -21,7 +21,7 @@ export interface ShutdownMachine extends Pick<FeatureContext, 'status' | 'member
   withApi<T>(use: (api: KubernetesApi) => Promise<T>): Promise<T>
   /** Saves a datastore backup, and returns its name. */
   backUp(): Promise<string>
-  keep(record: ShutdownRecord): Promise<void>
+  saveRecord(record: ShutdownRecord): Promise<void>
   readonly power: PowerSwitch
   onHold(hold: ShutdownHold): void
 }

@@ -7,7 +7,7 @@ import type { ShutdownMachine } from './machine.ts'
 
 interface MemberCallsOptions extends Pick<ShutdownMachine, 'call' | 'uptime'> {
   record(): ShutdownRecord
-  onNews(): void
+  onUpdate(): void
 }
 
 export class MemberCalls {
@@ -23,7 +23,7 @@ export class MemberCalls {
   }
 
   /** Returns a member's last known shutdown state. The first call for a member also starts polling that member. */
-  of(id: NodeId): Callee {
+  stateOf(id: NodeId): Callee {
     if (!this.#loops.has(id)) this.#loops.set(id, this.#startPolling(id))
     return this.#lastKnownState(id)
   }
@@ -46,7 +46,7 @@ export class MemberCalls {
   }
 
   #startPolling(id: NodeId): ControllerLoop {
-    const { call, record, uptime, onNews } = this.#options
+    const { call, record, uptime, onUpdate: onNews } = this.#options
     const loop: ControllerLoop = new ControllerLoop({
       reconcile: async () => {
         const report = await call(id, orderFor(this.#lastKnownState(id), record()), loop.stopped)

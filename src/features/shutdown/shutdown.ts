@@ -103,7 +103,7 @@ export class Shutdown {
     }
   }
 
-  isQuiet(about: 'machines' | 'apps'): boolean {
+  suppressesAlerts(about: 'machines' | 'apps'): boolean {
     if (holdOf(this.#record) !== null) return true
     return about === 'apps' && this.#machine.uptime().now < this.#heldAt + APPS_START_GRACE_MS
   }
@@ -175,7 +175,7 @@ export class Shutdown {
   /** Saves the shutdown state. Write errors are reported elsewhere, and must not prevent the power-off. */
   #save(record: ShutdownRecord): void {
     this.#writes
-      .run(() => (record === this.#record ? this.#machine.keep(record) : undefined))
+      .run(() => (record === this.#record ? this.#machine.saveRecord(record) : undefined))
       .catch(() => undefined)
   }
 
@@ -186,7 +186,7 @@ export class Shutdown {
         return this.#record
       },
       change: (record) => this.#updateRecord(record),
-      kept: () => this.#writes.idle(),
+      whenSaved: () => this.#writes.idle(),
       wake: () => this.#loop.wake(),
     })
     return this.#sequence

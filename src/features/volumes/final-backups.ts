@@ -58,7 +58,7 @@ export class FinalBackups {
           return IDLE_MS
         }
         return await volumes.withServer(async (server) => {
-          await this.#heldClaims.pass(server, this.#loop.stopped)
+          await this.#heldClaims.reconcile(server, this.#loop.stopped)
           const expectsDeletion = server.clock.monotonic() - this.#heldAt < EXPECT_DELETION_WINDOW_MS
           return expectsDeletion && this.problems.length === 0 ? BUSY_MS : IDLE_MS
         })

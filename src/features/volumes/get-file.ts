@@ -31,7 +31,7 @@ const SERVE_REPOSITORY_CALL = peerCall({
 })
 
 async function localRepository(
-  { localStore, external, key }: BackupServer,
+  { localStore, offSiteStores: external, key }: BackupServer,
   claim: string,
   store: Found['store'],
 ): Promise<Repository> {

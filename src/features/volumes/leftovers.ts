@@ -52,7 +52,11 @@ export const leftoverHandlers = (volumes: Volumes): PeerCallHandler[] => [
   ),
 ]
 
-async function listLocalClaims({ localStore, external, key }: BackupServer): Promise<(string | NamedWhy)[]> {
+async function listLocalClaims({
+  localStore,
+  offSiteStores: external,
+  key,
+}: BackupServer): Promise<(string | NamedWhy)[]> {
   const lists = [localStore, ...external].map(async (store) =>
     store.claims(await key()).then(
       (names) => names.filter((name) => claimSchema.safeParse(name).success),

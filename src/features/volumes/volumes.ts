@@ -79,7 +79,7 @@ export class Volumes {
   readonly machine: VolumeMachine
   readonly peerCalls: readonly PeerCallHandler[]
   readonly #loops: readonly ControllerLoop[]
-  readonly #stores: () => Pick<BackupServer, 'localStore' | 'external'>
+  readonly #stores: () => Pick<BackupServer, 'localStore' | 'offSiteStores'>
   readonly #keyReads = new SerialQueue()
   readonly #scheduler: Scheduler
   #lastSeen: (Omit<Inventory, 'unsaved'> & { readonly view: ClusterView }) | null = null
@@ -140,7 +140,7 @@ export class Volumes {
     this.#stores = perTarget(options.bucket, (target) => {
       const buckets =
         target === null ? [] : [bucketStore({ ...target, origin, signal: schedulerLoop.stopped })]
-      return { localStore, external: [...folders, ...buckets] }
+      return { localStore, offSiteStores: [...folders, ...buckets] }
     })
 
     const jobCalls = volumeCallHandler({
@@ -225,7 +225,7 @@ export class Volumes {
   async #reconcile(woken: AbortSignal): Promise<number> {
     if (this.#options.status().restore !== undefined) {
       this.#scheduler.abortJobs('the datastore is being restored')
-      this.#apps.noteRestore()
+      this.#apps.onDatastoreRestored()
       return BUSY_MS
     }
     if (!runsControlPlane(this.#options)) {
@@ -234,7 +234,7 @@ export class Volumes {
       this.#scheduler.volumes = null
       return IDLE_MS
     }
-    return await this.withServer((server) => this.#scheduler.pass(server, woken))
+    return await this.withServer((server) => this.#scheduler.reconcile(server, woken))
   }
 
   /**
@@ -263,14 +263,14 @@ export class Volumes {
       this.#options.datastore.destinations().length > 0 &&
       runsControlPlane(this.#options)
     ) {
-      await this.withServer((server) => this.#apps.pass(server, volumes))
+      await this.withServer((server) => this.#apps.reconcile(server, volumes))
     }
     return IDLE_MS
   }
 
   #view(): ClusterView {
     const { cluster, self } = this.#options.status()
-    const external = this.#stores().external.map((store) => store.locationName())
+    const external = this.#stores().offSiteStores.map((store) => store.locationName())
     // The cluster's bucket is named by its URL. A former one no longer counts, because its owner may delete it.
     const isInUse = (location: string): boolean => !/^https?:/i.test(location) || external.includes(location)
     const taintRules = this.#options.rules().filter(({ taints }) => taints.length > 0)

@@ -106,7 +106,14 @@ function start(
     },
     log: () => undefined,
     onBug: (part) => cluster.bugs.push(part),
-    timings: { beginMs, pollMs: 5, leaderMs, othersMs, retryMinMs: 1, retryMaxMs: 5 },
+    timings: {
+      startDelayMs: beginMs,
+      pollMs: 5,
+      leaderWaitMs: leaderMs,
+      leaderlessWaitMs: othersMs,
+      retryMinMs: 1,
+      retryMaxMs: 5,
+    },
   })
   running.push(delivery)
   return delivery

@@ -43,7 +43,7 @@ class Servers {
       webhook: () => null,
       deliveredByOthers: async () => new Set(),
       log: () => undefined,
-      timings: { beginMs: 0, pollMs: 5 },
+      timings: { startDelayMs: 0, pollMs: 5 },
     })
     const watch = startOutageWatch({
       status,

@@ -17,7 +17,7 @@ const TILL: AppHealth = { ...STOCK, name: 'till' }
 class Leader {
   status: StatusDocument = readyStatus()
   state = outageStateOf([])
-  untold: RiskState['untold'] = new Map()
+  untold: RiskState['unreportedSince'] = new Map()
   now = Date.UTC(2026, 0, 2)
   readonly events: ClusterEvent[] = []
 
@@ -27,8 +27,8 @@ class Leader {
     for (const end = this.now + 1_000 * seconds; this.now < end; this.now += 10_000) {
       const seen = [{ apps, isWhole: true }, this.status, this.now] as const
       const down = watchApps(this.state, ...seen)
-      const next = { ...down, ...watchRisks({ ...down, untold: this.untold }, ...seen) }
-      this.untold = next.untold
+      const next = { ...down, ...watchRisks({ ...down, unreportedSince: this.untold }, ...seen) }
+      this.untold = next.unreportedSince
       this.events.push(...newClusterEventsOf(this.state.outages, next.outages))
       this.state = { ...next, outages: next.outages.map((outage) => outageSchema.parse(outage)) }
     }

@@ -350,7 +350,7 @@ it('a machine deletes an uploaded image that has left the plan, but no image tha
   let stored = [...unwanted, ...kept]
   const containerd: Containerd = {
     images: async () => stored,
-    used: async () => new Set(['shop:running']),
+    imagesInUse: async () => new Set(['shop:running']),
     import: () => expect.fail('the planned image is already there'),
     async remove(names) {
       stored = stored.filter(({ name }) => !names.includes(name))

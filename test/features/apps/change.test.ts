@@ -22,7 +22,7 @@ describe('given a manifest file that is named like an existing app, `muster app 
     }
     return () =>
       refuseMistakenName(
-        { name: 'live', old, others: [], hasLeftovers: false, archives: [] },
+        { name: 'live', installedApp: old, otherApps: [], hasLeftovers: false, archives: [] },
         { text: '', summary: '', objects: objectsOf(wanted) },
       )
   }

@@ -62,7 +62,11 @@ async function change(
       list: async () => [{ name: 'cafe', sha256: '', state: 'applied', reason: null, objects: null, strays }],
       hasLeftovers: async () => (isKubernetesDown ? null : false),
     },
-    history: { record: reachKubernetes, recordOutcomes: reachKubernetes, needed: async () => null },
+    history: {
+      record: reachKubernetes,
+      recordOutcomes: reachKubernetes,
+      neededArchiveChecksums: async () => null,
+    },
     volumes: { holdClaimsOf },
   })
   const by = { who: 'test', why: null, operator: null, allowUnchecked }

@@ -93,7 +93,7 @@ async function leaderAfter(
 it('the leader deletes the image of a version that has left the history, but not an older image that a pod runs', async () => {
   const { recorder, uploads } = await leaderAfter(7, { runningVersion: 1 })
   await eventually(() => expect(uploads()).toEqual([1, 3, 4, 5, 6, 7].map(imageOf)))
-  expect(await recorder.needed()).toEqual(new Set(uploads().map((image) => sha256Hex(image))))
+  expect(await recorder.neededArchiveChecksums()).toEqual(new Set(uploads().map((image) => sha256Hex(image))))
   expect(recorder.problems()).toEqual([])
 })
 
@@ -120,7 +120,7 @@ it.for([
   ],
 ] as const)('all uploads of an app count as needed while %s', async ([, lastManifest]) => {
   const { recorder } = await leaderAfter(7, { runningVersion: 6, lastManifest })
-  expect(await recorder.needed()).toEqual(
+  expect(await recorder.neededArchiveChecksums()).toEqual(
     new Set([1, 2, 3, 4, 5, 6, 7].map((version) => sha256Hex(imageOf(version)))),
   )
 })

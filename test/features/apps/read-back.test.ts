@@ -44,7 +44,7 @@ function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<s
     supplyChart: () => null,
     locationOf: () => ({ path, owner: 'shop' }),
   })
-  readBack.follow([{ name: 'shop', sha256: createHash('sha256').update(text).digest('hex') }])
+  readBack.track([{ name: 'shop', sha256: createHash('sha256').update(text).digest('hex') }])
   return {
     answers,
     applyAgain: () => readBack.applyAgain(readBack.states()[0] ?? expect.fail()),

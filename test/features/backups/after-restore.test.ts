@@ -11,7 +11,7 @@ it('the backup after a restore stays due across a restart, and is retried a minu
   const options = { directory, cluster: () => cluster, clock: { now: () => now, monotonic: () => now } }
   const save = vi.fn().mockRejectedValueOnce(new Error('etcd is down'))
   const start = () => new BackupAfterRestore(options as never, { save } as never)
-  await start().noteRequest(GENESIS, 7)
+  await start().recordRequest(GENESIS, 7)
 
   const restarted = start()
   await expect(restarted.reconcile()).rejects.toThrow('etcd is down')

@@ -12,7 +12,7 @@ describe('the default daily datastore backups', () => {
     expect(first.isDaily).toBe(false)
     await eventually(() => expect(existsSync(join(directory, 'habit'))).toBe(true))
     const second = new DefaultSchedule(directory, false)
-    await second.noteCluster(true)
+    await second.onClusterJoined(true)
     expect(second.isDaily).toBe(true)
     expect(new DefaultSchedule(directory, false).isDaily).toBe(true)
   })
@@ -20,15 +20,15 @@ describe('the default daily datastore backups', () => {
   it('are not enabled on a joining machine until another server reports them as enabled', async () => {
     const directory = join(testDirectory(), 'backups')
     const schedule = new DefaultSchedule(directory, true)
-    await schedule.noteCluster(false)
+    await schedule.onClusterJoined(false)
     expect(schedule.isDaily).toBe(false)
-    await schedule.becomeDaily()
+    await schedule.enableDaily()
     expect(new DefaultSchedule(directory, false).isDaily).toBe(true)
   })
 
   it('are not enabled on a machine that became a member under an older muster release', async () => {
     const schedule = new DefaultSchedule(testDirectory(), false)
-    await schedule.noteCluster(true)
+    await schedule.onClusterJoined(true)
     expect(schedule.isDaily).toBe(false)
   })
 })

@@ -150,7 +150,7 @@ it('a backup folder that is a mount point takes no backup until its disk is moun
   const destination = new BackupFolder('usb', point, false, root)
   const { path, ...backup } = await backupIn(testDirectory(), 'first')
   await expect(destination.put(backup, path)).rejects.toThrow(`the disk at ${point} is not mounted`)
-  await expect(destination.below('images').put(backup, path)).rejects.toThrow('is not mounted')
+  await expect(destination.subfolder('images').put(backup, path)).rejects.toThrow('is not mounted')
   expect(readdirSync(point)).toEqual([])
   putFile(join(root, 'proc/self/mountinfo'), `1 1 8:1 / ${point} rw - ext4 /dev/sdb rw`)
   await destination.put(backup, path)

@@ -8,7 +8,7 @@ import { backupIn, GENESIS } from './fixtures.ts'
 it('off-site images are not deleted while an unreadable backup may need them', async () => {
   const directory = testDirectory()
   const place = new BackupFolder('usb', directory, false)
-  const images = place.below(`images/${GENESIS.slice(0, 16)}`)
+  const images = place.subfolder(`images/${GENESIS.slice(0, 16)}`)
   const { path, ...image } = await backupIn(testDirectory(), 'image', 1_000, 100)
   await images.put(image, path)
   putFile(join(directory, 'old.backup'), 'unreadable')

@@ -63,7 +63,7 @@ function scenario(weed: string): void {
         request: async (method, path, body) => JSON.stringify(world.kubernetes.handle(method, path, body)),
       },
       localStore: directoryStore('server', testDirectory(), () => 'a'),
-      external: [bucket],
+      offSiteStores: [bucket],
       view: () => ({ ...server.view(), external: [bucket.locationName()] }),
     }
   }
@@ -122,7 +122,7 @@ function scenario(weed: string): void {
         expect(await previewVolumes(recovering, index, PACE.signal)).toMatchObject([
           { backup: { at, place }, doubts: [] },
         ])
-        expect(await recovering.external[0]?.claims('key')).toContain(CLAIM)
+        expect(await recovering.offSiteStores[0]?.claims('key')).toContain(CLAIM)
       })
     })
   })

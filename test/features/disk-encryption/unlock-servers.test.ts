@@ -24,7 +24,7 @@ const member = (id: string, more = {}) => ({
 })
 const around = (more: Partial<ClusterView> = {}): ClusterView => ({
   self: 'a',
-  others: [member('b'), member('c')],
+  otherMembers: [member('b'), member('c')],
   departed: [],
   tang: [],
   ...more,
@@ -43,7 +43,7 @@ describe('an encrypted disk', () => {
     const agents = [{ isUnencrypted: true }, { isAlive: false }, {}, {}, {}, {}].map((more, rttMs) =>
       member(`${rttMs}`, { isServer: false, rttMs, ...more }),
     )
-    const wanted = wantedUnlockServers(around({ others: [...agents, member('b')] }), [bound(8, '5')])
+    const wanted = wantedUnlockServers(around({ otherMembers: [...agents, member('b')] }), [bound(8, '5')])
     expect(wanted.map(({ id }) => id)).toEqual(['b', '5', '2', '3'])
   })
 
@@ -72,7 +72,7 @@ describe('an encrypted disk', () => {
     ['keeps the LUKS key slot of an unreachable unlock server', {}, [B, C], [B], [], false],
     [
       'keeps its LUKS key slots unchanged while its machine is in no cluster',
-      { others: [] },
+      { otherMembers: [] },
       [OLD],
       [],
       [],

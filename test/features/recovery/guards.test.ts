@@ -118,7 +118,7 @@ describe('disaster recovery opens no backup', () => {
     const missing = [{ what: 'the shared address', why: 'it is in use' }]
     const earlier = new NotRecovered(directory)
     earlier.previews.set('lost-1', missing)
-    await earlier.noteRestore('lost-1')
+    await earlier.recordRestore('lost-1')
 
     const backups = [backup('ours', 0, { restoredFrom: 'lost-1' }), backup('lost', 1)]
     expect(await prepare(contextOf(), { backups }, directory)).toEqual({ preview: null, missing })

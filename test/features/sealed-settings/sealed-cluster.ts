@@ -61,7 +61,7 @@ export async function sealedCluster(
     const [bucket, webhook] = [new ClusterBucket(context), new ClusterWebhook(context)]
     const features: Feature[] = [
       serveSetting(context, bucket),
-      alertsFeature(context, webhook, { isQuiet: () => true }),
+      alertsFeature(context, webhook, { suppressesAlerts: () => true }),
       heartbeatFeature(context, 20),
     ]
     machine.calls = features.flatMap(({ peerCalls = [] }) => peerCalls)

@@ -83,7 +83,7 @@ function startDaemon(machine: Machine): void {
         throw new Error('no API server answers')
       },
       backUp: () => machine.backUp(),
-      async keep(record) {
+      async saveRecord(record) {
         machine.disk = record
       },
       power: {
@@ -273,7 +273,7 @@ describe('an outdated cluster shutdown request', () => {
     await expect
       .poll(() => machines.map(({ daemon }) => daemon !== null))
       .toEqual([false, false, false, true])
-    expect(at(3).daemon?.isQuiet('machines')).toBe(true)
+    expect(at(3).daemon?.suppressesAlerts('machines')).toBe(true)
   })
 
   it('does not power off a server that was frozen until long after the shutdown deadline', async () => {
@@ -286,7 +286,8 @@ describe('an outdated cluster shutdown request', () => {
 })
 
 describe('alert suppression after a cluster shutdown', () => {
-  const areQuiet = (): boolean[] => machines.flatMap(({ daemon }) => daemon?.isQuiet('machines') ?? [])
+  const areQuiet = (): boolean[] =>
+    machines.flatMap(({ daemon }) => daemon?.suppressesAlerts('machines') ?? [])
 
   it('ends for alerts about machines once all machines are running again, but lasts longer for alerts about apps', async () => {
     cluster()
@@ -294,9 +295,9 @@ describe('alert suppression after a cluster shutdown', () => {
     await expect.poll(isAllOff).toBe(true)
     boot(...machines)
     await expect.poll(areQuiet).toEqual([false, false, false, false])
-    expect(at(0).daemon?.isQuiet('apps')).toBe(true)
+    expect(at(0).daemon?.suppressesAlerts('apps')).toBe(true)
     pass(RETURN_MS)
-    expect(at(0).daemon?.isQuiet('apps')).toBe(false)
+    expect(at(0).daemon?.suppressesAlerts('apps')).toBe(false)
   })
 
   it('ends ten minutes after power-on if some machines are still off', async () => {

@@ -78,8 +78,8 @@ it('after a datastore restore, the restored list of what the off-site backups co
   const apps = new AppBackups({ settings: () => ({}), destinations: () => [] } as never)
   expect(world.kubernetes.objects.has('configmaps/muster-saved-apps')).toBe(true)
 
-  apps.noteRestore()
-  const pass = apps.pass(server, [])
+  apps.onDatastoreRestored()
+  const pass = apps.reconcile(server, [])
   await world.run(2_000)
   await pass
   expect(world.kubernetes.objects.has('configmaps/muster-saved-apps')).toBe(false)

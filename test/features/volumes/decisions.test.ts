@@ -193,7 +193,7 @@ it.each([
   ['run the dump command for', { [COMMAND]: 'dump' }, { kind: 'dump', command: 'dump' }, false],
   ['skip', { [COMMAND]: 'dump', [HOW]: 'none' }, null, false],
 ])('volume backups %s a PVC with the annotations %j', (_, annotations, method, isMistake) => {
-  expect(policyOf(annotations)).toEqual({ method, mistake: isMistake ? expect.any(String) : null })
+  expect(policyOf(annotations)).toEqual({ method, annotationError: isMistake ? expect.any(String) : null })
 })
 
 describe('if a volume has several backups,', () => {

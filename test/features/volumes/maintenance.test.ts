@@ -13,7 +13,7 @@ function maintainBucket(tools: Partial<BackupServer['tools']>) {
   const { server } = new SimulatedServer(new World(randomFrom(1, '')), new Host('a', true), new Map())
   return maintain(
     { ...server, tools: { ...server.tools, readBack: async () => '', ...tools } },
-    server.external[0] ?? expect.fail(),
+    server.offSiteStores[0] ?? expect.fail(),
     { address: BUCKET, password: '' },
     { place: BUCKET, fault: null, checkedAt: null, damage: null },
     { signal: new AbortController().signal, isUrgent: false, report: () => undefined },

@@ -31,10 +31,10 @@ it('an event queue of release 0.7.0 has a requeued alert, which the same webhook
   putFile(join(directory, 'events.json'), read('events.json'))
   const outbox = openClusterEventOutbox(directory)
   expect(outbox.entries).toMatchObject([{ number: 1, sentBy: null, isRequeued: true }])
-  await outbox.sent(1, 'here')
-  await outbox.useReceiver('0a1b2c3d', ['server.lost:node-2'])
+  await outbox.markSent(1, 'here')
+  await outbox.setReceiver('0a1b2c3d', ['server.lost:node-2'])
   expect(outbox.entries).toMatchObject([{ sentBy: 'here' }])
-  await outbox.useReceiver('another', ['server.lost:node-2'])
+  await outbox.setReceiver('another', ['server.lost:node-2'])
   expect(outbox.entries).toMatchObject([{ sentBy: null }])
 })
 

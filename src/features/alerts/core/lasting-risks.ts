@@ -25,7 +25,7 @@ const OPEN_RISKS_MAX = OUTAGES_MAX / 2
 export interface RiskState {
   readonly outages: readonly Outage[]
   /** The apps that run on only one machine and have not caused a warning yet, with the time when each was noticed. */
-  readonly untold: ReadonlyMap<string, number>
+  readonly unreportedSince: ReadonlyMap<string, number>
 }
 
 export function watchRisks(
@@ -56,7 +56,7 @@ export function watchRisks(
     machinesInMaintenance(status).length > 0
       ? []
       : apps.filter((app) => app.risk != null && !reportedKeys.has(keyOf(app)))
-  const riskySince = (app: AppHealth): number => previous.untold.get(keyOf(app)) ?? wallMs
+  const riskySince = (app: AppHealth): number => previous.unreportedSince.get(keyOf(app)) ?? wallMs
   const dueApps = riskyApps.filter((app) => wallMs - riskySince(app) >= RISK_DELAY_MS)
 
   for (const [hint, appsWithSameHint] of groupBy(dueApps, ({ risk }) => [risk?.hint ?? ''])) {
@@ -78,7 +78,7 @@ export function watchRisks(
     outages.push({ apps: groupedApps.map(keyOf), down: riskEvent, up: null, isRisk: true })
   }
 
-  return { outages, untold: new Map(riskyApps.map((app) => [keyOf(app), riskySince(app)])) }
+  return { outages, unreportedSince: new Map(riskyApps.map((app) => [keyOf(app), riskySince(app)])) }
 }
 
 function buildRiskEndedEvent({ apps, down }: Outage, timestamp: string): ClusterEvent {

@@ -146,7 +146,10 @@ function mistakenAppReason(installedApp: AppReport, { objects, chart }: Target):
 }
 
 /** Throws if a derived name would replace a different app, or make a second app of an existing one. */
-export function refuseMistakenName({ name, old, others }: Present, target: Target): void {
+export function refuseMistakenName(
+  { name, installedApp: old, otherApps: others }: Present,
+  target: Target,
+): void {
   if (old?.objects === null && old.sha256 !== sha256Hex(target.text)) {
     throw new UsageError(
       unknownDeletions(name),

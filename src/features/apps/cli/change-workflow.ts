@@ -34,7 +34,7 @@ interface Deployment {
   /** The cluster's apps, from which the name or the version was chosen. */
   readonly apps: readonly AppReport[]
   readonly isNameDerived?: boolean
-  readonly stored?: readonly Archive[]
+  readonly storedArchives?: readonly Archive[]
   /** Runs after the user has confirmed the change, and before anything is sent. */
   readonly beforeChange?: (change: AppChange) => Promise<void>
 }
@@ -99,7 +99,7 @@ function volumeHints(
 
 /** Asks the cluster for everything that the change depends on. It changes nothing. */
 export async function readChange(
-  { name, source, apps, isNameDerived, stored = [] }: Deployment,
+  { name, source, apps, isNameDerived, storedArchives: stored = [] }: Deployment,
   options: DeployOptions,
   context: Context,
 ): Promise<AppChange> {
@@ -110,8 +110,8 @@ export async function readChange(
 
   const present = {
     name,
-    old,
-    others: apps.filter((app) => app !== listedApp).map((app) => scopedApp(app, kinds)),
+    installedApp: old,
+    otherApps: apps.filter((app) => app !== listedApp).map((app) => scopedApp(app, kinds)),
     hasLeftovers: old === undefined && (await readLeftovers(name, client)),
     archives: await readArchives(client),
   }
@@ -150,7 +150,7 @@ function manifestTarget(
 }
 
 export function resultText(
-  { old, target, isSameManifest, hasNewImages, missing }: AppChange,
+  { installedApp: old, target, isSameManifest, hasNewImages, missing }: AppChange,
   isPreview: boolean,
 ): string {
   const isChanged = !isSameManifest || hasNewImages

@@ -15,7 +15,7 @@ export interface Images {
   readonly stored: readonly Archive[]
 }
 
-export interface AppChange extends Pick<Present, 'name' | 'old'>, Pick<Images, 'uploads'> {
+export interface AppChange extends Pick<Present, 'name' | 'installedApp'>, Pick<Images, 'uploads'> {
   readonly target: Target
   readonly sha256: string
   readonly isSameManifest: boolean
@@ -34,7 +34,7 @@ export interface AppChange extends Pick<Present, 'name' | 'old'>, Pick<Images, '
 }
 
 export function computeChange(present: Present, target: Target, images: Images): AppChange {
-  const { name, old: installedApp } = present
+  const { name, installedApp } = present
   const sha256 = sha256Hex(target.text)
   const isSameManifest = installedApp?.sha256 === sha256
   const existingObjects = objectsBefore(present, target, isSameManifest)
@@ -45,7 +45,7 @@ export function computeChange(present: Present, target: Target, images: Images):
 
   return {
     name,
-    old: installedApp,
+    installedApp,
     target,
     sha256,
     isSameManifest,
@@ -68,7 +68,7 @@ export function computeChange(present: Present, target: Target, images: Images):
 
 /** Returns the objects that Kubernetes has under the app's name, or null if they are unknown. */
 function objectsBefore(
-  { old: installedApp, hasLeftovers }: Present,
+  { installedApp, hasLeftovers }: Present,
   target: Target,
   isSameManifest: boolean,
 ): readonly AppObject[] | null {
@@ -95,7 +95,7 @@ interface Deletions extends Pick<AppChange, 'deleted' | 'atRisk'> {
 
 /** Determines what Kubernetes deletes because the new manifest lacks it. */
 function manifestDeletions(
-  { name, old: installedApp, others, hasLeftovers }: Present,
+  { name, installedApp, otherApps: others, hasLeftovers }: Present,
   existingObjects: readonly AppObject[] | null,
   target: Target,
 ): Deletions {
@@ -118,14 +118,17 @@ function withChartDeletions(deletions: Deletions, { chart }: Target): Deletions 
   return { ...deletions, deleted: [...deletions.deleted, ...chart.deleted], atRisk }
 }
 
-const sharingWarnings = ({ others }: Present, { objects }: Target): string[] =>
+const sharingWarnings = ({ otherApps: others }: Present, { objects }: Target): string[] =>
   others.flatMap((app) => sharedWith(app, objects) ?? [])
 
-function chartWarnings({ name, old: installedApp }: Present, { chart }: Target): readonly string[] {
+function chartWarnings({ name, installedApp }: Present, { chart }: Target): readonly string[] {
   if (chart === undefined) return []
   const isTakeover = installedApp === undefined && chart.release.rendered !== null
-  if (!isTakeover) return chart.lines
-  return [`muster takes over the existing Helm release ${chart.release.namespace}/${name}.`, ...chart.lines]
+  if (!isTakeover) return chart.warnings
+  return [
+    `muster takes over the existing Helm release ${chart.release.namespace}/${name}.`,
+    ...chart.warnings,
+  ]
 }
 
 function lostImageWarnings({ archives }: Present, stored: readonly Archive[]): string[] {

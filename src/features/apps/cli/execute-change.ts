@@ -45,7 +45,7 @@ export async function executeChange(
 }
 
 /** The checksum of the version that the user has seen, which the change must still find. */
-const reviewedChecksum = ({ old: installedApp }: AppChange): string | null => installedApp?.sha256 ?? null
+const reviewedChecksum = ({ installedApp }: AppChange): string | null => installedApp?.sha256 ?? null
 const basisOf = (change: AppChange) => ({ app: { name: change.name, sha256: reviewedChecksum(change) } })
 
 const addsClaim = ({ added }: AppChange): boolean =>
@@ -87,7 +87,7 @@ async function waitUntilManifestApplied(
   options: DeployOptions,
   context: Context,
 ): Promise<readonly AppObject[]> {
-  const { name, sha256, old: installedApp, target, isSameManifest, missing } = change
+  const { name, sha256, installedApp, target, isSameManifest, missing } = change
   if (!isSameManifest) context.printNote(`Waiting for Kubernetes to apply ${name}.`)
   else if (installedApp) await applyAgain(installedApp, options, context)
 

@@ -14,7 +14,7 @@ import type { Present, Target } from './types.ts'
  * @throws CliError if the change would delete any other object that it needs
  */
 export async function keepNeeded(
-  { name, old: installedApp }: Present,
+  { name, installedApp }: Present,
   target: Target,
   readCurrent: () => Promise<string | null>,
 ): Promise<Target> {

@@ -100,7 +100,7 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
 
   try {
     await deploy(
-      { name, source, apps, stored: archives, beforeChange },
+      { name, source, apps, storedArchives: archives, beforeChange },
       { ...options, why: reason, isRollback: true, namespace: chart?.namespace },
       context,
     )

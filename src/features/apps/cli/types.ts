@@ -7,8 +7,8 @@ import type { ChartPreview } from './charts/preview.ts'
 /** What the cluster has under an app's name. */
 export interface Present {
   readonly name: string
-  readonly old: AppReport | undefined
-  readonly others: readonly AppReport[]
+  readonly installedApp: AppReport | undefined
+  readonly otherApps: readonly AppReport[]
   /** Whether Kubernetes has objects of an earlier app with this name. Null if no server can tell. */
   readonly hasLeftovers: boolean | null
   readonly archives: readonly AppArchive[]

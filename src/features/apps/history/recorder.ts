@@ -143,7 +143,7 @@ export class HistoryRecorder {
   }
 
   /** Returns the archives that a kept version or a pod needs, or null if this machine cannot tell. */
-  async needed(): Promise<ReadonlySet<string> | null> {
+  async neededArchiveChecksums(): Promise<ReadonlySet<string> | null> {
     const plan = this.#usablePlan()
     return (
       plan &&

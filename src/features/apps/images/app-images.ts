@@ -234,7 +234,7 @@ export class AppImages {
     )
     if (unwantedImages.length === 0) return true
 
-    const usedNames = await containerd.used()
+    const usedNames = await containerd.imagesInUse()
     const aliases = ({ digest }: StoredImage) =>
       storedImages.filter((storedImage) => storedImage.digest === digest)
     const removableImages = unwantedImages.filter((image) =>

@@ -18,7 +18,7 @@ export interface StoredImage {
 export interface Containerd {
   images(): Promise<StoredImage[]>
   /** Returns the image names of all containers, including exited containers. */
-  used(): Promise<Set<string>>
+  imagesInUse(): Promise<Set<string>>
   import(path: string, archive: Archive): Promise<void>
   remove(names: readonly string[]): Promise<void>
 }
@@ -32,14 +32,14 @@ const CTR_TIMEOUT_MS = 3_600_000
 
 export interface ProgramPlace {
   readonly kind: KubernetesKind
-  readonly data: string
+  readonly dataDirectory: string
   /** The paths of the k3s or k0s binary to try before searching PATH. */
   readonly binaries: readonly string[]
 }
 
 /** Returns a client for this machine's containerd, or null if containerd has not started. */
 export function localContainerd(
-  { kind, data: dataDirectory, binaries }: ProgramPlace,
+  { kind, dataDirectory, binaries }: ProgramPlace,
   signal: AbortSignal,
 ): Containerd | null {
   if (!existsSync(SOCKETS[kind])) return null
@@ -68,7 +68,7 @@ export function localContainerd(
         digest,
         archive: new RegExp(`${ARCHIVE_LABEL}=(\\w+)`).exec(otherColumns.join())?.[1] ?? null,
       })),
-    used: async () => new Set((await ctr('containers', 'list')).map(([, image = '']) => image)),
+    imagesInUse: async () => new Set((await ctr('containers', 'list')).map(([, image = '']) => image)),
     async import(path, { sha256, images }) {
       // Import the image without unpacking its layers. containerd unpacks them when the first pod starts, and then uses
       // the snapshotter that is configured for Kubernetes. power-cut/synced-images.ts makes that step durable.

@@ -28,7 +28,7 @@ export function addBundleCheck(bundle: Command, context: Context): void {
 async function check(path: string, { json }: JsonOption, context: Context): Promise<void> {
   const bundle = await readBundle(path, {
     begin: () => undefined,
-    take: async (_, chunks) => {
+    storeFile: async (_, chunks) => {
       const hash = createHash('sha256')
       for await (const chunk of chunks) hash.update(chunk)
       return hash.digest('hex')

@@ -24,13 +24,13 @@ export function actionLinks(base: string): DashboardActions {
         )}</div>`
 
   return {
-    ofCluster: (status) => renderLinks(clusterLinks(status)),
-    ofMachine: (node, status) =>
+    forCluster: (status) => renderLinks(clusterLinks(status)),
+    forMachine: (node, status) =>
       html`<details id="change-${node.id}"><summary>actions</summary>${renderLinks(machineLinks(node, status))}</details>`,
-    ofRollout: (rollout) => renderLinks(rolloutLinks(rollout)),
-    ofLock: ({ attempt: lockId }) =>
+    forRollout: (rollout) => renderLinks(rolloutLinks(rollout)),
+    forLock: ({ attempt: lockId }) =>
       renderLinks([['lock break', 'break the lock', { number: String(lockId) }]]),
-    ofHint: (hint) => renderLinks(hintLinks(hint)),
+    forHint: (hint) => renderLinks(hintLinks(hint)),
   }
 }
 

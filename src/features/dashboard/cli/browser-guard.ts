@@ -21,7 +21,7 @@ export interface BrowserGuard {
   readonly path: string
   /** The CSRF token that every form includes. */
   readonly token: string
-  address(port: number): string
+  signInUrl(port: number): string
 }
 
 const SESSION_COOKIE = 'muster'
@@ -82,7 +82,7 @@ export function guardForOneBrowser(onOpened: () => void): BrowserGuard {
     )
   })
 
-  return { routes, path, token, address: (port) => `http://127.0.0.1:${port}/open/${secret}` }
+  return { routes, path, token, signInUrl: (port) => `http://127.0.0.1:${port}/open/${secret}` }
 }
 
 const addSecurityHeaders: MiddlewareHandler = async (context, next) => {

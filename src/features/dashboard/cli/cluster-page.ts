@@ -45,9 +45,9 @@ export interface ClusterPage {
   readonly token: string
   readonly context: Context
   readonly options: SocketOption & Pick<CommandOptions, 'key'>
-  readonly answers: ActionResults
+  readonly results: ActionResults
   /** Aborts when the user presses Ctrl-C. */
-  readonly leaving: AbortSignal
+  readonly interruptSignal: AbortSignal
 }
 
 /** How long the volume list is cached, so that Kubernetes is not queried on every 2 s refresh of the dashboard. */
@@ -76,7 +76,7 @@ function listVolumes(client: DaemonClient, base: string): Promise<Listing | null
 export function clusterRoutes(page: ClusterPage): Hono {
   const { base } = page
   const routes = new Hono()
-  const context = withAbortSignal(page.context, page.leaving)
+  const context = withAbortSignal(page.context, page.interruptSignal)
   const handlers = new ClusterPageHandlers({ ...page, context })
 
   addAssets(routes, base, STYLE, SCRIPT)
@@ -96,7 +96,7 @@ export function clusterRoutes(page: ClusterPage): Hono {
   }
 
   routes.get(`${base}/answers/:id`, (request) => {
-    const actionResult = page.answers.get(request.req.param('id'))
+    const actionResult = page.results.get(request.req.param('id'))
     if (actionResult === undefined) {
       const body = html`<p>The history shows what was done.</p>`
       return request.html(smallPage('This result is no longer available', base, body), 404)
@@ -156,7 +156,7 @@ class ClusterPageHandlers {
 
   /** Starts the action, unless this form was submitted before. Returns the ID of its result. */
   async submitForm(form: ActionForm): Promise<string> {
-    const { answers: results } = this.#page
+    const { results } = this.#page
     const submittedId = form.formValues.get('answer') ?? ''
     const id = FORM_ID_PATTERN.test(submittedId) ? submittedId : randomUUID()
     if (results.has(id)) return id

@@ -71,17 +71,14 @@ async function serveDashboard(
   if (!showsList) await context.connect(options).status()
 
   const guard = guardForOneBrowser(() =>
-    printNote(`to sign in from another browser: ${guard.address(boundPort)}`),
+    printNote(`to sign in from another browser: ${guard.signInUrl(boundPort)}`),
   )
   if (showsList) {
     addClusterListRoutes(guard, options, interruptSignal, context)
   } else {
     const { path: base, token } = guard
     const results: ActionResults = new Map()
-    guard.routes.route(
-      '/',
-      clusterRoutes({ base, token, context, options, answers: results, leaving: interruptSignal }),
-    )
+    guard.routes.route('/', clusterRoutes({ base, token, context, options, results, interruptSignal }))
   }
 
   const server = httpServer(guard.routes)
@@ -98,7 +95,7 @@ async function serveDashboard(
   }
 
   const boundPort = (server.address() as AddressInfo).port
-  print(guard.address(boundPort))
+  print(guard.signInUrl(boundPort))
   printNote('open this URL in a browser on this machine; Ctrl-C stops the dashboard')
 
   if (!interruptSignal.aborted) await once(interruptSignal, 'abort')
@@ -138,8 +135,8 @@ function addClusterListRoutes(
       token,
       context: clusterContext,
       options,
-      answers: results,
-      leaving: interruptSignal,
+      results,
+      interruptSignal,
     })
   }
 

@@ -41,7 +41,7 @@ export interface Neighbour extends UnlockServer {
 export interface ClusterView {
   readonly self: string
   /** The other members. Empty if this machine is not a member. */
-  readonly others: readonly Neighbour[]
+  readonly otherMembers: readonly Neighbour[]
   readonly departed: readonly { readonly id: string; readonly why: DepartedMember['why'] }[]
   /** The external Tang servers. If any are configured, members are not used as unlock servers. */
   readonly tang: readonly UnlockServer[]
@@ -68,7 +68,7 @@ export function wantedUnlockServers(
   if (departureReason(view, view.self) === 'revoked') return []
   if (view.tang.length > 0) return view.tang
 
-  const alive = view.others.filter(({ isAlive }) => isAlive)
+  const alive = view.otherMembers.filter(({ isAlive }) => isAlive)
 
   const distance = ({ id, rttMs, isUnencrypted }: Neighbour): number => {
     if (bindings.some(({ keeper: unlockServer }) => unlockServer.id === id)) return -1
@@ -97,7 +97,7 @@ export function settle(
   { bindings, hasClearKey }: { readonly bindings: readonly Binding[]; readonly hasClearKey: boolean },
   verified: readonly Binding[],
 ): HeaderUpdate {
-  const { self, tang, others: otherMembers } = view
+  const { self, tang, otherMembers } = view
   if (departureReason(view, self) === 'revoked') return { hasClearKey: false, drop: bindings }
   const isMember = departureReason(view, self) === undefined
 

@@ -115,7 +115,7 @@ export const compareApp =
     const { target, isSameManifest, missing, atRisk, deleted, warnings } = change
     const objects = target.chart?.desiredObjects ?? target.objects
     const otherApps = otherAppsAfterRun(app, apps, site)
-    const takenObjects = target.chart ? [] : takenFrom(change.old)
+    const takenObjects = target.chart ? [] : takenFrom(change.installedApp)
     const isShared = otherApps.some((otherApp) => sharedWith(otherApp, objects) !== null)
     if (isSameManifest && missing.length + takenObjects.length === 0 && !isShared) return null
 

@@ -110,7 +110,7 @@ class FleetRun {
     this.#contextsWithoutWave = folder.unplaced
 
     const connect = (desiredSite: WantedSite): RemoteSite => {
-      const { name, saved } = desiredSite
+      const { name, savedContext: saved } = desiredSite
       const printNote = (text: string): void => progress.note(name, text)
       const site = { ...desiredSite, options: { ...options, yes: true as const } }
 

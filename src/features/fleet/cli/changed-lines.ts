@@ -9,7 +9,7 @@ import type { Site } from './differences.ts'
 import type { WantedApp } from './folder-apps.ts'
 
 export async function replacementLines(app: WantedApp, change: AppChange, site: Site): Promise<string[]> {
-  const { name, old: installedApp, target } = change
+  const { name, installedApp, target } = change
   const routes = site.context.connect({}).routes(HISTORY_ROUTES)
   const history = installedApp && (await askDaemon(() => routes.appHistory({ app: name })))
   const versions = history?.kind === 'answered' ? history.value.versions : []

@@ -64,7 +64,7 @@ export async function appsOf({ layers }: PlacedSite, reader: FolderReader): Prom
     const app = await loadApp(name, appLayers, reader)
     const [sharingWarning] = apps.flatMap((other) => sharedWith(other, app.objects) ?? [])
     if (sharingWarning !== undefined) {
-      throw reader.mistake(appLayers.at(-1)?.path ?? [], sharingWarning, RENAME_HINT)
+      throw reader.configError(appLayers.at(-1)?.path ?? [], sharingWarning, RENAME_HINT)
     }
     apps.push(app)
   }
@@ -94,7 +94,7 @@ async function loadApp(name: string, layers: readonly AppLayer[], reader: Folder
     ...keys
   } = layers.map(({ entry }) => entry).reduce(overlayEntry)
   if (sourceText === undefined) {
-    throw reader.mistake(lastPath, 'has no source', 'add `source`, or correct the app’s name')
+    throw reader.configError(lastPath, 'has no source', 'add `source`, or correct the app’s name')
   }
   if (namespace !== undefined) {
     await reader.load(keyPathOf('namespace'), namespace, () => namespaceName(namespace))
@@ -107,7 +107,7 @@ async function loadApp(name: string, layers: readonly AppLayer[], reader: Folder
   const pinKey = origin.form === 'repository' ? 'version' : 'checksum'
   if ((origin.form === 'repository' || origin.form === 'url') && keys[pinKey] === undefined) {
     const message = `a download needs a ${pinKey}, so that all waves get the same content`
-    throw reader.mistake(keyPathOf('source'), message, `add \`${pinKey}\``)
+    throw reader.configError(keyPathOf('source'), message, `add \`${pinKey}\``)
   }
 
   const loaded = await reader.load(keyPathOf('source'), [origin, options], () =>
@@ -153,7 +153,7 @@ async function loadValues(
   for (const [index, item] of (entry.values ?? []).entries()) {
     const itemPath = written.itemPath([...path, 'values'], index)
     if (!origin.isChart) {
-      throw reader.mistake(
+      throw reader.configError(
         itemPath,
         'only a Helm chart has values',
         'give the site a kustomize overlay as its `source`',
@@ -166,10 +166,10 @@ async function loadValues(
       continue
     }
 
-    const file = { form: 'file', path: reader.path(itemPath, item) } as const
+    const file = { form: 'file', path: reader.resolvePath(itemPath, item) } as const
     if (pathInChart(origin, file) !== null) {
       const message = `${file.path} is inside the chart, which every site gets`
-      throw reader.mistake(itemPath, message, 'move the file out of the chart’s folder')
+      throw reader.configError(itemPath, message, 'move the file out of the chart’s folder')
     }
     texts.push(withLineFeeds(await reader.load(itemPath, file, () => valuesFrom(file, reader.context))))
   }

@@ -23,10 +23,10 @@ export class FolderReader {
   }
 
   /** Resolves the path that the key at `keyPath` names, and throws if the file does not exist. */
-  path(keyPath: KeyPath, providedPath: string): string {
+  resolvePath(keyPath: KeyPath, providedPath: string): string {
     const path = isAbsolute(providedPath) ? providedPath : join(this.directory, providedPath)
     if (existsSync(path)) return path
-    throw this.mistake(keyPath, `${path} does not exist`, 'write the path relative to fleet.yaml')
+    throw this.configError(keyPath, `${path} does not exist`, 'write the path relative to fleet.yaml')
   }
 
   cached<T>(input: unknown, read: () => T): T {
@@ -40,11 +40,11 @@ export class FolderReader {
     try {
       return await this.cached([keyPath.at(-1), input], read)
     } catch (error) {
-      throw error instanceof HintedError ? this.mistake(keyPath, error.message, error.hint) : error
+      throw error instanceof HintedError ? this.configError(keyPath, error.message, error.hint) : error
     }
   }
 
-  mistake(keyPath: KeyPath, message: string, hint: string): ConfigError {
+  configError(keyPath: KeyPath, message: string, hint: string): ConfigError {
     const location = this.file.document.locationOf(keyPath)
     return new ConfigError([{ ...location, message: withKeyNames(message), hint: withKeyNames(hint) }])
   }

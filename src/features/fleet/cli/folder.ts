@@ -29,7 +29,7 @@ import { checkLayout, type Layer, type Layout, layoutOf, type PlacedSite } from 
 import { readRevocationsFile } from './revocations-file.ts'
 import type { Wave } from './waves.ts'
 
-export interface WantedSite extends Pick<PlacedSite, 'name' | 'saved'>, WantedApps {
+export interface WantedSite extends Pick<PlacedSite, 'name' | 'savedContext'>, WantedApps {
   /** Null if the site's entry could not be read. The site then gets only the revocations. */
   readonly network: string | null
   readonly revoked: readonly NodeId[]
@@ -99,7 +99,7 @@ async function loadFolder(layout: Layout, reader: FolderReader): Promise<Folder>
 
   const loadSite = async (site: PlacedSite): Promise<WantedSite> => ({
     name: site.name,
-    saved: site.saved,
+    savedContext: site.savedContext,
     revoked,
     labels,
     secrets,
@@ -132,7 +132,7 @@ function loadSettings({ layers }: PlacedSite, reader: FolderReader): ClusterFile
   const files = layers.flatMap(({ entry, path: layerPath }) =>
     entry.settings.map((item, index) => {
       const path = written.itemPath([...layerPath, 'settings'], index)
-      if (typeof item === 'string') return reader.path(path, item)
+      if (typeof item === 'string') return reader.resolvePath(path, item)
       const name = `${document.file} (${keyText(path)})`
       inlinePaths.set(name, written.keysAt(path).join() === 'muster' ? [...path, 'muster'] : path)
       return name
@@ -193,15 +193,19 @@ async function loadBucket(
 
   const path = [...(lastLayerWith(layers, 'bucket')?.path ?? []), 'bucket']
   const { url, region } = keys
-  if (url === undefined) throw reader.mistake(path, 'has no url', 'add `url`')
-  const credentials = keys.credentials && reader.path([...path, 'credentials'], keys.credentials)
+  if (url === undefined) throw reader.configError(path, 'has no url', 'add `url`')
+  const credentials = keys.credentials && reader.resolvePath([...path, 'credentials'], keys.credentials)
   const bucket = await reader.load(path, keys, () => readBucket({ url, region, credentials }, reader.context))
 
   const hasSiteUrl = layers.some((layer) => layer.path[1] === name && layer.entry.bucket?.url !== undefined)
   const siteUrl = hasSiteUrl ? bucket.url : `${bucket.url}/${name}`
   const otherSite = sitesByUrl.get(siteUrl)
   if (otherSite !== undefined) {
-    throw reader.mistake(path, `${name} and ${otherSite} have the same url`, 'give each site its own prefix')
+    throw reader.configError(
+      path,
+      `${name} and ${otherSite} have the same url`,
+      'give each site its own prefix',
+    )
   }
   sitesByUrl.set(siteUrl, name)
   return { ...bucket, url: siteUrl }
@@ -212,8 +216,8 @@ async function loadWebhook({ layers }: PlacedSite, reader: FolderReader): Promis
   if (keys === null || keys === undefined) return keys
 
   const path = [...(lastLayerWith(layers, 'webhook')?.path ?? []), 'webhook']
-  const urlFile = keys.url_file && reader.path([...path, 'url_file'], keys.url_file)
-  const keyFile = keys.key_file && reader.path([...path, 'key_file'], keys.key_file)
+  const urlFile = keys.url_file && reader.resolvePath([...path, 'url_file'], keys.url_file)
+  const keyFile = keys.key_file && reader.resolvePath([...path, 'key_file'], keys.key_file)
   return await reader.load(path, keys, () =>
     readWebhook({ urlFile, keyFile, format: keys.format }, reader.context),
   )
@@ -229,13 +233,13 @@ async function loadHeartbeat(
   if (keys === null || keys === undefined) return keys
 
   const path = [...(lastLayerWith(layers, 'heartbeat')?.path ?? []), 'heartbeat']
-  const urlFile = keys.url_file && reader.path([...path, 'url_file'], keys.url_file)
+  const urlFile = keys.url_file && reader.resolvePath([...path, 'url_file'], keys.url_file)
   const template = await reader.load(path, keys, () => readHeartbeat(urlFile, reader.context))
   const url = template.url.replaceAll('{site}', name)
 
   const otherSite = sitesByUrl.get(url)
   if (otherSite !== undefined) {
-    throw reader.mistake(
+    throw reader.configError(
       path,
       `${name} and ${otherSite} have the same URL`,
       'write {site} in the URL for the site’s name, or give each site its own url_file',
@@ -254,7 +258,7 @@ async function loadSystemImage({ layers }: PlacedSite, reader: FolderReader): Pr
   // The signature of an earlier layer belongs to another image.
   const signatureLayer = lastLayerWith(layers.slice(layers.indexOf(layer)), 'signature')
   const signatureFiles = (signatureLayer?.entry.signature ?? []).map((file) =>
-    reader.path([...(signatureLayer?.path ?? []), 'signature'], file),
+    reader.resolvePath([...(signatureLayer?.path ?? []), 'signature'], file),
   )
 
   const path = [...layer.path, 'image']
@@ -269,7 +273,7 @@ async function loadSystemImage({ layers }: PlacedSite, reader: FolderReader): Pr
     if (imageRefs.some((imageRef) => imageRef.includes(':'))) throw unknownDigestError()
     const resolved = imageRefs.map(
       (imageRef) =>
-        `${ARCHITECTURE.exec(imageRef)?.[0] ?? ''}${reader.path(path, imageRef.replace(ARCHITECTURE, ''))}`,
+        `${ARCHITECTURE.exec(imageRef)?.[0] ?? ''}${reader.resolvePath(path, imageRef.replace(ARCHITECTURE, ''))}`,
     )
 
     const opened = await filesToSend(resolved, signatures, {})

@@ -19,7 +19,7 @@ export interface Layer {
 export interface PlacedSite {
   readonly name: string
   /** The site's context, or the reason why it has none. */
-  readonly saved: ClusterContext | Error
+  readonly savedContext: ClusterContext | Error
   /** The top level, then the matching groups and patterns in the file's order, and last the site's own entry. */
   readonly layers: readonly Layer[]
 }
@@ -31,7 +31,7 @@ export interface Layout {
   readonly unplaced: readonly string[]
 }
 
-type LayoutReader = Pick<FolderReader, 'file' | 'mistake'>
+type LayoutReader = Pick<FolderReader, 'file' | 'configError'>
 
 export function layoutOf(
   reader: LayoutReader,
@@ -57,7 +57,7 @@ export function layoutOf(
     const siteLayers = keys.flatMap((key) =>
       fleet.sites[key] ? [{ entry: fleet.sites[key], path: ['sites', key] }] : [],
     )
-    return { name, saved, layers: [{ entry: fleet, path: [] }, ...siteLayers] }
+    return { name, savedContext: saved, layers: [{ entry: fleet, path: [] }, ...siteLayers] }
   }
 
   const waves = fleet.waves.map(({ name, soak = fleet.soak, max_failed: allowance }, index) => ({
@@ -99,10 +99,10 @@ export function checkLayout(
   for (const key of written.keysAt(['sites'])) {
     if (selectsAny(key, sitesInWaves, groups) || unmatched.includes(key)) continue
     if (selectsAny(key, unplaced, groups)) {
-      throw reader.mistake(['sites', key], 'is in no wave', 'add the site to a wave')
+      throw reader.configError(['sites', key], 'is in no wave', 'add the site to a wave')
     }
     const hint = `${nearest(key, sitesInWaves, 'sites')}. If the site has no context yet, list its name in a wave too`
-    throw reader.mistake(['sites', key], 'is in no wave, and matches no context', hint)
+    throw reader.configError(['sites', key], 'is in no wave, and matches no context', hint)
   }
   return unmatched
 }
@@ -113,12 +113,12 @@ const selectsAny = (selector: string, names: readonly string[], groups: Groups):
 function checkGroups(groups: Groups, contexts: readonly string[], reader: LayoutReader): void {
   for (const [group, members] of groups) {
     if (contexts.includes(group) || isPattern(group)) {
-      throw reader.mistake(['groups', group], 'is also a context or a pattern', 'rename the group')
+      throw reader.configError(['groups', group], 'is also a context or a pattern', 'rename the group')
     }
     const nestedGroupIndex = members.findIndex((member) => groups.has(member))
     if (nestedGroupIndex < 0) continue
     const path = reader.file.written.itemPath(['groups', group], nestedGroupIndex)
-    throw reader.mistake(path, 'a group cannot contain a group', 'list its sites')
+    throw reader.configError(path, 'a group cannot contain a group', 'list its sites')
   }
 }
 
@@ -149,7 +149,7 @@ function checkWaveMembers(groups: Groups, contexts: readonly string[], reader: L
       // If the typo is in a group's definition, the wave and the entry agree with each other.
       const group = similarName(name, unusedGroups)
       if (group !== undefined) {
-        throw reader.mistake(
+        throw reader.configError(
           ['groups', group],
           `is unused, but a wave lists ${name}`,
           'correct one of the two names',
@@ -185,5 +185,5 @@ function typoError(
 ): Error {
   const correction = suggestion === undefined ? 'correct the name.' : `did you mean ${suggestion}?`
   const hint = `${correction} If the name is right, run \`muster context add\`, or confirm it with the entry \`"${typedName}": {}\` under \`sites\``
-  return reader.mistake(path, `no context matches ${typedName}`, hint)
+  return reader.configError(path, `no context matches ${typedName}`, hint)
 }

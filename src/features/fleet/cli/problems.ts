@@ -34,7 +34,7 @@ export const relayAnswerIn = (error: unknown): RelayError['answer'] =>
   error instanceof Error && error.cause instanceof RelayError ? error.cause.answer : null
 
 /** Returns how long ago this computer or a rendezvous last saw a site that has not answered, or null if that is unknown. */
-export function lastSeenMs(error: unknown, { saved, context }: Site): number | null {
+export function lastSeenMs(error: unknown, { savedContext: saved, context }: Site): number | null {
   const answer = relayAnswerIn(error)
   if (answer !== null && answer.kind !== 'offline') return 0
 

@@ -223,13 +223,13 @@ export class RemoteSite implements SiteAccess {
   /** Adds the changes that were made with kubectl to the preview, and in a dry run also the site's faults. */
   async inspect(): Promise<void> {
     const { drift, unknown } = await readDrift(this.site)
-    const health = this.site.options.dryRun ? await this.look() : null
+    const health = this.site.options.dryRun ? await this.checkHealth() : null
     const faults = health?.kind === 'seen' ? health.faults.map(({ why: reason }) => reason) : []
     for (const note of [...faults, ...unknown]) if (!this.differences.includes(note)) this.notes.add(note)
     this.differences = [...this.differences, ...drift]
   }
 
-  async look(): Promise<Look> {
+  async checkHealth(): Promise<Look> {
     try {
       const status = await this.#fetchStatus()
       if (status.cluster.leader === null) return NO_LEADER

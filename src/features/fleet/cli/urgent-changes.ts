@@ -39,7 +39,7 @@ export class UrgentChanges {
     const revocations: Promise<void>[] = []
     for (const site of sites.filter((candidate) => candidate.site.revoked.length > 0)) {
       const { phase, pending } = this.#runner.stateOf(site)
-      const hasContext = !(site.site.saved instanceof Error)
+      const hasContext = !(site.site.savedContext instanceof Error)
       if (!hasContext) {
         this.#unrevoked.set(site, 'no-context')
       } else if (!site.isSkipped && phase === 'offline') {

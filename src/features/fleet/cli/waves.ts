@@ -56,7 +56,7 @@ export interface SiteAccess {
   readonly name: string
   readonly digests: Digests
   scan(): Promise<Survey>
-  look(): Promise<Look>
+  checkHealth(): Promise<Look>
   /** Returns null if the site keeps no record, or cannot read it now. */
   readRecord(): Promise<ReleaseRecord | null>
   /** Returns whether the site has stored the entries. */
@@ -327,7 +327,7 @@ export class WaveRunner {
 
   async #checkHealth(site: SiteAccess, rules: WaveRules): Promise<void> {
     let state = this.stateOf(site)
-    const health = await site.look()
+    const health = await site.checkHealth()
     const now = this.#options.clock.monotonic()
     if (health.kind === 'seen' && state.baseline === null) {
       const observedSite = { ...state, faults: health.faults, record: (await site.readRecord()) ?? NO_RECORD }

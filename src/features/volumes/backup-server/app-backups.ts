@@ -97,14 +97,14 @@ export class AppBackups {
     )
 
   /** Call this after a datastore restore. It discards the cached hashes of the off-site backups, which may be stale. */
-  noteRestore(): void {
+  onDatastoreRestored(): void {
     this.#wasRestored = true
     this.#saved = null
     this.#lastBackupHash = null
     this.#pending = null
   }
 
-  async pass({ api, clock, view }: BackupServer, volumes: readonly LocalVolume[]): Promise<void> {
+  async reconcile({ api, clock, view }: BackupServer, volumes: readonly LocalVolume[]): Promise<void> {
     if (this.#wasRestored) await nullOnStatus(404, api.request('DELETE', CONFIG_MAP_PATH))
     this.#wasRestored = false
 

@@ -154,7 +154,7 @@ export async function copyOffSite(
     )
   }
 
-  for (const store of server.external.filter(({ locationName: place }) =>
+  for (const store of server.offSiteStores.filter(({ locationName: place }) =>
     server.view().external.includes(place()),
   )) {
     job.report(`copying it to ${store.locationName()}`)

@@ -31,7 +31,7 @@ export interface BackupServer {
   readonly call: Call
   /** The backup storage on this server's own disk. */
   readonly localStore: Store
-  readonly external: readonly Store[]
+  readonly offSiteStores: readonly Store[]
   readonly log: WriteLog
   view(): ClusterView
   /** This server's address in the mesh. */

@@ -212,7 +212,7 @@ export class OrderRun {
   ): Promise<Source> {
     const server = this.#server
     const { claim } = this.#volume
-    const { localStore, external, tools } = server
+    const { localStore, offSiteStores: external, tools } = server
     const store = [localStore, ...external].find((candidate) => candidate.kind === kind)
     const from = store && (await findWithin(server, store, claim, PROBE_MS, jobContext.signal))
     if (!store || !from) throw new Error(`${location} no longer has the backup`)

@@ -30,7 +30,7 @@ export async function backupsHere(
   { claim, isLocal }: Asks<'backups'>,
   ended: AbortSignal,
 ): Promise<FoundBackups> {
-  const lists = [server.localStore, ...(isLocal ? [] : server.external)].map(
+  const lists = [server.localStore, ...(isLocal ? [] : server.offSiteStores)].map(
     async (store): Promise<FoundBackups> => {
       const withLocation = (snapshots: readonly Snapshot[]) =>
         snapshots.map((snapshot) => ({

@@ -25,7 +25,7 @@ export class HeldClaims {
   /** When each terminating claim was first seen, by UID. */
   #deletedAt = new Map<string, number>()
 
-  async pass(server: BackupServer, signal: AbortSignal): Promise<void> {
+  async reconcile(server: BackupServer, signal: AbortSignal): Promise<void> {
     const { api, clock } = server
     const heldClaims = (await readClaims(api)).filter(({ isHeld, isDeleted }) => isHeld && isDeleted)
     const volumes = await volumesOf(

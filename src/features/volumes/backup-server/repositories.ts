@@ -32,7 +32,7 @@ export async function ownRepository(
   { claim, record }: Pick<LocalVolume, 'claim' | 'record'>,
   jobContext: Work,
 ): Promise<Repository> {
-  const { localStore, external, log } = server
+  const { localStore, offSiteStores: external, log } = server
   const key = await server.key()
   const existing = await localStore.find(key, claim)
   if (existing !== null) return existing

@@ -20,7 +20,7 @@ interface RunningJob {
   /** `copy deleted` copies the last backup of a deleted claim off site. */
   readonly job: Job | 'copy deleted'
   readonly volume: RecordedVolume
-  readonly ending: AbortController
+  readonly abortController: AbortController
 }
 
 /** Concurrency limits. With two backups at a time, one slow upload does not delay all other volumes. */
@@ -86,11 +86,11 @@ export class Scheduler {
   abortJobs(reason: string): void {
     this.volumes = null
     this.#announcedAt = Number.NEGATIVE_INFINITY
-    for (const { ending: abortController } of this.#running.values()) abortController.abort(new Error(reason))
+    for (const { abortController } of this.#running.values()) abortController.abort(new Error(reason))
   }
 
   /** Starts the jobs that are due, and returns the time until the next pass. */
-  async pass(server: BackupServer, woken: AbortSignal): Promise<number> {
+  async reconcile(server: BackupServer, woken: AbortSignal): Promise<number> {
     const { volumes, deleted } = await readInventory(server.api)
     // Start over if a change was signalled while the volumes were being listed, because the list may be stale.
     if (woken.aborted) return 0
@@ -110,7 +110,7 @@ export class Scheduler {
     for (const volume of volumes.toSorted((a, b) => (a.record?.triedAt ?? 0) - (b.record?.triedAt ?? 0))) {
       const running = this.#running.get(volume.claim)
       if (running !== undefined && mustGiveWay(running, volume)) {
-        running.ending.abort(new Error('an operator’s command has cancelled the scheduled backup'))
+        running.abortController.abort(new Error('an operator’s command has cancelled the scheduled backup'))
       }
       if (running !== undefined) continue
       const job = nextJob(volume, view, {
@@ -171,7 +171,7 @@ export class Scheduler {
 
     const { claim } = volume
     const abortController = new AbortController()
-    this.#running.set(claim, { job, volume, ending: abortController })
+    this.#running.set(claim, { job, volume, abortController })
 
     const onJobEnded = (shouldWake: boolean): void => {
       this.#running.delete(claim)

@@ -33,25 +33,25 @@ export interface Policy {
   /** The backup method, or null if backups are disabled for the volume. */
   readonly method: Method | null
   /** The error in the claim's backup annotations, if any. Backups then use the default, so a typo cannot stop them. */
-  readonly mistake: string | null
+  readonly annotationError: string | null
 }
 
 export function policyOf(annotations: Readonly<Record<string, string>>): Policy {
   const mode = annotations[HOW]?.trim().toLowerCase() ?? 'paused'
   const command = annotations[COMMAND]?.trim() ?? ''
-  if (mode === 'none') return { method: null, mistake: null }
+  if (mode === 'none') return { method: null, annotationError: null }
 
   const annotationError = mode === 'paused' || mode === 'live' ? null : `${HOW} must be paused, live or none`
   const [container, file] = [CONTAINER, DUMP_FILE].map((key) => annotations[key]?.trim() || undefined)
-  if (command !== '') return { method: { kind: 'dump', command, container, file }, mistake: annotationError }
-  if (mode === 'live') return { method: { kind: 'live' }, mistake: annotationError }
+  if (command !== '') return { method: { kind: 'dump', command, container, file }, annotationError }
+  if (mode === 'live') return { method: { kind: 'live' }, annotationError }
 
   const pauseText = annotations[PAUSE]
   const pauseMs = pauseText === undefined ? DEFAULT_PAUSE_DURATION_MS : (durationMs(pauseText.trim()) ?? 0)
   return pauseMs > 0 && pauseMs <= PAUSE_MAX_MS
-    ? { method: { kind: 'paused', pauseMs }, mistake: annotationError }
+    ? { method: { kind: 'paused', pauseMs }, annotationError }
     : {
         method: { kind: 'paused', pauseMs: DEFAULT_PAUSE_DURATION_MS },
-        mistake: `${PAUSE} must be a duration of up to 60s, such as 5s`,
+        annotationError: `${PAUSE} must be a duration of up to 60s, such as 5s`,
       }
 }

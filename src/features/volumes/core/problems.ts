@@ -64,10 +64,10 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
     return problems
   }
 
-  if (policy.mistake !== null) {
+  if (policy.annotationError !== null) {
     warn(
       `volume.annotation.${claim}`,
-      `muster ignores an annotation of ${claim}: ${policy.mistake}`,
+      `muster ignores an annotation of ${claim}: ${policy.annotationError}`,
       `correct the annotation with \`${annotateCommand(claim)} KEY=VALUE\``,
     )
   }

@@ -13,7 +13,7 @@ export interface CopyOptions extends Pace {
   readonly directory: string
   readonly pauseMs: number
   readonly cgroups: string
-  readonly pauseNote: string
+  readonly pauseRecordFile: string
   readonly clock: Clock
 }
 
@@ -52,7 +52,7 @@ export async function copyConsistently(options: CopyOptions): Promise<{ path: st
 
 async function attemptCopy(
   mirror: Mirror,
-  { volume, cgroups, pauseMs, pauseNote: pauseRecordFile, signal, isUrgent, clock }: CopyOptions,
+  { volume, cgroups, pauseMs, pauseRecordFile, signal, isUrgent, clock }: CopyOptions,
 ): Promise<number> {
   const jobOptions = { signal, isUrgent }
   const findWriters = () => writersOf(volume, cgroups)

@@ -236,7 +236,7 @@ export class VolumeMachine {
           directory,
           pauseMs,
           cgroups: this.#cgroups,
-          pauseNote: this.#pauseRecordFile,
+          pauseRecordFile: this.#pauseRecordFile,
           clock: this.#clock,
         }),
       )

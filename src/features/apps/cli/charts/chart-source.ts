@@ -54,7 +54,7 @@ export async function chartFrom(
   for (const file of valuesFiles) values.push(await valuesFrom(file, context))
   const passedPaths = valuesFiles.flatMap((file) => pathInChart(chartSource, file) ?? [])
 
-  const source = await readChart(chartSource, { passed: passedPaths, values }, options, context)
+  const source = await readChart(chartSource, { passedPaths, values }, options, context)
   const error = chartError({ source, values }, options.directory === undefined)
   if (error !== null) throw new UsageError(error.message, error.hint)
 
@@ -104,7 +104,7 @@ export async function valuesFrom(source: FileSource, context: Context): Promise<
 
 interface PassedValues {
   /** The paths of the values files that are inside the chart's folder. */
-  readonly passed: readonly string[]
+  readonly passedPaths: readonly string[]
   readonly values: readonly string[]
 }
 
@@ -121,7 +121,7 @@ async function readChart(
 
 async function packageFolder(
   folder: string,
-  { passed: passedPaths, values }: PassedValues,
+  { passedPaths, values }: PassedValues,
   context: Context,
 ): Promise<Buffer> {
   // Helm parses these files to package the chart, and would call an encrypted one invalid YAML.

@@ -18,7 +18,7 @@ export interface ChartPreview {
   /** Everything that Helm may delete, including what it then creates anew. */
   readonly atRisk: readonly AppObject[]
   /** The warnings that the user must confirm. */
-  readonly lines: readonly string[]
+  readonly warnings: readonly string[]
 }
 
 const objectsIn = (rendered: string) =>
@@ -61,7 +61,7 @@ export const unchangedPreview = ({ isDeployed, rendered, objects }: ReleaseRepor
   added: [],
   deleted: [],
   atRisk: [],
-  lines: [],
+  warnings: [],
 })
 
 export const unknownPreview = (reason: string, release: ReleaseReport): ChartPreview => ({
@@ -70,7 +70,7 @@ export const unknownPreview = (reason: string, release: ReleaseReport): ChartPre
   added: null,
   deleted: null,
   atRisk: [...without(release.objects, release.withData), ...hookClaims(release.rendered ?? '', release)],
-  lines:
+  warnings:
     release.objects.length > 0 || release.rendered
       ? [reason, 'Helm deletes any objects that are no longer in the chart, except PersistentVolumeClaims.']
       : [],
@@ -113,6 +113,6 @@ export function previewOf(
     desiredObjects: desiredObjects.map(normalize),
     deleted,
     atRisk: [...deleted, ...recreatedClaims],
-    lines,
+    warnings: lines,
   }
 }

@@ -31,7 +31,7 @@ async function valuesFor(loadedChart: GivenChart, release: ReleaseReport): Promi
 
 export async function chartTarget(
   loadedChart: GivenChart,
-  { name, old: installedApp }: Present,
+  { name, installedApp }: Present,
   kinds: readonly ServedKind[],
   options: DeployOptions,
   context: Context,
@@ -81,7 +81,7 @@ export async function chartTarget(
 
     const warning = `muster cannot preview the chart: ${reason}`
     const fallbackPreview = unknownPreview(warning, release)
-    if (fallbackPreview.lines.length === 0 && (options.dryRun || options.image)) {
+    if (fallbackPreview.warnings.length === 0 && (options.dryRun || options.image)) {
       context.printNote(`warning: ${warning}`)
     }
     return fallbackPreview
