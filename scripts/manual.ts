@@ -41,7 +41,7 @@ export function manualFiles(prefix: string): Made[] {
 }
 
 export const allHelp = (): { path: string; about: string; help: string }[] =>
-  subcommandsOf(program).map(({ path, about }) => ({ path, about, help: helpOf(path) }))
+  subcommandsOf(program).map(({ path, description: about }) => ({ path, about, help: helpOf(path) }))
 
 function helpOf(path: string): string {
   const found = path

@@ -15,7 +15,7 @@ const PLANNED = 'shop-77'
 const CONTEXTS: ClusterContexts = {
   current: null,
   all: new Map(),
-  faulty: new Map(SHOPS.map((name) => [name, new UsageError('simulated', '')])),
+  invalidEntries: new Map(SHOPS.map((name) => [name, new UsageError('simulated', '')])),
 }
 
 /** Returns the first violation, or null. */

@@ -186,7 +186,10 @@ async function applySettings(
   }
 
   const unchanged = unchangedText(kind, settings, status)
-  await changeSettings(settings, desired, options, context, { unchanged, ...(prepare && { prepare }) })
+  await changeSettings(settings, desired, options, context, {
+    unchangedMessage: unchanged,
+    ...(prepare && { prepare }),
+  })
 
   const isSent = desired.k3s?.version !== settings.k3s?.version && options.dryRun !== true
   if (isSent && options.json !== true) context.printNote(binaryLocationText(kind).replace('\n', ' '))

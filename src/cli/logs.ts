@@ -59,7 +59,7 @@ export function addLogs(program: Command, context: Context): void {
 async function printLogs(node: string | undefined, options: LogsOptions, context: Context): Promise<void> {
   const { io, terminal, printData, printJson } = context
   const query = buildLogQuery(node, options)
-  const lines = context.connect(options).logs(query, io.leaving())
+  const lines = context.connect(options).logs(query, io.stopSignal())
 
   if (options.json && !options.follow) {
     const allLines: LogLine[] = []

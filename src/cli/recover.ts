@@ -75,7 +75,7 @@ async function recover(options: RecoverOptions, context: Context): Promise<void>
   if (options.dryRun) {
     if (options.json) context.printJson({ survey: scan })
     else if (refused !== null) context.print(plain(`${refused.message}: ${refused.hint}`))
-    return context.end(proposal === null ? EXIT.failed : EXIT.fine)
+    return context.setExitCode(proposal === null ? EXIT.failed : EXIT.fine)
   }
 
   if (proposal === null) {

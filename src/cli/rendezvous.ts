@@ -97,7 +97,7 @@ async function runRendezvous(
   { listen, state, protocol, remotePort, operator = [], ...limits }: RendezvousOptions,
   { io, print, printNote }: Context,
 ): Promise<void> {
-  const stopSignal = io.leaving()
+  const stopSignal = io.stopSignal()
   const { startRendezvousServer } = await import('../tools/rendezvous-server/rendezvous-server.ts')
   const server = await startRendezvousServer({
     state,

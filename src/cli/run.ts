@@ -177,7 +177,7 @@ async function runLocally(args: readonly string[], options: RunOptions, context:
       timeoutMs,
       stop: stopController.signal,
       lastReason: '',
-      held: null,
+      heldLockId: null,
     }
     const lockId = await waitForPermission(request, gatedProcess, reboots)
 
@@ -197,14 +197,14 @@ async function runLocally(args: readonly string[], options: RunOptions, context:
     const { failedCheck } = lockEnd
     if (failedCheck !== undefined) context.printNote(`muster: after the command, ${failedCheck}`)
     if (options.json) context.printJson({ act: lockId, exitCode, ...lockEnd })
-    context.end(exitCode === 0 && failedCheck !== undefined ? EXIT_CHECK_FAILED : exitCode)
+    context.setExitCode(exitCode === 0 && failedCheck !== undefined ? EXIT_CHECK_FAILED : exitCode)
   } catch (error) {
     if (!(error instanceof InterruptedError)) throw error
     if (options.json) {
       context.printJson({ error: { code: 'MUSTER_E_NOT_RUN', message: error.message, hint: '' } })
     }
     context.printNote(`muster: ${error.message}`)
-    context.end(EXIT_INTERRUPTED)
+    context.setExitCode(EXIT_INTERRUPTED)
   } finally {
     gatedProcess.shut()
     removeSignalHandler()
@@ -238,7 +238,7 @@ interface LockRequest {
   /** The last printed explanation of why the command is waiting. It is stored so that it is not printed twice. */
   lastReason: string
   /** The ID of the disruption lock, once this node holds it. */
-  held: number | null
+  heldLockId: number | null
 }
 
 async function waitForPermission(
@@ -282,15 +282,15 @@ async function tryToStart(
   until: AbortSignal,
 ): Promise<StartOutcome> {
   const { client, options, context, self } = request
-  if (request.held === null) {
+  if (request.heldLockId === null) {
     const { acceptDowntime = false } = options
     const answer = await sendCommand({ verb: 'act-run', node: self.id, acceptDowntime }, options, context)
     if (!answer.ok && answer.later) return { kind: 'blocked', answer }
     if (!answer.ok) throw new CliError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
-    request.held = await waitForLocalLock(request, until)
+    request.heldLockId = await waitForLocalLock(request, until)
   }
 
-  const lockId = request.held
+  const lockId = request.heldLockId
   if (lockId === null || until.aborted) return { kind: 'undecided' }
   const drainAnswer = options.drain === true ? await drainNode(request, lockId) : null
   const answer =
@@ -299,7 +299,7 @@ async function tryToStart(
       : await client.beginGuardedCommand({ attempt: lockId, process: gatedProcess.process, reboots })
   if (answer.ok) return { kind: 'permitted', attempt: lockId }
   if (answer.later) return { kind: 'blocked', answer }
-  request.held = null
+  request.heldLockId = null
   return { kind: 'undecided' }
 }
 
@@ -332,7 +332,7 @@ async function waitForLocalLock(
 }
 
 async function releaseLock(
-  { client, self, held: heldLockId }: LockRequest,
+  { client, self, heldLockId }: LockRequest,
   gatedProcess: GatedProcess,
 ): Promise<void> {
   await gatedProcess.ended
@@ -363,7 +363,7 @@ async function explainWait(request: LockRequest, answer: CommandAnswer | null): 
   const reason = answer?.message ?? 'the daemon does not answer'
   const requesterText =
     lock?.by == null ? '' : `, requested by ${lock.by.who}${lock.by.why === null ? '' : ` (${lock.by.why})`}`
-  const isHeldByOther = lock !== null && answer !== null && !answer.timedOut && request.held === null
+  const isHeldByOther = lock !== null && answer !== null && !answer.timedOut && request.heldLockId === null
 
   if (reason === request.lastReason) return
   request.lastReason = reason

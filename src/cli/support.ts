@@ -61,7 +61,7 @@ async function createSupportArchive(
   const { io, print, printNote } = context
   const archiveName = `muster-support-${io.now().toISOString().slice(0, 19).replaceAll(/[-:]/g, '').replace('T', '-')}`
   const file = outputFile ?? `${archiveName}.tar.gz`
-  const stopSignal = io.leaving()
+  const stopSignal = io.stopSignal()
 
   const filesByMachine = new Map<string, MachineFiles>()
   const missingMachines: { readonly name: string; readonly why: string }[] = []

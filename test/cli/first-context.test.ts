@@ -27,9 +27,9 @@ const member = (number: number, isInstalledHere = true): ConnectedMember => ({
 })
 
 async function adviceAfter(...members: readonly ConnectedMember[]): Promise<string> {
-  const first = new FirstContext({ behindSudo: null, contexts }, cluster)
-  for (const each of members) first.hear(each)
-  return (await first.advice()).join('\n')
+  const first = new FirstContext({ sudoAccount: null, contextsPath: contexts }, cluster)
+  for (const each of members) first.onMemberSeen(each)
+  return (await first.connectionAdvice()).join('\n')
 }
 
 const site = () => readContexts(contexts).all.get('shop-12')

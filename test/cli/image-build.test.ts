@@ -20,7 +20,7 @@ const IS_ROOT = process.getuid?.() === 0
 const directory = useEmptyDirectory()
 let person: Person
 beforeEach(() => {
-  person = { behindSudo: null, contexts: join(directory, 'home/.config/muster/contexts.yaml') }
+  person = { sudoAccount: null, contextsPath: join(directory, 'home/.config/muster/contexts.yaml') }
 })
 
 function saved(text: string, name = 'shop.yaml'): string {
@@ -59,17 +59,19 @@ describe('`muster image build`', () => {
 
   it('creates an operator key and a CLI context that contains the shared address, and prints the paths of both files', async () => {
     const { keyFile, warnings } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
-    expect(readContexts(person.contexts).all.get('shop-12')).toMatchObject({
+    expect(readContexts(person.contextsPath).all.get('shop-12')).toMatchObject({
       addresses: ['192.0.2.10:7948'],
       key: keyFile,
       members: {},
     })
-    expect(warnings).toEqual([expect.stringContaining(keyFile), expect.stringContaining(person.contexts)])
+    expect(warnings).toEqual([expect.stringContaining(keyFile), expect.stringContaining(person.contextsPath)])
   })
 
   it('creates a CLI context without members, so that a remote `muster status` suggests `context add`', async () => {
     const { keyFile } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
-    const ran = await run(['--cluster', 'shop-12', 'status'], { env: { MUSTER_CONTEXTS: person.contexts } })
+    const ran = await run(['--cluster', 'shop-12', 'status'], {
+      env: { MUSTER_CONTEXTS: person.contextsPath },
+    })
     expect(ran.stderr).toContain(`muster context add shop-12 192.0.2.10:7948 --key ${keyFile}`)
   })
 
@@ -83,9 +85,9 @@ describe('`muster image build`', () => {
     const key = join(directory, 'me.pem')
     const { operator } = makeOperatorKey(key)
     const contexts = `contexts:\n  shop-12: {addresses: [192.0.2.11], key: ${key}}\n`
-    person = { ...person, contexts: saved(contexts, 'contexts.yaml') }
+    person = { ...person, contextsPath: saved(contexts, 'contexts.yaml') }
     expect((await admitted(`${MUSTER}  address: 192.0.2.10\n`)).operators).toEqual([operator])
-    expect(readFileSync(person.contexts, 'utf8')).toContain(contexts)
+    expect(readFileSync(person.contextsPath, 'utf8')).toContain(contexts)
     rmSync(key)
     await expect(admitted(MUSTER)).rejects.toThrow(`${key} cannot be read`)
   })
@@ -94,12 +96,14 @@ describe('`muster image build`', () => {
     const env = { SUDO_USER: 'nobody', HOME: '/root' }
     const found = await personOf({ env })
     // SUDO_USER is ignored unless the process runs as root.
-    expect(found.behindSudo?.name).toBe(IS_ROOT ? 'nobody' : undefined)
-    expect(found.contexts.startsWith('/root/')).toBe(!IS_ROOT)
-    const who = { ...found, contexts: person.contexts }
+    expect(found.sudoAccount?.name).toBe(IS_ROOT ? 'nobody' : undefined)
+    expect(found.contextsPath.startsWith('/root/')).toBe(!IS_ROOT)
+    const who = { ...found, contextsPath: person.contextsPath }
     const { keyFile } = await admitted(`${MUSTER}  address: 192.0.2.10\n`, who)
-    const owners = [keyFile, who.contexts, join(directory, 'home/.config')].map((path) => statSync(path).uid)
-    expect(new Set(owners)).toEqual(new Set([found.behindSudo?.uid ?? process.getuid?.()]))
+    const owners = [keyFile, who.contextsPath, join(directory, 'home/.config')].map(
+      (path) => statSync(path).uid,
+    )
+    expect(new Set(owners)).toEqual(new Set([found.sudoAccount?.uid ?? process.getuid?.()]))
   })
 })
 
@@ -202,7 +206,7 @@ grub_options: {extra_active_cmdline: iommu=pt}\n`
   ])('is rejected before the build starts if %s', async (_, line, expected) => {
     mkdirSync(join(directory, 'ours/usr/local'), { recursive: true })
     const ran = await run(['image', 'build', saved(`${line}\n${MUSTER}`)], {
-      env: { MUSTER_CONTEXTS: person.contexts },
+      env: { MUSTER_CONTEXTS: person.contextsPath },
     })
     expect(ran).toMatchObject({ code: 2, stderr: expect.stringMatching(expected) })
     expect(existsSync(join(directory, 'home'))).toBe(false)

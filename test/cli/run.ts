@@ -67,7 +67,7 @@ export async function run(argv: readonly string[], runOptions: CliRunOptions = {
     env,
     now: () => NOW,
     timeout: () => timeout ?? new AbortController().signal,
-    leaving: () => leaving ?? new AbortController().signal,
+    stopSignal: () => leaving ?? new AbortController().signal,
     onSignal: (handler) => {
       onSignal?.(handler)
       return () => undefined

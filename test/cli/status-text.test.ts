@@ -113,7 +113,7 @@ plan       14 of term 2, cluster 4f1d9a0c4f1d
 
   it('shows unavailable apps with reasons, overloaded machines, and the age of the last backup', () => {
     const health = healthOf(TILL_DOWN, STOCK)
-    const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), { health, isElsewhere: false })
+    const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), { health, isRemote: false })
     expect(text).toContain(`
 apps up      1 of 2
 last backup  3 h ago
@@ -131,7 +131,7 @@ overloaded   rack-1: disk /var is 97 % full`)
       ...healthOf({ ...STOCK, isUnreachable: true, why: 'its Ingress does not answer' }),
       remarks,
     }
-    const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), { health, isElsewhere: false })
+    const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), { health, isRemote: false })
     expect(text).toContain(`
 apps up            0 of 1
 last backup        3 h ago
@@ -143,7 +143,7 @@ at risk            rack-2 alone runs shop/stock`)
 
   it('shows app health as unknown if Kubernetes has not reported it', () => {
     const ready = readyStatus()
-    const beside = { health: { ...healthOf(), apps: null }, isElsewhere: false }
+    const beside = { health: { ...healthOf(), apps: null }, isRemote: false }
     const textWith = (kind: string): string =>
       statusText(
         { ...ready, distribution: { ...ready.distribution, kind } },
@@ -158,7 +158,7 @@ at risk            rack-2 alone runs shop/stock`)
   it('says "connected to NAME" instead of "this machine" if the status comes from a remote member', () => {
     const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), {
       health: null,
-      isElsewhere: true,
+      isRemote: true,
     })
     expect(text).toContain('; connected to rack-1 (server, 10.86.0.1), which is ready')
     expect(text).not.toContain('this machine')

@@ -15,7 +15,7 @@ const seen = (status: StatusDocument = readyStatus(), more: Partial<TopData> = {
   ...{
     status,
     health: null,
-    isElsewhere: false,
+    isRemote: false,
     daemonError: null,
     history: historyOfThree(),
     traffic: [],
@@ -175,7 +175,7 @@ describe('muster top', () => {
       isInteractive: true,
       env: { NO_COLOR: '1' },
       openFullScreen: (listener) => {
-        terminal.press = listener.pressed
+        terminal.press = listener.onKey
         const draw = (lines: readonly string[]): void => {
           terminal.lines = lines.join('\n')
         }

@@ -21,7 +21,10 @@ import { createCluster, startAll, untilReady, untilSeen } from './cluster.ts'
  * cloud-config that would go into the image.
  */
 async function prepareInOffice(lab: Lab) {
-  const personWith = (file: string) => ({ behindSudo: null, contexts: join(lab.directory, 'office', file) })
+  const personWith = (file: string) => ({
+    sudoAccount: null,
+    contextsPath: join(lab.directory, 'office', file),
+  })
   const [built, served] = [personWith('built.yaml'), personWith('served.yaml')]
   const file = join(lab.directory, 'shared/muster.yaml')
   lab.share('muster.yaml', `#cloud-config\n${readFileSync(file, 'utf8')}`)
@@ -32,7 +35,7 @@ async function prepareInOffice(lab: Lab) {
   const access = clusterIn(file, expect.unreachable)
   assert(access)
   await new FirstContext(served, access).start()
-  return { built: built.contexts, served: served.contexts }
+  return { built: built.contextsPath, served: served.contextsPath }
 }
 
 it('the remote CLI reaches a cluster behind NAT through a rendezvous, and prints different errors for an offline cluster and an unauthorized operator key', async ({

@@ -103,7 +103,7 @@ export class Laptop {
       stderr: screen,
       env: { MUSTER_CONTEXTS: this.#contexts },
       timeout: (ms) => AbortSignal.any([signal, AbortSignal.timeout(ms)]),
-      leaving: () => signal,
+      stopSignal: () => signal,
     })
     return { exitCode, output: written.join('') }
   }

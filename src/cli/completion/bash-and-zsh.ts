@@ -92,7 +92,7 @@ ${subcommands.flatMap((subcommand) => positionalRules(subcommand)).join('\n')}
 const valueRules = (path: string, { word, value }: CompletionOption): string[] =>
   value === null ? [] : [`    ${shellQuoted(`${path} ${word}`)}) ${printCandidatesCommand(value)}; return ;;`]
 
-function positionalRules({ path, subcommands, takes }: CompletionSubcommand): string[] {
+function positionalRules({ path, subcommands, argumentValue: takes }: CompletionSubcommand): string[] {
   if (subcommands.length > 0) return [`      ${shellQuoted(path)}) ${printWordsCommand(subcommands)} ;;`]
   return takes === null ? [] : [`      ${shellQuoted(path)}) ${printCandidatesCommand(takes)} ;;`]
 }
@@ -100,9 +100,11 @@ function positionalRules({ path, subcommands, takes }: CompletionSubcommand): st
 const printCandidatesCommand = (value: CompletionValue): string =>
   typeof value === 'string'
     ? `echo :${value}`
-    : printWordsCommand(value.map((word) => ({ word, about: word })))
+    : printWordsCommand(value.map((word) => ({ word, description: word })))
 
 const printWordsCommand = (words: readonly CompletionWord[]): string =>
-  ['printf', shellQuoted('%s\\n'), ...words.map(({ word, about }) => shellQuoted(`${word}\t${about}`))].join(
-    ' ',
-  )
+  [
+    'printf',
+    shellQuoted('%s\\n'),
+    ...words.map(({ word, description: about }) => shellQuoted(`${word}\t${about}`)),
+  ].join(' ')

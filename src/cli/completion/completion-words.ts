@@ -3,7 +3,7 @@ import type { Argument, Command, Option } from 'commander'
 
 export interface CompletionWord {
   readonly word: string
-  readonly about: string
+  readonly description: string
 }
 
 /** The shell completions for an argument: a fixed list, or a category such as `file`. `text` means no completions. */
@@ -16,10 +16,10 @@ export interface CompletionOption extends CompletionWord {
 export interface CompletionSubcommand {
   /** The full command name, such as `muster token new`. */
   readonly path: string
-  readonly about: string
+  readonly description: string
   readonly subcommands: readonly CompletionWord[]
   readonly options: readonly CompletionOption[]
-  readonly takes: CompletionValue | null
+  readonly argumentValue: CompletionValue | null
 }
 
 export function subcommandsOf(
@@ -29,15 +29,15 @@ export function subcommandsOf(
 ): CompletionSubcommand[] {
   const help = program.createHelp()
   const commands = help.visibleCommands(program)
-  const subcommands = commands.map((command) => ({ word: command.name(), about: command.summary() }))
+  const subcommands = commands.map((command) => ({ word: command.name(), description: command.summary() }))
   const [argument] = program.registeredArguments
 
   const currentCommand: CompletionSubcommand = {
     path,
-    about: program.summary() || program.description(),
+    description: program.summary() || program.description(),
     subcommands,
     options: help.visibleOptions(program).flatMap(optionCompletions),
-    takes: argument === undefined ? null : argumentValue(argument, root),
+    argumentValue: argument === undefined ? null : argumentValue(argument, root),
   }
   return [
     currentCommand,
@@ -50,7 +50,7 @@ function optionCompletions(option: Option): CompletionOption[] {
   const value = placeholder === undefined ? null : (option.argChoices ?? valueKindOf(placeholder))
   return [option.long, option.short]
     .filter((word) => word !== undefined)
-    .map((word) => ({ word, about: option.description, value }))
+    .map((word) => ({ word, description: option.description, value }))
 }
 
 function argumentValue(argument: Argument, root: Command): CompletionValue {

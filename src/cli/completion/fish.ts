@@ -23,10 +23,17 @@ complete -c muster -f
 ${subcommands.flatMap(subcommandRules).join('\n')}
 `
 
-function subcommandRules({ path, subcommands, options, takes }: CompletionSubcommand): string[] {
+function subcommandRules({
+  path,
+  subcommands,
+  options,
+  argumentValue: takes,
+}: CompletionSubcommand): string[] {
   const rulePrefix = `complete -c muster -n ${fishQuoted(`__muster_at ${fishQuoted(path)}`)}`
   return [
-    ...subcommands.map(({ word, about }) => `${rulePrefix} -a ${fishQuoted(word)} -d ${fishQuoted(about)}`),
+    ...subcommands.map(
+      ({ word, description: about }) => `${rulePrefix} -a ${fishQuoted(word)} -d ${fishQuoted(about)}`,
+    ),
     ...(subcommands.length > 0 || takes === null || takes === 'text'
       ? []
       : [`${rulePrefix} ${candidateFlags(takes)}`]),
@@ -34,7 +41,7 @@ function subcommandRules({ path, subcommands, options, takes }: CompletionSubcom
   ]
 }
 
-const optionRule = ({ word, about, value }: CompletionOption): string =>
+const optionRule = ({ word, description: about, value }: CompletionOption): string =>
   [
     word.startsWith('--') ? `-l ${word.slice(2)}` : `-s ${word.slice(1)}`,
     `-d ${fishQuoted(about)}`,

@@ -98,8 +98,8 @@ async function applyFiles(files: ClusterFiles, options: ApplyOptions, context: C
 
     const extraJson = { changes: plannedChanges(current, desired, omittedKeys, options.secrets) }
     await changeSettings(current, desired, options, context, {
-      about: annotateChange,
-      more: extraJson,
+      annotateChange,
+      extraJson,
       manifests,
     })
 

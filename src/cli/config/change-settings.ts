@@ -58,12 +58,12 @@ export const withDowngradeOption = (command: CliCommand): CliCommand =>
   command.option(DOWNGRADE_FLAG, 'allow a downgrade of k3s or k0s within the same minor version')
 
 interface ChangeTexts {
-  readonly about?: (change: SettingChange) => string
+  readonly annotateChange?: (change: SettingChange) => string
   /** Extra fields for the JSON output of a dry run. */
-  readonly more?: object
+  readonly extraJson?: object
   /** A note that is shown before the confirmation prompt. */
   readonly note?: string
-  readonly unchanged?: string
+  readonly unchangedMessage?: string
   /** The manifests to upload with the change. */
   readonly manifests?: readonly LocalManifest[]
   /** A hook that runs after the user confirms the new settings, and before they are sent to the cluster. */
@@ -79,10 +79,10 @@ export async function changeSettings(
   options: ChangeOptions & WaitOptions,
   context: Context,
   {
-    about = () => '',
-    more = {},
+    annotateChange: about = () => '',
+    extraJson: more = {},
     note,
-    unchanged = UNCHANGED_MESSAGE,
+    unchangedMessage: unchanged = UNCHANGED_MESSAGE,
     manifests = [],
     prepare = async () => undefined,
   }: ChangeTexts = {},
@@ -181,7 +181,7 @@ export async function effectLines(
   context: Context,
 ): Promise<string[]> {
   const client = context.connect(options)
-  const { running, warnings } = await checkVersionChange(
+  const { runningVersion: running, warnings } = await checkVersionChange(
     current,
     desired,
     options.allowDowngrade === true,

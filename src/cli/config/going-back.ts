@@ -16,7 +16,7 @@ export interface VersionChange {
    * The k3s or k0s version that runs on the machine that the CLI is connected to. Null if the version is unknown, or if
    * the settings change does not replace the k3s or k0s binary.
    */
-  readonly running: string | null
+  readonly runningVersion: string | null
   /** Warnings for the confirmation prompt. */
   readonly warnings: readonly string[]
 }
@@ -29,7 +29,7 @@ export async function checkVersionChange(
 ): Promise<VersionChange> {
   const isSameBinary =
     current?.version === desired?.version && isDeepStrictEqual(current?.artefacts, desired?.artefacts)
-  if (current === null || desired === null || isSameBinary) return { running: null, warnings: [] }
+  if (current === null || desired === null || isSameBinary) return { runningVersion: null, warnings: [] }
 
   const status = await client.status()
   const { distribution } = status
@@ -61,7 +61,7 @@ export async function checkVersionChange(
     throw new CliError('MUSTER_E_REFUSED', downgrade.message, downgrade.hint)
   }
   return {
-    running: distribution.version,
+    runningVersion: distribution.version,
     warnings: downgrade === null ? [] : [`Note that ${downgrade.message}.`],
   }
 }

@@ -58,8 +58,8 @@ export async function downloadsOfRelease(
 
   const releaseFiles = new ReleaseFiles(oldVersion, version, distribution, context)
   const download: Record<string, object> = {}
-  for (const { arch, url } of k3s.artefacts) download[arch] = await releaseFiles.file(url, arch)
-  const images = isEdited('distribution.images') ? null : await releaseFiles.images(k3s.images)
+  for (const { arch, url } of k3s.artefacts) download[arch] = await releaseFiles.resolveFile(url, arch)
+  const images = isEdited('distribution.images') ? null : await releaseFiles.resolveImages(k3s.images)
 
   return {
     edits: [
@@ -87,7 +87,10 @@ class ReleaseFiles {
     this.#context = context
   }
 
-  async file(url: string | null, arch: string): Promise<{ readonly url: string; readonly checksum: string }> {
+  async resolveFile(
+    url: string | null,
+    arch: string,
+  ): Promise<{ readonly url: string; readonly checksum: string }> {
     const newUrl = url === null ? null : this.#urlForNewVersion(url)
     if (url === null || newUrl === null || newUrl === url) {
       const reason = url === null ? 'came from a file' : `has a URL without its version`
@@ -100,7 +103,7 @@ class ReleaseFiles {
    * Returns the list of container image archives, with URLs and checksums updated for the new Kubernetes version.
    * Returns null if no archive's URL contains the old version.
    */
-  async images(currentImages: KubernetesSettings['images']): Promise<object[] | null> {
+  async resolveImages(currentImages: KubernetesSettings['images']): Promise<object[] | null> {
     const releaseImages = currentImages.filter(
       ({ url }) => url !== null && this.#urlForNewVersion(url) !== url,
     )
@@ -114,7 +117,7 @@ class ReleaseFiles {
         }
 
         const arch = ['arm64', 'arm'].find((candidate) => fileNameOf(url).includes(candidate)) ?? 'amd64'
-        const file = await this.file(url, arch)
+        const file = await this.resolveFile(url, arch)
         // In the file names of image archives, the `+` of a version is written as `-`.
         const toFileNameVersion = (version: string): string => version.replace('+', '-')
         return {

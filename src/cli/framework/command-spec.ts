@@ -34,7 +34,7 @@ export interface CommandSpec {
    */
   readonly departure?: Departure
   /** If set, the CLI retries the command while the cluster refuses it for a temporary reason. */
-  readonly waits?: true
+  readonly retriesWhenBusy?: true
   command(names: readonly string[], flags: ReadonlySet<string>): Command
   readonly help?: string
   /** Lets the CLI handle the command itself. If this hook returns false, the command is sent to the cluster. */
@@ -118,7 +118,7 @@ export function addClusterCommand(
       fullQuestion,
       options,
       context,
-      spec.waits && sendWhenPossible,
+      spec.retriesWhenBusy && sendWhenPossible,
     )
   })
 }

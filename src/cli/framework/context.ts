@@ -30,7 +30,7 @@ export interface Context {
   /** Prints a sanitized note or warning on stderr. */
   printNote(text: string): void
   /** Sets the exit code that the process returns after the command has finished. */
-  end(exitCode: number): void
+  setExitCode(exitCode: number): void
   useRemoteCluster(remote: RemoteCluster | null): void
   /** Records that the command addresses a local daemon, so that prompts name that daemon's cluster. */
   useLocalDaemon(options: SocketOption): void
@@ -73,7 +73,7 @@ export function contextOf(
   io: Io,
   build: string,
   { connectTo = notLoaded, connectForStatus = connectTo, readOperatorKey = notLoaded }: ClusterAccess,
-  end: Context['end'],
+  end: Context['setExitCode'],
   features: readonly CliFeature[],
 ): Context {
   let remoteCluster: RemoteCluster | null = null
@@ -109,7 +109,7 @@ export function contextOf(
     features,
     version: build.replace(/\+.*/, ''),
     build,
-    end,
+    setExitCode: end,
     terminal: terminalOf(io.stdout, io.env),
     print: (text) => printData(withClusterOption(text, cluster())),
     printData,

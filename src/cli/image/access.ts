@@ -41,15 +41,15 @@ export interface Admitted {
 /** Adds the user as an operator, with their existing key for this cluster or a newly generated key. */
 export async function admit(user: Person, config: NodeConfig, text: string): Promise<Admitted> {
   const { network, cluster } = config.settings
-  const { all: contexts, faulty: invalidEntries } = readContexts(user.contexts)
+  const { all: contexts, invalidEntries } = readContexts(user.contextsPath)
   const entryError = invalidEntries.get(network)
   if (entryError !== undefined) throw entryError
 
   const savedKeyFile = contexts.get(network)?.key
   const keyFile =
     savedKeyFile === undefined
-      ? join(dirname(resolve(user.contexts)), `${network}.pem`)
-      : expandHome(savedKeyFile, user.behindSudo?.home)
+      ? join(dirname(resolve(user.contextsPath)), `${network}.pem`)
+      : expandHome(savedKeyFile, user.sudoAccount?.home)
 
   // Generate an operator key only if the user has never had one for this cluster. If contexts.yaml names a key file
   // that is missing, a new key would not help, because the existing machines authorize only the old key.
@@ -64,7 +64,7 @@ export async function admit(user: Person, config: NodeConfig, text: string): Pro
     )
   }
 
-  const keyOwner = user.behindSudo === null ? 'you' : user.behindSudo.name
+  const keyOwner = user.sudoAccount === null ? 'you' : user.sudoAccount.name
   const warnings = [
     needsNewKey
       ? `The file names no operators, so ${keyOwner === 'you' ? 'you get' : `${keyOwner} gets`} a key: ${keyFile}. Keep a copy: you need it to manage the cluster.`
@@ -81,11 +81,11 @@ export async function admit(user: Person, config: NodeConfig, text: string): Pro
     const site = { addresses: [sharedAddress], key: keyFile, network }
     await changeContextsOf(user, () => ({ sites: new Map([[network, site]]) }))
     warnings.push(
-      `${network} is now in ${user.contexts}. \`muster image serve\` adds the machines that it sees join.`,
+      `${network} is now in ${user.contextsPath}. \`muster image serve\` adds the machines that it sees join.`,
     )
   } else if (savedKeyFile === undefined) {
     warnings.push(
-      `\`muster image serve\` adds ${network} to ${user.contexts} when it has seen the machines' addresses.`,
+      `\`muster image serve\` adds ${network} to ${user.contextsPath} when it has seen the machines' addresses.`,
     )
   }
   return { text: updatedText, keyFile, warnings }

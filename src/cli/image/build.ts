@@ -142,13 +142,13 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
   const diskSpec = {
     text: operatorAccess?.text ?? disk.text,
     arch,
-    replaces: true,
+    shouldOverwrite: true,
     recovery: recoveryPublicKey,
     customize: (unpacked: UnpackedSystem) => customizeSystem(unpacked, systemOptions, disk.review, run),
   }
   const { from } = recipe
-  if (from !== null) return await run.toItsEnd(() => run.makeDisk(from, diskSpec))
-  await run.toItsEnd(() =>
+  if (from !== null) return await run.runAndReport(() => run.makeDisk(from, diskSpec))
+  await run.runAndReport(() =>
     withSystem(systemOptions, async (root) => {
       const diskImage = await run.makeDisk(root, diskSpec)
       if (archive === null) return diskImage

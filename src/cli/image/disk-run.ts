@@ -44,7 +44,7 @@ interface DiskSpec extends Pick<SourceOptions, 'customize'> {
   /** The cloud-config text that is written to the image. */
   readonly text: string
   readonly arch: SystemArchitecture | null
-  readonly replaces: boolean
+  readonly shouldOverwrite: boolean
   /** The public part of the recovery key, if the disk is to be encrypted. */
   readonly recovery?: string | undefined
 }
@@ -81,7 +81,7 @@ export class DiskRun {
 
   /** A signal that is aborted when the user presses Ctrl-C. */
   get signal(): AbortSignal {
-    this.#signal ??= this.#context.io.leaving()
+    this.#signal ??= this.#context.io.stopSignal()
     return this.#signal
   }
 
@@ -104,7 +104,10 @@ export class DiskRun {
     this.step(text)
   }
 
-  async makeDisk(system: string, { text, arch, replaces, recovery, customize }: DiskSpec): Promise<MadeDisk> {
+  async makeDisk(
+    system: string,
+    { text, arch, shouldOverwrite: replaces, recovery, customize }: DiskSpec,
+  ): Promise<MadeDisk> {
     const { config, blocks, others, files, oemFiles, manifests, checkManifests } = this.#disk
     const diskImage = await makeDisk(system, {
       output: this.output,
@@ -141,8 +144,8 @@ export class DiskRun {
   }
 
   /** Runs the build, then prints the result and the next steps. */
-  async toItsEnd(build: () => Promise<MadeDisk>): Promise<void> {
-    const { print, printJson, printNote, end } = this.#context
+  async runAndReport(build: () => Promise<MadeDisk>): Promise<void> {
+    const { print, printJson, printNote, setExitCode: end } = this.#context
     const { signal, output } = this
     const diskImage = await build()
       .catch((error: unknown) => {

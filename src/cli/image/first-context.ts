@@ -70,7 +70,7 @@ export class FirstContext {
       )
   }
 
-  hear(member: ConnectedMember): void {
+  onMemberSeen(member: ConnectedMember): void {
     this.#seenMembers.set(member.id, member)
     void this.#writes.run(() =>
       this.#trustMember(member)
@@ -82,7 +82,7 @@ export class FirstContext {
   }
 
   /** Returns instructions for connecting to the cluster, or nothing if no member has been seen. */
-  async advice(): Promise<readonly string[]> {
+  async connectionAdvice(): Promise<readonly string[]> {
     await this.#writes.idle()
     const { token, keys, port, rendezvous } = this.#cluster
     const name = token.network
@@ -196,7 +196,7 @@ export class FirstContext {
 
   /** Reads this cluster's entry in contexts.yaml. Throws if the file or the entry is invalid. */
   #readSavedContext(): ClusterContext | undefined {
-    const { all: savedContexts, faulty: invalidEntries } = readContexts(this.#user.contexts)
+    const { all: savedContexts, invalidEntries } = readContexts(this.#user.contextsPath)
     const entryError = invalidEntries.get(this.#cluster.token.network)
     if (entryError !== undefined) throw entryError
     return savedContexts.get(this.#cluster.token.network)
@@ -227,7 +227,7 @@ export async function saveRelayedContext(
   const { network } = token
   if (rendezvous.length === 0 || (keys.length === 0 && keyFile === undefined)) return null
 
-  const { all: savedContexts, faulty: invalidEntries } = readContexts(user.contexts)
+  const { all: savedContexts, invalidEntries } = readContexts(user.contextsPath)
   if (invalidEntries.has(network)) throw invalidEntries.get(network)
   const savedContext = savedContexts.get(network)
 
@@ -245,7 +245,7 @@ export async function saveRelayedContext(
   const key = keyFile ?? findKey(user, savedContext, keys)
   const siteId = siteIdOf(deriveKeys(token).psk.reveal())
   if (key === null) {
-    return `None of the image’s operator keys is next to ${user.contexts}. To reach the site, add this under \`contexts:\` in that file: ${network}: {key: YOUR-KEY.pem, rendezvous: ${JSON.stringify(rendezvous)}, site: ${siteId}}`
+    return `None of the image’s operator keys is next to ${user.contextsPath}. To reach the site, add this under \`contexts:\` in that file: ${network}: {key: YOUR-KEY.pem, rendezvous: ${JSON.stringify(rendezvous)}, site: ${siteId}}`
   }
 
   const addresses = address && port !== 0 ? [memberAddressText({ host: address, port })] : []
@@ -260,7 +260,7 @@ export async function saveRelayedContext(
     savedContext?.site && savedContext.site !== siteId
       ? `, and replaces an entry for another token (site: ${savedContext.site})`
       : ''
-  return `${network} is now in ${user.contexts}${replacementNote}. Once the machines run, try \`muster --cluster ${network} status\`.`
+  return `${network} is now in ${user.contextsPath}${replacementNote}. Once the machines run, try \`muster --cluster ${network} status\`.`
 }
 
 /**
@@ -268,7 +268,7 @@ export async function saveRelayedContext(
  * names, and the *.pem files in the directory of contexts.yaml.
  */
 function findKey(
-  { contexts, behindSudo }: Person,
+  { contextsPath: contexts, sudoAccount: behindSudo }: Person,
   clusterContext: ClusterContext | undefined,
   keys: readonly NodeId[],
 ): string | null {

@@ -58,5 +58,7 @@ async function makeImage(
   // accepts entries that muster does not, such as SSH keys from GitHub.
   const mayHaveLogin = disk.machineErrors.some(({ key }) => key?.startsWith('users'))
   run.warn(lockedOut(disk.config, disk.hasLogin || mayHaveLogin))
-  await run.toItsEnd(() => run.makeDisk(system, { text: disk.text, arch: run.arch, replaces: false }))
+  await run.runAndReport(() =>
+    run.makeDisk(system, { text: disk.text, arch: run.arch, shouldOverwrite: false }),
+  )
 }

@@ -26,7 +26,7 @@ export async function recoveryKeyFor(
   // Include the network ID in the file name, so that a new cluster does not reuse the recovery key of an earlier
   // cluster with the same name. The user may have lost that key.
   const publicKeyFile = join(
-    dirname(resolve(user.contexts)),
+    dirname(resolve(user.contextsPath)),
     `${network}.${networkId.slice(0, 8)}.recovery.pub`,
   )
   if (file === undefined && existsSync(publicKeyFile)) {

@@ -68,16 +68,16 @@ async function serve(path: string, options: ServeOptions, context: Context): Pro
   const questions = options.json ? null : QuestionLine.of(io)
 
   const abovePrompt = (write: (text: string) => void) => (text: string) =>
-    questions === null ? write(text) : questions.above(() => write(text))
+    questions === null ? write(text) : questions.printAbove(() => write(text))
 
   const print = abovePrompt(context.print)
   const printNote = abovePrompt(context.printNote)
-  const signal = io.leaving()
+  const signal = io.stopSignal()
   const user = await personOf(io)
   let firstContext: FirstContext | null = null
 
   const printAdvice = async (): Promise<void> => {
-    for (const line of (await firstContext?.advice()) ?? []) printNote(line)
+    for (const line of (await firstContext?.connectionAdvice()) ?? []) printNote(line)
   }
 
   const installingNics = new Set<string>()
@@ -112,7 +112,7 @@ async function serve(path: string, options: ServeOptions, context: Context): Pro
       questions &&
       (({ card, address, text }, withdrawn, answer) =>
         questions.ask(formatMachineLine(card, address, text), withdrawn, answer)),
-    onMember: (member) => firstContext?.hear(member),
+    onMember: (member) => firstContext?.onMemberSeen(member),
     onWhole: () =>
       void printAdvice().then(() => printNote('Press Ctrl-C unless you have more machines to install.')),
   })

@@ -52,9 +52,9 @@ async function createUsbInstaller(
   { wipe, overwrite, json }: StickOptions,
   context: Context,
 ): Promise<void> {
-  const { io, printNote, end } = context
+  const { io, printNote, setExitCode: end } = context
   const output = resolve(stick)
-  const signal = io.leaving()
+  const signal = io.stopSignal()
 
   const bytes = await makeStick(resolve(path), {
     output,

@@ -17,7 +17,7 @@ const nodeCommandSpec = (
   ...texts,
   args: { node: NODE_ARG_HELP },
   flags,
-  waits: true,
+  retriesWhenBusy: true,
   command: ([node = '']) => ({ verb, node }),
 })
 
@@ -87,7 +87,7 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
     flags: REMOVAL_FLAGS,
     question: (old, successor) => `${old} leaves the cluster permanently, and ${successor} takes its name.`,
     departure: 'replace',
-    waits: true,
+    retriesWhenBusy: true,
     command: ([old = '', successor = '']) => ({ verb: 'replace', old, new: successor }),
   },
 }

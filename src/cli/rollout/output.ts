@@ -58,7 +58,7 @@ async function printRunOutput(
   for (const name of names.length > 0 ? names : memberNames) {
     const machine = await fetchOutput(name, client)
     machines.push(machine)
-    if ('error' in machine) context.end(EXIT.failed)
+    if ('error' in machine) context.setExitCode(EXIT.failed)
     if (!options.json) context.printData(formatOutput(machine, context).join('\n'))
   }
 

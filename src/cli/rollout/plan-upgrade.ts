@@ -14,7 +14,7 @@ export interface PlannedUpgrade extends Omit<ImageArguments, 'images'> {
   readonly target: Pick<OsRelease, 'version' | 'images'>
   readonly policy: RolloutPolicy
   /** The latest OS rollout when the upgrade was planned. */
-  readonly latest: StatusRollout | null
+  readonly latestRollout: StatusRollout | null
 }
 
 export async function planUpgrade(
@@ -28,7 +28,7 @@ export async function planUpgrade(
   const status = await context.connect(options).status()
   const order = upgradeOrder(status, policy)
   const target = { version: options.named ?? source ?? files[0]?.file.name ?? null, images }
-  return { order, target, policy, latest: osRolloutOf(status), source, signature, files }
+  return { order, target, policy, latestRollout: osRolloutOf(status), source, signature, files }
 }
 
 /** For --with-config, attaches the cloud-config to each file and prints the changes before the upload. */

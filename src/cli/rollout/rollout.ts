@@ -147,7 +147,7 @@ async function printRolloutStatus(options: StatusOptions, context: Context): Pro
 
 const ROLLOUT_VIEW: WatchedPart = {
   text: (document, { terminal }) => rolloutText(document, terminal),
-  lasting: ({ rollout, act: lock }) => ({ rollout, act: lock?.attempt }),
+  comparableState: ({ rollout, act: lock }) => ({ rollout, act: lock?.attempt }),
   isOver,
 }
 
@@ -158,7 +158,7 @@ const withOsRollout = (document: StatusDocument, isOs: boolean): StatusDocument 
 
 const OS_ROLLOUT_VIEW: WatchedPart = {
   text: (document, context) => ROLLOUT_VIEW.text(withOsRollout(document, true), context),
-  lasting: (document) => ROLLOUT_VIEW.lasting(withOsRollout(document, true)),
+  comparableState: (document) => ROLLOUT_VIEW.comparableState(withOsRollout(document, true)),
   isOver: (document) => isOver(withOsRollout(document, true)),
 }
 

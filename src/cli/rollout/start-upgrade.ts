@@ -24,7 +24,7 @@ export async function startUpgrade(
   options: StartOptions,
   context: Context,
 ): Promise<UpgradeResult> {
-  const { target, policy, latest } = planned
+  const { target, policy, latestRollout: latest } = planned
   const basis = { osRollout: latest?.number ?? 0 }
 
   try {
@@ -60,7 +60,7 @@ async function checkRepeatedUpgrade(
   const historyReply = await askDaemon(() => context.connect(options).pastUpgrades())
   if (historyReply.kind === 'cannot-tell') throw historyReply.error
   if (historyReply.kind === 'too-old') {
-    if (planned.latest !== null) {
+    if (planned.latestRollout !== null) {
       context.printNote('The daemon is too old to tell whether this image has failed before.')
     }
     return null
@@ -84,7 +84,7 @@ export async function dryRun(
   options: StartOptions,
   context: Context,
 ): Promise<UpgradeResult> {
-  const { order, target, policy, latest } = planned
+  const { order, target, policy, latestRollout: latest } = planned
   const isResolved = target.images.length > 0
   const repeatResult = isResolved ? await checkRepeatedUpgrade(planned, options, context) : null
   if (repeatResult !== null) return repeatResult
@@ -106,7 +106,7 @@ export async function dryRun(
 }
 
 export async function untilUpgraded(
-  { target, latest }: PlannedUpgrade,
+  { target, latestRollout: latest }: PlannedUpgrade,
   hasStarted: boolean,
   options: WaitOptions,
   context: Context,

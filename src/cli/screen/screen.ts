@@ -34,7 +34,7 @@ export function addScreen(program: Command, context: Context): void {
 }
 
 async function updateLoop(file: string, client: DaemonClient, { io }: Context): Promise<void> {
-  const stopSignal = io.leaving()
+  const stopSignal = io.stopSignal()
   let displayedText = ''
   for (;;) {
     const [links, muster] = await Promise.all([

@@ -53,7 +53,7 @@ export function addContext(program: Command, context: Context): Command {
 }
 
 function listContexts({ json }: JsonOption, { io, terminal, print, printJson, printNote }: Context): void {
-  const { current, all: contexts, faulty: invalidEntries } = readContexts(existingContextsPath(io))
+  const { current, all: contexts, invalidEntries } = readContexts(existingContextsPath(io))
   for (const { message } of invalidEntries.values()) printNote(plain(message))
 
   const entries = [...contexts].map(([name, site]) => ({ name, isCurrent: name === current, ...site }))
@@ -97,14 +97,14 @@ async function useContext(name: string | null, { json }: JsonOption, context: Co
 
 async function removeContext(name: string, { json }: JsonOption, context: Context): Promise<void> {
   await changeContexts(contextsPath(context.io), (sites) => {
-    if (!sites.faulty.has(name)) requireContext(name, sites)
+    if (!sites.invalidEntries.has(name)) requireContext(name, sites)
     return { sites: new Map([[name, null]]), ...(sites.current === name ? { current: null } : {}) }
   })
   if (json) context.printJson({ ok: true })
   else context.print(plain(`${name} is no longer in the list`))
 }
 
-function requireContext(name: string, { all: contexts, faulty: invalidEntries }: ClusterContexts): void {
+function requireContext(name: string, { all: contexts, invalidEntries }: ClusterContexts): void {
   if (contexts.has(name)) return
   const hint = contexts.size === 0 ? 'there are none yet' : nearest(name, [...contexts.keys()], 'clusters')
   throw (

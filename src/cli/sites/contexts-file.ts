@@ -122,7 +122,7 @@ export interface ClusterContexts {
   readonly current: string | null
   readonly all: ReadonlyMap<string, ClusterContext>
   /** The errors of invalid entries. These entries are left out of `all`, so the other clusters remain usable. */
-  readonly faulty: ReadonlyMap<string, UsageError>
+  readonly invalidEntries: ReadonlyMap<string, UsageError>
 }
 
 /**
@@ -146,22 +146,17 @@ interface ParsedFile {
   readonly document: Document
   readonly current: string | null
   readonly sites: ReadonlyMap<string, z.infer<typeof siteSchema>>
-  readonly faulty: ClusterContexts['faulty']
+  readonly invalidEntries: ClusterContexts['invalidEntries']
 }
 
-function toClusterContexts({
-  document,
-  current,
-  sites,
-  faulty: invalidEntries,
-}: ParsedFile): ClusterContexts {
+function toClusterContexts({ document, current, sites, invalidEntries }: ParsedFile): ClusterContexts {
   const entries = entriesOf(document)
   const contexts = [...sites].map(([name, site]) => {
     const sharedIndex = sharedIndexIn(addressListOf(entries.get(name), document))
     const addresses = site.addresses.filter((_, index) => index !== sharedIndex)
     return [name, { ...site, addresses, shared: site.addresses[sharedIndex] ?? null }] as const
   })
-  return { current, all: new Map(contexts), faulty: invalidEntries }
+  return { current, all: new Map(contexts), invalidEntries }
 }
 
 function addressListOf(entry: YAMLMap | undefined, document: Document): YAMLSeq | null {
@@ -236,7 +231,7 @@ function parseContextsFile(path: string): ParsedFile {
       sites.set(name, site.data)
     }
   }
-  return { document, current: file.data.current, sites, faulty: invalidEntries }
+  return { document, current: file.data.current, sites, invalidEntries }
 }
 
 /** How many YAML nesting levels are checked for duplicate keys. This covers every level of a valid contexts.yaml. */

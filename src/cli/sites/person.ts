@@ -8,9 +8,9 @@ import { contextsPath } from './contexts-path.ts'
 
 export interface Person {
   /** The account that invoked sudo, doas or pkexec, or null if none of them was used. */
-  readonly behindSudo: Account | null
+  readonly sudoAccount: Account | null
   /** The path of the user's contexts.yaml. Generated keys are stored in the same directory. */
-  readonly contexts: string
+  readonly contextsPath: string
 }
 
 interface Account {
@@ -24,7 +24,7 @@ export async function personOf({ env }: Pick<Io, 'env'>): Promise<Person> {
   const invokingUser = process.getuid?.() === 0 ? env.SUDO_USER || env.DOAS_USER || env.PKEXEC_UID : undefined
   const behindSudo = invokingUser ? await lookUpAccount(invokingUser) : null
   const userEnv = behindSudo === null ? env : { ...env, HOME: behindSudo.home }
-  return { behindSudo, contexts: contextsPath({ env: userEnv }) }
+  return { sudoAccount: behindSudo, contextsPath: contextsPath({ env: userEnv }) }
 }
 
 /** Looks up an account with getent, which also covers directory services such as LDAP. */
@@ -35,7 +35,7 @@ async function lookUpAccount(nameOrUid: string): Promise<Account | null> {
 }
 
 /** Transfers ownership of a file to the user who invoked sudo. */
-export function giveTo({ behindSudo }: Person, path: string): void {
+export function giveTo({ sudoAccount: behindSudo }: Person, path: string): void {
   if (behindSudo !== null) lchownSync(path, behindSudo.uid, behindSudo.gid)
 }
 
@@ -54,7 +54,7 @@ export async function changeContextsOf(
   user: Person,
   change: (sites: ClusterContexts) => ContextsChange,
 ): Promise<void> {
-  makeFolderFor(user, dirname(user.contexts))
-  await changeContexts(user.contexts, change)
-  giveTo(user, realpathSync(user.contexts))
+  makeFolderFor(user, dirname(user.contextsPath))
+  await changeContexts(user.contextsPath, change)
+  giveTo(user, realpathSync(user.contextsPath))
 }

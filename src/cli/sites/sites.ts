@@ -101,7 +101,7 @@ async function printSites({ json, watch, maxOffline }: SitesOptions, context: Co
   }
 
   const { io, print, printJson, terminal } = context
-  const stopSignal = io.leaving()
+  const stopSignal = io.stopSignal()
   const show = watch && io.stdout.isTTY === true ? redrawing(context) : print
 
   do {
@@ -142,7 +142,7 @@ export async function summarizeSites(
   warn: (text: string) => void,
   outbound: Variables,
 ): Promise<SiteSummary[]> {
-  const { all: contexts, faulty: invalidEntries } = readContexts(path)
+  const { all: contexts, invalidEntries } = readContexts(path)
   const contextUpdates: LearntContext[] = []
   const queue = [...contexts]
   const readKey = keyReader(outbound)

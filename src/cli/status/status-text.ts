@@ -34,14 +34,14 @@ import { type Terminal, wrapped } from '../terminal/terminal.ts'
 export interface StatusExtras {
   readonly health: ClusterHealth | null
   /** True if the status comes from a remote cluster instead of the local daemon. */
-  readonly isElsewhere: boolean
+  readonly isRemote: boolean
 }
 
 export function statusText(
   status: StatusDocument,
   now: Date,
   terminal: Terminal,
-  { health, isElsewhere: isRemote }: StatusExtras = { health: null, isElsewhere: false },
+  { health, isRemote }: StatusExtras = { health: null, isRemote: false },
 ): string {
   const { width } = terminal
   const blocks = [

@@ -85,6 +85,6 @@ async function printStatus(options: StatusOptions, context: Context): Promise<vo
   if (json) return context.printJson(document)
 
   const health = plainly(await client.health().catch(() => null))
-  const extras = { health, isElsewhere: context.cluster() !== null }
+  const extras = { health, isRemote: context.cluster() !== null }
   context.print(statusText(plainly(document), context.io.now(), context.terminal, extras))
 }

@@ -18,7 +18,7 @@ export interface WatchedPart {
   /**
    * Returns the data to compare between polls to detect a change. It must exclude elapsed times, which always change.
    */
-  lasting(status: StatusDocument): unknown
+  comparableState(status: StatusDocument): unknown
   isOver(status: StatusDocument): boolean
 }
 
@@ -33,7 +33,7 @@ export async function watch(
   context: Context,
   view: WatchedPart,
 ): Promise<StatusDocument | null> {
-  const stopSignal = context.io.leaving()
+  const stopSignal = context.io.stopSignal()
   const show = context.io.stdout.isTTY === true ? redraw(context, view) : printChanges(context, view)
   let lastError: DaemonAway | null = null
   let hasAnswered = false
@@ -86,7 +86,7 @@ function printChanges(context: Context, view: WatchedPart): ResultPrinter {
   let lastState: string | null = null
   return (result) => {
     // Compare errors by their hints, because a message can contain an age.
-    const state = result instanceof Error ? result.hint : JSON.stringify(view.lasting(result))
+    const state = result instanceof Error ? result.hint : JSON.stringify(view.comparableState(result))
     if (state === lastState) return
     const separator = lastState === null ? '' : '\n'
     lastState = state
@@ -103,8 +103,8 @@ export const withoutAges = (status: StatusDocument): unknown => ({
 
 const FULL_STATUS_VIEW: WatchedPart = {
   text: (status, { io, terminal, cluster }) =>
-    statusText(status, io.now(), terminal, { health: null, isElsewhere: cluster() !== null }),
-  lasting: withoutAges,
+    statusText(status, io.now(), terminal, { health: null, isRemote: cluster() !== null }),
+  comparableState: withoutAges,
   isOver: () => false,
 }
 

@@ -12,9 +12,9 @@ export interface FullScreen {
 
 export interface KeyListener {
   /** Called with a key name such as `up`, `return` or `ctrl-c`, or with the typed character. */
-  pressed(key: string): void
+  onKey(key: string): void
   /** Called when the screen needs redrawing, after a resize or a suspension. */
-  changed(): void
+  onRedraw(): void
 }
 
 /** The escape sequence that switches to the alternate screen and hides the cursor. */
@@ -40,7 +40,7 @@ class TerminalScreen implements FullScreen {
   #isActive = false
   #isClosed = false
 
-  constructor({ pressed, changed }: KeyListener, isDumb: boolean) {
+  constructor({ onKey: pressed, onRedraw: changed }: KeyListener, isDumb: boolean) {
     this.#onKey = pressed
     this.#onRedraw = changed
     this.#isDumb = isDumb

@@ -27,7 +27,7 @@ export interface Io {
    * Returns a signal that is aborted by Ctrl-C or when stdout closes. A second Ctrl-C at least a second later
    * terminates the process.
    */
-  readonly leaving: () => AbortSignal
+  readonly stopSignal: () => AbortSignal
   /** Handles SIGINT, SIGTERM and SIGHUP instead of exiting. Returns a function that removes the handler. */
   readonly onSignal: (listener: (name: NodeJS.Signals) => void) => () => void
   readonly openFullScreen: (listener: KeyListener, isDumb: boolean) => Promise<FullScreen>
@@ -56,7 +56,7 @@ export function processIo(): Io {
     env: process.env,
     now: () => new Date(),
     timeout: (ms) => AbortSignal.timeout(ms),
-    leaving() {
+    stopSignal() {
       const interrupt = new AbortController()
       let interruptedAt = 0
       const removeHandler = this.onSignal((name) => {

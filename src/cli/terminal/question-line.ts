@@ -14,9 +14,9 @@ interface QueuedPrompt {
 }
 
 interface ActivePrompt {
-  readonly waiting: QueuedPrompt
+  readonly queued: QueuedPrompt
   readonly editor: Interface
-  readonly since: number
+  readonly displayedAt: number
 }
 
 interface Keyboard {
@@ -61,7 +61,7 @@ export class QuestionLine {
 
     withdrawn.addEventListener('abort', () => {
       this.#queue.delete(queued)
-      if (this.#active?.waiting !== queued) return
+      if (this.#active?.queued !== queued) return
       this.#erase()
       this.#showNext()
     })
@@ -69,11 +69,11 @@ export class QuestionLine {
   }
 
   /** Prints above the current prompt. `print` must write complete lines. */
-  above(print: () => void): void {
+  printAbove(print: () => void): void {
     this.#erase()
     print()
     if (this.#active !== null) {
-      this.#keyboard.output.write(this.#active.waiting.prompt + this.#active.editor.line)
+      this.#keyboard.output.write(this.#active.queued.prompt + this.#active.editor.line)
     }
   }
 
@@ -101,7 +101,7 @@ export class QuestionLine {
 
     const { input, output, interrupt, now } = this.#keyboard
     const editor = createInterface({ input, output, terminal: true, prompt: queued.prompt, historySize: 0 })
-    const active = { waiting: queued, editor, since: now() }
+    const active = { queued, editor, displayedAt: now() }
     this.#active = active
 
     editor.on('SIGINT', interrupt)
@@ -119,9 +119,9 @@ export class QuestionLine {
     if (this.#active !== active) return
 
     const { output, now } = this.#keyboard
-    const isUnread = now() - active.since < MIN_READ_DURATION_MS
+    const isUnread = now() - active.displayedAt < MIN_READ_DURATION_MS
     if (!isUnread && (isYes(line) || /^(no?)?$/i.test(line))) {
-      this.#answer(active.waiting, isYes(line))
+      this.#answer(active.queued, isYes(line))
       return
     }
     output.write(isUnread ? 'This question is new: read it, and answer again.\n' : 'Type y or n.\n')

@@ -11,7 +11,7 @@ export interface Terminal {
   readonly good: Style
   readonly warn: Style
   readonly bad: Style
-  readonly chosen: Style
+  readonly selected: Style
   /** The width in columns. It is infinite if the output is not a terminal, so that scripts get unwrapped lines. */
   readonly width: number
 }
@@ -34,7 +34,7 @@ export function terminalOf(output: Output, env: Io['env']): Terminal {
     good: style('green'),
     warn: style('yellow'),
     bad: style('red'),
-    chosen: style('inverse'),
+    selected: style('inverse'),
     width:
       isTerminal && output.columns !== undefined && output.columns > 0
         ? Math.max(MIN_WIDTH, output.columns)

@@ -24,9 +24,9 @@ export const INITIAL_STATE: TopState = {
 }
 
 export interface ScrollRange {
-  readonly listed: readonly StatusNode[]
-  readonly page: number
-  readonly beyond: number
+  readonly listedNodes: readonly StatusNode[]
+  readonly pageRows: number
+  readonly maxScroll: number
 }
 
 /** A key name such as `up` or `return`, or a typed character. */
@@ -78,7 +78,7 @@ export function stateAfterKey(state: TopState, key: KeyName, range: ScrollRange)
   if (state.isTyping) return editFilter(state, key)
   if (QUIT_KEYS.includes(key)) return null
 
-  const move = MOVE_BY_KEY[key]?.(Math.max(1, range.page - 1))
+  const move = MOVE_BY_KEY[key]?.(Math.max(1, range.pageRows - 1))
   if (move !== undefined) return moveBy(state, move, range)
   if (state.view === 'cluster' && key === '/') return { ...state, isTyping: true }
   if (BACK_KEYS.includes(key)) return goBack(state)
@@ -90,7 +90,7 @@ export function stateAfterKey(state: TopState, key: KeyName, range: ScrollRange)
   const nextState = { ...state, view: view === state.view ? 'cluster' : view, scroll: 0 }
   if (state.view !== 'cluster') return nextState
   // Remember the machine by ID, so that it stays selected when the list changes.
-  const machine = chosenOf(state, range.listed)?.id
+  const machine = chosenOf(state, range.listedNodes)?.id
   if (machine !== undefined) return { ...nextState, machine }
   return view === 'machine' || view === 'log' ? state : nextState
 }
@@ -108,11 +108,7 @@ function goBack(state: TopState): TopState {
   return state.view === 'cluster' ? { ...state, filter: '' } : { ...state, view: 'cluster', scroll: 0 }
 }
 
-function moveBy(
-  state: TopState,
-  offset: number,
-  { listed: listedNodes, beyond: maxScroll }: ScrollRange,
-): TopState {
+function moveBy(state: TopState, offset: number, { listedNodes, maxScroll }: ScrollRange): TopState {
   if (state.view !== 'cluster') {
     const isFromEnd = state.view === 'log'
     return { ...state, scroll: clamp(state.scroll + (isFromEnd ? -offset : offset), maxScroll) }

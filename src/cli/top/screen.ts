@@ -45,7 +45,7 @@ export function scrollRange(data: TopData, state: TopState, size: ScreenSize): S
   const pageRows = Math.max(1, size.rows - 3)
   const maxScroll =
     state.view === 'cluster' ? 0 : Math.max(0, detailPageLines(data, state, size).length - pageRows)
-  return { listed: filterNodes(data, state, size.terminal), page: pageRows, beyond: maxScroll }
+  return { listedNodes: filterNodes(data, state, size.terminal), pageRows, maxScroll }
 }
 
 function footer({ daemonError }: TopData, state: TopState, terminal: Terminal): string {
@@ -75,7 +75,7 @@ function clusterLines(data: TopData, state: TopState, size: ScreenSize): string[
   const totalRows = size.rows - 1
   const summary = wrapped(
     '',
-    `${clusterWords(status, terminal)}; ${selfWords(status, terminal, data.isElsewhere)}`,
+    `${clusterWords(status, terminal)}; ${selfWords(status, terminal, data.isRemote)}`,
     terminal.width,
   )
   const machines = machineLines(data, state, terminal)
@@ -169,7 +169,7 @@ const MACHINE_TABLE_HEADER = [
 
 function machineCells(
   node: StatusNode,
-  { status, rates, isElsewhere }: TopData,
+  { status, rates, isRemote: isElsewhere }: TopData,
   terminal: Terminal,
 ): string[] {
   const rate = rates.get(node.id)
@@ -219,7 +219,7 @@ function linesAroundSelection(
   )
   const visible = lines.slice(firstIndex, firstIndex + availableRows).map((line, offset) => {
     const isSelected = firstIndex + offset === selectedIndex
-    return isSelected ? terminal.chosen(`> ${line}`) : `  ${line}`
+    return isSelected ? terminal.selected(`> ${line}`) : `  ${line}`
   })
 
   const filterNote = state.filter === '' ? '' : `  (only with "${state.filter}")`
@@ -251,7 +251,7 @@ function entryText({ at, text, by }: HistoryEntry, terminal: Terminal): string {
 function pageLines(data: TopData, state: TopState, size: ScreenSize): string[] {
   const { terminal } = size
   const lines = detailPageLines(data, state, size)
-  const { page: pageRows, beyond: maxScroll } = scrollRange(data, state, size)
+  const { pageRows, maxScroll } = scrollRange(data, state, size)
   const scroll = Math.min(state.scroll, maxScroll)
   const firstIndex = state.view === 'log' ? Math.max(0, lines.length - pageRows - scroll) : scroll
 
@@ -313,7 +313,7 @@ function machineDetails(data: TopData, state: TopState, now: Date, terminal: Ter
 
   const items: (readonly [string, string | null])[] = [
     ['id', node.id],
-    ['role', [node.role, nodeMarks(status, node, data.isElsewhere)].filter((word) => word !== '').join(', ')],
+    ['role', [node.role, nodeMarks(status, node, data.isRemote)].filter((word) => word !== '').join(', ')],
     ['stage', stageText(node)],
     ['seen', seenWords(node, terminal)],
     ['path', pathText(node)],

@@ -72,7 +72,7 @@ class TopSession {
     this.#data = {
       status: plainly(status),
       health: null,
-      isElsewhere: cluster() !== null,
+      isRemote: cluster() !== null,
       daemonError: null,
       history: [],
       traffic: [],
@@ -83,10 +83,10 @@ class TopSession {
 
   async run(): Promise<void> {
     const quit = new AbortController()
-    const stopSignal = AbortSignal.any([this.#io.leaving(), quit.signal])
+    const stopSignal = AbortSignal.any([this.#io.stopSignal(), quit.signal])
     const screen = await this.#io.openFullScreen(
       {
-        pressed: (key) => {
+        onKey: (key) => {
           const nextState = stateAfterKey(
             this.#state,
             key,
@@ -97,7 +97,7 @@ class TopSession {
           this.#followLog()
           this.#redraw()
         },
-        changed: () => this.#redraw(),
+        onRedraw: () => this.#redraw(),
       },
       this.#isDumb,
     )

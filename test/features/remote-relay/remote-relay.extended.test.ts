@@ -73,7 +73,10 @@ async function setUp(limits: Partial<Limits> = {}) {
   const file = join(directory, 'shop.yaml')
   const muster = { token: encodeToken(TOKEN), operators: [me.id], remote: { rendezvous: [address] } }
   writeFileSync(file, `#cloud-config\nmuster: ${JSON.stringify(muster)}\n`, { mode: 0o600 })
-  const [person, access] = [{ behindSudo: null, contexts }, accessOf(readDiskConfig(file, false, {}).config)]
+  const [person, access] = [
+    { sudoAccount: null, contextsPath: contexts },
+    accessOf(readDiskConfig(file, false, {}).config),
+  ]
   await saveRelayedContext(person, access)
   const token = new TokenHistory(TOKEN, deriveKeys(TOKEN).networkId, directory)
   const credentials = await readOperatorKey(me.file).credentials()
@@ -418,9 +421,16 @@ it.each([
     expect(await serving.start()).toContain('muster --cluster shop status')
     for (let i = 0; i < count; i++) {
       const { id } = await newIdentity()
-      serving.hear({ id, name: `rack-${i}`, role: 'server', address: '', ip: '', isInstalledHere: true })
+      serving.onMemberSeen({
+        id,
+        name: `rack-${i}`,
+        role: 'server',
+        address: '',
+        ip: '',
+        isInstalledHere: true,
+      })
     }
-    await serving.advice()
+    await serving.connectionAdvice()
     await startServer()
     expect(await status()).toMatchObject(result)
   },

@@ -28,7 +28,7 @@ function laptop() {
   const questions = new Questions(({ text }, withdrawn, answer) => line.ask(text, withdrawn, answer))
   return {
     interrupt,
-    print: (text: string) => line.above(() => output.write(`${text}\n`)),
+    print: (text: string) => line.printAbove(() => output.write(`${text}\n`)),
     answerTo: (question: Question) => questions.answerTo(question, now),
     async type(keys: string, afterMs = 2_000) {
       now += afterMs

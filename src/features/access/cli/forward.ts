@@ -76,7 +76,7 @@ async function runForward(
   const trialSocket = await openTunnel()
   trialSocket.destroy()
 
-  const interruptSignal = context.io.leaving()
+  const interruptSignal = context.io.stopSignal()
   const sockets = new Set<Socket>()
   const server = createServer({ allowHalfOpen: true }, async (localSocket) => {
     sockets.add(localSocket.on('error', () => undefined).once('close', () => sockets.delete(localSocket)))

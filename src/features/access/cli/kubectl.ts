@@ -64,7 +64,7 @@ async function runKubectl(args: readonly string[], context: Context): Promise<vo
 
     // Plugins such as `kubectl ns` write to the kubeconfig too.
     if ((await readFile(env.KUBECONFIG, 'utf8')) !== kubeconfig) throw kubeconfigChangeError()
-    context.end(exitCode ?? EXIT.failed)
+    context.setExitCode(exitCode ?? EXIT.failed)
   } finally {
     await rm(directory, { recursive: true, force: true })
   }

@@ -86,7 +86,7 @@ async function showEvents(options: EventsOptions, context: Context): Promise<voi
   }
 
   const client = context.connect(options)
-  const interruptSignal = io.leaving()
+  const interruptSignal = io.stopSignal()
   const printEvent = (event: ClusterEvent): void =>
     print(json ? jsonText(event, 0) : formatEvent(event, terminal))
   const eventsById = new Map<string, ClusterEvent>()

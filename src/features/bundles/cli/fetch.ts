@@ -91,7 +91,7 @@ async function download(
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
 
   const partialPath = `${file}.part`
-  const interrupted = io.leaving()
+  const interrupted = io.stopSignal()
   try {
     const { mode } = await stat(answer.path)
     await pipeline(createReadStream(answer.path), createWriteStream(partialPath, { mode }), {

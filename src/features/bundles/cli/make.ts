@@ -76,12 +76,12 @@ export function addBundleMake(bundle: Command, context: Context): void {
 }
 
 async function make(files: readonly string[], options: Options, context: Context): Promise<void> {
-  const { io, printNote, terminal, end } = context
+  const { io, printNote, terminal, setExitCode: end } = context
   const config = readConfig({ files, env: io.env, flags: {}, isForOthers: true })
   const { network } = config.settings
   const origin = originOptionsOf(config)
   const architectures = architecturesIn(options)
-  const interrupted = io.leaving()
+  const interrupted = io.stopSignal()
 
   if (options.k3s && config.settings.cluster.distribution !== 'k3s') {
     throw new UsageError(

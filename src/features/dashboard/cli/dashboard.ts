@@ -60,7 +60,7 @@ async function serveDashboard(
 ): Promise<void> {
   const { io, print, printNote } = context
   const port = parsePort(options)
-  const interruptSignal = io.leaving()
+  const interruptSignal = io.stopSignal()
   const isClusterNamed =
     (cluster ?? options.socket ?? (io.env.MUSTER_CLUSTER || io.env.MUSTER_SOCKET || undefined)) !== undefined
   const contextCount = isClusterNamed ? 0 : readContexts(contextsPath(io)).all.size

@@ -84,8 +84,11 @@ function localDiskPaths(): DiskPlaces {
       )
 }
 
-async function check({ json }: JsonOption, { io, print, printJson, end }: Context): Promise<void> {
-  const result = await checkDisk(localDiskPaths(), io.leaving())
+async function check(
+  { json }: JsonOption,
+  { io, print, printJson, setExitCode: end }: Context,
+): Promise<void> {
+  const result = await checkDisk(localDiskPaths(), io.stopSignal())
   const { isProtected, recoveryKey, keepers: unlockServers } = result
   if (!isProtected || unlockServers.length === 0 || unlockServers.some(({ fault: error }) => error !== null))
     end(EXIT.failed)

@@ -288,7 +288,7 @@ class FleetRun {
     }
 
     if (this.#options.json) this.#context.printJson(result)
-    this.#context.end(exitCode)
+    this.#context.setExitCode(exitCode)
   }
 
   #reports(): SiteReport[] {

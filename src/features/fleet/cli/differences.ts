@@ -213,14 +213,14 @@ export const compareImage: Compare = async ({ image, window, options: fleetOptio
     throw new CliError('MUSTER_E_REFUSED', rolloutOutcome(status, 'os').text, hint, { needsRetry: true })
   }
 
-  const { release: target, files: files } = image
+  const { release: target, files } = image
   const policy = { ...DEFAULT_POLICY, window, acceptDowntime: options.acceptDowntime === true }
   const latestRollout = osRolloutOf(status)
   const plannedUpgrade: PlannedUpgrade = {
     target,
     policy,
-    files: files,
-    latest: latestRollout,
+    files,
+    latestRollout,
     order: [],
     source: null,
     signature: null,

@@ -57,7 +57,7 @@ export async function initFolder(folder: string, options: JsonOption, context: C
   }
 
   const contextsPath = existingContextsPath(context.io)
-  const { all: validContexts, faulty: invalidContexts } = readContexts(contextsPath)
+  const { all: validContexts, invalidEntries: invalidContexts } = readContexts(contextsPath)
   const connections = new Connections(context)
   const files = new FolderFiles()
 

@@ -41,7 +41,7 @@ export async function raiseLevels(
 ): Promise<void> {
   const { io } = context
   if (options.why !== undefined) validateReason(options.why)
-  const { all: validContexts, faulty: invalidContexts } = readContexts(existingContextsPath(io))
+  const { all: validContexts, invalidEntries: invalidContexts } = readContexts(existingContextsPath(io))
   const connections = new Connections(context)
   const limit = limitConcurrency(READS_MAX)
 

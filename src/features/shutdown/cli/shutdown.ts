@@ -99,7 +99,7 @@ async function shutDown(options: Options, context: Context): Promise<void> {
   const staying = stayingLines(lastProgress)
   if (options.json) context.printJson({ ok: staying.length === 0, ...lastProgress })
   else context.print([...staying, ...unreachableLines(lastProgress), POWER_ON_HINT].map(plain).join('\n'))
-  if (staying.length > 0) context.end(1)
+  if (staying.length > 0) context.setExitCode(1)
 }
 
 const POWER_ON_HINT = 'to start the cluster again, power its machines on in any order'

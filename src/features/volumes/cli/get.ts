@@ -55,7 +55,7 @@ export function addVolumeGet(volume: Command, context: Context): void {
       const at = options.at === undefined ? null : parseTime(options.at, context.io.now())
       const output = resolve(options.output ?? (basename(join('/', path)) || basename(claim)))
 
-      const signal = context.io.leaving()
+      const signal = context.io.stopSignal()
       const lines = context
         .connect(options)
         .routes(VOLUME_ROUTES)
