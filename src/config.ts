@@ -83,7 +83,7 @@ export interface ConfigInputs {
 export interface ClusterFiles extends Pick<NodeConfig, 'omittedKeys' | 'manifests' | 'advice' | 'ignored'> {
   readonly cluster: ClusterSettings
   /** The network token, or null if the configuration files contain none. */
-  readonly token: Pick<NodeConfig, 'token' | 'formerTokens'> | null
+  readonly token: Pick<NodeConfig, 'token' | 'truncatedTokens'> | null
 }
 
 /** Reads the cluster-wide settings for a running cluster. The files do not need a token. */
@@ -96,8 +96,8 @@ export function readClusterFiles(
   const cluster = config.token === null ? config.cluster : config.settings.cluster
   const advice = [...config.advice, ...decryptedSettingsAdvice(cluster)]
   if (config.token === null) return { ...config, advice }
-  const { token, formerTokens, omittedKeys, manifests, ignored } = config
-  return { cluster, token: { token, formerTokens }, omittedKeys, manifests, advice, ignored }
+  const { token, truncatedTokens: formerTokens, omittedKeys, manifests, ignored } = config
+  return { cluster, token: { token, truncatedTokens: formerTokens }, omittedKeys, manifests, advice, ignored }
 }
 
 export const readConfig = (inputs: ConfigInputs): NodeConfig => readConfiguration(inputs, true)
@@ -138,7 +138,7 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
   const settingsInputs = {
     muster,
     kairos,
-    text,
+    tokenText: text,
     token,
     errors,
     bootstrapErrors,
@@ -146,7 +146,7 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
     warnings,
     advice,
     localManifests,
-    inImage,
+    filesInImage: inImage,
   }
 
   const settings = skipsToken ? null : readSettings(settingsInputs)
@@ -181,7 +181,7 @@ function readConfiguration(inputs: ConfigInputs, needsToken: boolean): NodeConfi
     .concat(settings.pin === null ? bootstrapErrors : otherProviderErrors)
   return {
     token: token.token,
-    formerTokens: token.former,
+    truncatedTokens: token.truncatedTokens,
     settings,
     ...host,
     optionalFiles,
@@ -225,12 +225,12 @@ function readSources(
 
   const blocks = documents.flatMap((document) => readMusterBlock(document, errors) ?? [])
   const muster = mergeBlocks(blocks, hasUnreadableFiles, errors)
-  const hasTokenFile = hasTokenFileInEnv || muster.isNamed('token_file')
-  const isNamed = (key: string): boolean => muster.isNamed(key) || (key === 'token' && hasTokenFile)
+  const hasTokenFile = hasTokenFileInEnv || muster.isSet('token_file')
+  const isNamed = (key: string): boolean => muster.isSet(key) || (key === 'token' && hasTokenFile)
   const kairos = readKairosBlocks(documents, isNamed, errors)
 
   const hasToken =
-    isNamed('token') || kairos.draft.token !== null || kairos.meant('p2p.network_token') !== null
+    isNamed('token') || kairos.draft.token !== null || kairos.misspellingOf('p2p.network_token') !== null
   return { documents, blocks, muster, kairos, hasToken }
 }
 
@@ -265,7 +265,7 @@ const incompleteLists = (errors: readonly ConfigIssue[]): SettingName[] =>
  * returns the configuration with that token, so that this machine stays in its cluster.
  */
 export function asBootstrapped(config: NodeConfig, networkId: string | null): NodeConfig {
-  const token = config.formerTokens.find((candidate) => deriveKeys(candidate).networkId === networkId)
+  const token = config.truncatedTokens.find((candidate) => deriveKeys(candidate).networkId === networkId)
   if (token === undefined) return config
   return { ...config, token, settings: { ...config.settings, networkId: deriveKeys(token).networkId } }
 }
@@ -322,14 +322,14 @@ function findTokenText(
   }
 
   const isAlreadyReported =
-    muster.mayBeSet('token') || muster.mayBeSet('token_file') || kairos.isFaulty('p2p.network_token')
+    muster.mayBeSet('token') || muster.mayBeSet('token_file') || kairos.hasError('p2p.network_token')
   if (!isAlreadyReported) errors.push(missingTokenError(documents, kairos))
   return null
 }
 
 /** Builds the error for a missing token, pointing to where the user probably meant to set it. */
 function missingTokenError(documents: readonly ConfigDocument[], kairos: KairosReading): ConfigIssue {
-  const mistypedKey = kairos.meant('p2p.network_token')
+  const mistypedKey = kairos.misspellingOf('p2p.network_token')
   if (mistypedKey !== null) {
     return {
       ...mistypedKey,

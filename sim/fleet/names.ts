@@ -65,7 +65,13 @@ function mistype(name: string, random: Random): string {
 }
 
 function isAccepted(text: string): boolean {
-  const file = parseFleetFile({ file: 'fleet.yaml', text, isFound: false, isPublic: false, brokenLine: null })
+  const file = parseFleetFile({
+    file: 'fleet.yaml',
+    text,
+    isDiscovered: false,
+    isWorldReadable: false,
+    brokenLine: null,
+  })
   const refusal = new ConfigError([{ ...file.document.locationOf([]), message: 'refused', hint: '' }])
   const reader = { file, configError: () => refusal }
   try {

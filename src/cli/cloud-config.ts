@@ -33,7 +33,7 @@ export function addCloudConfig(program: Command, context: Context): void {
 
       const machine = {
         root: '/',
-        takesLastNetwork: lastNetwork,
+        usePreviousNetwork: lastNetwork,
         interfaces: (await readLinks()).filter(({ kind }) => kind === null),
         isKnown: () => existsSync(join(findStateDirectory(context), 'identity')),
       }

@@ -14,7 +14,7 @@ export interface NodeConfig extends HostSettings {
    * Truncated forms of the configured network token. Earlier releases truncated line-wrapped tokens by mistake, so an
    * existing cluster may use one of these forms.
    */
-  readonly formerTokens: readonly Token[]
+  readonly truncatedTokens: readonly Token[]
   readonly settings: Settings
   readonly warnings: readonly HostProblem[]
   /** Warnings about cluster-wide settings. The CLI shows them, but the daemon does not. */

@@ -4,7 +4,7 @@ import type { NodeConfig } from '../../config.ts'
 import { deriveKeys } from '../../core/base/token.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 
-export type FileToken = Pick<NodeConfig, 'token' | 'formerTokens'>
+export type FileToken = Pick<NodeConfig, 'token' | 'truncatedTokens'>
 
 /**
  * Detects a token that belongs to a different cluster, by comparing the network name, the network ID and the pinned
@@ -12,7 +12,7 @@ export type FileToken = Pick<NodeConfig, 'token' | 'formerTokens'>
  * @returns a description of the token's cluster, or null if no mismatch was found
  */
 export function foreignCluster(
-  { token, formerTokens }: FileToken,
+  { token, truncatedTokens: formerTokens }: FileToken,
   cluster: StatusDocument['cluster'],
 ): string | null {
   if (token.network !== cluster.network) return token.network

@@ -84,7 +84,10 @@ export function addImageBuild(image: Command, context: Context): void {
 async function buildImage(file: string, options: BuildOptions, context: Context): Promise<void> {
   const { env } = context.io
   const diskConfig = readDiskConfig(file, options.oneMachine === true, env)
-  const disk = { ...diskConfig, others: diskConfig.others.filter((key) => !RECIPE_KEYS.includes(key)) }
+  const disk = {
+    ...diskConfig,
+    otherTopKeys: diskConfig.otherTopKeys.filter((key) => !RECIPE_KEYS.includes(key)),
+  }
   const { config } = disk
   const recipe = readSystemRecipe(file)
   const issues: ConfigIssue[] = [...disk.machineErrors]

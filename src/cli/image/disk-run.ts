@@ -108,7 +108,7 @@ export class DiskRun {
     system: string,
     { text, arch, shouldOverwrite: replaces, recovery, customize }: DiskSpec,
   ): Promise<MadeDisk> {
-    const { config, blocks, others, files, oemFiles, manifests, checkManifests } = this.#disk
+    const { config, blocks, otherTopKeys: others, files, oemFiles, manifests, checkManifests } = this.#disk
     const diskImage = await makeDisk(system, {
       output: this.output,
       replaces,
@@ -195,7 +195,7 @@ export class DiskRun {
     const { config, review } = this.#disk
     if ([...config.os.registries.values()].some(({ passwords }) => passwords?.current != null)) return true
 
-    const cloudConfigText = JSON.stringify(review.written).replaceAll(/lock.passwd|NOPASSWD/g, '')
+    const cloudConfigText = JSON.stringify(review.rawValues).replaceAll(/lock.passwd|NOPASSWD/g, '')
     return /passw|PRIVATE KEY/i.test(cloudConfigText)
   }
 

@@ -35,7 +35,7 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
   try {
     const file = await copyCloudConfig(disk, workDirectory)
     const issues: ConfigIssue[] = []
-    const { config, written } = readMachineFile(file, issues)
+    const { config, rawValues: written } = readMachineFile(file, issues)
     if (issues.length > 0) {
       throw new ConfigError(issues.map((issue) => ({ ...issue, file: `the cloud-config in ${name}` })))
     }
@@ -52,7 +52,7 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
     const exposure = config.disk_encryption === undefined ? null : exposureOf(config)
     if (exposure !== null) throw new DiskError('MUSTER_E_DISK_FILE', exposure, EXPOSURE_HINT)
 
-    const { token, formerTokens } = readConfig({
+    const { token, truncatedTokens: formerTokens } = readConfig({
       files: [file],
       env: {},
       flags: {},
@@ -63,7 +63,7 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
       ...system,
       config,
       token,
-      formerTokens,
+      truncatedTokens: formerTokens,
       async *read() {
         yield* system.read()
         yield trailerOf(written)

@@ -106,7 +106,7 @@ async function fetchClusterId(options: PinOptions, token: Token, context: Contex
   const { cluster } = await context.connect(options).status()
   // Check that the token belongs to the daemon's network. Ignore which cluster ID the token is pinned to, because the
   // caller checks that and reports a more specific error.
-  const foreignClusterName = foreignCluster({ token: { ...token, pin: null }, formerTokens: [] }, cluster)
+  const foreignClusterName = foreignCluster({ token: { ...token, pin: null }, truncatedTokens: [] }, cluster)
   if (foreignClusterName !== null) {
     throw new CliError(
       'MUSTER_E_PINNED',

@@ -127,7 +127,13 @@ function parseSettingsText(text: string, currentSettings: ClusterSettings): Pars
 
   // The text has no file of its own. Give it a made-up path in the current directory, so that relative paths in the
   // settings are resolved from that directory.
-  const source = { file: resolve('settings.yaml'), text, isFound: false, isPublic: false, brokenLine: null }
+  const source = {
+    file: resolve('settings.yaml'),
+    text,
+    isDiscovered: false,
+    isWorldReadable: false,
+    brokenLine: null,
+  }
   const document = ConfigDocument.parse(source, ['muster'], errors)
   if (document === null) return { cluster: null, manifests: [], errors, advice }
 
@@ -135,7 +141,7 @@ function parseSettingsText(text: string, currentSettings: ClusterSettings): Pars
   const block = readMusterBlock(document, errors)
   const muster = mergeBlocks(block === null ? [] : [block], false, errors)
   for (const key of musterKeys()) {
-    const error = muster.isNamed(key) && !isClusterKey(key) ? localKeyError(key) : null
+    const error = muster.isSet(key) && !isClusterKey(key) ? localKeyError(key) : null
     if (error !== null) errors.push({ ...error, ...muster.locationOf(key) })
   }
 

@@ -44,7 +44,7 @@ export function ignoredKeys(muster: MergedConfig, kairos: KairosReading): string
 
   const keyLocations: [string, ConfigLocation][] = [
     ...musterKeys().map((key): [string, ConfigLocation] => [key, muster.locationOf(key)]),
-    ...KAIROS_TABLE.flatMap(({ key, becomes }): [string, ConfigLocation][] =>
+    ...KAIROS_TABLE.flatMap(({ key, musterKey: becomes }): [string, ConfigLocation][] =>
       becomes === null ? [] : [[becomes, kairos.locationOf(key)]],
     ),
   ]

@@ -35,7 +35,7 @@ export function readK0s(
   const errorCountBefore = errors.length
 
   for (const [key, reason] of Object.entries(K3S_ONLY_KEYS)) {
-    if (!muster.isNamed(`distribution.${key}`)) continue
+    if (!muster.isSet(`distribution.${key}`)) continue
     errors.push({
       ...muster.locationOf(`distribution.${key}`),
       key: `muster.distribution.${key}`,

@@ -91,11 +91,11 @@ export function checkArguments(
 ): void {
   const locationsFor = (musterKey: string, kairosKey: string): ArgumentLocations => ({
     argument: (index) =>
-      muster.isNamed(`${musterKey}.args`)
+      muster.isSet(`${musterKey}.args`)
         ? muster.locationOf(`${musterKey}.args.${index}`)
         : kairos.locationOf(`${kairosKey}.args`),
     variable: (name) =>
-      muster.isNamed(`${musterKey}.env`)
+      muster.isSet(`${musterKey}.env`)
         ? muster.locationOf(`${musterKey}.env.${name}`)
         : kairos.locationOf(`${kairosKey}.env`),
   })

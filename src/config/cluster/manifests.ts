@@ -254,7 +254,7 @@ export const manifestName = (name: string): string =>
 function readManifestFile(
   file: string,
   location: ConfigLocation,
-  { bootstrapErrors: errors, inImage }: KubernetesInputs,
+  { bootstrapErrors: errors, filesInImage: inImage }: KubernetesInputs,
 ): ManifestBytes | null {
   if (inImage !== undefined && isAbsolute(file)) {
     const bytes = inImage.get(file)
@@ -288,5 +288,5 @@ export interface KubernetesInputs extends SectionInputs {
   /** Collects the manifests that are inline in the configuration or in local files. */
   readonly localManifests: LocalManifest[]
   /** When a disk image is built: the contents of the manifest files inside the OS image, by absolute path. */
-  readonly inImage?: ReadonlyMap<string, Uint8Array> | undefined
+  readonly filesInImage?: ReadonlyMap<string, Uint8Array> | undefined
 }

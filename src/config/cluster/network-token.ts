@@ -34,7 +34,7 @@ export interface ConfiguredToken {
    * The truncated tokens that earlier releases read from a line-wrapped EdgeVPN token. Existing clusters may use them.
    * Release 0536c11 read only the first line, and 3613af61 dropped the end of a quoted-printable token.
    */
-  readonly former: readonly Token[]
+  readonly truncatedTokens: readonly Token[]
 }
 
 /** The example tokens in the documentation use the SHA-256 hash of this text as their secret. */
@@ -74,7 +74,7 @@ export function readTokenFile(
     return null
   }
 
-  if (source.isPublic) warnings.push(worldReadableWarning(file))
+  if (source.isWorldReadable) warnings.push(worldReadableWarning(file))
   const line = source.text.split('\n').indexOf(text.split('\n')[0] ?? '') + 1
   return { text, location: { file, line, key: null }, isKairos: false }
 }
@@ -142,7 +142,7 @@ function readMusterToken(
         NEW_TOKEN_HINT,
       )
     }
-    return { token, isForeign: false, former: [] }
+    return { token, isForeign: false, truncatedTokens: [] }
   } catch (error) {
     if (!(error instanceof TokenError)) throw error
     if (LONG_BASE64.test(text)) {
@@ -210,5 +210,9 @@ function convertEdgevpnToken(
   const truncatedTokens = [rawText.split('\n')[0]?.trim() ?? '', tokenAsWritten(rawText)]
     .flatMap((part) => readEdgevpnToken(part) ?? [])
     .filter(({ material }) => !isDeepStrictEqual(material, edgevpnToken.material))
-  return { token: deriveToken(edgevpnToken), isForeign: true, former: truncatedTokens.map(deriveToken) }
+  return {
+    token: deriveToken(edgevpnToken),
+    isForeign: true,
+    truncatedTokens: truncatedTokens.map(deriveToken),
+  }
 }

@@ -27,7 +27,7 @@ import { readSharedAddress } from './shared-address.ts'
 const FREE_RANGE_HINT = 'use a private range that none of your networks uses, such as 10.86.0.0/16'
 
 export interface SettingsInputs extends KubernetesInputs {
-  readonly text: TokenText | null
+  readonly tokenText: TokenText | null
   readonly token: ConfiguredToken | null
 }
 
@@ -217,7 +217,7 @@ function warnIgnoredK3sKeys({ kairos, warnings }: KubernetesInputs, kind: Distri
 
 /** Returns how many machines form the cluster: from the token, else from `muster.expect`, else from Kairos' keys. */
 function readExpectedMachineCount(inputs: SettingsInputs): number | null {
-  const { muster, kairos, text: tokenText, token, errors, warnings } = inputs
+  const { muster, kairos, tokenText, token, errors, warnings } = inputs
   const configuredCount = muster.values.expect
   const fromKairos = kairos.draft.expect
   if (tokenText === null || token === null) return null
@@ -275,7 +275,7 @@ function readExpectedMachineCount(inputs: SettingsInputs): number | null {
  * Rejects a `p2p.network_id` that differs from the network name in the token, because the user probably wants a
  * separate cluster but would join the token's cluster.
  */
-function checkNetworkId({ kairos, text: tokenText, token, errors }: SettingsInputs): void {
+function checkNetworkId({ kairos, tokenText, token, errors }: SettingsInputs): void {
   const networkId = kairos.draft.networkId
   if (tokenText?.isKairos !== true || token === null || token.isForeign || networkId === null) return
   if (networkId === token.token.network) return

@@ -6,10 +6,10 @@ import type { MergedConfig } from '../merging/merged-config.ts'
 
 export function unsetSettings(muster: MergedConfig, kairos: KairosReading): SettingName[] {
   const keysSetByKairos = new Set(
-    KAIROS_TABLE.flatMap(({ key, becomes }) =>
+    KAIROS_TABLE.flatMap(({ key, musterKey: becomes }) =>
       becomes === null || kairos.locationOf(key).file === null ? [] : [becomes],
     ),
   )
-  const isSet = (key: string): boolean => muster.isNamed(key) || keysSetByKairos.has(key)
+  const isSet = (key: string): boolean => muster.isSet(key) || keysSetByKairos.has(key)
   return settingsWhere(({ keys }) => !keys.some(isSet))
 }

@@ -20,7 +20,7 @@ interface DiskConfig {
   /** The `muster:` block and the Kairos blocks that configure the cluster. */
   readonly blocks: CloudConfig
   /** The top-level keys other than `muster:` and the Kairos blocks. */
-  readonly others: readonly string[]
+  readonly otherTopKeys: readonly string[]
   /** Errors in the cloud-config's OS settings, such as unknown keys. They apply only to muster's own Debian image. */
   readonly machineErrors: readonly ConfigIssue[]
   /** The parsed machine settings, which netplan and cloud-init validate later. */
@@ -101,9 +101,9 @@ export function readDiskConfig(
     text,
     oemFiles,
     blocks: Object.fromEntries(CLUSTER_BLOCKS.map((key) => [key, document.block(key, [])])),
-    others: document.topKeys().filter((key) => !clusterBlockNames.includes(key)),
+    otherTopKeys: document.topKeys().filter((key) => !clusterBlockNames.includes(key)),
     files: uncopiedFiles.map(({ file }) => file),
-    manifests: uncopiedFiles.filter(({ at: keyPath }) => isManifest(keyPath)).map(({ file }) => file),
+    manifests: uncopiedFiles.filter(({ keyPath }) => isManifest(keyPath)).map(({ file }) => file),
     checkManifests: (filesInImage) =>
       readConfigWithFiles(filesInImage).advice.filter(({ message }) =>
         config.advice.every((warning) => warning.message !== message),
@@ -135,16 +135,16 @@ function collectOemFiles(
   const registryFiles = takeRegistryFiles(originalText, referencedFiles, config.os.registries)
   const manifests = takeManifests(registryFiles.text, config.manifests)
 
-  const isCopiedManifest = ({ at: keyPath }: NamedFile): boolean =>
-    isManifest(keyPath) && manifests.taken.some((index) => index === keyPath[3])
+  const isCopiedManifest = ({ keyPath }: NamedFile): boolean =>
+    isManifest(keyPath) && manifests.copiedIndexes.some((index) => index === keyPath[3])
 
   const remainingFiles = referencedFiles.filter(
-    (reference) => !registryFiles.taken.includes(reference) && !isCopiedManifest(reference),
+    (reference) => !registryFiles.copiedReferences.includes(reference) && !isCopiedManifest(reference),
   )
 
   // With disk encryption, the other files go into /oem too, because the OS image is not encrypted.
   const isEncrypted = review.config.disk_encryption !== undefined
-  const secretFiles = remainingFiles.filter(({ at: keyPath }) => isEncrypted && !isTokenFile(keyPath))
+  const secretFiles = remainingFiles.filter(({ keyPath }) => isEncrypted && !isTokenFile(keyPath))
   const oemFiles = new Map([
     ...manifests.files,
     ...registryFiles.files,
@@ -164,7 +164,7 @@ function checkUncopiedFiles(
   document: ConfigDocument,
   errors: ConfigIssue[],
 ): void {
-  for (const { at: keyPath, file } of uncopiedFiles) {
+  for (const { keyPath, file } of uncopiedFiles) {
     if (!isTokenFile(keyPath) && isAbsolute(file)) continue
     errors.push({
       ...document.locationOf(keyPath),
@@ -204,7 +204,7 @@ export function filesIn(
     const expandedChild = keyPath.at(-1) === 'manifests' ? manifestEntry(child) : child
     const path = [...keyPath, key]
     if (typeof expandedChild === 'string' && fileKey.test(String(key))) {
-      return [{ at: path, file: expandedChild }]
+      return [{ keyPath: path, file: expandedChild }]
     }
     return filesIn(expandedChild, path, fileKey)
   })

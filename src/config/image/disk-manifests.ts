@@ -17,7 +17,7 @@ interface ExtractedManifests {
   /** The contents of the manifests, by path relative to /oem. */
   readonly files: ReadonlyMap<string, string>
   /** The positions in the `distribution.manifests` list of the files that are copied into the disk image. */
-  readonly taken: readonly number[]
+  readonly copiedIndexes: readonly number[]
 }
 
 /** Rewrites manifest entries with relative paths, and leaves the rest of the YAML text unchanged. */
@@ -52,5 +52,5 @@ export function takeManifests(originalText: string, manifests: readonly LocalMan
     copiedIndexes.push(index)
   }
 
-  return { text, files, taken: copiedIndexes }
+  return { text, files, copiedIndexes }
 }

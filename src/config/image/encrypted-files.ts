@@ -7,7 +7,7 @@ import { besideFile, readConfigFile } from '../reading/config-files.ts'
 
 /** A file that the configuration refers to, and the path of the key that names it. */
 export interface NamedFile {
-  readonly at: readonly PropertyKey[]
+  readonly keyPath: readonly PropertyKey[]
   readonly file: string
 }
 
@@ -25,7 +25,7 @@ export function takeSecretFiles(
   errors: ConfigIssue[],
 ): Map<string, string> {
   const files = new Map<string, string>()
-  for (const { at: keyPath, file } of references) {
+  for (const { keyPath, file } of references) {
     const location = document.locationOf(keyPath)
     if (isAbsolute(file) && keyPath.at(-1) === 'ca_file') continue
     if (isAbsolute(file) || FORBIDDEN_PATH.test(normalize(file))) {

@@ -9,7 +9,7 @@ interface ExtractedRegistryFiles {
   readonly text: string
   /** The contents of the files, by path relative to /oem. */
   readonly files: ReadonlyMap<string, string>
-  readonly taken: readonly NamedFile[]
+  readonly copiedReferences: readonly NamedFile[]
 }
 
 /**
@@ -27,17 +27,17 @@ export function takeRegistryFiles(
   let text = originalText
 
   for (const reference of references.filter(
-    ({ at: keyPath, file }) => isRegistryFile(keyPath) && !isAbsolute(file),
+    ({ keyPath, file }) => isRegistryFile(keyPath) && !isAbsolute(file),
   )) {
-    const index = Number(reference.at[3])
+    const index = Number(reference.keyPath[3])
     const entry = [...registries][index]
     if (entry === undefined) continue
 
     const [host, settings] = entry
     const { caFile } = settings
-    const isPassword = reference.at[4] === 'password_file'
+    const isPassword = reference.keyPath[4] === 'password_file'
     const content = isPassword ? buildPasswordFile(host, settings) : caFile && readFileSync(caFile, 'utf8')
-    const node = parseDocument(text, { uniqueKeys: false }).getIn(reference.at, true)
+    const node = parseDocument(text, { uniqueKeys: false }).getIn(reference.keyPath, true)
     if (content == null || !isScalar(node) || node.range == null) continue
 
     const name = `registries/${index + 1}.${isPassword ? 'password' : 'pem'}`
@@ -47,7 +47,7 @@ export function takeRegistryFiles(
     copiedReferences.push(reference)
   }
 
-  return { text, files, taken: copiedReferences }
+  return { text, files, copiedReferences }
 }
 
 function buildPasswordFile(host: string, { username, passwords }: RegistrySettings): string | undefined {

@@ -31,8 +31,8 @@ type RoleSelector = (k3s: KairosK3s) => KairosArguments | null
 
 export const argumentsEntry = (key: string, musterKey: string, selectRole: RoleSelector): KairosEntry => ({
   key,
-  becomes: musterKey,
-  isIdle: ({ k3s }) => selectRole(k3s) === null,
+  musterKey,
+  isInactive: ({ k3s }) => selectRole(k3s) === null,
   validate: (value) => {
     if (!Array.isArray(value) || !value.every(isScalar)) {
       return `must be a list of arguments, not ${shown(value)}`
@@ -48,7 +48,7 @@ export const argumentsEntry = (key: string, musterKey: string, selectRole: RoleS
       (datastore ? externalDbError(datastore) : null)
     )
   },
-  take: (value, { k3s }, warn) => {
+  apply: (value, { k3s }, warn) => {
     const args = Array.isArray(value) ? (splitArguments(value) ?? []) : []
     const { kept: userArgs, mine: reservedFlags } = splitReservedFlags(args)
     const target = selectRole(k3s)
@@ -123,8 +123,8 @@ function setExternalDb(value: string, key: string, k3s: KairosK3s): void {
 
 export const environmentEntry = (key: string, musterKey: string, selectRole: RoleSelector): KairosEntry => ({
   key,
-  becomes: musterKey,
-  isIdle: ({ k3s }) => selectRole(k3s) === null,
+  musterKey,
+  isInactive: ({ k3s }) => selectRole(k3s) === null,
   validate: (value) => {
     if (!isRecord(value) || !Object.values(value).every((item) => item === null || isScalar(item))) {
       return `must be a map of strings, not ${shown(value)}`
@@ -140,7 +140,7 @@ export const environmentEntry = (key: string, musterKey: string, selectRole: Rol
     const datastore = variables.K3S_DATASTORE_ENDPOINT
     return datastore ? externalDbError(datastore) : null
   },
-  take: (value, { k3s }, warn) => {
+  apply: (value, { k3s }, warn) => {
     const target = selectRole(k3s)
     if (target === null || typeof value !== 'object' || value === null) return
 

@@ -26,10 +26,10 @@ export interface KairosReading {
   /** The Kairos keys that are set to a value other than false or empty. */
   readonly providedKeys: readonly string[]
   locationOf(key: string): ConfigLocation
-  isFaulty(key: string): boolean
+  hasError(key: string): boolean
   hasWarning(key: string): boolean
   /** Returns the location of an unknown key that is probably a misspelling of `key`. */
-  meant(key: string): ConfigLocation | null
+  misspellingOf(key: string): ConfigLocation | null
 }
 
 /**
@@ -67,9 +67,9 @@ export function readKairosBlocks(
           warn(location, 'config.ignored', `${name} is not a Kairos key and is ignored`, hint)
         },
       )
-      collector.section(document.block(block, errors), [block])
-      if (collector.passedOver > 0) {
-        const message = `has ${collector.passedOver} more keys that are not Kairos keys`
+      collector.collectSection(document.block(block, errors), [block])
+      if (collector.unreportedCount > 0) {
+        const message = `has ${collector.unreportedCount} more keys that are not Kairos keys`
         warn(
           document.locationOf([block]),
           'config.ignored',
@@ -82,13 +82,13 @@ export function readKairosBlocks(
 
   const draft = emptyDraft()
   for (const entry of KAIROS_TABLE) {
-    const { key, becomes: musterKey } = entry
+    const { key, musterKey } = entry
     const provided = providedValues.get(key)
     if (provided === undefined && !(hasP2p && key.startsWith('p2p.'))) continue
     if (musterKey !== null && isSetInMuster(musterKey)) continue
 
     const location = provided?.location ?? { file: null, line: null, key }
-    if (entry.isIdle?.(draft)) {
+    if (entry.isInactive?.(draft)) {
       if (!isEmptyOrFalse(provided?.value)) {
         warn(location, 'config.ignored', 'is ignored, as in Kairos', 'set k3s-agent.enabled to true')
       }
@@ -103,7 +103,7 @@ export function readKairosBlocks(
     }
 
     const value = isSet && message === null ? provided.value : undefined
-    entry.take(value, draft, (code, text, hint) => warn(location, code, text, hint))
+    entry.apply(value, draft, (code, text, hint) => warn(location, code, text, hint))
   }
 
   raiseExpectToMasterCount(draft, providedValues)
@@ -117,11 +117,11 @@ export function readKairosBlocks(
     ),
     locationOf,
     hasWarning: (key) => warnedLocations.has(locationText(locationOf(key))),
-    isFaulty: (key) =>
+    hasError: (key) =>
       errors
         .slice(errorCountBefore)
         .some((error) => error.key !== null && `${key}.`.startsWith(`${error.key}.`)),
-    meant: (key) => unknownKeys.find(({ meant }) => meant === key)?.place ?? null,
+    misspellingOf: (key) => unknownKeys.find(({ meant }) => meant === key)?.place ?? null,
   }
 }
 
@@ -159,7 +159,7 @@ class KairosKeyCollector {
   readonly #errors: ConfigIssue[]
   readonly #onUnknownKey: (location: ConfigLocation, name: string, suggestion: Suggestion) => void
   #reportedCount = 0
-  passedOver = 0
+  unreportedCount = 0
 
   constructor(
     document: ConfigDocument,
@@ -173,7 +173,7 @@ class KairosKeyCollector {
     this.#onUnknownKey = onUnknownKey
   }
 
-  section(data: unknown, path: readonly string[]): void {
+  collectSection(data: unknown, path: readonly string[]): void {
     if (data === undefined || data === null) return
     const location = this.#document.locationOf(path)
     if (typeof data !== 'object' || Array.isArray(data)) {
@@ -200,9 +200,9 @@ class KairosKeyCollector {
         location,
       })
     } else if (KAIROS_TABLE.some((candidate) => candidate.key.startsWith(`${key}.`))) {
-      this.section(value, path)
+      this.collectSection(value, path)
     } else if (this.#reportedCount === REPORTED_KEYS_MAX) {
-      this.passedOver += 1
+      this.unreportedCount += 1
     } else {
       this.#reportedCount += 1
       // An unknown key is not an error, because Kairos ignores unknown keys and its files must also work with muster.

@@ -45,10 +45,10 @@ function entry<T>(
 ): KairosEntry {
   return {
     key,
-    becomes: musterKey,
+    musterKey,
     validate: (value) =>
       schema.safeParse(value).success ? null : `must be ${expectedType}, not ${shown(value)}`,
-    take: (value, draft, warn) =>
+    apply: (value, draft, warn) =>
       apply(value === undefined ? undefined : schema.safeParse(value).data, draft, warn),
   }
 }
@@ -221,10 +221,10 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   }),
   {
     key: 'p2p.auto.ha.external_db',
-    becomes: 'distribution.external_db',
+    musterKey: 'distribution.external_db',
     validate: (value) =>
       typeof value === 'string' ? externalDbError(value) : 'must be the URL of a datastore',
-    take: (value, draft) => {
+    apply: (value, draft) => {
       if (typeof value === 'string' && value !== '') draft.k3s.externalDb = value
     },
   },

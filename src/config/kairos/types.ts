@@ -57,10 +57,10 @@ export type Warn = (code: ProblemCode, message: string, hint: string) => void
 export interface KairosEntry {
   readonly key: string
   /** The equivalent key under `muster:`, which takes precedence over this Kairos key. */
-  readonly becomes: string | null
+  readonly musterKey: string | null
   /** Whether this Kairos key has no effect, as with `k3s-agent.args` while `k3s-agent.enabled` is false. */
-  isIdle?(draft: KairosDraft): boolean
+  isInactive?(draft: KairosDraft): boolean
   validate(value: unknown): string | null
   /** Translates the Kairos key's value to muster settings in `draft`. `value` is undefined if the key is not set. */
-  take(value: unknown, draft: KairosDraft, warn: Warn): void
+  apply(value: unknown, draft: KairosDraft, warn: Warn): void
 }

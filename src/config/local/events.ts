@@ -121,6 +121,6 @@ function readSigningKey(keyFile: string, { muster, errors, warnings }: SectionIn
     return null
   }
 
-  if (source.isPublic) warnings.push(readableSecretWarning(file, 'the key that signs events'))
+  if (source.isWorldReadable) warnings.push(readableSecretWarning(file, 'the key that signs events'))
   return new Secret(key)
 }

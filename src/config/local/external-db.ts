@@ -64,7 +64,7 @@ function readUrlFile(
     return null
   }
 
-  if (source.isPublic) warnings.push(worldReadableWarning(file))
+  if (source.isWorldReadable) warnings.push(worldReadableWarning(file))
   return new Secret(url)
 }
 

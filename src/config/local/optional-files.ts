@@ -65,7 +65,7 @@ export class OptionalFiles {
   }
 
   /** Describes all unusable files in one problem, so that they cause one alert. */
-  unusable(): HostProblem | null {
+  unusableFilesProblem(): HostProblem | null {
     const messages = this.#files.flatMap(({ purpose, findings }) =>
       findings.errors.map((error) => `${describeError(error)}, and muster needs the file ${purpose}`),
     )
@@ -80,7 +80,7 @@ export class OptionalFiles {
   }
 
   problems(): HostProblem[] {
-    const unusable = this.unusable()
+    const unusable = this.unusableFilesProblem()
     return unusable === null ? this.warnings() : [unusable, ...this.warnings()]
   }
 }

@@ -65,7 +65,7 @@ export function readPasswords(
     passwords = new Map([['', new Secret(password)]])
   }
 
-  if (source.isPublic) warnings.push(readableSecretWarning(file, 'the password of a registry'))
+  if (source.isWorldReadable) warnings.push(readableSecretWarning(file, 'the password of a registry'))
   return passwords
 }
 

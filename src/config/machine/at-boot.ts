@@ -44,7 +44,7 @@ export interface Machine {
   /** Whether muster has run on this machine before, so that a cluster may already know its host name. */
   isKnown(): boolean
   /** If true, the network settings of the previous boot are used, because netplan rejected the current settings. */
-  readonly takesLastNetwork?: boolean | undefined
+  readonly usePreviousNetwork?: boolean | undefined
 }
 
 /** Applies the valid keys of the cloud-config, and returns the errors for the invalid keys. */
@@ -54,12 +54,10 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
   const isRecovery = existsSync(join(root, 'run/cos/recovery_mode'))
 
   unpackCarried(root)
-  const { config, written: rawValues } = readWithFallback(machine, errors)
+  const { config, rawValues } = readWithFallback(machine, errors)
   writePrivateYaml(
     join(root, LOGIN_BACKUP_PATH),
-    isEncrypted(root)
-      ? unencryptedLoginSettings({ config, written: rawValues })
-      : pickLoginSettings(rawValues),
+    isEncrypted(root) ? unencryptedLoginSettings({ config, rawValues }) : pickLoginSettings(rawValues),
   )
   writeNetwork(machine, config)
 
@@ -121,7 +119,7 @@ export function updateUnencryptedCopy(root: string): void {
   const errors: ConfigIssue[] = []
   const name = basename(CLOUD_CONFIG)
   const current = unencryptedLoginSettings(readMachineFile(join(root, CLOUD_CONFIG), errors))
-  const previous = errors.length > 0 && readMachineFile(join(unencryptedDirectory, name), []).written
+  const previous = errors.length > 0 && readMachineFile(join(unencryptedDirectory, name), []).rawValues
 
   for (const [file, text] of [
     [name, yamlFor({ users: [], ...previous, ...current })],
@@ -137,7 +135,7 @@ export function updateUnencryptedCopy(root: string): void {
  * Returns the login settings to store outside the encrypted partition. Clear-text passwords are left out, because
  * anyone who steals the disk could read them.
  */
-function unencryptedLoginSettings({ config: { users, chpasswd }, written: rawValues }: MachinePart): object {
+function unencryptedLoginSettings({ config: { users, chpasswd }, rawValues }: MachinePart): object {
   const accounts = users?.map(({ passwd, hashed_passwd, plain_text_passwd, ...user }) => ({
     ...user,
     hashed_passwd: passwordOf({ passwd, hashed_passwd })?.hashed_passwd,
@@ -154,10 +152,7 @@ export const applyNetwork = (machine: Machine): void =>
   writeNetwork(machine, readWithFallback(machine, []).config)
 
 /** Reads the cloud-config. Invalid login settings are replaced by those of the previous boot, to avoid a lockout. */
-function readWithFallback(
-  { root, takesLastNetwork: usePreviousNetwork }: Machine,
-  errors: ConfigIssue[],
-): MachinePart {
+function readWithFallback({ root, usePreviousNetwork }: Machine, errors: ConfigIssue[]): MachinePart {
   const current = readMachineFile(machineFileOf(root), errors)
   const previous = readMachineFile(join(root, LOGIN_BACKUP_PATH), [])
 
@@ -172,7 +167,7 @@ function readWithFallback(
 
   return {
     config: mergeWithPrevious(previous.config, current.config),
-    written: mergeWithPrevious(previous.written, current.written),
+    rawValues: mergeWithPrevious(previous.rawValues, current.rawValues),
   }
 }
 

@@ -201,7 +201,7 @@ function splitCloudConfig(root: string): { machine: string; rest: string } {
     MACHINE_KEYS.includes(key) ? 'machine' : 'rest',
   )
   const parts = {
-    machine: keysText(Object.fromEntries(machineKeys.map((key) => [key, document.texts(key, [])]))),
+    machine: keysText(Object.fromEntries(machineKeys.map((key) => [key, document.blockAsText(key, [])]))),
     rest: `#cloud-config\n${keysText(Object.fromEntries(otherKeys.map((key) => [key, document.block(key, errors)])))}`,
   }
   if (errors.length > 0) throw new ConfigError(errors)

@@ -40,7 +40,7 @@ const ACCOUNT_CREATION_COMMAND = /\b((user|group)add|add(user|group))\b/
  * @param root the image's root directory
  */
 export async function judge(
-  { document, config, written: rawValues, unread: ignoredKeys }: MachineReview,
+  { document, config, rawValues, ignoredKeys }: MachineReview,
   root: string,
 ): Promise<Pick<MachineReview, 'faults' | 'warnings'>> {
   const { network = {} } = config

@@ -160,7 +160,7 @@ export type MachineConfig = z.output<typeof machineSchema>
 export interface MachinePart {
   readonly config: MachineConfig
   /** The cloud-config's OS settings as the user wrote them, before parsing. */
-  readonly written: Readonly<Record<string, unknown>>
+  readonly rawValues: Readonly<Record<string, unknown>>
 }
 
 /** Lists the top-level keys that muster does not support, each with a hint if one is known. */
@@ -182,7 +182,7 @@ function findUnsupportedKeys(document: ConfigDocument): { key: string; fix: stri
 
 export function readMachineFile(path: string, errors: ConfigIssue[]): MachinePart {
   const document = ConfigDocument.read(path, errors)
-  return document === null ? { config: {}, written: {} } : readMachineConfig(document, errors)
+  return document === null ? { config: {}, rawValues: {} } : readMachineConfig(document, errors)
 }
 
 /**
@@ -202,14 +202,14 @@ function readMachineConfig(document: ConfigDocument, errors: ConfigIssue[]): Mac
 
   const rawValues = Object.fromEntries(
     Object.entries(MACHINE_KEY_SCHEMAS).flatMap(([key, schema]) => {
-      const value = document.texts(key, errors)
+      const value = document.blockAsText(key, errors)
       if (value == null) return []
       const issues = schema.safeParse(value).error?.issues ?? []
       errors.push(...issues.flatMap((issue) => errorsOf(issue, [key], document)))
       return issues.length === 0 ? [[key, value]] : []
     }),
   )
-  return { config: machineSchema.parse(rawValues), written: rawValues }
+  return { config: machineSchema.parse(rawValues), rawValues }
 }
 
 export interface MachineReview extends MachinePart {
@@ -217,7 +217,7 @@ export interface MachineReview extends MachinePart {
   readonly faults: ConfigIssue[]
   readonly warnings: ConfigIssue[]
   /** The top-level keys that muster ignores. They may or may not be valid cloud-init keys. */
-  readonly unread: readonly string[]
+  readonly ignoredKeys: readonly string[]
 }
 
 /** Validates the machine settings before a build. These checks are stricter than the checks at boot. */
@@ -230,7 +230,7 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
     (path, message, hint) =>
       void list.push({ ...document.locationOf(path), message, hint })
 
-  const { config, written: rawValues } = readMachineConfig(document, errors)
+  const { config, rawValues } = readMachineConfig(document, errors)
   const ignoredKeys = findUnsupportedKeys(document).flatMap(({ key, fix: hint }) =>
     hint === null ? key : [],
   )
@@ -255,7 +255,7 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   }
 
   if (
-    flag.safeParse(document.texts('disable_root', [])).data === true &&
+    flag.safeParse(document.blockAsText('disable_root', [])).data === true &&
     config.ssh_authorized_keys?.length
   ) {
     reportTo(errors)(
@@ -264,13 +264,13 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
       'give those keys to an account in `users:`',
     )
   }
-  if (document.topKeys().includes('disk_encryption') && document.texts('disk_encryption', []) == null) {
+  if (document.topKeys().includes('disk_encryption') && document.blockAsText('disk_encryption', []) == null) {
     reportTo(errors)(['disk_encryption'], 'is empty', 'write true or false')
   }
 
   checkPasswords(rawValues, reportTo(errors), reportTo(warnings))
   checkCommands(config, reportTo(errors), reportTo(warnings))
-  return { document, config, written: rawValues, faults: errors, warnings, unread: ignoredKeys }
+  return { document, config, rawValues, faults: errors, warnings, ignoredKeys }
 }
 
 /** Whether the configuration lets anyone log in, over SSH or at the console. */

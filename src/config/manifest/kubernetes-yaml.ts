@@ -182,7 +182,7 @@ function parseAndConvert(text: string, firstLine: number, file: string): ParseRe
       message: `${file} has ${what} at line ${lineAt(offset)}, ${effect}`,
       hint,
     }))
-    const keyWarnings = reader.overridden
+    const keyWarnings = reader.overriddenKeys
       .slice(0, WARNINGS_PER_KIND_MAX)
       .map((overriddenKey) => overriddenWarning(overriddenKey, file, lineOf(overriddenKey.offset)))
 

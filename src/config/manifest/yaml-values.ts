@@ -29,7 +29,7 @@ const offsetOf = (node: unknown): number => (isNode(node) ? (node.range?.[0] ?? 
 
 /** Converts one document that was parsed with the failsafe schema, in which every scalar is a string. */
 export class ValueReader {
-  readonly overridden: OverriddenKey[] = []
+  readonly overriddenKeys: OverriddenKey[] = []
   /** Each anchor's value, and the number of values in it. */
   readonly #anchors = new Map<string, { readonly value: unknown; readonly size: number }>()
   readonly #maps = new Map<Node, unknown>()
@@ -80,7 +80,7 @@ export class ValueReader {
         ? this.#readMergedEntries(pair)
         : [[this.#readKey(pair.key), this.read(pair.value)] as const]
       for (const [key, value] of newEntries) {
-        if (explicitKeys.has(key)) this.overridden.push({ key, offset: offsetOf(pair.key), isByMerge })
+        if (explicitKeys.has(key)) this.overriddenKeys.push({ key, offset: offsetOf(pair.key), isByMerge })
         if (!isByMerge) explicitKeys.add(key)
         entries.set(key, value)
       }

@@ -125,12 +125,12 @@ function readSource(
   errors: ConfigIssue[],
 ): ConfigFile | null {
   if (text !== undefined && !existsSync(file)) {
-    return { file, text, isFound, isPublic: false, brokenLine: null }
+    return { file, text, isDiscovered: isFound, isWorldReadable: false, brokenLine: null }
   }
 
   const source = readConfigFile(file, true, [], NOWHERE, MANIFEST_BYTES_MAX)
   return source !== null && hasOnlyObjects(source)
-    ? { ...source, isFound }
+    ? { ...source, isDiscovered: isFound }
     : readConfigFile(file, isFound, errors)
 }
 
@@ -154,7 +154,7 @@ function defaultSources(root: string): CandidateFile[] {
 export function checkTopKeys(document: ConfigDocument, errors: ConfigIssue[]): void {
   if (document.isCloudConfig) return
 
-  const { almostHeader } = document
+  const { misspelledHeaderLine: almostHeader } = document
   const headerNote = almostHeader === null ? '' : `, but line ${almostHeader} is spelled differently`
   const misplacedKeys = [...new Set(document.topKeys())].filter((key) => key !== 'muster')
   for (const key of misplacedKeys.slice(0, REPORTED_KEYS_MAX)) {

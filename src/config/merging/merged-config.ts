@@ -13,7 +13,7 @@ export interface MergedConfig {
   readonly values: MusterKeys
   locationOf(key: string): ConfigLocation
   /** Whether any file sets the key, even to an invalid value. */
-  isNamed(key: string): boolean
+  isSet(key: string): boolean
   /**
    * Whether the user may have tried to set the key, but it is invalid, misspelled or in an unreadable file. An error
    * has already been reported in those cases.
@@ -44,7 +44,7 @@ export function mergeBlocks(
     blocks.findLast(({ values }) => valueAt(values, key) !== undefined)
 
   const isInvalid = (key: string): boolean =>
-    blocks.some(({ faulty: invalidKeys }) =>
+    blocks.some(({ invalidKeys }) =>
       invalidKeys.some((path) => path === '' || path === key || key.startsWith(`${path}.`)),
     )
 
@@ -53,7 +53,7 @@ export function mergeBlocks(
   return {
     values: blocks.reduce<MusterKeys>((merged, { values }) => overlay(merged, values), {}),
     locationOf: (key) => lastBlockWith(key)?.locationOf(key) ?? NOWHERE,
-    isNamed: (key) => lastBlockWith(key) !== undefined || isInvalid(key),
+    isSet: (key) => lastBlockWith(key) !== undefined || isInvalid(key),
     mayBeSet: (key) => isPartial || isInvalid(key) || isMistyped(key),
   }
 }

@@ -10,7 +10,7 @@ export interface MusterBlock {
   readonly document: ConfigDocument
   readonly values: MusterKeys
   /** The paths of invalid keys under `muster:`. An empty string stands for the whole block. */
-  readonly faulty: readonly string[]
+  readonly invalidKeys: readonly string[]
   locationOf(key: string): ConfigLocation
 }
 
@@ -55,7 +55,7 @@ export function readMusterBlock(document: ConfigDocument, errors: ConfigIssue[])
   // The loop terminates, because each iteration removes at least one invalid key.
   for (;;) {
     const result = schema.safeParse(data)
-    if (result.success) return { document, values: result.data, faulty: invalidKeys, locationOf }
+    if (result.success) return { document, values: result.data, invalidKeys, locationOf }
     for (const issue of result.error.issues.filter(isDistinctIssue)) {
       errors.push(...toConfigIssues(issue, document))
       const paths = invalidPaths(issue)

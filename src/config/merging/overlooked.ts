@@ -6,7 +6,7 @@ import { type ConfigFile, defaultFiles, readConfigFile } from '../reading/config
 import { ConfigDocument, hasHeader, mentions } from '../reading/document.ts'
 
 export function overlookedFiles(root: string): ConfigIssue[] {
-  const { others: nonYamlFiles, cloud: cloudFiles } = defaultFiles(root)
+  const { nonYaml: nonYamlFiles, cloud: cloudFiles } = defaultFiles(root)
   const misnamedFiles = nonYamlFiles.filter((file) => mentions(readQuietly(file)?.text ?? '', ['muster']))
   return [
     ...misnamedFiles.map((file) => ({

@@ -37,8 +37,8 @@ export interface ConfigFile {
    * True if muster found the file by scanning a directory that other programs use too. Such a file may belong to
    * another program, so it is ignored unless it contains keys that muster reads.
    */
-  readonly isFound: boolean
-  readonly isPublic: boolean
+  readonly isDiscovered: boolean
+  readonly isWorldReadable: boolean
   /** The number of the first line that is neither UTF-8 nor UTF-16, or null. */
   readonly brokenLine: number | null
 }
@@ -51,7 +51,7 @@ export function defaultFiles(root: string): DefaultFiles {
   const path = ({ name }: Dirent): string => join(root, CONFIG_DIRECTORY, name)
   return {
     local: configEntries.filter(({ name }) => isYaml(name)).map(path),
-    others: configEntries.filter((entry) => entry.isFile() && !isYaml(entry.name)).map(path),
+    nonYaml: configEntries.filter((entry) => entry.isFile() && !isYaml(entry.name)).map(path),
     cloud: [...CLOUD_DIRECTORIES, dirname(KAIROS_CLOUD_CONFIG)].flatMap((directory) =>
       findYamlFiles(join(root, directory)),
     ),
@@ -65,7 +65,7 @@ export const besideFile = (file: string | null, configuredPath: string): string 
 interface DefaultFiles {
   readonly local: readonly string[]
   /** The files in /etc/muster that have no YAML extension. */
-  readonly others: readonly string[]
+  readonly nonYaml: readonly string[]
   readonly cloud: readonly string[]
 }
 
@@ -131,7 +131,13 @@ export function readConfigFile(
     errors.push(fileError(file, location, ...notText(bytes, brokenLine)))
     return null
   }
-  return { file, text: text ?? bytes.toString('latin1'), isFound, isPublic, brokenLine }
+  return {
+    file,
+    text: text ?? bytes.toString('latin1'),
+    isDiscovered: isFound,
+    isWorldReadable: isPublic,
+    brokenLine,
+  }
 }
 
 export function readBytes(

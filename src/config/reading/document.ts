@@ -32,19 +32,19 @@ export class ConfigDocument {
   readonly isCloudConfig: boolean
   readonly isPublic: boolean
   readonly isTemplate: boolean
-  readonly almostHeader: number | null
+  readonly misspelledHeaderLine: number | null
   readonly #document: Document
   readonly #lines: LineCounter
 
   private constructor(source: ConfigFile, isCloudConfig: boolean, document: Document, lines: LineCounter) {
     this.file = source.file
     this.isCloudConfig = isCloudConfig
-    this.isPublic = source.isPublic
+    this.isPublic = source.isWorldReadable
     this.isTemplate = isTemplate(source.text)
     const misspelledIndex = isCloudConfig
       ? -1
       : source.text.split('\n').findIndex((line) => MISSPELLED_HEADER.test(line))
-    this.almostHeader = misspelledIndex === -1 ? null : misspelledIndex + 1
+    this.misspelledHeaderLine = misspelledIndex === -1 ? null : misspelledIndex + 1
     this.#document = document
     this.#lines = lines
   }
@@ -66,7 +66,7 @@ export class ConfigDocument {
     formHint?: string,
   ): ConfigDocument | null {
     const isCloudConfig = hasHeader(source.text)
-    if (source.isFound && !(isCloudConfig && mentions(source.text, relevantKeys))) return null
+    if (source.isDiscovered && !(isCloudConfig && mentions(source.text, relevantKeys))) return null
 
     const refuse = (line: number | null, message: string, hint: string): null => {
       errors.push({ file: source.file, line, key: null, message, hint })
@@ -157,7 +157,7 @@ export class ConfigDocument {
   }
 
   /** Like `block()`, but returns numbers and booleans as their source text. */
-  texts(key: string, errors: ConfigIssue[]): unknown {
+  blockAsText(key: string, errors: ConfigIssue[]): unknown {
     if (this.block(key, errors) === undefined) return undefined
 
     const copy = this.#document.clone()

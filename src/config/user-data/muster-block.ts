@@ -49,7 +49,7 @@ export function checkMusterBlock(source: ConfigFile): string[] {
 /** Rejects references to local files, because the machines receive only the user data. */
 function localFileErrors(input: ConfigDocument): ConfigIssue[] {
   return filesIn(input.block('muster', []), ['muster'], /(^|_)file$|^checksum$/).flatMap(
-    ({ at: keyPath, file }) => {
+    ({ keyPath, file }) => {
       const hint = localFileHint(keyPath.at(-1), file)
       return hint === null
         ? []

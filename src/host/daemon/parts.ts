@@ -311,7 +311,7 @@ function carriedFileHooks({ config, core, features }: DaemonContext): CarriedCon
     },
     // An image that lacks a configured file must fall back, because it might be unable to pull its successor.
     check: () =>
-      config.optionalFiles.unusable()?.message ??
+      config.optionalFiles.unusableFilesProblem()?.message ??
       carriedError(
         '/',
         core.driver.status().nodes.filter(({ role, path }) => role !== 'pending' && path !== 'self'),

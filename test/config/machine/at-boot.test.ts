@@ -33,7 +33,7 @@ function boot(text: string | null, address = '52:54:00:00:00:02', isKnown = fals
     root: files.directory,
     interfaces: [{ name: 'wlp2s0', address }],
     isKnown: () => isKnown,
-    takesLastNetwork,
+    usePreviousNetwork: takesLastNetwork,
   })
 }
 const textOf = (name: string): string => readFileSync(files.path(name), 'utf8')

@@ -139,7 +139,7 @@ export function parseFleetFile(source: ConfigFile): FleetFile {
   // Read numbers as text, so that the site 012 and the version 1.10 keep their spelling.
   const entries = [...new Set(document?.topKeys())]
     .slice(0, REPORTED_KEYS_MAX)
-    .map((key) => [key, document?.texts(key, errors)] as const)
+    .map((key) => [key, document?.blockAsText(key, errors)] as const)
   if (document === null || errors.length > 0) throw new ConfigError(errors)
 
   const providedEntries = entries.filter(([key, value]) => value !== null || !NULLABLE_KEYS.includes(key))

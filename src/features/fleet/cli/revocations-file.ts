@@ -48,7 +48,7 @@ export function readRevocationsFile(file: string, env: Environment): FleetFile |
     const sites = [...new Set(waves.flatMap((wave) => wave.sites))]
     const text = JSON.stringify({ ...otherKeys, waves: [{ name: 'all', sites }] })
     if (text.includes('ENC[')) return 'unreadable'
-    return parseFleetFile({ file, text, isFound: false, isPublic: false, brokenLine: null })
+    return parseFleetFile({ file, text, isDiscovered: false, isWorldReadable: false, brokenLine: null })
   } catch {
     // The error about the whole file follows.
     return 'unreadable'
