@@ -43,7 +43,7 @@ export class OtherDisk {
 
   /** Installs the signed shim and GRUB of a disk image, with a configuration that only prints a line. */
   async makeBootable(image: string): Promise<void> {
-    const { begins } = await readDiskImage(image)
+    const { partitionOffsets: begins } = await readDiskImage(image)
     const inFolder = execa({ cwd: dirname(this.#path) })
     await inFolder('mcopy', ['-s', '-i', `${image}@@${begins.get('efi')}`, '::/EFI', '.'])
     await inFolder('tee', ['EFI/debian/grub.cfg'], { input: `echo ${OTHER_SYSTEM_STARTED}\n` })

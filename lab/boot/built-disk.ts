@@ -45,7 +45,7 @@ export async function buildDisk(
 
 /** Extracts the active slot's file system next to the disk image, and returns its path. */
 export async function systemOf({ file }: BuiltDisk): Promise<string> {
-  const { begins } = await readDiskImage(file)
+  const { partitionOffsets: begins } = await readDiskImage(file)
   const system = `${file}.system`
   await execa('debugfs', ['-R', `dump /cOS/active.img ${system}`, `${file}?offset=${begins.get('state')}`])
   return system

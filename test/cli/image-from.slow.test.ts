@@ -47,7 +47,7 @@ function build(name: string, top: Record<string, unknown> & { muster?: object },
 
 async function textOn(name: string, partition: string, path: string): Promise<string> {
   const disk = await readDiskImage(at(`${name}.img`))
-  return await filesInImage(`${disk.path}?offset=${disk.begins.get(partition)}`).text(path)
+  return await filesInImage(`${disk.path}?offset=${disk.partitionOffsets.get(partition)}`).text(path)
 }
 
 it('the exported archive has a compressed layer, which umoci verifies and unpacks', async () => {

@@ -41,7 +41,9 @@ it('`image make` includes the configured Kubernetes manifests in the disk image,
   expect(made.code, made.stderr).toBe(0)
   const image = await readDiskImage(files.path('fine.img'))
   const [path, copy] = ['/oem/manifests/install.manifest', files.path('copy')]
-  await copyOut(`${image.path}?offset=${image.begins.get('oem')}`, [[path.replace('/oem', ''), copy]])
+  await copyOut(`${image.path}?offset=${image.partitionOffsets.get('oem')}`, [
+    [path.replace('/oem', ''), copy],
+  ])
   const inImage = new Map([
     [path, readFileSync(copy)],
     [IN_SYSTEM, Buffer.from(SHOP)],

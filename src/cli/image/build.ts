@@ -133,7 +133,7 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
     proxies,
     entryScript: process.argv[1] ?? '',
     kubernetes: config.k3s.bin === null ? kubernetes : null,
-    temporary: resolve(env.TMPDIR || '/var/tmp'),
+    temporaryDirectory: resolve(env.TMPDIR || '/var/tmp'),
     signal: run.signal,
     onStep: (text) => run.step(text),
     onWarning: (text) => run.warn(text),

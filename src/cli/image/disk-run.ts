@@ -126,7 +126,7 @@ export class DiskRun {
       requirements: {
         binary: requiredBinaryOf(config),
         blocks,
-        others,
+        otherKeys: others,
         machineErrors: [...this.#disk.machineErrors, ...this.#disk.review.warnings].map(errorLine),
         files,
       },

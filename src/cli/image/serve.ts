@@ -113,7 +113,7 @@ async function serve(path: string, options: ServeOptions, context: Context): Pro
       (({ card, address, text }, withdrawn, answer) =>
         questions.ask(formatMachineLine(card, address, text), withdrawn, answer)),
     onMember: (member) => firstContext?.onMemberSeen(member),
-    onWhole: () =>
+    onClusterComplete: () =>
       void printAdvice().then(() => printNote('Press Ctrl-C unless you have more machines to install.')),
   })
     .catch((error: unknown) => {

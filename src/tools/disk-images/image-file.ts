@@ -35,7 +35,7 @@ export interface ImageFile {
  */
 export const CARRIES_MARK = '.carries-config'
 
-export const carriesConfig = ({ path, begins: partitionOffsets }: DiskImage): Promise<boolean> =>
+export const carriesConfig = ({ path, partitionOffsets }: DiskImage): Promise<boolean> =>
   hasName(`${path}?offset=${partitionOffsets.get('oem')}`, CARRIES_MARK)
 
 const READ_CHUNK_BYTES = 1024 ** 2
@@ -104,7 +104,7 @@ async function activeSlotReader(path: string): Promise<ImageFile['read']> {
     }
   }
 
-  const statePartition = `${path}?offset=${(await readDiskImage(path)).begins.get('state')}`
+  const statePartition = `${path}?offset=${(await readDiskImage(path)).partitionOffsets.get('state')}`
   const inode = await findInode(statePartition, ACTIVE_IMAGE_PATH)
   if (inode?.type !== 'regular') {
     throw fileError(`the disk image ${path} contains no operating system`, SUPPORTED_FORMATS_HINT)

@@ -22,7 +22,7 @@ export interface SystemRequirements {
   readonly binary: { readonly name: string; readonly path: string | null } | null
   readonly blocks: CloudConfig
   /** The cloud-config keys that are meant for other programs, such as `users`. */
-  readonly others: readonly string[]
+  readonly otherKeys: readonly string[]
   /** Warnings about the OS settings in the cloud-config, such as `users`. They apply only to muster's Debian image. */
   readonly machineErrors: readonly string[]
   readonly files: readonly string[]
@@ -38,7 +38,7 @@ const PERSISTENT_MOUNT = '/usr/local/'
  */
 export async function checkSystemRequirements(
   image: string,
-  { binary, blocks, others: otherKeys, machineErrors, files }: SystemRequirements,
+  { binary, blocks, otherKeys, machineErrors, files }: SystemRequirements,
   arch: string = process.arch,
 ): Promise<readonly string[]> {
   const isKairos = await hasFile(image, '/etc/kairos-release')

@@ -36,7 +36,7 @@ export interface ProviderMachine {
   /**
    * How long to keep trying to download the cloud-config from `config_url`, if no network token is available locally.
    */
-  readonly patienceMs?: number
+  readonly retryTimeoutMs?: number
   run(binary: string, args: readonly string[]): Promise<number>
 }
 
@@ -147,7 +147,7 @@ async function startIfConfigured(blocks: CloudConfig, machine: ProviderMachine):
 async function resolveConfigUrl(received: CloudConfig, machine: ProviderMachine): Promise<Fetched> {
   if (!('config_url' in received)) return { config: received, fromUrl: null }
 
-  const { root, patienceMs } = machine
+  const { root, retryTimeoutMs: patienceMs } = machine
   const cachedText = await readTextOrNull(join(root, LAST_CLOUD_CONFIG))
   const cachedConfig = cachedText === null ? null : parseCloudConfig(cachedText)
   const fetched = await withConfigUrl(received, cachedConfig, root, patienceMs)

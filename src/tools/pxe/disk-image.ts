@@ -21,7 +21,7 @@ export interface DiskImage {
   /** The file system UUID of the state partition, which holds the OS slots. OS upgrades do not change this UUID. */
   readonly state: string
   /** The byte offset of each partition, by name. */
-  readonly begins: ReadonlyMap<string, number>
+  readonly partitionOffsets: ReadonlyMap<string, number>
   readonly efi: Partition
 }
 
@@ -67,7 +67,7 @@ export async function readDiskImage(path: string): Promise<DiskImage> {
     size,
     id: guidInDiskOrder(table.id),
     state: stateSuperblock.uuid,
-    begins: partitionOffsets,
+    partitionOffsets,
     efi: findEfiPartition(table.partitions),
   }
 }
@@ -83,7 +83,7 @@ function findEfiPartition(partitions: Partitions): Partition {
 
 /** Extracts the image's cloud-config into `workDirectory`, and returns the path of the copy. */
 export async function copyCloudConfig(
-  { path, begins: partitionOffsets }: DiskImage,
+  { path, partitionOffsets }: DiskImage,
   workDirectory: string,
 ): Promise<string> {
   const copyPath = join(workDirectory, 'cloud-config.yaml')

@@ -36,10 +36,10 @@ interface DnsmasqOptions {
   readonly leases: string
   /** The working directory, whose subdirectory `tftp` is the TFTP root. */
   readonly directory: string
-  onSeen(event: Seen): void
+  onBootEvent(event: Seen): void
 }
 
-export function startDnsmasq({ onSeen, ...options }: DnsmasqOptions): Dnsmasq {
+export function startDnsmasq({ onBootEvent: onSeen, ...options }: DnsmasqOptions): Dnsmasq {
   const lastLines: string[] = []
   const child = streamProgram(
     'setpriv',
@@ -90,7 +90,7 @@ export function dnsmasqArguments({
   reserved,
   leases,
   directory,
-}: Omit<DnsmasqOptions, 'onSeen'>): string[] {
+}: Omit<DnsmasqOptions, 'onBootEvent'>): string[] {
   const commonArgs = [
     ...['--conf-file=/dev/null', '--keep-in-foreground', '--log-facility=-', '--log-dhcp', '--pid-file='],
     ...['--port=0', `--interface=${name}`, '--except-interface=lo', '--bind-interfaces'],

@@ -55,7 +55,7 @@ export async function makeInstaller(
   needTools([], INSTALLER_TOOLS)
 
   const systemImage = join(workDirectory, 'system.img')
-  const statePartition = `${image.path}?offset=${image.begins.get('state')}`
+  const statePartition = `${image.path}?offset=${image.partitionOffsets.get('state')}`
   await copyOut(statePartition, [['/cOS/active.img', systemImage]], signal)
   const bootLoaders = await bootProgramsOf(systemImage, workDirectory)
   const busybox = await readBusybox(systemImage, bootLoaders.arch, workDirectory)
@@ -79,7 +79,7 @@ export async function makeInstaller(
   )
 
   const mark = randomBytes(4)
-  const markVariables = `efi_at=${image.begins.get('efi')} mark=${mark.toString('hex')}`
+  const markVariables = `efi_at=${image.partitionOffsets.get('efi')} mark=${mark.toString('hex')}`
   await writeFile(join(root, 'image'), `image_id=${image.id} image_mib=${image.size} ${markVariables}\n`)
 
   const rows = formatChunkRows(chunks)

@@ -17,7 +17,7 @@ export interface Machine {
   /** Whether the current `muster image serve` process installed the machine. */
   isInstalledHere: boolean
   /** Whether the machine skips the installer and boots from its own disk at its next network boot. */
-  leaves: 'always' | 'once' | 'no'
+  skipsInstaller: 'always' | 'once' | 'no'
 }
 
 /**
@@ -52,7 +52,7 @@ export type MachineState =
  * Maps an installation state to whether the machine's next PXE boot skips the installer and starts from the local disk.
  * For a state that is not listed, the machine keeps its previous setting.
  */
-const SKIPS_INSTALLER: Partial<Record<MachineState, Machine['leaves']>> = {
+const SKIPS_INSTALLER: Partial<Record<MachineState, Machine['skipsInstaller']>> = {
   installed: 'always',
   asks: 'always',
   unfit: 'always',
@@ -139,7 +139,7 @@ export class Machines {
     this.#onChange = onChange
   }
 
-  seen({ kind, card, address, what: detail }: Seen, now: number): void {
+  recordBootEvent({ kind, card, address, what: detail }: Seen, now: number): void {
     const knownMac = card ?? [...this.all.values()].find((candidate) => candidate.address === address)?.card
     const mac = knownMac ?? macAddressOf(address)
     // Ignore ordinary DHCP clients.
@@ -150,8 +150,8 @@ export class Machines {
     if (address !== null) machine.address = address
 
     if (kind === 'loaded') {
-      if (detail === SKIP_LIST_FILE && machine.leaves === 'once') {
-        machine.leaves = 'no'
+      if (detail === SKIP_LIST_FILE && machine.skipsInstaller === 'once') {
+        machine.skipsInstaller = 'no'
         this.#setState(machine, 'loading', 'boots its existing system', now)
       }
       const text = PROGRESS_BY_FILE[detail ?? '']
@@ -168,7 +168,7 @@ export class Machines {
     else this.#setState(machine, 'unfit', `${WRONG_HARDWARE_TEXT} (${hardware})`, now)
   }
 
-  reported({ card, address, state, text }: Report, now: number): void {
+  recordReport({ card, address, state, text }: Report, now: number): void {
     const reportedState = REPORTED_STATES.find((candidate) => candidate === state)
     if (reportedState === undefined) return
 
@@ -180,7 +180,7 @@ export class Machines {
     if (reportedState === 'writing' && /^\d+$/.test(text)) {
       // A numeric report is the percentage of the disk written so far. Also set the state to `writing`, in case the
       // installer's first report was lost.
-      Object.assign(machine, { state: reportedState, leaves: SKIPS_INSTALLER[reportedState] })
+      Object.assign(machine, { state: reportedState, skipsInstaller: SKIPS_INSTALLER[reportedState] })
       machine.percent = Math.min(100, Number(text))
       this.#onChange(machine)
     } else {
@@ -192,7 +192,7 @@ export class Machines {
    * Records that the machine at this IP address runs muster. Returns null if it did not boot from this server.
    * @param membership the machine's cluster membership, or null if it has not joined yet
    */
-  runsMuster(address: string, membership: ClusterPlace | null, now: number): Machine | null {
+  recordMusterRunning(address: string, membership: ClusterPlace | null, now: number): Machine | null {
     const machine = this.all.get(macAddressOf(address) ?? '')
     if (machine === undefined) return null
 
@@ -233,7 +233,7 @@ export class Machines {
 
     const newMachine: Machine = {
       ...{ card, address: null, state: 'asked', text: '', percent: null, lastSeenAt: now },
-      ...{ isInstalledHere: false, leaves: 'no' },
+      ...{ isInstalledHere: false, skipsInstaller: 'no' },
     }
     this.all.set(card, newMachine)
     return newMachine
@@ -246,7 +246,7 @@ export class Machines {
       text,
       lastSeenAt: heardAt,
       percent: null,
-      leaves: SKIPS_INSTALLER[state] ?? machine.leaves,
+      skipsInstaller: SKIPS_INSTALLER[state] ?? machine.skipsInstaller,
     })
     this.#onChange(machine)
   }

@@ -60,7 +60,7 @@ export interface ServeOptions {
   /** Called for each connected cluster member, possibly several times for the same member. */
   onMember(member: ConnectedMember): void
   /** Called once, when the number of cluster members reaches the machine count specified in the network token. */
-  onWhole(): void
+  onClusterComplete(): void
 }
 
 const EXPIRY_CHECK_INTERVAL_MS = 5_000
@@ -108,7 +108,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     address: nic.address,
     image,
     wipe,
-    onReport: (report) => machines.reported(report, performance.now()),
+    onReport: (report) => machines.recordReport(report, performance.now()),
     answerTo: (question) => questions.answerTo(question, performance.now()),
   })
   cleanup.defer(() => server.stop())
@@ -121,7 +121,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     reserved: address,
     files: offer.files,
     leases: `${path}.leases`,
-    onSeen: (event) => machines.seen(event, performance.now()),
+    onBootEvent: (event) => machines.recordBootEvent(event, performance.now()),
   })
   cleanup.defer(() => dnsmasq.stop())
 
@@ -139,7 +139,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
 /** Writes the list of machines that skip the installer. The write is atomic, because GRUB may read at any time. */
 function writeSkipList(tftpRoot: string, machines: Machines): void {
   const lines = [...machines.all.values()]
-    .filter(({ leaves }) => leaves !== 'no')
+    .filter(({ skipsInstaller: leaves }) => leaves !== 'no')
     .map(({ card: mac }) => `if [ "$net_default_mac" = "${mac}" ]; then set leave=yes; fi\n`)
   const path = join(tftpRoot, SKIP_LIST_FILE)
   writeFileSync(`${path}.new`, `# Machines that skip the installer.\n${lines.join('')}`)
@@ -152,14 +152,14 @@ function writeSkipList(tftpRoot: string, machines: Machines): void {
 async function followCluster(
   token: Token,
   machines: Machines,
-  { onStep, onMember, onWhole }: ServeOptions,
+  { onStep, onMember, onClusterComplete: onWhole }: ServeOptions,
 ): Promise<() => Promise<void>> {
   // Import lazily, because this module loads libp2p, which other commands do not need.
   const { followMembers } = await import('./members.ts')
   let isComplete = false
   return followMembers(token, {
     onMuster: (ip, membership) => {
-      const machine = machines.runsMuster(ip, membership, performance.now())
+      const machine = machines.recordMusterRunning(ip, membership, performance.now())
       if (membership !== null) {
         onMember({ ...membership, ip, isInstalledHere: machine?.isInstalledHere === true })
       }

@@ -52,7 +52,7 @@ export async function makeStick(path: string, options: StickOptions): Promise<nu
       image,
       chunks,
       installer,
-      work: workDirectory,
+      workDirectory,
       wipe: options.wipe,
     })
     const { size } = await stat(stickImage)
@@ -79,13 +79,13 @@ interface StickContents {
   readonly image: DiskImage
   readonly chunks: readonly Piece[]
   readonly installer: Installer
-  readonly work: string
+  readonly workDirectory: string
   readonly wipe: readonly string[]
 }
 
 async function writeStick(
   path: string,
-  { image, chunks, installer, work: workDirectory, wipe }: StickContents,
+  { image, chunks, installer, workDirectory, wipe }: StickContents,
 ): Promise<void> {
   const { kernel, initrd } = installer
   const dataChunks = chunks.filter(({ sha256 }) => sha256 !== null)

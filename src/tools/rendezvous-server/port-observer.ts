@@ -32,7 +32,7 @@ const UNKNOWN_CLIENT_KEY = ''
 
 interface PortRequest {
   readonly client: string
-  readonly isMeant: (initiation: Uint8Array) => boolean
+  readonly matchesInitiation: (initiation: Uint8Array) => boolean
   readonly answer: (endpoint: string) => void
 }
 
@@ -58,7 +58,7 @@ export class PortObserver {
     // Avoid an unhandled rejection if the promise fails before it is awaited.
     observedEndpoint.promise.catch(() => undefined)
 
-    const request = { client, isMeant: initiationFor(key), answer: observedEndpoint.resolve }
+    const request = { client, matchesInitiation: initiationFor(key), answer: observedEndpoint.resolve }
     this.#requests.add(request)
     try {
       await channel.send('yes')
@@ -69,7 +69,7 @@ export class PortObserver {
     }
   }
 
-  saw(datagram: Uint8Array, { address, port }: UdpAddress, now: number): void {
+  handleDatagram(datagram: Uint8Array, { address, port }: UdpAddress, now: number): void {
     if (this.#requests.size === 0 || !isHandshakeInitiation(datagram)) return
 
     const client = rateLimitKey(address)
@@ -82,7 +82,7 @@ export class PortObserver {
     const requests = isKnownClient ? clientRequests : [...this.#requests]
 
     if (!this.#handshakeLimits.take(limitKey, now)) return
-    requests.find(({ isMeant }) => isMeant(datagram))?.answer(endpointAt(address, port))
+    requests.find(({ matchesInitiation: isMeant }) => isMeant(datagram))?.answer(endpointAt(address, port))
   }
 
   #mayAccept(client: string, now: number): boolean {

@@ -40,14 +40,14 @@ export class RelayQuotas {
   }
 
   /** Returns the limit that one more connection would exceed, or null. `names` are the clusters and IPs to charge. */
-  exceeded(names: readonly string[]): LimitName | null {
+  exceededLimit(names: readonly string[]): LimitName | null {
     if (this.#activeQuotas.size >= this.#limits.maxConnections) return 'maxConnections'
     return names.some((name) => this.#quotasByName.get(name).size >= this.#limits.maxConnectionsPerSite)
       ? 'maxConnectionsPerSite'
       : null
   }
 
-  take(names: readonly string[], now: number): RelayQuota {
+  acquire(names: readonly string[], now: number): RelayQuota {
     for (const [name, budget] of this.#budgetsByName) {
       if (budget.isFull(now) && this.#quotasByName.get(name).size === 0) this.#budgetsByName.delete(name)
     }
@@ -64,7 +64,7 @@ export class RelayQuotas {
     return quota
   }
 
-  giveBack(quota: RelayQuota): void {
+  release(quota: RelayQuota): void {
     this.#activeQuotas.delete(quota)
     for (const name of quota.names) this.#quotasByName.delete(name, quota)
   }

@@ -242,7 +242,7 @@ export class RemoteRelay {
     if (limit !== null) return this.#refuse(client, limit)
 
     // Count the connection against the server's IP only, because one operator may connect to many sites at once.
-    const quota = pool.quotas.take([address], performance.now())
+    const quota = pool.quotas.acquire([address], performance.now())
     clients.add(client)
     try {
       const serverSocket = await this.#offerConnection(server, client)
@@ -251,7 +251,7 @@ export class RemoteRelay {
       await relaySockets([client.socket, serverSocket], quota)
     } finally {
       clients.delete(client)
-      pool.quotas.giveBack(quota)
+      pool.quotas.release(quota)
     }
   }
 

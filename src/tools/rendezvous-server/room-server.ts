@@ -93,7 +93,7 @@ async function serveUdpRelay(
   const sockets = await openUdpRelaySockets(listeners, {
     relay: udpRelay,
     count: () => undefined,
-    onStray: (datagram, from, now) => portObserver.saw(datagram, from, now),
+    onStray: (datagram, from, now) => portObserver.handleDatagram(datagram, from, now),
   })
 
   const serveTicket = async (stream: Stream, connection: Connection): Promise<void> => {
@@ -199,10 +199,12 @@ class RelayGroups {
       if (from === undefined || to === undefined || to === from) return 'absent'
 
       const quotaNames = [...new Set([from.table, from.client, to.client])]
-      const limit = this.#requestLimits.take(from.client, now) ? quotas.exceeded(quotaNames) : 'maxRelayRate'
+      const limit = this.#requestLimits.take(from.client, now)
+        ? quotas.exceededLimit(quotaNames)
+        : 'maxRelayRate'
       if (limit !== null) return `full ${refuse(limit)}`
 
-      const quota = quotas.take(quotaNames, now)
+      const quota = quotas.acquire(quotaNames, now)
       this.#relayedStreams.set(stream, { pair: pairKey(from, to), quota })
       return {
         to: to.connection,
@@ -210,7 +212,7 @@ class RelayGroups {
         share: quota,
         ended: () => {
           this.#relayedStreams.delete(stream)
-          quotas.giveBack(quota)
+          quotas.release(quota)
         },
       }
     })

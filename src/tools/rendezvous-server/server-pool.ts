@@ -57,7 +57,7 @@ export class ServerPool<T extends Server> {
 
   /** Returns the limit that one more connection to a server would exceed, or null. */
   exceededBy({ address, clients }: T): LimitName | null {
-    const limit = this.quotas.exceeded([address])
+    const limit = this.quotas.exceededLimit([address])
     if (limit === null || clients.size >= GUARANTEED_CONNECTIONS) return limit
 
     // Cap the guaranteed connections per network. Otherwise a network could multiply them by registering many servers.

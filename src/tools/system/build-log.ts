@@ -29,7 +29,7 @@ export class BuildLog {
     this.#progress = progress
   }
 
-  read(line: string): void {
+  addLine(line: string): void {
     if (this.#lines.push(line.trimEnd()) > RETAINED_LINES_MAX) this.#lines.shift()
 
     const step = STEP_PATTERNS.find(([pattern]) => pattern.test(line))?.[1]
@@ -60,7 +60,7 @@ export class BuildLog {
     }
   }
 
-  failure(): [message: string, hint: string] {
+  describeFailure(): [message: string, hint: string] {
     const text = this.#lines.join('\n')
     const firstMatch = (pattern: RegExp): string | undefined => pattern.exec(text)?.[0]
 

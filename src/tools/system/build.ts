@@ -22,7 +22,7 @@ export interface SystemOptions extends Omit<DebianOptions, 'added'> {
   /** Where to get k3s or k0s, or null if the cloud-config points to a binary in the image. */
   readonly kubernetes: KubernetesSource | null
   /** The directory for temporary build files. */
-  readonly temporary: string
+  readonly temporaryDirectory: string
   onBytes(bytes: number, size: number | null): void
 }
 
@@ -49,7 +49,7 @@ export function missingEmulator(arch: DebianArchitecture): Lack[] {
 /** Builds a root file system, passes its path to `use`, and deletes it afterwards. */
 export function withSystem<T>(options: SystemOptions, use: (root: string) => Promise<T>): Promise<T> {
   const { arch, kubernetes, signal, onStep } = options
-  return withWorkDirectory(options.temporary, WORK_DIRECTORY_BYTES, async (workDirectory) => {
+  return withWorkDirectory(options.temporaryDirectory, WORK_DIRECTORY_BYTES, async (workDirectory) => {
     const addedFiles = join(workDirectory, 'added')
     // Download Kubernetes before the slow Debian build, so that a failed download is reported without a long wait.
     const binary = kubernetes && (await kubernetesFor(arch, kubernetes, { ...options, work: workDirectory }))
@@ -76,7 +76,7 @@ export function addKubernetes(
 ): Promise<boolean> {
   const { distribution } = source.cluster
   // The download checks its own space.
-  return withWorkDirectory(options.temporary, 0, async (workDirectory) => {
+  return withWorkDirectory(options.temporaryDirectory, 0, async (workDirectory) => {
     const binary = await kubernetesFor(options.arch, source, { ...options, work: workDirectory })
     if (binary === null) return false
 

@@ -90,11 +90,11 @@ export async function makeDebian(root: string, options: DebianOptions): Promise<
   })
 
   const log = new BuildLog(options)
-  for await (const line of textLines(build.output)) log.read(line.replace(/\r$/, ''))
+  for await (const line of textLines(build.output)) log.addLine(line.replace(/\r$/, ''))
 
   const { ok } = await build.ended
   signal.throwIfAborted()
-  if (!ok) throw new DiskError('MUSTER_E_DISK_BUILD', ...log.failure())
+  if (!ok) throw new DiskError('MUSTER_E_DISK_BUILD', ...log.describeFailure())
 }
 
 function buildEnvironment({

@@ -10,7 +10,7 @@ import {
 } from '../../../src/tools/disk-images/system-requirements.ts'
 import { useEmptyDirectory } from '../../directories.ts'
 
-const NOTHING: SystemRequirements = { binary: null, blocks: {}, others: [], machineErrors: [], files: [] }
+const NOTHING: SystemRequirements = { binary: null, blocks: {}, otherKeys: [], machineErrors: [], files: [] }
 const K3S: SystemRequirements = { ...NOTHING, binary: { name: 'k3s', path: null } }
 const HOOK = 'etc/initramfs-tools/scripts/slots'
 const SERVICE = 'etc/systemd/system/multi-user.target.wants/muster.service'
@@ -147,7 +147,7 @@ it.each([
   async (_, files, how) => {
     const [errorText] = await checkSystemRequirements(await imageOf(files), {
       ...NOTHING,
-      others: ['users', 'hostname'],
+      otherKeys: ['users', 'hostname'],
     })
     expect(errorText).toContain('reads users, hostname from the cloud-config')
     expect(errorText).toMatch(how)
@@ -156,7 +156,7 @@ it.each([
 
 it('the OS image check warns that muster’s Debian image ignores `packages:` in a cloud-config, but accepts `users:`', async () => {
   const image = await imageOf([...DEBIAN, 'usr/lib/muster/cloud-config'])
-  const wanted = { ...NOTHING, others: ['users', 'packages'], machineErrors: ['a fault'] }
+  const wanted = { ...NOTHING, otherKeys: ['users', 'packages'], machineErrors: ['a fault'] }
   expect(await checkSystemRequirements(image, wanted)).toEqual([
     'a fault',
     'only `muster image build` reads `packages:`',

@@ -38,7 +38,7 @@ async function boot(...fetched: string[]): Promise<PluginResponse> {
     root,
     muster: '/usr/bin/muster',
     version: '1.2.3',
-    patienceMs: 0,
+    retryTimeoutMs: 0,
     run: async () => 0,
   })
 }

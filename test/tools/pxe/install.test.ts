@@ -112,7 +112,7 @@ describe('the PXE install server', () => {
     const hear = (now: number, ...lines: readonly string[]): void => {
       for (const line of lines) {
         const seen = read(line)
-        if (seen !== null) machines.seen(seen, now)
+        if (seen !== null) machines.recordBootEvent(seen, now)
       }
     }
     return { updates, machines, hear }
@@ -133,10 +133,10 @@ describe('the PXE install server', () => {
       'dnsmasq-tftp[7]: sent /tmp/muster-serve-1/tftp/vmlinuz to 192.0.2.87',
     )
     const report = { card: MAC, address: '192.0.2.87' }
-    machines.reported({ ...report, state: 'writing', text: 'Installing on vda' }, 2)
-    machines.reported({ ...report, state: 'writing', text: '42' }, 3)
-    machines.reported({ ...report, state: 'installed', text: 'Installed.' }, 4)
-    machines.reported({ ...report, state: 'sings', text: 'la' }, 5)
+    machines.recordReport({ ...report, state: 'writing', text: 'Installing on vda' }, 2)
+    machines.recordReport({ ...report, state: 'writing', text: '42' }, 3)
+    machines.recordReport({ ...report, state: 'installed', text: 'Installed.' }, 4)
+    machines.recordReport({ ...report, state: 'sings', text: 'la' }, 5)
     machines.expire(1e9)
     expect(updates).toEqual([
       { state: 'asked', address: null, percent: null },
@@ -191,10 +191,10 @@ describe('the PXE install server', () => {
   it('lets a machine boot from its own disk permanently if the user declines the installation, but only once if the prompt times out', () => {
     const { machines, hear } = follow()
     const leavesAfter = (state: string) => {
-      machines.reported({ card: MAC, address: '192.0.2.87', state, text: state }, 0)
-      const first = machines.all.get(MAC)?.leaves
+      machines.recordReport({ card: MAC, address: '192.0.2.87', state, text: state }, 0)
+      const first = machines.all.get(MAC)?.skipsInstaller
       hear(1, tftpLine('machines.cfg'))
-      return [first, machines.all.get(MAC)?.leaves]
+      return [first, machines.all.get(MAC)?.skipsInstaller]
     }
     expect(leavesAfter('unanswered')).toEqual(['once', 'no'])
     expect(leavesAfter('declined')).toEqual(['always', 'always'])
@@ -220,7 +220,7 @@ it('the install server serves valid ranges of the disk image, and returns HTTP 4
     size: 4,
     id: 'ab'.repeat(16),
     state: '',
-    begins: new Map(),
+    partitionOffsets: new Map(),
     efi: { number: 2, id: Buffer.alloc(16), start: 0, size: 0 },
   }
   const server = await startImageServer({

@@ -161,16 +161,16 @@ it('one cluster on a rendezvous cannot use up the relay capacity of other cluste
   const now = performance.now()
   const takeAll = (names: readonly string[]): number => {
     let count = 0
-    for (; quotas.exceeded(names) === null; count += 1) quotas.take(names, now)
+    for (; quotas.exceededLimit(names) === null; count += 1) quotas.acquire(names, now)
     return count
   }
   expect(takeAll(['greedy', '192.0.2.1'])).toBe(DEFAULT_LIMITS.maxConnectionsPerSite)
-  expect(quotas.exceeded(['modest', '192.0.2.2'])).toBeNull()
-  const own = quotas.take(['modest', '192.0.2.2'], now)
+  expect(quotas.exceededLimit(['modest', '192.0.2.2'])).toBeNull()
+  const own = quotas.acquire(['modest', '192.0.2.2'], now)
   const greedy = new RelayQuotas(DEFAULT_LIMITS)
   const [first, second] = [
-    greedy.take(['greedy', '192.0.2.1'], now),
-    greedy.take(['greedy', '192.0.2.3'], now),
+    greedy.acquire(['greedy', '192.0.2.1'], now),
+    greedy.acquire(['greedy', '192.0.2.3'], now),
   ]
   for (let i = 0; i < 200; i++) first.passed(64 * 1024)
   expect(second.passed(1024 * 1024)).toBe(false)

@@ -112,9 +112,9 @@ it('a rendezvous reports the source port of a client’s WireGuard handshake as 
   const observer = new PortObserver()
   const [one, other] = [await ask(observer, RECEIVER), await ask(observer, randomBytes(32))]
   expect([one.word, other.word]).toEqual(['yes', 'yes'])
-  observer.saw(initiationTo(randomBytes(32)), { address: HOME, port: 1 }, performance.now())
-  observer.saw(INITIATION.subarray(1), { address: HOME, port: 2 }, performance.now())
-  observer.saw(INITIATION, { address: HOME, port: 40_001 }, performance.now())
+  observer.handleDatagram(initiationTo(randomBytes(32)), { address: HOME, port: 1 }, performance.now())
+  observer.handleDatagram(INITIATION.subarray(1), { address: HOME, port: 2 }, performance.now())
+  observer.handleDatagram(INITIATION, { address: HOME, port: 40_001 }, performance.now())
   expect(await one.frames.receive(textSchema, signal)).toBe(`${HOME}:40001`)
   other.near.abort(new Error('it waits no longer'))
   await other.served
@@ -123,7 +123,7 @@ it('a rendezvous reports the source port of a client’s WireGuard handshake as 
 it('a rendezvous reports a client’s public UDP port even if the UDP packet comes from another IP than the client’s TCP connection', async () => {
   const observer = new PortObserver()
   const { frames } = await ask(observer, RECEIVER)
-  observer.saw(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())
+  observer.handleDatagram(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())
   expect(await frames.receive(textSchema, signal)).toBe('198.51.100.9:40001')
 })
 
@@ -142,8 +142,8 @@ it('a rendezvous rejects invalid requests for a client’s public UDP port, and 
   expect(output).toBe('yes')
   // A flood from one address must not use up the budget of another.
   for (let i = 0; i < 1_000; i++)
-    observer.saw(initiationTo(randomBytes(32)), { address: HOME, port: 1 }, performance.now())
-  observer.saw(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())
+    observer.handleDatagram(initiationTo(randomBytes(32)), { address: HOME, port: 1 }, performance.now())
+  observer.handleDatagram(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())
   expect(await frames.receive(textSchema, signal)).toBe('198.51.100.9:40001')
   for (const stream of open) stream.abort(new Error('over'))
 })
