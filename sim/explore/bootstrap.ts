@@ -50,7 +50,7 @@ export function bootstrapModel(
         nextEvent: ({ founding, durable }) => {
           if (founding.candidacy !== null || durable.genesis !== null) return null
           if (durable.founding.term >= bounds.terms) return null
-          founding.standAt = millis(LONG_AGO)
+          founding.nextCandidacyAt = millis(LONG_AGO)
           founding.readySince = millis(LONG_AGO)
           return TIMER
         },
@@ -73,7 +73,7 @@ export function bootstrapModel(
       // The replication model covers how a voter starts.
       founding.hasAccepted = false
       // Before another candidacy, a machine writes a new term and so gets new random numbers.
-      if (founding.candidacy === null) state.draws = 0
+      if (founding.candidacy === null) state.derivedSecretCount = 0
       if (durable.genesis === null) return
       state.replication = startReplication(millis(NOW))
       state.staleDiskCheck.until = null

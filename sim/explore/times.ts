@@ -9,25 +9,25 @@ import { FAR_FUTURE, NOW } from './model.ts'
 export function disableTimers(state: NodeState): void {
   const { founding, gossip, replication, heartbeats, admission, membership, staleDiskCheck: recall } = state
   // The models have no stale disks.
-  recall.remembered = null
-  recall.began = false
+  recall.positionAtStartup = null
+  recall.hasBegun = false
   recall.nextRequestAt = millis(FAR_FUTURE)
   recall.answeredPeers.clear()
   recall.entries.clear()
   recall.votes.clear()
   state.jitter = 1
-  state.problemsAt = millis(FAR_FUTURE)
-  state.since.clear()
+  state.nextProblemCheckAt = millis(FAR_FUTURE)
+  state.problemSince.clear()
   state.lastSeen.clear()
   state.lastSpecs = { ...state.lastSpecs, meshBasis: [], mesh: '', distributionBasis: [], distribution: '' }
   gossip.renewAt = millis(FAR_FUTURE)
-  gossip.roundAt = millis(FAR_FUTURE)
+  gossip.nextRoundAt = millis(FAR_FUTURE)
   gossip.changes = 0
-  gossip.moves = 0
+  gossip.endpointChanges = 0
   gossip.digest = null
   heartbeats.nextAt = millis(FAR_FUTURE)
   heartbeats.sentStatus = ''
-  heartbeats.sentNews = ''
+  heartbeats.sentUrgentStatus = ''
   heartbeats.lastSent = { statuses: '', planIndex: 0, at: millis(FAR_FUTURE) }
   heartbeats.serverCursor = 0
   heartbeats.view = {
@@ -40,8 +40,8 @@ export function disableTimers(state: NodeState): void {
     holder: null,
   }
   heartbeats.statuses.clear()
-  heartbeats.indexes.clear()
-  heartbeats.seen.clear()
+  heartbeats.planIndexes.clear()
+  heartbeats.seenViewVersions.clear()
   admission.nextRequestAt = millis(FAR_FUTURE)
   admission.lookupAt = millis(FAR_FUTURE)
   admission.serverCursor = 0
@@ -51,12 +51,12 @@ export function disableTimers(state: NodeState): void {
   state.downtime.members.clear()
   state.downtime.checkAt = millis(FAR_FUTURE)
   membership.removal = null
-  founding.standAt = millis(FAR_FUTURE)
+  founding.nextCandidacyAt = millis(FAR_FUTURE)
   founding.backoffMs = 1
   founding.readySince = millis(NOW)
   founding.firstCandidacyAt = null
-  founding.othersAt = null
-  founding.repeatedAt = null
+  founding.rivalAttemptAt = null
+  founding.rivalRetransmittedAt = null
   const { candidacy } = founding
   if (candidacy !== null) {
     candidacy.retryAt = millis(FAR_FUTURE)
@@ -67,7 +67,7 @@ export function disableTimers(state: NodeState): void {
   replication.leaderLastSeenAt = millis(NOW)
   replication.unansweredHeartbeatAt = millis(NOW)
   replication.leaderlessSince = null
-  const { leadership, acked } = replication
+  const { leadership, ackedAt: acked } = replication
   // Disable check-quorum. A leader that steps down is equivalent to one whose messages are lost.
   acked.clear()
   if (leadership === null) return

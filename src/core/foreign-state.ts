@@ -54,25 +54,20 @@ export function blockIfForeign(step: Step, startInfo: NodeStart): void {
     if (storedFingerprint === null && startInfo.fingerprint !== null) {
       persist(step, { fingerprint: startInfo.fingerprint })
     }
-    saveHardwareIds(step, renewedHardwareIds(state.knownSigns ?? NO_HARDWARE_IDS, state.signs))
+    saveHardwareIds(step, renewedHardwareIds(state.storedHardwareIds ?? NO_HARDWARE_IDS, state.hardwareIds))
   }
 }
 
-function isForeign({
-  durable,
-  fingerprint,
-  signs: hardwareIds,
-  knownSigns: storedHardwareIds,
-}: NodeState): boolean {
+function isForeign({ durable, fingerprint, hardwareIds, storedHardwareIds }: NodeState): boolean {
   const hasNewFingerprint =
     durable.fingerprint !== null && fingerprint !== null && durable.fingerprint !== fingerprint
   return isOtherMachine(storedHardwareIds ?? NO_HARDWARE_IDS, hardwareIds, hasNewFingerprint)
 }
 
 function saveHardwareIds({ state, effects }: Step, hardwareIds: HardwareIds): void {
-  if (sameHardwareIds(state.knownSigns ?? NO_HARDWARE_IDS, hardwareIds)) return
+  if (sameHardwareIds(state.storedHardwareIds ?? NO_HARDWARE_IDS, hardwareIds)) return
 
-  state.knownSigns = hardwareIds
+  state.storedHardwareIds = hardwareIds
   if (!isHardwareInState(state.durable)) effects.push({ kind: 'signs', signs: hardwareIds })
 }
 
@@ -82,7 +77,7 @@ const isHardwareInState = ({ hardware, certified: committed }: Durable): boolean
 
 /** Saves this machine's hardware IDs, which reveal a moved disk, unless the format level has no field for them. */
 export function storeHardware(step: Step): void {
-  const { knownSigns: storedHardwareIds, durable } = step.state
+  const { storedHardwareIds, durable } = step.state
   if (storedHardwareIds !== null && storedHardwareIds !== durable.hardware && isHardwareInState(durable)) {
     persist(step, { hardware: storedHardwareIds })
   }
@@ -94,7 +89,7 @@ export function adoptMachine(step: Step): void {
   if (state.blocked?.code !== 'state.other-machine') return
 
   persist(step, { fingerprint: state.fingerprint })
-  saveHardwareIds(step, state.signs)
+  saveHardwareIds(step, state.hardwareIds)
   log(step, 'info', 'node.adopted')
   resumeNode(step)
 }

@@ -37,7 +37,7 @@ function emitMeshAndDistributionSpecs(step: Step): void {
 function emitMeshSpec(step: Step, { plan, term, index }: CertifiedPlan): void {
   const { state } = step
   const lastSent = state.lastSpecs
-  const inputs = [plan.era, term, index, isOldCopy(state), isRecalling(state), state.gossip.moves]
+  const inputs = [plan.era, term, index, isOldCopy(state), isRecalling(state), state.gossip.endpointChanges]
   if (sameItems(lastSent.meshBasis, inputs)) return
   lastSent.meshBasis = inputs
 
@@ -64,7 +64,7 @@ function emitDistributionSpec(step: Step, { plan, term, index }: CertifiedPlan):
     awaitsBaseline(state),
     mayRestart,
     isLeader(state),
-    state.locks.permitted,
+    state.locks.permittedLockId,
     removalUnderWay(state),
     dataEpoch,
     revision,

@@ -14,8 +14,7 @@ import type { Message } from './protocol.ts'
 import type { NodeState } from './state.ts'
 import { handleSharedProblem } from './status/shared-problems.ts'
 
-const isRecoveryBoot = ({ standIn: fallbackBoot }: NodeState): boolean =>
-  fallbackBoot?.code === 'boot.recovery'
+const isRecoveryBoot = ({ fallbackBoot }: NodeState): boolean => fallbackBoot?.code === 'boot.recovery'
 
 /**
  * Drops all messages while this machine runs its recovery OS, and tracks which peers run theirs. Returns true if the
@@ -31,7 +30,7 @@ export function isAboutRecovery(step: Step, from: NodeId, message: Message): boo
   }
 
   // If the sender was running its recovery OS, clear that warning. Only the normal OS sends this kind of message.
-  if (isInRecovery(state, from, now)) state.sharedProblems.others.delete(from)
+  if (isInRecovery(state, from, now)) state.sharedProblems.byPeer.delete(from)
   return false
 }
 
@@ -40,7 +39,7 @@ export function announceRecovery({ state, now }: Step): boolean {
   if (!isRecoveryBoot(state)) return false
 
   state.sharedProblems.resendAt = now
-  state.problemsAt = now
+  state.nextProblemCheckAt = now
   return true
 }
 

@@ -150,12 +150,12 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
     version: startInfo.version,
     architecture: startInfo.architecture ?? null,
     fingerprint: startInfo.fingerprint,
-    signs: startInfo.signs ?? NO_HARDWARE_IDS,
-    knownSigns: durable.hardware ?? startInfo.knownSigns ?? null,
+    hardwareIds: startInfo.signs ?? NO_HARDWARE_IDS,
+    storedHardwareIds: durable.hardware ?? startInfo.knownSigns ?? null,
     boot: startInfo.boot,
     wallOffsetMs: startInfo.wallMs - now,
     entropy: startInfo.entropy,
-    draws: 0,
+    derivedSecretCount: 0,
     jitter: Number.parseInt(seed.slice(16, 24), 16) || 1,
     claim: startInfo.claim,
     preference: startInfo.claim.serverPreference,
@@ -167,7 +167,7 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
     ...startOfGeneration(now, rootOnDisk(crypto, durable)),
     blocked: null,
     shutdown: startInfo.shutdown ?? null,
-    standIn: startInfo.standIn ?? null,
+    fallbackBoot: startInfo.standIn ?? null,
     links: new Map(),
     latencies: new Map(),
     lastSeen: new Map(),
@@ -215,8 +215,8 @@ function initialNodeState(crypto: Crypto, now: Millis, startInfo: NodeStart): No
       shunned: '',
       network: '',
     },
-    problemsAt: now,
-    since: new Map(),
+    nextProblemCheckAt: now,
+    problemSince: new Map(),
   }
 }
 
@@ -294,7 +294,7 @@ function handleEvent(step: Step, event: Event): void {
       state.address.observed = event.facts
       return
     case 'address.leave':
-      state.address.leaves = true
+      state.address.isLeaving = true
       return
     case 'address.drain':
       state.address.isDraining = event.isDraining
@@ -530,7 +530,7 @@ function buildLocalStatus(step: Step): NodeFacts {
     outcome,
     decline,
     os: osStatus && { ...osStatus, fetched: reportedProgress(osStatus, planOf(state)), landing },
-    slotless: state.os.slotless,
+    slotless: state.os.hasNoSlots,
     ran,
     unguarded: state.durable.boot?.unguarded ?? null,
     ...(farServerLatencies.length === 0 ? {} : { far: farServerLatencies }),
@@ -545,8 +545,8 @@ function localDatastoreStatus({ distribution }: NodeState): NodeFacts['datastore
 }
 
 const LOCAL_STATUS: OwnFacts = {
-  whole: buildLocalStatus,
-  news: (step) => {
+  buildFull: buildLocalStatus,
+  buildUrgent: (step) => {
     const { result } = step.state.locks
     const stage = stageOf(step.state, step.now)
     return result === null ? stage : `${stage} ${result.kind} ${signedResult(result).attempt}`

@@ -187,15 +187,15 @@ export interface NodeState extends StateOfGeneration {
   readonly version: string
   readonly architecture: string | null
   readonly fingerprint: Digest | null
-  readonly signs: HardwareIds
-  knownSigns: HardwareIds | null
+  readonly hardwareIds: HardwareIds
+  storedHardwareIds: HardwareIds | null
   /** The kernel's boot ID, or null if it is unknown. */
   readonly boot: string | null
   /** The wall clock minus the monotonic clock, for converting times to timestamps. */
   wallOffsetMs: number
   /** The random seed from which secrets are derived, together with the counter below. */
   readonly entropy: Uint8Array
-  draws: number
+  derivedSecretCount: number
   /** The xorshift32 state for timer jitter. It is predictable, so never use it for secrets. */
   jitter: number
   claim: Claim
@@ -210,7 +210,7 @@ export interface NodeState extends StateOfGeneration {
   blocked: Blocked | null
   shutdown: ShutdownHold
   /** Set if the machine booted its previous OS image or its recovery OS. The value is fixed until the next boot. */
-  readonly standIn: StandIn | null
+  readonly fallbackBoot: StandIn | null
   /** The connected peers, with the time when each one connected. */
   readonly links: Map<NodeId, Millis>
   latencies: ReadonlyMap<NodeId, number | null>
@@ -235,7 +235,7 @@ export interface NodeState extends StateOfGeneration {
   /** Leader only: the timers of each kind of rollout. */
   readonly rollouts: Readonly<Record<RolloutKind, RolloutStepTimes>>
   /** Leader only: the pending change of etcd's heartbeat interval, and since when it has been needed. */
-  heartbeatChange: { readonly heartbeatMs: number; readonly since: Millis } | null
+  heartbeatChange: { readonly heartbeatMs: number; readonly problemSince: Millis } | null
   readonly os: OsState
   readonly serving: ServingState
   readonly address: AddressState
@@ -265,8 +265,8 @@ export interface NodeState extends StateOfGeneration {
     /** Identifies the last network token rotation that this daemon applied, so that it is not applied twice. */
     network: string
   }
-  problemsAt: Millis
-  readonly since: SinceClock
+  nextProblemCheckAt: Millis
+  readonly problemSince: SinceClock
 }
 
 export interface PendingCommand {
@@ -322,7 +322,7 @@ export type Fitness = MessageOf<'address.ask'>['fitness']
 interface AddressPromise {
   readonly to: NodeId
   readonly until: Millis
-  readonly run: string
+  readonly session: string
   readonly requestedAt: number
   readonly fitness: Fitness
   /** When the server for which the virtual IP is reserved first reported its current health (`fitness`). */
@@ -336,14 +336,14 @@ export interface AddressState {
   votersSince: Millis
   /** The servers that granted this node the lease on the virtual IP, each with the time when it was last requested. */
   readonly granted: Map<NodeId, Millis>
-  /** The voters that answered the last request with `taken`. */
-  readonly taken: Set<NodeId>
+  /** The voters that answered the last request with `takenBy`. */
+  readonly takenBy: Set<NodeId>
   heldUntil: Millis | null
   /** When this node last requested the lease on the virtual IP. */
   requestedAt: Millis
   requestedFitness: Fitness
   /** Answers to requests that were sent up to this time are ignored, because their grants were given back. */
-  void: Millis
+  ignoreAnswersUpTo: Millis
   /** The earliest time at which this server may try again to acquire the virtual IP. It does not delay renewals. */
   nextRequestAt: Millis
   /**
@@ -351,9 +351,9 @@ export interface AddressState {
    */
   dropping: number | null
   /** When Kubernetes or etcd on this machine was last healthy. */
-  wellAt: Millis | null
+  lastHealthyAt: Millis | null
   /** Whether the daemon is stopping. */
-  leaves: boolean
+  isLeaving: boolean
   /** Whether this machine is being drained before its removal, demotion or reset. */
   isDraining: boolean
   /** The wall clock minus the monotonic clock at the last lease request. A jump in this offset reveals a suspend. */
@@ -368,7 +368,7 @@ export interface AddressState {
 export type SharedProblem = NonNullable<MessageOf<'trouble'>['problem']>
 
 export interface SharedProblemsState {
-  readonly others: Map<
+  readonly byPeer: Map<
     NodeId,
     { readonly problem: SharedProblem; readonly inRecovery: boolean; readonly at: Millis }
   >

@@ -77,7 +77,7 @@ describe('a machine that has booted its recovery system', async () => {
     expect(isInRecovery(state, machine.id, world.now)).toBe(false)
     handleSharedProblem(step(), machine.id, trouble)
     isAboutRecovery(step(), machine.id, heartbeat)
-    expect(state.sharedProblems.others.has(machine.id)).toBe(true)
+    expect(state.sharedProblems.byPeer.has(machine.id)).toBe(true)
   })
 
   test('writes log messages, but publishes no records to the DHT', () => {

@@ -62,7 +62,7 @@ const isAtOrBelow = (key: string, section: string): boolean => `${key}.`.startsW
 function ownerOf(key: string): string {
   const isAmong = (keys: string[]): boolean => keys.some((each) => isAtOrBelow(each, key))
   if (isAmong(keysWhere((row) => row.isFixed === true))) return 'fixed'
-  return isAmong(keysWhere((row) => row.isOfMachine !== true)) ? 'cluster' : 'machine'
+  return isAmong(keysWhere((row) => row.isPerMachine !== true)) ? 'cluster' : 'machine'
 }
 
 export function keysPage(): string {

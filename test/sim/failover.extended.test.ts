@@ -65,7 +65,7 @@ describe('simulated failover', () => {
   test('clears a machine’s failed state once the machine is running again', async () => {
     const run = await simulate(scenario(4, [crash(AT, 3, 20_000)], 30_000))
     expect(run.count('machines marked as failed')).toBe(1)
-    expect(run.machines.flatMap(({ state }) => state?.failover.lost ?? [])).toEqual([])
+    expect(run.machines.flatMap(({ state }) => state?.failover.failedMachines ?? [])).toEqual([])
   })
 })
 

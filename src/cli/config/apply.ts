@@ -156,7 +156,7 @@ export function settingsFromFiles(
   options: ApplyOptions,
 ): Record<'kept' | 'wanted', ClusterSettings> {
   const preservedSettings: readonly string[] = settingsWhere(
-    ({ leftOut }) => leftOut === 'stays' || (leftOut === 'program' && !options.allowDowngrade),
+    ({ whenOmitted: leftOut }) => leftOut === 'stays' || (leftOut === 'program' && !options.allowDowngrade),
   )
 
   // If the file sets a different Kubernetes version, do not keep the download URLs of the current version.

@@ -136,7 +136,7 @@ function findReservedFlag(
   nextArgument: string | undefined,
 ): ReservedWord | null {
   const flagArgs = argument === '--kubelet-extra-args' ? [argument, nextArgument ?? ''] : [argument]
-  const [flag] = parseFlags([argument], RESERVED[kind].letters)
+  const [flag] = parseFlags([argument], RESERVED[kind].shortFlags)
 
   // Reject the kubelet flags that muster sets itself. This check is not repeated when k3s starts, so that existing
   // clusters with such a flag keep working.

@@ -164,7 +164,7 @@ function parseSettingsText(text: string, currentSettings: ClusterSettings): Pars
   return { cluster: { ...cluster, k3s }, manifests: localManifests, errors, advice }
 }
 
-const CLUSTER_KEYS = keysWhere(({ isOfMachine }) => !isOfMachine).map((key) =>
+const CLUSTER_KEYS = keysWhere(({ isPerMachine: isOfMachine }) => !isOfMachine).map((key) =>
   key.replace(/^distribution\.kubevip\..*/, 'distribution.kubevip'),
 )
 

@@ -32,7 +32,7 @@ function howToSet(key: string): string {
 
 /** Returns one sentence for each ignored key, with its location and the way to set it. */
 export function ignoredKeys(muster: MergedConfig, kairos: KairosReading): string[] {
-  const appliedKeys = [...keysWhere(({ isOfMachine }) => !isOfMachine), ...TOKEN_KEYS]
+  const appliedKeys = [...keysWhere(({ isPerMachine: isOfMachine }) => !isOfMachine), ...TOKEN_KEYS]
 
   // The settings table lists some sections as a whole, and others by one of their keys.
   const isApplied = (key: string): boolean =>

@@ -126,7 +126,7 @@ function readVerbatimSettings(values: object): Partial<ClusterSettings> {
   const valueAt = (key: string): unknown =>
     key.split('.').reduce<unknown>((inner, name) => Reflect.get(Object(inner), name), values)
 
-  const names = settingsWhere(({ isAsRead }) => isAsRead === true)
+  const names = settingsWhere(({ isCopiedUnchanged: isAsRead }) => isAsRead === true)
   return withoutUndefined(Object.fromEntries(names.map((name) => [name, valueAt(SETTINGS[name].keys[0])])))
 }
 

@@ -29,15 +29,15 @@ interface SettingRow {
    * `muster config apply` normally resets a setting that the file omits. With `stays`, the setting keeps its value.
    * With `program`, the reset needs the operator's consent, because it would change the k3s or k0s binary.
    */
-  readonly leftOut?: 'stays' | 'program'
+  readonly whenOmitted?: 'stays' | 'program'
   /** Marks a setting that is configured on each machine. The plan records only whether it is set, not its value. */
-  readonly isOfMachine?: true
+  readonly isPerMachine?: true
   /** Marks a setting whose value is copied unchanged from the parsed configuration file to the cluster settings. */
-  readonly isAsRead?: true
+  readonly isCopiedUnchanged?: true
   /** Converts the stored value to configuration syntax, if the two differ. */
-  readonly written?: (cluster: ClusterSettings) => unknown
+  readonly toConfigValue?: (cluster: ClusterSettings) => unknown
   /** Returns the setting's default for new clusters. Clusters that predate the setting do not get it automatically. */
-  readonly ofNewCluster?: (cluster: ClusterSettings) => unknown
+  readonly newClusterDefault?: (cluster: ClusterSettings) => unknown
 }
 
 /** Formats a duration without rounding, in the syntax of the configuration. */
@@ -52,38 +52,41 @@ const PLAIN_SETTING_ROWS: Readonly<Record<PlainSetting, SettingRow>> = {
   servers: { keys: ['servers'] },
   admission: { keys: ['admission'] },
   promote: { keys: ['promote'] },
-  replaceAfterMs: { keys: ['replace_after'], written: (cluster) => durationOrNever(cluster.replaceAfterMs) },
-  operators: { keys: ['operators'], leftOut: 'stays', written: writtenKeys },
-  readers: { keys: ['operators'], leftOut: 'stays', written: writtenKeys },
+  replaceAfterMs: {
+    keys: ['replace_after'],
+    toConfigValue: (cluster) => durationOrNever(cluster.replaceAfterMs),
+  },
+  operators: { keys: ['operators'], whenOmitted: 'stays', toConfigValue: writtenKeys },
+  readers: { keys: ['operators'], whenOmitted: 'stays', toConfigValue: writtenKeys },
   maxNodes: { keys: ['max_nodes'] },
   address: { keys: ['address'] },
   failoverAfterMs: {
     keys: ['failover_after'],
-    isAsRead: true,
-    leftOut: 'stays',
-    written: ({ failoverAfterMs: ms }) => (ms === undefined ? ms : durationOrNever(ms)),
-    ofNewCluster: ({ k3s }) => (k3s === null ? undefined : FAILOVER_AFTER_MS),
+    isCopiedUnchanged: true,
+    whenOmitted: 'stays',
+    toConfigValue: ({ failoverAfterMs: ms }) => (ms === undefined ? ms : durationOrNever(ms)),
+    newClusterDefault: ({ k3s }) => (k3s === null ? undefined : FAILOVER_AFTER_MS),
   },
   volumeBackupsMs: {
     keys: ['volume_backups'],
-    isAsRead: true,
-    leftOut: 'stays',
-    written: ({ volumeBackupsMs: ms }) => (ms === undefined ? ms : durationOrNever(ms)),
-    ofNewCluster: ({ k3s }) => (k3s === null ? undefined : VOLUME_BACKUPS_MS),
+    isCopiedUnchanged: true,
+    whenOmitted: 'stays',
+    toConfigValue: ({ volumeBackupsMs: ms }) => (ms === undefined ? ms : durationOrNever(ms)),
+    newClusterDefault: ({ k3s }) => (k3s === null ? undefined : VOLUME_BACKUPS_MS),
   },
   // The VPN mode cannot change in a running cluster, because the machines' addresses depend on it. The same holds for
   // the VPN range. The distribution cannot change either, because its datastore would be unusable.
-  vpnMode: { keys: ['vpn.mode'], isFixed: true, leftOut: 'stays' },
-  vpnCidr: { keys: ['vpn.cidr'], isFixed: true, leftOut: 'stays' },
+  vpnMode: { keys: ['vpn.mode'], isFixed: true, whenOmitted: 'stays' },
+  vpnCidr: { keys: ['vpn.cidr'], isFixed: true, whenOmitted: 'stays' },
   distribution: { keys: ['distribution.kind'], isFixed: true },
 }
 
 export const SETTINGS: Readonly<Record<SettingName, SettingRow>> = {
   ...PLAIN_SETTING_ROWS,
-  'k3s.version': { keys: ['distribution.version'], leftOut: 'program' },
-  'k3s.artefacts': { keys: ['distribution.download'], leftOut: 'program' },
+  'k3s.version': { keys: ['distribution.version'], whenOmitted: 'program' },
+  'k3s.artefacts': { keys: ['distribution.download'], whenOmitted: 'program' },
   'k3s.images': { keys: ['distribution.images'] },
-  'k3s.manifests': { keys: ['distribution.manifests'], leftOut: 'stays' },
+  'k3s.manifests': { keys: ['distribution.manifests'], whenOmitted: 'stays' },
   'k3s.server': roleRow('distribution'),
   'k3s.agent': roleRow('distribution.agent'),
   'k3s.server.args': { keys: ['distribution.args'] },
@@ -96,7 +99,7 @@ export const SETTINGS: Readonly<Record<SettingName, SettingRow>> = {
   'k3s.agent.replaceEnv': { keys: ['distribution.agent.replace_env'] },
   'k3s.flannel': { keys: ['distribution.flannel'] },
   'k3s.registry': { keys: ['distribution.registry'] },
-  'k3s.external': { keys: ['distribution.external_db', 'distribution.external_db_file'], isOfMachine: true },
+  'k3s.external': { keys: ['distribution.external_db', 'distribution.external_db_file'], isPerMachine: true },
   'k3s.kubevip': { keys: ['distribution.kubevip.eip'] },
   'k3s.rules': { keys: ['distribution.rules'] },
 }
@@ -112,12 +115,12 @@ export const keysWhere = (predicate: (row: SettingRow) => boolean): string[] => 
 
 /** Returns a setting's value in configuration syntax, or undefined if it is not set. */
 export const writtenValue = (cluster: ClusterSettings, name: PlainSetting): unknown =>
-  SETTINGS[name].written?.(cluster) ?? cluster[name]
+  SETTINGS[name].toConfigValue?.(cluster) ?? cluster[name]
 
 /** Fills in the new-cluster default for each named setting that is absent. */
 export const withDefaults = (cluster: ClusterSettings, names = PLAIN_SETTINGS): ClusterSettings => ({
   ...withoutUndefined(
-    Object.fromEntries(names.map((name) => [name, PLAIN_SETTING_ROWS[name].ofNewCluster?.(cluster)])),
+    Object.fromEntries(names.map((name) => [name, PLAIN_SETTING_ROWS[name].newClusterDefault?.(cluster)])),
   ),
   ...cluster,
 })

@@ -75,9 +75,9 @@ export function jitter(state: NodeState, bound: number): number {
 /** Derives a new 32-byte secret from the entropy supplied at startup and a counter. */
 export function drawSecret(step: Step, label: string): Uint8Array {
   const { state } = step
-  state.draws += 1
+  state.derivedSecretCount += 1
 
-  const hex = step.crypto.hash(statement('draw', state.entropy, state.draws, label))
+  const hex = step.crypto.hash(statement('draw', state.entropy, state.derivedSecretCount, label))
   return Uint8Array.from({ length: 32 }, (_, i) => Number.parseInt(hex.slice(2 * i, 2 * i + 2), 16))
 }
 

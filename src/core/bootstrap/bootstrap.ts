@@ -43,13 +43,13 @@ import type { BootstrapState, Candidacy } from './state.ts'
 
 export const startBootstrap = (now: Millis): BootstrapState => ({
   candidacy: null,
-  standAt: now,
+  nextCandidacyAt: now,
   backoffMs: BOOTSTRAP_BACKOFF_MS,
   readySince: null,
   firstCandidacyAt: null,
-  othersAt: null,
-  repeatedAt: null,
-  stood: new Map(),
+  rivalAttemptAt: null,
+  rivalRetransmittedAt: null,
+  candidacyCounts: new Map(),
   problems: [],
   hasAccepted: false,
 })
@@ -129,7 +129,7 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
   // times, so that their attempts do not collide.
   const rivalEndsAt = rivalUntil(bootstrap, state.durable.founding.accepted?.layers.length ?? 0)
   const rankedAt = Math.max(bootstrap.readySince, settledAt, rivalEndsAt) + rank * CANDIDATE_RANK_WAIT_MS
-  return Math.max(rankedAt, bootstrap.standAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
+  return Math.max(rankedAt, bootstrap.nextCandidacyAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
 }
 
 /**
@@ -227,7 +227,7 @@ function backOff(step: Step): void {
   if (bootstrap.candidacy === null) return
 
   bootstrap.candidacy = null
-  bootstrap.standAt = after(step, bootstrap.backoffMs + jitter(step.state, bootstrap.backoffMs))
+  bootstrap.nextCandidacyAt = after(step, bootstrap.backoffMs + jitter(step.state, bootstrap.backoffMs))
   bootstrap.backoffMs = nextBackOffMs(bootstrap.backoffMs, BOOTSTRAP_BACKOFF_MAX_MS)
 }
 
@@ -277,14 +277,14 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
 
   if (isMeasuringLatency(state, from, step.now)) {
     // Another node is trying to form the cluster, so this node postpones its own attempt.
-    state.founding.othersAt ??= step.now
+    state.founding.rivalAttemptAt ??= step.now
     return
   }
 
   if (!isRetransmission) {
-    if (!noteCandidacy(state.founding.stood, from, step.now)) return
+    if (!noteCandidacy(state.founding.candidacyCounts, from, step.now)) return
     backOff(step)
-    state.founding.othersAt = step.now
+    state.founding.rivalAttemptAt = step.now
   }
 
   const { accepted } = persisted
@@ -348,7 +348,7 @@ function yieldToTerm(step: Step, candidacy: Candidacy, blockingTerm: Term): void
   if (blockingTerm > candidacy.term) {
     // Another node is trying to form the cluster in a higher Paxos term. Withdraw, so that its attempt can finish.
     state.founding.candidacy = null
-    state.founding.othersAt = now
+    state.founding.rivalAttemptAt = now
   } else {
     backOff(step)
   }
@@ -477,7 +477,7 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
     }
     backOff(step)
     acceptProposal(step, message.term, from, proposal)
-    state.founding.othersAt = step.now
+    state.founding.rivalAttemptAt = step.now
   }
 
   const signature = signAcceptance(step, message.term, genesisId)

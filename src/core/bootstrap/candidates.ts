@@ -20,21 +20,21 @@ const TRACKED_CANDIDATES_MAX = 1_024
 /** Records a bootstrap attempt. Returns false if it comes sooner than an honest candidate's backoff allows. */
 export function noteCandidacy(counts: Map<NodeId, CandidacyCount>, candidate: NodeId, now: Millis): boolean {
   const previous = counts.get(candidate)
-  const attempts = previous?.times ?? 0
+  const attempts = previous?.attempts ?? 0
   const pauseMs = attempts === 0 ? 0 : backOffMs(attempts, BOOTSTRAP_BACKOFF_MS, CANDIDACY_PAUSE_MAX_MS)
-  if (previous !== undefined && now < previous.at + pauseMs) return false
+  if (previous !== undefined && now < previous.lastAttemptAt + pauseMs) return false
 
-  setBounded(counts, candidate, { times: attempts + 1, at: now }, TRACKED_CANDIDATES_MAX)
+  setBounded(counts, candidate, { attempts: attempts + 1, lastAttemptAt: now }, TRACKED_CANDIDATES_MAX)
   return true
 }
 
 /** Records that a candidate still collects signatures. The pause before its next attempt starts again. */
 export function noteRepeat(bootstrap: BootstrapState, candidate: NodeId, now: Millis): void {
-  bootstrap.othersAt ??= now
-  bootstrap.repeatedAt = now
+  bootstrap.rivalAttemptAt ??= now
+  bootstrap.rivalRetransmittedAt = now
 
-  const previous = bootstrap.stood.get(candidate)
-  if (previous !== undefined) bootstrap.stood.set(candidate, { ...previous, at: now })
+  const previous = bootstrap.candidacyCounts.get(candidate)
+  if (previous !== undefined) bootstrap.candidacyCounts.set(candidate, { ...previous, lastAttemptAt: now })
 }
 
 /**
@@ -42,7 +42,10 @@ export function noteRepeat(bootstrap: BootstrapState, candidate: NodeId, now: Mi
  * rounds, so the wait doubles with each round for as long as that candidate keeps repeating its requests. If all its
  * replies are lost for a year, there are 24 rounds.
  */
-export function rivalUntil({ othersAt, repeatedAt }: BootstrapState, rounds: number): number {
+export function rivalUntil(
+  { rivalAttemptAt: othersAt, rivalRetransmittedAt: repeatedAt }: BootstrapState,
+  rounds: number,
+): number {
   if (othersAt === null) return 0
 
   const timeoutAt = othersAt + CANDIDATE_TIMEOUT_MS * 2 ** Math.max(0, rounds - 1)

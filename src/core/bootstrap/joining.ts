@@ -16,10 +16,10 @@ import type { JoiningState } from './state.ts'
 
 export const startJoining = (now: Millis): JoiningState => ({
   nextRequestAt: now,
-  refused: '',
+  lastRefusal: '',
   proven: new Map(),
   claimed: new Map(),
-  trusted: 0,
+  trustedClaimCount: 0,
   orphanDataSeenAt: null,
 })
 
@@ -73,7 +73,7 @@ export function considerGenesis(step: Step, from: NodeId, advertisedId: Digest |
 
   joining.nextRequestAt = after(
     step,
-    joining.refused === '' || !isProven ? GENESIS_ASK_MS : GENESIS_REFUSED_MS,
+    joining.lastRefusal === '' || !isProven ? GENESIS_ASK_MS : GENESIS_REFUSED_MS,
   )
   send(step, from, { kind: 'genesis.pull' })
 }
@@ -82,8 +82,8 @@ function recordClaim(step: Step, advertisedId: Digest): void {
   const { joining } = step.state
   if (joining.claimed.has(advertisedId)) return
 
-  const isTrusted = joining.trusted < TRUSTED_CLAIMS_MAX
-  if (isTrusted) joining.trusted += 1
+  const isTrusted = joining.trustedClaimCount < TRUSTED_CLAIMS_MAX
+  if (isTrusted) joining.trustedClaimCount += 1
 
   const trustedUntil = isTrusted ? after(step, GENESIS_PROOF_MS) : step.now
   setBounded(joining.claimed, advertisedId, trustedUntil, CLAIMED_CLUSTERS_MAX)
@@ -128,8 +128,8 @@ export function handleGenesisShare(
   setBounded(joining.proven, id, certified, PROVEN_CLUSTERS_MAX)
 
   const refusal = `${id} ${reason}`
-  if (!mayJoin || joining.refused === refusal) return
-  joining.refused = refusal
+  if (!mayJoin || joining.lastRefusal === refusal) return
+  joining.lastRefusal = refusal
   log(step, 'warn', 'genesis.not-joined', { genesis: id, why: reason })
 }
 

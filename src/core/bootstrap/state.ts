@@ -4,8 +4,8 @@ import type { CertifiedGenesis } from '../plan/genesis.ts'
 import type { BootstrapPromise, Proposal } from '../protocol.ts'
 
 export interface CandidacyCount {
-  readonly times: number
-  readonly at: Millis
+  readonly attempts: number
+  readonly lastAttemptAt: Millis
 }
 
 /** This node's attempt as Paxos proposer. It is not persisted, so a restart never proposes twice in one term. */
@@ -28,18 +28,18 @@ export interface Candidacy {
 export interface BootstrapState {
   candidacy: Candidacy | null
   /** The earliest time at which this node may propose a new cluster again after a rejection. */
-  standAt: Millis
+  nextCandidacyAt: Millis
   backoffMs: number
   /** Since when this node has continuously seen enough machines to form a cluster. */
   readySince: Millis | null
   /** When this node first became a candidate after `readySince`. */
   firstCandidacyAt: Millis | null
   /** When another node last started an attempt to form the cluster, or sent a proposal for it. */
-  othersAt: Millis | null
+  rivalAttemptAt: Millis | null
   /** When that node last showed that it is still collecting signatures for its proposal. */
-  repeatedAt: Millis | null
+  rivalRetransmittedAt: Millis | null
   /** How often and when each other node has tried to form the cluster, for rate limiting. */
-  readonly stood: Map<NodeId, CandidacyCount>
+  readonly candidacyCounts: Map<NodeId, CandidacyCount>
   /** The codes of the problems that prevent this machine from taking part in bootstrap. */
   problems: readonly string[]
   /**
@@ -52,12 +52,12 @@ export interface BootstrapState {
 export interface JoiningState {
   nextRequestAt: Millis
   /** Why this node last refused to join a cluster. It is kept so that the same reason is logged only once. */
-  refused: string
+  lastRefusal: string
   /** The verified initial states (geneses) of other clusters with this token, which this node passes on to peers. */
   readonly proven: Map<Digest, CertifiedGenesis>
   /** Maps the ID of each unverified cluster that a peer advertises to the time when bootstrap stops waiting for it. */
   readonly claimed: Map<Digest, Millis>
-  trusted: number
+  trustedClaimCount: number
   /** When this node first saw a peer with leftover etcd data. Bootstrap then waits, in case a cluster exists. */
   orphanDataSeenAt: Millis | null
 }

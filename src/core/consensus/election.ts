@@ -78,7 +78,13 @@ export function tickElection(step: Step): void {
  * agent also waits until one of its own heartbeats has gone unanswered.
  */
 function leaderLostAt(state: NodeState): Millis {
-  const { leader, role, leaderLastSeenAt, unansweredHeartbeatAt, reconnectBy } = state.replication
+  const {
+    leader,
+    role,
+    leaderLastSeenAt,
+    unansweredHeartbeatAt,
+    reconnectDeadline: reconnectBy,
+  } = state.replication
   if (leader === null) return NEVER
   if (role === 'idle' && reconnectBy !== null) return reconnectBy
 
@@ -117,7 +123,7 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
 
   if (replication.role !== 'idle') return
   // Keep an earlier deadline, or a connection that keeps breaking would hide that the leader never replies.
-  replication.reconnectBy ??= after(step, LEADER_RECONNECT_MS)
+  replication.reconnectDeadline ??= after(step, LEADER_RECONNECT_MS)
   state.heartbeats.lastSent = { statuses: '', planIndex: 0, at: step.now }
   state.heartbeats.nextAt = earlyElectionAt
 }
@@ -277,7 +283,7 @@ export function handleTransfer(step: Step, from: NodeId, message: MessageOf<'res
 
 export function checkQuorum(step: Step): void {
   const { state, now } = step
-  const { acked, leadership } = state.replication
+  const { ackedAt: acked, leadership } = state.replication
   if (leadership === null || step.isBehind) return
 
   // A voter that has not responded yet gets the full timeout, measured from the start of this leadership.
@@ -290,7 +296,7 @@ export function checkQuorum(step: Step): void {
 
 /** Records that a voter has responded, for Raft's check-quorum. */
 export function voterAnswered(step: Step, from: NodeId): void {
-  if (votersOf(step.state).includes(from)) step.state.replication.acked.set(from, step.now)
+  if (votersOf(step.state).includes(from)) step.state.replication.ackedAt.set(from, step.now)
 }
 
 /** Makes this node a follower of `leader`. Returns false if the term already has another leader. */
@@ -319,7 +325,7 @@ export function electionDeadlines(state: NodeState): Deadline[] {
 /** Leader only: returns this node and the voters that have responded within the check-quorum timeout. */
 export const livingVoters = (state: NodeState, plan: Plan, now: Millis): NodeId[] =>
   plan.voters.filter((id) => {
-    const ackedAt = state.replication.acked.get(id)
+    const ackedAt = state.replication.ackedAt.get(id)
     return id === state.id || (ackedAt !== undefined && now - ackedAt < LEADER_QUORUM_MS)
   })
 

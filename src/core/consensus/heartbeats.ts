@@ -36,16 +36,16 @@ export const startHeartbeats = (now: Millis): HeartbeatState => ({
   },
   statuses: new Map(),
   heartbeatsAt: new Map(),
-  backBy: new Map(),
-  indexes: new Map(),
-  seen: new Map(),
+  reconnectDeadlines: new Map(),
+  planIndexes: new Map(),
+  seenViewVersions: new Map(),
   nextAt: now,
   sentStatus: '',
   sentStatusAt: now,
   lastSent: { statuses: '', planIndex: 0, at: now },
-  sentNews: '',
+  sentUrgentStatus: '',
   serverCursor: 0,
-  lastLead: null,
+  lastLeaderHeartbeat: null,
 })
 
 /** Whether a node is alive. A follower trusts the leader's view, and otherwise uses its own last contact. */
@@ -62,7 +62,7 @@ export function isAlive(state: NodeState, id: NodeId, now: Millis): boolean {
 
 /** Whether the peer recently reported that it is running its recovery system (in-recovery.ts). */
 export function isInRecovery({ sharedProblems }: NodeState, id: NodeId, now: Millis): boolean {
-  const report = sharedProblems.others.get(id)
+  const report = sharedProblems.byPeer.get(id)
   return report?.inRecovery === true && now - report.at < SHARED_PROBLEM_GONE_MS
 }
 
@@ -72,12 +72,14 @@ const isRecentlySeen = (state: NodeState, id: NodeId, now: Millis): boolean => {
 
   const lastSeenAt = state.lastSeen.get(id)
   if (lastSeenAt === undefined) return false
-  return now - lastSeenAt < peerTimeoutMs(state, id) || now < (state.heartbeats.backBy.get(id) ?? 0)
+  return (
+    now - lastSeenAt < peerTimeoutMs(state, id) || now < (state.heartbeats.reconnectDeadlines.get(id) ?? 0)
+  )
 }
 
 /** Whether a node is known to have no A/B slots. A new leader returns false until the node has reported. */
 export const isSlotless = (state: NodeState, id: NodeId): boolean =>
-  id === state.id ? state.os.slotless : (state.heartbeats.view.nodes.get(id)?.slotless ?? false)
+  id === state.id ? state.os.hasNoSlots : (state.heartbeats.view.nodes.get(id)?.slotless ?? false)
 
 /**
  * Whether a node's last status report is outdated: the node still sends messages, but has stopped sending the
@@ -118,9 +120,9 @@ export function voterConnected({ state, now }: Step, id: NodeId): void {
 export function nodeDisconnected(step: Step, id: NodeId): void {
   const { state, now } = step
   if (isLeader(state) && isRecentlySeen(state, id, now)) {
-    state.heartbeats.backBy.set(id, after(step, RECONNECT_MS))
+    state.heartbeats.reconnectDeadlines.set(id, after(step, RECONNECT_MS))
   } else {
-    state.heartbeats.backBy.delete(id)
+    state.heartbeats.reconnectDeadlines.delete(id)
   }
 }
 
@@ -129,8 +131,8 @@ export function nodeDisconnected(step: Step, id: NodeId): void {
  * must be sent at once, without waiting for the next heartbeat.
  */
 export interface OwnFacts {
-  readonly whole: (step: Step) => NodeFacts
-  readonly news: (step: Step) => string
+  readonly buildFull: (step: Step) => NodeFacts
+  readonly buildUrgent: (step: Step) => string
 }
 
 export function tickHeartbeats(step: Step, localStatus: OwnFacts): void {
@@ -145,22 +147,22 @@ export function tickHeartbeats(step: Step, localStatus: OwnFacts): void {
     if (now < leadership.heartbeatAt || (step.isBehind && !isNewLeader)) return
 
     leadership.heartbeatAt = after(step, LEADER_HEARTBEAT_MS)
-    refreshView(step, localStatus.whole(step))
+    refreshView(step, localStatus.buildFull(step))
     sendLeaderHeartbeats(step)
     return
   }
 
   const { leader } = state.replication
-  const urgentStatus = localStatus.news(step)
-  if (leader !== null && urgentStatus !== state.heartbeats.sentNews) {
-    state.heartbeats.sentNews = urgentStatus
+  const urgentStatus = localStatus.buildUrgent(step)
+  if (leader !== null && urgentStatus !== state.heartbeats.sentUrgentStatus) {
+    state.heartbeats.sentUrgentStatus = urgentStatus
     state.heartbeats.nextAt = after(step, MEMBER_HEARTBEAT_MS)
-    sendMemberHeartbeat(step, leader, localStatus.whole(step))
+    sendMemberHeartbeat(step, leader, localStatus.buildFull(step))
   }
 
   if (now < state.heartbeats.nextAt) return
   state.heartbeats.nextAt = after(step, MEMBER_HEARTBEAT_MS)
-  sendDueHeartbeat(step, localStatus.whole(step))
+  sendDueHeartbeat(step, localStatus.buildFull(step))
 }
 
 /** Leader only: updates the view of all members, and raises its version if anything has changed. */
@@ -228,9 +230,9 @@ function resetView({ heartbeats, replication }: NodeState): void {
   }
   heartbeats.statuses.clear()
   heartbeats.heartbeatsAt.clear()
-  heartbeats.backBy.clear()
-  heartbeats.indexes.clear()
-  heartbeats.seen.clear()
+  heartbeats.reconnectDeadlines.clear()
+  heartbeats.planIndexes.clear()
+  heartbeats.seenViewVersions.clear()
 }
 
 /** The maximum length of a node's OS upgrade error in the status that the leader sends to all members. */
@@ -301,7 +303,7 @@ function sendLeaderHeartbeats(step: Step): void {
       term: state.replication.leaderTerm,
       planIndex: committed.index,
       ...(indexOfAll >= 0 && { indexOfAll }),
-      view: viewSince(state, state.heartbeats.seen.get(id) ?? 0),
+      view: viewSince(state, state.heartbeats.seenViewVersions.get(id) ?? 0),
     })
   }
 }
@@ -310,7 +312,7 @@ function sendLeaderHeartbeats(step: Step): void {
 export function indexOfAllVoters(state: NodeState): number {
   const localIndex = certifiedOf(state)?.index ?? -1
   const otherVoters = votersOf(state).filter((id) => id !== state.id)
-  return Math.min(localIndex, ...otherVoters.map((id) => state.heartbeats.indexes.get(id) ?? -1))
+  return Math.min(localIndex, ...otherVoters.map((id) => state.heartbeats.planIndexes.get(id) ?? -1))
 }
 
 /** Returns the changes to the leader's view since `seenVersion`: the full view for 0, and null if nothing changed. */
@@ -434,7 +436,7 @@ export function handleLeaderHeartbeat(
   if (!followLeader(step, from, message.term)) return
 
   const { planIndex, indexOfAll } = message
-  step.state.heartbeats.lastLead = { term: message.term, planIndex, indexOfAll, at: step.now }
+  step.state.heartbeats.lastLeaderHeartbeat = { term: message.term, planIndex, indexOfAll, at: step.now }
   applyView(step.state, message.term, message.view)
   sendMemberHeartbeat(step, from, status)
 }
@@ -450,10 +452,10 @@ export function handleMemberHeartbeat(step: Step, from: NodeId, message: Message
   }
 
   voterAnswered(step, from)
-  state.heartbeats.indexes.set(from, message.planIndex)
+  state.heartbeats.planIndexes.set(from, message.planIndex)
   state.heartbeats.heartbeatsAt.set(from, step.now)
   const isCurrentTerm = message.term === state.replication.leaderTerm
-  state.heartbeats.seen.set(from, isCurrentTerm ? message.seen : 0)
+  state.heartbeats.seenViewVersions.set(from, isCurrentTerm ? message.seen : 0)
   if (message.facts !== null) state.heartbeats.statuses.set(from, message.facts)
 
   const committed = certifiedOf(state)

@@ -51,7 +51,7 @@ export function storeBootstrapLevels({ state, effects }: Step): void {
  */
 export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Plan): void {
   const { state, now } = step
-  if (!leadership.isFirst) return
+  if (!leadership.mustChooseLevel) return
 
   const levels = plan.members.map(({ id }) => supportedLevelOf(state, id))
   if (levels.includes(undefined) && !levels.includes(FIRST_LEVEL)) {
@@ -60,7 +60,7 @@ export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Pla
     log(step, 'warn', 'level.founders-unknown', { founders: unknownNames.join(), formatLevel: FIRST_LEVEL })
   }
 
-  leadership.isFirst = false
+  leadership.mustChooseLevel = false
   const level = Math.min(LEVEL, ...levels.map((memberLevel) => memberLevel ?? FIRST_LEVEL))
   if (level <= FIRST_LEVEL) return
 

@@ -19,8 +19,8 @@ import type { RecallState, SignedEntry, SignedVote } from './state.ts'
 import { generationOf, isAfter, isOldCopy, isVoter, lastEntry, planOf } from './voters.ts'
 
 export const startRecall = (now: Millis): RecallState => ({
-  remembered: null,
-  began: false,
+  positionAtStartup: null,
+  hasBegun: false,
   until: null,
   nextRequestAt: now,
   answeredPeers: new Set(),
@@ -44,14 +44,14 @@ export function beginRecall(step: Step): void {
   if (!isVoter(state) || state.blocked !== null) return
 
   const { staleDiskCheck: diskCheck } = state
-  diskCheck.remembered = { last: lastEntry(state), voting: state.durable.voting }
-  diskCheck.began = true
+  diskCheck.positionAtStartup = { last: lastEntry(state), voting: state.durable.voting }
+  diskCheck.hasBegun = true
   diskCheck.until = after(step, RECALL_MS)
   diskCheck.nextRequestAt = now
 }
 
 export function noteSigned({ staleDiskCheck: diskCheck }: NodeState): void {
-  diskCheck.remembered = null
+  diskCheck.positionAtStartup = null
 }
 
 /**
@@ -87,7 +87,7 @@ function awaitedMembers(state: NodeState): NodeId[] {
 /** Asks a newly connected member what this server has signed, to detect that its disk was restored from an old copy. */
 export function recallFrom(step: Step, peer: NodeId): void {
   const { state } = step
-  if (state.staleDiskCheck.began && state.blocked === null && awaitedMembers(state).includes(peer)) {
+  if (state.staleDiskCheck.hasBegun && state.blocked === null && awaitedMembers(state).includes(peer)) {
     requestSignatures(step, peer)
   }
 }
@@ -121,8 +121,8 @@ export function handleRecalled(step: Step, from: NodeId, message: MessageOf<'rec
   }
 }
 
-const positionAtStartup = (state: NodeState): NonNullable<RecallState['remembered']> =>
-  state.staleDiskCheck.remembered ?? { last: lastEntry(state), voting: state.durable.voting }
+const positionAtStartup = (state: NodeState): NonNullable<RecallState['positionAtStartup']> =>
+  state.staleDiskCheck.positionAtStartup ?? { last: lastEntry(state), voting: state.durable.voting }
 
 const isForgotten = (
   voting: Durable['voting'],

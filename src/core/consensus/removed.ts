@@ -17,8 +17,8 @@ export function blockIfRemoved(step: Step): void {
 
   const plan = planOf(state)
   const departure = departureOf(state)
-  if (departure === undefined && admission.returns) {
-    admission.returns = false
+  if (departure === undefined && admission.isRejoining) {
+    admission.isRejoining = false
     state.blocked = null
     log(step, 'info', 'node.returned')
   }
@@ -29,7 +29,8 @@ export function blockIfRemoved(step: Step): void {
   // A server that was removed for being unreachable normally rejoins automatically. It must not if its removal dates
   // from the last `muster recover` or earlier, or if it has another fatal problem, such as a cloned disk.
   const wasDropped = root !== null && departedOf(root.first.plan, state.id) !== undefined
-  admission.returns = state.blocked === null && !wasDropped && plan !== null && mayComeBack(plan, state.id)
+  admission.isRejoining =
+    state.blocked === null && !wasDropped && plan !== null && mayComeBack(plan, state.id)
 
   state.blocked = removalBlock(state, departure)
   log(step, 'warn', state.blocked.code, { name: departure.name, why: departure.why })
@@ -57,7 +58,7 @@ function removalBlock(state: NodeState, departure: DepartedMember): Blocked {
   return {
     code: 'node.removed',
     message: `this node was removed from the cluster${reasonText}`,
-    hint: state.admission.returns
+    hint: state.admission.isRejoining
       ? `the node rejoins automatically, as an agent, once all servers run this release; or ${resetHint}`
       : resetHint,
   }

@@ -126,7 +126,7 @@ function appendNext(step: Step): void {
 
   const { voting } = state.durable
   chooseInitialLevel(step, leadership, committed.plan)
-  if (leadership.isFirst) return
+  if (leadership.mustChooseLevel) return
   if (voting.accepted === null && (leadership.queue.length === 0 || isBatching(step, leadership))) return
 
   const entry = buildEntry(step, leadership, committed)

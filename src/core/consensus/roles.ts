@@ -32,10 +32,10 @@ export const startReplication = (now: Millis, initialTerm: Term = term(0)): Repl
   leadership: null,
   leaderLastSeenAt: now,
   unansweredHeartbeatAt: null,
-  reconnectBy: null,
+  reconnectDeadline: null,
   electionAt: NEVER,
   votes: new Map(),
-  acked: new Map(),
+  ackedAt: new Map(),
   leaderlessSince: now,
 })
 
@@ -70,7 +70,7 @@ export function becomeFollowerOf(step: Step, leader: NodeId, leaderTerm: Term): 
 
   replication.leaderLastSeenAt = step.now
   replication.unansweredHeartbeatAt = null
-  replication.reconnectBy = null
+  replication.reconnectDeadline = null
 }
 
 export function becomeLeaderless(step: Step, leaderTerm: Term): void {
@@ -121,15 +121,15 @@ export function becomeLeader(step: Step, committed: CertifiedPlan): void {
     heartbeatAt: now,
     publishAt: now,
     admitAt: now,
-    isFirst: committed.index === 0 && state.durable.voting.accepted === null,
+    mustChooseLevel: committed.index === 0 && state.durable.voting.accepted === null,
   }
 
   become(step, { role: 'leader', leader: state.id, leaderTerm, leadership })
-  replication.acked.clear()
+  replication.ackedAt.clear()
 
   // Treat each vote as a heartbeat reply, so that the new leader knows at once which servers are alive. It needs that
   // to allow removals and reboots (rule 6 of docs/protocol.md).
-  for (const id of replication.votes.keys()) replication.acked.set(id, now)
+  for (const id of replication.votes.keys()) replication.ackedAt.set(id, now)
   log(step, 'info', 'leader.elected', { leader: state.id, term: leaderTerm })
 }
 

@@ -57,11 +57,11 @@ export interface HeartbeatState {
   /** Leader only: when each node last sent a heartbeat. */
   readonly heartbeatsAt: Map<NodeId, Millis>
   /** Leader only: until when each disconnected node still counts as alive. */
-  readonly backBy: Map<NodeId, Millis>
+  readonly reconnectDeadlines: Map<NodeId, Millis>
   /** Leader only: the plan index that each node last reported. */
-  readonly indexes: Map<NodeId, number>
+  readonly planIndexes: Map<NodeId, number>
   /** Leader only: the version of the member status table that each node has received. */
-  readonly seen: Map<NodeId, number>
+  readonly seenViewVersions: Map<NodeId, number>
   nextAt: Millis
   /** The last status sent, serialised with the leader and term, so that an unchanged status is not resent. */
   sentStatus: string
@@ -69,11 +69,13 @@ export interface HeartbeatState {
   /** The content and time of the last heartbeat sent. An agent sends fewer heartbeats while nothing changes. */
   lastSent: { readonly statuses: string; readonly planIndex: number; readonly at: Millis }
   /** The urgent part of this node's status, as last sent to the leader. If it changes, a heartbeat is sent at once. */
-  sentNews: string
+  sentUrgentStatus: string
   /** A counter for contacting the servers round-robin while no leader is known. */
   serverCursor: number
   /** Voters only: the last heartbeat received from the leader. */
-  lastLead: (Pick<MessageOf<'lead'>, 'term' | 'planIndex' | 'indexOfAll'> & { readonly at: Millis }) | null
+  lastLeaderHeartbeat:
+    | (Pick<MessageOf<'lead'>, 'term' | 'planIndex' | 'indexOfAll'> & { readonly at: Millis })
+    | null
 }
 
 /** Proof that a server signed a Raft log entry. Peers keep it, so that the server can detect data loss on its disk. */
@@ -85,9 +87,9 @@ export interface RecallState {
    * This server's last Raft vote and log position, as read from disk at startup. If a peer proves that the server
    * signed something newer, the disk was restored from an old copy. Null once this process has signed anything.
    */
-  remembered: { readonly last: EntryPosition; readonly voting: Voting } | null
+  positionAtStartup: { readonly last: EntryPosition; readonly voting: Voting } | null
   /** Whether this server has started to check that its disk was not restored from an old copy. */
-  began: boolean
+  hasBegun: boolean
   /**
    * Until when this server waits for peers to confirm that its disk is up to date, or null if it is not waiting. The
    * server signs nothing during the wait.
@@ -127,7 +129,7 @@ export interface Leadership {
   /** The earliest time at which a large cluster admits the next batch of nodes. */
   admitAt: Millis
   /** True while the leader of a newly formed cluster has yet to choose the cluster's format level (level.ts). */
-  isFirst: boolean
+  mustChooseLevel: boolean
 }
 
 export interface RoleState {
@@ -143,13 +145,13 @@ export interface ReplicationState extends RoleState {
   /** When this agent sent its oldest unanswered heartbeat to the leader. */
   unansweredHeartbeatAt: Millis | null
   /** The deadline for the leader's next message, if this agent's connection to it has closed since the last one. */
-  reconnectBy: Millis | null
+  reconnectDeadline: Millis | null
   /** When the election timeout expires. */
   electionAt: Millis
   /** Signatures of the votes for this node; empty for pre-votes. */
   readonly votes: Map<NodeId, Uint8Array>
   /** Leader only: when each voter last responded. */
-  readonly acked: Map<NodeId, Millis>
+  readonly ackedAt: Map<NodeId, Millis>
   leaderlessSince: Millis | null
 }
 

@@ -96,7 +96,7 @@ export function chainAfter(step: Step, committed: CertifiedPlan): CertifiedPlan[
 
 /** Whether this server has learnt that a `muster recover` on other servers removed it from the cluster. */
 export const isDroppedByRecovery = ({ id, generations: eras }: NodeState): boolean =>
-  [...eras.next.values()].some(
+  [...eras.announced.values()].some(
     ({ proof, generation: { start } }) =>
       proof !== 'proposed' &&
       memberOf(start.base.plan, id)?.role === 'server' &&

@@ -117,7 +117,7 @@ const mayApply = (state: NodeState, plan: Plan): boolean =>
  */
 function confirmedAt(state: NodeState, { term, index }: CertifiedPlan, now: Millis): Millis | null {
   if (isLeader(state)) return term === state.replication.leaderTerm ? now : null
-  const { lastLead } = state.heartbeats
+  const { lastLeaderHeartbeat: lastLead } = state.heartbeats
   return lastLead !== null && lastLead.term === term && lastLead.planIndex <= index ? lastLead.at : null
 }
 
@@ -126,7 +126,7 @@ function dueManifestNames({ state }: Step, { seen: seenManifests, renewedAt }: L
     if (manifest.isDue) continue
     const indexOfAll = isLeader(state)
       ? indexOfAllVoters(state)
-      : (state.heartbeats.lastLead?.indexOfAll ?? -1)
+      : (state.heartbeats.lastLeaderHeartbeat?.indexOfAll ?? -1)
     manifest.isDue = indexOfAll >= manifest.index || renewedAt - manifest.at >= MANIFEST_HANDOVER_MS
   }
 

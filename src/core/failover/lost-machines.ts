@@ -42,7 +42,7 @@ export const startFailover = (): FailoverState => ({
   suspects: new Map(),
   checkAt: millis(0),
   probeRequestedAt: null,
-  lost: [],
+  failedMachines: [],
 })
 
 /** Returns how long a machine must be unreachable before its pods are moved, or 0 if this node starts no failovers. */
@@ -113,7 +113,7 @@ function updateSuspects(step: Step, plan: Plan): boolean {
 
     const previous = previousSuspects.get(id)
     const isStillSuspect = previous !== undefined && !isHeardSince(state, id, previous.since)
-    const suspect = isStillSuspect ? previous : { since: now, witnesses: new Map(), heldAt: null }
+    const suspect = isStillSuspect ? previous : { since: now, witnesses: new Map(), heldBackAt: null }
     failover.suspects.set(id, suspect)
 
     // Count the responding machines when the first probe ends, even if its result arrives slightly earlier.
@@ -185,13 +185,13 @@ function lostMembers({ state, now }: Step, plan: Plan): Member[] {
     )
     if (2 * respondingMembers.length < countedMembers.length) {
       // Machines reconnect one by one after a partition, so probes from during it would fail over the later ones.
-      if (now >= suspect.since + PROBE_MS) suspect.heldAt = now
+      if (now >= suspect.since + PROBE_MS) suspect.heldBackAt = now
       return false
     }
 
     const witnesses = [...suspect.witnesses].filter(
       ([, requestedAt]) =>
-        now < requestedAt + PROBE_VALID_MS && requestedAt > (suspect.heldAt ?? Number.NEGATIVE_INFINITY),
+        now < requestedAt + PROBE_VALID_MS && requestedAt > (suspect.heldBackAt ?? Number.NEGATIVE_INFINITY),
     )
     const agreeingVoters = new Set(witnesses.map(([voter]) => voter))
     return agreeingVoters.has(state.id) && voteOutcome(jointConfigOf(state), agreeingVoters) === 'won'
@@ -205,12 +205,12 @@ function lostMembers({ state, now }: Step, plan: Plan): Member[] {
 function emitFailoverSpec(step: Step, lost: readonly Member[]): void {
   const { state } = step
   const failover = state.failover
-  if (lost.length === 0 && failover.lost.length === 0) return
+  if (lost.length === 0 && failover.failedMachines.length === 0) return
 
   for (const { id, name } of lost) {
-    if (!failover.lost.includes(id)) log(step, 'warn', 'failover.begun', { name })
+    if (!failover.failedMachines.includes(id)) log(step, 'warn', 'failover.begun', { name })
   }
-  failover.lost = lost.map(({ id }) => id)
+  failover.failedMachines = lost.map(({ id }) => id)
 
   const members = planOf(state)?.members ?? []
   const hostNameOf = (id: NodeId): string | null => recordOf(state, id)?.claim.name ?? null

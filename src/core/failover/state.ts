@@ -7,7 +7,7 @@ interface Suspect {
   /** The voters that could not reach the suspected machine, with the time of each probe request. */
   readonly witnesses: Map<NodeId, Millis>
   /** When the failover was last held back because too few machines had responded. Only later probes count. */
-  heldAt: Millis | null
+  heldBackAt: Millis | null
 }
 
 export interface FailoverState {
@@ -22,7 +22,7 @@ export interface FailoverState {
   checkAt: Millis
   probeRequestedAt: Millis | null
   /** The failed machines that were last reported to the host layer. */
-  lost: readonly NodeId[]
+  failedMachines: readonly NodeId[]
 }
 
 /** The kubelet probe that the host layer is currently running. */

@@ -61,7 +61,7 @@ export function handleGenerationShare(
   }
 
   const { consent } = state.durable
-  const announced = state.generations.next.get(newRoot.id)
+  const announced = state.generations.announced.get(newRoot.id)
   const isConsented = consent !== null && rootOf(crypto, consent.start)?.id === newRoot.id
   const localCopy = isConsented ? consent : (announced?.generation ?? generation)
   const merged = withConfirmations(crypto, newRoot.id, localCopy, generation)
@@ -84,9 +84,9 @@ export function handleGenerationShare(
   if (nextGeneration.proof === 'proposed' && !generation.start.survivors.includes(state.id)) return
   if (announced === undefined) {
     log(step, 'warn', 'era.seen', { era: nextGeneration.id, proof: nextGeneration.proof })
-    setBounded(state.generations.next, nextGeneration.id, nextGeneration, ANNOUNCED_GENERATIONS_MAX)
+    setBounded(state.generations.announced, nextGeneration.id, nextGeneration, ANNOUNCED_GENERATIONS_MAX)
   } else {
-    state.generations.next.set(nextGeneration.id, nextGeneration)
+    state.generations.announced.set(nextGeneration.id, nextGeneration)
   }
 }
 
@@ -97,7 +97,7 @@ function entersUnattended(state: NodeState, { generation, proof }: NextGeneratio
   const { base } = generation.start
   const hasLeader = replication.leader !== null && !isChainFull(base)
   if (hasLeader || (certifiedOf(state)?.index ?? 0) > base.index) return false
-  return proof === 'operator' || (!isMember(state) && state.generations.next.size === 0)
+  return proof === 'operator' || (!isMember(state) && state.generations.announced.size === 0)
 }
 
 /** The codes of the blocks that end when the node enters a new cluster generation. */
@@ -187,7 +187,7 @@ export function enterGeneration(step: Step, generation: ClusterGeneration, newRo
 export function tickGenerations(step: Step): void {
   const { state, now } = step
   const { consent } = state.durable
-  const { others: divergedPeers } = state.generations
+  const { divergedPeers } = state.generations
 
   for (const [id, { at: lastSeenAt }] of divergedPeers) {
     if (now - lastSeenAt >= GENERATION_SHOWN_MS && !state.links.has(id)) divergedPeers.delete(id)

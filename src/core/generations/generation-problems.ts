@@ -28,10 +28,10 @@ function conflictProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
   if (localId === null || plan === null) return []
 
-  const newerGeneration = [...state.generations.next.values()].find(({ proof }) => proof !== 'proposed')
+  const newerGeneration = [...state.generations.announced.values()].find(({ proof }) => proof !== 'proposed')
   // Find the current and former members that disagree with this node about the last `muster recover`. A node that
   // merely missed the recovery gets GENERATION_BEHIND_MS to catch up before it is reported.
-  const divergedPeers = [...state.generations.others].filter(
+  const divergedPeers = [...state.generations.divergedPeers].filter(
     ([id, { era: generationId, since }]) =>
       (memberOf(plan, id) ?? departedOf(plan, id)) !== undefined &&
       (!isOwnOrEarlierGeneration(state, generationId) || now - since >= GENERATION_BEHIND_MS),
@@ -74,7 +74,7 @@ function conflictHint(state: NodeState, hasNewerGeneration: boolean): string {
 }
 
 function proposedRecoveryProblems(state: NodeState): HostProblem[] {
-  const proposal = [...state.generations.next.values()].find(({ proof }) => proof === 'proposed')
+  const proposal = [...state.generations.announced.values()].find(({ proof }) => proof === 'proposed')
   if (proposal === undefined) return []
 
   const { by, base } = proposal.generation.start

@@ -16,8 +16,8 @@ import { rootOf } from './generation.ts'
 import type { GenerationsState } from './state.ts'
 
 export const startGenerations = (now: Millis): GenerationsState => ({
-  next: new Map(),
-  others: new Map(),
+  announced: new Map(),
+  divergedPeers: new Map(),
   nextContactAt: new Map(),
   resendConsentAt: now,
 })
@@ -39,7 +39,7 @@ export function seeGeneration(step: Step, from: NodeId, peerGenerationId: Digest
   const localId = generationOf(state)
   if (localId === null) return
 
-  const { others: divergedPeers, nextContactAt } = state.generations
+  const { divergedPeers, nextContactAt } = state.generations
   if (peerGenerationId === localId) {
     divergedPeers.delete(from)
     return
@@ -47,7 +47,7 @@ export function seeGeneration(step: Step, from: NodeId, peerGenerationId: Digest
 
   const isBehind = isOwnOrEarlierGeneration(state, peerGenerationId)
   divergedPeers.set(from, { era: peerGenerationId, since: divergedPeers.get(from)?.since ?? now, at: now })
-  if (now < (nextContactAt.get(from) ?? now) || state.generations.next.has(peerGenerationId)) return
+  if (now < (nextContactAt.get(from) ?? now) || state.generations.announced.has(peerGenerationId)) return
 
   nextContactAt.set(from, after(step, GENERATION_RETRY_MS))
   if (isBehind) shareGenerationsAfter(step, from, peerGenerationId)

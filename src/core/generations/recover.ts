@@ -188,7 +188,7 @@ const scannedNode = (
 function existingProposal(state: NodeState): GenerationProposal | null {
   const localIndex = certifiedOf(state)?.index ?? 0
   // Skip a proposed disaster recovery that starts from an outdated plan, unless it is already fully authorised.
-  const candidates = [...state.generations.next.values()].filter(
+  const candidates = [...state.generations.announced.values()].filter(
     ({ generation, proof }) => proof !== 'proposed' || generation.start.base.index >= localIndex,
   )
   const nextGeneration = candidates.find(({ proof }) => proof !== 'proposed') ?? candidates[0]
@@ -257,12 +257,7 @@ function proposeRecovery(
   }
 
   const generation: ClusterGeneration = { start, operator: null, confirmations: [] }
-  setBounded(
-    state.recover.drafts,
-    root.id,
-    { generation, root, isForPlan: requiresNoLeader },
-    RECOVERY_DRAFTS_MAX,
-  )
+  setBounded(state.recover.drafts, root.id, { generation, root, requiresNoLeader }, RECOVERY_DRAFTS_MAX)
   return proposalOf(root.id, generation, 'new', uncommittedWarnings(plan, committed, replies))
 }
 
@@ -494,7 +489,7 @@ function applyRecovery(
   const { state, crypto } = step
   const { blocked } = state
   const draft = state.recover.drafts.get(id)
-  const nextGeneration = state.generations.next.get(id)
+  const nextGeneration = state.generations.announced.get(id)
   const isBegun = nextGeneration !== undefined && nextGeneration.proof !== 'proposed'
 
   const mayRecover =
@@ -517,7 +512,7 @@ function applyRecovery(
     )
   }
 
-  if (target.isForPlan && state.replication.leader !== null && nextGeneration?.proof !== 'operator') {
+  if (target.requiresNoLeader && state.replication.leader !== null && nextGeneration?.proof !== 'operator') {
     return no(
       'the servers have elected a leader in the meantime: there is nothing to recover',
       'run `muster status` to check the cluster’s health',
@@ -562,7 +557,8 @@ function draftFromPeer({ crypto }: Step, nextGeneration: NextGeneration | undefi
     : {
         generation: nextGeneration.generation,
         root,
-        isForPlan: nextGeneration.proof === 'proposed' && !isChainFull(nextGeneration.generation.start.base),
+        requiresNoLeader:
+          nextGeneration.proof === 'proposed' && !isChainFull(nextGeneration.generation.start.base),
       }
 }
 

@@ -13,9 +13,9 @@ export interface NextGeneration {
 
 export interface GenerationsState {
   /** The disaster recoveries that peers have announced, and that wait for `muster recover` on this node. */
-  readonly next: Map<Digest, NextGeneration>
+  readonly announced: Map<Digest, NextGeneration>
   /** The peers in other cluster generations, with the times when each was first and last seen there. */
-  readonly others: Map<NodeId, { readonly era: Digest; readonly since: Millis; readonly at: Millis }>
+  readonly divergedPeers: Map<NodeId, { readonly era: Digest; readonly since: Millis; readonly at: Millis }>
   /** When each peer in another cluster generation may next be contacted about the difference. */
   readonly nextContactAt: Map<NodeId, Millis>
   /** When to tell the other surviving servers again that `muster recover` was confirmed on this server. */
@@ -37,7 +37,7 @@ export interface Draft {
   readonly generation: ClusterGeneration
   readonly root: GenerationRoot
   /** True if this disaster recovery is needed because muster has no leader. It is cancelled if a leader is elected. */
-  readonly isForPlan: boolean
+  readonly requiresNoLeader: boolean
 }
 
 export interface RecoverState {

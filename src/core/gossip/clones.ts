@@ -13,7 +13,11 @@ import { nameOf } from '../plan/plan.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import type { CloneState } from './state.ts'
 
-export const startClones = (): CloneState => ({ provenAt: null, others: new Map(), earlier: null })
+export const startClones = (): CloneState => ({
+  provenAt: null,
+  suspectedClones: new Map(),
+  formerAddresses: null,
+})
 
 /**
  * A peer counts as cloned if its old daemon process sends this many gossip updates after a new process with the same
@@ -26,17 +30,15 @@ const SUSPECTED_CLONES_MAX = 64
  * Whether a starting server is still checking if a machine with the same node key runs at its previous addresses.
  * Without this check, a server booted from a copied disk would start a duplicate of the original's etcd member.
  */
-export function seeksClone(
-  { clones: { earlier: formerAddresses }, addresses }: NodeState,
-  now: Millis,
-): boolean {
+export function seeksClone({ clones: { formerAddresses }, addresses }: NodeState, now: Millis): boolean {
   if (formerAddresses === null || now >= searchEndsAt(formerAddresses)) return false
   return formerAddresses.addresses.some((address) => !addresses.includes(address))
 }
 
-const searchEndsAt = ({ at }: NonNullable<CloneState['earlier']>): Millis => millis(at + CLONE_SEARCH_MS)
+const searchEndsAt = ({ at }: NonNullable<CloneState['formerAddresses']>): Millis =>
+  millis(at + CLONE_SEARCH_MS)
 
-export function cloneDeadlines({ clones: { earlier: formerAddresses } }: NodeState, now: Millis): Deadline[] {
+export function cloneDeadlines({ clones: { formerAddresses } }: NodeState, now: Millis): Deadline[] {
   if (formerAddresses === null || now >= searchEndsAt(formerAddresses)) return []
   return [{ at: searchEndsAt(formerAddresses), why: 'nobody answers where this node ran before' }]
 }
@@ -69,13 +71,13 @@ export const isCloneGone = ({ blocked, clones }: NodeState, now: Millis): boolea
 /** Counts gossip updates from a peer's superseded daemon process. Repeated updates mean that the peer was cloned. */
 export function watchOtherRun(step: Step, { record }: SignedRecord, newerRecord: SignedRecord): void {
   const { state, now } = step
-  const { others: suspectedClones } = state.clones
+  const { suspectedClones } = state.clones
   const previous = suspectedClones.get(record.id)
   const isSameSession = previous?.session === record.session
   if (isSameSession && record.seq <= previous.seq) return
 
-  const updateCount = isSameSession ? previous.times + 1 : 1
-  const olderSession = { session: record.session, seq: record.seq, times: updateCount, at: now }
+  const updateCount = isSameSession ? previous.updateCount + 1 : 1
+  const olderSession = { session: record.session, seq: record.seq, updateCount, at: now }
   setBounded(suspectedClones, record.id, olderSession, SUSPECTED_CLONES_MAX)
 
   if (updateCount < CLONE_PROOF_UPDATES) return
@@ -89,7 +91,7 @@ export function watchOtherRun(step: Step, { record }: SignedRecord, newerRecord:
 
 export function cloneProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = state.durable.certified?.plan ?? null
-  return [...state.clones.others].flatMap(([id, { times: updateCount, at }]) => {
+  return [...state.clones.suspectedClones].flatMap(([id, { updateCount, at }]) => {
     if (updateCount < CLONE_PROOF_UPDATES || now - at >= CLONE_GONE_MS) return []
     const advertisedName = state.gossip.records.get(id)?.signed.record.claim.name ?? id
     const nameInPlan = plan === null ? id : nameOf(plan, id)

@@ -38,12 +38,12 @@ export const startGossip = (now: Millis, seq: number): GossipState => ({
   records: new Map(),
   seq,
   renewAt: now,
-  roundAt: now,
+  nextRoundAt: now,
   recordsRequestedAt: millis(0),
   changes: 0,
   digest: null,
-  parts: null,
-  moves: 0,
+  buckets: null,
+  endpointChanges: 0,
   suspectedCloneSession: null,
   newcomerAt: now,
   restartSeenAt: new Map(),
@@ -161,7 +161,7 @@ export function handleConnected(step: Step, peer: NodeId): void {
 export function handleDigest(step: Step, from: NodeId, message: MessageOf<'digest'>): void {
   const { state } = step
   if (message.records !== recordsDigest(step)) {
-    const { parts: buckets } = state.gossip
+    const { buckets } = state.gossip
     if (buckets === null) requestRecords(step, from, null, true)
     else send(step, from, { kind: 'summary', parts: buckets.map((bucket) => bucketDigest(step, bucket)) })
   } else if (message.pull && isPeerBehind(state, message)) {
@@ -188,7 +188,7 @@ function isPeerBehind(state: NodeState, message: MessageOf<'digest'>): boolean {
  */
 export function handleSummary(step: Step, from: NodeId, message: MessageOf<'summary'>): void {
   const { state } = step
-  const localBuckets = state.gossip.parts
+  const localBuckets = state.gossip.buckets
   if (localBuckets === null) {
     requestRecords(step, from, null, true)
     return
@@ -252,7 +252,7 @@ export function handleRecords(step: Step, from: NodeId, message: MessageOf<'reco
 
   // A full batch means that the peer probably has more gossip records, so start the next gossip round soon.
   if (message.records.length === RECORDS_PER_MESSAGE && newRecords.length > 0) {
-    gossip.roundAt = millis(Math.min(gossip.roundAt, step.now + GOSSIP_BOOTSTRAP_MS))
+    gossip.nextRoundAt = millis(Math.min(gossip.nextRoundAt, step.now + GOSSIP_BOOTSTRAP_MS))
   }
   return newRecords
 }
@@ -271,7 +271,7 @@ function handleRecordWithLocalKey(step: Step, record: NodeRecord): void {
   const foreignAddresses = record.addresses.filter((address) => !state.addresses.includes(address))
   if (foreignAddresses.length > 0) {
     step.effects.push({ kind: 'dial', peer: state.id, addresses: foreignAddresses })
-    state.clones.earlier ??= { addresses: foreignAddresses, at: step.now }
+    state.clones.formerAddresses ??= { addresses: foreignAddresses, at: step.now }
   }
 
   if (record.seq < gossip.seq) return
@@ -303,7 +303,7 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   if (isNewOrReturning && step.state.genesisId !== null && signed.record.genesis === null) {
     const slowdown = workShare(step.state, SHARED_WORK_FROM)
     const skipsRenewal =
-      (gossip.parts !== null || slowdown > 1) &&
+      (gossip.buckets !== null || slowdown > 1) &&
       (wasRenewedRecently(step) || jitter(step.state, slowdown) > 0)
     if (!skipsRenewal) gossip.renewAt = step.now
   }
@@ -318,7 +318,7 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   const hasMoved = isNewSession || !sameItems(previousRecord.endpoints, signed.record.endpoints)
   // Trigger an update of the WireGuard configuration if a cluster member has restarted or changed its endpoints.
   const plan = durable.certified?.plan
-  if (hasMoved && plan !== undefined && memberOf(plan, id) !== undefined) gossip.moves += 1
+  if (hasMoved && plan !== undefined && memberOf(plan, id) !== undefined) gossip.endpointChanges += 1
   addToBucket(gossip, rank, signed)
 
   // A peer that starts or stops running a much older release can change the level that this node advertises.
@@ -346,7 +346,7 @@ function checkForClone(step: Step, id: NodeId): void {
 
   const wasRecentlyQueried = step.now - (gossip.restartSeenAt.get(id) ?? -RECORDS_ASK_MS) < RECORDS_ASK_MS
   setBounded(gossip.restartSeenAt, id, step.now, RESTARTS_ASKED_MAX)
-  gossip.roundAt = millis(Math.min(gossip.roundAt, step.now + GOSSIP_FORMED_MS))
+  gossip.nextRoundAt = millis(Math.min(gossip.nextRoundAt, step.now + GOSSIP_FORMED_MS))
   if (!wasRecentlyQueried) sendDigest(step, id, true)
 }
 
@@ -371,7 +371,7 @@ function evictNonMember(step: Step): boolean {
   }
   if (oldestId === null) return false
 
-  const bucket = gossip.parts?.[bucketOf(gossip.records.get(oldestId)?.rank ?? '')]
+  const bucket = gossip.buckets?.[bucketOf(gossip.records.get(oldestId)?.rank ?? '')]
   if (bucket !== undefined) {
     bucket.seqs.delete(oldestId)
     bucket.digest = null
@@ -384,14 +384,15 @@ export function tickGossip(step: Step): void {
   const { state, now } = step
   const { gossip } = state
   if (now >= gossip.renewAt) renewRecord(step)
-  if (now < gossip.roundAt) return
+  if (now < gossip.nextRoundAt) return
 
   const isBootstrapping = state.genesisId === null
   const { restartSeenAt } = gossip
   for (const [id, seenAt] of restartSeenAt) if (now - seenAt >= RESTART_ASKED_MS) restartSeenAt.delete(id)
-  const formedIntervalMs = restartSeenAt.size > 0 || gossip.parts !== null ? GOSSIP_FORMED_MS : GOSSIP_IDLE_MS
+  const formedIntervalMs =
+    restartSeenAt.size > 0 || gossip.buckets !== null ? GOSSIP_FORMED_MS : GOSSIP_IDLE_MS
   const intervalMs = isBootstrapping ? GOSSIP_BOOTSTRAP_MS : formedIntervalMs
-  gossip.roundAt = millis(now + intervalMs + jitter(state, intervalMs / 4))
+  gossip.nextRoundAt = millis(now + intervalMs + jitter(state, intervalMs / 4))
 
   const restartedPeers = [...restartSeenAt.keys()].filter((id) => state.links.has(id))
   const peers = new Set([...restartedPeers, ...samplePeers(state, isBootstrapping ? GOSSIP_FANOUT : 1)])
@@ -401,7 +402,7 @@ export function tickGossip(step: Step): void {
 export function gossipDeadlines({ gossip, genesisId }: NodeState): Deadline[] {
   const slackMs = genesisId === null ? 0 : TIMER_SLACK_MS
   return [
-    { at: millis(gossip.roundAt + slackMs), why: 'gossip' },
+    { at: millis(gossip.nextRoundAt + slackMs), why: 'gossip' },
     { at: millis(gossip.renewAt + slackMs), why: 'record renewal' },
   ]
 }

@@ -9,11 +9,11 @@ import type { RecordBucket, RecordStore } from './state.ts'
 
 /** Indexes a record in its bucket. The buckets are created once the store is large enough to need them. */
 export function addToBucket(store: RecordStore, rank: string, { record }: SignedRecord): void {
-  if (store.parts === null) {
+  if (store.buckets === null) {
     if (store.records.size < LARGE_CLUSTER_FROM) return
-    store.parts = Array.from({ length: RECORD_BUCKETS }, () => ({ seqs: new Map(), digest: null }))
+    store.buckets = Array.from({ length: RECORD_BUCKETS }, () => ({ seqs: new Map(), digest: null }))
     for (const knownRecord of store.records.values()) {
-      store.parts[bucketOf(knownRecord.rank)]?.seqs.set(
+      store.buckets[bucketOf(knownRecord.rank)]?.seqs.set(
         knownRecord.signed.record.id,
         knownRecord.signed.record.seq,
       )
@@ -21,7 +21,7 @@ export function addToBucket(store: RecordStore, rank: string, { record }: Signed
     return
   }
 
-  const bucket = store.parts[bucketOf(rank)]
+  const bucket = store.buckets[bucketOf(rank)]
   if (bucket === undefined) return
   bucket.seqs.set(record.id, record.seq)
   bucket.digest = null
@@ -34,8 +34,8 @@ export const inventoryOf = (state: NodeState, buckets: readonly number[] | null 
   seqsIn(state, buckets).sort(([a], [b]) => compareText(a, b))
 
 export function seqsIn({ gossip }: NodeState, buckets: readonly number[] | null): [NodeId, number][] {
-  if (buckets !== null && gossip.parts !== null) {
-    const localBuckets = gossip.parts
+  if (buckets !== null && gossip.buckets !== null) {
+    const localBuckets = gossip.buckets
     return buckets.flatMap((i) => [...(localBuckets[i]?.seqs ?? [])])
   }
 
@@ -52,9 +52,9 @@ export function recordsDigest(step: Step): string {
   gossip.digest ??= hashOf(
     step.crypto,
     'records',
-    gossip.parts === null
+    gossip.buckets === null
       ? inventoryOf(step.state)
-      : gossip.parts.map((bucket) => bucketDigest(step, bucket)),
+      : gossip.buckets.map((bucket) => bucketDigest(step, bucket)),
   ).slice(0, 16)
   return gossip.digest
 }

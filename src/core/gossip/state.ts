@@ -21,23 +21,23 @@ export interface RecordStore {
   readonly records: Map<NodeId, KnownRecord>
   digest: string | null
   /** The hash buckets, or null while there are too few records to need them. */
-  parts: readonly RecordBucket[] | null
+  buckets: readonly RecordBucket[] | null
 }
 
 export interface CloneState {
   /** When another machine last proved that it has this node's key. */
   provenAt: Millis | null
   /** Other nodes that appear to be running on two machines. */
-  readonly others: Map<NodeId, OlderSession>
+  readonly suspectedClones: Map<NodeId, OlderSession>
   /** The addresses that this node advertised before it restarted. They are dialled to detect a cloned machine. */
-  earlier: { readonly addresses: readonly string[]; readonly at: Millis } | null
+  formerAddresses: { readonly addresses: readonly string[]; readonly at: Millis } | null
 }
 
 /** A peer's daemon process that still gossips although a newer process with the same node key has started. */
 interface OlderSession {
   readonly session: string
   readonly seq: number
-  readonly times: number
+  readonly updateCount: number
   readonly at: Millis
 }
 
@@ -45,12 +45,12 @@ export interface GossipState extends RecordStore {
   /** The sequence number of this node's own gossip record. */
   seq: number
   renewAt: Millis
-  roundAt: Millis
+  nextRoundAt: Millis
   recordsRequestedAt: Millis
   /** Counts gossip record updates, so that callers can detect changes cheaply. */
   changes: number
   /** Counts the restarts and endpoint changes of members, so that callers can tell when to reconfigure WireGuard. */
-  moves: number
+  endpointChanges: number
   /**
    * The ID of another daemon process that has gossiped with this node's key. A single message may date from before a
    * restart, but a second update from that process proves that this machine was cloned.

@@ -15,9 +15,9 @@ const NO_REBOOT_CODE = 'act.no-reboot'
 export const REBOOT_PATIENCE_MS = 20_000
 
 export function awaitedReboot(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
-  const { ended } = state.guardedCommand
+  const { exitBeforeReboot: ended } = state.guardedCommand
   if (ended === null || ended.attempt !== ownLock(state)?.attempt) return []
-  if (state.guardedCommand.over === ended.attempt || now - ended.at < REBOOT_PATIENCE_MS) return []
+  if (state.guardedCommand.endedLockId === ended.attempt || now - ended.at < REBOOT_PATIENCE_MS) return []
 
   const name = nameOf(plan, state.id)
   return [
@@ -36,7 +36,7 @@ export const rebootHint = (name: string, lockId: number): string =>
 export function awaitsReboot(state: NodeState, plan: Plan, id: NodeId, now: Millis): boolean {
   if (id === state.id) return awaitedReboot(state, plan, now).length > 0
 
-  const report = state.sharedProblems.others.get(id)
+  const report = state.sharedProblems.byPeer.get(id)
   return (
     plan.act?.node === id &&
     report?.problem.code === NO_REBOOT_CODE &&

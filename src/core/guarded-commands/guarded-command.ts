@@ -106,14 +106,14 @@ export function noteGuardedCommandExit(step: Step, exitEvent: Extract<Event, { k
   const isFailed = exitEvent.code !== null && exitEvent.code !== 0
   if (!decision.reboots || isFailed) {
     endWithoutReboot(step, decision)
-  } else if (state.guardedCommand.ended?.attempt !== decision.attempt) {
-    state.guardedCommand.ended = { attempt: decision.attempt, at: now }
+  } else if (state.guardedCommand.exitBeforeReboot?.attempt !== decision.attempt) {
+    state.guardedCommand.exitBeforeReboot = { attempt: decision.attempt, at: now }
   }
 }
 
 /** Ends a command, and persists that no reboot is expected, because a restarted daemon may not learn the exit code. */
 function endWithoutReboot(step: Step, decision: GuardedCommandDecision): void {
-  step.state.guardedCommand.over = decision.attempt
+  step.state.guardedCommand.endedLockId = decision.attempt
   if (decision.reboots) persist(step, { errand: { ...decision, reboots: false } })
 }
 
@@ -145,12 +145,12 @@ export function tickGuardedCommand(step: Step): void {
     commandState.lastUse = null
     commandState.waitsSince = null
     commandState.rolloutLockId = null
-    commandState.wellSince = null
+    commandState.healthySince = null
     return
   }
 
   const { attempt: lockId } = lock
-  if (commandState.lastUse?.attempt !== lockId) commandState.wellSince = null
+  if (commandState.lastUse?.attempt !== lockId) commandState.healthySince = null
 
   // The disruption lock is normally released if the `muster run` client stops polling. With `muster run --all` the
   // daemon runs the command itself and no client polls, so keep marking the lock as in use.
@@ -176,10 +176,11 @@ export function tickGuardedCommand(step: Step): void {
     !isHealthyAgain(state, plan) ||
     (isRolloutStep && verdictFor(state, lockId) === null)
   ) {
-    commandState.wellSince = null
+    commandState.healthySince = null
   } else {
-    commandState.wellSince ??= now
-    if (now - commandState.wellSince >= OS_STEADY_MS && !awaitsChecks(state)) signResult(step, plan, decision)
+    commandState.healthySince ??= now
+    if (now - commandState.healthySince >= OS_STEADY_MS && !awaitsChecks(state))
+      signResult(step, plan, decision)
   }
 }
 
@@ -205,7 +206,7 @@ function decideStart(step: Step, { era: generationId }: Plan, lockId: number): G
   const { state, now } = step
   const { pendingStart, lastUse, waitsSince } = state.guardedCommand
 
-  if (pendingStart !== null && state.locks.permitted === lockId) {
+  if (pendingStart !== null && state.locks.permittedLockId === lockId) {
     const { process, reboots } = pendingStart
     const decision: GuardedCommandDecision = {
       era: generationId,
@@ -358,7 +359,7 @@ export function resumeGuardedCommand({ state, effects }: Step): void {
 }
 
 export function guardedCommandDeadlines(state: NodeState): Deadline[] {
-  const { pendingStart, lastUse, wellSince: healthySince } = state.guardedCommand
+  const { pendingStart, lastUse, healthySince } = state.guardedCommand
   const plan = planOf(state)
   const lock = ownLock(state)
   if (lock?.kind !== 'run' || plan === null || state.blocked !== null || isRecalling(state)) return []

@@ -11,9 +11,9 @@ export const startGuardedCommand = (): GuardedCommandState => ({
   lastUse: null,
   waitsSince: null,
   rolloutLockId: null,
-  over: null,
-  ended: null,
-  wellSince: null,
+  endedLockId: null,
+  exitBeforeReboot: null,
+  healthySince: null,
   restart: null,
   verdict: null,
 })
@@ -47,7 +47,7 @@ export function isOver(
   decision: GuardedCommandDecision,
 ): boolean {
   const isAnotherBoot = boot !== null && decision.boot !== null && boot !== decision.boot
-  return isAnotherBoot || commandState.over === decision.attempt
+  return isAnotherBoot || commandState.endedLockId === decision.attempt
 }
 
 /** Identifies the daemon's own requests for the disruption lock (core/own-restart.ts). */

@@ -88,7 +88,7 @@ function startError(
   return shortfall === null
     ? null
     : waitError(
-        `without ${nameOf(plan, node)} there is no healthy majority; unreachable or not healthy: ${shortfall.unwell.join(', ')}`,
+        `without ${nameOf(plan, node)} there is no healthy majority; unreachable or not healthy: ${shortfall.unhealthyNames.join(', ')}`,
       )
 }
 

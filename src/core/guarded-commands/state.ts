@@ -14,11 +14,11 @@ export interface GuardedCommandState {
   /** The last disruption lock that this node held as a rollout step of `muster run --all`. */
   rolloutLockId: number | null
   /** The last disruption lock whose command has ended without a reboot. */
-  over: number | null
+  endedLockId: number | null
   /** When the `muster run` command exited, if it should reboot the machine and the reboot has not happened yet. */
-  ended: { readonly attempt: number; readonly at: Millis } | null
+  exitBeforeReboot: { readonly attempt: number; readonly at: Millis } | null
   /** Since when the machine has been continuously healthy after its command. */
-  wellSince: Millis | null
+  healthySince: Millis | null
   /** This daemon's requests for the disruption lock, if it must restart k3s (core/own-restart.ts). */
   restart: { readonly leader: NodeId; tries: number; askAt: Millis } | null
   /** The result of a `muster run --all` command. `fault` is the error, or null on success. */

@@ -43,7 +43,7 @@ type Reasons = Readonly<Record<string, string>>
 
 interface ReservedNames {
   /** Maps one-letter flags to their long names. */
-  readonly letters: Readonly<Record<string, string>>
+  readonly shortFlags: Readonly<Record<string, string>>
   /**
    * The flags that determine the cluster's identity and this machine's role. Users cannot set these flags, because
    * overriding muster's values could create a second cluster.
@@ -56,7 +56,7 @@ interface ReservedNames {
 
 export const RESERVED: Readonly<Record<KubernetesKind, ReservedNames>> = {
   k3s: {
-    letters: { c: 'config', d: 'data-dir', i: 'node-ip', o: 'write-kubeconfig', s: 'server', t: 'token' },
+    shortFlags: { c: 'config', d: 'data-dir', i: 'node-ip', o: 'write-kubeconfig', s: 'server', t: 'token' },
     flags: {
       'advertise-address': PLAN_REASON,
       'agent-token': tokenReason('k3s'),
@@ -106,7 +106,7 @@ export const RESERVED: Readonly<Record<KubernetesKind, ReservedNames>> = {
   },
   k0s: {
     // Maps the one-letter flags of k0s to their long names, as defined in its pkg/config/cli.go.
-    letters: { c: 'config', l: 'logging', d: 'debug', v: 'verbose' },
+    shortFlags: { c: 'config', l: 'logging', d: 'debug', v: 'verbose' },
     flags: {
       config: configReason('k0s'),
       'data-dir': DATA_DIR_HINT,
@@ -164,7 +164,7 @@ const withValues = ({ name, value }: Flag): { readonly name: string }[] => [
 ]
 
 export function reservedFlag(kind: KubernetesKind, args: readonly string[]): ReservedWord | null {
-  const { letters, flags } = RESERVED[kind]
+  const { shortFlags: letters, flags } = RESERVED[kind]
   const { k0s: distributionArgs, kubelet: kubeletArgs } =
     kind === 'k0s' ? splitKubeletArguments(args) : { k0s: args, kubelet: [] }
   const kubeletWords = kubeletArgs.flatMap((text) => text.split(/\s+/))

@@ -21,10 +21,10 @@ import type { NodeState } from '../state.ts'
 import type { LockState, LockStep } from './state.ts'
 
 export const startLocks = (now: Millis): LockState => ({
-  seen: null,
+  firstSeen: null,
   permitRound: null,
-  rounds: 0,
-  permitted: null,
+  roundCount: 0,
+  permittedLockId: null,
   permittedFor: 'begin',
   permittedAt: now,
   nextRequestAt: now,
@@ -42,7 +42,7 @@ export function ownLock(state: NodeState): OwnLock | null {
 /** Whether this node holds the disruption lock, and a majority of the servers has approved its operation. */
 export const isPermitted = (state: NodeState): boolean => {
   const lock = ownLock(state)
-  return lock !== null && state.locks.permitted === lock.attempt
+  return lock !== null && state.locks.permittedLockId === lock.attempt
 }
 
 export const hasDeclined = (
@@ -62,9 +62,9 @@ export function askForPermits(step: Step, plan: Plan, lock: OwnLock, operation: 
   const { now } = step
   // The servers' approval of a reboot expires, because another server may have gone down since.
   const isExpired = operation === 'reboot' && now - lockState.permittedAt >= REBOOT_PERMIT_MS
-  if (lockState.permitted === lock.attempt && lockState.permittedFor === operation && !isExpired) return
+  if (lockState.permittedLockId === lock.attempt && lockState.permittedFor === operation && !isExpired) return
 
-  lockState.permitted = null
+  lockState.permittedLockId = null
   if (operation === null || lockState.permittedFor !== operation) lockState.permitRound = null
   if (operation === null) return
 
@@ -98,10 +98,10 @@ export function askForPermits(step: Step, plan: Plan, lock: OwnLock, operation: 
  */
 function startPermitRound(step: Step, lock: OwnLock): NonNullable<LockState['permitRound']> {
   const { state } = step
-  state.locks.rounds += 1
+  state.locks.roundCount += 1
   return {
     attempt: lock.attempt,
-    nonce: `${state.session}.${state.locks.rounds}`,
+    nonce: `${state.session}.${state.locks.roundCount}`,
     until: after(step, PERMIT_ROUND_MS),
     signers: new Set(mayPermit(state, lock) ? [state.id] : []),
   }
@@ -146,7 +146,7 @@ function mayGoDown(state: NodeState, plan: Plan, { node }: LockIdentity): boolea
 export function canDatastoreSpare({ distribution }: NodeState, plan: Plan, node: NodeId): boolean {
   if (!isDatastoreInternal(plan)) return true
   const members = distribution.members.filter(({ voter }) => voter)
-  const datastore = members.map(({ name, healthy }) => ({ name, isWell: healthy }))
+  const datastore = members.map(({ name, healthy }) => ({ name, isHealthy: healthy }))
   return quorumLackWithout(nameOf(plan, node), { voters: null, datastore }) === null
 }
 
@@ -209,7 +209,7 @@ function countPermits(step: Step, plan: Plan, lock: OwnLock): boolean {
     return false
   }
 
-  lockState.permitted = lock.attempt
+  lockState.permittedLockId = lock.attempt
   lockState.permittedAt = step.now
   lockState.permitRound = null
   log(step, 'info', 'act.permitted', { act: lock.kind, attempt: lock.attempt })

@@ -8,7 +8,7 @@ export type LockStep = 'begin' | 'drain' | 'reboot' | 'rollback'
 /** Each `attempt` is the ID of a disruption lock. */
 export interface LockState {
   /** When this node first saw the current disruption lock. */
-  seen: { readonly attempt: number; readonly at: Millis } | null
+  firstSeen: { readonly attempt: number; readonly at: Millis } | null
   /** The current round of requests for permits, with the servers that have approved so far. */
   permitRound: {
     readonly attempt: number
@@ -17,9 +17,9 @@ export interface LockState {
     readonly signers: Set<NodeId>
   } | null
   /** The number of approval rounds that this node has started. The count gives each round a unique nonce. */
-  rounds: number
+  roundCount: number
   /** The number of the disruption lock whose operation a majority of servers has approved, or null. */
-  permitted: number | null
+  permittedLockId: number | null
   permittedFor: LockStep
   permittedAt: Millis
   nextRequestAt: Millis

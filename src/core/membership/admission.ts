@@ -23,10 +23,10 @@ export const startAdmission = (now: Millis): AdmissionState => ({
   nextRequestAt: now,
   serverCursor: 0,
   answer: null,
-  ledAt: now,
+  leaderKnownAt: now,
   lookupAt: now,
   nextRemovalNotificationAt: new Map(),
-  returns: false,
+  isRejoining: false,
 })
 
 /**
@@ -45,7 +45,7 @@ export function tickAdmission(step: Step): void {
   const localRecord = state.gossip.records.get(state.id)
   if (localRecord === undefined) return
 
-  state.admission.nextRequestAt = after(step, state.admission.returns ? RETURN_RETRY_MS : JOIN_RETRY_MS)
+  state.admission.nextRequestAt = after(step, state.admission.isRejoining ? RETURN_RETRY_MS : JOIN_RETRY_MS)
   const { leader } = state.replication
   const nextServer = connectedServer(state, state.admission.serverCursor)
   state.admission.serverCursor += 1
@@ -59,7 +59,7 @@ export function tickAdmission(step: Step): void {
  * that was removed for being unreachable, unless another machine is using its key.
  */
 const mayRequestJoin = ({ blocked, admission, clones }: NodeState): boolean =>
-  blocked === null || (admission.returns && clones.provenAt === null)
+  blocked === null || (admission.isRejoining && clones.provenAt === null)
 
 /** Dials the servers and starts a DHT lookup if this node is connected to none of them. */
 function lookForServers(step: Step): void {
@@ -137,7 +137,7 @@ export function handleJoinAnswer(step: Step, from: NodeId, message: MessageOf<'j
 
   state.admission.answer = message.state
   const { leader } = message
-  if (message.state !== 'elsewhere' || leader !== null) state.admission.ledAt = step.now
+  if (message.state !== 'elsewhere' || leader !== null) state.admission.leaderKnownAt = step.now
   if (
     message.state !== 'elsewhere' ||
     leader === null ||

@@ -21,7 +21,7 @@ export function restoreDowntime(now: Millis, saved: SavedDowntime | null, wallMs
   const members = (isFresh ? (saved?.members ?? []) : []).map(
     ({ id, ms, seq }) => [id, { since: millis(now - ms), seq }] as const,
   )
-  return { members: new Map(members), checkAt: now, saveAt: now, isKept: saved !== null }
+  return { members: new Map(members), checkAt: now, saveAt: now, hasSavedCounters: saved !== null }
 }
 
 export function downtimeMs({ downtime }: NodeState, id: NodeId, now: Millis): number | null {
@@ -72,10 +72,10 @@ function saveCounters(step: Step): void {
   const { state, now, effects } = step
   const { downtime } = state
   const { members } = downtime
-  if (now < downtime.saveAt || (members.size === 0 && !downtime.isKept)) return
+  if (now < downtime.saveAt || (members.size === 0 && !downtime.hasSavedCounters)) return
 
   downtime.saveAt = after(step, DOWNTIME_SAVE_MS)
-  downtime.isKept = members.size > 0
+  downtime.hasSavedCounters = members.size > 0
   const counters = [...members].map(([id, { since, seq }]) => ({ id, ms: Math.round(now - since), seq }))
   effects.push({ kind: 'downtime', downtime: { at: wallNow(step), members: counters } })
 }

@@ -215,7 +215,7 @@ export function lockSince(state: NodeState, plan: Plan): number | null {
   if (lock === null) return null
 
   const takenAt = lockLine(plan)?.at
-  const { seen: firstSeen } = state.locks
+  const { firstSeen } = state.locks
   const seenAt = firstSeen?.attempt === lock.attempt ? firstSeen.at : null
   return takenAt === undefined
     ? seenAt

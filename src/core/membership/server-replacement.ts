@@ -314,7 +314,7 @@ export function eligibleSpares(state: NodeState, plan: Plan, now: Millis): Membe
 
 /** Whether an agent is ready and has the newest cluster state, which it needs before promotion, like a Raft learner. */
 export function isCaughtUp(state: NodeState, id: NodeId, now: Millis): boolean {
-  return isReady(state, id, now) && state.heartbeats.indexes.get(id) === certifiedOf(state)?.index
+  return isReady(state, id, now) && state.heartbeats.planIndexes.get(id) === certifiedOf(state)?.index
 }
 
 const isReady = (state: NodeState, id: NodeId, now: Millis): boolean =>
@@ -363,7 +363,7 @@ export function removalObstacle(
   const shortfall =
     raftShortfall ?? quorumLackWithout(nameOf(plan, id), { voters: heartbeatVoters, datastore: null }, true)
   if (shortfall !== null) {
-    return { message: `without it only ${shortfall.well} of ${shortfall.all} servers answer` }
+    return { message: `without it only ${shortfall.healthyCount} of ${shortfall.totalCount} servers answer` }
   }
 
   const { datastore } = state.heartbeats.view
@@ -380,7 +380,7 @@ export function removalObstacle(
     return { message: 'another server is still joining the datastore', isLearnerPending: true }
   }
 
-  const members = datastore.members.map((member) => ({ name: member.name, isWell: member.healthy }))
+  const members = datastore.members.map((member) => ({ name: member.name, isHealthy: member.healthy }))
   const datastoreShortfall = quorumLackWithout(name, { voters: null, datastore: members }, true)
   if (datastoreShortfall === null) return null
 
@@ -389,7 +389,7 @@ export function removalObstacle(
 
   const selfReportedMembers = quorumMembersOf(plan, plan.datastore.members, reportsHealthy)
   return {
-    message: `without it only ${datastoreShortfall.well} of ${datastoreShortfall.all} ${datastoreShortfall.among} are healthy`,
+    message: `without it only ${datastoreShortfall.healthyCount} of ${datastoreShortfall.totalCount} ${datastoreShortfall.group} are healthy`,
     isRecovering: quorumLackWithout(name, { voters: null, datastore: selfReportedMembers }, true) === null,
   }
 }
@@ -474,8 +474,8 @@ function handOverStalledRemoval(step: Step, plan: Plan, lock: RemoveLock, remova
 
 function trackRemoval({ state, now }: Step, plan: Plan, { node, attempt: lockId }: RemoveLock): Removal {
   const { membership } = state
-  const tracked = membership.removal?.attempt === lockId ? membership.removal : null
-  const removal = tracked ?? { attempt: lockId, since: now, wasListed: false, unsafeSince: null }
+  const tracked = membership.removal?.lockId === lockId ? membership.removal : null
+  const removal = tracked ?? { lockId, since: now, wasListed: false, unsafeSince: null }
   membership.removal = removal
 
   if (isListedInEtcd(state, nameOf(plan, node))) removal.wasListed = true
@@ -513,7 +513,7 @@ function isServing(state: NodeState, plan: Plan, id: NodeId): boolean {
  * removed, or if removing it now would break a quorum.
  */
 export const removalUnderWay = ({ membership: { removal } }: NodeState): number | null =>
-  removal?.unsafeSince === null ? removal.attempt : null
+  removal?.unsafeSince === null ? removal.lockId : null
 
 /** Picks a reachable server to take over leadership, preferably one that has the newest plan. */
 export function successorOf(
@@ -526,7 +526,7 @@ export function successorOf(
   const candidates = livingVoters(state, plan, now).filter(
     (id) => id !== state.id && isServer(plan, id) && !isLeaving(plan, id) && isSuitable(id),
   )
-  const upToDate = candidates.filter((id) => state.heartbeats.indexes.get(id) === index)
+  const upToDate = candidates.filter((id) => state.heartbeats.planIndexes.get(id) === index)
   return [...(upToDate.length > 0 ? upToDate : candidates)].sort(compareText)[0] ?? null
 }
 

@@ -10,12 +10,12 @@ export interface AdmissionState {
   serverCursor: number
   answer: MessageOf<'join.answer'>['state'] | null
   /** When a join request was last answered by the leader, or by a server that knows the leader. */
-  ledAt: Millis
+  leaderKnownAt: Millis
   lookupAt: Millis
   /** The earliest time at which each removed node is notified of its removal again. */
   readonly nextRemovalNotificationAt: Map<NodeId, Millis>
   /** Whether this server was replaced while it was unreachable, and is now asking to rejoin. */
-  returns: boolean
+  isRejoining: boolean
 }
 
 export interface Downtime {
@@ -29,7 +29,7 @@ export interface DowntimeState {
   readonly members: Map<NodeId, Downtime>
   checkAt: Millis
   saveAt: Millis
-  isKept: boolean
+  hasSavedCounters: boolean
 }
 
 export const savedDowntimeSchema = z.object({
@@ -61,7 +61,7 @@ export interface MembershipState {
 }
 
 export interface Removal {
-  readonly attempt: number
+  readonly lockId: number
   readonly since: Millis
   /** Whether the datastore has listed the server as a member at any time during this removal. */
   wasListed: boolean

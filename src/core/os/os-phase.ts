@@ -33,10 +33,10 @@ import type { OsState, ReachedMembers } from './state.ts'
 
 export const startOs = (reached: ReachedMembers | null): OsState => ({
   facts: null,
-  slotless: false,
+  hasNoSlots: false,
   trialSince: null,
-  wellSince: null,
-  goesDown: null,
+  healthySince: null,
+  rebootRequest: null,
   leaderless: null,
   datastoreLeaderless: null,
   selfRollbackAt: null,
@@ -127,7 +127,9 @@ export const isStaged = (os: OsRollout, observed: OsFacts): boolean =>
   os.isBack ? observed.isReversible || observed.trial !== null : observed.staged === os.number
 
 export const isSteady = (state: NodeState, now: Millis): boolean =>
-  state.os.wellSince !== null && now - state.os.wellSince >= OS_STEADY_MS && hasPassedServingCheck(state)
+  state.os.healthySince !== null &&
+  now - state.os.healthySince >= OS_STEADY_MS &&
+  hasPassedServingCheck(state)
 
 /**
  * Whether a machine that is test-booting a new OS image has passed its pod and network checks. Always true at other
@@ -141,7 +143,7 @@ const hasPassedServingCheck = (state: NodeState): boolean =>
  * Returns false if a reboot was just requested, because the machine may already be shutting down.
  */
 function isStepCancelled(
-  { os: { goesDown } }: NodeState,
+  { os: { rebootRequest: goesDown } }: NodeState,
   { policy, state }: OsRollout,
   { isOpen }: OsFacts,
   stepId: number,
@@ -175,7 +177,7 @@ function reachesMajority(state: NodeState): boolean {
   const { os, replication } = state
   return (
     isLeader(state) ||
-    (os.wellSince !== null && replication.leaderLastSeenAt - os.wellSince >= LEADER_QUORUM_MS)
+    (os.healthySince !== null && replication.leaderLastSeenAt - os.healthySince >= LEADER_QUORUM_MS)
   )
 }
 
@@ -184,7 +186,7 @@ function reachesMajority(state: NodeState): boolean {
  * grace period, but not if it belongs to an earlier, cancelled upgrade.
  */
 export function trialError(state: NodeState, plan: Plan, now: Millis): string | null {
-  const { facts: observed, wellSince, trialSince } = state.os
+  const { facts: observed, healthySince: wellSince, trialSince } = state.os
   const { os } = plan
   const rolloutStep = osRolloutStepOf(plan, state.id)
   if (os === null || observed === null || rolloutStep === null) return null

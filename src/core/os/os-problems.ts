@@ -161,7 +161,7 @@ function blockedRollbackProblems(state: NodeState, plan: Plan, os: OsRollout, no
   if (!isServer(plan, state.id) || selfRollbackAt !== null || isPermitted(state)) return []
   if (stepToPermit(state, plan, now) !== 'rollback') return []
 
-  const unhealthyServers = whyNotSpared({ state, now }, plan, state.id)?.unwell ?? []
+  const unhealthyServers = whyNotSpared({ state, now }, plan, state.id)?.unhealthyNames ?? []
   const awaitedServers = unhealthyServers.length === 0 ? 'enough other servers' : unhealthyServers.join(', ')
   return [
     {

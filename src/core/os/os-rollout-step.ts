@@ -40,7 +40,7 @@ export function takeOsFacts({ state, now }: Step, observed: OsFacts | null): voi
   }
 
   os.facts = observed
-  os.slotless = observed === null
+  os.hasNoSlots = observed === null
   os.trialSince = observed?.trial == null ? null : (os.trialSince ?? millis(now - observed.trialForMs))
   if (observed?.trial == null) os.selfRollbackAt = null
 }
@@ -50,8 +50,8 @@ export function tickOsRolloutStep(step: Step): void {
   const { os } = state
   if (os.facts === null) return
 
-  if (!isMachineHealthy(state)) os.wellSince = null
-  else os.wellSince ??= now
+  if (!isMachineHealthy(state)) os.healthySince = null
+  else os.healthySince ??= now
 
   saveReachedMembers(step)
   tickIsolated(step)
@@ -97,7 +97,7 @@ function desiredSlotAction(
         return { kind: 'refuse', attempt: stepId, reason: REPOSITORIES_CHANGED_REASON }
       }
       if (!isGranted(state, 'reboot')) return { kind: 'wait' }
-      if (observed.isOpen) state.os.goesDown = { attempt: stepId, at: now }
+      if (observed.isOpen) state.os.rebootRequest = { attempt: stepId, at: now }
       return { kind: 'reboot', attempt: stepId }
     // The OS upgrade was cancelled or postponed, so uncordon the node and keep the new image from booting.
     case 'called-off':
@@ -142,7 +142,7 @@ function hasDifferentImage(
     originIn(target, heartbeats.view.nodes.get(id)?.os?.version ?? null),
   )
   const firstOrigin = upgradedOrigins.find((origin) => origin?.repositories === localOrigin.repositories)
-  return firstOrigin != null && firstOrigin.offer !== localOrigin.offer
+  return firstOrigin != null && firstOrigin.contentFingerprint !== localOrigin.contentFingerprint
 }
 
 /** Whether a failed OS image may be rolled back now. A server needs the others' approval, unless it is isolated. */
@@ -166,7 +166,7 @@ function isGranted(state: NodeState, step: LockStep): boolean {
   if (lock?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
   // A server needs the other servers' approval. A stored approval is always for the current operation (drain, reboot or
   // rollback), because it is discarded when the operation changes.
-  return state.locks.permitted === lock.attempt
+  return state.locks.permittedLockId === lock.attempt
 }
 
 /** Signs the result of this server's reboot, and withdraws the result if the machine becomes unhealthy. */
@@ -191,7 +191,7 @@ function currentRebootResult(
   plan: Plan,
   now: Millis,
 ): Omit<RebootResult, 'signature'> | null {
-  const { facts: observed, wellSince } = state.os
+  const { facts: observed, healthySince: wellSince } = state.os
   const lock = ownLock(state)
   if (observed === null || plan.os === null || lock?.kind !== 'reboot' || wellSince === null) return null
 
@@ -210,7 +210,7 @@ function currentRebootResult(
 }
 
 export function osDeadlines(state: NodeState, now: Millis): Deadline[] {
-  const { facts: observed, wellSince } = state.os
+  const { facts: observed, healthySince: wellSince } = state.os
   if (observed?.trial == null) return []
 
   const deadlines = isolatedDeadlines(state, now)

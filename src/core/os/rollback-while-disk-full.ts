@@ -49,7 +49,7 @@ export function rollbackWhileDiskFull(
   watchDatastoreLeader(state, plan, now)
   // The disk is full, so this node cannot take part in the cluster. Evaluate the new OS image as if the machine were
   // unhealthy, even if its last health check passed.
-  const unhealthyState = { ...state, os: { ...state.os, wellSince: null } }
+  const unhealthyState = { ...state, os: { ...state.os, healthySince: null } }
   if (now - diskFullSince < ISOLATED_MS || osPhase(unhealthyState, plan, now) !== 'failed') return null
   if (isServer(plan, state.id) && !isDatastoreUnaffected(state, plan)) return null
 

@@ -19,11 +19,11 @@ export interface OsState {
   /** The state of this machine's A/B OS slots. Null if it has none, or if they have not been read yet. */
   facts: OsFacts | null
   /** True once the host layer has confirmed that the machine has no A/B slots. */
-  slotless: boolean
+  hasNoSlots: boolean
   trialSince: Millis | null
-  wellSince: Millis | null
+  healthySince: Millis | null
   /** When muster last requested this machine's reboot for an OS upgrade, and the ID of that rollout step. */
-  goesDown: { readonly attempt: number; readonly at: Millis } | null
+  rebootRequest: { readonly attempt: number; readonly at: Millis } | null
   /** How long this node has been without a leader. It is tracked only while a new OS image is being test-booted. */
   leaderless: LastingCondition | null
   datastoreLeaderless: LastingCondition | null

@@ -46,13 +46,15 @@ export interface ImageOrigin {
    */
   readonly repositories: string
   /** A fingerprint of the installed OS content. It reveals if the repositories changed during a rollout. */
-  readonly offer: string
+  readonly contentFingerprint: string
 }
 
 const ORIGIN_SEPARATOR = ' from repositories '
 
-export const versionFrom = (version: string, { repositories, offer }: ImageOrigin): string =>
-  `${version}${ORIGIN_SEPARATOR}${repositories} ${offer}`
+export const versionFrom = (
+  version: string,
+  { repositories, contentFingerprint: offer }: ImageOrigin,
+): string => `${version}${ORIGIN_SEPARATOR}${repositories} ${offer}`
 
 /**
  * Parses the suffix of a machine's reported OS version, which identifies the image's source and content. Returns null
@@ -63,7 +65,9 @@ export function originIn({ version }: OsRelease, reportedVersion: string | null)
   if (reportedVersion?.startsWith(prefix) !== true) return null
 
   const [repositories, offer] = reportedVersion.slice(prefix.length).split(' ')
-  return repositories === undefined || offer === undefined ? null : { repositories, offer }
+  return repositories === undefined || offer === undefined
+    ? null
+    : { repositories, contentFingerprint: offer }
 }
 
 /**

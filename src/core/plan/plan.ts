@@ -350,7 +350,7 @@ export const quorumMembersOf = (
   plan: Plan,
   ids: readonly NodeId[],
   isHealthy: (id: NodeId) => boolean,
-): QuorumMember[] => ids.map((id) => ({ name: nameOf(plan, id), isWell: isHealthy(id) }))
+): QuorumMember[] => ids.map((id) => ({ name: nameOf(plan, id), isHealthy: isHealthy(id) }))
 
 export function signersOf(
   crypto: Crypto,

@@ -18,7 +18,7 @@ export const isMajority = <Id>(voters: readonly Id[], subset: ReadonlySet<Id>): 
 
 export interface QuorumMember {
   readonly name: string
-  readonly isWell: boolean
+  readonly isHealthy: boolean
 }
 
 /** The voters of muster and of etcd. Each group must keep a healthy majority. A null group is not checked. */
@@ -28,10 +28,10 @@ export interface QuorumView {
 }
 
 export interface QuorumLack {
-  readonly among: 'servers' | 'members of the datastore'
-  readonly well: number
-  readonly all: number
-  readonly unwell: readonly string[]
+  readonly group: 'servers' | 'members of the datastore'
+  readonly healthyCount: number
+  readonly totalCount: number
+  readonly unhealthyNames: readonly string[]
 }
 
 /**
@@ -46,7 +46,7 @@ export function quorumLackWithout(name: string, view: QuorumView, isPermanent = 
 }
 
 function shortfallAmong(
-  group: QuorumLack['among'],
+  group: QuorumLack['group'],
   name: string,
   members: readonly QuorumMember[] | null,
   isPermanent: boolean,
@@ -54,17 +54,15 @@ function shortfallAmong(
   if (members === null) return null
 
   const otherMembers = members.filter((member) => member.name !== name)
-  const unhealthyNames = otherMembers
-    .filter(({ isWell: isHealthy }) => !isHealthy)
-    .map((member) => member.name)
+  const unhealthyNames = otherMembers.filter(({ isHealthy }) => !isHealthy).map((member) => member.name)
   const healthyCount = otherMembers.length - unhealthyNames.length
   const total = isPermanent ? otherMembers.length : members.length
 
   const canCommitRemoval =
-    !isPermanent || isMajorityOf(members.filter(({ isWell: isHealthy }) => isHealthy).length, members.length)
+    !isPermanent || isMajorityOf(members.filter(({ isHealthy }) => isHealthy).length, members.length)
   return canCommitRemoval && isMajorityOf(healthyCount, total)
     ? null
-    : { among: group, well: healthyCount, all: total, unwell: unhealthyNames }
+    : { group, healthyCount, totalCount: total, unhealthyNames }
 }
 
 export const tooFewServers = (serverCount: number, consequence: string): string | null =>

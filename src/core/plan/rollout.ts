@@ -29,7 +29,7 @@ export interface Rollout {
   /** The machines that are not updated yet, including those whose rollout step is in progress. */
   readonly left: readonly NodeId[]
   /** The machines that have completed their rollout step. */
-  readonly moved: readonly NodeId[]
+  readonly completed: readonly NodeId[]
   /** The machine that currently holds the disruption lock for this rollout. Agents need it only for `muster run`. */
   readonly holder: NodeId | null
   /** The agents whose rollout step is in progress. */
@@ -55,7 +55,7 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
         acceptDowntime,
         maxUnavailable,
         ...NO_CANARY,
-        moved,
+        completed: moved,
         left: [...serversLeft(plan), ...agentsLeft(plan)],
         holder: lock?.kind === 'upgrade' ? lock.node : null,
         under: rollout.under.map((node) => ({ node, attempt: 0 })),
@@ -75,7 +75,7 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
         maxUnavailable,
         canary,
         isCanaryPassed,
-        moved,
+        completed: moved,
         left: osLeft(plan, os),
         holder: lock?.kind === 'reboot' ? lock.node : null,
         under,
@@ -94,7 +94,7 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
         maxUnavailable: 1,
         ...NO_CANARY,
         left,
-        moved,
+        completed: moved,
         holder: lock?.kind === 'run' && lock.attempt === lockId ? lock.node : null,
         under: [],
         failed: failed === null ? [] : [{ node: failed, attempt: 0, reason: reason ?? '' }],
@@ -105,7 +105,18 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
 
 /** Converts a rollout from the common `Rollout` form back to the fields in which its kind is stored. */
 export function storeRollout(plan: Plan, updated: Rollout): Partial<Pick<Plan, 'rollout' | 'os' | 'errand'>> {
-  const { kind, state, reason, acceptDowntime, isCanaryPassed, left, moved, holder, under, failed } = updated
+  const {
+    kind,
+    state,
+    reason,
+    acceptDowntime,
+    isCanaryPassed,
+    left,
+    completed: moved,
+    holder,
+    under,
+    failed,
+  } = updated
   const { rollout, os, errand: commandRollout } = plan
   const commonFields = { reason, acceptDowntime, moved: [...moved] }
 

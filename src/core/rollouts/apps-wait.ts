@@ -79,7 +79,7 @@ function updateWait(step: Step, plan: Plan, rollout: Rollout): void {
     return
   }
 
-  const completedCount = rollout.moved.length
+  const completedCount = rollout.completed.length
   // Before its first machine, the rollout cannot have degraded any app.
   if (completedCount === 0) wait.excused ??= 'next'
   if (wait.gap?.moved !== completedCount) {

@@ -67,16 +67,16 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
 
   return retryingFirst(view, plan, failedNodes, {
     rollout,
-    next: servers.length > 0 ? 'servers' : 'agents',
+    nextRole: servers.length > 0 ? 'servers' : 'agents',
     order: remainingNodes,
     servers,
     waitReasonOf: (id) => waitReasonOf(view, plan, id, acceptDowntime),
-    under: [],
-    unasked: [],
-    patienceMs: plan.errand?.timeoutMs ?? 0,
+    inProgress: [],
+    notReached: [],
+    stepTimeoutMs: plan.errand?.timeoutMs ?? 0,
     // The leader need not detect errors in `muster run --all`, because each machine reports its own result.
     errorOf: () => null,
-    endOf: () => null,
+    stepEndOf: () => null,
   })
 }
 

@@ -89,7 +89,7 @@ function isStillHealthy(state: NodeState, { kind }: RestartLock): boolean {
     case 'upgrade':
       return isDistributed(state)
     case 'reboot':
-      return state.os.wellSince !== null
+      return state.os.healthySince !== null
     default:
       return assertNever(kind)
   }
@@ -97,7 +97,7 @@ function isStillHealthy(state: NodeState, { kind }: RestartLock): boolean {
 
 /** Whether this server holds the disruption lock but cannot restart: it lacks approval, or the rollout is stopped. */
 function isKeptWaiting(state: NodeState, plan: Plan, lock: RestartLock): boolean {
-  const { permitRound: permitRequest, permitted: permittedLockId } = state.locks
+  const { permitRound: permitRequest, permittedLockId } = state.locks
   if (permittedLockId === lock.attempt) return false
   return permitRequest !== null || (lock.kind === 'upgrade' && plan.rollout?.state !== 'running')
 }

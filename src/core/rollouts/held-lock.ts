@@ -27,8 +27,8 @@ export function tickHeldLock(step: Step): void {
   const { locks: lockState } = state
 
   const heldLockId = plan?.act?.attempt ?? null
-  if (lockState.seen?.attempt !== heldLockId) {
-    lockState.seen = heldLockId === null ? null : { attempt: heldLockId, at: now }
+  if (lockState.firstSeen?.attempt !== heldLockId) {
+    lockState.firstSeen = heldLockId === null ? null : { attempt: heldLockId, at: now }
   }
 
   const isIdle = plan === null || state.blocked !== null || isRecalling(state)
@@ -39,16 +39,19 @@ export function tickHeldLock(step: Step): void {
 
   if (isIdle || lock === null || isObsoleteJoin(state, lock)) {
     lockState.permitRound = null
-    lockState.permitted = null
+    lockState.permittedLockId = null
     return
   }
 
   // If this server already runs the new settings, report success without asking the other servers for approval again.
   // The original approval is lost if the daemon restarts during the update.
   const runsNewSettings = lock.kind === 'upgrade' && runsNewest(plan, state.distribution)
-  if ((runsNewSettings || lockState.permitted === lock.attempt) && endsWithDatastoreOutcome(lock.kind)) {
+  if (
+    (runsNewSettings || lockState.permittedLockId === lock.attempt) &&
+    endsWithDatastoreOutcome(lock.kind)
+  ) {
     signOutcome(step, plan, lock, lock.kind)
-    if (lockState.permitted === lock.attempt) return
+    if (lockState.permittedLockId === lock.attempt) return
   }
 
   askForPermits(step, plan, lock, stepNeedingPermit(state, plan, lock, now))
@@ -131,7 +134,7 @@ export function heldLockDeadlines(state: NodeState, now: Millis): Deadline[] {
 
   const plan = planOf(state)
   if (
-    state.locks.permitted === lock.attempt ||
+    state.locks.permittedLockId === lock.attempt ||
     plan === null ||
     stepNeedingPermit(state, plan, lock, now) === null
   ) {

@@ -114,15 +114,15 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
 
   return retryingFirst(view, plan, failedOnce, {
     rollout,
-    next: areAgentsNext ? 'agents' : 'servers',
+    nextRole: areAgentsNext ? 'agents' : 'servers',
     // Put machines whose retry has failed too at the end, so that they cannot keep blocking the others.
     order: [...waitingNodes].sort((a, b) => fallbackRank(a) - fallbackRank(b)),
     servers: firstToRollBack(os) === null ? servers : [],
     waitReasonOf,
-    under: os.under.map(({ node }) => node),
+    inProgress: os.under.map(({ node }) => node),
     // Machines that the rollout has not reached may already run the new OS image, for example after a reinstall.
-    unasked: waitingNodes.filter((id) => plan.act?.node !== id),
-    patienceMs: os.policy.healthDeadlineMs + OS_ROLLOUT_STEP_MS,
+    notReached: waitingNodes.filter((id) => plan.act?.node !== id),
+    stepTimeoutMs: os.policy.healthDeadlineMs + OS_ROLLOUT_STEP_MS,
     // Count a fallback to the previous OS image as an error immediately. The machine reports the result of its upgrade
     // only once it is healthy again, which may never happen.
     errorOf: (id) => {
@@ -131,7 +131,7 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
       const isFromCurrentStep = fallback !== null && fallback.attempt === osRolloutStepOf(plan, id)?.attempt
       return report?.problem ?? (isFromCurrentStep ? fallback.reason : null)
     },
-    endOf: (id) => stepEndChange(view, plan, os, id),
+    stepEndOf: (id) => stepEndChange(view, plan, os, id),
   })
 }
 

@@ -27,7 +27,7 @@ export function retryingFirst(
   failedNodes: readonly NodeId[],
   strategy: RolloutStrategy,
 ): RolloutStrategy {
-  const { rollout, under: nodesInStep, waitReasonOf } = strategy
+  const { rollout, inProgress: nodesInStep, waitReasonOf } = strategy
   const retriedNode = failedNodes.find(
     (id) => rollout.left.includes(id) && (nodesInStep.includes(id) || isAwaited(view, id)),
   )
@@ -35,7 +35,7 @@ export function retryingFirst(
 
   return {
     ...strategy,
-    next: isServer(plan, retriedNode) ? 'servers' : 'agents',
+    nextRole: isServer(plan, retriedNode) ? 'servers' : 'agents',
     // A failed leader does not wait for the other servers.
     servers: [],
     waitReasonOf: (id) =>

@@ -22,7 +22,7 @@ import type { RolloutStepTimes } from './state.ts'
 export interface RolloutStrategy {
   readonly rollout: Rollout
   /** Whether the rollout updates servers or agents next. */
-  readonly next: 'servers' | 'agents'
+  readonly nextRole: 'servers' | 'agents'
   /** The machines that are waiting for their rollout step, in order of preference. */
   readonly order: readonly NodeId[]
   /** The servers that the rollout still has to update. The leader updates itself only after all the others. */
@@ -30,19 +30,19 @@ export interface RolloutStrategy {
   /** Returns why a machine cannot start its rollout step yet, or null if it can. */
   readonly waitReasonOf: (id: NodeId) => string | null
   /** The agents whose rollout step is in progress, and whose outcome the leader is watching. */
-  readonly under: readonly NodeId[]
+  readonly inProgress: readonly NodeId[]
   /** The machines that the rollout has not reached yet. Any that turn out to be up to date are marked as done. */
-  readonly unasked: readonly NodeId[]
-  readonly patienceMs: number
+  readonly notReached: readonly NodeId[]
+  readonly stepTimeoutMs: number
   readonly errorOf: (id: NodeId) => string | null
   /** Returns the plan change that ends an agent's rollout step, or null while the step is in progress. */
-  readonly endOf: (id: NodeId) => Cause['what'] | null
+  readonly stepEndOf: (id: NodeId) => Cause['what'] | null
 }
 
 // --- choosing the next machine -----------------------------------------------------------------------------
 
 export function nextOf(view: StateAt, plan: Plan, strategy: RolloutStrategy): NodeId | undefined {
-  if (waitForOthersReason(plan, strategy, strategy.next === 'servers') !== null) return undefined
+  if (waitForOthersReason(plan, strategy, strategy.nextRole === 'servers') !== null) return undefined
   return strategy.order.find((id) => waitsFor(view, plan, strategy, id) === null)
 }
 
@@ -58,7 +58,8 @@ export function waitsFor(view: StateAt, plan: Plan, strategy: RolloutStrategy, i
 
   if (hasUncountedVoter(view, plan)) return 'waits for another server to join the datastore'
   const shortfall = strategy.rollout.acceptDowntime ? null : whyNotSpared(view, plan, id)
-  if (shortfall !== null) return `waits for ${shortfall.unwell.join(', ') || 'more servers'} to be healthy`
+  if (shortfall !== null)
+    return `waits for ${shortfall.unhealthyNames.join(', ') || 'more servers'} to be healthy`
 
   const mustLeaderWait =
     id === view.state.replication.leader && strategy.servers.some((other) => other !== id)
@@ -67,7 +68,7 @@ export function waitsFor(view: StateAt, plan: Plan, strategy: RolloutStrategy, i
 
 function waitForOthersReason(
   plan: Plan,
-  { next: nextRole, rollout }: RolloutStrategy,
+  { nextRole, rollout }: RolloutStrategy,
   areServers: boolean,
 ): string | null {
   const { act: lock } = plan
@@ -84,17 +85,17 @@ function waitForOthersReason(
 
 // --- detecting failures ------------------------------------------------------------------------------------
 
-export const startRolloutStepTimes = (): RolloutStepTimes => ({ since: new Map(), faulty: new Map() })
+export const startRolloutStepTimes = (): RolloutStepTimes => ({ since: new Map(), errorSince: new Map() })
 
 /** Forgets when each machine's rollout step and current error began, which restarts their timeouts. */
-export function forgetRolloutSteps({ since: stepSince, faulty: errorSince }: RolloutStepTimes): void {
+export function forgetRolloutSteps({ since: stepSince, errorSince }: RolloutStepTimes): void {
   stepSince.clear()
   errorSince.clear()
 }
 
 /** Checks the running rollout steps. Returns true if it proposed to end a step or to halt the rollout. */
 export function watchRolloutSteps(step: Step, plan: Plan, strategy: RolloutStrategy): boolean {
-  const { rollout, under: nodesInStep, unasked: unreachedNodes, endOf: stepEndOf } = strategy
+  const { rollout, inProgress: nodesInStep, notReached: unreachedNodes, stepEndOf } = strategy
   const { holder } = rollout
   const { since: stepSince } = step.state.rollouts[rollout.kind]
   for (const id of stepSince.keys()) if (id !== holder && !nodesInStep.includes(id)) stepSince.delete(id)
@@ -118,8 +119,8 @@ export function watchRolloutSteps(step: Step, plan: Plan, strategy: RolloutStrat
 /** Halts the rollout if a machine fails or times out. Pausing or halting a rollout resets the machine's timeout. */
 function haltIfFailed(step: Step, plan: Plan, strategy: RolloutStrategy, id: NodeId): boolean {
   const { state, now } = step
-  const { patienceMs: stepTimeoutMs, rollout } = strategy
-  const { since: stepSince, faulty: errorSince } = state.rollouts[rollout.kind]
+  const { stepTimeoutMs, rollout } = strategy
+  const { since: stepSince, errorSince } = state.rollouts[rollout.kind]
 
   if (rollout.state !== 'running') {
     stepSince.delete(id)
@@ -169,7 +170,7 @@ function haltOnLastingError(step: Step, plan: Plan, strategy: RolloutStrategy, i
 /** Returns an error only after it has lasted for `UPGRADE_ERROR_MS`, because many start-up errors are transient. */
 export function lastingError(
   { now }: Step,
-  { faulty: errorSince }: RolloutStepTimes,
+  { errorSince }: RolloutStepTimes,
   id: NodeId,
   error: string | null,
 ): string | null {

@@ -19,7 +19,12 @@ import type { NodeState } from '../state.ts'
  * The default options for the pod and network checks around a machine's update. `baselineMs` limits the checks before
  * the update. Keep it below DECLINE_MS, or `muster run` would give up its disruption lock while they run.
  */
-const DEFAULT_CHECK_OPTIONS = { isTrial: false, revision: 0, baselineMs: 45_000, deadlineMs: 5 * 60_000 }
+const DEFAULT_CHECK_OPTIONS = {
+  isTrial: false,
+  revision: 0,
+  baselineTimeoutMs: 45_000,
+  deadlineMs: 5 * 60_000,
+}
 const IMAGE_BASELINE_TIMEOUT_MS = 120_000
 
 export function tickServingOrder({ state, effects }: Step): void {
@@ -55,7 +60,7 @@ function specForImage({ id, os: { facts: observed } }: NodeState, plan: Plan): S
     change: `${plan.era} image ${stepId}`,
     phase: observed.trial === null ? 'before' : 'after',
     deadlineMs: os.policy.healthDeadlineMs,
-    ...(!os.isBack && { isTrial: true, baselineMs: IMAGE_BASELINE_TIMEOUT_MS }),
+    ...(!os.isBack && { isTrial: true, baselineTimeoutMs: IMAGE_BASELINE_TIMEOUT_MS }),
   }
 }
 

@@ -61,7 +61,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
 
   return {
     rollout,
-    next: servers.length > 0 ? 'servers' : 'agents',
+    nextRole: servers.length > 0 ? 'servers' : 'agents',
     // Update healthy agents first, because a failure on a healthy agent clearly points to the new settings.
     order: [...servers, ...agents.filter(isHealthy), ...agents.filter((id) => !isHealthy(id))],
     servers,
@@ -72,12 +72,12 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
         : null
     },
     // Do not evaluate an agent during its OS upgrade, because its health then says nothing about the new settings.
-    under: nodesInStep.filter((id) => osRolloutStepOf(plan, id) === null),
-    unasked: [],
-    patienceMs: UPGRADE_DEADLINE_MS,
+    inProgress: nodesInStep.filter((id) => osRolloutStepOf(plan, id) === null),
+    notReached: [],
+    stepTimeoutMs: UPGRADE_DEADLINE_MS,
     errorOf: (id) =>
       reportOf(id)?.prepared === number && !isUpdating(id) ? null : (reportOf(id)?.problem ?? null),
-    endOf: (node) => {
+    stepEndOf: (node) => {
       if (target !== null && isUpdated(view, node, target)) return { kind: 'turned', node, number }
       const isPostponed =
         rollout.state === 'running' && !isAlive(state, node, now) && isResumedAfterHalt(plan, node)
@@ -125,4 +125,4 @@ export function watchJoiner(step: Step, plan: Plan, { node }: DisruptionLock): s
 }
 
 export const forgetError = ({ state }: Step, node: NodeId): boolean =>
-  state.rollouts.settings.faulty.delete(node)
+  state.rollouts.settings.errorSince.delete(node)

@@ -47,5 +47,5 @@ export interface AppsWait {
 /** The leader's record of when each machine's rollout step began, and when its current error first appeared. */
 export interface RolloutStepTimes {
   readonly since: Map<NodeId, Millis>
-  readonly faulty: Map<NodeId, Millis>
+  readonly errorSince: Map<NodeId, Millis>
 }

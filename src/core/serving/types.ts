@@ -16,7 +16,7 @@ export interface ServingOrder {
    * The time limit for the health checks that run before a machine is changed. The change then proceeds anyway, because
    * it may be the repair for a broken machine.
    */
-  readonly baselineMs: number
+  readonly baselineTimeoutMs: number
   /** How long the machine has to pass its health checks after an upgrade or other change. */
   readonly deadlineMs: number
 }

@@ -48,15 +48,15 @@ export const startAddress = (now: Millis): AddressState => ({
   voters: [],
   votersSince: now,
   granted: new Map(),
-  taken: new Set(),
+  takenBy: new Set(),
   heldUntil: null,
   requestedAt: millis(-1),
   requestedFitness: FITNESS_UNHEALTHY,
-  void: millis(-1),
+  ignoreAnswersUpTo: millis(-1),
   nextRequestAt: now,
   dropping: null,
-  wellAt: null,
-  leaves: false,
+  lastHealthyAt: null,
+  isLeaving: false,
   isDraining: false,
   wallOffsetMs: 0,
   holder: null,
@@ -81,7 +81,7 @@ export function tickAddress(step: Step): void {
   if (address === null && leaseState.spec.address === null) return
 
   trackVoterSet(step)
-  if (isDistributionReady(state)) leaseState.wellAt = now
+  if (isDistributionReady(state)) leaseState.lastHealthyAt = now
   expireLease(step)
 
   if (leaseState.heldUntil !== null && !mayHold(state)) dropAddress(step, 'this machine cannot hold it')
@@ -133,7 +133,7 @@ function isGoingDown(state: NodeState): boolean {
 }
 
 function fitnessOf(state: NodeState, now: Millis): Fitness {
-  const { leaves: isLeaving, isDraining, wellAt: lastHealthyAt, heldUntil } = state.address
+  const { isLeaving, isDraining, lastHealthyAt, heldUntil } = state.address
   if (isLeaving || isDraining || isGoingDown(state)) return FITNESS_GOING_DOWN
   if (state.serving.entryPointFailure !== null || servingFailure(state) !== null) return FITNESS_UNHEALTHY
 
@@ -154,7 +154,7 @@ function trackVoterSet({ state, now }: Step): void {
   if (leaseState.voters.length > 0) leaseState.votersSince = now
   leaseState.voters = voterSet
   leaseState.granted.clear()
-  leaseState.void = leaseState.requestedAt
+  leaseState.ignoreAnswersUpTo = leaseState.requestedAt
 }
 
 const votersTag = ({ crypto, state }: Step): string =>
@@ -224,7 +224,7 @@ function requestLease(step: Step): void {
     leaseState.nextRequestAt = after(step, ADDRESS_RENEW_MS)
   }
 
-  leaseState.taken.clear()
+  leaseState.takenBy.clear()
   leaseState.requestedAt = now
   leaseState.requestedFitness = fitnessOf(state, now)
   leaseState.wallOffsetMs = state.wallOffsetMs
@@ -252,7 +252,7 @@ export function handleAddressAnswer(step: Step, from: NodeId, message: MessageOf
   expireLease(step)
   if (
     session !== sessionTag(step.state) ||
-    requestedAt <= leaseState.void ||
+    requestedAt <= leaseState.ignoreAnswersUpTo ||
     requestedAt > leaseState.requestedAt ||
     leaseState.dropping !== null
   ) {
@@ -278,8 +278,8 @@ function countAnswer(step: Step, from: NodeId, answer: MessageOf<'address.answer
     }
     leaseState.heldUntil = millis(Math.max(leaseStart + ADDRESS_LEASE_MS, leaseState.heldUntil ?? 0))
   } else if (answer === 'taken') {
-    leaseState.taken.add(from)
-    const otherVoters = votersOf(state).filter((id) => !leaseState.taken.has(id))
+    leaseState.takenBy.add(from)
+    const otherVoters = votersOf(state).filter((id) => !leaseState.takenBy.has(id))
     if (isMajority(state, new Set(otherVoters))) return
     if (leaseState.heldUntil !== null) dropAddress(step, 'another server has it')
     // This server can no longer win a majority for the virtual IP. End the attempt now, which gives back the votes
@@ -355,7 +355,7 @@ function answerRequest(
   leaseState.promise = {
     to: from,
     until,
-    run: session,
+    session,
     requestedAt,
     fitness,
     since: isSamePromise ? promise.since : now,
@@ -386,7 +386,7 @@ function releaseLease(step: Step): void {
   const leaseState = state.address
   leaseState.dropping = null
   leaseState.granted.clear()
-  leaseState.void = leaseState.requestedAt
+  leaseState.ignoreAnswersUpTo = leaseState.requestedAt
 
   const message: MessageOf<'address.release'> = {
     kind: 'address.release',
@@ -408,7 +408,7 @@ export function handleAddressRelease(
   // could cancel a newer lease of the same server.
   if (
     promise?.to !== from ||
-    promise.run !== session ||
+    promise.session !== session ||
     promise.requestedAt > requestedAt ||
     now >= promise.until
   ) {

@@ -15,7 +15,7 @@ export function addressRestartWait(state: NodeState, plan: Plan, now: Millis): s
   if (!isVoter(state) || voters.length === 1) return null
 
   // A package update does not wait for the restart, so the old daemon may still answer.
-  if (state.address.leaves) return 'this daemon to restart'
+  if (state.address.isLeaving) return 'this daemon to restart'
   if (!mayGrantNewLease(state, now)) return 'this server to be allowed to vote for the shared address'
 
   const unconnected = voters.filter(

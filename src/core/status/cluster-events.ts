@@ -104,7 +104,7 @@ export interface ClusterEventUpdate {
   readonly told: DeliveredEvents
   readonly events: readonly ClusterEvent[]
   /** The IDs of outage alerts that proved false: the cluster was healthy, and only this machine was disconnected. */
-  readonly mistaken: readonly string[]
+  readonly falseAlertIds: readonly string[]
 }
 
 /**
@@ -171,7 +171,7 @@ export function clusterEventsOf(
       ...eventsOfNewConditions(newConditions, raisedAt),
       ...eventsOfEndedAlerts(endedEvents, status, raisedAt),
     ].map(truncated),
-    mistaken: endedEvents
+    falseAlertIds: endedEvents
       .filter(({ isDoubtful, since }) => isDoubtful && !wasLeaderless(since, history))
       .map(({ id }) => id),
   }

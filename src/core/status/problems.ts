@@ -90,7 +90,8 @@ const PROBLEM_SOURCES: Readonly<Record<string, ProblemSource>> = {
   ),
   clones: cloneProblems,
   others: problemsOfOthers,
-  datastore: (state, now) => distributionProblems(state, now, now - sinceOf(state.since, NO_QUORUM_KEY, now)),
+  datastore: (state, now) =>
+    distributionProblems(state, now, now - sinceOf(state.problemSince, NO_QUORUM_KEY, now)),
   versions: onlyForMembers((state, plan, now) => mixedVersionProblems({ state, now }, plan)),
   rollouts: (state, now) => {
     const plan = planOf(state)
@@ -125,7 +126,7 @@ function localProblems(state: NodeState, now: Millis): HostProblem[] {
   const { blocked, genesisId, fingerprint } = state
   const problems: HostProblem[] = []
   if (blocked !== null) problems.push({ ...blocked, severity: 'error' })
-  if (state.standIn?.code === 'boot.passive') problems.push({ ...state.standIn, severity: 'error' })
+  if (state.fallbackBoot?.code === 'boot.passive') problems.push({ ...state.fallbackBoot, severity: 'error' })
 
   if (fingerprint === null) {
     problems.push({
@@ -271,7 +272,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   // Choose the start time for the "bootstrap is slow" warning. Until enough machines are found, use the daemon's start
   // time, so that peers that connect and disconnect cannot keep resetting the timer.
   const hasEnoughMachines = key === 'founding' || key === 'settle' || key === 'genesis'
-  const since = hasEnoughMachines ? sinceOf(state.since, `waiting.${key}`, now) : state.startedAt
+  const since = hasEnoughMachines ? sinceOf(state.problemSince, `waiting.${key}`, now) : state.startedAt
   // Bootstrap includes an intentional wait (`settleMs`) to discover late machines or an existing cluster. That wait
   // does not count toward the "bootstrap is slow" warning.
   const isSettling = key === 'settle' || (key === 'founding' && state.settings.expect === 1)
@@ -336,7 +337,7 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
   const isMember = memberOf(plan, state.id) !== undefined
   // Decide whether this node can tell that the cluster has no leader. Members can, because heartbeats stop. A node that
   // is still joining gets no heartbeats, so it checks that no recent join response mentioned a leader.
-  const canDetectLeaderless = isMember || now - state.admission.ledAt >= LEADERLESS_MS
+  const canDetectLeaderless = isMember || now - state.admission.leaderKnownAt >= LEADERLESS_MS
   if (leader === null && isLeaderless && state.blocked === null && canDetectLeaderless) {
     return [noLeaderProblem(state, plan, now, now - leaderlessSince)]
   }
@@ -387,7 +388,7 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
   // Warn about a peer only after the mesh has failed to reach it for MESH_WAIT_MS. Until then, a relayed connection may
   // still come up, or the peer may turn out to be powered off.
   const unreachable = unreachablePeers(state, now).filter(
-    (id) => now - sinceOf(state.since, noPathKey(id), now) >= MESH_WAIT_MS,
+    (id) => now - sinceOf(state.problemSince, noPathKey(id), now) >= MESH_WAIT_MS,
   )
 
   if (unreachable.length > 0 && state.mesh.up && state.meshed) {
@@ -409,7 +410,7 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
 /** Lists what this node is waiting for. Each item has a stable key under which its start time is tracked. */
 export function waitingFor(state: NodeState, now: Millis): { readonly key: string; readonly text: string }[] {
   const plan = planOf(state)
-  if (state.admission.returns) return [{ key: 'admission', text: 'a server to take this node back' }]
+  if (state.admission.isRejoining) return [{ key: 'admission', text: 'a server to take this node back' }]
   if (state.blocked !== null) return [{ key: 'person', text: 'an operator (see problems)' }]
   if (state.genesisId === null) return [bootstrapWait(state, now)]
 
@@ -530,8 +531,8 @@ const noPathKey = (id: Plan['voters'][number]): string => `waiting.path.${id}`
 
 export function tickProblems(step: Step): void {
   const { state, now } = step
-  if (now < state.problemsAt) return
-  state.problemsAt = after(step, PROBLEMS_MS)
+  if (now < state.nextProblemCheckAt) return
+  state.nextProblemCheckAt = after(step, PROBLEMS_MS)
 
   const onBug: OnBug = (part, error) => step.effects.push({ kind: 'bug', part, error })
   // Keep the name `status.troubles`. It appears in the problem code for an exception here, which scripts may match.
@@ -554,7 +555,9 @@ function recordProblems(step: Step, onBug: OnBug): void {
     ...unreachablePeers(state, now).map(noPathKey),
   ])
 
-  const { appeared, gone } = noteSeen(state.since, 'core', currentKeys, (key) => beganAt(state, key, now))
+  const { appeared, gone } = noteSeen(state.problemSince, 'core', currentKeys, (key) =>
+    beganAt(state, key, now),
+  )
   for (const { code, severity, message } of problems) {
     if (appeared.includes(code)) {
       log(step, severity === 'info' ? 'info' : 'warn', 'problem.appeared', { code, message })
@@ -572,5 +575,5 @@ function beganAt(state: NodeState, code: string, now: Millis): Millis {
 }
 
 export const problemDeadlines = (state: NodeState): Deadline[] => [
-  { at: millis(state.problemsAt + TIMER_SLACK_MS), why: 'looking for problems' },
+  { at: millis(state.nextProblemCheckAt + TIMER_SLACK_MS), why: 'looking for problems' },
 ]

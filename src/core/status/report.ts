@@ -129,7 +129,7 @@ export const shownProblem = (
 })
 
 const sinceText = (state: NodeState, key: string, now: Millis, onBug: OnBug): string =>
-  guarded(onBug, 'status.since', () => wallTime(state, sinceOf(state.since, key, now)), NO_TIME)
+  guarded(onBug, 'status.since', () => wallTime(state, sinceOf(state.problemSince, key, now)), NO_TIME)
 
 const NO_TIME = '1970-01-01T00:00:00.000Z'
 const NO_DATASTORE = { version: null, healthy: false, members: [] } as const

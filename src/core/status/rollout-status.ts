@@ -79,7 +79,7 @@ function rolloutStatus(view: StateAt, plan: Plan, kind: RolloutKind): StatusRoll
   const strategy = strategyOf(view, plan, kind)
   if (strategy === null) return null
 
-  const { number, state, reason, left: remainingNodes, moved: completedNodes } = strategy.rollout
+  const { number, state, reason, left: remainingNodes, completed: completedNodes } = strategy.rollout
   const nodes = sortedBy(plan.members, ({ name }) => name)
     // Machines that joined after the rollout began do not run the command.
     .filter(({ id }) => kind !== 'command' || remainingNodes.includes(id) || completedNodes.includes(id))

@@ -17,7 +17,7 @@ import type { NodeState, SharedProblem, SharedProblemsState } from '../state.ts'
 import { excusedByShutdown } from './after-shutdown.ts'
 
 export const startSharedProblems = (now: Millis): SharedProblemsState => ({
-  others: new Map(),
+  byPeer: new Map(),
   lastSent: '',
   resendAt: now,
 })
@@ -39,7 +39,7 @@ function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
       (candidate) => excusedByShutdown(state, candidate).severity === 'error',
     ) ??
     (plan === null ? undefined : awaitedReboot(state, plan, now)[0]) ??
-    state.standIn
+    state.fallbackBoot
   if (mostSerious === null) return null
 
   const { code, message, hint } = mostSerious
@@ -64,7 +64,7 @@ export function tickSharedProblems(step: Step): void {
   sharedProblems.lastSent = serialized
   sharedProblems.resendAt = after(step, SHARED_PROBLEM_REPEAT_MS)
 
-  const inRecovery = state.standIn?.code === 'boot.recovery'
+  const inRecovery = state.fallbackBoot?.code === 'boot.recovery'
   sendAll(step, state.links.keys(), { kind: 'trouble', problem, ...(inRecovery && { inRecovery }) })
 }
 
@@ -88,7 +88,7 @@ export function handleSharedProblem(
   sender: NodeId,
   { problem, inRecovery }: MessageOf<'trouble'>,
 ): void {
-  const { others: peerProblems } = state.sharedProblems
+  const { byPeer: peerProblems } = state.sharedProblems
   peerProblems.delete(sender)
 
   const plan = planOf(state)
@@ -103,7 +103,7 @@ export function handleSharedProblem(
 
 export function problemsOfOthers(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
-  return [...state.sharedProblems.others].flatMap(
+  return [...state.sharedProblems.byPeer].flatMap(
     ([id, { problem, inRecovery, at: receivedAt }]): HostProblem | [] => {
       const member = plan === null ? undefined : memberOf(plan, id)
       if (now - receivedAt >= SHARED_PROBLEM_GONE_MS || (plan !== null && member === undefined)) return []

@@ -86,7 +86,7 @@ export class ClusterEventOutbox {
    * "resolved" event is kept.
    */
   async add(
-    { told: reportedState, events: newEvents, mistaken: falseAlarmIds }: ClusterEventUpdate,
+    { told: reportedState, events: newEvents, falseAlertIds: falseAlarmIds }: ClusterEventUpdate,
     outages: readonly Outage[],
     isToBeSent: boolean,
   ): Promise<void> {

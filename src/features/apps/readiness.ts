@@ -84,7 +84,7 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
   const events = await listObjects(api, '/api/v1/events', eventSchema, {
     fieldSelector: 'involvedObject.kind=PersistentVolumeClaim',
   })
-  const pods = index.read.placement?.pods.filter((pod) => !pod.isLeaving) ?? []
+  const pods = index.snapshot.placement?.pods.filter((pod) => !pod.isTerminating) ?? []
 
   return {
     index,
@@ -94,7 +94,7 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
     undeployed: await undeployedCharts(api, objects),
     events: events.sort((a, b) => (a.lastTimestamp ?? 0) - (b.lastTimestamp ?? 0)),
     pods: Map.groupBy(pods, ({ owner }) => owner),
-    workloads: new Map(index.read.workloads.map((app) => [keyOf(app.kind, app), app])),
+    workloads: new Map(index.snapshot.workloads.map((app) => [keyOf(app.kind, app), app])),
     health: new Map(judgeApps(index, wallMs).map((app) => [keyOf(app.kind, app), app])),
     endpoints: endpointsOf(index, cluster.address?.address),
   }
@@ -169,7 +169,7 @@ export function readinessOf(
   const missing = missingWorkloads(manifest, cluster)
 
   const sinceRestarts = pods
-    .filter((pod) => pod.restarts > 0 && !pod.isOver)
+    .filter((pod) => pod.restarts > 0 && !pod.isTerminated)
     .map((pod) => steadyMsOf(pod, cluster))
 
   return {
@@ -181,7 +181,7 @@ export function readinessOf(
     failingCronJobs: failingCronJobs(appObjects, cluster),
     steadyMs: Math.min(
       planAgeMs,
-      ...pods.filter((pod) => !pod.isOver).map((pod) => steadyMsOf(pod, cluster)),
+      ...pods.filter((pod) => !pod.isTerminated).map((pod) => steadyMsOf(pod, cluster)),
     ),
     ...(sinceRestarts.length > 0 && { sinceRestartMs: Math.min(...sinceRestarts) }),
     crashingRevision: crashingRevisionOf(pods, cluster),
@@ -196,7 +196,7 @@ function blockerOf(object: LiveObject, cluster: ClusterState): Blocker | null {
   if (reason === null) return null
 
   const candidates = (cluster.pods.get(object.key) ?? []).filter(
-    (pod) => !pod.isOver || !cluster.health.has(object.key),
+    (pod) => !pod.isTerminated || !cluster.health.has(object.key),
   )
   const podLocation = ['Job', 'Pod'].includes(object.kind) ? placeOf(candidates) : ''
   const [blocker = { reason: reason + podLocation }] = candidates.flatMap(podBlockers)
@@ -226,7 +226,9 @@ function missingWorkloads(manifest: readonly AppObject[], cluster: ClusterState)
 }
 
 function crashingRevisionOf(pods: readonly AppPod[], cluster: ClusterState): Readiness['crashingRevision'] {
-  for (const pod of pods.filter(({ owner, isOver }) => cluster.workloads.has(owner) && !isOver)) {
+  for (const pod of pods.filter(
+    ({ owner, isTerminated: isOver }) => cluster.workloads.has(owner) && !isOver,
+  )) {
     if (pod.containerError?.crashed === undefined && crashLoopOf(pod, cluster.index) === null) continue
     const otherRevisionPods = pods.filter(({ owner, parent }) => owner === pod.owner && parent !== pod.parent)
     if (otherRevisionPods.length === 0) return 'only'
@@ -312,7 +314,7 @@ function notReadyReason(object: LiveObject, cluster: ClusterState): string | nul
       return isUsable ? null : (event?.message ?? 'it has no volume')
     }
     case 'Service': {
-      const service = index.read.services.find(isThisObject)
+      const service = index.snapshot.services.find(isThisObject)
       if (service?.type !== 'LoadBalancer' || service.addresses.length > 0) return null
       return 'the load balancer has assigned no address (with k3s, each port can serve one Service, and Traefik uses 80 and 443)'
     }
@@ -342,10 +344,10 @@ function ingressNotReadyReason(
 
   // Find the Ingress controller's LoadBalancer Services. The Ingress is unreachable until one of them has an
   // address.
-  const balancers = index.read.services.filter(
+  const balancers = index.snapshot.services.filter(
     (service) =>
       service.type === 'LoadBalancer' &&
-      index.behind(service).some((workload) => group.controllers.includes(workload)),
+      index.workloadsBehind(service).some((workload) => group.controllers.includes(workload)),
   )
   return balancers.length > 0 && balancers.every(({ addresses }) => addresses.length === 0)
     ? 'the load balancer of its Ingress controller has no address yet'

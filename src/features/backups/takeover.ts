@@ -115,7 +115,7 @@ function checkFixedFlags(
  */
 function argumentWarnings(saved: readonly string[], { kind, settings }: RestoringCluster): string[] {
   const [backupFlags = [], clusterFlags = []] = [saved, settings.server.args].map((args) =>
-    parseFlags(args, RESERVED[kind].letters)
+    parseFlags(args, RESERVED[kind].shortFlags)
       .filter(({ name }) => !BOOTSTRAP_FLAGS.some((flag) => flag === name))
       .map(({ name, value }) => (value === null ? `--${name}` : `--${name}=${value}`)),
   )

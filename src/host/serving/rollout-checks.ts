@@ -144,7 +144,7 @@ export class RolloutChecks {
         phase: 'after',
         isTrial: false,
         revision: 0,
-        baselineMs: 0,
+        baselineTimeoutMs: 0,
         deadlineMs: 0,
       })
     }
@@ -191,7 +191,7 @@ export class RolloutChecks {
 
   async #recordBaseline(run: CheckRun): Promise<void> {
     const { sandboxImage, report, log } = this.#machine
-    const { change, baselineMs, deadlineMs } = run.spec
+    const { change, baselineTimeoutMs: baselineMs, deadlineMs } = run.spec
     if (this.#baselineOf(run) === null) {
       const image = sandboxImage()
       const outcomes = await this.#runRound(run, image, [])
@@ -356,7 +356,7 @@ export class RolloutChecks {
     const mayRepeat =
       run.spec.phase === 'before' &&
       !hasRetried(run, POLICY_RETRY_WINDOW_MS) &&
-      elapsedMs(run) < run.spec.baselineMs / 2
+      elapsedMs(run) < run.spec.baselineTimeoutMs / 2
     return mapChecks((check) => {
       if (isWaived(scan.skipAnnotation, check)) return skipped(`the Node has ${SKIP_ANNOTATION}`)
       const { state, reason } = outcomes[check]

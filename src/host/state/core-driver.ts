@@ -224,7 +224,7 @@ function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostPro
   const status = statusOf(state, now, { problems, onBug: bugs.note })
 
   const bugProblems = bugs.problems()
-  noteHostProblems(state.since, [...problems, ...bugProblems], now)
+  noteHostProblems(state.problemSince, [...problems, ...bugProblems], now)
   const displayedBugs = bugProblems.map((problem) => shownProblem(state, problem, now, bugs.note))
   return { ...status, problems: [...status.problems, ...displayedBugs] }
 }
@@ -669,7 +669,7 @@ class RunningCoreDriver implements CoreDriver {
     if (now - this.#problemsTrackedAt < PROBLEMS_MS) return
 
     this.#problemsTrackedAt = now
-    noteHostProblems(this.#state.since, [...this.#hostProblems(), ...this.#bugs.problems()], now)
+    noteHostProblems(this.#state.problemSince, [...this.#hostProblems(), ...this.#bugs.problems()], now)
   }
 
   /** Builds the context for calling the core outside the event loop. Effects that the core adds to it are discarded. */

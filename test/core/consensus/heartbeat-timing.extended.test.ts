@@ -72,7 +72,7 @@ describe('the cluster leader', () => {
     const { state } = leaderOf(world)
     const [voter] = atLeast(1, followersOf(world))
     const isCounted = (downtimeMs: number): boolean => {
-      state.replication.acked.set(voter.id, millis(world.now - downtimeMs))
+      state.replication.ackedAt.set(voter.id, millis(world.now - downtimeMs))
       return livingVoters(state, planIn(voter).plan, world.now).includes(voter.id)
     }
     expect([isCounted(2 * LEADER_HEARTBEAT_MS + 1_000), isCounted(3 * LEADER_HEARTBEAT_MS)]).toEqual([

@@ -327,7 +327,7 @@ describe('when processing queued plan changes, the leader', () => {
     const { acts } = planIn(leader).plan
     expect(proposed({ kind: 'stay', node: voter.id, attempt: acts })).toBe(false)
     // With the other follower unresponsive, the removal would leave the leader alone.
-    const { acked } = leader.state.replication
+    const { ackedAt: acked } = leader.state.replication
     const lastAck = acked.get(other.id) ?? world.now
     acked.delete(other.id)
     expect(proposed({ kind: 'remove', node: voter.id, why: 'dead' })).toBe(false)

@@ -174,7 +174,7 @@ describe('the etcd configuration that muster computes for a server', () => {
       const { datastore } = planIn(server).plan
       const members = [other.id, third.id, ...(isMember ? [server.id] : [])]
       patchPlan(server, { act, datastore: { ...datastore, members } })
-      server.state.locks.permitted = act?.attempt ?? null
+      server.state.locks.permittedLockId = act?.attempt ?? null
       const { state, keys } = server
       const step = { now: world.now, crypto: keys.crypto, state, effects: [], dirty: false }
       const order = distributionOrder(step)

@@ -70,7 +70,7 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
       pass(ms: number, heartbeat?: { readonly term: Term }) {
         for (let left = ms; left > 0; left -= 100) {
           const { now } = step(100)
-          if (heartbeat) state.heartbeats.lastLead = { ...heartbeat, planIndex: index, at: now }
+          if (heartbeat) state.heartbeats.lastLeaderHeartbeat = { ...heartbeat, planIndex: index, at: now }
           tickManifests(step())
         }
         return ordersOf({ ...actor, effects: effects.splice(0) })
@@ -111,7 +111,7 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
   test('allows the server to apply a newly added manifest only after a delay', () => {
     const node = server()
     node.plan([shop('1'), { ...shop('1'), name: 'till' }])
-    node.state.heartbeats.indexes.clear()
+    node.state.heartbeats.planIndexes.clear()
     expect(node.pass(100)).toMatchObject([{ due: ['shop'] }])
     expect(node.pass(MANIFEST_HANDOVER_MS).at(-1)?.due).toEqual(['shop', 'till'])
   })

@@ -99,7 +99,7 @@ describe('an unreachable machine', () => {
   test('is not failed over during its grace period for reconnecting, or while the leader has a backlog of incoming messages', () => {
     expect(leaderWithout(agent).after(30_000, true)).toBe(0)
     const node = leaderWithout(agent)
-    node.state.heartbeats.backBy.set(agent.id, millis(node.step().now + 30_000))
+    node.state.heartbeats.reconnectDeadlines.set(agent.id, millis(node.step().now + 30_000))
     expect([node.after(29_000), node.after(2_000)]).toEqual([0, 1])
   })
 

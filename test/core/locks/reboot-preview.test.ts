@@ -30,7 +30,12 @@ test('the quorum check allows a server to reboot if the other servers are reacha
 
 test('the quorum check refuses to let one of three servers reboot if another server’s datastore is unhealthy', async () => {
   const { step, plan, goes } = await leading(false)
-  expect(whyNotSpared(step, plan, goes)).toEqual({ among: 'servers', well: 1, all: 3, unwell: ['host-1'] })
+  expect(whyNotSpared(step, plan, goes)).toEqual({
+    group: 'servers',
+    healthyCount: 1,
+    totalCount: 3,
+    unhealthyNames: ['host-1'],
+  })
 })
 
 test('the quorum check refuses to let one of three servers reboot if another server is unhealthy, even with an external datastore', async () => {
@@ -38,7 +43,7 @@ test('the quorum check refuses to let one of three servers reboot if another ser
   const { k3s: settings } = plan.settings
   if (settings === null) throw new Error('no settings of k3s')
   const external: Plan = { ...plan, settings: { ...plan.settings, k3s: { ...settings, external: true } } }
-  expect(whyNotSpared(step, external, goes)).toMatchObject({ among: 'servers', well: 1 })
+  expect(whyNotSpared(step, external, goes)).toMatchObject({ group: 'servers', healthyCount: 1 })
 })
 
 test('a rollout waits before updating a server if etcd has a voting member that the plan does not list yet', async () => {
@@ -47,12 +52,12 @@ test('a rollout waits before updating a server if etcd has a voting member that 
     rollout: {
       ...{ kind: 'settings', number: 1, state: 'running', reason: null, acceptDowntime: false },
       ...{ maxUnavailable: 1, canary: 0, isCanaryPassed: true },
-      ...{ left: [goes], moved: [], holder: null, under: [], failed: [] },
+      ...{ left: [goes], completed: [], holder: null, under: [], failed: [] },
     },
-    ...{ next: 'servers', order: [goes], servers: [], under: [], unasked: [], patienceMs: 1 },
+    ...{ nextRole: 'servers', order: [goes], servers: [], inProgress: [], notReached: [], stepTimeoutMs: 1 },
     waitReasonOf: () => null,
     errorOf: () => null,
-    endOf: () => null,
+    stepEndOf: () => null,
   }
   expect(waitsFor(step, plan, strategy, goes)).toBeNull()
   const members = plan.datastore.members.slice(1)

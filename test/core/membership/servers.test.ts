@@ -100,7 +100,7 @@ describe('a server', () => {
     const more = ['d', 'e', 'f', 'g'].map(nodeId)
     expect(error({ voters: [...plan.voters, ...more] })).toBe('there are 7 servers already')
     expect(error({ datastore: { ...plan.datastore, clusterId: null } })).toBe('there is no datastore yet')
-    state.replication.acked.delete(server.id)
+    state.replication.ackedAt.delete(server.id)
     expect(error({})).toBe('only 2 of 3 servers answer')
   })
 
@@ -146,7 +146,7 @@ describe('when managing the set of servers, the leader', () => {
     const members = plan.members.filter(({ id }) => id !== server.id)
     const revoked: Plan = { ...plan, members, departed }
     expect(serversChange(step, revoked)).toBe(`${nameOf(server.id)} to be removed`)
-    state.replication.acked.delete(other.id)
+    state.replication.ackedAt.delete(other.id)
     expect(serversChange(step, revoked)).toBeNull()
   })
 
@@ -238,10 +238,10 @@ describe('a leader', () => {
     } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     patchPlan(leader, { acts: 1, act, datastore: plan.datastore })
-    state.replication.acked.delete(other.id)
+    state.replication.ackedAt.delete(other.id)
     const stays = (seen: Partial<DatastoreView>): boolean => {
       const since = millis(world.now - REMOVAL_UNSAFE_MS)
-      state.membership.removal = { attempt: 1, since, wasListed: true, unsafeSince: since }
+      state.membership.removal = { lockId: 1, since, wasListed: true, unsafeSince: since }
       reportDatastore(view(seen))
       return logged(leader, 'server.stays').length > 0
     }
@@ -295,7 +295,7 @@ describe('a leader', () => {
     const without = view({ members: members.filter(({ name }) => name !== nameOf(server.id)) })
     const isOut = (wasListed: boolean, ago = 0): boolean => {
       const since = millis(world.now - ago)
-      state.membership.removal = { attempt: 1, since, wasListed, unsafeSince: null }
+      state.membership.removal = { lockId: 1, since, wasListed, unsafeSince: null }
       reportDatastore(without)
       const causes = sent(leader, 'offer').flatMap((offer) => offer.causes)
       return causes.some(({ what }) => what.kind === 'datastore-left')

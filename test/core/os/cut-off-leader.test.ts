@@ -9,10 +9,10 @@ import { upgrading } from '../os-harness.ts'
 test('a machine’s trial boot succeeds only after the machine hears from a leader that still has a quorum', async () => {
   const world = await upgrading({ count: 3 })
   const onTrial = () =>
-    world.actors.find(({ state }) => state.os.facts?.trial != null && state.os.wellSince !== null)
+    world.actors.find(({ state }) => state.os.facts?.trial != null && state.os.healthySince !== null)
   world.reconcileUntil(() => onTrial() !== undefined)
   const server = onTrial()
-  const wellSince = server?.state.os.wellSince
+  const wellSince = server?.state.os.healthySince
   if (server === undefined || wellSince == null) throw new Error('nothing is on trial')
   const phaseIfLastHeardAfter = (ms: number) => {
     server.state.replication.leaderLastSeenAt = millis(wellSince + ms)

@@ -65,7 +65,7 @@ test('a server that has booted the image of an aborted OS rollout needs the disr
   world.pass(2 * OS_STEADY_MS)
   const stepIn = (changes: Parameters<typeof patchPlan>[1]) => {
     patchPlan(server, changes)
-    server.state.locks.permitted = trial
+    server.state.locks.permittedLockId = trial
     const { state, keys } = server
     return osOrder({ now: world.now, crypto: keys.crypto, state, effects: [], dirty: false })?.step.kind
   }

@@ -3,7 +3,7 @@ import { isMajority, majorityOf, quorumLackWithout, tooFewServers } from '../../
 
 /** Upper-case letters are healthy servers: in `ABc`, the third is unhealthy. */
 const votersOf = (letters: string) =>
-  [...letters].map((letter) => ({ name: letter.toLowerCase(), isWell: letter !== letter.toLowerCase() }))
+  [...letters].map((letter) => ({ name: letter.toLowerCase(), isHealthy: letter !== letter.toLowerCase() }))
 
 describe('a quorum', () => {
   test.each([
@@ -70,13 +70,13 @@ describe('the quorum check for a reboot', () => {
   test('refuses the reboot if either the servers that vote on the plan or the datastore members would lose their quorum', () => {
     expect(quorumLackWithout('a', { voters: votersOf('ABC'), datastore: votersOf('ABC') })).toBeNull()
     expect(quorumLackWithout('a', { voters: votersOf('ABC'), datastore: votersOf('ABc') })).toEqual({
-      among: 'members of the datastore',
-      well: 1,
-      all: 3,
-      unwell: ['c'],
+      group: 'members of the datastore',
+      healthyCount: 1,
+      totalCount: 3,
+      unhealthyNames: ['c'],
     })
     expect(quorumLackWithout('a', { voters: votersOf('ABc'), datastore: votersOf('ABC') })).toMatchObject({
-      among: 'servers',
+      group: 'servers',
     })
   })
 })

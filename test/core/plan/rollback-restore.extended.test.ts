@@ -219,10 +219,12 @@ describe('an OS rollback with a datastore restore', () => {
     expect(command(world, leaderOf(world), { verb: 'rollout', to: 'pause' })).toBe('ok')
     reconcileAllUntil(world, () => planIn(leaderOf(world)).plan.act === null, versionsIn(world))
     const stopped = serversIn(world).find((actor) => bootedBy(world, actor) === NEW) ?? expect.fail()
-    const [stoppedHealthyAt, holderHealthyAt] = [stopped, holder].map(({ state }) => state.address.wellAt)
+    const [stoppedHealthyAt, holderHealthyAt] = [stopped, holder].map(
+      ({ state }) => state.address.lastHealthyAt,
+    )
     world.pass(10_000)
-    expect(stopped.state.address.wellAt).toBe(stoppedHealthyAt)
-    expect(holder.state.address.wellAt).toBeGreaterThan(holderHealthyAt ?? 0)
+    expect(stopped.state.address.lastHealthyAt).toBe(stoppedHealthyAt)
+    expect(holder.state.address.lastHealthyAt).toBeGreaterThan(holderHealthyAt ?? 0)
     expect(statusIn(world, stopped).self.stage).toBe('distributing')
     const { self, nodes } = statusIn(world, holder)
     expect([self.stage, nodes.find(({ id }) => id === stopped.id)?.stage]).toEqual(['ready', 'distributing'])

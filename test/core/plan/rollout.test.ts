@@ -70,13 +70,16 @@ describe.for([...ROLLOUT_KINDS])('a rollout of the kind "%s"', (kind) => {
     expect([
       succeeded.state,
       hasStep(succeeded),
-      succeeded.moved.includes(node),
+      succeeded.completed.includes(node),
       succeeded.left.includes(node),
     ]).toEqual([...['running', false, true, false]])
     const failed = failedAt(plans[kind], running, { node, attempt: 3 }, 'it died')
-    expect([failed.state, hasStep(failed), failed.moved.includes(node), failed.left.includes(node)]).toEqual([
-      ...['halted', false, false, true],
-    ])
+    expect([
+      failed.state,
+      hasStep(failed),
+      failed.completed.includes(node),
+      failed.left.includes(node),
+    ]).toEqual([...['halted', false, false, true]])
     expect(failed.reason).toMatch(/^host-\d: it died$/)
   })
 })

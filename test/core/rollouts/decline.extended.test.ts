@@ -78,7 +78,7 @@ test('a machine does not mark its trial boot as successful if the plan records t
   const { os } = planIn(server).plan
   if (os === null) throw new Error('no rollout')
   reportSlots(world, server, { trial: 99 })
-  server.state.os.wellSince = millis(0)
+  server.state.os.healthySince = millis(0)
   const stepIn = (changes: Partial<typeof os>) => {
     patchPlan(server, { os: { ...os, ...changes } })
     const { state, keys } = server

@@ -35,7 +35,10 @@ async function runRollout(originOf: (position: number) => ImageOrigin | null): P
 
 const osOf = (world: SlotWorld) => planIn(leaderOf(world)).plan.os
 
-const on = (offer: string, repositories = 'amd64'): ImageOrigin => ({ repositories, offer })
+const on = (offer: string, repositories = 'amd64'): ImageOrigin => ({
+  repositories,
+  contentFingerprint: offer,
+})
 
 test('a rollout of a locally built OS image halts after the first machine if the package repositories change between builds', async () => {
   const world = await runRollout((position) => (position === 0 ? on('monday') : on('tuesday')))

@@ -35,7 +35,11 @@ class Watcher {
 
   poll(afterMs = 0): ClusterEvent[] {
     this.now += afterMs
-    const { told, events, mistaken } = clusterEventsOf(this.delivered, this.status, this.history, this.now)
+    const {
+      told,
+      events,
+      falseAlertIds: mistaken,
+    } = clusterEventsOf(this.delivered, this.status, this.history, this.now)
     // Round-trip the state as if it were stored on disk.
     this.delivered = deliveredEventsSchema.parse(JSON.parse(JSON.stringify(told)))
     this.mistaken = mistaken

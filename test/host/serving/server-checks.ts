@@ -113,7 +113,7 @@ async function run(scenario: Scenario): Promise<object> {
   const order = { change: 'a', phase: 'before' as const, isTrial: true, revision: 0, deadlineMs: 0 }
   serving.apply({
     ...order,
-    get baselineMs() {
+    get baselineTimeoutMs() {
       return api.hasTestPod() ? 0 : Number.POSITIVE_INFINITY
     },
   })

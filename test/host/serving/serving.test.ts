@@ -62,7 +62,7 @@ function start(order: Partial<ServingOrder>, state: Partial<Survey> | null, stor
     log: () => undefined,
   } satisfies CheckedMachine
   const checks = new RolloutChecks(machine, stored)
-  const times = { baselineMs: 45_000, deadlineMs: 600_000 }
+  const times = { baselineTimeoutMs: 45_000, deadlineMs: 600_000 }
   checks.apply({ change: 'a', phase: 'after', isTrial: true, revision: 0, ...times, ...order })
   const round = async (): Promise<ServingResult | undefined> => {
     vi.advanceTimersByTime(await checks.reconcile())

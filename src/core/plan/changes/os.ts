@@ -153,7 +153,7 @@ export function rebootAgent(plan: Plan, node: NodeId, buildNextPlan: NextPlan): 
 
 export function movedImage(plan: Plan, node: NodeId, number: number, buildNextPlan: NextPlan): Plan | null {
   const rollout = rolloutOf(plan, 'image')
-  if (rollout?.number !== number || memberOf(plan, node) === undefined || rollout.moved.includes(node)) {
+  if (rollout?.number !== number || memberOf(plan, node) === undefined || rollout.completed.includes(node)) {
     return null
   }
   return buildNextPlan(storeRollout(plan, completed(plan, rollout, node)), node)

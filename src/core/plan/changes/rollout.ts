@@ -32,7 +32,7 @@ export const paused = (rollout: Rollout): Rollout | null =>
 
 /** Resumes a paused or halted rollout. Failed machines are retried. */
 export function resumed(rollout: Rollout): Rollout | null {
-  const { state, canary, moved: updatedNodes } = rollout
+  const { state, canary, completed: updatedNodes } = rollout
   if (state !== 'paused' && state !== 'halted') return null
 
   // A rollout pauses after its canary machines. Resuming it at that point lets it continue with all other machines.
@@ -47,7 +47,7 @@ const withoutRolloutStep = (rollout: Rollout, node: NodeId): Rollout => ({
 })
 
 export function completed(plan: Plan, rollout: Rollout, node: NodeId): Rollout {
-  const { kind, moved: updatedNodes, left: remainingNodes, failed } = rollout
+  const { kind, completed: updatedNodes, left: remainingNodes, failed } = rollout
   // In an OS rollout, do not list a machine as updated twice. Other rollouts must keep such duplicates, because older
   // muster releases do, and all servers must compute the same plan.
   const isAlreadyListed = kind === 'image' && updatedNodes.includes(node)
@@ -55,7 +55,7 @@ export function completed(plan: Plan, rollout: Rollout, node: NodeId): Rollout {
     plan,
     resumedIfComplete({
       ...withoutRolloutStep(rollout, node),
-      moved: isAlreadyListed ? updatedNodes : [...updatedNodes, node],
+      completed: isAlreadyListed ? updatedNodes : [...updatedNodes, node],
       left: remainingNodes.filter((id) => id !== node),
       failed: kind === 'image' ? failed : failed.filter((failure) => failure.node !== node),
     }),
@@ -73,7 +73,7 @@ export const resumedIfComplete = (rollout: Rollout): Rollout =>
 
 /** Pauses the rollout once the canaries are updated, so that an operator can check them. */
 function pauseAfterCanaries(plan: Plan, rollout: Rollout): Rollout {
-  const { state, canary, isCanaryPassed, moved: updatedNodes, left: remainingNodes } = rollout
+  const { state, canary, isCanaryPassed, completed: updatedNodes, left: remainingNodes } = rollout
   if (isCanaryPassed || state !== 'running' || updatedNodes.length < canary) return rollout
   // If every machine was a canary, there is no reason to pause.
   if (remainingNodes.length === 0) return { ...rollout, isCanaryPassed: true }

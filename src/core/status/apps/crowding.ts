@@ -17,13 +17,15 @@ export function crowdingOf(app: Workload, index: WorkloadIndex): Crowding | null
 }
 
 function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding['cause'] {
-  const pods = index.podsOf(app).filter(({ isOver, isLeaving }) => !isOver && !isLeaving)
+  const pods = index
+    .podsOf(app)
+    .filter(({ isTerminated: isOver, isTerminating: isLeaving }) => !isOver && !isLeaving)
   if (pods.some((pod) => !index.isServing(pod)) || pods.length !== app.wanted) return 'short'
   if (pods.some((pod) => index.localVolumeOf(pod) !== undefined)) return 'volume'
   if (app.wanted === 1) return 'single'
   if (app.kind !== 'Deployment' || pods.some(({ isMovable }) => !isMovable)) return 'kept'
 
-  const candidates = index.working.filter((node) => node.name !== machine && hasPlace(node, app))
+  const candidates = index.workingNodes.filter((node) => node.name !== machine && hasPlace(node, app))
   if (candidates.length === 0) return 'no-place'
 
   // Check whether muster already evicted a pod to spread the app, and Kubernetes put it back on the same machine.
@@ -52,7 +54,7 @@ export function cordonedHomeOf(pod: AppPod, app: Workload, index: WorkloadIndex)
     meetsAffinity(node, app.nodeAffinity) &&
     acceptsPod(node, app.tolerations)
 
-  const allowedNodes = index.working.filter((node) =>
+  const allowedNodes = index.workingNodes.filter((node) =>
     volume ? node.name === volume.machine : isAllowed(node),
   )
   return allowedNodes.every(({ cordon }) => cordon === 'owner') ? (allowedNodes[0]?.name ?? null) : null

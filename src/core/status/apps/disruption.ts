@@ -6,13 +6,17 @@ import { cordonedHomeOf } from './crowding.ts'
 import { type AppPod, fullName, type Workload, type WorkloadIndex } from './workloads.ts'
 
 export function shortWorkloads(index: WorkloadIndex): Omit<Lacking, 'rebuilding'> {
-  const workingNodes = new Set(index.working.map(({ name }) => name))
+  const workingNodes = new Set(index.workingNodes.map(({ name }) => name))
 
   const isStarting = (pod: AppPod): boolean =>
-    workingNodes.has(pod.machine ?? '') && !pod.isReady && !pod.isOver && pod.failure === null
+    workingNodes.has(pod.machine ?? '') && !pod.isReady && !pod.isTerminated && pod.failure === null
 
-  const degraded = index.read.workloads.filter((app) => app.isProcessed && index.readyOf(app) < app.wanted)
-  const starting = degraded.filter((app) => index.readyOf(app) > 0 && index.podsOf(app).some(isStarting))
+  const degraded = index.snapshot.workloads.filter(
+    (app) => app.isProcessed && index.readyPodCount(app) < app.wanted,
+  )
+  const starting = degraded.filter(
+    (app) => index.readyPodCount(app) > 0 && index.podsOf(app).some(isStarting),
+  )
   return { short: degraded.map(fullName), starting: starting.map(fullName) }
 }
 
@@ -27,7 +31,7 @@ export function holdsOn(machine: string, index: WorkloadIndex, inMaintenance: re
   }
 
   function causeOf(pod: AppPod, app: Workload): Hold['cause'] | null {
-    const pods = index.podsOf(app).filter(({ isOver }) => !isOver)
+    const pods = index.podsOf(app).filter(({ isTerminated: isOver }) => !isOver)
     const readyPods = pods.filter((replica) => index.isServing(replica))
     if (app.wanted < 2 || readyPods.some((replica) => !drainingMachines.has(replica.machine ?? ''))) {
       return null
@@ -44,7 +48,7 @@ export function holdsOn(machine: string, index: WorkloadIndex, inMaintenance: re
   }
 
   const holds: Hold[] = []
-  for (const app of index.read.workloads) {
+  for (const app of index.snapshot.workloads) {
     for (const pod of index.podsOf(app)) {
       if (app.kind === 'DaemonSet' || pod.machine !== machine || !index.isServing(pod)) continue
       const hold = { uid: pod.uid, app: fullName(app) }

@@ -5,7 +5,7 @@ import { type AppService, fullName, keyOf, type WorkloadIndex } from './workload
 
 /** Returns endpoints such as `https://shop.example/cart` and `192.0.2.10:5432/TCP`, by workload key. */
 export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefined): Map<string, string[]> {
-  const { services, ingresses } = index.read
+  const { services, ingresses } = index.snapshot
   // The load balancer of k3s publishes the machines' own addresses, but also answers on the cluster's virtual IPv4
   // address. Show the virtual address instead, because it keeps working when a machine fails.
   const machineAddresses = new Set(
@@ -21,7 +21,7 @@ export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefi
 
   const addEndpoint = (service: AppService, endpoint: string): void => {
     if (endpoint.length > ENDPOINT_LENGTH_MAX) return
-    for (const key of index.behind(service).map(keyOf)) {
+    for (const key of index.workloadsBehind(service).map(keyOf)) {
       endpoints.set(key, [...new Set(endpoints.get(key)).add(endpoint)].slice(0, ENDPOINTS_MAX))
     }
   }

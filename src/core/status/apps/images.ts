@@ -31,7 +31,7 @@ export function missingImagesOf(app: Workload, index: WorkloadIndex): MissingIma
   if (pod === undefined) return []
 
   const runningMachines = index.machinesOf([app])
-  const candidates = index.working
+  const candidates = index.workingNodes
     .values()
     .filter((node) => hasPlace(node, app))
     .take(PREPULL_MACHINES_MAX)

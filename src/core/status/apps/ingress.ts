@@ -30,7 +30,7 @@ export interface Entrance {
 }
 
 export function ingressGroupsOf(index: WorkloadIndex): Entrance[] {
-  const { ingresses, classes, services, workloads } = index.read
+  const { ingresses, classes, services, workloads } = index.snapshot
   const servicesByName = new Map(services.map((service) => [fullName(service), service]))
 
   const installedControllers = KNOWN_CONTROLLERS.map(({ ofClass: classPattern, ofImage: imagePattern }) => ({
@@ -70,7 +70,7 @@ export function ingressGroupsOf(index: WorkloadIndex): Entrance[] {
       isKnown: matchingClasses.every(({ controller }) =>
         KNOWN_CONTROLLERS.some(({ ofClass: classPattern }) => classPattern.test(controller)),
       ),
-      apps: new Set([...new Set(backends)].flatMap((service) => index.behind(service))),
+      apps: new Set([...new Set(backends)].flatMap((service) => index.workloadsBehind(service))),
     }
   })
 }

@@ -22,7 +22,10 @@ export function interruptedJobsOf(jobs: readonly AppJob[], pods: readonly AppPod
 
   const hasLostPod = (job: AppJob): boolean => {
     const jobPods = podsByOwner.get(keyOf({ ...job, kind: 'Job' })) ?? []
-    return job.keepsFailedPods && jobPods.filter(({ isLeaving }) => !isLeaving).length < job.failedPods
+    return (
+      job.keepsFailedPods &&
+      jobPods.filter(({ isTerminating: isLeaving }) => !isLeaving).length < job.failedPods
+    )
   }
 
   const hasLaterRun = ({ namespace, cronJob, createdAt }: AppJob): boolean =>

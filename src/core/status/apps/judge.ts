@@ -22,7 +22,7 @@ interface PodReason {
 /** Returns the health of every app. Apps that are down come first, then apps with too few ready pods. */
 export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
   const apps = new Map(
-    index.read.workloads.map((workload) => [workload, healthFromPods(workload, index, wallMs)]),
+    index.snapshot.workloads.map((workload) => [workload, healthFromPods(workload, index, wallMs)]),
   )
   const ingressGroups = ingressGroupsOf(index)
 
@@ -65,14 +65,14 @@ function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number
     kind,
     namespace,
     name,
-    ready: index.readyOf(workload),
+    ready: index.readyPodCount(workload),
     wanted,
     why: null,
     ...(restarts > 0 && { restarts }),
     ...(pods.some((pod) => crashLoopOf(pod, index) !== null) && { isCrashing: true }),
   }
 
-  if (isUp(app) || index.read.placement === null) return app
+  if (isUp(app) || index.snapshot.placement === null) return app
 
   const reasons = pods.flatMap((pod) => reasonOf(pod, workload, index, wallMs) ?? [])
   if (failure !== null) reasons.push({ cause: 'stuck', text: withQuotaHint(failure, pods) })
@@ -139,7 +139,7 @@ function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs:
   const crash = crashLoopOf(pod, index)
   if (crash !== null) return { cause: 'stuck', text: withRestarts(crash, pod) }
   if (index.isServing(pod)) return null
-  if (pod.isOver) return pod.failure === null ? null : { cause: 'over', text: pod.failure }
+  if (pod.isTerminated) return pod.failure === null ? null : { cause: 'over', text: pod.failure }
 
   const volumeMachine = index.localVolumeOf(pod)?.machine ?? null
   const volumeMachineError = volumeMachine === null ? null : machineError(volumeMachine, index)
@@ -155,12 +155,12 @@ function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs:
     const text = `on ${pod.machine}, which ${error}${evictionText(pod, kind, index, wallMs)}`
     // A Deployment already replaces a terminating or detached pod on a failed machine. Rank the old pod's problem low
     // (`left-behind`), so that the status explains why the replacement is not ready.
-    const isReplaced = kind === 'Deployment' && (pod.isLeaving || pod.isDetached)
+    const isReplaced = kind === 'Deployment' && (pod.isTerminating || pod.isDetached)
     return { cause: isReplaced ? 'left-behind' : 'lost', text }
   }
 
   const locationText = pod.machine === null ? '' : ` on ${pod.machine}`
-  if (pod.isLeaving) {
+  if (pod.isTerminating) {
     return {
       cause: wallMs - (pod.graceEndsAt ?? wallMs) < START_MS ? 'over' : 'stuck',
       text: `the pod ${pod.name}${locationText} is terminating`,
@@ -210,7 +210,7 @@ function machineError(name: string, { unreachable, nodes }: WorkloadIndex): stri
 function evictionText(pod: AppPod, kind: Workload['kind'], { nodes }: WorkloadIndex, wallMs: number): string {
   if (kind === 'StatefulSet') return '; a StatefulSet waits until that machine is back, or removed'
   const taint = nodes.get(pod.machine ?? '')?.taint ?? null
-  if (kind === 'DaemonSet' || pod.isLeaving || pod.isDetached || taint === null) return ''
+  if (kind === 'DaemonSet' || pod.isTerminating || pod.isDetached || taint === null) return ''
 
   const matchingTolerations = pod.tolerations.filter(({ key }) => key === '' || key === taint.key)
   // Kubernetes applies the first matching toleration.

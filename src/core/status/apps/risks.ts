@@ -30,7 +30,7 @@ export function risksOf(index: WorkloadIndex): string[] {
     return machine === undefined || otherMachines.length > 0 ? [] : [{ machine, what: description, isShared }]
   }
 
-  const { workloads } = index.read
+  const { workloads } = index.snapshot
   const ingressGroups = ingressGroupsOf(index)
   const controllers = new Set(ingressGroups.flatMap((group) => group.controllers))
   const dnsWorkloads = workloads.filter(isDns)
@@ -84,7 +84,7 @@ export function risksOf(index: WorkloadIndex): string[] {
 /** Returns the machines that the warnings name as lacking images. */
 export function machinesLackingImages(index: WorkloadIndex): string[] {
   const controllers = ingressGroupsOf(index).flatMap((group) => group.controllers)
-  const otherApps = index.read.workloads.filter((workload) => isDns(workload) || isUserApp(workload))
+  const otherApps = index.snapshot.workloads.filter((workload) => isDns(workload) || isUserApp(workload))
   return [...new Set([...controllers, ...otherApps].flatMap((app) => machinesMissingImagesOf(app, index)))]
 }
 
@@ -127,7 +127,7 @@ export function riskOf(
 ): Pick<AppHealth, 'risk'> {
   const isRelevant =
     !isKubernetesOwn(app) || isDns(app) || ingressGroups.some(({ controllers }) => controllers.includes(app))
-  if (!isRelevant || app.kind === 'DaemonSet' || !index.hasSecondMachine || index.readyOf(app) === 0) {
+  if (!isRelevant || app.kind === 'DaemonSet' || !index.hasSecondMachine || index.readyPodCount(app) === 0) {
     return {}
   }
 

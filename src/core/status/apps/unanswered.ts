@@ -26,7 +26,7 @@ export function unansweredOf(
   // Skip Services that use the built-in load balancer of k3s, because a failure of its DaemonSet is reported
   // separately.
   const isBalancedByK3s = balancedByK3s(index)
-  const servicesWithoutAddress = index.read.services.filter(
+  const servicesWithoutAddress = index.snapshot.services.filter(
     (service) =>
       service.type === 'LoadBalancer' &&
       service.addresses.length === 0 &&
@@ -53,12 +53,10 @@ export function unansweredOf(
 }
 
 /** Describes k3s' unfinished Helm job for Traefik. Null if there is none, or if the class is another controller's. */
-export function traefikInstallation(
-  { read: snapshot }: WorkloadIndex,
-  className: string | null,
-): string | null {
+export function traefikInstallation({ snapshot }: WorkloadIndex, className: string | null): string | null {
   const pod = snapshot.placement?.pods.find(
-    (candidate) => fullName(candidate).startsWith('kube-system/helm-install-traefik-') && !candidate.isOver,
+    (candidate) =>
+      fullName(candidate).startsWith('kube-system/helm-install-traefik-') && !candidate.isTerminated,
   )
   if (pod === undefined || (className ?? 'traefik') !== 'traefik') return null
 
@@ -67,7 +65,7 @@ export function traefikInstallation(
   return `k3s is still installing Traefik with the pod ${fullName(pod)}${locationText}: ${state}`
 }
 
-export function balancedByK3s({ read: snapshot }: WorkloadIndex): (service: AppService) => boolean {
+export function balancedByK3s({ snapshot }: WorkloadIndex): (service: AppService) => boolean {
   const label = 'svccontroller.k3s.cattle.io/svc'
   const names = new Set(
     snapshot.workloads.map(({ labels }) => `${labels[`${label}namespace`]}/${labels[`${label}name`]}`),
@@ -88,14 +86,17 @@ function sharedAddressWarnings(
     ]
   }
 
-  const { services } = index.read
+  const { services } = index.snapshot
   const nodePortServices = joinNames(services.filter(({ type }) => type === 'NodePort').map(fullName))
   const proxyError = nodePortServices === '' ? null : nodePortError(args)
 
   const isBalancedByK3s = balancedByK3s(index)
   const localServices = services
     .filter((service) => service.isLocal && (service.type === 'NodePort' || isBalancedByK3s(service)))
-    .map((service) => ({ name: fullName(service), machines: index.machinesOf(index.behind(service)) }))
+    .map((service) => ({
+      name: fullName(service),
+      machines: index.machinesOf(index.workloadsBehind(service)),
+    }))
     .filter(({ machines }) => machines.size > 0)
 
   const servers = status.nodes.filter(({ role, alive }) => role === 'server' && alive)

@@ -73,7 +73,7 @@ export interface AppPod {
   readonly isReady: boolean
   /** When the pod's readiness last changed. */
   readonly changedAt: number
-  readonly isLeaving: boolean
+  readonly isTerminating: boolean
   /** When the grace period of a terminating pod ends. */
   readonly graceEndsAt?: number
   /** Whether the pod can move to another machine: it has no persistent data, and no user-set toleration keeps it. */
@@ -81,7 +81,7 @@ export interface AppPod {
   /** Why muster failed to spread this pod's app across machines. The leader records the reason on the pod. */
   readonly notSpread: NotSpread | null
   /** The pod has terminated, and only its API object remains. */
-  readonly isOver: boolean
+  readonly isTerminated: boolean
   /** Whether a container has yet to start for the first time. */
   readonly isPending: boolean
   readonly isRunning: boolean
@@ -220,12 +220,12 @@ const LEASE_FRESH_WINDOW_MS = 25_000
 
 /** Lookup tables for the Kubernetes objects, built once so that evaluating all apps takes linear time. */
 export class WorkloadIndex {
-  readonly read: Workloads
+  readonly snapshot: Workloads
   readonly nodes: ReadonlyMap<string, AppNode>
   /** The unreachable members, and when each was last seen. Their pods count as down, whatever Kubernetes says. */
   readonly unreachable: ReadonlyMap<string, number>
   /** The Nodes that are ready and reachable. */
-  readonly working: readonly AppNode[]
+  readonly workingNodes: readonly AppNode[]
   /** Whether at least two working Nodes accept apps. A Node whose taints keep all apps away does not count. */
   readonly hasSecondMachine: boolean
   /** True if the Ingress check fails on every reachable server. */
@@ -236,7 +236,7 @@ export class WorkloadIndex {
 
   constructor(snapshot: Workloads, members: readonly MemberLiveness[], wallMs: number) {
     const { pods = [], nodes = [], volumes = [] } = snapshot.placement ?? {}
-    this.read = snapshot
+    this.snapshot = snapshot
 
     const servers = members.filter(({ role, alive }) => role === 'server' && alive)
     this.hasNoEntryPoint = servers.length > 0 && servers.every(({ serving }) => serving?.isEntryPointDown)
@@ -254,7 +254,7 @@ export class WorkloadIndex {
 
     const unreachable = members.filter((member) => isUnreachableMember(member) && !hasKubelet(member))
     this.unreachable = new Map(unreachable.map(({ name, lastSeenMs }) => [name, wallMs - (lastSeenMs ?? 0)]))
-    this.working = nodes.filter(({ name, isReady }) => isReady && !this.unreachable.has(name))
+    this.workingNodes = nodes.filter(({ name, isReady }) => isReady && !this.unreachable.has(name))
 
     const apps = snapshot.workloads.filter(
       ({ kind, namespace }) => kind !== 'DaemonSet' && namespace !== 'kube-system',
@@ -263,7 +263,7 @@ export class WorkloadIndex {
     const acceptsApps = (node: AppNode): boolean =>
       acceptsPod(node, []) || apps.some(({ tolerations }) => acceptsPod(node, tolerations))
 
-    this.hasSecondMachine = this.working.values().filter(acceptsApps).take(2).toArray().length === 2
+    this.hasSecondMachine = this.workingNodes.values().filter(acceptsApps).take(2).toArray().length === 2
 
     this.#podsByOwner = groupBy(pods, ({ owner }) => [owner])
     this.#volumesByClaim = new Map(volumes.map((volume) => [volume.claim, volume]))
@@ -276,13 +276,13 @@ export class WorkloadIndex {
     return this.#podsByOwner.get(keyOf(workload)) ?? []
   }
 
-  isServing({ isReady, isLeaving, machine }: AppPod): boolean {
+  isServing({ isReady, isTerminating: isLeaving, machine }: AppPod): boolean {
     return isReady && !isLeaving && !this.unreachable.has(machine ?? '')
   }
 
   /** Counts a workload's ready pods from the pod list, because the workload's status can be stale after a failure. */
-  readyOf(workload: Workload): number {
-    if (this.read.placement === null) return workload.ready
+  readyPodCount(workload: Workload): number {
+    if (this.snapshot.placement === null) return workload.ready
     return this.podsOf(workload).filter((pod) => this.isServing(pod)).length
   }
 
@@ -298,7 +298,7 @@ export class WorkloadIndex {
   }
 
   /** Returns the workloads whose pods the Service selects. */
-  behind({ namespace, selector }: AppService): Workload[] {
+  workloadsBehind({ namespace, selector }: AppService): Workload[] {
     const [candidates = []] = labelKeys(namespace, selector)
       .map((key) => this.#workloadsByLabel.get(key) ?? [])
       .sort((a, b) => a.length - b.length)

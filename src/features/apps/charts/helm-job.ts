@@ -145,7 +145,7 @@ const podsOf = (api: Requests, { metadata }: Job): Promise<readonly AppPod[]> =>
 
 /** Names the first unfinished pod and its machine as a suffix for a message. It is empty if there is no such pod. */
 export function placeOf(pods: readonly AppPod[]): string {
-  const pod = pods.find(({ isOver, machine }) => !isOver && machine !== null)
+  const pod = pods.find(({ isTerminated: isOver, machine }) => !isOver && machine !== null)
   return pod === undefined ? '' : ` (pod ${pod.name} on ${pod.machine})`
 }
 

@@ -98,7 +98,7 @@ function parseRecordedFlags(args: readonly string[]): Flag[] {
     const nextArg = args[i + 1]
     const name = arg.replace(/^-+/, '')
     flags.push({
-      name: RESERVED.k3s.letters[name] ?? name,
+      name: RESERVED.k3s.shortFlags[name] ?? name,
       value: nextArg === undefined || isName(nextArg) ? null : nextArg,
     })
   }

@@ -35,14 +35,14 @@ export function nextPull(
   now: number,
 ): { readonly tried: TriedPulls; readonly action: PullAction } {
   const tried = new Map([...previous].filter(([, retryAt]) => now < retryAt))
-  const pod = index.read.placement?.pods.find(({ name, parent }) => name === PULL_POD && parent === null)
+  const pod = index.snapshot.placement?.pods.find(({ name, parent }) => name === PULL_POD && parent === null)
   if (pod !== undefined) {
-    const isMachineUnavailable = index.working.every(({ name }) => name !== pod.machine)
-    const isOver = !mayPull || isMachineUnavailable || pod.isOver || pod.failure !== null
+    const isMachineUnavailable = index.workingNodes.every(({ name }) => name !== pod.machine)
+    const isOver = !mayPull || isMachineUnavailable || pod.isTerminated || pod.failure !== null
     return { tried, action: isOver ? { kind: 'end', pod } : { kind: 'wait' } }
   }
 
-  const missing = (mayPull ? index.read.workloads : [])
+  const missing = (mayPull ? index.snapshot.workloads : [])
     .flatMap((app) => missingImagesOf(app, index))
     .find(
       (candidate) =>

@@ -58,7 +58,7 @@ export function spreadApps(
   const actions: SpreadAction[] = []
   const dueEvictions: { readonly key: string; readonly pod: AppPod; readonly since: number }[] = []
 
-  for (const app of index.read.workloads) {
+  for (const app of index.snapshot.workloads) {
     const key = keyOf(app)
     const crowding = crowdingOf(app, index)
     const servingPods = index.podsOf(app).filter((pod) => index.isServing(pod))

@@ -45,7 +45,7 @@ export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; m
     if (name === 'operators' || name === 'readers') continue
     const value = settingOf(saved.settings, name)
     // If the backup lacks a setting that was introduced in a later release, keep the new cluster's value.
-    if (value === undefined && SETTINGS[name].ofNewCluster) continue
+    if (value === undefined && SETTINGS[name].newClusterDefault) continue
 
     const obstacle = obstacleTo(name, inputs)
     const what = `the setting ${SETTINGS[name].keys[0]}${typeof value === 'string' ? ` (${value})` : ''}`
@@ -56,7 +56,7 @@ export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; m
 }
 
 function obstacleTo(name: SettingName, inputs: MergeInputs): string | null {
-  if (SETTINGS[name].isFixed || SETTINGS[name].isOfMachine) {
+  if (SETTINGS[name].isFixed || SETTINGS[name].isPerMachine) {
     return 'it cannot change after a cluster has formed'
   }
 

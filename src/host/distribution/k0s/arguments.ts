@@ -143,7 +143,7 @@ export function restartFingerprint(spec: KubernetesOrder, paths: K0sPaths, searc
 
 /** Returns the last value of a k0s flag, ignoring the flags that are passed on to the kubelet. */
 const lastFlagValue = (args: readonly string[], name: string): string | null =>
-  parseFlags(splitKubeletArguments(args).k0s, RESERVED.k0s.letters).findLast((flag) => flag.name === name)
+  parseFlags(splitKubeletArguments(args).k0s, RESERVED.k0s.shortFlags).findLast((flag) => flag.name === name)
     ?.value ?? null
 
 export const hasNode = ({

@@ -94,7 +94,7 @@ export function localHealth({
         unanswered: unansweredOf(index, controlPlane.status(), settings(), Date.now()),
         risks: risksOf(index),
         ...(machinesMissingImages.length > 0 && { lackingImages: machinesMissingImages }),
-        volumes: index.read.placement?.volumes.length ?? 0,
+        volumes: index.snapshot.placement?.volumes.length ?? 0,
         ...savedVolumesOf((await volumeAges?.()) ?? []),
       }
     },

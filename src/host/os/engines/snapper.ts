@@ -200,7 +200,7 @@ export class SnapperTool implements SlotTool {
 
     if (repositories.length === 0) return null
     const names = repositories.flatMap(({ alias, url }) => [alias, url])
-    return { repositories: shortHash([this.#arch, ...names]), offer: shortHash(indexes) }
+    return { repositories: shortHash([this.#arch, ...names]), contentFingerprint: shortHash(indexes) }
   }
 
   async confirm(): Promise<void> {
