@@ -116,10 +116,10 @@ const wrongProgram =
     const artefacts = checksum === null ? [] : [{ arch, url: null, sha256: checksum }]
     const sources = {
       paths,
-      local: path,
+      configuredBinary: path,
       store: null,
       checksums: new ChecksumCache(),
-      path: '/usr/bin:/bin',
+      searchPath: '/usr/bin:/bin',
     }
     const getting = { signal: new AbortController().signal, onProblem: () => undefined }
     const settings = { ...plainKubernetes(), version: VERSION, artefacts }

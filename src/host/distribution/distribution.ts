@@ -96,10 +96,10 @@ class SwitchingDistribution implements Distribution {
       manager: manager ?? serviceManager(root),
       socketPath,
       spec: () => this.#spec,
-      dataOf: (kind) => dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],
+      dataDirectoryOf: (kind) => dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],
       log: this.#options.log,
     })
-    return renewal.live(this.#stopping.signal)
+    return renewal.runHourly(this.#stopping.signal)
   }
 
   apply(spec: DistributionOrder): void {

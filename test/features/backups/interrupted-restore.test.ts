@@ -101,7 +101,7 @@ describe('a k0s server’s data', () => {
         addProblem: nothing,
         wake: nothing,
       }
-      const by = { install: async () => program, loop, note: nothing, end: async () => undefined }
+      const by = { install: async () => program, loop, logEvent: nothing, stopService: async () => undefined }
       const order = { ...k3sOrder({ genesis: OWN, epoch }), kind: 'k0s' } as Parameters<
         typeof restoreBackup
       >[0]

@@ -134,8 +134,8 @@ export function reconcilerFor(order: ReconcilerHandle['loop']['spec']) {
     loop,
     owner: { onExit: () => undefined, note: () => undefined },
     facts: () => ({ ...facts, problems }),
-    note: (event) => void events.push(event),
-    end: async () => undefined,
+    logEvent: (event) => void events.push(event),
+    stopService: async () => undefined,
   }
   return { ...reconciler, events, problems }
 }

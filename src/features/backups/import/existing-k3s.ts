@@ -142,7 +142,13 @@ function findK3sBinary({
     binDirectory: null,
   }
   const paths = k3sPaths({ root: '/', ...directories })
-  const sources = { paths, local: binary, store: null, checksums: new ChecksumCache(), path }
+  const sources = {
+    paths,
+    configuredBinary: binary,
+    store: null,
+    checksums: new ChecksumCache(),
+    searchPath: path,
+  }
   const fetching = { signal: AbortSignal.timeout(FIND_BINARY_TIMEOUT_MS), onProblem: () => undefined }
   return findProgram({ artefacts: [], version: null }, sources, fetching)
 }

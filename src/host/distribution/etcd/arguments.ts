@@ -19,7 +19,7 @@ export interface EtcdBootstrap {
   /** `new` creates a cluster, and must be used only once. With `existing`, etcd can only join a cluster. */
   readonly state: 'new' | 'existing'
   /** The peer URLs of the other etcd members, for `--initial-cluster`. */
-  readonly others: readonly string[]
+  readonly otherPeerUrls: readonly string[]
   /** etcd derives its cluster and member IDs from this token, so that members of different clusters cannot mix. */
   readonly token: string
 }
@@ -32,7 +32,10 @@ export function etcdArguments(member: EtcdMemberConfig, bootstrap: EtcdBootstrap
   const peerUrl = urlOf(address, peerPort)
   const clientUrl = urlOf(address, clientPort)
   // In `--initial-cluster`, the other members can have placeholder names, because etcd matches them by peer URL.
-  const initialCluster = [`${name}=${peerUrl}`, ...bootstrap.others.map((url, i) => `member-${i}=${url}`)]
+  const initialCluster = [
+    `${name}=${peerUrl}`,
+    ...bootstrap.otherPeerUrls.map((url, i) => `member-${i}=${url}`),
+  ]
 
   return [
     `--name=${name}`,

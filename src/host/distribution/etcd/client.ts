@@ -178,7 +178,7 @@ class GrpcEtcdClient implements EtcdClient {
         yield blob
       }
     } catch (error) {
-      throw connection.failed(error)
+      throw connection.toEtcdError(error)
     }
   }
 
@@ -204,7 +204,7 @@ class GrpcEtcdClient implements EtcdClient {
     try {
       return await sendRequest(connection, { timeoutMs })
     } catch (error) {
-      throw connection.failed(error)
+      throw connection.toEtcdError(error)
     }
   }
 }
@@ -266,7 +266,7 @@ class MemberConnection {
   notifyResponseByteRead(): void {}
 
   /** Converts a failed call's error into an EtcdError that tells a refusal from an unreachable member. */
-  failed(cause: unknown): EtcdError {
+  toEtcdError(cause: unknown): EtcdError {
     const { code, rawMessage, metadata } = ConnectError.from(cause)
     if (metadata.has('grpc-status')) {
       return new EtcdError('MUSTER_E_ETCD_REFUSED', rawMessage.slice(0, 300) || `code ${code}`, { cause })

@@ -141,7 +141,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
         const { memberState, hasQuorum, members } = await this.observe(spec)
         return memberState === 'voter' && hasQuorum && members.length === 1
       },
-      failed: (reason: Parameters<typeof exitProblem>[0]) => {
+      toError: (reason: Parameters<typeof exitProblem>[0]) => {
         const knownProblem = exitProblem(reason, '', 0, this.#options, spec)
         return knownProblem === null ? forceNewClusterFailed(reason.text) : new DatastoreError(knownProblem)
       },
@@ -153,7 +153,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
 
   async #restore(spec: EtcdSpec, backup: Digest): Promise<void> {
     const { directory, etcdBinary, peerPort } = this.#options
-    const { loop, note: logEvent, end: stopService } = this.#reconciler
+    const { loop, logEvent, stopService } = this.#reconciler
     const { isPresent, marker } = this.readData()
     if (isPresent && !isEarlierEpoch(marker, spec, spec.made)) {
       throw foreignData(this.data.path, marker, spec)
@@ -186,7 +186,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     if (release === null || action === 'stop') return true
 
     const { loop } = this.#reconciler
-    release.want(() => loop.wake())
+    release.downloadIfMissing(() => loop.wake())
 
     const { problem } = release
     if (problem !== null && (action === 'reset' || !this.service.isRunning)) loop.addProblem(problem)
@@ -220,7 +220,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     this.#reconciler.loop.throwIfSuperseded(spec)
 
     const state = spec.action === 'initialise' && !hasLog ? 'new' : 'existing'
-    const args = etcdArguments(config, { ...this.#restartBootstrap(spec), state, others: otherPeerUrls })
+    const args = etcdArguments(config, { ...this.#restartBootstrap(spec), state, otherPeerUrls })
     return { role: 'server', binary: etcdBinary, args, extra: [], environment: ETCD_ENVIRONMENT }
   }
 
@@ -234,7 +234,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
       localUrl: urlOf(self.address, clientPort),
       address: self.address,
       clientPort,
-      others: members.map(({ address }) => address),
+      otherAddresses: members.map(({ address }) => address),
       nodeOf: (member) => nodeOfMember(member, member.name || null, knownMembers, [...gone, ...evict]),
     })
     this.#version = observed.version ?? this.#version
@@ -284,7 +284,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
 
     const now = performance.now()
     const removed = await this.#orphans.remove(observed, plan, delays, { client, url }, now)
-    for (const { event, name } of removed) this.#reconciler.note(event, { member: name })
+    for (const { event, name } of removed) this.#reconciler.logEvent(event, { member: name })
     if (removed.length > 0) await flushCommitIndex(client, url)
 
     return evict.length > 0 && observed.members.some(({ isLearner }) => isLearner)
@@ -406,7 +406,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
 
   /** Returns the bootstrap settings for a member that restarts with existing data. */
   #restartBootstrap({ genesis, epoch }: EtcdSpec): EtcdBootstrap {
-    return { state: 'existing', others: [], token: `${genesis}.${epoch}` }
+    return { state: 'existing', otherPeerUrls: [], token: `${genesis}.${epoch}` }
   }
 
   #joiningMember({ self, clusterId, members }: EtcdSpec): JoiningMember {

@@ -22,23 +22,14 @@ export interface ForceNewClusterOptions extends Pick<Launch, 'binary' | 'args' |
   readonly dataDirectory: string
   readonly log: string
   isAlone(): Promise<boolean>
-  failed(reason: ExitReason): DatastoreError
+  toError(reason: ExitReason): DatastoreError
 }
 
 export async function forceNewCluster(
   spec: MemberOrder,
   { hasLog, marker }: DataState,
-  {
-    data,
-    dataDirectory,
-    binary,
-    args,
-    environment,
-    log: logPath,
-    isAlone,
-    failed: toError,
-  }: ForceNewClusterOptions,
-  { loop, note: logEvent, end: stopService }: Pick<ReconcilerHandle, 'loop' | 'note' | 'end'>,
+  { data, dataDirectory, binary, args, environment, log: logPath, isAlone, toError }: ForceNewClusterOptions,
+  { loop, logEvent, stopService }: Pick<ReconcilerHandle, 'loop' | 'logEvent' | 'stopService'>,
 ): Promise<void> {
   if (marker === null || !hasLog) throw noData(data.path, spec)
   if (!isEarlierEpoch(marker, spec, spec.made)) throw foreignData(data.path, marker, spec)

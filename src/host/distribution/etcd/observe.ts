@@ -18,7 +18,7 @@ export interface EtcdObservation {
   /** The local member's Raft role, or `unknown` if etcd does not respond. */
   readonly memberState: RaftRole | 'unknown'
   /** Whether the local member takes part in Raft but does not serve clients yet. */
-  readonly isEarly: boolean
+  readonly isStarting: boolean
   /** Whether a linearizable read succeeds on the local member. */
   readonly hasQuorum: boolean
   /** Whether the local member responds but reports no leader. */
@@ -33,7 +33,7 @@ export interface EtcdObservation {
 
 export const ETCD_UNOBSERVED: EtcdObservation = {
   memberState: 'unknown',
-  isEarly: false,
+  isStarting: false,
   hasQuorum: false,
   isLeaderless: false,
   isFull: false,
@@ -52,7 +52,7 @@ export interface EtcdAddresses {
    * The other etcd members. They are asked for the member list while the local member is a learner, because a learner
    * does not serve that request.
    */
-  readonly others: readonly string[]
+  readonly otherAddresses: readonly string[]
   nodeOf(member: EtcdMember): string
 }
 
@@ -95,7 +95,7 @@ async function observeServing(
     clusterId: status.clusterId,
     version: status.version,
     memberState: isVoter ? 'voter' : 'learner',
-    isEarly: false,
+    isStarting: false,
     hasQuorum,
     isLeaderless: !status.hasLeader,
     isFull: status.isFull,
@@ -126,7 +126,7 @@ async function observeStarting(
   return {
     ...ETCD_UNOBSERVED,
     memberState,
-    isEarly: true,
+    isStarting: true,
     hasQuorum,
     members: await Promise.all(members.map(observeMember)),
   }
@@ -169,7 +169,7 @@ export const hostOf = (url: string): string => new URL(url).hostname.replace(/^\
 /** Returns the member list of the first other member that answers. */
 function listFromOthers(
   etcd: EtcdClient,
-  { others: otherAddresses, clientPort }: EtcdAddresses,
+  { otherAddresses, clientPort }: EtcdAddresses,
 ): Promise<readonly EtcdMember[]> {
   const lists = otherAddresses.map(
     async (address) => (await etcd.members(urlOf(address, clientPort))).members,

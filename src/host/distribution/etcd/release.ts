@@ -44,7 +44,7 @@ export class EtcdRelease {
    * Downloads the etcd binary in the background if it is missing. Calls `onChange` on success or when the error
    * changes.
    */
-  want(onChange: () => void): void {
+  downloadIfMissing(onChange: () => void): void {
     const isDue = !this.#isDownloading && performance.now() - this.#failedAt > POLL_BLOCKED_MS
     if (isDue && !existsSync(this.binary)) void this.#download(onChange)
   }

@@ -108,7 +108,7 @@ export async function restoreBackup(
   backup: Digest,
   paths: K0sPaths,
   searchPath: string,
-  { install, loop, note: logEvent }: ResetContext,
+  { install, loop, logEvent }: ResetContext,
 ): Promise<void> {
   await undoRestore(paths, spec)
   const recordPath = restoreRecordPath(paths, spec.epoch)

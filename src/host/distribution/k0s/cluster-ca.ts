@@ -35,7 +35,7 @@ export class ClusterCa {
   }
 
   /** Returns the CA certificate as PEM. If it is missing, this starts the download and throws a DatastoreError. */
-  text(spec: KubernetesOrder): string {
+  readPem(spec: KubernetesOrder): string {
     const path = this.path(spec)
     if (path !== null) return readFileSync(path, 'utf8')
     this.#fetch(spec)

@@ -25,7 +25,7 @@ export function forceNewK0sCluster(
     environment,
     log: join(paths.state, 'etcd.log'),
     isAlone: hasQuorumAlone,
-    failed: ({ text }: { readonly text: string }) => resetFailed('k0s', text),
+    toError: ({ text }: { readonly text: string }) => resetFailed('k0s', text),
   }
   return forceNewCluster(spec, readData(paths), resetOptions, resetContext)
 }

@@ -216,7 +216,12 @@ class K0sDistro implements Distro {
 
     const localEtcd = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
     const deleteObjects = (name: string): Promise<unknown> => deleteControllerObjects(api, name)
-    return this.#departedNodes.clear(spec, observed, { api, forget: deleteObjects, etcd: localEtcd }, now)
+    return this.#departedNodes.cleanUp(
+      spec,
+      observed,
+      { api, deleteRelatedObjects: deleteObjects, etcd: localEtcd },
+      now,
+    )
   }
 
   async syncLabels(spec: KubernetesOrder, { nodes }: ClusterObservation): Promise<string[]> {
@@ -283,7 +288,7 @@ class K0sDistro implements Distro {
     // Without another server, the join token points to this server itself. A token is still needed, because k0s would
     // otherwise create a new cluster if this server lost its data.
     const address = target ?? spec.self.address
-    const caCertificate = this.#authority.text(spec)
+    const caCertificate = this.#authority.readPem(spec)
     return joinToken(spec.role, address, caCertificate, bootstrapToken(spec.role, secret, spec.made))
   }
 
@@ -299,7 +304,7 @@ class K0sDistro implements Distro {
 
     const localHosts = ['localhost', '127.0.0.1', '[::1]', spec.self.address]
     const pointsToSelf = localHosts.includes(hostOf(kubeletTarget.server))
-    const hasOtherCa = kubeletTarget.ca !== this.#authority.text(spec)
+    const hasOtherCa = kubeletTarget.ca !== this.#authority.readPem(spec)
     const isStale = hasOtherCa || (spec.role === 'agent' && pointsToSelf)
 
     const certificatePath = join(this.paths.kubeletPki, 'kubelet-client-current.pem')

@@ -34,7 +34,7 @@ export async function resetDatastore(
   config: K3sConfig,
   context: StartContext,
   paths: K3sPaths,
-  { install, loop, note: logEvent }: ResetContext,
+  { install, loop, logEvent }: ResetContext,
 ): Promise<void> {
   const { server } = paths
   const backup = spec.backup === undefined ? null : await readOpenedBackup(paths.state, spec.backup)

@@ -263,7 +263,12 @@ class K3sDistro implements Distro {
 
     const localEtcd = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
     const deletePassword = (name: string): Promise<boolean> => deleteNodePassword(api, name)
-    return this.#departedNodes.clear(spec, observed, { api, forget: deletePassword, etcd: localEtcd }, now)
+    return this.#departedNodes.cleanUp(
+      spec,
+      observed,
+      { api, deleteRelatedObjects: deletePassword, etcd: localEtcd },
+      now,
+    )
   }
 
   async syncLabels(spec: KubernetesOrder, { nodes }: ClusterObservation): Promise<string[]> {
@@ -345,7 +350,7 @@ class K3sDistro implements Distro {
 
   readonly close = (): void => {
     this.#clients.close()
-    this.#podNetwork.forget()
+    this.#podNetwork.reset()
   }
 
   /**

@@ -88,7 +88,7 @@ export async function observeServer(
 
   // Do not query the API server until the local etcd serves clients. The request would hang, and muster cannot promote
   // the local etcd member from learner to voter until this poll returns.
-  if (datastore?.isEarly === true) return { ...NOTHING_OBSERVED, ...datastore, clusterId }
+  if (datastore?.isStarting === true) return { ...NOTHING_OBSERVED, ...datastore, clusterId }
 
   const isReady = (await api?.isHealthy('/readyz')) ?? false
   // Until a starting API server passes /readyz, do not ask it for its version or Nodes. It would reject the requests,

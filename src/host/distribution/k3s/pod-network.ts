@@ -72,7 +72,7 @@ export class PodNetwork {
   #meshIfindex: string | null = null
   isLost = false
 
-  forget(): void {
+  reset(): void {
     this.#wasCreated = false
     this.#missingSince = null
     this.isLost = false

@@ -35,7 +35,7 @@ export interface LaunchContext extends StartContext {
   readonly isNew: boolean
 }
 
-export interface ResetContext extends Pick<ReconcilerHandle, 'loop' | 'note' | 'end'> {
+export interface ResetContext extends Pick<ReconcilerHandle, 'loop' | 'logEvent' | 'stopService'> {
   /** Repairs files that a power cut has corrupted, installs the k3s or k0s binary, and returns the binary's path. */
   install(): Promise<string>
 }

@@ -16,7 +16,7 @@ export class HangWatch {
   #unresponsiveSince: number | null = null
 
   /** Resets hang detection after k3s or k0s has exited, so that its next startup is not mistaken for a hang. */
-  forget(): void {
+  reset(): void {
     this.#hasWorked = false
   }
 

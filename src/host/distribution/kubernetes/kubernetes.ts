@@ -178,7 +178,14 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       options,
     )
 
-    const sources = { paths, local: binary, store: content, checksums: this.#checksums, path: PATH, ask }
+    const sources = {
+      paths,
+      configuredBinary: binary,
+      store: content,
+      checksums: this.#checksums,
+      searchPath: PATH,
+      ask,
+    }
     this.#supply =
       this.kind === 'k3s' && releases !== undefined && content !== null
         ? new K3sSupply(releases, { ...sources, store: content }, () => this.#currentSpec())
@@ -268,7 +275,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const program = this.#binaryFor(spec)
     if (program === null) return
 
-    await this.#reconciler.end('the datastore is reset to this one member')
+    await this.#reconciler.stopService('the datastore is reset to this one member')
     await this.#clearManifests()
 
     const resetContext = { ...this.#reconciler, install: () => this.#repairAndInstall(spec, program) }
@@ -323,7 +330,13 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     }
 
     const started = { role, name: self.name, revision, digest: digestWith(spec.version), target }
-    return { ...context, program, isSubstitute, started, alike: [null, context.version].map(digestWith) }
+    return {
+      ...context,
+      program,
+      isSubstitute,
+      started,
+      equivalentDigests: [null, context.version].map(digestWith),
+    }
   }
 
   async restartReason(spec: KubernetesOrder, desired: DesiredBinaryStart): Promise<string | null> {
@@ -355,7 +368,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     if (program === null) return null
 
     if ((await fileIdentity(program.path)) !== program.identity) {
-      this.#preparations.forget()
+      this.#preparations.reset()
       return null
     }
 
@@ -375,7 +388,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
     const isJoiningWithoutData = spec.action === 'join' && !hasLog && target !== null
     if (isJoiningWithoutData && (await this.#distro.removeStaleLearner?.(spec, target)) === true) {
-      this.#reconciler.note('datastore.evicted', { name: spec.self.name })
+      this.#reconciler.logEvent('datastore.evicted', { name: spec.self.name })
     }
 
     const isNewCluster = spec.action === 'initialise' && !hasLog && !spec.settings.external
@@ -396,7 +409,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const proxy = runtimeProxyDigest(outbound, spec)
     const substitute = desired.isSubstitute ? { isSubstitute: true as const } : {}
     await noteStart(state, spec, { ...started, ...artefacts, ...substitute, proxy, k3s: program.version })
-    await this.#certificates.noteStart(spec)
+    await this.#certificates.recordStart(spec)
     this.#resetProcessState()
 
     const launch = this.#distro.launch(spec, { machine, target, version, isNew: isNewCluster })
@@ -411,7 +424,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#isEnabled = false
     this.#usesCurrentToken = false
     this.#areKeysFlushed = false
-    this.#outputErrors.forget()
+    this.#outputErrors.reset()
     this.close()
   }
 
@@ -419,7 +432,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   async observe(spec: KubernetesOrder): Promise<ClusterObservation> {
     const restartedPods = (await this.#distro.restartStrandedPods?.()) ?? 0
-    if (restartedPods > 0) this.#reconciler.note('pods.readdressed', { pods: restartedPods })
+    if (restartedPods > 0) this.#reconciler.logEvent('pods.readdressed', { pods: restartedPods })
 
     const observed = await this.#withUnreadyPart(spec, await this.#distro.observe(spec))
     // Flush keys and certificates before first reporting this member as healthy, because the cluster then relies on it.
@@ -487,7 +500,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
     if (isReady(spec, observed, this.#distro.hasNode(spec))) {
       this.#firstExitMessage = null
-      this.#outputErrors.forget()
+      this.#outputErrors.reset()
       return null
     }
 
@@ -576,7 +589,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   close(): void {
-    this.#hangWatch.forget()
+    this.#hangWatch.reset()
     this.#distro.close()
   }
 
@@ -680,7 +693,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   #preparationsFor(spec: KubernetesOrder): PreparedProgram[] {
     const { kind, settings, prepare } = spec
     const previousStart = readStarted(this.#paths.state)
-    if (this.#supply?.mustChooseAgain(spec) === true) this.#preparations.forget()
+    if (this.#supply?.mustChooseAgain(spec) === true) this.#preparations.reset()
 
     const previousSettings =
       this.#fallback.hasRefused && previousStart !== null ? [{ ...settings, version: previousStart.k3s }] : []
@@ -688,7 +701,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       this.#replacementFor(revisionSettings),
     )
     const substitutes = replacements.flatMap((replacement) => replacement?.substitute ?? [])
-    const preparations = this.#preparations.want(
+    const preparations = this.#preparations.reconcile(
       [settings, prepare.settings, ...previousSettings, ...substitutes],
       performance.now(),
     )
@@ -732,7 +745,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       ...configuredChecksums,
       ...sharedChecksums,
       ...offeredChecksums,
-      ...(this.#supply?.kept(spec) ?? []),
+      ...(this.#supply?.checksumsToKeep(spec) ?? []),
     ]
   }
 
@@ -740,7 +753,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const repairedPaths = await this.#distro.repair(program.version)
     const discardedPaths = [...repairedPaths, ...(await removeBlankCniState(this.#options.root))]
     if (discardedPaths.length > 0) {
-      this.#reconciler.note('datastore.repaired', { torn: discardedPaths.join(' ') })
+      this.#reconciler.logEvent('datastore.repaired', { torn: discardedPaths.join(' ') })
     }
     return this.#install(spec, program)
   }
@@ -753,7 +766,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#reconciler.loop.throwIfSuperseded(spec)
     const stoppedPods = await stopContainers()
     await resetPodNetwork(this.#distro.podNetworkState(spec, machine))
-    this.#reconciler.note('pods.stopped', { pods: stoppedPods, epoch: spec.epoch })
+    this.#reconciler.logEvent('pods.stopped', { pods: stoppedPods, epoch: spec.epoch })
   }
 
   #install(spec: KubernetesOrder, program: InstalledProgram): Promise<string> {
@@ -803,7 +816,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     observed: ClusterObservation,
     program: InstalledProgram | null,
   ): Promise<void> {
-    const { note: logEvent } = this.#reconciler
+    const { logEvent } = this.#reconciler
 
     const api = this.#distro.currentApi()
     const now = performance.now()

@@ -29,7 +29,7 @@ export async function observeEtcd(
     localUrl: urlOf('127.0.0.1', ETCD_CLIENT_PORT),
     address: self.address,
     clientPort: ETCD_CLIENT_PORT,
-    others: members.map(({ address }) => address),
+    otherAddresses: members.map(({ address }) => address),
     nodeOf: (member: EtcdMember) =>
       nodeOfMember(member, member.name === '' ? null : nodeOf(member.name), knownMembers, [
         ...gone,

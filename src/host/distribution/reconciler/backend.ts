@@ -20,8 +20,8 @@ export interface ReconcilerHandle {
   readonly loop: Pick<ReconcileLoop, 'spec' | 'throwIfSuperseded' | 'addProblem' | 'wake' | 'stopped'>
   readonly owner: Pick<ServiceOwner, 'onExit' | 'note'>
   facts(): DistributionFacts
-  note(event: string, fields: LogFields): void
-  end(reason: string): Promise<void>
+  logEvent(event: string, fields: LogFields): void
+  stopService(reason: string): Promise<void>
 }
 
 /**

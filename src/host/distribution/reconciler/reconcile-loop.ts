@@ -51,7 +51,7 @@ export class ReconcileLoop {
     if (isDeepStrictEqual(spec, this.#spec)) return false
 
     this.#spec = spec
-    this.noteChange()
+    this.markChanged()
     this.wake()
     return true
   }
@@ -67,7 +67,7 @@ export class ReconcileLoop {
   /**
    * Polls faster for a while after a process start or a new desired state, so that the status shows the result soon.
    */
-  noteChange(): void {
+  markChanged(): void {
     this.#changedAt = performance.now()
   }
 

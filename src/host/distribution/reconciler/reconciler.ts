@@ -80,8 +80,8 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
         note: (level, event, fields) => this.#logEvent(event, fields, level),
       },
       facts: () => this.facts(),
-      note: (event, fields) => this.#logEvent(event, fields),
-      end: (reason) => this.#stopService(reason),
+      logEvent: (event, fields) => this.#logEvent(event, fields),
+      stopService: (reason) => this.#stopService(reason),
     })
 
     this.#reported = new ReportedFacts(factsFromDisk(this.#backend), () => this.#backend.quarantinedPaths())
@@ -181,7 +181,7 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
     if (launch !== null) {
       this.#hasStarted = true
       await service.start(launch)
-      this.#loop.noteChange()
+      this.#loop.markChanged()
     }
     return this.#loop.pollMs()
   }

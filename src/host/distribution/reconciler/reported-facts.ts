@@ -93,7 +93,7 @@ export class ReportedFacts {
   update(newState: StateWithoutProblems, problems: readonly HostProblem[]): DistributionFacts | null {
     const state = {
       ...newState,
-      problems: this.#transientProblems.of([...problems, ...this.#quarantineProblems()]),
+      problems: this.#transientProblems.filterPersistent([...problems, ...this.#quarantineProblems()]),
     }
     if (isDeepStrictEqual(state, this.#current)) return null
     this.#current = state

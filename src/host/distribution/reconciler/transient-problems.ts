@@ -32,7 +32,7 @@ export class TransientProblems {
   /** When each problem code first appeared, in monotonic milliseconds. */
   #firstSeenAt: ReadonlyMap<string, number> = new Map()
 
-  of(problems: readonly HostProblem[]): HostProblem[] {
+  filterPersistent(problems: readonly HostProblem[]): HostProblem[] {
     const now = performance.now()
     this.#firstSeenAt = new Map(problems.map(({ code }) => [code, this.#firstSeenAt.get(code) ?? now]))
     return problems.filter(

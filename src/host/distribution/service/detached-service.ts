@@ -47,9 +47,9 @@ export function detachedService(options: DetachedProgram, owner: ServiceOwner): 
     explainExit(endedProcess, failures) {
       const reason = options.exitReason(log.tail(endedProcess.logOffset))
       return {
-        said: reason.text,
+        lastMessage: reason.text,
         wasRemoved: reason.cause === 'removed',
-        failure: owner.exitProblem(reason, endedProcess.howItEnded(), failures),
+        failure: owner.exitProblem(reason, endedProcess.exitStatus(), failures),
       }
     },
   }

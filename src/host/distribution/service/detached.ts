@@ -19,7 +19,7 @@ export interface DetachedProcess {
   readonly since: number
   isRunning(): boolean
   /** Describes the exit status, such as `code 1` or `signal SIGKILL`. */
-  howItEnded(): string
+  exitStatus(): string
   /** Stops the process with SIGTERM, followed by SIGKILL after `graceMs`. */
   end(graceMs: number): Promise<void>
 }
@@ -60,7 +60,7 @@ export async function startDetached(
     logOffset,
     since: performance.now(),
     isRunning,
-    howItEnded: () => {
+    exitStatus: () => {
       const exit = child.exit()
       return exit?.signal ? `signal ${exit.signal}` : `code ${exit?.exitCode ?? null}`
     },
@@ -86,7 +86,7 @@ export function adoptDetached(pid: number, log: OutputLog, onExit: OnExit): Deta
     logOffset: log.size(),
     since: performance.now(),
     isRunning,
-    howItEnded: () => 'exit code unknown',
+    exitStatus: () => 'exit code unknown',
     end: (graceMs) => endProcess(pid, isRunning, graceMs),
   }
 }

@@ -19,7 +19,7 @@ export interface ServiceStatus {
 
 export interface EndedRun {
   /** The exit status, such as `code 1`, or null if the init system does not report it. */
-  readonly how: string | null
+  readonly exitStatus: string | null
   readonly output: string
 }
 
@@ -188,7 +188,7 @@ class ManagedService implements Service {
 
   #reportExit(endedRun: EndedRun): void {
     const reason = this.#binaryInfo.exitReason(endedRun.output)
-    const exitStatus = endedRun.how ?? 'code unknown'
+    const exitStatus = endedRun.exitStatus ?? 'code unknown'
 
     this.#wasRemoved = reason.cause === 'removed'
     this.#failure = this.#owner.exitProblem(reason, exitStatus, this.#failures)

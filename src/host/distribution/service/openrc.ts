@@ -76,7 +76,7 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
       const output = outputBeforeRestart ?? log.tail(logOffset)
       outputBeforeRestart = null
       // The exit code is unknown (`how: null`), because OpenRC's supervise-daemon reports it only to syslog.
-      return { how: null, output }
+      return { exitStatus: null, output }
     },
     maintain: async () => log.rotate(),
   }

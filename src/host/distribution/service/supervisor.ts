@@ -7,7 +7,7 @@ import { RESTART_MAX_MS, RESTART_MIN_MS, STABLE_MS } from '../timing.ts'
 import type { DetachedProcess, OnExit } from './detached.ts'
 
 export interface ExitReport {
-  readonly said: string
+  readonly lastMessage: string
   readonly wasRemoved: boolean
   readonly failure: HostProblem | null
 }
@@ -73,15 +73,11 @@ export class Supervisor {
     this.#failures = now - endedProcess.since > STABLE_MS ? 1 : this.#failures + 1
     this.#restartAt = now + backOffMs(this.#failures, RESTART_MIN_MS, RESTART_MAX_MS)
 
-    const {
-      said: lastMessage,
-      wasRemoved,
-      failure,
-    } = this.#supervised.explainExit(endedProcess, this.#failures)
+    const { lastMessage, wasRemoved, failure } = this.#supervised.explainExit(endedProcess, this.#failures)
     this.#wasRemoved = wasRemoved
     this.#failure = failure
     this.#supervised.note('warn', 'datastore.exited', {
-      how: endedProcess.howItEnded(),
+      how: endedProcess.exitStatus(),
       said: lastMessage,
       failures: this.#failures,
     })

@@ -222,7 +222,7 @@ export function endedRunIn(journal: string, unit: string): EndedRun {
     `^${unit}: (?!Failed at step)|^(?:Start|Stopp|Failed to start).* managed by muster`,
   )
   const serviceLines = run.split('\n').filter((outputLine) => !systemdLinePattern.test(outputLine))
-  return { how: exitStatus, output: serviceLines.slice(-OUTPUT_LINES).join('\n') }
+  return { exitStatus, output: serviceLines.slice(-OUTPUT_LINES).join('\n') }
 }
 
 /** Converts systemd's journal line about an exit into `code N` or `signal SIGNAME`, or null if it has neither. */

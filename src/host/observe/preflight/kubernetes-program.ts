@@ -65,10 +65,10 @@ export async function checkKubernetesProgram(
   })
   const sources = {
     paths,
-    local: kubernetes.binary,
+    configuredBinary: kubernetes.binary,
     store: null,
     checksums: new ChecksumCache(),
-    path: PATH,
+    searchPath: PATH,
   }
   const findOptions = { signal: AbortSignal.timeout(60_000), onProblem: () => undefined }
 

@@ -17,7 +17,7 @@ const place: EtcdMemberConfig = {
 const flags = (more: Partial<EtcdMemberConfig> = {}): string[] =>
   etcdArguments(
     { ...place, ...more },
-    { state: 'existing', others: ['https://10.86.0.2:2380'], token: 'g.1' },
+    { state: 'existing', otherPeerUrls: ['https://10.86.0.2:2380'], token: 'g.1' },
   )
 
 describe('the etcd arguments that muster generates', () => {

@@ -42,7 +42,7 @@ function recover(script: string, isAlone: () => Promise<boolean>): Promise<void>
     environment: { PATH },
     log: join(root, 'etcd.log'),
     isAlone,
-    failed: ({ text }) => forceNewClusterFailed(text),
+    toError: ({ text }) => forceNewClusterFailed(text),
   }
   return forceNewCluster(order, readData(root), options, reconcilerFor(order))
 }

@@ -24,7 +24,8 @@ const newRelease = (): EtcdRelease =>
     { ensure: async () => archive },
   )
 
-const attempt = (release: EtcdRelease): Promise<void> => new Promise((resolve) => release.want(resolve))
+const attempt = (release: EtcdRelease): Promise<void> =>
+  new Promise((resolve) => release.downloadIfMissing(resolve))
 
 it.each([
   ['is a login page', () => '<html>'],

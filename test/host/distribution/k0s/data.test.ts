@@ -113,10 +113,10 @@ describe('the k0s cluster CA', () => {
     const ensure = vi.fn<ArtefactStore['ensure']>().mockResolvedValue(fetched)
     const authority = new ClusterCa(paths, artefactStore(ensure))
     const order = orderOf({ clusterId: CA_SUM })
-    expect(() => authority.text(order)).toThrow(
+    expect(() => authority.readPem(order)).toThrow(
       expect.objectContaining({ problem: expect.objectContaining({ code: 'k0s.no-authority' }) }),
     )
-    await eventually(() => expect(authority.text(order)).toBe(CA))
+    await eventually(() => expect(authority.readPem(order)).toBe(CA))
     expect(ensure.mock.calls.map(([{ sha256 }]) => sha256)).toContain(CA_SUM)
     put(paths.authority, 'of another')
     expect(authority.path(order)).toBeNull()
@@ -233,6 +233,6 @@ it('a failed download of the k0s cluster CA is repeated', async () => {
   const ensure = vi.fn<ArtefactStore['ensure']>()
   ensure.mockResolvedValueOnce(join(root, 'vanished')).mockResolvedValue(put(join(root, 'fetched'), CA))
   const authority = new ClusterCa(paths, artefactStore(ensure))
-  await eventually(() => expect(authority.text(orderOf({ clusterId: CA_SUM }))).toBe(CA))
+  await eventually(() => expect(authority.readPem(orderOf({ clusterId: CA_SUM }))).toBe(CA))
   expect(ensure).toHaveBeenCalledTimes(2)
 })

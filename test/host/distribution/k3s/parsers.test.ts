@@ -435,10 +435,10 @@ describe('parsing the journal after systemd restarted k3s', () => {
     )
     const journal = [...earlier, ...run(UNRELATED, LOST, UNRELATED, `k3s.service: ${end}`), ...run(UNRELATED)]
     const ended = endedRunIn(journal.join('\n'), 'k3s.service')
-    expect([ended.how, k3sExitReason(ended.output).text]).toEqual([how, '"leaderelection lost"'])
+    expect([ended.exitStatus, k3sExitReason(ended.output).text]).toEqual([how, '"leaderelection lost"'])
   })
 
   it('yields no exit status if the journal has no entries', () => {
-    expect(endedRunIn('', 'k3s.service').how).toBeNull()
+    expect(endedRunIn('', 'k3s.service').exitStatus).toBeNull()
   })
 })

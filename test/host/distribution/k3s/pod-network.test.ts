@@ -14,7 +14,7 @@ it('muster reports the pod network as broken if flannel’s VXLAN interface disa
     network.check('vxlan', meshInterface, seconds * 1_000, '7', isPresent)
     return network.isLost
   }
-  network.forget()
+  network.reset()
   expect(isLostAt(0, false)).toBe(false)
   expect(isLostAt(600, false), 'k3s has not made it yet').toBe(false)
   expect(isLostAt(601, true)).toBe(false)
@@ -23,13 +23,13 @@ it('muster reports the pod network as broken if flannel’s VXLAN interface disa
   expect(isLostAt(701, false), 'a person may have restarted k3s').toBe(false)
   expect(isLostAt(740, false), 'flannel may be about to make it again').toBe(false)
   expect(isLostAt(750, false)).toBe(true)
-  network.forget()
+  network.reset()
   expect(isLostAt(751, false)).toBe(false)
 })
 
 it('muster does not report a broken pod network if flannel has not yet created its VXLAN interface one minute after k3s starts', () => {
   const network = new PodNetwork()
-  network.forget()
+  network.reset()
   network.check(null, 'muster0', 0, '7', true)
   network.check('vxlan', 'muster0', 1_000, '7', false)
   network.check('vxlan', 'muster0', 60_000, '7', false)

@@ -129,7 +129,7 @@ describe('the log scan of a running k3s', () => {
     expect(await errors.read(logging(REFUSED), 1_000)).toBeNull()
     const later = 1_000 + LOG_SCAN_DELAY_MS
     expect(await errors.read(logging(REFUSED), later)).toMatchObject({ cause: 'token-refused' })
-    errors.forget()
+    errors.reset()
     expect(await errors.read(logging(REFUSED), later + 1)).toBeNull()
   })
 

@@ -9,7 +9,7 @@ function verdicts(...seen: (Parameters<HangWatch['isHung']>[0] | 'ends')[]): boo
   const watch = new HangWatch()
   return seen.flatMap((each, i) => {
     if (each !== 'ends') return watch.isHung(each, i * HUNG_MS)
-    watch.forget()
+    watch.reset()
     return []
   })
 }

@@ -47,7 +47,7 @@ const poll = (early: 'voter' | 'learner' | null, own = unresponsive) =>
 
 it('muster learns from another etcd member that the local member is a voter if the local etcd does not answer clients yet', async () => {
   const seen = await poll('voter')
-  expect(seen).toMatchObject({ memberState: 'voter', isEarly: true, hasQuorum: true, isLeaderless: false })
+  expect(seen).toMatchObject({ memberState: 'voter', isStarting: true, hasQuorum: true, isLeaderless: false })
   expect(seen.members.map(({ node, isHealthy }) => [node, isHealthy])).toEqual([
     ['bob', true],
     [order.self.name, true],
@@ -61,7 +61,7 @@ it('a server recognises its own etcd member as a learner, even though a learner 
 })
 
 it('the etcd member state is unknown if the local etcd refuses connections', async () => {
-  expect(await poll(null, refused)).toMatchObject({ memberState: 'unknown', isEarly: false, members: [] })
+  expect(await poll(null, refused)).toMatchObject({ memberState: 'unknown', isStarting: false, members: [] })
 })
 
 it.each([

@@ -52,7 +52,7 @@ function runningK3s(order: KubernetesOrder, output = '') {
     target: null,
     version: null,
     started: { role: order.role, name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null },
-    alike: [],
+    equivalentDigests: [],
     program: { path: binary, version: 'v1.35.1+k3s1', identity: 'before an OS upgrade' },
     isSubstitute: false,
   }

@@ -67,7 +67,7 @@ beforeEach(() => {
     enable: record('enable'),
     disable: record('disable'),
     output: async () => 'something',
-    endedRun: async () => ({ how: 'code 1', output: 'something' }),
+    endedRun: async () => ({ exitStatus: 'code 1', output: 'something' }),
     maintain: async () => void calls.push('rotate'),
   }
   service = managedService(manager, run, {

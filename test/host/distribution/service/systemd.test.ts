@@ -31,7 +31,7 @@ it('the exit code and reason of k3s are found at the end of a long systemd journ
   writeFileSync(join(root, 'journalctl'), JOURNALCTL, { mode: 0o755 })
   vi.stubEnv('PATH', `${root}:${process.env.PATH}`)
   const manager = systemd(pathsIn(root), root)
-  const { how, output } = await manager.endedRun('server')
+  const { exitStatus: how, output } = await manager.endedRun('server')
   expect([how, k3sExitReason(output).text]).toEqual(['code 1', '"leaderelection lost"'])
   expect((await manager.output('server')).split('\n').slice(-3)).toEqual(end)
 })

@@ -32,7 +32,7 @@ export interface RenewalOptions {
   readonly manager: ServiceManager
   readonly socketPath: string
   spec(): DistributionOrder | null
-  dataOf(kind: KubernetesKind): string
+  dataDirectoryOf(kind: KubernetesKind): string
   readonly log: WriteLog
   readonly run?: (command: readonly string[]) => Promise<boolean>
 }
@@ -49,7 +49,7 @@ export class CertificateRenewal {
   }
 
   /** Checks the certificate hourly until aborted. A random initial delay staggers the machines. */
-  async live(signal: AbortSignal): Promise<void> {
+  async runHourly(signal: AbortSignal): Promise<void> {
     for (let delayMs = Math.random() * HOUR_MS; ; delayMs = HOUR_MS) {
       await sleep(delayMs, null, { signal, ref: false }).catch(() => undefined)
       if (signal.aborted) return
@@ -60,7 +60,7 @@ export class CertificateRenewal {
   }
 
   async reconcile(now = Date.now()): Promise<void> {
-    const { manager, dataOf, log, run = runRestart } = this.#options
+    const { manager, dataDirectoryOf: dataOf, log, run = runRestart } = this.#options
     const spec = this.#options.spec()
     // Certificate renewal restarts a systemd or OpenRC service, so skip it if muster runs k3s or k0s directly.
     if (spec === null || manager === 'own') return

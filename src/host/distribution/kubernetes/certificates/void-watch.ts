@@ -27,7 +27,7 @@ export class InvalidCertificateWatch {
     this.#dataDirectory = dataDirectory
   }
 
-  async noteStart(node: KindAndRole, wallMs = Date.now()): Promise<void> {
+  async recordStart(node: KindAndRole, wallMs = Date.now()): Promise<void> {
     this.#invalidAtStart = await this.#invalidCertificate(node, wallMs)
   }
 

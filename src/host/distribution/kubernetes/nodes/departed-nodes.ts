@@ -19,7 +19,7 @@ export interface RemovedNode {
 
 export interface ClusterClients {
   readonly api: KubernetesApi
-  forget(name: string): Promise<unknown>
+  deleteRelatedObjects(name: string): Promise<unknown>
   readonly etcd: { readonly client: EtcdClient; readonly url: string } | null
 }
 
@@ -60,7 +60,7 @@ export class DepartedNodes {
     this.#delays = delays
   }
 
-  async clear(
+  async cleanUp(
     spec: KubernetesOrder,
     observed: ClusterObservation,
     clients: ClusterClients,
@@ -92,7 +92,7 @@ export class DepartedNodes {
       }
 
       if (this.#cleanedUpNames.has(name)) continue
-      await clients.forget(name)
+      await clients.deleteRelatedObjects(name)
       this.#cleanedUpNames.add(name)
     }
 

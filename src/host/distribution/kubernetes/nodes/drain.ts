@@ -100,7 +100,7 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
           const remainingPods = await withNode(async (api, node) => {
             await cordon(api, node, log)
             const isCordonOnly = options.timeoutMs === 0 || options.isAlone?.()
-            return isCordonOnly ? 0 : await evictions.pass(api, node.name, signal)
+            return isCordonOnly ? 0 : await evictions.runPass(api, node.name, signal)
           })
           if (remainingPods === null) {
             log('info', 'drain.nothing', { why: 'this machine has no Kubernetes Node' })

@@ -48,7 +48,7 @@ export class Evictions {
   }
 
   /** Returns the number of pods that are still on the Node. @throws PodsRemainError */
-  async pass(api: KubernetesApi, machine: string, signal: AbortSignal): Promise<number> {
+  async runPass(api: KubernetesApi, machine: string, signal: AbortSignal): Promise<number> {
     const { guard, timeoutMs } = this.#options
     const pods = (await api.pods(machine)).filter(isDrainable)
     const passStartedAt = performance.now()

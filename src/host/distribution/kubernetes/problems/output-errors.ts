@@ -31,7 +31,7 @@ export class OutputErrors {
   #scannedAt = Number.NEGATIVE_INFINITY
   #lastReason: ExitReason | null = null
 
-  forget(): void {
+  reset(): void {
     this.#firstReadAt = null
     this.#lastReason = null
   }

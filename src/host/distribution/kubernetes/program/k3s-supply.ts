@@ -140,7 +140,7 @@ export class K3sSupply {
   }
 
   /** Returns the checksums of the k3s binaries that must be kept in the content store. */
-  kept({ settings, prepare }: KubernetesOrder): string[] {
+  checksumsToKeep({ settings, prepare }: KubernetesOrder): string[] {
     const obtainedChecksums = [settings, prepare.settings].flatMap(
       (revisionSettings) => this.checksumFor(revisionSettings) ?? [],
     )
@@ -173,7 +173,7 @@ export class K3sSupply {
     const downloadsForPeer = isClusterVersion && (isStuck || this.#downloads.peek(file) !== null)
     return {
       ...EMPTY_VERSION_REPORT,
-      sha256: downloadsForPeer ? this.#downloads.want(file, bundledSha256).sha256 : bundledSha256,
+      sha256: downloadsForPeer ? this.#downloads.request(file, bundledSha256).sha256 : bundledSha256,
     }
   }
 
@@ -279,7 +279,7 @@ export class K3sSupply {
       : null
     if (serverBinary !== null) return serverBinary
 
-    if (!mayDownload(localError.problem, this.#sources.local) || k3sVersion(version) === null) {
+    if (!mayDownload(localError.problem, this.#sources.configuredBinary) || k3sVersion(version) === null) {
       throw localError
     }
     if (search.version === null && (isOnServer || !haveAllResponded(servers))) {
@@ -289,7 +289,7 @@ export class K3sSupply {
 
     fetchOptions.signal.throwIfAborted()
     search.version = version
-    const download = this.#downloads.want(
+    const download = this.#downloads.request(
       file,
       this.#bundledChecksum(file) ?? firstReported(servers, 'sha256'),
     )
@@ -312,7 +312,7 @@ export class K3sSupply {
 
   #endDownload(search: VersionSearch, arch: Architecture): void {
     if (search.version === null) return
-    this.#downloads.drop({ version: search.version, arch })
+    this.#downloads.cancel({ version: search.version, arch })
     search.version = null
     search.waitsSince = null
   }

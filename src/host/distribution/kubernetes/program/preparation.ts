@@ -42,7 +42,7 @@ export class Preparations {
   }
 
   /** Starts or retries the downloads for these settings, cancels all other downloads, and returns the results. */
-  want(settingsList: readonly KubernetesSettings[], now: number): PreparedProgram[] {
+  reconcile(settingsList: readonly KubernetesSettings[], now: number): PreparedProgram[] {
     const desiredSettings = new Map(settingsList.map((settings) => [taskKey(settings), settings]))
     for (const [key, task] of this.#tasks) {
       if (desiredSettings.has(key)) continue
@@ -70,13 +70,13 @@ export class Preparations {
    * Cancels all downloads and forgets which k3s or k0s files were verified, so that they are verified again. This is
    * needed when an OS upgrade has replaced the binary, for example.
    */
-  forget(): void {
+  reset(): void {
     for (const task of this.#tasks.values()) task.abort.abort()
     this.#tasks.clear()
   }
 
   stop(): void {
-    this.forget()
+    this.reset()
   }
 
   #startTask(key: string, settings: KubernetesSettings, previousResult: PreparedProgram): void {

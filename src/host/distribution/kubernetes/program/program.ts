@@ -47,10 +47,10 @@ export interface InstalledProgram {
 
 export interface ProgramSources {
   readonly paths: KubernetesPaths
-  readonly local: string | null
+  readonly configuredBinary: string | null
   readonly store: ArtefactStore | null
   readonly checksums: ChecksumCache
-  readonly path: string
+  readonly searchPath: string
   readonly ask?: AskServers | undefined
   /** Obtains k3s automatically if no usable k3s is installed and the cluster settings list no binary to download. */
   readonly supply?:
@@ -187,7 +187,7 @@ export async function fromServers(
 async function locateOrFetchArtefact(
   artefact: KubernetesSettings['artefacts'][number],
   version: string | null,
-  { paths, local, store, checksums, path: searchPath }: ProgramSources,
+  { paths, configuredBinary: local, store, checksums, searchPath }: ProgramSources,
   fetchOptions: FetchOptions,
 ): Promise<string> {
   const { arch, sha256, url } = artefact
@@ -235,7 +235,11 @@ function usualPaths(kind: KubernetesKind, searchPath: string): string[] {
   return [...new Set(directories.map((directory) => join(directory, kind)))]
 }
 
-async function findLocalBinaryPath({ local, paths, path: searchPath }: ProgramSources): Promise<string> {
+async function findLocalBinaryPath({
+  configuredBinary: local,
+  paths,
+  searchPath,
+}: ProgramSources): Promise<string> {
   const { kind } = paths.program
   const defaultPaths = usualPaths(kind, searchPath)
   const candidates = local === null ? defaultPaths : [local]
@@ -272,7 +276,7 @@ async function verifyBinary(
 
   const result = await runProgram(path, binaryInfo.versionArguments, {
     timeoutMs: VERSION_TIMEOUT_MS,
-    env: { PATH: sources.path, ...binaryInfo.environment(sources.paths) },
+    env: { PATH: sources.searchPath, ...binaryInfo.environment(sources.paths) },
     isEnvWhole: true,
   })
 

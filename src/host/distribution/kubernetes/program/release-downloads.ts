@@ -47,7 +47,7 @@ export class ReleaseDownloads {
   }
 
   /** Starts or continues downloading a k3s release. Passing `knownSha256` avoids looking up the checksum online. */
-  want(file: ReleaseFile, knownSha256: string | null): Readonly<ReleaseDownload> {
+  request(file: ReleaseFile, knownSha256: string | null): Readonly<ReleaseDownload> {
     const sha256 = pinnedChecksum(this.#source, file.version, file.arch) ?? knownSha256
     const task = this.#tasks.get(taskKey(file))
     if (task === undefined) return this.#startDownload(file, sha256, null)
@@ -71,7 +71,7 @@ export class ReleaseDownloads {
     return [...this.#tasks.values()].flatMap(({ download }) => download.sha256 ?? [])
   }
 
-  drop(file: ReleaseFile): void {
+  cancel(file: ReleaseFile): void {
     this.#drop(taskKey(file))
   }
 
@@ -87,9 +87,9 @@ export class ReleaseDownloads {
   }
 
   #startDownload(file: ReleaseFile, sha256: string | null, failure: ContentError | null): ReleaseDownload {
-    this.drop(file)
+    this.cancel(file)
     const download: ReleaseDownload = { sha256, path: null, failure, ended: Promise.resolve() }
-    const lease = setTimeout(() => this.drop(file), IDLE_TIMEOUT_MS).unref()
+    const lease = setTimeout(() => this.cancel(file), IDLE_TIMEOUT_MS).unref()
     const task: DownloadTask = { download, abort: new AbortController(), lease, failedAt: null }
     this.#tasks.set(taskKey(file), task)
 

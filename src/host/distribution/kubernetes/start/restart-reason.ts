@@ -11,7 +11,7 @@ export interface DesiredStart extends StartContext {
    * Hashes of settings that differ from the desired settings only in whether the running version is pinned. k3s or k0s
    * needs no restart if it was started with any of these settings.
    */
-  readonly alike: readonly string[]
+  readonly equivalentDigests: readonly string[]
 }
 
 interface RunningState {
@@ -27,7 +27,7 @@ interface RunningState {
 
 export function restartReason(
   spec: KubernetesOrder,
-  { started: desired, target, alike: equivalentDigests }: DesiredStart,
+  { started: desired, target, equivalentDigests }: DesiredStart,
   binary: InstalledProgram | null,
   { started, authority, hasLog, sinceReadyMs, isCutOff, hasStalePods, answers }: RunningState,
 ): string | null {

@@ -31,7 +31,7 @@ function renewalOf(order: DistributionOrder | null, manager: ServiceManager = 's
     manager,
     socketPath: '/run/muster.sock',
     spec: () => order,
-    dataOf: () => data,
+    dataDirectoryOf: () => data,
     log: () => undefined,
     run: async (args) => {
       commands.push(args.join(' '))
@@ -93,7 +93,7 @@ describe('Kubernetes certificates that a clock change has made invalid', () => {
     await start('pki/admin.crt')
     const k0s = { kind: 'k0s', role: 'server' } as const
     const watch = new InvalidCertificateWatch(data)
-    await watch.noteStart(k0s)
+    await watch.recordStart(k0s)
     expect(await watch.mustRestart(k0s, inDays(360))).toBe(false)
     expect(await watch.mustRestart(k0s, inDays(days))).toBe(true)
   })
@@ -101,14 +101,14 @@ describe('Kubernetes certificates that a clock change has made invalid', () => {
   it('cause no restart if the certificates had already expired when Kubernetes started, because Kubernetes renews certificates at startup', async () => {
     await start()
     const watch = new InvalidCertificateWatch(data)
-    await watch.noteStart(SERVER, inDays(400))
+    await watch.recordStart(SERVER, inDays(400))
     expect(await watch.mustRestart(SERVER, inDays(400))).toBe(false)
   })
 
   it('trigger a Kubernetes restart if the clock moves from before their validity period to after their expiry', async () => {
     await start()
     const watch = new InvalidCertificateWatch(data)
-    await watch.noteStart(SERVER, inDays(-400))
+    await watch.recordStart(SERVER, inDays(-400))
     expect(await watch.mustRestart(SERVER, inDays(0))).toBe(false)
     expect(await watch.mustRestart(SERVER, inDays(400))).toBe(true)
   })
@@ -118,7 +118,7 @@ describe('Kubernetes certificates that a clock change has made invalid', () => {
     const watch = new InvalidCertificateWatch(data)
     const restarts: boolean[] = []
     for (const minutes of [0, 1, 9, 10]) {
-      await watch.noteStart(agent, inDays(400))
+      await watch.recordStart(agent, inDays(400))
       await start('agent/client-kubelet.crt')
       restarts.push(await watch.mustRestart(agent, inDays(400), minutes * 60_000))
     }
@@ -147,7 +147,7 @@ it('the hourly certificate renewal continues after an unreadable certificate and
     manager: 'systemd',
     socketPath: join(data, 'muster.sock'),
     spec: () => k3sOrder({ role: 'agent' }),
-    dataOf: () => data,
+    dataDirectoryOf: () => data,
     log: (_level, event) => void (event.endsWith('renewed') && logged.resolve(event)),
   })
   const afterAnHour = async (): Promise<string> => {
@@ -158,7 +158,7 @@ it('the hourly certificate renewal continues after an unreadable certificate and
   }
 
   putFile(join(certificate, 'in-the-way'), '')
-  void renewal.live(stopping.signal)
+  void renewal.runHourly(stopping.signal)
   expect(await afterAnHour()).toBe('certificates.not-renewed')
   rmSync(certificate, { recursive: true })
   putFile(certificate, pem)

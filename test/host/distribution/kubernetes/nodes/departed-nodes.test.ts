@@ -32,10 +32,10 @@ describe('the Kubernetes Node of a machine that left the cluster', () => {
     const poll = (now: number) => {
       calls.length = 0
       const observed = { ...NOTHING_OBSERVED, nodes: [NODE] }
-      return departed.clear(
+      return departed.cleanUp(
         k3sOrder({ gone: ['bob'] }),
         observed,
-        { api, forget: async () => null, etcd: null },
+        { api, deleteRelatedObjects: async () => null, etcd: null },
         now,
       )
     }
@@ -59,10 +59,10 @@ describe('the Kubernetes Node of a machine that left the cluster', () => {
     }
     const patchNode = vi.fn(refuse)
     const api = { request: refuse, patchNode, deleteNode: async () => true } as Partial<KubernetesApi>
-    const clients = { api: api as KubernetesApi, forget: async () => null, etcd: null }
+    const clients = { api: api as KubernetesApi, deleteRelatedObjects: async () => null, etcd: null }
     const departed = new DepartedNodes({ removalMs: 30_000, evictMs: 1, unstartedMs: null })
     const observed = { ...NOTHING_OBSERVED, nodes: [NODE] }
-    expect(await departed.clear(k3sOrder({ gone: ['bob'] }), observed, clients, 0)).toEqual([
+    expect(await departed.cleanUp(k3sOrder({ gone: ['bob'] }), observed, clients, 0)).toEqual([
       { event: 'node.pods-not-withdrawn', name: 'bob' },
       { event: 'node.deleted', name: 'bob' },
     ])
@@ -90,9 +90,9 @@ describe('an etcd learner', () => {
     const etcd = { client: client as EtcdClient, url: 'https://127.0.0.1:2379' }
     const departed = new DepartedNodes({ removalMs: 0, evictMs: 10_000, unstartedMs })
     const observed = { ...NOTHING_OBSERVED, members: [{ ...LEARNER, ...learner }] }
-    const clients = { api: {} as KubernetesApi, forget: async () => null, etcd }
+    const clients = { api: {} as KubernetesApi, deleteRelatedObjects: async () => null, etcd }
     for (const now of [0, 10_000, 90_000, 600_000, 3_600_000]) {
-      await departed.clear(k3sOrder({ evict }), observed, clients, now)
+      await departed.cleanUp(k3sOrder({ evict }), observed, clients, now)
       if (removed.length > 0) return now
     }
     return null

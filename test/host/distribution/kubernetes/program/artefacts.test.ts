@@ -62,7 +62,13 @@ describe('a preinstalled k3s binary', () => {
       find: async () => null,
       keep: async () => [],
     }
-    const sources = { paths: pathsIn(root), local, store, checksums: new ChecksumCache(), path: '/bin' }
+    const sources = {
+      paths: pathsIn(root),
+      configuredBinary: local,
+      store,
+      checksums: new ChecksumCache(),
+      searchPath: '/bin',
+    }
     const preparations = new Preparations(
       sources,
       () => undefined,
@@ -71,9 +77,9 @@ describe('a preinstalled k3s binary', () => {
       },
     )
     const settings = { ...plainKubernetes(), artefacts: [{ arch, url: null, sha256 }] }
-    preparations.want([settings], 0)
+    preparations.reconcile([settings], 0)
     await eventually(() => expect(offered.mock.calls.map(([sum256]) => sum256)).toEqual([sha256]))
-    expect(preparations.want([settings], 0)[0]?.program?.path).toBe(offered.mock.calls[0]?.[1])
+    expect(preparations.reconcile([settings], 0)[0]?.program?.path).toBe(offered.mock.calls[0]?.[1])
     preparations.stop()
   })
 })

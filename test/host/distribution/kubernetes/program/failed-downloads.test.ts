@@ -55,10 +55,10 @@ const storeOf = (content: string, more: Partial<ArtefactStore> = {}): ArtefactSt
 
 const sourcesOf = (store: ArtefactStore | null, more: Partial<ProgramSources> = {}): ProgramSources => ({
   paths,
-  local,
+  configuredBinary: local,
   store,
   checksums: new ChecksumCache(),
-  path: PATH,
+  searchPath: PATH,
   ...more,
 })
 
@@ -141,11 +141,11 @@ describe('the preparation of k3s', () => {
   it('is repeated after a pause, and shows its last problem until it succeeds', async () => {
     const { preparations } = preparationsWith(null)
     const settings = plainKubernetes()
-    preparations.want([settings], 0)
+    preparations.reconcile([settings], 0)
     await expect.poll(() => preparations.result(settings)).toMatchObject(problem('k3s.no-binary'))
 
     putFile(local, K3S, 0o755)
-    expect(preparations.want([settings], performance.now() + POLL_BLOCKED_MS + 1)).toMatchObject([
+    expect(preparations.reconcile([settings], performance.now() + POLL_BLOCKED_MS + 1)).toMatchObject([
       problem('k3s.no-binary'),
     ])
     await expect
@@ -156,7 +156,7 @@ describe('the preparation of k3s', () => {
   it('succeeds although the binary cannot be shared with other machines', async () => {
     const offer = () => Promise.reject(new Error('no space left'))
     const { preparations, offerErrors } = preparationsWith(storeOf(K3S, { offer }))
-    preparations.want([downloaded], 0)
+    preparations.reconcile([downloaded], 0)
     await expect.poll(() => offerErrors).toHaveLength(1)
     expect(preparations.result(downloaded)).toMatchObject({ program: { version }, problem: null })
   })
@@ -164,9 +164,9 @@ describe('the preparation of k3s', () => {
   it('cancels the download for settings that were withdrawn', async () => {
     const ensure = vi.fn<ArtefactStore['ensure']>(() => new Promise(() => undefined))
     const { preparations } = preparationsWith(storeOf(K3S, { ensure }))
-    preparations.want([downloaded], 0)
+    preparations.reconcile([downloaded], 0)
     await expect.poll(() => ensure.mock.calls).toHaveLength(1)
-    preparations.want([], 0)
+    preparations.reconcile([], 0)
     expect(ensure.mock.calls[0]?.[1]?.signal?.aborted).toBe(true)
   })
 
@@ -190,7 +190,7 @@ describe('the preparation of k3s', () => {
     putFile(local, K3S, 0o755)
     const { preparations } = preparationsWith(null)
     const settings = plainKubernetes()
-    preparations.want([settings], 0)
+    preparations.reconcile([settings], 0)
     await expect
       .poll(() => replacementFor('k3s', settings, preparations, null, () => context))
       .toMatchObject(replacement)
@@ -231,27 +231,27 @@ describe('the download of a k3s release', () => {
       .mockRejectedValueOnce(new Error('EIO'))
       .mockResolvedValue('stored')
     const downloads = downloadsWith(ensure)
-    await downloads.want(file, sha256).ended
+    await downloads.request(file, sha256).ended
     vi.advanceTimersByTime(29_999)
-    expect(downloads.want(file, sha256).failure?.message).toContain('EIO')
+    expect(downloads.request(file, sha256).failure?.message).toContain('EIO')
     vi.advanceTimersByTime(1)
-    await downloads.want(file, sha256).ended
+    await downloads.request(file, sha256).ended
     expect(downloads.peek(file)).toMatchObject({ path: 'stored', failure: null })
   })
 
   it('starts again at once when a server supplies the checksum that this machine could not look up', async () => {
     const downloads = downloadsWith(async () => 'stored')
-    await downloads.want(file, null).ended
+    await downloads.request(file, null).ended
     expect(downloads.peek(file)?.failure?.code).toBe('MUSTER_E_CONTENT_NOBODY')
-    await downloads.want(file, sha256).ended
+    await downloads.request(file, sha256).ended
     expect(downloads.peek(file)?.path).toBe('stored')
   })
 
   it('is cancelled once nobody has asked for it for a minute', async () => {
     const downloads = downloadsWith(retriesForever)
-    const { ended } = downloads.want(file, sha256)
+    const { ended } = downloads.request(file, sha256)
     vi.advanceTimersByTime(59_000)
-    downloads.want(file, sha256)
+    downloads.request(file, sha256)
     vi.advanceTimersByTime(59_000)
     expect(downloads.checksums()).toEqual([sha256])
     vi.advanceTimersByTime(1_000)
@@ -260,7 +260,7 @@ describe('the download of a k3s release', () => {
   })
 
   it('for another machine’s architecture ends at its first error', async () => {
-    const download = downloadsWith(retriesForever).want(
+    const download = downloadsWith(retriesForever).request(
       { version, arch: arch === 'arm64' ? 'amd64' : 'arm64' },
       sha256,
     )
@@ -299,7 +299,7 @@ it('a machine reports its missing k3s if a server has the binary, but has not sh
   const store = storeOf(K3S)
   const supply = new K3sSupply(
     options,
-    { ...sourcesOf(store, { local: null, ask: async () => null }), store },
+    { ...sourcesOf(store, { configuredBinary: null, ask: async () => null }), store },
     k3sOrder,
   )
   const find = () => supply.find(version, arch, noBinary('k3s', [local]), fetching)

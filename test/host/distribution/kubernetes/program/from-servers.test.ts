@@ -15,7 +15,14 @@ it('a machine that is downloading k3s from the servers repeats its request only 
   const store = { ensure, offer: async () => undefined, find: async () => null, keep: async () => [] }
   const fetching = fromServers(
     { kind: 'k3s', arch: 'amd64', version: null },
-    { paths: pathsIn('/nowhere'), local: null, store, checksums: new ChecksumCache(), path: '', ask },
+    {
+      paths: pathsIn('/nowhere'),
+      configuredBinary: null,
+      store,
+      checksums: new ChecksumCache(),
+      searchPath: '',
+      ask,
+    },
     { signal: new AbortController().signal, onProblem: () => undefined },
   )
   const reportEvery10s = async (sizes: readonly number[]): Promise<void> => {

@@ -105,10 +105,10 @@ async function machine(name: string, setup: MachineOptions = {}): Promise<Machin
   const others = (): Machine[] => machines.filter((other) => other !== made)
   const plain = {
     paths: pathsIn(root),
-    local: bin,
+    configuredBinary: bin,
     store: content,
     checksums: new ChecksumCache(),
-    path: join(root, 'path'),
+    searchPath: join(root, 'path'),
     ask: async ({ version }) => {
       const provider = others().find(
         ({ order, program }) => order.role === 'server' && program?.version === version,
@@ -295,11 +295,11 @@ describe('a running cluster', () => {
       a.supply.versionReport({ arch: OTHER_ARCH, version, isStuck })
     await ask(OLDER, false)
     await ask(LATER, true)
-    expect(a.supply.kept(a.order)).toEqual([])
+    expect(a.supply.checksumsToKeep(a.order)).toEqual([])
     const wanted = sha256(binary(OLDER, OTHER_ARCH))
     await expect.poll(() => ask(OLDER, true)).toEqual({ has: null, chose: null, sha256: wanted })
     await expect.poll(() => a.sources.store?.find(wanted)).not.toBeNull()
-    expect(a.supply.kept(a.order)).toEqual([wanted])
+    expect(a.supply.checksumsToKeep(a.order)).toEqual([wanted])
     expect(served).toEqual([`${OLDER}/sha256sum-${OTHER_ARCH}.txt`, `${OLDER}/${K3S_FILES[OTHER_ARCH]}`])
   })
 })

@@ -57,10 +57,10 @@ function find(
   const store = ensure === null ? null : storeOf(ensure)
   const sources: ProgramSources = {
     paths,
-    local,
+    configuredBinary: local,
     store,
     checksums: new ChecksumCache(),
-    path: `${root}/path:/bin`,
+    searchPath: `${root}/path:/bin`,
   }
   return findProgram(settings, sources, options)
 }
@@ -115,10 +115,10 @@ describe('finding the k3s binary', () => {
       const store = storeOf(async () => file)
       const sources: ProgramSources = {
         paths,
-        local,
+        configuredBinary: local,
         store,
         checksums: new ChecksumCache(),
-        path: '/bin',
+        searchPath: '/bin',
         ask,
       }
       return findProgram({ ...plainKubernetes(), version: VERSION }, sources, fetchOptions)
@@ -232,7 +232,7 @@ describe('container image archives for offline use', () => {
     const store = ensure === null ? null : storeOf(ensure)
     return placeImages(
       settings,
-      { paths, local: null, store, checksums: new ChecksumCache(), path: '' },
+      { paths, configuredBinary: null, store, checksums: new ChecksumCache(), searchPath: '' },
       fetchOptions,
     )
   }
@@ -257,7 +257,7 @@ describe('container image archives for offline use', () => {
     const place = (store: ArtefactStore | null): Promise<void> =>
       placeImages(
         { ...plainKubernetes(), images },
-        { paths, local: null, store, checksums: new ChecksumCache(), path: '' },
+        { paths, configuredBinary: null, store, checksums: new ChecksumCache(), searchPath: '' },
         fetchOptions,
       )
     await place(storeOf(async () => put(join(root, 'fetched'), bytes)))
@@ -270,7 +270,13 @@ describe('container image archives for offline use', () => {
     const bytes = gzipSync('images')
     put(join(paths.images, 'airgap.tar'), bytes)
     const images = [{ name: 'airgap', url: null, sha256: createHash('sha256').update(bytes).digest('hex') }]
-    const sources = { paths, local: null, store: null, checksums: new ChecksumCache(), path: '' }
+    const sources = {
+      paths,
+      configuredBinary: null,
+      store: null,
+      checksums: new ChecksumCache(),
+      searchPath: '',
+    }
     await placeImages({ ...plainKubernetes(), images }, sources, fetchOptions)
     expect(readdirSync(paths.images)).toEqual(['airgap.tar.gz'])
   })

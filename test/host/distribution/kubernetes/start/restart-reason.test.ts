@@ -27,7 +27,13 @@ function temporary(): string {
 it('an agent restarts k3s after a restore changes the cluster CA', async () => {
   const state = temporary()
   const reason = (clusterId: string): string | null => {
-    const wanted = { machine: MACHINE, target: STARTED.target, version: null, started: STARTED, alike: [] }
+    const wanted = {
+      machine: MACHINE,
+      target: STARTED.target,
+      version: null,
+      started: STARTED,
+      equivalentDigests: [],
+    }
     const now = { hasLog: false, sinceReadyMs: 0, isCutOff: false, hasStalePods: false, answers: () => true }
     const found = { ...lastStart(state), ...now }
     return restartReason(k3sOrder({ role: 'agent', clusterId }), wanted, null, found)
@@ -47,7 +53,13 @@ it.each([
   ['does not restart k3s if the agent was ready only 15 s ago', 15_000, null],
   ['restarts k3s if the agent was last ready 60 s ago', 60_000, 'it connects through another server now'],
 ])('when an agent is assigned a different server, muster %s', (_what, sinceReadyMs, reason) => {
-  const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started: STARTED, alike: [] }
+  const wanted = {
+    machine: MACHINE,
+    target: '10.86.0.3',
+    version: null,
+    started: STARTED,
+    equivalentDigests: [],
+  }
   const found = {
     started: STARTED,
     authority: null,
@@ -68,7 +80,7 @@ it.each([
   'when another server goes down, an unready server with an external database %s',
   (_, action, reason) => {
     const started = { ...STARTED, role: 'server' } as const
-    const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started, alike: [] }
+    const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started, equivalentDigests: [] }
     const found = {
       started,
       authority: null,
