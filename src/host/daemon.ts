@@ -60,9 +60,9 @@ async function startDaemon(options: DaemonOptions): Promise<Daemon> {
   const resizeProblems =
     process.getuid?.() === 0 && isKairos('/') ? await growPersistent(options.log.write) : []
   const context = await openContext(options)
-  context.problems.push(() => resizeProblems)
+  context.problemSources.push(() => resizeProblems)
 
-  const { opened: cleanup, keep: keepServices, log, identity } = context
+  const { cleanup, keepServices, log, identity } = context
   try {
     cleanup.defer(maintainCaBundle(originOptionsOf(context.config).env, log.write))
     const meshParts = startMeshParts(context)

@@ -139,7 +139,7 @@ async function addClusterContext(
       addresses: () => [...addresses, ...relayedAddresses(rendezvous, unnamedServers(options.member ?? []))],
       isMember: (id) => options.member?.includes(id) ?? true,
       isServer: () => true,
-      reached: (address, id) => {
+      onReached: (address, id) => {
         responder = { id, address: memberAddressText(address) }
       },
     }),

@@ -98,7 +98,7 @@ class ClusterConnection {
       fallbackAddresses: () => this.#lastReachedFirst([...this.#addresses(), ...this.#otherServers]),
       isMember: (id) => Object.hasOwn(this.#currentContext.members, id),
       isServer: (id) => this.#currentContext.members[id]?.server !== false,
-      reached: (address) => {
+      onReached: (address) => {
         this.#currentContext = { ...this.#currentContext, reached: memberAddressText(address) }
       },
     })

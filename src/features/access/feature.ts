@@ -13,7 +13,7 @@ import { ensureBinding, groupOf } from './roles.ts'
 import { connectToFirst, machineAddress, serviceAddresses, TargetError } from './targets.ts'
 
 interface AccessContext
-  extends Pick<FeatureContext, 'self' | 'members' | 'distribution' | 'kubeconfig' | 'clock' | 'log'> {
+  extends Pick<FeatureContext, 'self' | 'peerClient' | 'distribution' | 'kubeconfig' | 'clock' | 'log'> {
   readonly datastore: Pick<FeatureContext['datastore'], 'kubeconfig'>
   readonly config: { readonly k3s: { readonly dataDirectory: string | null } }
 }
@@ -73,7 +73,7 @@ export function accessFeature(context: AccessContext): Feature {
 
       // Never connect through 127.0.0.1, because k3s answers some requests from that address without authentication.
       const servers = context
-        .members()
+        .peerClient()
         .filter(({ role, alive }) => role === 'server' && alive)
         .toSorted((a, b) => Number(b.id === context.self) - Number(a.id === context.self))
         .map(({ address }) => ({ host: address, port }))
@@ -83,7 +83,7 @@ export function accessFeature(context: AccessContext): Feature {
       context.log('info', 'access.forward', { key: id, by, target: targetText(target) })
       const addresses =
         'machine' in target
-          ? [machineAddress(context.members(), target.machine, target.port)]
+          ? [machineAddress(context.peerClient(), target.machine, target.port)]
           : await withOwnApi(context, (api) => serviceAddresses(api, target))
       return connectToFirst(targetText(target), addresses)
     }),

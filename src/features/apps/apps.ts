@@ -339,7 +339,7 @@ class AppMonitor {
   }
 
   #otherServers(): string[] {
-    const { members, status, self } = this.#options
+    const { peerClient: members, status, self } = this.#options
     return liveServers(members(), { first: status().cluster.leader, except: self })
   }
 

@@ -65,9 +65,9 @@ export async function serveBackups(
 
   await serveFiles(streams, {
     protocol: PROTOCOL,
-    pace: rateLimit,
-    mayHave,
-    onBreach: () => undefined,
+    rateLimit,
+    mayDownload: mayHave,
+    onProtocolViolation: () => undefined,
     fileStatus: async ({ file, from }) => {
       if (file === DAILY_QUERY) return toFileStatus(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
 

@@ -15,7 +15,7 @@ import type { S3Keys } from '../../host/base/s3/s3-keys.ts'
 export interface BucketOptions {
   readonly endpoint: string
   readonly bucket: string
-  readonly isByHost: boolean
+  readonly isVirtualHosted: boolean
   readonly region: string
   readonly keys: S3Keys
   /** Closing the client also destroys this HTTP agent. */
@@ -119,7 +119,7 @@ function createSdkClient(options: BucketOptions): S3Client {
   const { keys } = options
   return new S3Client({
     endpoint: options.endpoint,
-    forcePathStyle: !options.isByHost,
+    forcePathStyle: !options.isVirtualHosted,
     region: options.region,
     credentials: {
       accessKeyId: keys.id,

@@ -277,7 +277,7 @@ export class S3Destination implements BackupDestination {
     const { region, origin, signal } = this.#options
     const { openBucket } = await import('./s3-client.ts')
     const url = new URL(address.endpoint)
-    if (address.isByHost) url.hostname = `${address.bucket}.${url.hostname}`
+    if (address.isVirtualHosted) url.hostname = `${address.bucket}.${url.hostname}`
 
     const agent = agentTo(url, origin, signal, true)
     const bucket = openBucket({

@@ -32,7 +32,7 @@ const retainedSchema = z.array(manifestSchema).max(RETAINED_BUNDLES_MAX)
 
 export interface BundlesOptions extends Pick<LogAndCount, 'log'> {
   readonly stateDirectory: string
-  readonly content: Pick<Content, 'take' | 'keep' | 'find' | 'ensure'>
+  readonly content: Pick<Content, 'storeStream' | 'keep' | 'find' | 'ensure'>
   readonly configured: ClusterSettings
   readonly etcd: EtcdArchives
   planned(): ClusterSettings | null
@@ -126,7 +126,7 @@ class LoadedBundles implements Bundles {
     try {
       const bundle = await readBundle(path, {
         begin: (manifest) => this.#prepareLoad(path, manifest),
-        storeFile: (file, chunks) => content.take(file, chunks, signal),
+        storeFile: (file, chunks) => content.storeStream(file, chunks, signal),
       })
 
       const nextRetained = this.#retainedWith(bundle)

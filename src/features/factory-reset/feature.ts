@@ -38,7 +38,7 @@ export function factoryResetFeature(context: FeatureContext): Feature {
 
   return {
     ...reset,
-    routes: factoryResetRoutes(context.members, resetCaller(context)),
+    routes: factoryResetRoutes(context.peerClient, resetCaller(context)),
     peerCalls: resetHandlers(context, reset.prepare),
   }
 }

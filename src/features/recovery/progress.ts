@@ -45,7 +45,7 @@ export async function recoveryProgress(
     waiting.push({ what: `the shared address ${cluster.address.address}`, why: 'no server holds it' })
   }
 
-  const machineChecks = context.members().map(async ({ id, name, alive, stage }): Promise<Missing[]> => {
+  const machineChecks = context.peerClient().map(async ({ id, name, alive, stage }): Promise<Missing[]> => {
     const what = `the machine ${name}`
     if (!alive || stage !== 'ready') return [{ what, why: alive ? 'it is not ready' : 'it is unreachable' }]
     if (!hasKubernetes(status)) return []
@@ -67,7 +67,7 @@ async function awaitedApps(context: FeatureContext): Promise<Missing[]> {
     // Do not trust pod readiness while the restored datastore still lists a destroyed machine's Node as Ready, because
     // the pods on that Node also still appear ready.
     const lostNodes = (await withOwnApi(context, (api) => api.nodes())).flatMap(({ name, ready }) =>
-      ready && !context.members().some((member) => member.name === name) ? name : [],
+      ready && !context.peerClient().some((member) => member.name === name) ? name : [],
     )
     if (lostNodes.length > 0) throw new Error(`Kubernetes still lists ${joinNames(lostNodes)} as ready`)
 

@@ -44,14 +44,14 @@ const UNKNOWN: InEffect = { source: 'unknown', value: null }
 const refused = ({ message, hint }: Explanation) => ({ ok: false as const, message, hint })
 
 export function serveSetting<Value>(
-  context: Pick<FeatureContext, 'ask' | 'members' | 'self'>,
+  context: Pick<FeatureContext, 'ask' | 'peerClient' | 'self'>,
   served: ServedSetting<Value>,
 ): Required<Pick<Feature, 'routes' | 'peerCalls'>> {
   const { setting } = served
   const { name } = setting
   const inEffectCall = peerCall({ about: `${name}-in-effect`, request: z.object({}), item: inEffectSchema })
   const summaryOf = (value: Value | null): Summary | null => (value === null ? null : served.summaryOf(value))
-  const servers = () => context.members().filter(({ role }) => role === 'server')
+  const servers = () => context.peerClient().filter(({ role }) => role === 'server')
 
   const serverError = (): Explanation | null => {
     if (servers().length === 0) {
@@ -69,7 +69,7 @@ export function serveSetting<Value>(
 
   const queryMachines = (): Promise<(InEffect & { name: string })[]> =>
     Promise.all(
-      (served.isForAgents ? context.members() : servers()).map(async (member) => {
+      (served.isForAgents ? context.peerClient() : servers()).map(async (member) => {
         const answer = member.alive ? await itemFrom(context.ask, member.id, inEffectCall, {}) : null
         return { name: member.name, ...(answer ?? UNKNOWN) }
       }),

@@ -193,7 +193,7 @@ export class Shutdown {
   }
 
   async #reconcile(woken: AbortSignal): Promise<number> {
-    const { status, members, uptime } = this.#machine
+    const { status, peerClient: members, uptime } = this.#machine
     this.#expireRecord()
     const record = this.#record
     if (record?.phase === 'going') {

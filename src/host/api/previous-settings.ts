@@ -23,7 +23,7 @@ const settingsFileSchema = z.strictObject({
 type SettingsFile = z.infer<typeof settingsFileSchema>
 
 interface PreviousSettingsTracker {
-  known(): PlanSettings | null
+  current(): PlanSettings | null
   stop(): Promise<void>
 }
 
@@ -64,7 +64,7 @@ export function trackPreviousSettings(
   )
 
   return {
-    known: () => {
+    current: () => {
       recordChange()
       const plan = readPlanSettings()
       if (plan === null) return null

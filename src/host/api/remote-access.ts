@@ -117,9 +117,9 @@ export interface AccessDenied extends Explanation {
 /** Returns why a remote client may not use a route, or null if it may. */
 export function whyRemoteDenied(
   caller: RemoteCaller,
-  route: { readonly may: PermissionName },
+  route: { readonly permission: PermissionName },
 ): AccessDenied | null {
-  const permission = PERMISSIONS[route.may]
+  const permission = PERMISSIONS[route.permission]
   if (permission[caller] !== 'no') return null
 
   const isForOperators = permission.operator !== 'no'
@@ -137,10 +137,10 @@ export function whyRemoteDenied(
 /** Whether a request lacks the operator signature that its route requires. It does not verify a signature. */
 export const isUnsigned = (
   caller: RemoteCaller,
-  route: { readonly may: PermissionName },
+  route: { readonly permission: PermissionName },
   request: unknown,
 ): boolean =>
-  PERMISSIONS[route.may][caller] === 'signed' &&
+  PERMISSIONS[route.permission][caller] === 'signed' &&
   !(request instanceof Object && 'operator' in request && request.operator)
 
 export const UNSIGNED_COMMAND: AccessDenied = {

@@ -34,7 +34,7 @@ interface RouteDetails {
 export interface Route extends RouteDetails {
   readonly method: 'GET' | 'POST'
   readonly path: string
-  readonly may: PermissionName
+  readonly permission: PermissionName
   readonly timeoutMs: number
 }
 
@@ -50,7 +50,7 @@ const routeBuilder =
   <Details extends RouteDetails>(path: string, may: PermissionName, details: Details) => ({
     method,
     path,
-    may,
+    permission: may,
     timeoutMs,
     ...details,
   })

@@ -9,8 +9,8 @@ const TICK_INTERVAL_MS = 1_000
 const EARLY_TICK_AFTER_MS = 700
 
 interface Poll {
-  readonly everyMs: number
-  readonly take: () => void
+  readonly intervalMs: number
+  readonly callback: () => void
   dueAt: number
 }
 
@@ -28,8 +28,8 @@ function tick(): void {
 
   for (const poll of [...polls]) {
     if (lastTickAt < poll.dueAt - TICK_INTERVAL_MS / 2 || !polls.has(poll)) continue
-    poll.dueAt = nextDueAt(lastTickAt, poll.everyMs)
-    poll.take()
+    poll.dueAt = nextDueAt(lastTickAt, poll.intervalMs)
+    poll.callback()
   }
 }
 
@@ -39,7 +39,7 @@ const nextDueAt = (now: number, intervalMs: number): number =>
 
 /** Calls `callback` roughly every `intervalMs` (at least a second). Returns a function that cancels the poll. */
 export const pollEvery = (intervalMs: number, callback: () => void): (() => void) =>
-  addPoll({ everyMs: intervalMs, take: callback, dueAt: nextDueAt(performance.now(), intervalMs) })
+  addPoll({ intervalMs, callback, dueAt: nextDueAt(performance.now(), intervalMs) })
 
 function addPoll(poll: Poll): () => void {
   polls.add(poll)
@@ -64,7 +64,7 @@ export async function coalescedSleep(ms: number, signal: AbortSignal): Promise<v
 
   const { promise, resolve } = Promise.withResolvers<void>()
   const wake = (): void => resolve()
-  const cancelPoll = addPoll({ everyMs: ms, take: wake, dueAt: performance.now() + ms })
+  const cancelPoll = addPoll({ intervalMs: ms, callback: wake, dueAt: performance.now() + ms })
   signal.addEventListener('abort', wake)
 
   await promise

@@ -38,7 +38,7 @@ import { refusalToLeave } from './vetoes.ts'
  * response to `muster reset` is sent after the other components have stopped.
  */
 export async function openApi(context: DaemonContext, view: DaemonView): Promise<LocalApiServer> {
-  const { config, identity, log, opened: cleanup } = context
+  const { config, identity, log, cleanup } = context
   const routeOptions = {
     view,
     onFailure: (error: unknown) => log.write('error', 'api.failed', { message: stackOf(error) }),
@@ -49,13 +49,13 @@ export async function openApi(context: DaemonContext, view: DaemonView): Promise
     const credentials = await credentialsOf(signingKeyOf(identity))
     const remoteApi = startRemoteApi({ ...routeOptions, ...config.remote, credentials, log: log.write })
     cleanup.defer(remoteApi.close)
-    context.problems.push(remoteApi.problems)
+    context.problemSources.push(remoteApi.problems)
   }
   return localApi
 }
 
 export function viewOf(context: DaemonContext, parts: Parts, ask: AskPeer): DaemonView {
-  const { bugs, config, features, log, metrics, token, opened: cleanup, keep: keepServices, end } = context
+  const { bugs, config, features, log, metrics, token, cleanup, keepServices, end } = context
   const { mesh, distribution, driver } = parts
 
   const previousSettings = trackPreviousSettings(config.stateDirectory, driver.settings, (error) =>
@@ -80,7 +80,7 @@ export function viewOf(context: DaemonContext, parts: Parts, ask: AskPeer): Daem
       ),
     traffic: () => mesh.traffic(),
     health: startHealthPoller({ status: driver.status, ask }).poll,
-    settings: previousSettings.known,
+    settings: previousSettings.current,
     async redactedSettings() {
       const settings = context.core.settings()
       const text = new Redactor(await knownSecrets(context)).redact(printablePlan(settings))

@@ -60,19 +60,19 @@ export interface DaemonContext extends DaemonOptions {
   readonly core: CoreHandle
   readonly network: NetworkHandle
   /** Whether an IP address is in one of the cluster's own ranges. */
-  readonly isInside: IsClusterInternal
+  readonly isClusterInternal: IsClusterInternal
   /** The cluster settings at startup: from the stored plan, or from the configuration on a new machine. */
   readonly cluster: ClusterSettings
   /** The peer RPC client. `ask` is null until `startPeerCalls` has run. */
-  readonly members: { ask: AskPeer | null }
+  readonly peerClient: { ask: AskPeer | null }
   /** The running features. The list is empty until the core state machine has started. */
   readonly features: Feature[]
   /** Functions that return each component's current problems, for the status. */
-  readonly problems: (() => readonly HostProblem[])[]
+  readonly problemSources: (() => readonly HostProblem[])[]
   /** The cleanup steps of all started components. They run in reverse order when the daemon stops. */
-  readonly opened: AsyncDisposableStack
+  readonly cleanup: AsyncDisposableStack
   /** Whether the mesh and the datastore keep running after the daemon exits. */
-  readonly keep: { isOn: boolean }
+  readonly keepServices: { isOn: boolean }
 }
 
 const STATE_CHECK_INTERVAL_MS = 1_000
@@ -141,13 +141,16 @@ export async function openContext(options: DaemonOptions): Promise<DaemonContext
       bugs: createBugs(log.write, (text) => redactor.text(text)),
       core,
       network,
-      isInside: clusterInternalNow(() => core.planned() ?? { index: -1, settings: cluster }, clusterCidrs),
+      isClusterInternal: clusterInternalNow(
+        () => core.committedSettings() ?? { index: -1, settings: cluster },
+        clusterCidrs,
+      ),
       cluster,
-      members: { ask: null },
+      peerClient: { ask: null },
       features: [],
-      problems: [],
-      opened: cleanup,
-      keep: { isOn: true },
+      problemSources: [],
+      cleanup,
+      keepServices: { isOn: true },
     }
   } catch (error) {
     await closeWithin(STOP_MS, log, () => cleanup.disposeAsync())

@@ -41,7 +41,7 @@ export interface Core {
   readonly preflight: Preflight
 }
 
-type StartupChecks = Pick<Parameters<typeof startPreflight>[0], 'prospect' | 'first'>
+type StartupChecks = Pick<Parameters<typeof startPreflight>[0], 'config' | 'initialResult'>
 
 /**
  * Runs the preflight checks at startup. Skips them if this machine is already in a cluster, so that it restarts
@@ -56,17 +56,17 @@ export async function runFirstChecks({
   const mayServe = machineClaim(identity, config.settings).serverPreference !== 'never'
   const preflightConfig = { ...config, cluster, mayServe, hosts: configuredHosts(config) }
   return {
-    prospect: preflightConfig,
-    first: durable?.certified ? { problems: [], routes: '' } : await runChecks(preflightConfig),
+    config: preflightConfig,
+    initialResult: durable?.certified ? { problems: [], routes: '' } : await runChecks(preflightConfig),
   }
 }
 
 export function startCore(
   context: DaemonContext,
   parts: Components,
-  { prospect: preflightConfig, first: initialResult }: StartupChecks,
+  { config: preflightConfig, initialResult }: StartupChecks,
 ): Core {
-  const { config, core, crypto, durable, identity, log, network, opened: cleanup, redactor } = context
+  const { config, core, crypto, durable, identity, log, network, cleanup, redactor } = context
   const { stateDirectory, settings } = config
 
   const knownHardwareIds = durable?.hardware ?? HARDWARE_IDS_FILE.read(stateDirectory)
@@ -103,8 +103,8 @@ export function startCore(
   core.start(driver)
 
   const preflight = startPreflight({
-    prospect: preflightConfig,
-    first: initialResult,
+    config: preflightConfig,
+    initialResult,
     status: driver.status,
     planned: () => driver.settings()?.settings ?? null,
     memberAddresses: () => driver.status().nodes.flatMap(({ address }) => address ?? []),
@@ -113,7 +113,7 @@ export function startCore(
     log: log.write,
   })
   cleanup.defer(preflight.stop)
-  context.problems.push(preflight.problems)
+  context.problemSources.push(preflight.problems)
   network.onOpen(preflight.join)
   return { driver, preflight }
 }
@@ -133,7 +133,7 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
     dial,
     publish,
     lookup,
-    shun,
+    blockPeers: shun,
     save: context.store.save,
     saveBootstrapLevels: (levels) => BOOTSTRAP_LEVELS_FILE.save(stateDirectory, levels),
     applyMeshSpec: (spec) => {
@@ -145,7 +145,7 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
     applyAddressSpec: sharedAddress.apply,
     applyFailoverSpec: parts.failover.apply,
     isKubeletUnreachable,
-    shortApps: () =>
+    appsMissingReplicas: () =>
       observe(controlPlaneOf(context, distribution), ({ api }) =>
         lackingIn(api, context.core.driver.status().nodes, replicatedVolumesOf(context.features)),
       ),
@@ -158,14 +158,14 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
       if (rotation.secret !== null) redactor.setSecrets(ownSecrets(identity, token.all(), config))
     },
     // Ignore errors when saving these auxiliary files. A failing disk is reported when the main state file is saved.
-    keepSigns: (hardwareIds) =>
+    saveHardwareIds: (hardwareIds) =>
       void HARDWARE_IDS_FILE.save(stateDirectory, hardwareIds).catch(() => undefined),
     saveReachedMembers: (reachedMembers) =>
       void REACHED_MEMBERS_FILE.save(stateDirectory, reachedMembers).catch(() => undefined),
     saveDowntime: (downtime) => void DOWNTIME_FILE.save(stateDirectory, downtime).catch(() => undefined),
     problems: () => [
       ...config.warnings,
-      ...redactor.problems(context.problems.flatMap(readProblemsSafely)),
+      ...redactor.problems(context.problemSources.flatMap(readProblemsSafely)),
       ...readProblemsSafely(() => token.problems()),
     ],
     bugs,

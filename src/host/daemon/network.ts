@@ -14,8 +14,8 @@ export async function openNetwork(
   parts: MeshParts,
   { driver, preflight }: Core,
 ): Promise<void> {
-  const { config, identity, crypto, report, token, isInside, opened: cleanup } = context
-  const { mesh, observed: observedAddress } = parts
+  const { config, identity, crypto, report, token, isClusterInternal: isInside, cleanup } = context
+  const { mesh, observedAddress } = parts
   const privateKey = identity.privateKeyProtobuf.reveal()
 
   const network = await startNetwork({
@@ -49,7 +49,7 @@ export async function openNetwork(
     onAddresses: observedAddress.moved,
   })
   cleanup.defer(network.stop)
-  context.problems.push(network.problems)
+  context.problemSources.push(network.problems)
   await context.network.open(network)
 
   const peersFile = keepPeersFile(config.stateDirectory, network.known)
@@ -69,5 +69,5 @@ export async function openNetwork(
   })
   if (rendezvous === null) return
   cleanup.defer(() => rendezvous.stop())
-  context.problems.push(() => rendezvous.problems())
+  context.problemSources.push(() => rendezvous.problems())
 }

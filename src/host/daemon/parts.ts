@@ -59,7 +59,7 @@ export interface MeshParts {
   readonly mesh: Mesh
   readonly names: MachineNames
   readonly sharedAddress: SharedAddress
-  readonly observed: ObservedAddressWatch
+  readonly observedAddress: ObservedAddressWatch
 }
 
 export function startMeshParts({
@@ -70,7 +70,7 @@ export function startMeshParts({
   network,
   ...context
 }: DaemonContext): MeshParts {
-  const { opened: cleanup, keep: keepServices, redactor, isInside } = context
+  const { cleanup, keepServices, redactor, isClusterInternal: isInside } = context
 
   const mesh = startMesh({
     ...report,
@@ -105,8 +105,8 @@ export function startMeshParts({
     await observedAddress.join(openedNetwork)
   })
 
-  context.problems.push(names.problems)
-  return { mesh, names, sharedAddress, observed: observedAddress }
+  context.problemSources.push(names.problems)
+  return { mesh, names, sharedAddress, observedAddress }
 }
 
 export interface FileParts {
@@ -115,7 +115,7 @@ export interface FileParts {
 }
 
 export async function startFileParts(context: DaemonContext): Promise<FileParts> {
-  const { config, report, core, network, opened: cleanup } = context
+  const { config, report, core, network, cleanup } = context
   const content = await startContent({
     ...report,
     directory: join(config.stateDirectory, 'content'),
@@ -135,7 +135,7 @@ export async function startFileParts(context: DaemonContext): Promise<FileParts>
     dataDirectory: config.k3s.dataDirectory,
   })
   cleanup.defer(() => manifests.stop())
-  context.problems.push(() => manifests.problems())
+  context.problemSources.push(() => manifests.problems())
 
   // Add the locally configured manifests to the files that this machine serves, so that the servers can fetch them.
   for (const { name, text } of config.manifests) {
@@ -147,7 +147,7 @@ export async function startFileParts(context: DaemonContext): Promise<FileParts>
 }
 
 export function startDatastore(context: DaemonContext, { content }: FileParts): Distribution {
-  const { config, report, core, network, members: peerClient, redactor } = context
+  const { config, report, core, network, peerClient, redactor } = context
   const { kubernetes, ...paths } = distributionPaths(config)
   const remoteServers = new ServersElsewhere()
   const cluster: ClusterCaller = { status: () => core.driver.status(), ask: askOnceStarted(peerClient) }
@@ -190,14 +190,14 @@ export function startDatastore(context: DaemonContext, { content }: FileParts): 
       core.report({ kind: 'distribution', facts: redactor.observedState({ ...observed, problems }) })
     },
   })
-  context.opened.defer(() => distribution.stop(context.keep.isOn))
+  context.cleanup.defer(() => distribution.stop(context.keepServices.isOn))
   return distribution
 }
 
 /** Returns accessors for the local Kubernetes control plane. They work only once muster's state machine has started. */
 export const controlPlaneOf = ({ core }: DaemonContext, distribution: Distribution): LocalControlPlane => ({
   distribution: () => {
-    const planned = core.planned()
+    const planned = core.committedSettings()
     return planned && { kind: planned.settings.distribution, index: planned.index }
   },
   status: () => core.driver.status(),
@@ -210,8 +210,8 @@ export function startFailoverPart(context: DaemonContext, distribution: Distribu
     replicatedVolumes: replicatedVolumesOf(context.features),
     log: context.report.log,
   })
-  context.opened.defer(failover.stop)
-  context.problems.push(failover.problems)
+  context.cleanup.defer(failover.stop)
+  context.problemSources.push(failover.problems)
   return failover
 }
 
@@ -219,7 +219,7 @@ export const notesOf = ({ socketPath }: DaemonContext['config']): string =>
   socketPath.replace(/\.sock$/, '.notes')
 
 export function startServingPart(context: DaemonContext, distribution: Distribution): Serving {
-  const { config, core, members: peerClient, redactor } = context
+  const { config, core, peerClient, redactor } = context
   const serving = startServing({
     ...controlPlaneOf(context, distribution),
     stateDirectory: config.stateDirectory,
@@ -231,7 +231,7 @@ export function startServingPart(context: DaemonContext, distribution: Distribut
     report: core.report,
     log: context.report.log,
   })
-  context.opened.defer(serving.stop)
+  context.cleanup.defer(serving.stop)
   return serving
 }
 
@@ -251,7 +251,7 @@ export function startSystemParts(
   distribution: Distribution,
   serving: Serving,
 ): SystemParts {
-  const { config, report, core, durable, damaged, redactor, features, identity, opened: cleanup } = context
+  const { config, report, core, durable, damaged, redactor, features, identity, cleanup } = context
 
   const beforeReboot = (signal: AbortSignal): Promise<void> =>
     requireRebootAllowed(features, identity.id, signal)
@@ -259,7 +259,7 @@ export function startSystemParts(
   const drainer: NodeDrainer = {
     drain: async (signal) => {
       await beforeReboot(signal)
-      await serving.untilBaseline(signal)
+      await serving.waitForBaseline(signal)
       return await distribution.drainer.drain(signal)
     },
     uncordon: () => distribution.drainer.uncordon(),
@@ -278,7 +278,7 @@ export function startSystemParts(
     content,
     peers: imagePeers(
       { plan: () => core.driver.plan(), status: () => core.driver.status() },
-      askOnceStarted(context.members),
+      askOnceStarted(context.peerClient),
       content,
     ),
     bundled: async (name) =>
@@ -298,7 +298,7 @@ export function startSystemParts(
     log: report.log,
   })
   cleanup.defer(() => rebooters.stop())
-  context.problems.push(rebooters.problems)
+  context.problemSources.push(rebooters.problems)
 
   return { serving, slots, rebooters, ...startGuardedCommands(context, drainer, beforeReboot) }
 }
@@ -326,7 +326,7 @@ function carriedFileHooks({ config, core, features }: DaemonContext): CarriedCon
 
 /** Starts the components that run the commands of `muster run` under the disruption lock. */
 function startGuardedCommands(
-  { config, core, redactor, opened: cleanup }: DaemonContext,
+  { config, core, redactor, cleanup }: DaemonContext,
   drainer: NodeDrainer,
   beforeReboot: (signal: AbortSignal) => Promise<void>,
 ): Omit<SystemParts, 'serving' | 'slots' | 'rebooters'> {
@@ -370,7 +370,7 @@ export interface Parts extends MeshParts, FileParts, SystemParts {
 
 /** Starts the built-in controllers that need the core state machine to be running. */
 export function startControllers(context: DaemonContext, { distribution, rebooters, names }: Parts): void {
-  const { config, core, opened: cleanup, log } = context
+  const { config, core, cleanup, log } = context
   const controlPlane = controlPlaneOf(context, distribution)
   rebooters.join(controlPlane)
 
@@ -381,12 +381,12 @@ export function startControllers(context: DaemonContext, { distribution, reboote
   )
 
   const conntrackTuner = shortenConntrackTimeout(
-    () => distribution.facts().running && (core.planned()?.settings.failoverAfterMs ?? 0) > 0,
+    () => distribution.facts().running && (core.committedSettings()?.settings.failoverAfterMs ?? 0) > 0,
   )
   cleanup.defer(() => conntrackTuner.stop())
 }
 
 const askOnceStarted =
-  (peerClient: DaemonContext['members']): AskPeer =>
+  (peerClient: DaemonContext['peerClient']): AskPeer =>
   (...call) =>
     peerClient.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting'))

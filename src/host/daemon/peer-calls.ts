@@ -60,7 +60,7 @@ export function startPeerCalls(context: DaemonContext, parts: Parts): Peers {
   const failedImages = trackFailedImages(context.config.stateDirectory, driver, (error) =>
     context.log.write('warn', 'os.failure-not-remembered', { message: stackOf(error) }),
   )
-  context.opened.defer(failedImages.stop)
+  context.cleanup.defer(failedImages.stop)
 
   const selfDrain = new OwnDrain({
     self: context.identity.id,
@@ -71,7 +71,7 @@ export function startPeerCalls(context: DaemonContext, parts: Parts): Peers {
     kubernetes: () => distribution.facts(),
     log: context.report.log,
   })
-  context.opened.defer(() => selfDrain.stop())
+  context.cleanup.defer(() => selfDrain.stop())
 
   const builtinHandlers = [
     selfDrain.peerCall,
@@ -98,8 +98,8 @@ export function startPeerCalls(context: DaemonContext, parts: Parts): Peers {
     handlers: () => [...builtinHandlers, ...context.features.flatMap(({ peerCalls = [] }) => peerCalls)],
     log: context.log.write,
   })
-  context.opened.defer(peers.stop)
-  context.members.ask = peers.ask
+  context.cleanup.defer(peers.stop)
+  context.peerClient.ask = peers.ask
   context.network.onOpen(peers.join)
   return peers
 }
@@ -124,10 +124,10 @@ function createDiagnosticHandlers(context: DaemonContext, parts: Parts): PeerCal
   const journal = startJournal({
     log: context.log,
     unit: ownSystemdUnit(process.env),
-    program: () => core.planned() && programLogOf(core.settings().distribution, config),
+    program: () => core.committedSettings() && programLogOf(core.settings().distribution, config),
     secrets,
   })
-  context.opened.defer(() => journal.stop())
+  context.cleanup.defer(() => journal.stop())
 
   const healthHandlers = createHealthHandlers(context, parts)
 
@@ -151,12 +151,12 @@ function createDiagnosticHandlers(context: DaemonContext, parts: Parts): PeerCal
     handleCall(SUPPORT_CALL, async function* (_, signal) {
       const sources = {
         version: context.version,
-        censor: new Redactor(await secrets()),
+        redactor: new Redactor(await secrets()),
         status: driver.status(),
         history: driver.history(),
         events: features.flatMap((feature) => feature.recentEvents?.() ?? []),
         paths: () => Object.fromEntries(mesh.routes()),
-        settings: () => settingsAsFiles(config, core.planned()?.settings ?? null),
+        settings: () => settingsAsFiles(config, core.committedSettings()?.settings ?? null),
       }
       yield* supportFiles({ ...sources, checks: runSupportChecks, journal }, signal)
     }),
@@ -178,7 +178,7 @@ function createHealthHandlers(context: DaemonContext, { driver, distribution }: 
     volumeAges: async () =>
       (await Promise.all(features.map((feature) => feature.volumeAges?.() ?? []))).flat(),
     replicatedVolumes: replicatedVolumesOf(features),
-    settings: () => core.planned()?.settings.k3s ?? null,
+    settings: () => core.committedSettings()?.settings.k3s ?? null,
   })
 
   /** The last brief and full answers. Redacting an answer reads every credential file of k3s or k0s. */

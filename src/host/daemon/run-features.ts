@@ -28,7 +28,7 @@ export function runFeatures(
     datastore: parts.distribution,
     view,
     clock: SYSTEM_CLOCK,
-    members: parts.driver.clusterMembers,
+    peerClient: parts.driver.clusterMembers,
     ask,
     send,
     onBug: daemon.bugs.note,
@@ -40,8 +40,8 @@ export function runFeatures(
 
   for (const feature of features) {
     daemon.features.push(feature)
-    daemon.opened.defer(async () => void (await feature.stop?.()))
-    daemon.problems.push(() => feature.problems?.() ?? [])
+    daemon.cleanup.defer(async () => void (await feature.stop?.()))
+    daemon.problemSources.push(() => feature.problems?.() ?? [])
     daemon.network.onOpen(async (network) => await feature.join?.(network))
   }
 }

@@ -30,8 +30,8 @@ export function startWatches(context: DaemonContext): void {
       .join()
 
   if (!optionalFiles.isEmpty) {
-    context.problems.push(() => optionalFiles.problems())
-    context.opened.defer(
+    context.problemSources.push(() => optionalFiles.problems())
+    context.cleanup.defer(
       pollEvery(POLL_INTERVAL_MS, () => {
         optionalFiles.reread()
         redactor.setSecrets(ownSecrets(identity, token.all(), config))
@@ -58,7 +58,7 @@ export function startWatches(context: DaemonContext): void {
     return certainBlockage === undefined ? [] : [{ ...certainBlockage, severity: 'warning' }]
   }
 
-  context.problems.push(
+  context.problemSources.push(
     repeatCheck(context, POLL_INTERVAL_MS, checkDisks),
     repeatCheck(context, SLOW_POLL_INTERVAL_MS, async () => noexecProblems(machineConfig())),
     repeatCheck(context, SLOW_POLL_INTERVAL_MS, async () => firstProblem(await checkRoutes(listen))),
@@ -82,11 +82,7 @@ const firstProblem = (checks: readonly { readonly problems: Problems }[]): Probl
   checks.flatMap(({ problems }) => problems).slice(0, 1)
 
 /** Repeats a check, and returns a function that gives its last result. A hanging check delays nothing else. */
-function repeatCheck(
-  { opened: cleanup, bugs }: DaemonContext,
-  intervalMs: number,
-  check: Check,
-): () => Problems {
+function repeatCheck({ cleanup, bugs }: DaemonContext, intervalMs: number, check: Check): () => Problems {
   let problems: Problems = []
   let isRunning = false
 

@@ -42,7 +42,7 @@ const UNREADY_TIMEOUT_MS = 30_000
 
 interface Departure {
   readonly member: Member
-  readonly ending: AbortController
+  readonly abortController: AbortController
   readonly timer: NodeJS.Timeout
   /** The two steps resolve to a warning, or to null if they have succeeded. */
   readonly handover: Promise<string | null>
@@ -90,7 +90,7 @@ export class OwnDrain {
 
   async stop(): Promise<void> {
     clearInterval(this.#departure?.timer)
-    this.#departure?.ending.abort()
+    this.#departure?.abortController.abort()
     await this.#drain.stop()
   }
 
@@ -126,7 +126,7 @@ export class OwnDrain {
     const now = performance.now()
     this.#departure = {
       member,
-      ending: abortController,
+      abortController,
       timer: setInterval(() => this.#endIfExpired(), CHECK_INTERVAL_MS).unref(),
       handover: this.#awaitHandover(member, abortController.signal),
       eviction: null,
@@ -150,14 +150,14 @@ export class OwnDrain {
     if (plan !== null && staysDrained(plan, departure.member, now - departure.requestedAt)) return
     this.#departure = null
     clearInterval(departure.timer)
-    departure.ending.abort(new Error('the drain was cancelled'))
+    departure.abortController.abort(new Error('the drain was cancelled'))
     driver.handle({ kind: 'address.drain', isDraining: false })
     log('info', 'departure.ended', {})
   }
 
   #enforceLimits(departure: Departure, now: number): void {
     const { drainTimeoutMs, kubernetes } = this.#options
-    const { ending: abortController, waiting, begunAt } = departure
+    const { abortController, waiting, begunAt } = departure
     if (kubernetes().ready) departure.readyAt = now
     if (now - departure.readyAt >= UNREADY_TIMEOUT_MS)
       abortController.abort(new Error('Kubernetes is not ready on it'))
@@ -197,7 +197,7 @@ export class OwnDrain {
     if (driver.plan()?.settings.k3s == null) return null
     if (!kubernetes().running) return 'was not drained: Kubernetes does not run on it'
 
-    const { signal } = departure.ending
+    const { signal } = departure.abortController
     departure.waiting = 'waits for the Kubernetes API'
     try {
       await this.#drain.drain(signal, (waiting) => {

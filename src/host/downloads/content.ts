@@ -66,7 +66,7 @@ export interface Content {
    * not read if the file is already stored.
    * @returns the actual checksum. On a mismatch, nothing was stored.
    */
-  take(
+  storeStream(
     artefact: { readonly name: string; readonly sha256: string; readonly size: number },
     chunks: AsyncIterable<Uint8Array>,
     signal: AbortSignal,
@@ -131,10 +131,10 @@ class ContentService implements Content {
     this.#network = network
     await serveFiles(network.streams, {
       protocol: FILE_PROTOCOL,
-      pace: this.#sendRateLimit,
+      rateLimit: this.#sendRateLimit,
       fileStatus: ({ file }, peer) => this.#fileStatus(file, peer),
-      mayHave: network.isMember,
-      onBreach: (peer, reason) => this.#logProtocolViolation(peer, reason),
+      mayDownload: network.isMember,
+      onProtocolViolation: (peer, reason) => this.#logProtocolViolation(peer, reason),
     })
   }
 
@@ -163,7 +163,7 @@ class ContentService implements Content {
 
   readonly adoptLocal: Content['adoptLocal'] = async (path, retentionMs) => {
     const name = basename(path)
-    const storedFile = path === this.#store.path(name) ? this.#store.known(name) : null
+    const storedFile = path === this.#store.path(name) ? this.#store.alreadyVerified(name) : null
     if (storedFile !== null) return { sha256: name, size: storedFile.bytes, url: null, name }
 
     const { found: sha256, size } = await this.#store.adopt(path, null, this.#stopping.signal)
@@ -174,7 +174,7 @@ class ContentService implements Content {
     return { sha256, size, url: null, name }
   }
 
-  readonly adoptPart: Content['adoptPart'] = (part) => this.#store.complete(part.sum(), part)
+  readonly adoptPart: Content['adoptPart'] = (part) => this.#store.complete(part.checksum(), part)
 
   readonly adoptText: Content['adoptText'] = async (name, text, retentionMs) => {
     const bytes = Buffer.from(text)
@@ -183,7 +183,7 @@ class ContentService implements Content {
     this.#pin(sha256, retentionMs)
 
     await Promise.allSettled(this.#runningCollections)
-    await this.#store.take(
+    await this.#store.storeStream(
       { name, sha256, size: bytes.length },
       Readable.from([bytes]),
       this.#stopping.signal,
@@ -208,8 +208,8 @@ class ContentService implements Content {
     await this.#ensureCopy(sha256, path)
   }
 
-  readonly take: Content['take'] = async (artefact, chunks, signal) =>
-    await this.#store.take(artefact, chunks, AbortSignal.any([signal, this.#stopping.signal]))
+  readonly storeStream: Content['storeStream'] = async (artefact, chunks, signal) =>
+    await this.#store.storeStream(artefact, chunks, AbortSignal.any([signal, this.#stopping.signal]))
 
   readonly find: Content['find'] = async (sha256) =>
     (await this.#openStored(sha256)) === null ? null : this.#store.path(sha256)
@@ -244,7 +244,7 @@ class ContentService implements Content {
   /** Returns the complete, verified file, or null if it is missing or unreadable. */
   async #openStored(sha256: string): Promise<ServedFile | null> {
     try {
-      return await this.#store.whole(sha256)
+      return await this.#store.openVerified(sha256)
     } catch (error) {
       this.#options.log('warn', 'content.unreadable', { sha256, message: String(error) })
       return null
@@ -294,7 +294,7 @@ class ContentService implements Content {
       ...this.#downloads.keys(),
     ])
 
-    const collection = this.#store.collect(filesInUse)
+    const collection = this.#store.collectGarbage(filesInUse)
     this.#runningCollections.add(collection)
     const removedFiles = await collection.finally(() => this.#runningCollections.delete(collection))
 
@@ -310,7 +310,7 @@ class ContentService implements Content {
     // Wait for running garbage collections of the store. They may have started before this file was marked as in use,
     // and could delete it after the check below.
     await Promise.allSettled(this.#runningCollections)
-    if ((await this.#store.names()).whole.includes(sha256)) return
+    if ((await this.#store.names()).openVerified.includes(sha256)) return
 
     const { found: actualSha256 } = await this.#store.adopt(path, sha256, this.#stopping.signal)
     if (actualSha256 !== sha256) throw checksumMismatch({ name: basename(path), sha256 }, path, actualSha256)
@@ -322,8 +322,8 @@ class ContentService implements Content {
     const download = new Download(artefact, controller.signal, {
       store: this.#store,
       origin: this.#options.origin,
-      pace: this.#receiveRateLimit,
-      known: localBlocks,
+      rateLimit: this.#receiveRateLimit,
+      localBlocks,
       network: () => this.#network,
       freeDiskSpace: async () => void (await this.#collectGarbage()),
       onProgress: (progress) => {

@@ -41,9 +41,9 @@ export interface LogAndCount {
 export interface DownloadOptions extends LogAndCount {
   readonly store: ContentStore
   readonly origin: OriginOptions
-  readonly pace: ByteRateLimit
+  readonly rateLimit: ByteRateLimit
   /** The index of blocks that exist locally, which peers do not need to send. */
-  readonly known: BlockIndex | null
+  readonly localBlocks: BlockIndex | null
   network(): ContentNetwork | null
   freeDiskSpace(): Promise<void>
   onProgress(progress: Progress): void

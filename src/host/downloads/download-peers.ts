@@ -31,19 +31,19 @@ const SLOW_MARK_DURATION_MS = 10 * 60_000
 interface DownloadPeer {
   answer: FileInfo | null
   /** When the peer last reported download progress. */
-  movedAt: number
+  lastProgressAt: number
   lastPolledAt: number
   isPollPending: boolean
   /** Until this time, the download ignores this peer, because the peer sent corrupt data or violated the protocol. */
   bannedUntil: number
   /** The end of the backoff after a failed transfer. Until then, nothing is downloaded from the peer. */
-  restsUntil: number
+  backoffUntil: number
   failures: number
   slowUntil: number
-  isOlder: boolean
+  isOlderRelease: boolean
 }
 
-type DownloadPeersOptions = Pick<DownloadOptions, 'network' | 'pace' | 'known' | 'log' | 'count'>
+type DownloadPeersOptions = Pick<DownloadOptions, 'network' | 'rateLimit' | 'localBlocks' | 'log' | 'count'>
 
 export class DownloadPeers {
   readonly #sha256: string
@@ -84,7 +84,12 @@ export class DownloadPeers {
     }
 
     const duePeers = [...connectedMembers].filter((id) => {
-      const { isPollPending: isAsked, lastPolledAt: askedAt, bannedUntil, isOlder } = this.#stateOf(id)
+      const {
+        isPollPending: isAsked,
+        lastPolledAt: askedAt,
+        bannedUntil,
+        isOlderRelease: isOlder,
+      } = this.#stateOf(id)
       return (
         !isAsked &&
         askedAt + (isOlder ? OLD_RELEASE_POLL_INTERVAL_MS : intervalMs) <= now &&
@@ -100,7 +105,7 @@ export class DownloadPeers {
   }
 
   /** Returns the last reported download state of each member that has responded and is not banned. */
-  holders(): FilePeer[] {
+  peerStatuses(): FilePeer[] {
     const now = performance.now()
     const members = new Map(
       this.#options
@@ -122,17 +127,17 @@ export class DownloadPeers {
           asks,
           follows,
           failed,
-          followers: peer.restsUntil > now ? FOLLOWERS_MAX : followers,
+          followers: peer.backoffUntil > now ? FOLLOWERS_MAX : followers,
           isFar: member.isFar === true,
           isSlow: peer.slowUntil > now,
-          movedAt: millis(Math.round(peer.movedAt)),
+          movedAt: millis(Math.round(peer.lastProgressAt)),
         },
       ]
     })
   }
 
   /** Whether enough reachable members have reported how much of the file they have, so that a source can be chosen. */
-  get isComplete(): boolean {
+  get hasEnoughAnswers(): boolean {
     const aliveMembers =
       this.#options
         .network()
@@ -141,50 +146,56 @@ export class DownloadPeers {
     const now = performance.now()
 
     const accountedFor = aliveMembers.filter(({ id }) => {
-      const { answer, isOlder, bannedUntil } = this.#stateOf(id)
+      const { answer, isOlderRelease: isOlder, bannedUntil } = this.#stateOf(id)
       return answer !== null || isOlder || bannedUntil > now
     })
     return accountedFor.length >= Math.min(aliveMembers.length, POLLED_PEERS_MAX)
   }
 
   /** Whether a connected peer runs a muster release that is too old for the file protocol. */
-  get hasOlder(): boolean {
+  get hasOlderRelease(): boolean {
     return (
       this.#options
         .network()
         ?.connected()
-        .some((id) => this.#peerStates.get(id)?.isOlder === true) ?? false
+        .some((id) => this.#peerStates.get(id)?.isOlderRelease === true) ?? false
     )
   }
 
-  wrong(): WrongFileReport[] {
+  wrongFileReports(): WrongFileReport[] {
     return [...this.#peerStates].flatMap(([id, { answer }]) =>
       answer === null || answer.wrong === null ? [] : [{ id, found: answer.wrong }],
     )
   }
 
   /** Asks a peer to send the file from `offset`. A busy peer declines by responding with `gives: false`. */
-  async take(id: NodeId, offset: number, others: number, signal: AbortSignal): Promise<FileResponse> {
+  async requestTransfer(
+    id: NodeId,
+    offset: number,
+    others: number,
+    signal: AbortSignal,
+  ): Promise<FileResponse> {
     const response = await this.#request(id, offset, others, signal)
     this.#recordStatus(id, response)
     return response
   }
 
   /** Records a failed transfer and backs off from the peer. A protocol violation also bans the peer. */
-  failed(id: NodeId, error: unknown): void {
+  recordFailure(id: NodeId, error: unknown): void {
     if (error instanceof ProtocolViolation) this.ban(id, error.message)
     const peer = this.#stateOf(id)
     peer.failures += 1
-    peer.restsUntil = performance.now() + backOffMs(peer.failures + 1, RETRY_BACKOFF_MS, RETRY_BACKOFF_MAX_MS)
+    peer.backoffUntil =
+      performance.now() + backOffMs(peer.failures + 1, RETRY_BACKOFF_MS, RETRY_BACKOFF_MAX_MS)
 
     this.#options.log('debug', 'content.unfollowed', { peer: id, name: this.#name, why: String(error) })
   }
 
-  gave(id: NodeId): void {
+  recordSuccess(id: NodeId): void {
     this.#stateOf(id).failures = 0
   }
 
-  slow(id: NodeId): void {
+  markSlow(id: NodeId): void {
     this.#stateOf(id).slowUntil = performance.now() + SLOW_MARK_DURATION_MS
   }
 
@@ -198,12 +209,12 @@ export class DownloadPeers {
     const never = Number.NEGATIVE_INFINITY
     const peer = this.#peerStates.get(id) ?? {
       answer: null,
-      movedAt: never,
+      lastProgressAt: never,
       lastPolledAt: never,
       isPollPending: false,
-      isOlder: false,
+      isOlderRelease: false,
       failures: 0,
-      restsUntil: never,
+      backoffUntil: never,
       slowUntil: never,
       bannedUntil: never,
     }
@@ -220,7 +231,7 @@ export class DownloadPeers {
     } catch (error) {
       if (error instanceof ProtocolViolation) this.ban(id, error.message)
       peer.answer = null
-      peer.isOlder = error instanceof Error && error.name === 'UnsupportedProtocolError'
+      peer.isOlderRelease = error instanceof Error && error.name === 'UnsupportedProtocolError'
     } finally {
       peer.isPollPending = false
       this.#onChange()
@@ -232,9 +243,9 @@ export class DownloadPeers {
     const { answer: previousAnswer } = peer
     const startedOriginDownload = answer.asks && previousAnswer?.asks !== true
     if (startedOriginDownload || previousAnswer === null || answer.bytes > previousAnswer.bytes)
-      peer.movedAt = performance.now()
+      peer.lastProgressAt = performance.now()
 
-    Object.assign(peer, { answer, isOlder: false })
+    Object.assign(peer, { answer, isOlderRelease: false })
   }
 
   #request(id: NodeId, offset: number | null, others: number, signal: AbortSignal): Promise<FileResponse> {
@@ -246,7 +257,7 @@ export class DownloadPeers {
       protocol: FILE_PROTOCOL,
       timeoutMs: offset === null ? STATUS_TIMEOUT_MS : TRANSFER_START_TIMEOUT_MS,
     }
-    const { pace, known } = this.#options
+    const { rateLimit: pace, localBlocks: known } = this.#options
 
     const spend = (bytes: number): Promise<void> => {
       this.#sentBytes += bytes

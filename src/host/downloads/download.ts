@@ -46,8 +46,8 @@ type DataSender = NodeId | 'origin' | 'an earlier run'
 
 interface CurrentSource {
   readonly source: NodeId | 'origin'
-  readonly leaving: AbortController
-  trial: { readonly since: number; readonly from: number; readonly sent: number }
+  readonly abortController: AbortController
+  throughputWindow: { readonly since: number; readonly from: number; readonly sent: number }
 }
 
 const clock = (): Millis => millis(Math.round(performance.now()))
@@ -82,7 +82,7 @@ export class Download {
     // Peers tell us if the file that they downloaded from its URL had the wrong checksum. That no longer matters once
     // any peer has a complete, verified copy, so ignore their reports in that case.
     const anyPeerHasFile = (): boolean => this.#usablePeers().some(({ isWhole }) => isWhole)
-    this.#origin = new OriginRecord(artefact, () => (anyPeerHasFile() ? [] : this.#peers.wrong()))
+    this.#origin = new OriginRecord(artefact, () => (anyPeerHasFile() ? [] : this.#peers.wrongFileReports()))
   }
 
   get problem(): ContentError | null {
@@ -98,7 +98,7 @@ export class Download {
       asks: source === 'origin',
       follows: source !== null && source !== 'origin',
       failed: this.#origin.hasFailed(now),
-      wrong: this.#origin.wrong(now),
+      wrong: this.#origin.wrongChecksum(now),
     }
   }
 
@@ -132,8 +132,8 @@ export class Download {
     if (this.#transfer !== null) {
       const choice = this.#chooseSource()
       const isBest = (choice.kind === 'member' ? choice.id : choice.kind) === this.#transfer.source
-      const isNeeded = this.#options.store.known(sha256) === null && !this.#origin.isReported
-      if (!isBest || !isNeeded) this.#transfer.leaving.abort()
+      const isNeeded = this.#options.store.alreadyVerified(sha256) === null && !this.#origin.hasNewReports
+      if (!isBest || !isNeeded) this.#transfer.abortController.abort()
     }
     this.#wake()
   }
@@ -155,7 +155,7 @@ export class Download {
     const isStuckWithoutUrl =
       this.artefact.url === null && clock() - this.#lastProgressAt > NO_SOURCE_GRACE_MS
     if (isStuckWithoutUrl && this.#usablePeers().every((peer) => !peer.isWhole && peer.bytes <= bytes)) {
-      this.#reportProblem(nobodyHas(this.artefact, this.#peers.hasOlder))
+      this.#reportProblem(nobodyHas(this.artefact, this.#peers.hasOlderRelease))
     }
     this.poll()
   }
@@ -164,18 +164,18 @@ export class Download {
   async #attempt(): Promise<boolean> {
     const { store } = this.#options
     const { sha256, size, url } = this.artefact
-    if ((await store.whole(sha256)) !== null) {
+    if ((await store.openVerified(sha256)) !== null) {
       await this.#partialFile?.discard()
       return this.#finish()
     }
 
-    const partialFile = this.#partialFile ?? (await store.partial(sha256))
+    const partialFile = this.#partialFile ?? (await store.openPartial(sha256))
     if (this.#partialFile === null && partialFile.bytes > 0) this.#senders.add('an earlier run')
     this.#partialFile = partialFile
     if (partialFile.bytes === size) return await this.#verify(partialFile)
 
     const isLocal = url?.startsWith('file:') === true
-    const reportedError = this.#origin.hear(clock())
+    const reportedError = this.#origin.applyNewReports(clock())
     if (reportedError !== null) {
       this.#options.count('content.origin.heard-wrong')
       this.#reportProblem(reportedError)
@@ -196,7 +196,7 @@ export class Download {
 
   #usablePeers(): FilePeer[] {
     const { size } = this.artefact
-    return this.#peers.holders().filter(({ bytes }) => size === null || bytes <= size)
+    return this.#peers.peerStatuses().filter(({ bytes }) => size === null || bytes <= size)
   }
 
   #chooseSource(): FileSource {
@@ -216,7 +216,7 @@ export class Download {
       isPatient: this.#waitsForIdleSource,
       originAt: hasOrigin ? this.#origin.retryAt : null,
       others: usesOriginOnly ? [] : this.#usablePeers(),
-      isComplete: usesOriginOnly || this.#peers.isComplete,
+      isComplete: usesOriginOnly || this.#peers.hasEnoughAnswers,
     })
   }
 
@@ -230,8 +230,8 @@ export class Download {
     const offset = partialFile.bytes
     this.#transfer = {
       source,
-      leaving: abortController,
-      trial: { since: clock(), from: offset, sent: this.#peers.sentBytes },
+      abortController,
+      throughputWindow: { since: clock(), from: offset, sent: this.#peers.sentBytes },
     }
 
     try {
@@ -244,7 +244,7 @@ export class Download {
     } catch (error) {
       if (error instanceof WriteError) throw error.cause
       if (signal.aborted) return false
-      if (source !== 'origin') this.#peers.failed(source, error)
+      if (source !== 'origin') this.#peers.recordFailure(source, error)
       else this.#recordOriginFailure(diskError(error, `cannot get ${this.artefact.name}`))
       return false
     } finally {
@@ -258,7 +258,7 @@ export class Download {
     offset: number,
     signal: AbortSignal,
   ): Promise<AsyncIterable<Uint8Array> | null> {
-    const { gives, isWhole, bytes, chunks } = await this.#peers.take(id, offset, others, signal)
+    const { gives, isWhole, bytes, chunks } = await this.#peers.requestTransfer(id, offset, others, signal)
     this.#size = this.artefact.size ?? (isWhole ? bytes : null)
 
     if (gives) return chunks
@@ -311,17 +311,17 @@ export class Download {
 
       this.#senders.add(source)
       this.#countReceived(source === 'origin' ? 'origin' : 'peers', chunk.length)
-      if (source === 'origin') await this.#options.pace.spend(chunk.length)
+      if (source === 'origin') await this.#options.rateLimit.spend(chunk.length)
     }
   }
 
   async #ensureSpace(bytes: number): Promise<void> {
     const { store, freeDiskSpace: makeRoom } = this.#options
     try {
-      await store.needSpace(bytes, this.artefact.name)
+      await store.assertFreeSpace(bytes, this.artefact.name)
     } catch {
       await makeRoom()
-      await store.needSpace(bytes, this.artefact.name)
+      await store.assertFreeSpace(bytes, this.artefact.name)
     }
   }
 
@@ -338,7 +338,7 @@ export class Download {
     const transfer = this.#transfer
     const partialFile = this.#partialFile
     if (transfer === null || transfer.source === 'origin' || partialFile === null) return
-    const { source, trial } = transfer
+    const { source, throughputWindow: trial } = transfer
     if (clock() - trial.since < THROUGHPUT_WINDOW_MS) return
 
     const availableBytes = (this.#usablePeers().find(({ id }) => id === source)?.bytes ?? 0) - trial.from
@@ -347,15 +347,15 @@ export class Download {
     const progressBytes = Math.max(partialFile.bytes - trial.from, this.#peers.sentBytes - trial.sent)
 
     if (progressBytes < Math.min(STALLED_BYTES, availableBytes)) {
-      this.#peers.failed(source, new Error('it sends nothing'))
-      transfer.leaving.abort()
+      this.#peers.recordFailure(source, new Error('it sends nothing'))
+      transfer.abortController.abort()
     } else if (progressBytes < Math.min(SLOW_BYTES, availableBytes)) {
-      this.#peers.slow(source)
+      this.#peers.markSlow(source)
     } else {
-      this.#peers.gave(source)
+      this.#peers.recordSuccess(source)
     }
 
-    transfer.trial = { since: clock(), from: partialFile.bytes, sent: this.#peers.sentBytes }
+    transfer.throughputWindow = { since: clock(), from: partialFile.bytes, sent: this.#peers.sentBytes }
   }
 
   /** Copies the artefact from a `file:` URL, which each machine resolves on its own file system. */
@@ -376,7 +376,7 @@ export class Download {
   }
 
   async #verify(partialFile: PartialFile): Promise<boolean> {
-    const actualSha256 = partialFile.sum()
+    const actualSha256 = partialFile.checksum()
     if (actualSha256 === this.artefact.sha256) {
       await this.#options.store.complete(actualSha256, partialFile)
       return this.#finish()
@@ -404,7 +404,7 @@ export class Download {
     this.#options.log('info', 'content.fetched', {
       name,
       sha256,
-      bytes: this.#options.store.known(sha256)?.bytes ?? 0,
+      bytes: this.#options.store.alreadyVerified(sha256)?.bytes ?? 0,
       fromOrigin: this.#receivedBytes.origin,
       fromPeers: this.#receivedBytes.peers,
       sentByPeers: this.#peers.sentBytes,
@@ -428,7 +428,7 @@ export class Download {
     const peers = senders.filter(
       (sender): sender is NodeId => sender !== 'origin' && sender !== 'an earlier run',
     )
-    if (peers.length === 0 || (await this.#origin.gave(actualSha256, this.#signal))) return
+    if (peers.length === 0 || (await this.#origin.isCorruptionConfirmed(actualSha256, this.#signal))) return
 
     this.#wrongCopies += 1
     // If several peers sent parts of the corrupt file, the faulty peer is unknown. Ban each for a random fraction of
@@ -439,7 +439,7 @@ export class Download {
 
   #recordOriginFailure(error: ContentError, wrongSha256: string | null = null): void {
     const hasOthers = (this.#options.network()?.members().length ?? 0) > 0
-    this.#origin.failed(error, wrongSha256, hasOthers, clock())
+    this.#origin.recordFailure(error, wrongSha256, hasOthers, clock())
     this.#options.count('content.origin.failed')
     this.#reportProblem(error)
   }

@@ -73,7 +73,7 @@ async function* receiveData(
       if (chunk.length === 0) return
       yield chunk
       await rateLimit.spend(chunk.length)
-      const newCredit = window.took(chunk.length, performance.now())
+      const newCredit = window.recordReceived(chunk.length, performance.now())
       if (newCredit > 0) await conversation.send({ more: newCredit })
     }
   } finally {
@@ -104,7 +104,7 @@ export class FlowWindow {
   }
 
   /** Records received bytes, and returns how many further bytes to allow the sender, or 0 if no update is due. */
-  took(bytes: number, now: number): number {
+  recordReceived(bytes: number, now: number): number {
     this.#receivedBytes += bytes
     if (this.#receivedBytes > this.#allowedBytes)
       throw new ProtocolViolation('the peer exceeded the flow control window')

@@ -56,7 +56,7 @@ export async function releaseChecksum(
   }
 
   const deadline = AbortSignal.any([signal, AbortSignal.timeout(CHECKSUM_LIST_TIMEOUT_MS)])
-  const checksumList = await fetchText(url, { ...origin, staysSecure: true }, deadline).catch(
+  const checksumList = await fetchText(url, { ...origin, requiresHttps: true }, deadline).catch(
     (error: unknown) => {
       throw originContentError(name, url, asError(asError(error).cause))
     },

@@ -45,7 +45,7 @@ export async function* fetchFromOrigin(
     } catch (error) {
       if (signal.aborted || !(error instanceof OriginError)) throw error
       failures = offset > attemptStartOffset ? 1 : failures + 1
-      if (error.isFinal || failures >= CONSECUTIVE_FAILURES_MAX || error.restMs > RETRY_AFTER_MAX_MS) {
+      if (error.isPermanent || failures >= CONSECUTIVE_FAILURES_MAX || error.restMs > RETRY_AFTER_MAX_MS) {
         throw originContentError(name, url, error)
       }
       await sleep(Math.max(error.restMs, backOffMs(failures + 1, BACKOFF_MS)), undefined, { signal })

@@ -52,7 +52,7 @@ export class OriginRecord {
     return this.#retryAt > now
   }
 
-  wrong(now: number): string | null {
+  wrongChecksum(now: number): string | null {
     return this.hasFailed(now) ? this.#wrongSha256 : null
   }
 
@@ -60,7 +60,7 @@ export class OriginRecord {
    * Records a failed download from the file's URL, and schedules the retry. `wrongSha256` is the actual checksum if the
    * content was corrupt. `hasOthers` says whether other machines could try the URL in the meantime.
    */
-  failed(error: ContentError, wrongSha256: string | null, hasOthers: boolean, now: number): void {
+  recordFailure(error: ContentError, wrongSha256: string | null, hasOthers: boolean, now: number): void {
     this.#wrongSha256 = wrongSha256
     this.#countedReporters.clear()
 
@@ -70,12 +70,12 @@ export class OriginRecord {
     this.#backOff(now, wrongSha256 !== null && hasOthers ? 2 : 1, Math.min(retryAfterMs, RETRY_AFTER_MAX_MS))
   }
 
-  get isReported(): boolean {
+  get hasNewReports(): boolean {
     return this.#newReports().length > 0
   }
 
   /** Backs off once for each new report from a peer. Returns the checksum error, or null if there is no new report. */
-  hear(now: number): ContentError | null {
+  applyNewReports(now: number): ContentError | null {
     const [firstReport, ...otherReports] = this.#newReports()
     if (firstReport === undefined) return null
 
@@ -90,7 +90,7 @@ export class OriginRecord {
    * Returns whether a peer reports that its download from the origin URL had the same wrong checksum. If so, the
    * file is corrupt at the origin, and the peers that passed it on are not at fault.
    */
-  async gave(actualSha256: string, signal: AbortSignal): Promise<boolean> {
+  async isCorruptionConfirmed(actualSha256: string, signal: AbortSignal): Promise<boolean> {
     for (const deadline = performance.now() + REPORT_TIMEOUT_MS; performance.now() < deadline; ) {
       if (this.#reports().some((report) => report.found === actualSha256)) return true
       await sleep(REPORT_POLL_INTERVAL_MS, undefined, { signal })

@@ -18,7 +18,7 @@ export const FINAL_STATUS: ReadonlySet<number> = new Set([400, 401, 403, 404, 40
 
 export interface OriginOptions extends OutboundOptions {
   /** Rejects redirects from HTTPS to HTTP. Set this for downloads that have no checksum. */
-  readonly staysSecure?: boolean
+  readonly requiresHttps?: boolean
 }
 
 export interface OriginBody {
@@ -29,7 +29,7 @@ export interface OriginBody {
 export class OriginError extends Error {
   override readonly name = 'OriginError'
   /** Whether the error is permanent, so that an immediate retry would fail too. */
-  readonly isFinal: boolean
+  readonly isPermanent: boolean
   /** The delay that the server requested with Retry-After, or 0. */
   readonly restMs: number
   /** The HTTP status code, or null if there is none. */
@@ -41,7 +41,7 @@ export class OriginError extends Error {
     options?: ErrorOptions & { readonly restMs?: number | null; readonly status?: number },
   ) {
     super(message, options)
-    this.isFinal = isFinal
+    this.isPermanent = isFinal
     this.restMs = options?.restMs ?? 0
     this.status = options?.status ?? null
   }
@@ -62,7 +62,7 @@ export async function openOrigin(
       response.destroy()
       const redirectUrl = parseUrl(headers.location, currentUrl)
       if (
-        options.staysSecure === true &&
+        options.requiresHttps === true &&
         currentUrl.protocol === 'https:' &&
         redirectUrl.protocol !== 'https:'
       ) {

@@ -41,7 +41,7 @@ export class PartialFile implements ServedFile {
   }
 
   /** Truncates the file to the part that was certainly synced. After a power cut, the rest may contain zeros. */
-  static async cut(path: string): Promise<void> {
+  static async truncateToSynced(path: string): Promise<void> {
     const { size } = await stat(path)
     await truncate(path, Math.max(0, Math.floor(size / SYNC_INTERVAL_BYTES) - 1) * SYNC_INTERVAL_BYTES)
   }
@@ -93,12 +93,12 @@ export class PartialFile implements ServedFile {
     this.#notifyWatchers()
   }
 
-  sum(): string {
+  checksum(): string {
     return this.#hash.copy().digest('hex')
   }
 
   /** Syncs the complete file and durably renames it to its final path. */
-  async settle(finalPath: string): Promise<void> {
+  async finalize(finalPath: string): Promise<void> {
     await this.#pendingSync
     await this.#file.chmod(MODE)
     await this.#file.sync()

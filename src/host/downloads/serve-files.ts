@@ -52,10 +52,10 @@ export type FileStatus = Pick<FileInfo, 'wants' | 'asks' | 'follows' | 'failed' 
 
 export interface FileServerOptions {
   readonly protocol: string
-  readonly pace: ByteRateLimit
+  readonly rateLimit: ByteRateLimit
   fileStatus(request: FileRequest, peer: NodeId): Promise<FileStatus>
-  mayHave(peer: NodeId): boolean
-  onBreach(peer: NodeId, reason: string): void
+  mayDownload(peer: NodeId): boolean
+  onProtocolViolation(peer: NodeId, reason: string): void
 }
 
 export async function serveFiles(
@@ -66,7 +66,7 @@ export async function serveFiles(
   const receivers = new Map<string, Set<{ readonly peer: NodeId }>>()
 
   const handleRequest = async (peer: NodeId, stream: Stream): Promise<void> => {
-    if (!options.mayHave(peer)) throw new Error('not a member')
+    if (!options.mayDownload(peer)) throw new Error('not a member')
     if (!rateLimits.take(peer, performance.now())) throw new ProtocolViolation('asks too much')
 
     const conversation = new TypedStream(stream, REQUEST_CODEC)
@@ -92,7 +92,7 @@ export async function serveFiles(
         gives,
         ...(inBlocks && { inBlocks }),
       } satisfies FileInfo)
-      if (gives) await sendFile(servedFile, from, { peer, conversation, giving: options, inBlocks })
+      if (gives) await sendFile(servedFile, from, { peer, conversation, options, inBlocks })
     } finally {
       fileReceivers.delete(receiver)
       if (fileReceivers.size === 0) receivers.delete(file)
@@ -104,7 +104,7 @@ export async function serveFiles(
   await streams.handle(options.protocol, STREAMS_MAX, (peer, stream) => {
     handleRequest(peer, stream).catch((error: unknown) => {
       const reason = asError(error)
-      if (reason instanceof ProtocolViolation) options.onBreach(peer, reason.message)
+      if (reason instanceof ProtocolViolation) options.onProtocolViolation(peer, reason.message)
       stream.abort(reason)
     })
   })
@@ -113,14 +113,14 @@ export async function serveFiles(
 interface FileReceiver {
   readonly peer: NodeId
   readonly conversation: TypedStream
-  readonly giving: FileServerOptions
+  readonly options: FileServerOptions
   readonly inBlocks: boolean
 }
 
 async function sendFile(
   servedFile: ServedFile,
   startOffset: number,
-  { peer, conversation, giving: options, inBlocks }: FileReceiver,
+  { peer, conversation, options, inBlocks }: FileReceiver,
 ): Promise<void> {
   let creditBytes = 0
   let missingBitmap: Uint8Array | null = null
@@ -147,7 +147,7 @@ async function sendFile(
     for (;;) {
       if (failure !== null) throw failure
       if (servedFile.isGone) throw new Error('the file is no longer available')
-      if (!options.mayHave(peer)) throw new Error('the peer is no longer a member')
+      if (!options.mayDownload(peer)) throw new Error('the peer is no longer a member')
 
       const result = condition()
       if (result !== false && result !== null) return result
@@ -163,7 +163,7 @@ async function sendFile(
       const slice = data.subarray(sentBytes, sentBytes + Math.min(SLICE_BYTES, creditBytes))
       creditBytes -= slice.length
       sentBytes += slice.length
-      await options.pace.spend(slice.length)
+      await options.rateLimit.spend(slice.length)
       await conversation.frames.write(slice)
     }
   }

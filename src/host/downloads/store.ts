@@ -63,16 +63,16 @@ export class ContentStore {
     return join(this.directory, sha256)
   }
 
-  async names(): Promise<{ readonly whole: string[]; readonly partial: string[] }> {
+  async names(): Promise<{ readonly openVerified: string[]; readonly openPartial: string[] }> {
     const names = await readdir(this.directory)
     return {
-      whole: names.filter((name) => /^[0-9a-f]{64}$/.test(name)),
-      partial: names.filter((name) => name.endsWith('.part')).map((name) => name.slice(0, -5)),
+      openVerified: names.filter((name) => /^[0-9a-f]{64}$/.test(name)),
+      openPartial: names.filter((name) => name.endsWith('.part')).map((name) => name.slice(0, -5)),
     }
   }
 
   /** Returns the complete file, or null. The file is verified once per process, and deleted if it is corrupt. */
-  async whole(sha256: string): Promise<ServedFile | null> {
+  async openVerified(sha256: string): Promise<ServedFile | null> {
     const verifiedFile = this.#verifiedFiles.get(sha256)
     if (verifiedFile !== undefined) return verifiedFile
     if (this.#closing.signal.aborted) return null
@@ -86,17 +86,17 @@ export class ContentStore {
     }
   }
 
-  known(sha256: string): ServedFile | null {
+  alreadyVerified(sha256: string): ServedFile | null {
     return this.#verifiedFiles.get(sha256) ?? null
   }
 
   /** Opens or creates the partial download of a file, keeping any data that was downloaded earlier. */
-  async partial(sha256: string): Promise<PartialFile> {
+  async openPartial(sha256: string): Promise<PartialFile> {
     return await PartialFile.open(`${this.path(sha256)}.part`)
   }
 
   async complete(sha256: string, part: PartialFile): Promise<void> {
-    await part.settle(this.path(sha256))
+    await part.finalize(this.path(sha256))
     this.#register(sha256, part.bytes)
   }
 
@@ -122,7 +122,7 @@ export class ContentStore {
       const existingSha256 = await this.#findCopy(size, source, expectedSha256)
       if (existingSha256 !== null) return { found: existingSha256, size }
 
-      await this.needSpace(size, source)
+      await this.assertFreeSpace(size, source)
       const chunks = sourceFile.createReadStream({ autoClose: false, highWaterMark: READ_CHUNK_BYTES })
       return { found: await this.#copyIn(source, chunks, expectedSha256, signal), size }
     } finally {
@@ -131,22 +131,22 @@ export class ContentStore {
   }
 
   /** Stores a stream and returns its actual checksum. On a checksum mismatch, nothing is stored. */
-  async take(
+  async storeStream(
     { name, sha256, size }: { readonly name: string; readonly sha256: string; readonly size: number },
     chunks: AsyncIterable<Uint8Array>,
     signal?: AbortSignal,
   ): Promise<string> {
-    if ((await this.whole(sha256)) !== null) return sha256
-    await this.needSpace(size, name)
+    if ((await this.openVerified(sha256)) !== null) return sha256
+    await this.assertFreeSpace(size, name)
     return await this.#copyIn(name, chunks, sha256, signal)
   }
 
-  async needSpace(bytes: number, fileName: string): Promise<void> {
+  async assertFreeSpace(bytes: number, fileName: string): Promise<void> {
     await needSpace(this.directory, bytes, fileName)
   }
 
-  async collect(keep: ReadonlySet<string>): Promise<string[]> {
-    const { whole, partial } = await this.names()
+  async collectGarbage(keep: ReadonlySet<string>): Promise<string[]> {
+    const { openVerified: whole, openPartial: partial } = await this.names()
     const unneeded = [...new Set([...whole, ...partial])].filter((sha256) => !keep.has(sha256)).sort()
     for (const sha256 of unneeded) await this.#remove(sha256)
     return unneeded
@@ -187,7 +187,7 @@ export class ContentStore {
    * Returns the SHA-256 of the file `source` if the download cache already has an identical file, and null otherwise.
    */
   async #findCopy(size: number, source: string, expectedSha256: string | null): Promise<string | null> {
-    const { whole } = await this.names()
+    const { openVerified: whole } = await this.names()
     // Ignore `stat` errors, because garbage collection may have deleted a file since the directory was listed.
     const stats = await Promise.all(whole.map((name) => stat(this.path(name)).catch(() => null)))
     const candidates = whole.filter(
@@ -196,7 +196,7 @@ export class ContentStore {
     if (candidates.length === 0) return null
 
     const actualSha256 = await sha256Of(source)
-    return candidates.includes(actualSha256) && (await this.whole(actualSha256)) !== null
+    return candidates.includes(actualSha256) && (await this.openVerified(actualSha256)) !== null
       ? actualSha256
       : null
   }
@@ -259,7 +259,7 @@ async function truncateAfterReboot(directory: string): Promise<void> {
   if (currentBootId !== '' && (await readFile(bootIdPath, 'utf8').catch(() => '')) === currentBootId) return
 
   for (const name of await readdir(directory)) {
-    if (name.endsWith('.part')) await PartialFile.cut(join(directory, name))
+    if (name.endsWith('.part')) await PartialFile.truncateToSynced(join(directory, name))
   }
 
   // Save the boot ID, so that a daemon restart within this boot does not truncate the partial downloads again. Ignore a

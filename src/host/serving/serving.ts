@@ -57,7 +57,7 @@ export interface ServingOptions
 export interface Serving {
   apply(spec: ServingOrder | null): void
   /** Waits until the node's ready pods have been recorded. Call this before a drain evicts those pods. */
-  untilBaseline(signal: AbortSignal): Promise<void>
+  waitForBaseline(signal: AbortSignal): Promise<void>
   wasBroken(): boolean
   readonly peerCalls: readonly PeerCallHandler[]
   stop(): void
@@ -159,7 +159,7 @@ export function startServing(options: ServingOptions): Serving {
       checks.apply(spec)
       checkLoop.wake()
     },
-    async untilBaseline(signal) {
+    async waitForBaseline(signal) {
       while (checks.awaitsBaseline) await sleep(100, null, { signal })
     },
     wasBroken: () => checks.wasBroken,

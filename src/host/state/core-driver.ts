@@ -92,7 +92,7 @@ export interface CoreHost {
   /** Resolves to true if the kubelet at this address does not respond within PROBE_MS. */
   isKubeletUnreachable(address: string): Promise<boolean>
   /** Asks Kubernetes which apps lack replicas. The list is null if Kubernetes does not answer. */
-  shortApps(): Promise<Observation<Lacking>>
+  appsMissingReplicas(): Promise<Observation<Lacking>>
   applyOsSpec(spec: OsOrder): void
   applyServingSpec(spec: ServingOrder | null): void
   /**
@@ -103,12 +103,12 @@ export interface CoreHost {
   /** Watches the process of a `muster run` command, and notifies the core state machine when the process has exited. */
   watchGuardedCommand(process: string): void
   /** Saves the hardware IDs, so that the next start can detect that the disk was moved to another machine. */
-  keepSigns(hardwareIds: HardwareIds): void
+  saveHardwareIds(hardwareIds: HardwareIds): void
   saveDowntime(downtime: SavedDowntime): void
   saveReachedMembers(reached: ReachedMembers): void
   saveBootstrapLevels(levels: BootstrapLevels): Promise<void>
   /** Blocks connections with revoked peers. Each call replaces the previous list. */
-  shun(peers: readonly NodeId[]): void
+  blockPeers(peers: readonly NodeId[]): void
   /** Switches the network to a new secret after a token rotation. */
   renewNetwork(secret: Omit<NetworkSecret, 'kind'>): void
   /** Returns the host's problems that the core state machine does not already know about. */
@@ -553,7 +553,9 @@ class RunningCoreDriver implements CoreDriver {
         void this.#probeKubelets(effect)
         return
       case 'ask-apps':
-        void host.shortApps().then((lacking) => this.handle({ kind: 'apps', at: effect.at, lacking }))
+        void host
+          .appsMissingReplicas()
+          .then((lacking) => this.handle({ kind: 'apps', at: effect.at, lacking }))
         return
       case 'serving':
         host.applyServingSpec(effect.order)
@@ -568,7 +570,7 @@ class RunningCoreDriver implements CoreDriver {
         return
       }
       case 'signs':
-        host.keepSigns(effect.signs)
+        host.saveHardwareIds(effect.signs)
         return
       case 'downtime':
         host.saveDowntime(effect.downtime)
@@ -587,7 +589,7 @@ class RunningCoreDriver implements CoreDriver {
         this.#pendingSurveys.delete(effect.request)
         return
       case 'shun':
-        host.shun(effect.peers)
+        host.blockPeers(effect.peers)
         return
       case 'network-secret':
         host.renewNetwork(effect)

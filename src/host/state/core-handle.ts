@@ -29,11 +29,11 @@ export class CoreHandle {
   }
 
   /** Returns the settings in the committed plan, or null before the core has started or has a plan. */
-  planned(): ReturnType<CoreDriver['settings']> {
+  committedSettings(): ReturnType<CoreDriver['settings']> {
     return this.#driver?.settings() ?? null
   }
 
   settings(): ClusterSettings {
-    return this.planned()?.settings ?? this.#initialSettings
+    return this.committedSettings()?.settings ?? this.#initialSettings
   }
 }

@@ -38,7 +38,7 @@ export function whyEphemeral(directory: string, root = '/'): string | null {
     return `${mount.point} is the overlay of a live system`
   }
 
-  const upperMount = mount.upper === null ? null : mountOf(mounts, mount.upper)
+  const upperMount = mount.upperDirectory === null ? null : mountOf(mounts, mount.upperDirectory)
   // An overlay file system loses its data at reboot if its upper directory is in memory. If that directory's mount is
   // not visible, as in a container, assume that it is on disk.
   return upperMount !== null && upperMount.point !== '/' && VOLATILE_FILE_SYSTEMS.has(upperMount.type)

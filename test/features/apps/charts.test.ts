@@ -254,7 +254,7 @@ describe('on a computer without Helm,', () => {
 })
 
 it('the remote API does not allow a reader key to read a Helm release', () => {
-  expect(PERMISSIONS[CHART_ROUTES.release.may].reader).toBe('no')
+  expect(PERMISSIONS[CHART_ROUTES.release.permission].reader).toBe('no')
 })
 
 it.for([

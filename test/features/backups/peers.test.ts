@@ -137,9 +137,9 @@ it('a server stores no more bytes than another server has announced', async () =
   }
   await serveFiles(sender.network.streams, {
     protocol: '/muster/backups/2',
-    pace: new ByteRateLimit(null),
-    mayHave: () => true,
-    onBreach: () => undefined,
+    rateLimit: new ByteRateLimit(null),
+    mayDownload: () => true,
+    onProtocolViolation: () => undefined,
     fileStatus: async () => ({
       servedFile: given,
       wants: false,

@@ -40,8 +40,8 @@ async function startSmall(
     stateDirectory: directory,
     content: {
       ...content,
-      take: async (...args) => {
-        const sum = await content.take(...args)
+      storeStream: async (...args) => {
+        const sum = await content.storeStream(...args)
         await taken(bundles)
         return sum
       },

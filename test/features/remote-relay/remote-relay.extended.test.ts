@@ -111,7 +111,7 @@ async function setUp(limits: Partial<Limits> = {}) {
         self: member.id,
         view: member.daemon,
         token,
-        members: () => [],
+        peerClient: () => [],
         // This clock runs 1,000 times faster, which shortens the backoff and the grace period.
         clock: {
           now: Date.now,
@@ -296,7 +296,7 @@ it('a remote status request tries the next server if the first returns HTTP 503'
     credentials: readOperatorKey(me.file).credentials(),
     isMember: () => true,
     isServer: () => true,
-    reached: () => undefined,
+    onReached: () => undefined,
   })
   expect((await clientOver(transport).status()).self.id).toBe(ready.id)
 })

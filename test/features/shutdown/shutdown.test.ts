@@ -65,7 +65,7 @@ function startDaemon(machine: Machine): void {
   machine.daemon = new Shutdown(
     {
       status: () => statusOf(machine),
-      members: () => membersIn(statusOf(machine)),
+      peerClient: () => membersIn(statusOf(machine)),
       uptime,
       clock: SYSTEM_CLOCK,
       id: idOf(machine.index),

@@ -29,7 +29,7 @@ function planned(k3s: KubernetesSettings | undefined, before: KubernetesSettings
 }
 
 function startTracking(): () => KubernetesSettings | null | undefined {
-  const { known, stop } = trackPreviousSettings(
+  const { current: known, stop } = trackPreviousSettings(
     directory,
     () => plan,
     (error) => {
@@ -101,7 +101,7 @@ it('a rollback undoes only the last of several changes that an absent agent kept
 it('a rollback still finds the previous settings if they cannot be saved, and the error is reported', async () => {
   mkdirSync(join(directory, 'settings-before.json'))
   const errors: unknown[] = []
-  const { known, stop } = trackPreviousSettings(
+  const { current: known, stop } = trackPreviousSettings(
     directory,
     () => plan,
     (error) => errors.push(error),

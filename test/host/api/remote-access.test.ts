@@ -23,7 +23,7 @@ describe('the remote API permission table', () => {
     const named = (rows: readonly Route[]): string[] =>
       rows.map(({ method, path }) => `${method} ${path}`).toSorted()
     expect(named(all)).toEqual(namesOf(allRoutes({ view })))
-    const open = all.filter(({ may }) => PERMISSIONS[may].page === 'yes')
+    const open = all.filter(({ permission: may }) => PERMISSIONS[may].page === 'yes')
     expect(named(open)).toEqual(namesOf(openRoutes({ view })))
   })
 

@@ -13,7 +13,7 @@ async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
   if (piece === null) throw new Error('the IDs were refused')
   const lacking = lackingIn(bytes, piece.missingBitmap)
   piece.fill(lacking)
-  expect(sha256(Buffer.concat([...piece.take()]))).toBe(sha256(bytes))
+  expect(sha256(Buffer.concat([...piece.takeReadyBytes()]))).toBe(sha256(bytes))
   return lacking.length
 }
 
@@ -75,7 +75,7 @@ describe('downloading an OS image from a peer', () => {
       const nodes = testNodes()
       const artefact = await (await nodes.start()).content.adoptLocal(await nodes.file(image))
       const directory = await nodes.directory()
-      const part = await (await ContentStore.open(directory)).partial(artefact.sha256)
+      const part = await (await ContentStore.open(directory)).openPartial(artefact.sha256)
       await part.append(image.subarray(0, offset))
       await part.close()
       const { content, log } = await nodes.start({ directory })

@@ -24,7 +24,7 @@ function simulateMinute({ bytesPerSecond, roundTripMs }: Link): {
     sender.freeAt = Math.max(sender.freeAt, grant.at) + (bytes / bytesPerSecond) * 1_000
     queueMs = Math.max(queueMs, sender.freeAt - grant.at)
     const now = sender.freeAt + roundTripMs / 2
-    const more = window.took(bytes, now)
+    const more = window.recordReceived(bytes, now)
     sender.upTo += more
     if (more > 0) sender.allowed.push({ upTo: sender.upTo, at: now + roundTripMs / 2 })
   }
@@ -47,6 +47,6 @@ it.each([
 
 it('a peer that sends more file data than the flow control window allows causes a protocol violation error', () => {
   const window = new FlowWindow(1)
-  window.took(128 * 1024, 0)
-  expect(() => window.took(2 ** 21, 1)).toThrow(/exceeded the flow control window/)
+  window.recordReceived(128 * 1024, 0)
+  expect(() => window.recordReceived(2 ** 21, 1)).toThrow(/exceeded the flow control window/)
 })

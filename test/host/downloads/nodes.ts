@@ -156,10 +156,10 @@ export function makeNodes(): Nodes {
       const state = { wants: false, asks: false, follows: false, failed: false, wrong: null }
       await serveFiles(peer.network.streams, {
         protocol: FILE_PROTOCOL,
-        pace: new ByteRateLimit(null),
+        rateLimit: new ByteRateLimit(null),
         fileStatus: async ({ file }) => ({ ...state, servedFile: file === artefact ? given : null }),
-        mayHave: () => true,
-        onBreach: () => undefined,
+        mayDownload: () => true,
+        onProtocolViolation: () => undefined,
       })
       return peer.id
     },

@@ -316,7 +316,11 @@ describe('the download cache', () => {
       throw new Error('the USB stick was removed')
     }
 
-    const taken = content.take({ ...artefact, size: BYTES.length }, broken(), new AbortController().signal)
+    const taken = content.storeStream(
+      { ...artefact, size: BYTES.length },
+      broken(),
+      new AbortController().signal,
+    )
 
     await expect(taken).rejects.toThrow('cannot store file: the USB stick was removed')
     expect(readdirSync(directory)).toEqual(['boot'])
@@ -329,7 +333,7 @@ describe('the download cache', () => {
     onTestFinished(() => void process.off('unhandledRejection', unhandled))
     const pieces = Readable.from([Buffer.alloc(64 * MEBIBYTE), Buffer.alloc(1)])
 
-    const taken = content.take({ ...artefact, size: 1 }, pieces, new AbortController().signal)
+    const taken = content.storeStream({ ...artefact, size: 1 }, pieces, new AbortController().signal)
 
     await expect(taken).rejects.toThrow('cannot store file: not enough space')
     expect(unhandled).not.toHaveBeenCalled()

@@ -60,10 +60,10 @@ async function startSender(
   const idle = { wants: false, asks: false, follows: false, failed: false, wrong: null }
   await serveFiles(peer.network.streams, {
     protocol: FILE_PROTOCOL,
-    pace,
+    rateLimit: pace,
     fileStatus: async (request) => ({ ...idle, servedFile: await fileFor(request) }),
-    mayHave: () => true,
-    onBreach: () => undefined,
+    mayDownload: () => true,
+    onProtocolViolation: () => undefined,
   })
   return peer
 }

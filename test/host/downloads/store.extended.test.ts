@@ -12,13 +12,13 @@ const SUM = sha256(BYTES)
 
 /** Appends the missing bytes up to `end`, and returns the offset at which the download resumed. */
 async function fill(store: ContentStore, end = BYTES.length): Promise<number> {
-  const part = await store.partial(SUM)
+  const part = await store.openPartial(SUM)
   const resumedAt = part.bytes
   for (let at = resumedAt; at < end; at += 64 * 1024)
     await part.append(BYTES.subarray(at, Math.min(end, at + 64 * 1024)))
   if (end < BYTES.length) await part.close()
   else {
-    expect(part.sum()).toBe(SUM)
+    expect(part.checksum()).toBe(SUM)
     await store.complete(SUM, part)
   }
   return resumedAt
@@ -47,11 +47,11 @@ describe('a partial download', () => {
 
   it('is discarded if its checksum is wrong', async () => {
     const store = await ContentStore.open(root)
-    const part = await store.partial(SUM)
+    const part = await store.openPartial(SUM)
     await part.append(randomContent(100))
-    expect(part.sum()).not.toBe(SUM)
+    expect(part.checksum()).not.toBe(SUM)
     await part.discard()
-    expect(await store.names()).toEqual({ whole: [], partial: [] })
+    expect(await store.names()).toEqual({ openVerified: [], openPartial: [] })
   })
 })
 
@@ -59,8 +59,8 @@ describe('the local cache of downloaded files', () => {
   it('deletes a cached file whose content does not match its checksum', async () => {
     await writeFile(join(root, SUM), BYTES.subarray(1))
     const store = await ContentStore.open(root)
-    expect(await store.whole(SUM)).toBeNull()
-    expect(await store.names()).toEqual({ whole: [], partial: [] })
+    expect(await store.openVerified(SUM)).toBeNull()
+    expect(await store.names()).toEqual({ openVerified: [], openPartial: [] })
   })
 
   it('stores one copy of a file that is imported twice, and does not store a file with the wrong checksum', async () => {
@@ -73,13 +73,13 @@ describe('the local cache of downloaded files', () => {
     await copyFile(source, `${source}2`)
     await appendFile(`${source}2`, 'more')
     expect((await store.adopt(`${source}2`, SUM)).found).not.toBe(SUM)
-    expect(await store.names()).toEqual({ whole: [SUM], partial: [] })
-    expect(await store.collect(new Set())).toEqual([SUM])
+    expect(await store.names()).toEqual({ openVerified: [SUM], openPartial: [] })
+    expect(await store.collectGarbage(new Set())).toEqual([SUM])
   })
 
   it('rejects a file that would leave less than the minimum of free disk space', async () => {
     const store = await ContentStore.open(root)
-    await expect(store.needSpace(2 ** 50, 'an image')).rejects.toMatchObject({
+    await expect(store.assertFreeSpace(2 ** 50, 'an image')).rejects.toMatchObject({
       code: 'MUSTER_E_CONTENT_SPACE',
     })
   })

@@ -117,7 +117,7 @@ async function run(scenario: Scenario): Promise<object> {
       return api.hasTestPod() ? 0 : Number.POSITIVE_INFINITY
     },
   })
-  await serving.untilBaseline(signal)
+  await serving.waitForBaseline(signal)
   serving.stop()
 
   const saved = readFileSync(join(directory.path, 'serving-baseline.json'), 'utf8')

@@ -95,13 +95,13 @@ class RecordingHost implements CoreHost {
   applyFailoverSpec = (): void => undefined
   isKubeletUnreachable = async () => false
   applyServingSpec = (): void => undefined
-  shortApps = async () => ({ state: 'unknown', reason: 'no Kubernetes' }) as const
+  appsMissingReplicas = async () => ({ state: 'unknown', reason: 'no Kubernetes' }) as const
   applyGuardedCommandSpec = (): void => undefined
   watchGuardedCommand = (): void => undefined
-  keepSigns = (): void => undefined
+  saveHardwareIds = (): void => undefined
   saveDowntime = (): void => undefined
   saveReachedMembers = (): void => undefined
-  shun = (): void => undefined
+  blockPeers = (): void => undefined
   problems: CoreHost['problems'] = () => []
   readonly logged: string[] = []
   log = (_level: string, event: string): void => void this.logged.push(event)

@@ -84,7 +84,10 @@ export function directoryStore(
 
     const disk = unmountedDiskOf(realRoot, systemRoot)
     if (disk !== null) {
-      throw new VolumeError(`the disk at ${disk.point} is not mounted`, `mount the disk, or ${disk.removal}`)
+      throw new VolumeError(
+        `the disk at ${disk.point} is not mounted`,
+        `mount the disk, or ${disk.removalHint}`,
+      )
     }
 
     const repository = repositoryFor(key, claim)
@@ -134,7 +137,7 @@ export function bucketStore(options: S3Options): Store {
       endpoint,
       bucket,
       prefix,
-      isByHost,
+      isVirtualHosted: isByHost,
       isThere: exists,
     } = await destination.locate(`${pathOf(key, claim)}/config`)
     // With credentials in its environment, restic does not look for them at a cloud's metadata address.

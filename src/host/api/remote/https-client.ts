@@ -39,7 +39,7 @@ export interface ClusterAccess {
   isMember(id: NodeId): boolean
   /** Returns true if the member is a server, or if its role is unknown. */
   isServer(id: NodeId): boolean
-  reached(address: MemberAddress, id: NodeId): void
+  onReached(address: MemberAddress, id: NodeId): void
 }
 
 /** The TCP connect timeout, for addresses that drop packets without responding. */
@@ -240,7 +240,7 @@ async function connectToAnyMember(
 
   try {
     const reached = await Promise.any([...directAttempts, ...relayedAttempts])
-    cluster.reached(reached.address, reached.id)
+    cluster.onReached(reached.address, reached.id)
     return reached
   } catch (error) {
     signal.throwIfAborted()
@@ -265,7 +265,8 @@ async function connectWithRetry(
     try {
       return await connectTls(cluster, await cluster.credentials, address, criteria, cancelSignal)
     } catch (error) {
-      if (attemptsLeft <= 1 || !(error instanceof AddressError && error.who === 'another')) throw error
+      if (attemptsLeft <= 1 || !(error instanceof AddressError && error.unexpectedPeer === 'another'))
+        throw error
     }
   }
 }
@@ -292,7 +293,7 @@ async function connectTls(
       ...(relayedSocket ? { socket: relayedSocket } : { host, port, ...BY_NAME }),
     })
 
-    const fail = (reason: string, who: AddressError['who'] = null): void => {
+    const fail = (reason: string, who: AddressError['unexpectedPeer'] = null): void => {
       cancelSignal.removeEventListener('abort', onAbort)
       socket.destroy()
       reject(new AddressError(address, reason, who))
@@ -345,14 +346,14 @@ async function connectTls(
 class AddressError extends Error {
   readonly address: string
   readonly isRelayed: boolean
-  readonly who: 'stranger' | 'another' | null
+  readonly unexpectedPeer: 'stranger' | 'another' | null
 
-  constructor(address: MemberAddress, reason: string, who: AddressError['who'] = null) {
+  constructor(address: MemberAddress, reason: string, who: AddressError['unexpectedPeer'] = null) {
     super(`${memberAddressText(address)} ${reason}`)
     this.name = 'AddressError'
     this.address = memberAddressText(address)
     this.isRelayed = address.relayTo !== undefined
-    this.who = who
+    this.unexpectedPeer = who
   }
 }
 
@@ -371,7 +372,9 @@ function unreachableError(
   const errorMessages = errors
     .filter((error) => !(error instanceof RelayError && error.answer))
     .map(errorText)
-  const isStranger = errors.some((error) => error instanceof AddressError && error.who === 'stranger')
+  const isStranger = errors.some(
+    (error) => error instanceof AddressError && error.unexpectedPeer === 'stranger',
+  )
   if (isStranger) {
     return new DaemonApiError(
       'MUSTER_E_STRANGER',
@@ -381,7 +384,8 @@ function unreachableError(
   }
 
   const sharedAddressError = errors.find(
-    (error) => error instanceof AddressError && error.who === 'another' && error.address === bound?.address,
+    (error) =>
+      error instanceof AddressError && error.unexpectedPeer === 'another' && error.address === bound?.address,
   )
   if (sharedAddressError !== undefined) {
     return new NoDaemonError(

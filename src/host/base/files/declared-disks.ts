@@ -10,7 +10,7 @@ import { readTextOrNull } from './read.ts'
 export interface KnownDisk {
   readonly point: string
   /** How an operator makes muster forget the disk. */
-  readonly removal: string
+  readonly removalHint: string
 }
 
 const readTextOrEmpty = (path: string): string => readTextOrNull(path) ?? ''
@@ -31,7 +31,7 @@ export function noexecMountOf(path: string, root = '/'): Explanation | null {
 export function declaredDisks(root: string): KnownDisk[] {
   const fstabDisks = fstabMountPoints(readTextOrEmpty(join(root, 'etc/fstab'))).map((point) => ({
     point,
-    removal: 'delete its line from /etc/fstab',
+    removalHint: 'delete its line from /etc/fstab',
   }))
   const mountUnitDisks = globSync(join(root, 'etc/systemd/system/*.{wants,requires}/*.mount')).map(
     (unit) => ({

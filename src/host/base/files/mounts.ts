@@ -12,7 +12,7 @@ export interface Mount {
   readonly isReadOnly: boolean
   readonly isNoexec: boolean
   /** The upper directory of an overlay file system, or null for other mounts. */
-  readonly upper: string | null
+  readonly upperDirectory: string | null
 }
 
 export const isWithin = (path: string, directory: string): boolean =>
@@ -72,7 +72,7 @@ export const parseMountInfo = (text: string): Mount[] =>
         root: decodeOctalEscapes(root),
         isReadOnly: [options, superOptions].some((optionList) => optionList.split(',').includes('ro')),
         isNoexec: options.split(',').includes('noexec'),
-        upper: upper === null ? null : decodeOctalEscapes(upper),
+        upperDirectory: upper === null ? null : decodeOctalEscapes(upper),
       },
     ]
   })

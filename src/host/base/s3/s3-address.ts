@@ -8,7 +8,7 @@ export interface BucketAddress {
   /** The object key prefix. It is empty or ends with a slash. */
   readonly prefix: string
   /** Whether the bucket is addressed in virtual-hosted style (BUCKET.HOST) instead of by path. */
-  readonly isByHost: boolean
+  readonly isVirtualHosted: boolean
 }
 
 /** Matches AWS S3 host names such as `s3.eu-central-1.amazonaws.com`, with an optional bucket in front. */
@@ -38,7 +38,7 @@ export function possibleBuckets(address: string): BucketAddress[] {
     endpoint: `${protocol}//${host}${port === '' ? '' : `:${port}`}`,
     bucket,
     prefix: prefixSegments.map((segment) => `${segment}/`).join(''),
-    isByHost,
+    isVirtualHosted: isByHost,
   })
 
   const awsMatch = AWS_HOST.exec(hostname)?.groups
@@ -59,7 +59,7 @@ export function possibleBuckets(address: string): BucketAddress[] {
   if (bucket === undefined) return domain.length > 2 ? bucketInHost : []
 
   const pathStyle = buildAddress(hostname, bucket, prefixSegments, false)
-  const virtualHosted = !isPathOnly && DNS_LABEL.test(bucket) ? [{ ...pathStyle, isByHost: true }] : []
+  const virtualHosted = !isPathOnly && DNS_LABEL.test(bucket) ? [{ ...pathStyle, isVirtualHosted: true }] : []
   return [pathStyle, ...virtualHosted, ...bucketInHost]
 }
 

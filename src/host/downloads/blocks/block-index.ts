@@ -19,7 +19,7 @@ const BLOCKS_PER_FILE_MAX = 2 ** 28
  * Consecutive blocks of an OS image download that already exist in a local file, and can be copied in a single read.
  */
 interface BlockRun {
-  readonly first: number
+  readonly firstBlock: number
   readonly location: number
   count: number
 }
@@ -69,13 +69,15 @@ export class BlockIndex {
       const location = this.#locations[this.#findBucket(idAt(firstBlock).readUInt32BE())] ?? 0
       const run = runs.at(-1)
       const continuesRun =
-        run !== undefined && firstBlock - run.first === run.count && location - run.location === run.count
+        run !== undefined &&
+        firstBlock - run.firstBlock === run.count &&
+        location - run.location === run.count
       if (continuesRun && run.count < STEP_BLOCKS) run.count += 1
-      else if (location !== 0) runs.push({ first: firstBlock, location, count: 1 })
+      else if (location !== 0) runs.push({ firstBlock, location, count: 1 })
     }
 
     await this.#forEachFile(async (file, baseLocation) => {
-      for (const { first: firstBlock, location, count } of runs) {
+      for (const { firstBlock, location, count } of runs) {
         if (location < baseLocation || location >= baseLocation + BLOCKS_PER_FILE_MAX) continue
         const part = bytes.subarray(firstBlock * BLOCK_BYTES, (firstBlock + count) * BLOCK_BYTES)
         await file.read(part, 0, part.length, (location - baseLocation) * BLOCK_BYTES)

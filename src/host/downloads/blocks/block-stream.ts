@@ -42,7 +42,7 @@ export async function* fromBlocks(
   let chunk: PieceWithGaps | null = null
   for await (const compressed of decode(data, { maxDataLength: 2 * BATCH_BYTES })) {
     const bytes = await promisify(zstdDecompress)(compressed.subarray(), { maxOutputLength: BATCH_BYTES })
-    if (chunk === null || chunk.isWhole) {
+    if (chunk === null || chunk.isComplete) {
       const length = bytes.readUInt32BE()
       chunk = length > PIECE_BYTES ? null : await index.assembleChunk(bytes.subarray(LENGTH_BYTES), length)
       if (chunk === null) throw new ProtocolViolation('the peer sent the wrong number of block IDs')
@@ -51,6 +51,6 @@ export async function* fromBlocks(
       throw new ProtocolViolation('the peer sent blocks that were not requested')
     }
 
-    yield* chunk.take()
+    yield* chunk.takeReadyBytes()
   }
 }

@@ -61,7 +61,7 @@ export class PieceWithGaps {
     for (const i of gaps) this.missingBitmap[i >> 3] = (this.missingBitmap[i >> 3] ?? 0) | (1 << (i & 7))
   }
 
-  get isWhole(): boolean {
+  get isComplete(): boolean {
     return this.#gaps.length === 0
   }
 
@@ -78,7 +78,7 @@ export class PieceWithGaps {
   }
 
   /** Yields this OS image chunk's data from where the last call stopped, up to the first block not yet downloaded. */
-  *take(): Generator<Buffer> {
+  *takeReadyBytes(): Generator<Buffer> {
     const end = Math.min(this.#bytes.length, (this.#gaps[0] ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES)
     while (this.#yieldedBytes < end) {
       const slice = this.#bytes.subarray(

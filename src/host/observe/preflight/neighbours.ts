@@ -10,12 +10,12 @@ export const FORGET_MS = 30_000
 
 interface Neighbour {
   report: NeighbourReport
-  aheadMs: number
+  clockAheadMs: number
   /**
    * The monotonic time since which this peer's clock has differed too much from ours, or null. It is used to report
    * only lasting skew, because clocks are often wrong just after a boot.
    */
-  apartSince: number | null
+  skewedSince: number | null
   lastSeenAt: number
 }
 
@@ -24,14 +24,14 @@ export class Neighbours {
   /** The times of the first and the latest failed probe, for each peer and network path. */
   readonly #failures = new Map<string, { readonly since: number; readonly at: number }>()
 
-  hear(peer: string, report: NeighbourReport, wallMs: number, now: number): void {
+  recordReport(peer: string, report: NeighbourReport, wallMs: number, now: number): void {
     const aheadMs = report.now - wallMs
     const isSkewed = Math.abs(aheadMs) > CLOCK_SKEW_MAX_MS
-    const skewedSince = isSkewed ? (this.#neighbours.get(peer)?.apartSince ?? now) : null
-    this.#neighbours.set(peer, { report, aheadMs, apartSince: skewedSince, lastSeenAt: now })
+    const skewedSince = isSkewed ? (this.#neighbours.get(peer)?.skewedSince ?? now) : null
+    this.#neighbours.set(peer, { report, clockAheadMs: aheadMs, skewedSince, lastSeenAt: now })
   }
 
-  tried(peer: string, path: NeighbourPath, hasArrived: boolean, now: number): void {
+  recordProbe(peer: string, path: NeighbourPath, hasArrived: boolean, now: number): void {
     const key = `${peer} ${path}`
     const failure = this.#failures.get(key)
     const isOngoing = failure !== undefined && now - failure.at <= FORGET_MS
@@ -47,19 +47,19 @@ export class Neighbours {
   }
 
   /** Clears a peer's probe failures after it reconnected or this machine's IP addresses changed. */
-  changed(peer: string): void {
+  resetPeer(peer: string): void {
     for (const path of NEIGHBOUR_PATHS) this.#failures.delete(`${peer} ${path}`)
     const neighbour = this.#neighbours.get(peer)
     if (neighbour !== undefined)
       this.#neighbours.set(peer, { ...neighbour, report: { ...neighbour.report, lost: [] } })
   }
 
-  isDoubted(peer: string): boolean {
-    const isSkewed = (this.#neighbours.get(peer)?.apartSince ?? null) !== null
+  hasSuspectedProblem(peer: string): boolean {
+    const isSkewed = (this.#neighbours.get(peer)?.skewedSince ?? null) !== null
     return isSkewed || NEIGHBOUR_PATHS.some((path) => this.#failures.has(`${peer} ${path}`))
   }
 
-  lostTo(peer: string, now: number): NeighbourPath[] {
+  failingPaths(peer: string, now: number): NeighbourPath[] {
     return NEIGHBOUR_PATHS.filter((path) => {
       const failure = this.#failures.get(`${peer} ${path}`)
       return (
@@ -89,7 +89,7 @@ export class Neighbours {
       const hint = (location: string): string =>
         `allow this traffic ${location}: with ufw \`ufw ${ufwRules[path]}\`; \`muster doctor\` there prints all commands for ufw or firewalld, including those for the pod range`
 
-      const unreachedNames = namesWhere((peer) => this.lostTo(peer, now).includes(path))
+      const unreachedNames = namesWhere((peer) => this.failingPaths(peer, now).includes(path))
       if (unreachedNames.length > 0) {
         problems.push({
           code: path === 'udp' ? 'firewall.udp' : 'firewall.mesh',
@@ -112,7 +112,7 @@ export class Neighbours {
       }
     }
 
-    for (const [, { report, aheadMs, apartSince: skewedSince, lastSeenAt }] of sortedNeighbours) {
+    for (const [, { report, clockAheadMs: aheadMs, skewedSince, lastSeenAt }] of sortedNeighbours) {
       if (skewedSince !== null && lastSeenAt - skewedSince >= REPORT_AFTER_MS) {
         problems.push({
           code: `clock.differs.${report.name}`,

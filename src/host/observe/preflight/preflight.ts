@@ -54,9 +54,9 @@ const POSSIBLE_OVERLAP = 'perhaps.range-overlap'
 
 export interface PreflightOptions {
   /** The configuration of the cluster that this machine is about to form or join. */
-  readonly prospect: PreflightConfig
+  readonly config: PreflightConfig
   /** The result of the checks at startup. */
-  readonly first: PreflightResult
+  readonly initialResult: PreflightResult
   readonly status: () => StatusDocument
   readonly planned: () => ClusterSettings | null
   readonly memberAddresses: () => readonly string[]
@@ -124,8 +124,8 @@ class LocalChecks {
 
   constructor(options: PreflightOptions) {
     this.#options = options
-    this.#checkedRoutes = options.first.routes
-    this.#setProblems(options.first.problems)
+    this.#checkedRoutes = options.initialResult.routes
+    this.#setProblems(options.initialResult.problems)
   }
 
   problems(): HostProblem[] {
@@ -142,7 +142,7 @@ class LocalChecks {
   }
 
   async rerun(): Promise<void> {
-    const result = this.#isFormed() ? null : await runChecks(this.#options.prospect)
+    const result = this.#isFormed() ? null : await runChecks(this.#options.config)
     this.#checkedRoutes = result?.routes ?? this.#checkedRoutes
     this.#setProblems(result?.problems ?? [])
     this.#reportProblems()
@@ -150,7 +150,7 @@ class LocalChecks {
 
   /** Rechecks the IP ranges if the routes or name servers changed, as after a late DHCP lease. */
   async checkNewRoutes(): Promise<void> {
-    const { prospect: config, planned, memberAddresses, routes = networkFingerprint } = this.#options
+    const { config, planned, memberAddresses, routes = networkFingerprint } = this.#options
     const currentRoutes = routes()
     if (currentRoutes === this.#checkedRoutes) return
     this.#checkedRoutes = currentRoutes
@@ -204,17 +204,17 @@ class PeerChecks {
   constructor(options: PreflightOptions, localChecks: LocalChecks) {
     this.#options = options
     this.#localChecks = localChecks
-    this.#hasMesh = options.prospect.cluster.vpnMode !== 'none'
-    this.#localAddresses = stableAddresses(options.prospect.interfaceName)
+    this.#hasMesh = options.config.cluster.vpnMode !== 'none'
+    this.#localAddresses = stableAddresses(options.config.interfaceName)
   }
 
   problems(): HostProblem[] {
-    const { meshPort, interfaceName } = this.#options.prospect
+    const { meshPort, interfaceName } = this.#options.config
     return this.#neighbours.problems(performance.now(), meshPort, interfaceName)
   }
 
   onConnected(peer: NodeId, multiaddrs: readonly string[]): void {
-    this.#neighbours.changed(peer)
+    this.#neighbours.resetPeer(peer)
     const address = multiaddrs
       .map((text) => /^\/ip[46]\/([^/]+)/.exec(text)?.[1])
       .find((ip) => ip !== undefined)
@@ -255,9 +255,9 @@ class PeerChecks {
     const connectedPeers = new Set(peers)
     this.#neighbours.retainOnly(connectedPeers)
 
-    const currentAddresses = stableAddresses(this.#options.prospect.interfaceName)
+    const currentAddresses = stableAddresses(this.#options.config.interfaceName)
     if (currentAddresses !== this.#localAddresses) {
-      for (const peer of peers) this.#neighbours.changed(peer)
+      for (const peer of peers) this.#neighbours.resetPeer(peer)
     }
     this.#localAddresses = currentAddresses
 
@@ -268,7 +268,9 @@ class PeerChecks {
 
   #selectPeers(peers: readonly NodeId[]): NodeId[] {
     // Keep probing peers with known problems, to notice when an operator has fixed them.
-    const suspects = peers.filter((peer) => this.#neighbours.isDoubted(peer)).slice(0, PEERS_PER_ROUND_MAX)
+    const suspects = peers
+      .filter((peer) => this.#neighbours.hasSuspectedProblem(peer))
+      .slice(0, PEERS_PER_ROUND_MAX)
 
     // A machine without a datastore is ready before any traffic has crossed the mesh.
     const { self, nodes } = this.#options.status()
@@ -311,19 +313,19 @@ class PeerChecks {
     return {
       name: self.name,
       now: Date.now(),
-      idlePort: cluster.id === null && this.#hasMesh ? this.#options.prospect.meshPort : null,
-      lost: this.#neighbours.lostTo(peer, performance.now()),
+      idlePort: cluster.id === null && this.#hasMesh ? this.#options.config.meshPort : null,
+      lost: this.#neighbours.failingPaths(peer, performance.now()),
       problems: problems.slice(0, REPORTED_PROBLEMS_MAX),
     }
   }
 
   #recordReport(peer: NodeId, report: NeighbourReport): void {
-    this.#neighbours.hear(peer, report, Date.now(), performance.now())
+    this.#neighbours.recordReport(peer, report, Date.now(), performance.now())
   }
 
   async #probePaths(peer: NodeId, { idlePort }: NeighbourReport): Promise<void> {
     const recordProbe = (path: NeighbourPath, hasArrived: boolean): void =>
-      this.#neighbours.tried(peer, path, hasArrived, performance.now())
+      this.#neighbours.recordProbe(peer, path, hasArrived, performance.now())
 
     // The firewall probe expects "port unreachable" from the peer's WireGuard port, so it works only while that port is
     // unbound. Probe only peers on the LAN, because a NAT router would drop the probe just as a firewall does.

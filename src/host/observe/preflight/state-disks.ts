@@ -48,7 +48,7 @@ const recordedMountPoints = (file: string): string[] => readTextOrNull(file)?.ma
 const knownDisks = (config: DiskConfig, root: string): KnownDisk[] => [
   ...declaredDisks(root),
   ...recordFiles(config).flatMap((file) =>
-    recordedMountPoints(file).map((point) => ({ point, removal: `run \`rm ${shellWord(file)}\`` })),
+    recordedMountPoints(file).map((point) => ({ point, removalHint: `run \`rm ${shellWord(file)}\`` })),
   ),
 ]
 
@@ -73,7 +73,7 @@ export function missingDiskProblem(config: DiskConfig, root = '/'): HostProblem 
       code: 'state.not-mounted',
       severity: 'error',
       message: `the disk at ${disk.point} is not mounted, and muster needs it for ${path}`,
-      hint: `mount the disk, and run \`systemctl start muster\`. If you removed the disk on purpose, ${disk.removal}`,
+      hint: `mount the disk, and run \`systemctl start muster\`. If you removed the disk on purpose, ${disk.removalHint}`,
     }
   }
   return null

@@ -65,7 +65,7 @@ export async function* offlineSupportFiles(
     ],
     settings: () => settings,
     journal,
-    censor: new Redactor(secrets),
+    redactor: new Redactor(secrets),
   }
   yield* supportFiles(sources, signal)
 }

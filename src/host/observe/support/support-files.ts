@@ -30,14 +30,14 @@ export interface SupportFilesOptions {
   readonly checks: () => Promise<readonly CheckResult[]>
   readonly settings: () => Readonly<Record<string, string>>
   readonly journal: Pick<Journal, 'read'>
-  readonly censor: Redactor
+  readonly redactor: Redactor
 }
 
 export async function* supportFiles(
   sources: SupportFilesOptions,
   signal: AbortSignal,
 ): AsyncGenerator<SupportFilePiece> {
-  const { censor: redactor, journal, status } = sources
+  const { redactor, journal, status } = sources
   const toRedactedJson = (value: unknown): string => `${JSON.stringify(redactor.redactAll(value), null, 2)}\n`
 
   yield* splitIntoChunks('versions.json', toRedactedJson(versionsOf(sources)))

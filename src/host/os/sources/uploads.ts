@@ -123,7 +123,7 @@ export class Uploads {
         // The client sent only the blocks that the daemon had asked for, but the daemon has lost that list, as after a
         // restart. Return the unchanged upload size, which makes the client start this chunk again.
         if (comparedChunk?.offset !== offset) return part.bytes
-        if (!comparedChunk.piece.fill(chunk) || !comparedChunk.piece.isWhole) {
+        if (!comparedChunk.piece.fill(chunk) || !comparedChunk.piece.isComplete) {
           throw uploadError('the uploaded blocks are not the blocks that the machine requested')
         }
         return await this.#append(upload, part, comparedChunk.piece)
@@ -158,7 +158,7 @@ export class Uploads {
       }
 
       this.#comparedChunks.set(sha256, { offset, piece: chunk, index })
-      const bytes = chunk.isWhole ? await this.#append(upload, part, chunk) : offset
+      const bytes = chunk.isComplete ? await this.#append(upload, part, chunk) : offset
       return { bytes, lacks: chunk.missingBitmap.toString('base64') }
     })
   }
@@ -216,13 +216,13 @@ export class Uploads {
     if (openFile?.hasSyncFailed === false) return openFile
 
     await openFile?.close()
-    const part = await this.#partialStore.partial(sha256)
+    const part = await this.#partialStore.openPartial(sha256)
     this.#openFiles.set(sha256, part)
     return part
   }
 
   async #append(upload: Upload, part: PartialFile, chunk: PieceWithGaps): Promise<number> {
-    for (const bytes of chunk.take()) await part.append(bytes)
+    for (const bytes of chunk.takeReadyBytes()) await part.append(bytes)
     return await this.#finishIfComplete(upload, part)
   }
 
@@ -232,7 +232,7 @@ export class Uploads {
 
     this.#openFiles.delete(sha256)
     this.#comparedChunks.delete(sha256)
-    if (part.bytes === size && part.sum() === sha256) {
+    if (part.bytes === size && part.checksum() === sha256) {
       await this.#options.content.adoptPart(part)
       return size
     }
@@ -240,7 +240,7 @@ export class Uploads {
     await part.discard()
     throw new ContentError(
       'MUSTER_E_CONTENT_CHECKSUM',
-      `the file arrived with the SHA-256 ${part.sum()}, but ${sha256} is expected`,
+      `the file arrived with the SHA-256 ${part.checksum()}, but ${sha256} is expected`,
       'the file changed during the upload, or was corrupted on disk: run the command again',
     )
   }
@@ -270,7 +270,7 @@ export class Uploads {
       await part.close()
     }
 
-    await this.#partialStore.collect(keptChecksums)
+    await this.#partialStore.collectGarbage(keptChecksums)
     await this.#options.keep([...keptChecksums])
 
     const text = JSON.stringify(uploads)

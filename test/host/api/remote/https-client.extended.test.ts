@@ -44,7 +44,7 @@ const clientFor = (addresses: readonly MemberAddress[], access: Partial<ClusterA
       credentials: Promise.resolve(credentials),
       isMember: () => true,
       isServer: () => true,
-      reached: () => undefined,
+      onReached: () => undefined,
       ...access,
     }),
   )

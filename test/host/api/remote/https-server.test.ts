@@ -97,7 +97,7 @@ describe('the remote API server', () => {
       credentials: Promise.resolve(me.credentials),
       isMember: (id) => id === member.id,
       isServer: () => true,
-      reached: () => undefined,
+      onReached: () => undefined,
     })
     // Use the apps route, because its request timeout is minutes long, unlike that of `status`.
     expect(await clientOver(transport).routes(APP_ROUTES).apps({})).toEqual([])

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { possibleBuckets, regionIn } from '../../../../src/host/base/s3/s3-address.ts'
 
 const interpretations = (address: string): string[] =>
-  possibleBuckets(address).map(({ endpoint, bucket, prefix, isByHost }) =>
+  possibleBuckets(address).map(({ endpoint, bucket, prefix, isVirtualHosted: isByHost }) =>
     [isByHost ? 'host' : 'path', endpoint, bucket, prefix].join(' '),
   )
 

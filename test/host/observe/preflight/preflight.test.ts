@@ -30,7 +30,7 @@ function lateMachine(podRange: string, meshRange: string | null = null) {
     },
   }
   const preflight = startPreflight({
-    prospect: {
+    config: {
       cluster,
       etcd: [],
       k3s: { dataDirectory: null },
@@ -41,7 +41,7 @@ function lateMachine(podRange: string, meshRange: string | null = null) {
       mayServe: true,
       root: '/nowhere',
     },
-    first: { problems: [], routes },
+    initialResult: { problems: [], routes },
     status: () => {
       throw new Error('nobody asks')
     },

@@ -36,8 +36,8 @@ async function twoPeers() {
 
 function start(options: Partial<PreflightOptions> = {}) {
   const preflight = startPreflight({
-    prospect: PROSPECT,
-    first: { problems: [], routes: '' },
+    config: PROSPECT,
+    initialResult: { problems: [], routes: '' },
     status: formingStatus,
     planned: () => null,
     memberAddresses: () => [],
@@ -60,7 +60,11 @@ it('a failed preflight check is repeated, and stops delaying the bootstrap once 
 
   useFakeClock()
   const reported: (readonly string[])[] = []
-  const preflight = start({ prospect, first, onProblems: (codes) => reported.push(codes) })
+  const preflight = start({
+    config: prospect,
+    initialResult: first,
+    onProblems: (codes) => reported.push(codes),
+  })
   await preflight.join({ streams: own.network.streams, connected: () => [] })
   await eventually(() => expect(reported.at(-1)).toContain('mesh.port-taken'))
 
