@@ -64,7 +64,7 @@ const network: Network = await startNetwork({
   remembered: [],
   mdns: true,
   dht: true,
-  isInside: () => false,
+  isClusterInternal: () => false,
   // The malicious peer does not validate the DHT records that it serves.
   rules: { validate: () => null, newest: () => 0 },
   onMessage: (from, bytes) => {

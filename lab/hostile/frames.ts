@@ -34,7 +34,7 @@ async function attack(peer: string, psk: Uint8Array, bytes: Uint8Array): Promise
       isDenied: () => false,
     },
     listen: [],
-    isInside: () => false,
+    isClusterInternal: () => false,
     store: new DhtStore(),
     rules: null,
     multicast: null,

@@ -15,7 +15,7 @@ const mesh = startMesh({
   interfaceName: 'muster0',
   listenPort: 51_871,
   privateKey: keysOf(own).privateKey,
-  isInside: () => false,
+  isClusterInternal: () => false,
   services: () => [],
   podsBypassMesh: () => false,
   onObservedState: (facts) => console.log(JSON.stringify(facts)),

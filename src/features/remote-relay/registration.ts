@@ -93,7 +93,7 @@ export class Registration {
 
   #announcement(): Announcement {
     const { self, token } = this.#context
-    const { psk, former = [] } = token.keys()
+    const { psk, formerKeys: former = [] } = token.keys()
     const sites = new Map([psk, ...former.map((key) => key.psk)].map((key) => [siteIdOf(key), key]))
     return {
       keys: this.#authorizedKeys(),
@@ -164,7 +164,7 @@ export class Registration {
 
   /** Returns the keys and token that this server announces, so that changes can be detected without signing. */
   #announcedState() {
-    return { keys: this.#authorizedKeys(), token: this.#context.token.known() }
+    return { keys: this.#authorizedKeys(), token: this.#context.token.newestKnown() }
   }
 
   /**

@@ -122,7 +122,7 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
   const { bugs, config, identity, log, network, report, redactor, token } = context
   const { stateDirectory } = config
   const { mesh, names, sharedAddress, distribution, slots, commandWatch, guardedCommandRunner } = parts
-  const { send, dial, publish, lookup, shun } = network
+  const { send, dial, publish, lookup, setRevoked: shun } = network
 
   const readProblemsSafely = (problems: CoreHost['problems']) =>
     guarded(bugs.note, 'status.problems.machine', problems, [])

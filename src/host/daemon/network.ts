@@ -26,7 +26,7 @@ export async function openNetwork(
     listen: config.listen,
     meshPort: config.meshPort,
     remembered: readRememberedPeers(config.stateDirectory),
-    isInside,
+    isClusterInternal: isInside,
     rules: {
       validate: (key, value) => leaderRecordError(crypto, driver.generationRoot(), key, value),
       newest: newestLeaderRecord,
@@ -34,8 +34,8 @@ export async function openNetwork(
     isMember: driver.isMember,
     members: () => driver.members().length,
     knownWhileForming: driver.knownWhileForming,
-    isWhole: () => driver.members().length > 0 && driver.members().every(({ alive }) => alive),
-    isOutside: observedAddress.isAt,
+    areAllConnected: () => driver.members().length > 0 && driver.members().every(({ alive }) => alive),
+    isSitePublicIp: observedAddress.hasPublicIp,
     leader: () => driver.status().cluster.leader,
     pathTo: (peer) => mesh.observedState().peers.find(({ id }) => id === peer) ?? null,
     onMessage: driver.receive,
@@ -44,15 +44,15 @@ export async function openNetwork(
       driver.handle({ kind: 'connected', peer })
     },
     onDisconnected: (peer) => driver.handle({ kind: 'disconnected', peer }),
-    onDistances: (peers) => driver.handle({ kind: 'latencies', peers }),
+    onFarPeers: (peers) => driver.handle({ kind: 'latencies', peers }),
     onCloneDetected: (address) => driver.handle({ kind: 'clone', address }),
-    onAddresses: observedAddress.moved,
+    onAddresses: observedAddress.setLocalAddresses,
   })
   cleanup.defer(network.stop)
   context.problemSources.push(network.problems)
   await context.network.open(network)
 
-  const peersFile = keepPeersFile(config.stateDirectory, network.known)
+  const peersFile = keepPeersFile(config.stateDirectory, network.knownPeers)
   cleanup.defer(peersFile.stop)
 
   const rendezvous = await startRendezvousIfConfigured({
@@ -61,7 +61,7 @@ export async function openNetwork(
     outbound: originOptionsOf(config).env,
     privateKey,
     tokens: () => token.all(),
-    isInside,
+    isClusterInternal: isInside,
     network,
     status: driver.status,
     mesh,

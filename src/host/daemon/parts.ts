@@ -78,7 +78,7 @@ export function startMeshParts({
     listenPort: config.meshPort,
     listenIps: config.listen.flatMap((text) => ipOf(parseAddress(text)) ?? []),
     privateKey: identity.wireguard.privateKey.reveal(),
-    isInside,
+    isClusterInternal: isInside,
     services: () => clusterCidrs(core.settings())['service-cidr'],
     podsBypassMesh: () => core.settings().distribution === 'k0s',
     onObservedState: (observed) => core.report({ kind: 'mesh', facts: redactor.observedState(observed) }),
@@ -179,7 +179,8 @@ export function startDatastore(context: DaemonContext, { content }: FileParts): 
       },
       memberAddresses: () => core.driver.advertisedAddresses(context.identity.id),
       skewContext: () => core.driver.skewContext(),
-      isAway: () => network.now !== null && remoteServers.allServersRemote(network.now, core.driver.status()),
+      isAway: () =>
+        network.current !== null && remoteServers.allServersRemote(network.current, core.driver.status()),
       backUp: async (rollout) => {
         for (const feature of context.features) await feature.beforeRollout?.(rollout)
       },

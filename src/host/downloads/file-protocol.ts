@@ -69,7 +69,7 @@ export const receiverMessageSchema = z.union([
 const MESSAGE_BYTES_MAX = 1_024
 
 export const FILE_REQUEST = {
-  codec: cborCodec({ frameBytesMax: SLICE_BYTES, waitingBytesMax: RECEIVE_BUFFER_BYTES_MAX }),
+  codec: cborCodec({ frameBytesMax: SLICE_BYTES, bufferedBytesMax: RECEIVE_BUFFER_BYTES_MAX }),
   request: questionSchema,
   response: answerSchema,
   streamsMax: STREAMS_MAX,

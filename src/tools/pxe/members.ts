@@ -74,7 +74,7 @@ export async function followMembers(token: Token, options: MemberCallbacks): Pro
     remembered: [],
     mdns: true,
     dht: false,
-    isInside: () => false,
+    isClusterInternal: () => false,
     isMember: () => true,
     rules: { validate: () => null, newest: () => 0 },
     onMessage: (from, bytes) => {

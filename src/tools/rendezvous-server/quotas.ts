@@ -88,7 +88,7 @@ export class RelayQuota implements RelayShare {
     this.#budgets = budgets
   }
 
-  passed(bytes: number): boolean {
+  chargeData(bytes: number): boolean {
     const now = performance.now()
     this.passedAt = now
     return this.#guaranteedBudget.take(bytes, now) || this.#spendAndGetDelayMs(bytes, now) === 0
@@ -98,7 +98,7 @@ export class RelayQuota implements RelayShare {
     await sleep(this.#spendAndGetDelayMs(0, performance.now()))
   }
 
-  mayPass(bytes: number): boolean {
+  mayForward(bytes: number): boolean {
     const now = performance.now()
     this.passedAt = now
     if (this.#guaranteedBudget.take(bytes, now)) return true

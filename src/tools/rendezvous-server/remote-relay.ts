@@ -289,7 +289,7 @@ async function relaySockets(sockets: readonly [Socket, Socket], quota: RelayQuot
   const throttle = (): Transform =>
     new Transform({
       transform(chunk: Buffer, _, done) {
-        if (quota.passed(chunk.length)) done(null, chunk)
+        if (quota.chargeData(chunk.length)) done(null, chunk)
         else void quota.waitForBudget().then(() => done(null, chunk))
       },
     })

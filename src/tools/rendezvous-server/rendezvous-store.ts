@@ -26,7 +26,7 @@ export class RendezvousStore extends BoundedStore {
   readonly #providers = new BoundedKeys(ENTRIES_MAX)
   readonly #peers = new BoundedKeys(ENTRIES_MAX)
 
-  protected override takes(keyText: string, value: Uint8Array): boolean {
+  protected override accepts(keyText: string, value: Uint8Array): boolean {
     return (
       !keyText.startsWith(RECORD_KEY_PREFIX) &&
       !(keyText.startsWith(PEER_KEY_PREFIX) && value.length > PEER_BYTES_MAX)
@@ -42,7 +42,7 @@ export class RendezvousStore extends BoundedStore {
     if (!prefix.startsWith(PROVIDER_KEY_PREFIX)) return yield* super._all(query)
 
     const keysWithKnownPeer = this.#providers
-      .below(`${prefix}/`)
+      .withPrefix(`${prefix}/`)
       .filter((key) => this.#peers.has(peerKeyOf(key)))
     for (const key of keysWithKnownPeer.slice(-ANSWERS_MAX)) yield { key, value: await super.get(key) }
   }

@@ -84,8 +84,8 @@ async function serveUdpRelay(
   groups: RelayGroups,
 ): Promise<() => void> {
   const udpRelay = new UdpRelay({
-    allowance: { share: (pair) => groups.quotaOf(pair) },
-    perOwner: RELAYED_MAX,
+    budget: { share: (pair) => groups.quotaOf(pair) },
+    clientsPerOwnerMax: RELAYED_MAX,
     isBlocked: (key) => !groups.hasMember(key),
     count: () => undefined,
   })
@@ -100,7 +100,7 @@ async function serveUdpRelay(
     await issueTicket(stream, await sockets.renew(), (seat) => {
       const from = groups.memberOf(connection)
       if (from === undefined) return null
-      return udpRelay.issue(memberKey(from), memberKey({ table: from.table, seat }), performance.now())
+      return udpRelay.issueTicket(memberKey(from), memberKey({ table: from.table, seat }), performance.now())
     })
   }
 
@@ -210,7 +210,7 @@ class RelayGroups {
         to: to.connection,
         from: from.seat,
         share: quota,
-        ended: () => {
+        onEnded: () => {
           this.#relayedStreams.delete(stream)
           quotas.release(quota)
         },

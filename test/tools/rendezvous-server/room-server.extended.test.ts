@@ -54,7 +54,7 @@ it('two machines connect through a rendezvous even if one of its two configured 
   const good = addressOf(await harness.open())
   const dead = good.replace(/tcp\/\d+/, `tcp/${await freePort()}`)
   expect(await testRendezvous([dead, good], PROTOCOL)).toMatchObject(
-    [dead, good].map((address) => ({ address, failure: null, relays: true })),
+    [dead, good].map((address) => ({ address, failure: null, canRelay: true })),
   )
   const token = newToken()
   const [a, b] = [await startUnreachable(token, [dead, good]), await startUnreachable(token, [good, dead])]
@@ -172,9 +172,9 @@ it('one cluster on a rendezvous cannot use up the relay capacity of other cluste
     greedy.acquire(['greedy', '192.0.2.1'], now),
     greedy.acquire(['greedy', '192.0.2.3'], now),
   ]
-  for (let i = 0; i < 200; i++) first.passed(64 * 1024)
-  expect(second.passed(1024 * 1024)).toBe(false)
-  expect(own.passed(64 * 1024)).toBe(true)
+  for (let i = 0; i < 200; i++) first.chargeData(64 * 1024)
+  expect(second.chargeData(1024 * 1024)).toBe(false)
+  expect(own.chargeData(64 * 1024)).toBe(true)
   expect(takeAll(['greedy', '192.0.2.3'])).toBe(0)
 })
 

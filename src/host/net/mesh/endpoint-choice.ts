@@ -19,20 +19,20 @@ export interface EndpointSearch {
    */
   readonly withdrawn: WithdrawnEndpoint | null
   /** The WireGuard endpoints that have been tried since the peer was last reachable. */
-  readonly past: readonly string[]
+  readonly triedEndpoints: readonly string[]
   /** The wall clock time of the last handshake, in seconds. `handshakeAt` is the same moment on the monotonic clock. */
-  readonly stampS: number | null
+  readonly handshakeTimestampS: number | null
   readonly handshakeAt: number
   /**
    * WireGuard's received-bytes counter when the TCP tunnel to the peer broke, or null once more data has arrived. It
    * prevents a handshake that went through the tunnel from being mistaken for a working direct connection.
    */
-  readonly cutBytes: number | null
+  readonly bytesAtTunnelLoss: number | null
   /** When the first packet from the peer was seen. It is tracked only until a WireGuard handshake completes. */
   readonly firstPacketAt: number | null
   /** Whether muster has already restarted the WireGuard handshake after both peers initiated one at the same time. */
-  readonly isRepeated: boolean
-  readonly at: number
+  readonly isHandshakeRestarted: boolean
+  readonly updatedAt: number
 }
 
 interface WithdrawnEndpoint {
@@ -40,12 +40,12 @@ interface WithdrawnEndpoint {
   readonly bytes: number
 }
 
-type Handshake = Pick<EndpointSearch, 'stampS' | 'handshakeAt'>
+type Handshake = Pick<EndpointSearch, 'handshakeTimestampS' | 'handshakeAt'>
 
 interface TunnelUse {
   readonly isTunnelGone: boolean
   readonly isRelayed: boolean
-  readonly cutBytes: number | null
+  readonly bytesAtTunnelLoss: number | null
 }
 
 export interface EndpointChoice {
@@ -54,7 +54,7 @@ export interface EndpointChoice {
   readonly why: string
   /** The endpoint to set in WireGuard, or null to keep the current one. */
   readonly endpoint: string | null
-  readonly isAnew: boolean
+  readonly restartsHandshake: boolean
 }
 
 /**
@@ -82,12 +82,16 @@ export function chooseEndpoint(
   // after a daemon restart.
   const isTunnelGone =
     currentEndpoint !== null && isTunnelEndpoint(currentEndpoint) && currentEndpoint !== tunnelEndpoint
-  const cutBytes = isTunnelGone || previous?.cutBytes === receivedBytes ? receivedBytes : null
+  const cutBytes = isTunnelGone || previous?.bytesAtTunnelLoss === receivedBytes ? receivedBytes : null
   const isRelayed = currentEndpoint !== null && currentEndpoint === tunnelEndpoint
-  const { path, why: reason } = classifyPath(handshake, { isTunnelGone, isRelayed, cutBytes }, now)
+  const { path, why: reason } = classifyPath(
+    handshake,
+    { isTunnelGone, isRelayed, bytesAtTunnelLoss: cutBytes },
+    now,
+  )
 
   const firstPacketAt = handshakePendingSince(previous, observed, now)
-  const wasRestarted = previous?.isRepeated === true
+  const wasRestarted = previous?.isHandshakeRestarted === true
   const shouldRestart =
     restartsOnCollision && !wasRestarted && !isTunnelGone && hasCollided(firstPacketAt, now)
   const withdrawn = trackWithdrawnEndpoint(previous, candidates, currentEndpoint, receivedBytes)
@@ -99,33 +103,34 @@ export function chooseEndpoint(
   else if (withdrawn !== null) endpoint = newlyAdvertised(previous, addresses)
 
   const { tried, triedAt } = currentTrial(previous, path, endpoint, currentEndpoint, now)
-  const triedEndpoints = path === 'none' ? (previous?.past ?? []) : []
+  const triedEndpoints = path === 'none' ? (previous?.triedEndpoints ?? []) : []
   return {
     path,
     why: reason,
     endpoint,
-    isAnew: endpoint !== null && observed !== null && (shouldRestart || hasReceivedNothing(observed)),
+    restartsHandshake:
+      endpoint !== null && observed !== null && (shouldRestart || hasReceivedNothing(observed)),
     state: {
       candidates,
       tried,
       triedAt,
       withdrawn,
-      past: candidates.filter(
+      triedEndpoints: candidates.filter(
         (candidate) => triedEndpoints.includes(candidate) || candidate === (endpoint ?? currentEndpoint),
       ),
-      stampS: handshake.stampS,
+      handshakeTimestampS: handshake.handshakeTimestampS,
       handshakeAt: handshake.handshakeAt,
-      cutBytes,
+      bytesAtTunnelLoss: cutBytes,
       firstPacketAt,
-      isRepeated: path === 'none' && (shouldRestart || wasRestarted),
-      at: now,
+      isHandshakeRestarted: path === 'none' && (shouldRestart || wasRestarted),
+      updatedAt: now,
     },
   }
 }
 
 function classifyPath(
-  { stampS, handshakeAt }: Handshake,
-  { isTunnelGone, isRelayed, cutBytes }: TunnelUse,
+  { handshakeTimestampS: stampS, handshakeAt }: Handshake,
+  { isTunnelGone, isRelayed, bytesAtTunnelLoss: cutBytes }: TunnelUse,
   now: number,
 ): Pick<EndpointChoice, 'path' | 'why'> {
   if (isTunnelGone) return { path: 'none', why: 'its tunnel is gone' }
@@ -185,13 +190,17 @@ function lastHandshake(
   wallMs: number,
 ): Handshake {
   const stampS = observed?.handshakeS ?? null
-  if (stampS === null) return { stampS, handshakeAt: 0 }
-  if (previous !== null && previous.stampS === stampS) return { stampS, handshakeAt: previous.handshakeAt }
+  if (stampS === null) return { handshakeTimestampS: stampS, handshakeAt: 0 }
+  if (previous !== null && previous.handshakeTimestampS === stampS)
+    return { handshakeTimestampS: stampS, handshakeAt: previous.handshakeAt }
 
   // A WireGuard handshake that is new since the last poll cannot be older than that poll. Cap its age accordingly,
   // because its timestamp comes from the wall clock, which can jump.
-  const maxAgeMs = previous === null ? Number.POSITIVE_INFINITY : now - previous.at
-  return { stampS, handshakeAt: now - Math.min(Math.max(wallMs - stampS * 1_000, 0), maxAgeMs) }
+  const maxAgeMs = previous === null ? Number.POSITIVE_INFINITY : now - previous.updatedAt
+  return {
+    handshakeTimestampS: stampS,
+    handshakeAt: now - Math.min(Math.max(wallMs - stampS * 1_000, 0), maxAgeMs),
+  }
 }
 
 const isWithdrawn = (
@@ -229,8 +238,8 @@ function nextCandidate(
   if (previous === null) return null
   if (isWithdrawn(previous, candidates, previous.tried)) return bestCandidate
 
-  const untried = candidates.find((candidate) => !previous.past.includes(candidate))
-  const isShortTrial = untried !== undefined && hasReceivedNothing(observed) && !previous.isRepeated
+  const untried = candidates.find((candidate) => !previous.triedEndpoints.includes(candidate))
+  const isShortTrial = untried !== undefined && hasReceivedNothing(observed) && !previous.isHandshakeRestarted
   if (now - previous.triedAt < (isShortTrial ? CANDIDATE_UNHEARD_MS : CANDIDATE_MS)) return null
 
   const candidateToTry =

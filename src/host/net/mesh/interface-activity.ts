@@ -16,7 +16,7 @@ export class InterfaceActivity {
   #lastCounters = NO_PACKETS
   #isQuiet = false
 
-  get restMs(): number {
+  get checkIntervalMs(): number {
     return this.#isQuiet ? PRESENCE_QUIET_MS : PRESENCE_MS
   }
 
@@ -28,7 +28,7 @@ export class InterfaceActivity {
   }
 
   /** Whether WireGuard should be polled now because the path to some peer may have failed. Call about once a second. */
-  isDue(packets: PacketCounters, now: number): boolean {
+  isPollDue(packets: PacketCounters, now: number): boolean {
     const isAnswered = packets.received !== this.#lastCounters.received
     this.#isQuiet = !isAnswered && packets.sent === this.#lastCounters.sent
     this.#lastCounters = packets

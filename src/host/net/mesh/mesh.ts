@@ -75,9 +75,9 @@ export interface Mesh {
    * Makes WireGuard send handshakes to `endpoint` by adding a dummy peer. The receiver can then report this machine's
    * public UDP port, like a STUN server. A null endpoint stops the handshakes.
    */
-  beacon(publicKey: string, endpoint: string | null): Promise<void>
+  setBeacon(publicKey: string, endpoint: string | null): Promise<void>
   /** Whether the mesh is disabled with `vpn: {mode: none}`. */
-  isUnwanted(): boolean
+  isDisabled(): boolean
   /** Stops reconciling. With `keepInterface`, the interface and its wireguard-go stay up for the next daemon run. */
   stop(keepInterface: boolean): Promise<void>
 }
@@ -92,7 +92,7 @@ export interface MeshOptions {
   /** The WireGuard private key. It is passed to `wg` only on standard input. */
   readonly privateKey: Uint8Array
   /** Tests whether an IP is cluster-internal. Using such an IP as a WireGuard endpoint would create a routing loop. */
-  readonly isInside: IsClusterInternal
+  readonly isClusterInternal: IsClusterInternal
   services(): readonly string[]
   /** Whether pod traffic to other machines is routed outside the WireGuard interface, as it can be with k0s. */
   podsBypassMesh(): boolean
@@ -160,13 +160,13 @@ class MeshReconciler implements Mesh {
       setEndpoint: (peer, endpoint, sendsImmediately) =>
         this.#queue.run(() => this.#setEndpoint(peer, endpoint, sendsImmediately)),
       endpoint: async (peer) => {
-        const key = this.#paths.to(peer)?.peer.publicKey ?? ''
+        const key = this.#paths.pathTo(peer)?.peer.publicKey ?? ''
         return (await readDump(this.#interfaceName))?.peers.get(key)?.endpoint ?? null
       },
       move: (path, move) => this.#queue.run(() => this.#move(path, move)),
       routes: () => this.#routeTable,
       uplinks: () => this.#uplinks,
-      onNews: () => {
+      requestPoll: () => {
         this.#isPollRequested = true
         this.#loop.wake()
       },
@@ -176,7 +176,7 @@ class MeshReconciler implements Mesh {
 
   apply(spec: MeshOrder): void {
     for (const { id, session } of spec.peers) {
-      this.#paths.to(id)?.noteSession(session, this.#address !== null)
+      this.#paths.pathTo(id)?.updateSession(session, this.#address !== null)
     }
 
     if (this.#desiredSpec !== null && interfaceOrderKey(spec) === interfaceOrderKey(this.#desiredSpec)) return
@@ -198,7 +198,7 @@ class MeshReconciler implements Mesh {
     listener(this.#address)
   }
 
-  isUnwanted(): boolean {
+  isDisabled(): boolean {
     return this.#desiredSpec?.mode === 'none'
   }
 
@@ -217,7 +217,7 @@ class MeshReconciler implements Mesh {
     )
   }
 
-  async beacon(publicKey: string, endpoint: string | null): Promise<void> {
+  async setBeacon(publicKey: string, endpoint: string | null): Promise<void> {
     const isKnown = this.#beacons.delete(publicKey)
     if (this.#address === null || (endpoint === null && !isKnown)) return
     if (endpoint !== null) this.#beacons.add(publicKey)
@@ -268,7 +268,7 @@ class MeshReconciler implements Mesh {
     const areAllDirect = this.#paths.all.every(({ kind }) => kind === 'direct')
     return Math.min(
       Math.max(dueAt - performance.now(), 0),
-      areAllDirect ? this.#activity.restMs : PRESENCE_MS,
+      areAllDirect ? this.#activity.checkIntervalMs : PRESENCE_MS,
     )
   }
 
@@ -286,8 +286,12 @@ class MeshReconciler implements Mesh {
       }
 
       const isRerouted = !isDisabled && this.#refreshRoutes(spec)
-      const localAddresses = addressesOutsideMesh(this.#interfaceName, interfaces, this.#options.isInside)
-      if (!isDisabled && this.#roaming.isDue(localAddresses, this.#paths.connected, now)) {
+      const localAddresses = addressesOutsideMesh(
+        this.#interfaceName,
+        interfaces,
+        this.#options.isClusterInternal,
+      )
+      if (!isDisabled && this.#roaming.isKeepaliveDue(localAddresses, this.#paths.connected, now)) {
         await this.#queue.run(() => this.#sendKeepalives())
       }
 
@@ -315,7 +319,9 @@ class MeshReconciler implements Mesh {
    * has started, because muster could not yet fall back to tunnelling the traffic over libp2p.
    */
   #mayHaveDeadPath(now: number): boolean {
-    return this.#paths.network !== null && this.#activity.isDue(readPacketCounters(this.#interfaceName), now)
+    return (
+      this.#paths.network !== null && this.#activity.isPollDue(readPacketCounters(this.#interfaceName), now)
+    )
   }
 
   #refreshRoutes({ cidr }: MeshOrder): boolean {
@@ -349,7 +355,7 @@ class MeshReconciler implements Mesh {
     // Skip the teardown if the mesh was already disabled. Otherwise it would be repeated on every membership change.
     if (this.#appliedSpec?.mode === 'none') return
     this.#paths.allowTunnels(false)
-    this.#paths.admit([], spec)
+    this.#paths.setPeers([], spec)
     await removeInterfaceIfThere(this.#interfaceName)
   }
 
@@ -372,7 +378,7 @@ class MeshReconciler implements Mesh {
   }
 
   async #ensureInterface(link: IpLink | null): Promise<boolean> {
-    const { kind, fresh } = await makeInterface(this.#interfaceName, link, () => this.#loop.wake())
+    const { kind, isNew: fresh } = await makeInterface(this.#interfaceName, link, () => this.#loop.wake())
     if (!fresh && this.#createdAt !== null) return false
 
     this.#createdAt = performance.now()
@@ -385,8 +391,8 @@ class MeshReconciler implements Mesh {
   }
 
   #admitPeers(spec: MeshOrder): void {
-    const { peers, refused } = usablePeers(spec, this.#localPublicKey, this.#options.isInside)
-    this.#paths.admit(peers, spec)
+    const { peers, refused } = usablePeers(spec, this.#localPublicKey, this.#options.isClusterInternal)
+    this.#paths.setPeers(peers, spec)
     for (const { id, reason } of refused) {
       this.#options.count('mesh.peer.refused')
       this.#options.log('warn', 'mesh.peer.refused', { id, reason })
@@ -409,16 +415,16 @@ class MeshReconciler implements Mesh {
       const observedPeer = dump.peers.get(publicKey) ?? null
       return {
         path,
-        step: path.next(observedPeer, localEndpoints, this.#localPublicKey < publicKey, now, wallMs),
+        step: path.computeStep(observedPeer, localEndpoints, this.#localPublicKey < publicKey, now, wallMs),
       }
     })
 
     const desiredPeers = steps.map(({ path: { peer }, step }) => ({
       publicKey: peer.publicKey,
       address: peer.address,
-      behind: this.#podRoutes.get(peer.address) ?? [],
+      podRanges: this.#podRoutes.get(peer.address) ?? [],
       endpoint: step.endpoint,
-      isAnew: step.isAnew,
+      restartsHandshake: step.restartsHandshake,
     }))
     await this.#configureWireguard(
       { publicKey: this.#localPublicKey, listenPort: this.#options.listenPort, peers: desiredPeers },
@@ -426,7 +432,7 @@ class MeshReconciler implements Mesh {
     )
 
     this.#lans = this.#readLans()
-    for (const { path, step } of steps) path.take(step, this.#lans, now)
+    for (const { path, step } of steps) path.recordStep(step, this.#lans, now)
 
     this.#activity.recordPoll(readPacketCounters(this.#interfaceName), this.#paths.isDoubtful, now)
     this.#scheduledPollAt = Math.max(
@@ -437,7 +443,7 @@ class MeshReconciler implements Mesh {
   }
 
   async #setEndpoint(peer: NodeId, endpoint: string | null, sendsImmediately: boolean): Promise<void> {
-    const key = this.#paths.to(peer)?.peer.publicKey
+    const key = this.#paths.pathTo(peer)?.peer.publicKey
     if (key === undefined) return
     await this.#wgSet(endpointArguments(key, endpoint, sendsImmediately))
   }
@@ -447,7 +453,7 @@ class MeshReconciler implements Mesh {
    * are queued on a busy path undo the move. Draining stops the peer's traffic until each direction is empty.
    */
   async #move({ peer, isPunching }: PeerPath, { endpoint, drainMs }: Move): Promise<void> {
-    if (isPunching || this.#paths.tunnelNetwork === null || this.#paths.to(peer.id) === null) return
+    if (isPunching || this.#paths.tunnelNetwork === null || this.#paths.pathTo(peer.id) === null) return
     this.#options.log('info', 'mesh.path.moving', { id: peer.id, endpoint, drainMs })
 
     try {
@@ -539,7 +545,7 @@ class MeshReconciler implements Mesh {
 
   #pathProblems({ peers }: MeshOrder): HostProblem[] {
     const paths = peers.flatMap(({ id, name }) => {
-      const endpoint = this.#paths.to(id)?.preferred.lesser ?? null
+      const endpoint = this.#paths.pathTo(id)?.preferred.degradedEndpoint ?? null
       if (endpoint === null) return []
       return `${name} at ${hostOfEndpoint(endpoint)} via ${lanOf(endpoint, this.#lans)?.name ?? 'a router or VPN'}`
     })
@@ -559,7 +565,7 @@ class MeshReconciler implements Mesh {
       up: isDisabled || hasAddress,
       peers: spec.peers.map(({ id }) => {
         if (isDisabled) return this.#paths.observedWithoutMesh(id)
-        return this.#paths.to(id)?.observedState ?? { id, path: 'none' }
+        return this.#paths.pathTo(id)?.observedState ?? { id, path: 'none' }
       }),
       problems: this.#problem === null ? this.#pathProblems(spec) : [this.#problem],
     }

@@ -23,14 +23,14 @@ const HEALTHY_POLLS_MIN = 2
 export interface PathHealth {
   readonly path: PathKind
   readonly since: number
-  readonly at: number
+  readonly updatedAt: number
   readonly receivedBytes: number
   readonly sentBytes: number
   /** How long data sent to the peer has gone unanswered, in milliseconds. */
   readonly unansweredMs: number
-  readonly answered: number
+  readonly answeredPolls: number
   readonly failures: number
-  readonly punchAt: number
+  readonly nextPunchAt: number
 }
 
 export function nextPathHealth(
@@ -43,29 +43,37 @@ export function nextPathHealth(
   const { receivedBytes = 0, sentBytes = 0 } = observed ?? {}
   if (previous === null || previous.path !== path) {
     const punchAt = now + PUNCH_MIN_MS
-    const zeroCounters = { unansweredMs: 0, answered: 0, failures: 0 }
-    return { path, since: now, at: now, receivedBytes, sentBytes, ...zeroCounters, punchAt }
+    const zeroCounters = { unansweredMs: 0, answeredPolls: 0, failures: 0 }
+    return {
+      path,
+      since: now,
+      updatedAt: now,
+      receivedBytes,
+      sentBytes,
+      ...zeroCounters,
+      nextPunchAt: punchAt,
+    }
   }
 
   const isAnswered = receivedBytes !== previous.receivedBytes
   const hasSent = sentBytes - previous.sentBytes > KEEPALIVE_BYTES
   // Estimate how long the data sent since the last poll has waited for a reply. Polls can be far apart and the data may
   // have been sent just now, so cap the estimate. Otherwise a healthy path could look dead.
-  const waitedMs = hasSent ? Math.min(now - previous.at, POLL_BUSY_MS) : 0
-  const answeredPolls = isAnswered ? previous.answered + 1 : 0
+  const waitedMs = hasSent ? Math.min(now - previous.updatedAt, POLL_BUSY_MS) : 0
+  const answeredPolls = isAnswered ? previous.answeredPolls + 1 : 0
 
   // Reset the retry backoff of NAT hole punching if an IP address has changed, or the peer is directly reachable again.
   const resetsBackoff = hasMoved || (path === 'direct' && answeredPolls >= HEALTHY_POLLS_MIN)
   return {
     path,
     since: previous.since,
-    at: now,
+    updatedAt: now,
     receivedBytes,
     sentBytes,
     unansweredMs: isAnswered ? 0 : previous.unansweredMs + waitedMs,
-    answered: answeredPolls,
+    answeredPolls,
     failures: resetsBackoff ? 0 : previous.failures,
-    punchAt: hasMoved ? now : previous.punchAt,
+    nextPunchAt: hasMoved ? now : previous.nextPunchAt,
   }
 }
 
@@ -85,11 +93,11 @@ export const isDoubtful = ({ path, unansweredMs }: PathHealth): boolean =>
   unansweredMs > 0 && (path === 'direct' || (path === 'relayed' && unansweredMs < REPLY_TIMEOUT_MS))
 
 export const isPunchingDue = (health: PathHealth, now: number): boolean =>
-  health.path === 'relayed' ? now >= health.punchAt : isUnresponsive(health)
+  health.path === 'relayed' ? now >= health.nextPunchAt : isUnresponsive(health)
 
 export const afterPunching = (health: PathHealth, now: number): PathHealth => ({
   ...health,
   unansweredMs: 0,
   failures: health.failures + 1,
-  punchAt: now + backOffMs(health.failures + 2, PUNCH_MIN_MS, PUNCH_MAX_MS),
+  nextPunchAt: now + backOffMs(health.failures + 2, PUNCH_MIN_MS, PUNCH_MAX_MS),
 })

@@ -62,7 +62,7 @@ export class PathMtu {
    * Records the current route to the peer, and probes its MTU if the route has changed or a periodic probe is due.
    * Routes through a TCP tunnel are not probed, because a tunnel carries packets of any size.
    */
-  saw(route: DatagramRoute, sentBytes: number): void {
+  observeRoute(route: DatagramRoute, sentBytes: number): void {
     this.#sentBytes = sentBytes
     // Identify the path by its next hop and this machine's uplinks. A change of either triggers a new MTU probe,
     // because a backup uplink such as LTE may have a smaller MTU.

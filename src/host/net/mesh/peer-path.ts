@@ -50,7 +50,7 @@ const ROUTE_HISTORY_MAX = 32
 
 export interface PathStep extends EndpointChoice {
   readonly candidates: readonly string[]
-  readonly seen: WireguardPeer | null
+  readonly observed: WireguardPeer | null
 }
 
 /** Returns the NAT type of a peer, or of this machine if `peer` is null. */
@@ -65,7 +65,7 @@ export interface PeerPathOptions extends PathMtuOptions {
   setEndpoint(peer: NodeId, endpoint: string | null, sendsImmediately: boolean): Promise<void>
   endpoint(peer: NodeId): Promise<string | null>
   move(path: PeerPath, move: Move): Promise<void>
-  onNews(): void
+  requestPoll(): void
   readonly log: WriteLog
   count(counter: string): void
 }
@@ -126,7 +126,7 @@ export class PeerPath {
 
   /** Whether hole punching is in progress. No other code may set the peer's endpoint during that time. */
   get isPunching(): boolean {
-    return this.#punching?.isUnderWay ?? false
+    return this.#punching?.isInProgress ?? false
   }
 
   get isDoubtful(): boolean {
@@ -136,11 +136,11 @@ export class PeerPath {
   /** The time of the next hole punching attempt. Infinity if none is scheduled or the peer is the initiator. */
   get punchAt(): number {
     const isInitiator =
-      this.kind === 'relayed' && this.#tcpTunnel?.isOpen === true && this.#tunnel?.isLeading === true
-    return isInitiator ? (this.#health?.punchAt ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY
+      this.kind === 'relayed' && this.#tcpTunnel?.isOpen === true && this.#tunnel?.isInitiator === true
+    return isInitiator ? (this.#health?.nextPunchAt ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY
   }
 
-  next(
+  computeStep(
     observed: WireguardPeer | null,
     localEndpoints: ReadonlySet<string>,
     restartsOnCollision: boolean,
@@ -158,12 +158,12 @@ export class PeerPath {
       wallMs,
       restartsOnCollision,
     )
-    const step = { ...choice, candidates, seen: observed }
+    const step = { ...choice, candidates, observed }
     return this.isPunching ? { ...step, path: this.kind ?? 'none', endpoint: null } : step
   }
 
-  take(step: PathStep, lans: readonly Lan[], now: number): void {
-    const { path: kind, candidates, seen: observed } = step
+  recordStep(step: PathStep, lans: readonly Lan[], now: number): void {
+    const { path: kind, candidates, observed } = step
     this.#search = step.state
     if (this.isPunching) return
     if (kind !== (this.kind ?? 'none')) this.#logPathChange(kind, observed)
@@ -178,10 +178,11 @@ export class PeerPath {
 
     const route = this.#describeRoute(kind, observed?.endpoint ?? null, step.why)
     this.recordRoute(route)
-    this.#mtu.saw(route, observed?.sentBytes ?? 0)
+    this.#mtu.observeRoute(route, observed?.sentBytes ?? 0)
     this.preferred.observe(kind === 'direct' ? route.endpoint : null, candidates, lans, now)
 
-    if (this.preferred.better.length > 0 && now >= this.#nextProbeAt) void this.#probeBetterEndpoints(now)
+    if (this.preferred.betterEndpoints.length > 0 && now >= this.#nextProbeAt)
+      void this.#probeBetterEndpoints(now)
     if (becameUnresponsive(previousHealth, health)) this.#shared.network?.suspect(this.peer.id)
     if (this.#shared.network !== null)
       this.#updateTunnel(health, isTunnelEndpoint(observed?.endpoint ?? ''), now)
@@ -212,11 +213,11 @@ export class PeerPath {
       return {
         id,
         path: kind,
-        rttMs: via === null ? rttMs : this.#shared.roundTrips.of(this.#rttKey, performance.now()),
+        rttMs: via === null ? rttMs : this.#shared.roundTrips.cachedRttMs(this.#rttKey, performance.now()),
       }
     }
 
-    const udp = this.#tcpTunnel?.isByUdp ?? false
+    const udp = this.#tcpTunnel?.usesUdpRelay ?? false
     // Diagnose why traffic to the peer needs a relay. If WireGuard cannot reach the relaying machine directly either,
     // the likely cause is a local firewall that blocks WireGuard's UDP port.
     const pathToRelay = via === null || via === RENDEZVOUS ? null : this.#shared.kindOf(via)
@@ -231,7 +232,7 @@ export class PeerPath {
    * handshakes as replays, and the path stays down for up to 3½ minutes. This method sends a data packet, because
    * WireGuard starts a handshake 15 s after unanswered data, but not after unanswered keepalives.
    */
-  noteSession(session: string | null, isUp: boolean): void {
+  updateSession(session: string | null, isUp: boolean): void {
     const previousSession = this.#session ?? session
     this.#session = session
     // A restarted peer may have given up a network on purpose.
@@ -259,7 +260,7 @@ export class PeerPath {
   }
 
   get #tcpTunnel(): TcpTunnel | null {
-    return this.#tunnel?.line ?? null
+    return this.#tunnel?.tcpTunnel ?? null
   }
 
   async #probeBetterEndpoints(now: number): Promise<void> {
@@ -268,8 +269,8 @@ export class PeerPath {
 
     this.#nextProbeAt = Number.POSITIVE_INFINITY
     try {
-      const answering = await probes.firstAnswering(network, this.peer, this.preferred.better)
-      const move = this.preferred.probed(answering, performance.now())
+      const answering = await probes.firstAnswering(network, this.peer, this.preferred.betterEndpoints)
+      const move = this.preferred.recordProbe(answering, performance.now())
       if (move !== null) await this.#options.move(this, move)
     } catch (error) {
       this.#options.log('warn', 'mesh.path.move-failed', { id: this.peer.id, message: errorText(error) })
@@ -284,10 +285,10 @@ export class PeerPath {
     const isUnanswered = isUnresponsive(health)
 
     if (tcpTunnel?.isOpen !== true && (usesTunnel || isUnreachable || isUnanswered)) {
-      if (tunnelNetwork !== null) this.#ensureTunnel(tunnelNetwork).want(now)
+      if (tunnelNetwork !== null) this.#ensureTunnel(tunnelNetwork).ensureOpen(now)
     } else if (tcpTunnel?.isOpen === true && isPunchingDue(health, now)) {
       this.#health = afterPunching(health, now)
-      if (this.#tunnel?.isLeading === true) this.#ensurePunching(tcpTunnel).begin()
+      if (this.#tunnel?.isInitiator === true) this.#ensurePunching(tcpTunnel).begin()
       // Only the machine with the smaller ID, here the peer, may start hole punching. Ask the peer to start, because it
       // may not have noticed that the direct path broke, for example when its router got a new public IP.
       else if (isUnanswered || health.failures === 0) tcpTunnel.send({ kind: 'please' })
@@ -298,7 +299,7 @@ export class PeerPath {
 
   #describeRoute(kind: PathKind, endpoint: string | null, reason: string): DatagramRoute {
     if (kind !== 'relayed') return { by: kind, endpoint, via: null, why: reason, obstacle: null }
-    const by = this.#tcpTunnel?.isByUdp === true ? 'relay' : 'tcp'
+    const by = this.#tcpTunnel?.usesUdpRelay === true ? 'relay' : 'tcp'
     const via = this.#shared.network?.routeTo(this.peer.id)?.via ?? null
     return { by, endpoint, via, why: reason, obstacle: this.#relayReason }
   }
@@ -310,10 +311,10 @@ export class PeerPath {
   }
 
   #ensureTunnel(network: TunnelNetwork): PeerTunnel {
-    if (this.#tunnel !== null && !this.#tunnel.isOver) return this.#tunnel
+    if (this.#tunnel !== null && !this.#tunnel.isClosed) return this.#tunnel
 
     const { id } = this.peer
-    const { wireguardPort, count, log, onNews } = this.#options
+    const { wireguardPort, count, log, requestPoll: onNews } = this.#options
     const tunnel: PeerTunnel = new PeerTunnel(id, {
       network,
       wireguardPort,
@@ -321,8 +322,8 @@ export class PeerPath {
       onControlMessage: (message) => {
         const tcpTunnel = this.#tcpTunnel
         if (tcpTunnel === null) return
-        if (message.kind !== 'please') this.#ensurePunching(tcpTunnel).take(message)
-        else if (tunnel.isLeading) this.#ensurePunching(tcpTunnel).begin()
+        if (message.kind !== 'please') this.#ensurePunching(tcpTunnel).handleMessage(message)
+        else if (tunnel.isInitiator) this.#ensurePunching(tcpTunnel).begin()
       },
       onChange: () => {
         // Hole punching is coordinated over the TCP tunnel, so stop it when the tunnel closes. Keep the `#punching`
@@ -382,7 +383,7 @@ export class PeerPath {
 
     this.#options.count(direct ? 'mesh.search.direct' : 'mesh.search.vain')
     this.#options.log('debug', 'mesh.search', { id, direct, heard })
-    this.#options.onNews()
+    this.#options.requestPoll()
   }
 }
 

@@ -34,7 +34,7 @@ export class PeerPaths implements SharedPathState {
   #mayTunnel = false
   network: TunnelNetwork | null = null
   natOf: NatTypeOf = () => null
-  readonly probes = new EndpointProbes(() => this.#options.onNews())
+  readonly probes = new EndpointProbes(() => this.#options.requestPoll())
   readonly roundTrips: SharedPathState['roundTrips']
 
   constructor(options: PeerPathOptions) {
@@ -50,12 +50,12 @@ export class PeerPaths implements SharedPathState {
     return [...this.#paths.values()]
   }
 
-  to(peer: NodeId): PeerPath | null {
+  pathTo(peer: NodeId): PeerPath | null {
     return this.#paths.get(peer) ?? null
   }
 
   kindOf(peer: NodeId): PathKind | null {
-    return this.to(peer)?.kind ?? null
+    return this.pathTo(peer)?.kind ?? null
   }
 
   get tunnelNetwork(): TunnelNetwork | null {
@@ -89,7 +89,7 @@ export class PeerPaths implements SharedPathState {
     this.natOf = natOf
 
     const accept = (from: NodeId, stream: Stream): void => {
-      const path = this.#mayTunnel ? this.to(from) : null
+      const path = this.#mayTunnel ? this.pathTo(from) : null
       path?.accept(stream, network)
       if (path !== null) return
       this.#options.count('mesh.relay.stranger')
@@ -97,11 +97,11 @@ export class PeerPaths implements SharedPathState {
     }
 
     await network.streams.handle(TUNNEL_PROTOCOL, TUNNEL_STREAMS_MAX, accept)
-    await this.probes.serve(network, (id) => this.to(id)?.peer)
+    await this.probes.serve(network, (id) => this.pathTo(id)?.peer)
   }
 
   /** Replaces the set of peers. A peer whose key or address has changed is treated as a new machine. */
-  admit(peers: readonly UsablePeer[], spec: MeshOrder): void {
+  setPeers(peers: readonly UsablePeer[], spec: MeshOrder): void {
     const sessions = new Map(spec.peers.map(({ id, session }) => [id, session]))
     const previousPaths = this.#paths
     this.#paths = new Map(

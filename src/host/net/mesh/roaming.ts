@@ -22,7 +22,7 @@ export class Roaming {
    * @param connected the connected peers. Losing one also triggers keepalives, because our router may have restarted
    * and lost its NAT mappings
    */
-  isDue(addresses: string, connected: readonly string[], now: number): boolean {
+  isKeepaliveDue(addresses: string, connected: readonly string[], now: number): boolean {
     const hasMoved = this.#addresses !== null && this.#addresses !== addresses
     if (hasMoved) this.#onAddressChange()
 

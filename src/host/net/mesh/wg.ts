@@ -68,13 +68,13 @@ export interface WantedPeer {
   readonly publicKey: string
   /** The peer's mesh address, which is its first allowed IP. */
   readonly address: string
-  readonly behind: readonly string[]
+  readonly podRanges: readonly string[]
   readonly endpoint: string | null
   /**
    * Whether to remove and re-add the WireGuard peer when its endpoint changes. WireGuard then sends a handshake at
    * once, instead of waiting up to 5 s.
    */
-  readonly isAnew?: boolean
+  readonly restartsHandshake?: boolean
 }
 
 export interface WantedInterface {
@@ -120,12 +120,12 @@ export function wgSetArguments(desired: WantedInterface, actual: WireguardDump):
 }
 
 function peerArguments(desired: WantedPeer, actual: WireguardPeer | undefined): string[] {
-  if (desired.isAnew === true && desired.endpoint !== null && actual !== undefined) {
+  if (desired.restartsHandshake === true && desired.endpoint !== null && actual !== undefined) {
     return ['peer', desired.publicKey, 'remove', ...peerArguments(desired, undefined)]
   }
 
   const args: string[] = []
-  const allowedIps = [`${desired.address}/32`, ...desired.behind]
+  const allowedIps = [`${desired.address}/32`, ...desired.podRanges]
   if (actual === undefined || !haveSameItems(allowedIps, actual.allowedIps))
     args.push('allowed-ips', allowedIps.join())
   if (desired.endpoint !== null && desired.endpoint !== actual?.endpoint)

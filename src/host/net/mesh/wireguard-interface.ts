@@ -31,7 +31,7 @@ export type WireguardKind = 'kernel' | 'userspace'
 
 export interface MadeInterface {
   readonly kind: WireguardKind
-  readonly fresh: boolean
+  readonly isNew: boolean
 }
 
 export function isInterfaceUp(name: string, address: string, interfaces: Interfaces): boolean {
@@ -62,20 +62,20 @@ export async function makeInterface(
 ): Promise<MadeInterface> {
   if (link !== null) {
     const kind = link.linkinfo?.info_kind ?? 'none'
-    if (kind === 'wireguard') return { kind: 'kernel', fresh: false }
+    if (kind === 'wireguard') return { kind: 'kernel', isNew: false }
     if (kind !== 'tun') throw nameTaken(name, kind)
-    if ((await readDumpUnlessHung(name)) !== null) return { kind: 'userspace', fresh: false }
+    if ((await readDumpUnlessHung(name)) !== null) return { kind: 'userspace', isNew: false }
     if ((await findUserspacePid(name)) === null) throw nameTaken(name, kind)
     await removeInterface(name)
   }
 
   const addOutcome = await runNetworkTool('ip', ['link', 'add', 'dev', name, 'type', 'wireguard'])
-  if (addOutcome.ok) return { kind: 'kernel', fresh: true }
+  if (addOutcome.ok) return { kind: 'kernel', isNew: true }
   // `ip link add` fails with "File exists" if another program has just created an interface with this name. After any
   // other error, assume that the kernel lacks WireGuard and fall back to wireguard-go.
   if (addOutcome.stderr.includes('File exists')) throw toolFailed('ip link add', addOutcome.stderr)
   await startUserspace(name, onExit)
-  return { kind: 'userspace', fresh: true }
+  return { kind: 'userspace', isNew: true }
 }
 
 /** Removes the interface, its policy rule and its wireguard-go, even if an earlier daemon run created them. */

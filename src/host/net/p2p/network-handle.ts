@@ -12,7 +12,7 @@ export class NetworkHandle {
   #revoked: readonly NodeId[] = []
   #network: Network | null = null
 
-  get now(): Network | null {
+  get current(): Network | null {
     return this.#network
   }
 
@@ -32,7 +32,7 @@ export class NetworkHandle {
   readonly publish = (key: string, value: Uint8Array): void => void this.#network?.publish(key, value)
   readonly lookup = async (key: string): Promise<Uint8Array[]> => (await this.#network?.lookup(key)) ?? []
 
-  readonly shun = (peers: readonly NodeId[]): void => {
+  readonly setRevoked = (peers: readonly NodeId[]): void => {
     this.#revoked = peers
     this.#network?.setRevoked(peers)
   }

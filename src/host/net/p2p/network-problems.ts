@@ -29,9 +29,9 @@ export interface NetworkProblems {
 
 export interface ExpectedMachines {
   isMember(peer: string): boolean
-  isWhole(): boolean
+  areAllConnected(): boolean
   /** Whether this is the site's own public IP, which is often unreachable from inside (no hairpin NAT). */
-  isOutside(ip: string): boolean
+  isSitePublicIp(ip: string): boolean
 }
 
 interface NetworkProblemsOptions {
@@ -141,7 +141,7 @@ export function peerProblems(
       hasLasted(address, UNREACHABLE_GRACE_MS) &&
       // Do not warn about an unreachable address of a cluster member. `muster status` already shows the member as down.
       !(address.peer !== null && cluster.isMember(address.peer)) &&
-      ![...address.hosts].some((host) => cluster.isOutside(host)),
+      ![...address.hosts].some((host) => cluster.isSitePublicIp(host)),
   )
 
   const problems: HostProblem[] = []
@@ -154,7 +154,7 @@ export function peerProblems(
     })
   }
   if (unreachable.length > 0) {
-    const isWhole = cluster.isWhole()
+    const isWhole = cluster.areAllConnected()
     problems.push({
       code: 'network.peer-unreachable',
       severity: isWhole ? 'info' : 'warning',
@@ -171,8 +171,7 @@ function formatFailures(failing: readonly FailingAddress[]): string {
   const descriptions = failing
     .slice(0, LISTED_ADDRESSES_MAX)
     .map(
-      ({ written: configuredAs, failure, since }) =>
-        `${configuredAs} (${failure.text}, since ${since.toISOString()})`,
+      ({ configuredAs, failure, since }) => `${configuredAs} (${failure.text}, since ${since.toISOString()})`,
     )
   const omittedCount = failing.length - descriptions.length
   return omittedCount > 0 ? `${descriptions.join(', ')} and ${omittedCount} more` : descriptions.join(', ')

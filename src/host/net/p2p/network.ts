@@ -35,7 +35,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
 
   const gatekeeper = createGatekeeper(options)
   const dhtStore = new DhtStore()
-  const formerTags = (options.former ?? []).map(({ mdnsTag }) => mdnsTag)
+  const formerTags = (options.formerKeys ?? []).map(({ mdnsTag }) => mdnsTag)
   const swarm = await createSwarm({
     ...options,
     gate: gatekeeper,
@@ -44,7 +44,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     rules: options.dht ? options.rules : null,
     multicast: options.mdns ? { tag: options.mdnsTag, former: formerTags } : null,
   })
-  dhtStore.keepPeer(swarm.peerId)
+  dhtStore.pinPeer(swarm.peerId)
 
   const services = await startConnectionServices(swarm, gatekeeper, options, cleanup)
   const { connections, revocation, dialling, messages, peers, relay } = services
@@ -76,7 +76,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     ...peers,
     dial: dialling.dial,
     dialUnverified: dialling.dialUnverified,
-    known: dialling.known,
+    knownPeers: dialling.knownPeers,
     relayTicket: relay.relayTicket,
     useRendezvous: relay.useRendezvous,
     upgradeStream: relay.upgradeStream,
@@ -131,11 +131,11 @@ async function startConnectionServices(
   const farPeers = watchFarPeers({
     connections,
     roundTrips,
-    meshMs: (peer) => {
+    meshRttMs: (peer) => {
       const path = meshPathTo(peer)
       return path?.relay === undefined ? (path?.rttMs ?? null) : null
     },
-    tell: (peers) => options.onDistances?.(peers),
+    onChange: (peers) => options.onFarPeers?.(peers),
   })
   connections.watch(farPeers)
   cleanup.defer(farPeers.stop)
@@ -146,10 +146,10 @@ async function startConnectionServices(
   const messages = await startMessages({
     node: swarm,
     connections,
-    ports: options,
+    callbacks: options,
     requestConnection: dialling.want,
     ping: (connection) => void roundTrips.pingNow(connection),
-    shun: (peer, reason) => {
+    blockPeer: (peer, reason) => {
       dialling.postpone(peer, BLOCKED_MS)
       revocation.block(peer, reason)
     },
@@ -160,25 +160,27 @@ async function startConnectionServices(
   const relay = await startRelay({
     node: swarm,
     connections,
-    targets: dialling.targets,
+    targets: dialling.peerStore,
     count: options.count,
     isBlocked: gatekeeper.isBlocked,
-    isGreeting: gatekeeper.strangers.isGreeting,
+    isHandshakingWith: gatekeeper.strangers.isHandshaking,
     isOverTcp: (peer) => meshPathTo(peer)?.relay?.udp === false,
-    roundTripOf: (connection) => roundTrips.of(connection, performance.now()),
+    roundTripOf: (connection) => roundTrips.cachedRttMs(connection, performance.now()),
   })
   cleanup.defer(relay.stop)
 
   const self = swarm.peerId.toString()
   const leader = (): string | null => options.leader?.() ?? null
   cleanup.defer(limitConnections(swarm.services.connectionManager, memberCount))
-  cleanup.defer(closeIdleConnections({ self, connections, targets: dialling.targets, leader }))
+  cleanup.defer(closeIdleConnections({ self, connections, targets: dialling.peerStore, leader }))
 
   return { connections, revocation, dialling, messages, peers, relay }
 }
 
 function advertisedAddresses(swarm: Swarm, options: NetworkOptions): Multiaddr[] {
-  return announcedAddresses(ownAddresses(swarm), options.isInside).map((address) => withoutPeerId(address))
+  return announcedAddresses(ownAddresses(swarm), options.isClusterInternal).map((address) =>
+    withoutPeerId(address),
+  )
 }
 
 function startProblemWatch(
@@ -191,11 +193,11 @@ function startProblemWatch(
     multicast: swarm.services.multicast ?? null,
     redial: dialling,
     onAddresses: options.onAddresses,
-    labels: () => interfaceLabels(options.isInside),
+    labels: () => interfaceLabels(options.isClusterInternal),
     cluster: {
       isMember: (peer) => options.isMember(nodeId(peer)),
-      isWhole: () => options.isWhole?.() ?? false,
-      isOutside: (ip) => options.isOutside?.(ip) ?? false,
+      areAllConnected: () => options.areAllConnected?.() ?? false,
+      isSitePublicIp: (ip) => options.isSitePublicIp?.(ip) ?? false,
     },
     onMoved: () => messages.suspect(null),
   })
@@ -215,9 +217,9 @@ function createMdnsListener(
       const isUnknown = knownWhileForming()?.has(nodeId(peer)) === false
       if (isUnknown && connections.peers().length >= CONNECTIONS_KEPT) dialling.want(peer)
     },
-    peers: () => connections.peers().length,
-    isConnected: (peer) => connections.direct(peer) !== null,
-    members: () => knownWhileForming()?.size ?? memberCount(),
+    peerCount: () => connections.peers().length,
+    isConnected: (peer) => connections.directConnectionTo(peer) !== null,
+    memberCount: () => knownWhileForming()?.size ?? memberCount(),
     isForming: () => knownWhileForming() !== null,
   }
 }

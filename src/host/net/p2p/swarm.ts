@@ -46,7 +46,7 @@ export interface SwarmOptions {
   readonly privateKey: Uint8Array
   readonly gate: Pick<Gatekeeper, 'protector' | 'isBlocked' | 'isDenied'>
   readonly listen: readonly Multiaddr[]
-  readonly isInside: IsClusterInternal
+  readonly isClusterInternal: IsClusterInternal
   readonly store: DhtStore
   readonly rules: RecordRules | null
   readonly multicast: {
@@ -81,7 +81,7 @@ export async function createSwarm(options: SwarmOptions): Promise<Swarm> {
       announceFilter: (listenAddresses) =>
         announcedAddresses(
           [...listenAddresses, ...linkLocalAddresses(options.listen, listenAddresses)],
-          options.isInside,
+          options.isClusterInternal,
         ),
     },
     datastore: options.store,
@@ -102,14 +102,14 @@ export async function createSwarm(options: SwarmOptions): Promise<Swarm> {
       multicast:
         multicast === null
           ? () => null
-          : createMdnsDiscovery(multicast.tag, multicast.former, options.isInside),
+          : createMdnsDiscovery(multicast.tag, multicast.former, options.isClusterInternal),
     },
   })
 }
 
 /** Rejects blocked peers and cluster-internal addresses, including in the dials that libp2p makes for the DHT. */
 function createConnectionGater(options: SwarmOptions): ConnectionGater {
-  const isClusterInternal = (address: Multiaddr): boolean => options.isInside(ipOf(address) ?? '')
+  const isClusterInternal = (address: Multiaddr): boolean => options.isClusterInternal(ipOf(address) ?? '')
 
   const isDenied = (peer: { toString(): string }, connection: { readonly timeline: object }): boolean =>
     options.gate.isDenied(peer.toString(), connection)

@@ -19,7 +19,7 @@ export interface NetworkOptions extends NetworkCallbacks {
   /** The secret 32-byte pre-shared key of the private network. */
   readonly psk: Uint8Array
   /** The keys of old network tokens, oldest first. */
-  readonly former?: readonly { readonly psk: Uint8Array; readonly mdnsTag: string }[]
+  readonly formerKeys?: readonly { readonly psk: Uint8Array; readonly mdnsTag: string }[]
   /** Whether the token was rotated and this machine has not yet received the new one. */
   readonly isOutdated?: boolean
   readonly mdnsTag: string
@@ -31,7 +31,7 @@ export interface NetworkOptions extends NetworkCallbacks {
   readonly dht: boolean
   readonly meshPort?: number
   /** Identifies cluster-internal addresses, which are never announced or dialled. */
-  readonly isInside: IsClusterInternal
+  readonly isClusterInternal: IsClusterInternal
   readonly rules: RecordRules
   /** Whether the peer is a cluster member. Only members may connect with an old token's key. */
   isMember(peer: NodeId): boolean
@@ -39,11 +39,11 @@ export interface NetworkOptions extends NetworkCallbacks {
   /** The machines that gossip has found, or null unless this machine may still form a cluster. */
   knownWhileForming?(): ReadonlySetLike<NodeId> | null
   leader?(): string | null
-  isWhole?(): boolean
+  areAllConnected?(): boolean
   /** Whether the IP is this machine's public address, as other machines see it. */
-  isOutside?(ip: string): boolean
+  isSitePublicIp?(ip: string): boolean
   /** Reports the high-latency peers. A new peer is listed with unknown latency before `onConnected` is called. */
-  onDistances?(farPeers: readonly FarPeer[]): void
+  onFarPeers?(farPeers: readonly FarPeer[]): void
   pathTo?(peer: NodeId): Pick<MeshFacts['peers'][number], 'rttMs' | 'relay'> | null
   /** Called when a clone is detected: another machine that has this machine's private key. */
   onCloneDetected?(ip: string): void
@@ -80,7 +80,7 @@ export interface Network {
   publish(key: string, value: Uint8Array): void
   lookup(key: string, signal?: AbortSignal): Promise<Uint8Array[]>
   /** Returns the peers that this machine has actually been connected to, with their addresses. */
-  known(): KnownPeer[]
+  knownPeers(): KnownPeer[]
   /** Returns the address at which we dialled the peer, or null for an inbound or relayed connection. */
   dialledAt(peer: NodeId): Multiaddr | null
   readonly streams: Streams

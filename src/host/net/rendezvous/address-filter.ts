@@ -16,12 +16,12 @@ const isPublic = (ip: string): boolean => ipaddr.isValid(ip) && ipaddr.process(i
 
 export interface ObservedIps {
   /** The IP address that most rendezvous servers observe for this machine. */
-  readonly seen: string | null
+  readonly observedIp: string | null
   /**
    * This machine's public IPv4 and IPv6 address (at most one of each), as rendezvous servers see them. Both are
    * advertised, because the router may accept incoming connections over only one IP version.
    */
-  readonly routers: readonly string[]
+  readonly routerIps: readonly string[]
 }
 
 /**
@@ -34,7 +34,7 @@ export function observedIps(ips: readonly string[]): ObservedIps {
   const routers = [isIPv4, isIPv6].flatMap(
     (isOfFamily) => mostFrequent(candidateIps.filter(isOfFamily)) ?? [],
   )
-  return { seen: mostFrequent(candidateIps), routers }
+  return { observedIp: mostFrequent(candidateIps), routerIps: routers }
 }
 
 /** Returns the most frequent IP address, so that one lying rendezvous server is outvoted. */
@@ -46,7 +46,7 @@ function mostFrequent(ips: readonly string[]): string | null {
 
 export function advertisedAddresses(
   localAddresses: readonly Multiaddr[],
-  { seen: observedIp, routers }: ObservedIps,
+  { observedIp, routerIps: routers }: ObservedIps,
 ): Multiaddr[] {
   const routerAddresses = routers.flatMap((ip) => {
     const protocolName = ip.includes(':') ? 'ip6' : 'ip4'

@@ -43,21 +43,21 @@ export interface VisitOptions extends ProxyAccess {
   /** The temporary libp2p node's identity key, which authenticates this machine's DHT entry. */
   readonly key: PrivateKey
   /** This machine's identity keys for the adjacent days, whose entries are left out of the results. */
-  readonly former: readonly PrivateKey[]
+  readonly otherKeys: readonly PrivateKey[]
   /** The DHT key under which this machine publishes its addresses. */
   readonly publishKey: Uint8Array
   readonly lookupKeys: readonly Uint8Array[]
   readonly localAddresses: readonly Multiaddr[]
-  readonly isInside: IsClusterInternal
+  readonly isClusterInternal: IsClusterInternal
   readonly signal: AbortSignal
 }
 
 export interface VisitResult {
   readonly statuses: readonly RendezvousStatus[]
-  readonly seen: string | null
+  readonly observedIp: string | null
   /** The number of DHT nodes that stored this machine's addresses. */
-  readonly keepers: number
-  readonly found: readonly (readonly string[])[]
+  readonly storedCount: number
+  readonly discovered: readonly (readonly string[])[]
 }
 
 export interface RendezvousStatus extends ContactResult {
@@ -66,12 +66,12 @@ export interface RendezvousStatus extends ContactResult {
 
 interface ContactResult {
   readonly failure: string | null
-  readonly seen: string | null
-  readonly relays: boolean
+  readonly observedIp: string | null
+  readonly canRelay: boolean
 }
 
 export async function visitDht(options: VisitOptions): Promise<VisitResult> {
-  const { isInside: isClusterInternal, localAddresses } = options
+  const { isClusterInternal, localAddresses } = options
   const signal = AbortSignal.any([options.signal, AbortSignal.timeout(VISIT_TIMEOUT_MS)])
   const gate = new DhtConnectionGater(options.rendezvous, isClusterInternal)
 
@@ -91,14 +91,14 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
   try {
     const statuses = await contactAll(node, options.rendezvous, options.protocol, signal)
     if (statuses.every(({ failure }) => failure !== null)) {
-      return { statuses, seen: null, keepers: 0, found: [] }
+      return { statuses, observedIp: null, storedCount: 0, discovered: [] }
     }
 
     const observedIpByServer = new Map(
-      statuses.map((status) => [peerIdOf(multiaddr(status.address)), status.seen]),
+      statuses.map((status) => [peerIdOf(multiaddr(status.address)), status.observedIp]),
     )
     const observed = observedIps([...observedIpByServer.values()].flatMap((ip) => ip ?? []))
-    const { seen: observedIp } = observed
+    const { observedIp } = observed
     gate.open(observedIp)
     const advertised = advertisedAddresses(localAddresses, observed)
 
@@ -112,7 +112,7 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
     announcedAddresses = []
     const storedCount = await publishing
 
-    const localPeerIds = [options.key, ...options.former].map(peerIdFromPrivateKey)
+    const localPeerIds = [options.key, ...options.otherKeys].map(peerIdFromPrivateKey)
     const answers = await Promise.all(
       options.lookupKeys.map((dhtKey) => findProviders(node.services.dht, dhtKey, localPeerIds, signal)),
     )
@@ -129,9 +129,9 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
     const uniqueResults = new Map(dialable.map((addresses) => [addresses.join(), addresses]))
     return {
       statuses,
-      seen: observedIp,
-      keepers: storedCount,
-      found: [...uniqueResults.values()].slice(0, RESULTS_MAX),
+      observedIp,
+      storedCount,
+      discovered: [...uniqueResults.values()].slice(0, RESULTS_MAX),
     }
   } finally {
     await node.stop()
@@ -192,7 +192,7 @@ async function contact(
 
     const failure = protocols.includes(protocol) ? null : `it does not serve the DHT ${protocol}`
     const observedIp = observedAddr === undefined ? null : ipOf(observedAddr)
-    return { failure, seen: observedIp, relays: protocols.includes(ROOM_PROTOCOL) }
+    return { failure, observedIp, canRelay: protocols.includes(ROOM_PROTOCOL) }
   } catch (error) {
     const { kind, text } = dialFailure(error)
     // A server that closes the connection may have reached its limit: public DHT servers accept only eight connections
@@ -200,7 +200,7 @@ async function contact(
     const refusedText =
       'it closed the connection: it is not a libp2p server, or has too many connections from this address'
     const failure = kind === 'refused' ? refusedText : text
-    return { failure, seen: null, relays: false }
+    return { failure, observedIp: null, canRelay: false }
   }
 }
 

@@ -30,13 +30,13 @@ const BACKOFF_MIN_MS = KEEPALIVE_S * 1_000
 const BACKOFF_MAX_MS = 10 * 60_000
 
 interface ObservedPortOptions {
-  readonly mesh: Pick<Mesh, 'beacon' | 'observedState'>
+  readonly mesh: Pick<Mesh, 'setBeacon' | 'observedState'>
   readonly network: Pick<Network, 'addresses' | 'routeTo'>
   readonly rooms: {
     readonly connections: readonly string[]
-    ports(mesh: Pick<Mesh, 'beacon'>): Promise<ReadonlyMap<string, string>>
+    ports(mesh: Pick<Mesh, 'setBeacon'>): Promise<ReadonlyMap<string, string>>
   }
-  readonly outside: Pick<ObservedAddressWatch, 'sighted'>
+  readonly outside: Pick<ObservedAddressWatch, 'recordObservations'>
 }
 
 /**
@@ -69,7 +69,7 @@ export async function watchObservedPort(
       queriedAt = now
       const observedEndpoints = await relayGroups.ports(mesh)
       failures = observedEndpoints.size > 0 ? 0 : failures + 1
-      if (observedEndpoints.size > 0) observedAddress.sighted(observedEndpoints)
+      if (observedEndpoints.size > 0) observedAddress.recordObservations(observedEndpoints)
     }
 
     previousNetworkKey = networkKey
@@ -81,7 +81,7 @@ export async function watchObservedPort(
 export async function requestObservedPort(
   serverConnection: Connection,
   configured: readonly Multiaddr[],
-  mesh: Pick<Mesh, 'beacon'>,
+  mesh: Pick<Mesh, 'setBeacon'>,
 ): Promise<string> {
   const endpoint = await ipv4Endpoint([serverConnection.remoteAddr, ...configured])
   const key = keyText(randomBytes(32))
@@ -95,12 +95,12 @@ export async function requestObservedPort(
 
   try {
     if (answer !== 'yes') throw new Error('the rendezvous server is full')
-    await mesh.beacon(key, endpoint)
+    await mesh.setBeacon(key, endpoint)
     return await conversation.receive(textSchema, signal)
   } finally {
     // Close the stream, because a rendezvous server allows only one open port discovery request per connection.
     conversation.stream.abort(new Error('answered'))
-    await mesh.beacon(key, null)
+    await mesh.setBeacon(key, null)
   }
 }
 

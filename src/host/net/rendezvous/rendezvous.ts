@@ -48,21 +48,21 @@ export interface RendezvousOptions extends Pick<NetworkCallbacks, 'log' | 'count
   readonly privateKey: Uint8Array
   /** Returns the newest token, followed by old tokens that members may still use. */
   readonly tokens: () => readonly [Token, ...Token[]]
-  readonly isInside: IsClusterInternal
+  readonly isClusterInternal: IsClusterInternal
   readonly network: Pick<
     Network,
     | 'id'
     | 'addresses'
     | 'connected'
     | 'inboundPeers'
-    | 'known'
+    | 'knownPeers'
     | 'dialUnverified'
     | 'useRendezvous'
     | 'upgradeStream'
     | 'routeTo'
   >
-  readonly mesh: Pick<Mesh, 'beacon' | 'observedState'>
-  readonly outside: Pick<ObservedAddressWatch, 'seenAt' | 'sighted'>
+  readonly mesh: Pick<Mesh, 'setBeacon' | 'observedState'>
+  readonly outside: Pick<ObservedAddressWatch, 'setPublicIp' | 'recordObservations'>
   /** Returns the cluster status. Once it names a leader, the rendezvous client stops searching for the cluster. */
   readonly status: () => {
     readonly cluster: Pick<StatusDocument['cluster'], 'leader'>
@@ -136,7 +136,7 @@ class RendezvousDiscovery implements Rendezvous {
     const { signal } = this.#stopping
     while (!signal.aborted) {
       const { isPublished, isReached } = await this.#visit().then(
-        ({ keepers, statuses }) => ({
+        ({ storedCount: keepers, statuses }) => ({
           isPublished: keepers > 0,
           isReached: statuses.some(({ failure }) => failure === null),
         }),
@@ -146,12 +146,12 @@ class RendezvousDiscovery implements Rendezvous {
         },
       )
       const visitedAt = this.#updateSchedule()
-      this.#schedule.visited(isPublished, isReached, visitedAt)
+      this.#schedule.recordVisit(isPublished, isReached, visitedAt)
 
       // Add jitter, so that machines that boot together do not all query at the same time.
       const jitter = 0.75 + Math.random() / 2
       let now = visitedAt
-      while (now - visitedAt < this.#schedule.pauseMs(now) * jitter) {
+      while (now - visitedAt < this.#schedule.nextDelayMs(now) * jitter) {
         await sleep(POLL_INTERVAL_MS, null, { signal })
         now = this.#updateSchedule()
       }
@@ -171,17 +171,17 @@ class RendezvousDiscovery implements Rendezvous {
       ...this.#proxy,
       protocol: this.#options.rendezvousProtocol,
       key: await keyOfDay(privateKey, day),
-      former: await Promise.all([day - 1, day + 1].map((otherDay) => keyOfDay(privateKey, otherDay))),
+      otherKeys: await Promise.all([day - 1, day + 1].map((otherDay) => keyOfDay(privateKey, otherDay))),
       publishKey: rendezvousKey(token, day),
       lookupKeys: [day, day - 1, day + 1].map((lookupDay) => rendezvousKey(token, lookupDay)),
       localAddresses: network.addresses(),
-      isInside: this.#options.isInside,
+      isClusterInternal: this.#options.isClusterInternal,
       signal,
     })
-    if (result.seen !== null) this.#options.outside.seenAt(result.seen)
+    if (result.observedIp !== null) this.#options.outside.setPublicIp(result.observedIp)
 
     const [directCount, relayedCount] = await Promise.all([
-      dialDiscovered(network, result.found, signal),
+      dialDiscovered(network, result.discovered, signal),
       this.#joinRelayGroups(result),
     ])
     this.#recordVisit(result, directCount + relayedCount)
@@ -190,28 +190,28 @@ class RendezvousDiscovery implements Rendezvous {
 
   /** Registers with the servers that relay, and returns how many of the machines that they list are connected. */
   async #joinRelayGroups({ statuses }: VisitResult): Promise<number> {
-    this.#relayGroups.joinAt(statuses.flatMap(({ address, relays }) => (relays ? [address] : [])))
+    this.#relayGroups.joinAt(statuses.flatMap(({ address, canRelay: relays }) => (relays ? [address] : [])))
     // Give direct dials time to succeed before connecting through the relay.
     await sleep(DIRECT_HEAD_START_MS, null, { signal: this.#stopping.signal })
 
     // Connect to the machines that the rendezvous servers list only while this machine has not found its cluster. After
     // that, it learns peer addresses from the cluster, and new machines dial it themselves.
-    return this.#schedule.hasCluster(performance.now()) ? 0 : await this.#relayGroups.meet()
+    return this.#schedule.hasCluster(performance.now()) ? 0 : await this.#relayGroups.connectToListed()
   }
 
   #recordVisit(result: VisitResult, connectedCount: number): void {
-    this.#lastOutcome = { ...result, met: connectedCount }
+    this.#lastOutcome = { ...result, connectedCount }
     this.#peerCountAfterVisit = this.#options.network.connected().length
 
     const reachableCount = result.statuses.filter(({ failure }) => failure === null).length
-    const isPublished = reachableCount > 0 && result.keepers > 0
+    const isPublished = reachableCount > 0 && result.storedCount > 0
     this.#failingSince = isPublished ? null : (this.#failingSince ?? performance.now())
 
     this.#options.count('rendezvous.visit', { reached: reachableCount > 0 ? 'yes' : 'no' })
     this.#options.log('debug', 'rendezvous.visit', {
       open: reachableCount,
-      keepers: result.keepers,
-      found: result.found.length,
+      keepers: result.storedCount,
+      found: result.discovered.length,
       met: connectedCount,
     })
   }
@@ -223,16 +223,16 @@ class RendezvousDiscovery implements Rendezvous {
 
     const { cluster, nodes } = this.#options.status()
     const unreachableMembers = new Set(nodes.flatMap(({ id, alive }) => (alive ? [] : [id])))
-    this.#schedule.sees(cluster.leader !== null, now)
+    this.#schedule.observeLeader(cluster.leader !== null, now)
 
     // Republish this machine's addresses if they changed, or if the clock jumped by more than a day. The DHT key
     // depends on the date, so peers would no longer find the old record.
     const hasMoved =
       this.#localAddressesKey() !== this.#publishedAddressesKey || Math.abs(today() - this.#publishedDay) > 1
-    this.#schedule.stands(
+    this.#schedule.observeReachability(
       {
         hasMoved,
-        callers: this.#options.network.inboundPeers(),
+        inboundPeers: this.#options.network.inboundPeers(),
         isUnreachable: (member) => unreachableMembers.has(member),
       },
       now,
@@ -252,12 +252,12 @@ class RendezvousDiscovery implements Rendezvous {
 
 async function dialDiscovered(
   network: RendezvousOptions['network'],
-  discovered: VisitResult['found'],
+  discovered: VisitResult['discovered'],
   signal: AbortSignal,
 ): Promise<number> {
   const connectedPeers = new Set<string>(network.connected())
   const connectedAddresses = new Set(
-    network.known().flatMap(({ id, addresses }) => (connectedPeers.has(id) ? addresses : [])),
+    network.knownPeers().flatMap(({ id, addresses }) => (connectedPeers.has(id) ? addresses : [])),
   )
 
   const unconnected = discovered.filter(

@@ -118,9 +118,9 @@ export class RoomClient implements RendezvousRelay {
   }
 
   /** Connects to the machines that the servers list, and returns how many of them are connected. */
-  async meet(): Promise<number> {
+  async connectToListed(): Promise<number> {
     let connectedCount = 0
-    for (const group of this.#newestFirst()) connectedCount += await group.meet()
+    for (const group of this.#newestFirst()) connectedCount += await group.connectToListed()
     return connectedCount
   }
 
@@ -142,9 +142,9 @@ export class RoomClient implements RendezvousRelay {
     )
   }
 
-  async ports(mesh: Pick<Mesh, 'beacon'>): Promise<ReadonlyMap<string, string>> {
+  async ports(mesh: Pick<Mesh, 'setBeacon'>): Promise<ReadonlyMap<string, string>> {
     const sessions = this.#newestFirst()[0]?.sessions ?? []
-    const results = await Promise.allSettled(sessions.map((session) => session.port(mesh)))
+    const results = await Promise.allSettled(sessions.map((session) => session.discoverPort(mesh)))
     return new Map(results.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : [])))
   }
 
@@ -206,7 +206,7 @@ class RelayGroup {
     }
   }
 
-  async meet(): Promise<number> {
+  async connectToListed(): Promise<number> {
     const network = this.#network
     const connectedIds = new Set(
       [network.id, ...network.connected()].map((peer) => tableName(this.token, peer)),
@@ -214,7 +214,7 @@ class RelayGroup {
     let connectedCount = 0
 
     for (const session of this.sessions) {
-      const listedIds = await session.others().catch(() => [])
+      const listedIds = await session.listMachines().catch(() => [])
       const unconnected = listedIds.filter((machineId) => !connectedIds.has(machineId))
       connectedCount += listedIds.length - unconnected.length
 
@@ -259,7 +259,7 @@ class RelayGroup {
 interface OpenSession {
   readonly connection: Connection
   readonly conversation: TypedStream
-  lost: () => void
+  onLost: () => void
 }
 
 class ServerSession {
@@ -298,7 +298,7 @@ class ServerSession {
     return this.#current?.connection ?? null
   }
 
-  others(): Promise<readonly string[]> {
+  listMachines(): Promise<readonly string[]> {
     this.#lastQuery = this.#lastQuery.catch(() => []).then(() => this.#queryMachines())
     return this.#lastQuery
   }
@@ -311,7 +311,7 @@ class ServerSession {
       // The rendezvous server did not answer, so a NAT may have dropped our connection to it. Test the connection by
       // requesting the list of other machines. If that request fails too, the client reconnects.
       if (!(error instanceof RelayRefusedError)) {
-        void this.others().catch(() => undefined)
+        void this.listMachines().catch(() => undefined)
       } else if (error.limit !== null) {
         this.#refusal = { limit: error.limit, until: performance.now() + REFUSAL_TTL_MS }
       }
@@ -323,7 +323,7 @@ class ServerSession {
     return await requestTicket(machineId, this.#requireConnection())
   }
 
-  async port(mesh: Pick<Mesh, 'beacon'>): Promise<readonly [string, string]> {
+  async discoverPort(mesh: Pick<Mesh, 'setBeacon'>): Promise<readonly [string, string]> {
     const connection = this.#requireConnection()
     return [connection.remotePeer.toString(), await requestObservedPort(connection, this.#addresses, mesh)]
   }
@@ -337,7 +337,7 @@ class ServerSession {
     for (let failures = 0; !stopSignal.aborted; failures += 1) {
       try {
         for (; ; failures = 0) {
-          await this.others()
+          await this.listMachines()
           await this.#waitForKeepalive()
         }
       } catch {
@@ -356,7 +356,7 @@ class ServerSession {
       const session = this.#current
       if (session === null) return resolve()
       const timer = setTimeout(resolve, ROOM_KEEPALIVE_MS)
-      session.lost = () => {
+      session.onLost = () => {
         clearTimeout(timer)
         resolve()
       }
@@ -394,11 +394,11 @@ class ServerSession {
     const session: OpenSession = {
       connection,
       conversation: new TypedStream(stream, { ...RELAY_CODEC, frameBytesMax: OTHERS_BYTES_MAX }),
-      lost: () => undefined,
+      onLost: () => undefined,
     }
     connection.addEventListener('close', () => {
       if (this.#current === session) this.#current = null
-      session.lost()
+      session.onLost()
     })
 
     this.#current = session

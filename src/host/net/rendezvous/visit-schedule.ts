@@ -26,7 +26,7 @@ const EARLY_VISITS_BURST = 3
 export interface Reachability {
   readonly hasMoved: boolean
   /** The connected peers that dialled this machine from other sites. */
-  readonly callers: readonly string[]
+  readonly inboundPeers: readonly string[]
   isUnreachable(member: string): boolean
 }
 
@@ -44,11 +44,11 @@ export class VisitSchedule {
   readonly #earlyVisitLimit = new RateLimit(EARLY_VISITS_PER_SECOND, EARLY_VISITS_BURST, 0)
   #mustRepublish = false
 
-  sees(hasLeader: boolean, now: number): void {
+  observeLeader(hasLeader: boolean, now: number): void {
     if (hasLeader) this.#leaderSeenAt = now
   }
 
-  stands({ hasMoved, callers: inboundPeers, isUnreachable }: Reachability, now: number): void {
+  observeReachability({ hasMoved, inboundPeers, isUnreachable }: Reachability, now: number): void {
     for (const peer of inboundPeers) this.#inboundPeers.add(peer)
     const isPeerMissing = [...this.#inboundPeers].some(isUnreachable)
     this.#peerMissingSince = isPeerMissing ? (this.#peerMissingSince ?? now) : null
@@ -63,7 +63,7 @@ export class VisitSchedule {
   }
 
   /** Records a rendezvous lookup's result: whether our addresses were published, and whether any server answered. */
-  visited(isPublished: boolean, isReached: boolean, now: number): void {
+  recordVisit(isPublished: boolean, isReached: boolean, now: number): void {
     this.#isPublished = isPublished
     this.#isReached = isReached
     this.#mustRepublish = false
@@ -76,7 +76,7 @@ export class VisitSchedule {
    * Returns the delay until the next rendezvous lookup. The delay is short while this machine has not found its
    * cluster, or if peers may need its new address.
    */
-  pauseMs(now: number): number {
+  nextDelayMs(now: number): number {
     if (this.#mustRepublish) return PAUSE_MIN_MS
     if (this.#isPublished && this.hasCluster(now)) return SETTLED_PAUSE_MS
     const backoffMaxMs = this.#isReached || this.hasCluster(now) ? PAUSE_MAX_MS : UNREACHED_MAX_MS

@@ -84,7 +84,7 @@ export function startPeers(options: PeersOptions): Peers {
     },
     async join(memberNetwork) {
       network = memberNetwork
-      await memberNetwork.streams.handle(PEER_CALLS.protocol, PEER_CALLS.streamsMax, server.take)
+      await memberNetwork.streams.handle(PEER_CALLS.protocol, PEER_CALLS.streamsMax, server.handleStream)
       for (const handler of dedicatedHandlers()) {
         await serveDedicated(memberNetwork.streams, handler, handler.isForServers ? isServer : isMember)
       }

@@ -31,11 +31,11 @@ export interface PeerCallServerOptions {
   isServer(peer: NodeId): boolean
   handlers(): readonly PeerCallHandler[]
   readonly log: WriteLog
-  readonly answerMs?: number
+  readonly responseTimeoutMs?: number
 }
 
 export interface PeerCallServer {
-  take(from: NodeId, stream: Stream): void
+  handleStream(from: NodeId, stream: Stream): void
   stop(): void
 }
 
@@ -56,7 +56,7 @@ class RateLimitedCallServer implements PeerCallServer {
     this.#options = options
   }
 
-  readonly take = (from: NodeId, stream: Stream): void => {
+  readonly handleStream = (from: NodeId, stream: Stream): void => {
     if (!this.#options.isMember(from)) {
       stream.abort(new Error('no member'))
       return
@@ -107,7 +107,7 @@ class RateLimitedCallServer implements PeerCallServer {
 
   /** Reads the request, runs its handler and streams the response. */
   async #dispatch(from: NodeId, conversation: TypedStream, signal: AbortSignal): Promise<void> {
-    const { isServer, log, answerMs: responseTimeoutMs = RESPONSE_TIMEOUT_MS } = this.#options
+    const { isServer, log, responseTimeoutMs = RESPONSE_TIMEOUT_MS } = this.#options
     const rawRequest = await conversation.receive(z.unknown(), AbortSignal.timeout(REQUEST_TIMEOUT_MS))
     const { handler, request } = findHandler(this.#options.handlers(), rawRequest)
     if (!handler.isRoutine) log('info', 'inquiry.answered', { peer: from, about: handler.about })

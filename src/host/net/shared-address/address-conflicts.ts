@@ -10,29 +10,29 @@ const BACKOFF_MS = 30_000
 /** A conflict with a machine outside the cluster that uses the cluster's virtual IP. */
 interface Conflict {
   /** This server does not assign the virtual IP to itself before this time, to avoid a duplicate address. */
-  readonly freeUntil: number
+  readonly backoffUntil: number
   /** The time until which the IP address conflict is reported. Each new detection extends this time. */
-  readonly until: number
+  readonly reportedUntil: number
   readonly problems: readonly HostProblem[]
 }
 
-const NO_CONFLICT: Conflict = { freeUntil: 0, until: 0, problems: [] }
+const NO_CONFLICT: Conflict = { backoffUntil: 0, reportedUntil: 0, problems: [] }
 
 export class AddressConflicts {
   #conflict = NO_CONFLICT
   #duplicateProblems: readonly HostProblem[] = []
 
   /** Whether this server is backing off because a machine outside the cluster uses the virtual IP. */
-  get isKeptFree(): boolean {
-    return performance.now() < this.#conflict.freeUntil
+  get isBackingOff(): boolean {
+    return performance.now() < this.#conflict.backoffUntil
   }
 
-  get strangerProblems(): readonly HostProblem[] {
-    return performance.now() < this.#conflict.until ? this.#conflict.problems : []
+  get takenProblems(): readonly HostProblem[] {
+    return performance.now() < this.#conflict.reportedUntil ? this.#conflict.problems : []
   }
 
   /** The problems to report while both this server and another machine use the virtual IP. */
-  get rivalProblems(): readonly HostProblem[] {
+  get duplicateProblems(): readonly HostProblem[] {
     return this.#duplicateProblems
   }
 
@@ -48,30 +48,30 @@ export class AddressConflicts {
    * failed, or `moved` if this server has released the address in the meantime.
    */
   async checkForDuplicate(heldAddress: HeldAddress): Promise<'held' | 'refused' | 'moved'> {
-    const assigned = heldAddress.placed
+    const assigned = heldAddress.assigned
     if (assigned === null) return 'moved'
 
     const { address, card: nic } = assigned
     const hasDadFailed = await isRefused(address, nic)
     const duplicateMac = await findDuplicateMac(address, nic)
-    if (heldAddress.placed !== assigned) return 'moved'
+    if (heldAddress.assigned !== assigned) return 'moved'
 
     if (hasDadFailed) this.#backOff(address, null)
     this.#duplicateProblems = duplicateMac === null ? [] : [contested(address, duplicateMac)]
     return hasDadFailed ? 'refused' : 'held'
   }
 
-  forgetStranger(): void {
+  clearTaken(): void {
     this.#conflict = NO_CONFLICT
   }
 
-  forgetRival(): void {
+  clearDuplicate(): void {
     this.#duplicateProblems = []
   }
 
   #backOff(address: string, mac: string | null): void {
     const now = performance.now()
     const reportedUntil = now + 2 * BACKOFF_MS
-    this.#conflict = { freeUntil: now + BACKOFF_MS, until: reportedUntil, problems: [taken(address, mac)] }
+    this.#conflict = { backoffUntil: now + BACKOFF_MS, reportedUntil, problems: [taken(address, mac)] }
   }
 }

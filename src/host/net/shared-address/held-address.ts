@@ -43,11 +43,11 @@ export class HeldAddress {
   }
 
   /** The virtual IP that this or an earlier daemon run assigned. The kernel may have expired it since. */
-  get placed(): PlacedAddress | null {
+  get assigned(): PlacedAddress | null {
     return this.#assigned
   }
 
-  get isOn(): boolean {
+  get isAssigned(): boolean {
     return this.#assigned !== null && isOn(this.#assigned.address)
   }
 
@@ -58,7 +58,7 @@ export class HeldAddress {
 
   /** Assigns or renews the virtual IP on a network interface. `leaseEnd` is a time on the monotonic clock. */
   async hold(address: string, nic: string, leaseEnd: number): Promise<HoldOutcome> {
-    const wasAssigned = this.isOn
+    const wasAssigned = this.isAssigned
     const hasExpired = this.#assigned !== null && !wasAssigned
     if (hasExpired) {
       await Promise.race([
@@ -72,7 +72,7 @@ export class HeldAddress {
     if (lifetimeS === 'forever') await this.#addressRecord.note({ address, card: nic })
     else if (lifetimeS < 1) return { kind: 'unchanged' }
 
-    if (wasAssigned || this.isOn) {
+    if (wasAssigned || this.isAssigned) {
       this.#renewals.renew(address, nic, lifetimeS)
       if (this.#isUnannounced) this.#startServing(address)
       return { kind: 'unchanged' }
@@ -110,18 +110,19 @@ export class HeldAddress {
   }
 
   async #announceIfAssigned(): Promise<void> {
-    if (this.#assigned !== null && this.isOn) await announce(this.#assigned.address, this.#assigned.card)
+    if (this.#assigned !== null && this.isAssigned)
+      await announce(this.#assigned.address, this.#assigned.card)
   }
 
   async remove(): Promise<void> {
-    await this.leave()
+    await this.stopRenewing()
     if (this.#assigned !== null) await removeAddress(this.#assigned.address, this.#assigned.card)
     this.#assigned = null
     await this.#addressRecord.forget()
   }
 
   /** Stops renewing and announcing the virtual IP. The address stays on the interface until its lease expires. */
-  async leave(): Promise<void> {
+  async stopRenewing(): Promise<void> {
     this.#cancelAnnouncements()
     await this.#renewals.stop()
   }

@@ -92,7 +92,7 @@ class AddressController implements SharedAddress {
     requestHandover()
     // There is nothing to hand over if this server does not hold the virtual IP or is the only server.
     if (
-      this.#heldAddress.placed === null ||
+      this.#heldAddress.assigned === null ||
       spec === null ||
       typeof spec.hold === 'string' ||
       spec.hold.until === NEVER
@@ -101,7 +101,7 @@ class AddressController implements SharedAddress {
     }
 
     const deadline = performance.now() + HANDOVER_TIMEOUT_MS
-    while (this.#heldAddress.placed !== null && performance.now() < deadline) await sleep(20)
+    while (this.#heldAddress.assigned !== null && performance.now() < deadline) await sleep(20)
     // Give the daemon time to tell the other servers that it has released the virtual IP. Otherwise they would have to
     // wait for its lease to expire before taking over the address.
     await sleep(RELEASE_FLUSH_DELAY_MS)
@@ -111,12 +111,12 @@ class AddressController implements SharedAddress {
     this.#stopDuplicateChecks()
     this.#spec = null
     await this.#loop.stop()
-    await this.#heldAddress.leave()
+    await this.#heldAddress.stopRenewing()
     if (!keepAddress) await this.#remove().catch(() => undefined)
   }
 
   async #initialize(): Promise<Controller> {
-    const leftover = this.#heldAddress.placed
+    const leftover = this.#heldAddress.assigned
     // An earlier daemon run may have left a virtual IP on the interface. Remove it if the plan no longer specifies it.
     if (leftover !== null && leftover.address !== this.#options.expected)
       await this.#remove().catch(() => undefined)
@@ -146,7 +146,7 @@ class AddressController implements SharedAddress {
   /** Never throws, although listing the interfaces fails if the daemon is out of file descriptors. */
   #mayBeSet(): boolean {
     try {
-      return this.#heldAddress.isOn
+      return this.#heldAddress.isAssigned
     } catch {
       return true
     }
@@ -158,7 +158,7 @@ class AddressController implements SharedAddress {
     isNew,
     number: requestNumber,
   }: AddressOrder): Promise<void> {
-    const { placed: assigned } = this.#heldAddress
+    const { assigned } = this.#heldAddress
     if (assigned !== null && assigned.address !== address) await this.#remove()
     if (address === null) {
       return this.#report({ address, canHold: false, isSet: false, done: requestNumber, problems: [] })
@@ -174,19 +174,19 @@ class AddressController implements SharedAddress {
       this.#location.kind === 'card' && isInNetwork(this.#location.card, address, interfaces)
     this.#report({
       address,
-      canHold: hasUsableNic && !this.#conflicts.isKeptFree && !this.#hasAssignFailed,
-      isSet: this.#heldAddress.placed !== null && isOn(this.#heldAddress.placed.address, interfaces),
+      canHold: hasUsableNic && !this.#conflicts.isBackingOff && !this.#hasAssignFailed,
+      isSet: this.#heldAddress.assigned !== null && isOn(this.#heldAddress.assigned.address, interfaces),
       // The sequence number of the last completed request to release the virtual IP. Lease renewals do not update this
       // number, because each renewal would then trigger a status update.
       done: desiredHold === 'no' ? requestNumber : (this.#lastReported?.done ?? 0),
-      problems: [...this.#problems, ...this.#conflicts.rivalProblems],
+      problems: [...this.#problems, ...this.#conflicts.duplicateProblems],
       ...(this.#isDhcp ? { isLeased: true } : {}),
     })
   }
 
   /** Finds the network interface whose subnet contains the address. */
   async #findInterface(address: string): Promise<void> {
-    if (this.#checkedAddress !== address) this.#conflicts.forgetStranger()
+    if (this.#checkedAddress !== address) this.#conflicts.clearTaken()
     const previousLocation = this.#location
     const location = await placeOf(address)
 
@@ -207,20 +207,20 @@ class AddressController implements SharedAddress {
     } else if (location.kind === 'own') {
       this.#problems = [ownAddress(address, location.card)]
     } else {
-      this.#problems = this.#conflicts.strangerProblems
+      this.#problems = this.#conflicts.takenProblems
       if (location.isSet) this.#heldAddress.adopt({ address, card: location.card })
     }
   }
 
   async #hold(address: string, isFirst: boolean): Promise<void> {
-    if (this.#location.kind !== 'card' || this.#conflicts.isKeptFree) return
+    if (this.#location.kind !== 'card' || this.#conflicts.isBackingOff) return
     const { card: nic } = this.#location
 
     // Check that no other machine uses the virtual IP before first assigning it. Check again if an IPv6 virtual IP has
     // disappeared, because the kernel deletes an address that fails duplicate address detection.
-    const mayBeTaken = isFirst || (this.#heldAddress.placed !== null && isIPv6(address))
+    const mayBeTaken = isFirst || (this.#heldAddress.assigned !== null && isIPv6(address))
     if (mayBeTaken && !isOn(address) && (await this.#conflicts.isTaken(address, nic))) {
-      this.#problems = this.#conflicts.strangerProblems
+      this.#problems = this.#conflicts.takenProblems
       return
     }
 
@@ -239,7 +239,7 @@ class AddressController implements SharedAddress {
 
   async #remove(): Promise<void> {
     await this.#heldAddress.remove()
-    this.#conflicts.forgetRival()
+    this.#conflicts.clearDuplicate()
   }
 
   /**
@@ -250,7 +250,7 @@ class AddressController implements SharedAddress {
       .checkForDuplicate(this.#heldAddress)
       .then((result) => {
         if (result === 'moved') return
-        if (result === 'refused') this.#problems = this.#conflicts.strangerProblems
+        if (result === 'refused') this.#problems = this.#conflicts.takenProblems
         this.#heldAddress.announce()
         this.#loop.wake()
       })

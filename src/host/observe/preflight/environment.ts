@@ -218,7 +218,7 @@ export async function checkRendezvous(options: {
 
   const { testRendezvous } = await import('../../net/rendezvous/dht-visit.ts')
   const statuses = await testRendezvous(options.rendezvous, options.rendezvousProtocol, options.env)
-  return statuses.map(({ address, failure, seen: observedAddress }) => {
+  return statuses.map(({ address, failure, observedIp: observedAddress }) => {
     const name = `way to ${address}`
     if (failure === null) {
       return {

@@ -70,13 +70,19 @@ describe('while the first WireGuard handshake with a peer is pending, muster', (
 
   it('restarts the handshake when switching to the peer’s next endpoint, unless packets from the peer have already arrived', () => {
     const poll = watch()
-    expect(poll(0, [A, B], null).isAnew).toBe(false)
+    expect(poll(0, [A, B], null).restartsHandshake).toBe(false)
     const received = { ...seen(A), receivedBytes: 148 }
-    expect(poll(CANDIDATE_UNHEARD_MS, [A, B], received)).toMatchObject({ endpoint: null, isAnew: false })
-    expect(poll(CANDIDATE_MS, [A, B], received)).toMatchObject({ endpoint: B, isAnew: false })
+    expect(poll(CANDIDATE_UNHEARD_MS, [A, B], received)).toMatchObject({
+      endpoint: null,
+      restartsHandshake: false,
+    })
+    expect(poll(CANDIDATE_MS, [A, B], received)).toMatchObject({ endpoint: B, restartsHandshake: false })
     const other = watch()
     other(0, [A, B], null)
-    expect(other(CANDIDATE_UNHEARD_MS, [A, B], seen(A))).toMatchObject({ endpoint: B, isAnew: true })
+    expect(other(CANDIDATE_UNHEARD_MS, [A, B], seen(A))).toMatchObject({
+      endpoint: B,
+      restartsHandshake: true,
+    })
   })
 
   it('restarts the handshake on only one of the two machines if both initiated it at the same time', () => {
@@ -89,9 +95,10 @@ describe('while the first WireGuard handshake with a peer is pending, muster', (
         expect(poll(now, [A], received).endpoint).toBeNull()
     }
     const late = 3_000 + CANDIDATE_UNHEARD_MS
-    expect(one(late, [A], received)).toMatchObject({ endpoint: A, isAnew: true })
+    expect(one(late, [A], received)).toMatchObject({ endpoint: A, restartsHandshake: true })
     expect(other(late, [A], received).endpoint).toBeNull()
-    for (let now = late + 250; now < 60_000; now += 250) expect(one(now, [A], received).isAnew).toBe(false)
+    for (let now = late + 250; now < 60_000; now += 250)
+      expect(one(now, [A], received).restartsHandshake).toBe(false)
   })
 
   it('switches from an unresponsive endpoint to an endpoint that the peer has newly announced', () => {

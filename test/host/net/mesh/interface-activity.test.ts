@@ -7,7 +7,8 @@ function secondsUntilDue(sent: number, received: number, hasUnresponsivePeer = f
   const activity = new InterfaceActivity()
   activity.recordPoll({ sent: 100, received: 100 }, hasUnresponsivePeer, 0)
   const at = (second: number) => ({ sent: 100 + sent * second, received: 100 + received * second })
-  for (let second = 1; second <= 60; second++) if (activity.isDue(at(second), second * 1_000)) return second
+  for (let second = 1; second <= 60; second++)
+    if (activity.isPollDue(at(second), second * 1_000)) return second
   return Number.POSITIVE_INFINITY
 }
 

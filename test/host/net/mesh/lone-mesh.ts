@@ -46,7 +46,7 @@ if (process.argv[1] === import.meta.filename) {
       interfaceName,
       listenPort: 51_871,
       privateKey,
-      isInside: () => false,
+      isClusterInternal: () => false,
       services: () => ['10.43.0.0/16'],
       podsBypassMesh: () => false,
       onObservedState: () => {
@@ -74,12 +74,12 @@ if (process.argv[1] === import.meta.filename) {
   await once(socket, 'listening')
   const key = randomBytes(32)
   const arrived = once(socket, 'message')
-  await mesh.beacon(keyText(key), `127.0.0.1:${socket.address().port}`)
+  await mesh.setBeacon(keyText(key), `127.0.0.1:${socket.address().port}`)
   const [datagram, from] = await arrived
   mesh.apply(orderOf(2))
   await facts(({ peers }) => peers.length === 2)
   const during = { peers: peersOf(), traffic: await mesh.traffic(), endpoints: [...(await mesh.endpoints())] }
-  await mesh.beacon(keyText(key), null)
+  await mesh.setBeacon(keyText(key), null)
   const after = peersOf()
   const serviceRoute = run('ip route get 10.43.0.1')
   socket.close()

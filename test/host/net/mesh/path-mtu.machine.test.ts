@@ -36,7 +36,7 @@ function startPath() {
   })
   const poll = async (afterMs = 0, endpoint = '192.0.2.2:51871'): Promise<void> => {
     await vi.advanceTimersByTimeAsync(afterMs)
-    mtu.saw({ by: 'direct', endpoint, via: null, why: '', obstacle: null }, 0)
+    mtu.observeRoute({ by: 'direct', endpoint, via: null, why: '', obstacle: null }, 0)
     await vi.advanceTimersByTimeAsync(0)
   }
   return { poll, events }

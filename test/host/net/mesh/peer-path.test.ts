@@ -34,7 +34,7 @@ const make = (): PeerPath =>
       setEndpoint: async () => undefined,
       endpoint: async () => null,
       move: async () => undefined,
-      onNews: () => undefined,
+      requestPoll: () => undefined,
       routes: () => '',
       uplinks: () => '',
       log: () => undefined,
@@ -55,8 +55,8 @@ const make = (): PeerPath =>
 function poll(path: PeerPath, now: number, seen: Partial<WireguardPeer> | null, own: readonly string[] = []) {
   const none = { allowedIps: [], keepaliveS: 25, receivedBytes: 0, sentBytes: 0 }
   const shown = seen && { endpoint: null, handshakeS: null, ...none, ...seen }
-  const step = path.next(shown, new Set(own), false, now, WALL_S * 1_000 + now)
-  path.take(step, [], now)
+  const step = path.computeStep(shown, new Set(own), false, now, WALL_S * 1_000 + now)
+  path.recordStep(step, [], now)
   return step.endpoint
 }
 
@@ -124,7 +124,7 @@ function startPaths(count: number, options: Partial<PeerPathOptions> = {}) {
     setEndpoint: nothing,
     endpoint: async () => null,
     move: nothing,
-    onNews: nothing,
+    requestPoll: nothing,
     routes: () => '',
     uplinks: () => '',
     log: nothing,
@@ -140,7 +140,7 @@ function startPaths(count: number, options: Partial<PeerPathOptions> = {}) {
     address: '127.0.0.1',
     candidates: [],
   }))
-  paths.admit(peers, { peers: [] } as unknown as MeshOrder)
+  paths.setPeers(peers, { peers: [] } as unknown as MeshOrder)
   return { paths, dial }
 }
 
@@ -171,7 +171,7 @@ it('a failed move to a better network is logged and attempted again', async () =
 
   for (let second = 0; second <= 22; second += 2) {
     const now = performance.now()
-    path.take(path.next(seen, new Set(), false, now, WALL_S * 1_000), lans, now)
+    path.recordStep(path.computeStep(seen, new Set(), false, now, WALL_S * 1_000), lans, now)
     await new Promise(setImmediate)
     vi.advanceTimersByTime(2_000)
   }

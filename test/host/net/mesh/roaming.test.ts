@@ -9,7 +9,7 @@ it('a machine sends its WireGuard peers a packet to refresh its endpoint only if
   let now = 0
   const isDue = (): boolean => {
     now += 1_000
-    return roaming.isDue(address, connected, now)
+    return roaming.isKeepaliveDue(address, connected, now)
   }
   /** Returns the seconds, out of the next twenty, in which peers get a packet. */
   const dueSeconds = (): number[] => Array.from({ length: 20 }, (_, i) => i + 1).filter(isDue)

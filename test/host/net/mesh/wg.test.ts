@@ -40,7 +40,7 @@ const wanted = fc.record({
     fc.record({
       publicKey: someKey,
       address: meshAddress,
-      behind: fc.constantFrom<string[]>([], ['10.42.1.0/24'], ['10.42.1.0/24', '192.168.7.0/24']),
+      podRanges: fc.constantFrom<string[]>([], ['10.42.1.0/24'], ['10.42.1.0/24', '192.168.7.0/24']),
       endpoint: fc.option(endpoint, { nil: null }),
     }),
     // Peers never share an address, because src/host/net/mesh/usable-peers.ts removes duplicates.
@@ -48,7 +48,7 @@ const wanted = fc.record({
       comparator: (a, b) =>
         a.publicKey === b.publicKey ||
         a.address === b.address ||
-        a.behind.some((range) => b.behind.includes(range)),
+        a.podRanges.some((range) => b.podRanges.includes(range)),
     },
   ),
 })
@@ -88,7 +88,7 @@ describe('the generated `wg set` command', () => {
         expect([...after.peers.keys()].sort()).toEqual(want.peers.map((each) => each.publicKey).sort())
         for (const each of want.peers) {
           const actual = after.peers.get(each.publicKey)
-          expect(actual?.allowedIps).toEqual([`${each.address}/32`, ...each.behind])
+          expect(actual?.allowedIps).toEqual([`${each.address}/32`, ...each.podRanges])
           if (each.endpoint !== null) expect(actual?.endpoint).toBe(each.endpoint)
           if ((actual?.endpoint ?? null) !== null) expect(actual?.keepaliveS).toBe(KEEPALIVE_S)
         }
@@ -99,7 +99,7 @@ describe('the generated `wg set` command', () => {
 
   it('removes and re-adds a peer to restart its handshake at a new endpoint', () => {
     const endpoint = '192.0.2.2:51871'
-    const want = { publicKey: 'A', address: '10.86.0.2', behind: [], endpoint, isAnew: true }
+    const want = { publicKey: 'A', address: '10.86.0.2', podRanges: [], endpoint, restartsHandshake: true }
     const actual = {
       ...UNKNOWN,
       endpoint: '192.0.2.1:51871',

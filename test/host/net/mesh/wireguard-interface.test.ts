@@ -83,7 +83,7 @@ it('the mesh reports a failing `ip`, retries, and logs that it could not remove 
     interfaceName: NAME,
     listenPort: 51_871,
     privateKey: new Uint8Array(32).fill(1),
-    isInside: () => false,
+    isClusterInternal: () => false,
     services: () => [],
     podsBypassMesh: () => false,
     onObservedState: () => undefined,

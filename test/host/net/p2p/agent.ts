@@ -35,7 +35,7 @@ async function start(command: AgentStart): Promise<Network> {
     remembered: [],
     mdns: command.mdns,
     dht: true,
-    isInside: () => false,
+    isClusterInternal: () => false,
     rules: { validate: () => null, newest: () => 0 },
     onMessage: (from, bytes) => emit({ message: new TextDecoder().decode(bytes), from }),
     onConnected: (peer) => emit({ connected: peer, at: Date.now() }),

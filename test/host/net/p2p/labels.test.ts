@@ -17,7 +17,7 @@ it('a machine announces its addresses to peers again when its host name or netwo
       end: async () => undefined,
     },
     redial: { failing: () => [] },
-    cluster: { isMember: () => false, isWhole: () => false, isOutside: () => false },
+    cluster: { isMember: () => false, areAllConnected: () => false, isSitePublicIp: () => false },
     onAddresses: () => void reported++,
     onMoved: () => undefined,
   })

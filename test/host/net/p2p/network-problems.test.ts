@@ -8,14 +8,26 @@ import {
 
 const NOW = Date.parse('2030-01-01T00:01:00Z')
 const NO_ANSWER: DialFailure = { kind: 'unreachable', text: 'no answer' }
-const ALONE: ExpectedMachines = { isMember: () => false, isWhole: () => false, isOutside: () => false }
+const ALONE: ExpectedMachines = {
+  isMember: () => false,
+  areAllConnected: () => false,
+  isSitePublicIp: () => false,
+}
 
 const problemsOf = (
   cluster: Partial<ExpectedMachines> = {},
   { failure = NO_ANSWER, peer = null as string | null, forMs = 30_000 } = {},
 ) =>
   peerProblems(
-    [{ written: '192.0.2.1', peer, hosts: new Set(['192.0.2.1']), since: new Date(NOW - forMs), failure }],
+    [
+      {
+        configuredAs: '192.0.2.1',
+        peer,
+        hosts: new Set(['192.0.2.1']),
+        since: new Date(NOW - forMs),
+        failure,
+      },
+    ],
     { ...ALONE, ...cluster },
     NOW,
   )
@@ -26,13 +38,13 @@ it('a machine warns about an address in discovery.peers that has been unreachabl
 })
 
 it('a machine reports an unreachable address in discovery.peers only at severity "info" if all members are connected anyway', () => {
-  expect(problemsOf({ isWhole: () => true })).toMatchObject([
+  expect(problemsOf({ areAllConnected: () => true })).toMatchObject([
     { severity: 'info', message: expect.stringContaining('all machines of the cluster are connected') },
   ])
 })
 
 it('a machine does not report an unreachable address in discovery.peers if the address is the public IP of the machine’s own router', () => {
-  expect(problemsOf({ isOutside: (ip) => ip === '192.0.2.1' })).toEqual([])
+  expect(problemsOf({ isSitePublicIp: (ip) => ip === '192.0.2.1' })).toEqual([])
 })
 
 it('a machine reports no network problem for an unreachable address in discovery.peers if the address belongs to a known member', () => {
@@ -43,7 +55,7 @@ it('a machine reports no network problem for an unreachable address in discovery
 it('a peer with a different network token causes the warning network.peer-refused, but not within the first 9 s', () => {
   const failure = { kind: 'refused', text: 'it does not know this network’s token' } as const
   expect(problemsOf({}, { failure, forMs: 9_000 })).toEqual([])
-  expect(problemsOf({ isWhole: () => true }, { failure })).toMatchObject([
+  expect(problemsOf({ areAllConnected: () => true }, { failure })).toMatchObject([
     { code: 'network.peer-refused', severity: 'warning' },
   ])
 })

@@ -202,12 +202,12 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     const a = await peers.start({ peers: [b.address] })
     await vi.waitFor(() => expect(connectedTo(a)).toEqual(ids(b)), SOON)
     a.network.dial('12D3KooWLPwjdiBPdzh6tbB21ZBoCxPfxhzf64Thaaz1ZHTBrj9R' as NodeId, ['/ip4/127.0.0.1/tcp/9'])
-    const known = a.network.known()
+    const known = a.network.knownPeers()
     expect(known).toEqual([{ id: b.id, addresses: b.network.addresses().map(String) }])
     await a.network.stop()
     const again = await peers.start({ remembered: known })
     await vi.waitFor(() => expect(connectedTo(again)).toEqual(ids(b)), SOON)
-    expect(again.network.known()).toEqual(known)
+    expect(again.network.knownPeers()).toEqual(known)
   })
 
   it('a node remembers the resolved IP address of a peer that is configured by host name, so that the node can reconnect without DNS', async () => {
@@ -215,13 +215,13 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     const port = b.network.addresses()[0]?.getComponents()[1]?.value
     const a = await peers.start({ peers: [`localhost:${port}`] })
     const reached = `/ip4/127.0.0.1/tcp/${port}`
-    await vi.waitFor(() => expect(a.network.known()[0]?.addresses).toContain(reached), SOON)
+    await vi.waitFor(() => expect(a.network.knownPeers()[0]?.addresses).toContain(reached), SOON)
   })
 
   it('mesh addresses are neither announced nor dialled', async () => {
     const reported: string[][] = []
     const a = await peers.start({
-      isInside: (ip) => ip === '127.0.0.2',
+      isClusterInternal: (ip) => ip === '127.0.0.2',
       listen: ['127.0.0.1:0', '127.0.0.2:0'],
       onAddresses: (addresses) => reported.push(addresses.map(String)),
     })
@@ -262,7 +262,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
       count: (...all) => output.push(all),
     })
     await vi.waitFor(() => expect(output.length).toBeGreaterThan(0), SOON)
-    const all = JSON.stringify([output, a.network.problems(), a.network.known()])
+    const all = JSON.stringify([output, a.network.problems(), a.network.knownPeers()])
     const psk = Buffer.from(pskOf(171))
     for (const encoding of ['hex', 'base64', 'base64url'] as const) {
       expect(all).not.toContain(psk.toString(encoding).slice(0, 16))

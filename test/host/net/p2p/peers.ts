@@ -68,7 +68,7 @@ export function makePeers(): TestPeers {
         remembered: [],
         mdns: false,
         dht: false,
-        isInside: () => false,
+        isClusterInternal: () => false,
         isMember: () => true,
         rules: { validate: () => null, newest: () => 0 },
         onMessage: (from, message) => received.push({ from, bytes: message }),

@@ -68,7 +68,7 @@ describe('after a rotation of the network token, the p2p network', () => {
   it('still rejects non-members with the old token after a restart', async () => {
     const a = await peers.start({
       token: NEW,
-      former: [{ psk: pskOf(OLD), mdnsTag: '_old._udp.local' }],
+      formerKeys: [{ psk: pskOf(OLD), mdnsTag: '_old._udp.local' }],
       isMember: () => false,
     })
     const nonMember = await peers.startRawPeer({ token: OLD })

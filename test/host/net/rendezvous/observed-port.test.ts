@@ -27,8 +27,10 @@ it('a machine that is connected to a rendezvous over IPv6 learns its public port
   const { connection } = await rendezvousSending('yes', SEEN)
   const beacon = vi.fn(async (_key: string, _endpoint: string | null) => undefined)
 
-  await expect(requestObservedPort(connection, [IPV6], { beacon })).rejects.toThrow('no IPv4 address')
-  expect(await requestObservedPort(connection, [IPV6, IPV4], { beacon })).toBe(SEEN)
+  await expect(requestObservedPort(connection, [IPV6], { setBeacon: beacon })).rejects.toThrow(
+    'no IPv4 address',
+  )
+  expect(await requestObservedPort(connection, [IPV6, IPV4], { setBeacon: beacon })).toBe(SEEN)
   expect(beacon.mock.calls.map(([, endpoint]) => endpoint)).toEqual(['192.0.2.1:7946', null])
 })
 
@@ -37,7 +39,7 @@ it.each([
   ['`wg` fails', 'yes', () => Promise.reject(new Error('wg failed')), 'wg failed'],
 ])('a request for the public port closes its stream if %s', async (_, answer, beacon, error) => {
   const { connection, stream } = await rendezvousSending(answer)
-  await expect(requestObservedPort(connection, [IPV4], { beacon })).rejects.toThrow(error)
+  await expect(requestObservedPort(connection, [IPV4], { setBeacon: beacon })).rejects.toThrow(error)
   expect(stream.status).toBe('aborted')
 })
 
@@ -55,10 +57,10 @@ it('a machine asks for its public port with exponential backoff while no rendezv
   const ending = new AbortController()
   const watching = watchObservedPort(
     {
-      mesh: { beacon: async () => undefined, observedState: () => ({ up: true, peers, problems: [] }) },
+      mesh: { setBeacon: async () => undefined, observedState: () => ({ up: true, peers, problems: [] }) },
       network: { addresses: () => [], routeTo: () => ({ via: RENDEZVOUS, rttMs: null }) },
       rooms: { ports, connections: ['first'] },
-      outside: { sighted: () => undefined },
+      outside: { recordObservations: () => undefined },
     },
     ending.signal,
   )

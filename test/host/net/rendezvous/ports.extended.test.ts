@@ -30,8 +30,8 @@ async function wireguard(peers: readonly string[]) {
   const heard: Buffer[] = []
   socket.on('message', (datagram) => heard.push(datagram))
   const beacons = new Map<string, string>()
-  const mesh: Pick<Mesh, 'beacon' | 'observedState'> = {
-    beacon: async (key, endpoint) => {
+  const mesh: Pick<Mesh, 'setBeacon' | 'observedState'> = {
+    setBeacon: async (key, endpoint) => {
       if (endpoint === null) return void beacons.delete(key)
       beacons.set(key, endpoint)
       const [host, port] = endpoint.split(':')
@@ -54,8 +54,8 @@ it('a machine learns its public UDP port from the rendezvous that relays its tra
   const own = await wireguard([other.id])
   const seen = new Map<string, string>()
   const outside = {
-    seenAt: () => undefined,
-    sighted: (all: ReadonlyMap<string, string>) => {
+    setPublicIp: () => undefined,
+    recordObservations: (all: ReadonlyMap<string, string>) => {
       for (const [by, endpoint] of all) seen.set(by, endpoint)
     },
   }
@@ -73,7 +73,7 @@ it('a machine looks up its own public UDP port once per connection to a rendezvo
   const watching = watchObservedPort(
     {
       mesh: {
-        beacon: async () => undefined,
+        setBeacon: async () => undefined,
         observedState: () => {
           now.looks += 1
           return { up: true, peers: [{ id: other, path: now.path }], problems: [] }
@@ -86,7 +86,7 @@ it('a machine looks up its own public UDP port once per connection to a rendezvo
           return now.connections
         },
       },
-      outside: { sighted: () => undefined },
+      outside: { recordObservations: () => undefined },
     },
     controller.signal,
   )

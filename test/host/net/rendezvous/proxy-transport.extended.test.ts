@@ -20,7 +20,7 @@ it('a machine connects to a rendezvous through HTTPS_PROXY only if the direct co
     await behindFirewall(port),
   ]
   expect(await contact(port, dead)).toMatchObject([{ failure: null }])
-  expect(await contact(blocked, proxy)).toMatchObject([{ failure: null, relays: true }])
+  expect(await contact(blocked, proxy)).toMatchObject([{ failure: null, canRelay: true }])
   expect(await contact(blocked, dead)).toMatchObject([
     { failure: `cannot connect to the proxy ${dead} (HTTPS_PROXY): connection refused` },
   ])
@@ -38,6 +38,6 @@ it('a tunnel through HTTPS_PROXY is closed if the server behind it is not a libp
   const address = `/ip4/127.0.0.1/tcp/${port}/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN`
 
   const [status] = await testRendezvous([address], PROTOCOL, { HTTPS_PROXY: await startTinyproxy() })
-  expect(status).toMatchObject({ failure: expect.any(String), relays: false })
+  expect(status).toMatchObject({ failure: expect.any(String), canRelay: false })
   await closed.promise
 })

@@ -73,7 +73,7 @@ it('a rendezvous has the same libp2p address after a restart with the same port 
 it('the rendezvous check of `muster doctor` fails if the rendezvous does not serve the expected DHT protocol', async () => {
   const serverAddress = addressOf(await lab.open())
   expect(await testRendezvous([serverAddress], PROTOCOL)).toMatchObject([
-    { address: serverAddress, failure: null, seen: '127.0.0.1', relays: true },
+    { address: serverAddress, failure: null, observedIp: '127.0.0.1', canRelay: true },
   ])
   const [result] = await testRendezvous([serverAddress], '/other/kad/1.0.0')
   expect(result?.failure).toBe('it does not serve the DHT /other/kad/1.0.0')
@@ -124,7 +124,7 @@ it('a machine keeps looking for its cluster after a lookup and the following sta
   const events: string[] = []
   const token = makeToken(randomBytes(32), 3, 'shop-12', null)
   const lonely = await machine(token, [addressOf(await lab.open())], undefined, {
-    outside: { seenAt, sighted: () => undefined },
+    outside: { setPublicIp: seenAt, recordObservations: () => undefined },
     log: (_, event) => events.push(event),
     status: () => {
       checkStatus()
@@ -160,13 +160,15 @@ it('a lookup in a DHT that never answers ends at its deadline, and is reported a
     env: {},
     protocol: PROTOCOL,
     key: await generateKeyPair('Ed25519'),
-    former: [],
+    otherKeys: [],
     publishKey: place,
     lookupKeys: [place],
     localAddresses: [multiaddr('/ip4/127.0.0.1/tcp/7946')],
-    isInside: () => false,
+    isClusterInternal: () => false,
     signal: deadline.signal,
   })
-  expect(result).toMatchObject({ statuses: [{ failure: null }], keepers: 0, found: [] })
-  expect(rendezvousProblems({ ...result, met: 0 }, false)).toMatchObject([{ code: 'rendezvous.unkept' }])
+  expect(result).toMatchObject({ statuses: [{ failure: null }], storedCount: 0, discovered: [] })
+  expect(rendezvousProblems({ ...result, connectedCount: 0 }, false)).toMatchObject([
+    { code: 'rendezvous.unkept' },
+  ])
 })

@@ -18,7 +18,7 @@ it('stopping the rendezvous client does not wait for the rendezvous to answer a 
   const unresponsive = await rendezvousWith(() => {
     asked += 1
   })
-  const meetSpy = vi.spyOn(RoomClient.prototype, 'meet')
+  const meetSpy = vi.spyOn(RoomClient.prototype, 'connectToListed')
   onTestFinished(() => meetSpy.mockRestore())
   const { rendezvous } = await lab.machine(token, [unresponsive], { listen: [] })
   await eventually(() => expect(meetSpy).toHaveBeenCalled())
@@ -39,7 +39,7 @@ it('a machine stays connected to a rendezvous that does not support reporting pu
   roomClient.joinAt([unresponsive])
   await eventually(() => expect(roomClient.isOpen).toBe(true))
   const beacon = vi.fn(async () => undefined)
-  expect(await roomClient.ports({ beacon })).toEqual(new Map())
+  expect(await roomClient.ports({ setBeacon: beacon })).toEqual(new Map())
   expect(beacon).not.toHaveBeenCalled()
   expect(roomClient.isOpen).toBe(true)
 })

@@ -13,28 +13,28 @@ describe('a machine that polls a rendezvous to find its peers', () => {
   it('doubles the polling interval up to a limit while the cluster is not found, and polls hourly once the cluster is found', () => {
     const schedule = new VisitSchedule()
     const pauses = Array.from({ length: 12 }, () => {
-      schedule.visited(true, true, 0)
-      return schedule.pauseMs(0)
+      schedule.recordVisit(true, true, 0)
+      return schedule.nextDelayMs(0)
     })
     expect(pauses.slice(0, 3)).toEqual([PAUSE_MIN_MS, 2 * PAUSE_MIN_MS, 4 * PAUSE_MIN_MS])
     expect(pauses.at(-1)).toBe(PAUSE_MAX_MS)
-    schedule.sees(true, 1_000)
-    expect(schedule.pauseMs(1_000)).toBe(SETTLED_PAUSE_MS)
+    schedule.observeLeader(true, 1_000)
+    expect(schedule.nextDelayMs(1_000)).toBe(SETTLED_PAUSE_MS)
   })
 
   it('keeps the polling interval short while the rendezvous does not answer', () => {
     const schedule = new VisitSchedule()
-    for (let i = 0; i < 12; i++) schedule.visited(false, false, 0)
-    expect(schedule.pauseMs(0)).toBe(UNREACHED_MAX_MS)
+    for (let i = 0; i < 12; i++) schedule.recordVisit(false, false, 0)
+    expect(schedule.nextDelayMs(0)).toBe(UNREACHED_MAX_MS)
   })
 
   it('returns to the shortest polling interval after losing contact with the cluster, but not during a brief leader election', () => {
     const schedule = new VisitSchedule()
-    schedule.sees(true, 0)
-    schedule.visited(true, true, 0)
-    schedule.sees(false, LOST_MS - 1)
-    expect(schedule.pauseMs(LOST_MS - 1)).toBe(SETTLED_PAUSE_MS)
-    expect(schedule.pauseMs(LOST_MS)).toBe(PAUSE_MIN_MS)
+    schedule.observeLeader(true, 0)
+    schedule.recordVisit(true, true, 0)
+    schedule.observeLeader(false, LOST_MS - 1)
+    expect(schedule.nextDelayMs(LOST_MS - 1)).toBe(SETTLED_PAUSE_MS)
+    expect(schedule.nextDelayMs(LOST_MS)).toBe(PAUSE_MIN_MS)
   })
 
   /** Returns the minutes at which a connected member, polling once a minute, contacts the rendezvous. */
@@ -43,10 +43,13 @@ describe('a machine that polls a rendezvous to find its peers', () => {
     const minutes: number[] = []
     for (let minute = 0, last = 0; minute < hours * 60; minute++) {
       const now = minute * 60_000
-      schedule.sees(true, now)
-      schedule.stands({ hasMoved: false, callers: [], isUnreachable: () => false, ...at(minute) }, now)
-      if (minute > 0 && now - last < schedule.pauseMs(now)) continue
-      schedule.visited(true, true, now)
+      schedule.observeLeader(true, now)
+      schedule.observeReachability(
+        { hasMoved: false, inboundPeers: [], isUnreachable: () => false, ...at(minute) },
+        now,
+      )
+      if (minute > 0 && now - last < schedule.nextDelayMs(now)) continue
+      schedule.recordVisit(true, true, now)
       minutes.push(minute)
       last = now
     }
@@ -56,7 +59,7 @@ describe('a machine that polls a rendezvous to find its peers', () => {
   it('polls once ahead of schedule if the machine’s IP address changes, or if a peer that had dialled the machine becomes unreachable', () => {
     expect(visits(3, () => ({}))).toEqual([0, 60, 120])
     const isGone = (minute: number): Partial<Reachability> => ({
-      callers: minute < 10 ? ['a', 'b'] : ['b'],
+      inboundPeers: minute < 10 ? ['a', 'b'] : ['b'],
       isUnreachable: (member) => member === 'a' && minute >= 10,
     })
     expect(visits(2, isGone)).toEqual([0, 11, 71])
@@ -65,14 +68,14 @@ describe('a machine that polls a rendezvous to find its peers', () => {
 
   it('returns to the shortest polling interval after moving to another network', () => {
     const schedule = new VisitSchedule()
-    for (let i = 0; i < 12; i++) schedule.visited(false, true, 0)
-    schedule.stands({ hasMoved: true, callers: [], isUnreachable: () => false }, 0)
-    expect(schedule.pauseMs(0)).toBe(PAUSE_MIN_MS)
+    for (let i = 0; i < 12; i++) schedule.recordVisit(false, true, 0)
+    schedule.observeReachability({ hasMoved: true, inboundPeers: [], isUnreachable: () => false }, 0)
+    expect(schedule.nextDelayMs(0)).toBe(PAUSE_MIN_MS)
   })
 
   it('polls at most about six times per hour, even if a different peer becomes unreachable every minute', () => {
     const isGoing = (minute: number): Partial<Reachability> => ({
-      callers: [`${minute}`],
+      inboundPeers: [`${minute}`],
       isUnreachable: (member) => member !== `${minute}`,
     })
     expect(visits(10, isGoing).length).toBeLessThan(10 * 6 + 5)
@@ -80,8 +83,8 @@ describe('a machine that polls a rendezvous to find its peers', () => {
 
   it('keeps the polling interval short until a rendezvous has stored the machine’s addresses', () => {
     const schedule = new VisitSchedule()
-    schedule.sees(true, 0)
-    schedule.visited(false, true, 0)
-    expect(schedule.pauseMs(0)).toBe(PAUSE_MIN_MS)
+    schedule.observeLeader(true, 0)
+    schedule.recordVisit(false, true, 0)
+    expect(schedule.nextDelayMs(0)).toBe(PAUSE_MIN_MS)
   })
 })

@@ -54,7 +54,7 @@ async function machine(answer: Answer, answerMs = 60_000): Promise<Machine> {
       handleCall({ ...call('secret'), isForServers: true }, () => ['key']),
     ],
     log: (_, event, { about, message }) => logged.push([event, about ?? message].join(' ').trim()),
-    answerMs,
+    responseTimeoutMs: answerMs,
   })
   await rpc.join(peer.network)
   const made = { peer, rpc }

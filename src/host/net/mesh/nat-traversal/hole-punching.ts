@@ -41,7 +41,7 @@ export interface PunchingTunnel {
   readonly isOpen: boolean
   send(message: TunnelMessage): void
   /** Buffers the WireGuard datagrams that arrive through the TCP tunnel until {@link release} is called. */
-  hold(): void
+  startBuffering(): void
   release(deliver: boolean): void
 }
 
@@ -77,13 +77,13 @@ export class HolePunching {
     this.#onFinished = onFinished
   }
 
-  get isUnderWay(): boolean {
+  get isInProgress(): boolean {
     return this.#timer !== null && !this.#isSettling
   }
 
   /** Starts a hole punching attempt. Only the machine with the smaller ID calls this, to avoid collisions. */
   begin(): void {
-    if (this.isUnderWay || !this.#mayBegin(PUNCH_INTERVAL_MIN_MS)) return
+    if (this.isInProgress || !this.#mayBegin(PUNCH_INTERVAL_MIN_MS)) return
 
     this.#restartTimeout()
     this.#enqueue(async () => {
@@ -93,12 +93,12 @@ export class HolePunching {
   }
 
   /** Handles a hole punching message. Repeated messages are ignored, so the peer cannot cause unbounded work. */
-  take(message: Extract<TunnelMessage, { kind: 'turn' | 'over' }>): void {
+  handleMessage(message: Extract<TunnelMessage, { kind: 'turn' | 'over' }>): void {
     const turn = message.kind === 'turn' ? message.turn : Number.POSITIVE_INFINITY
     // Rate-limit the hole punching attempts that the peer starts. Enforce only half of the interval that the peer keeps
     // between attempts, because network jitter can make them arrive closer together.
     const isExpected =
-      turn === 1 ? this.#mayBegin(PUNCH_INTERVAL_MIN_MS / 2) : this.isUnderWay && turn > this.#lastTurn
+      turn === 1 ? this.#mayBegin(PUNCH_INTERVAL_MIN_MS / 2) : this.isInProgress && turn > this.#lastTurn
     if (!isExpected) return
 
     this.#lastTurn = turn
@@ -131,7 +131,7 @@ export class HolePunching {
     // If the peer's hole punching packet got through, WireGuard now shows the peer's real address as its endpoint. Do
     // not check in the first step of the exchange, because the peer has not sent a packet yet.
     const hasReceived = turn > 1 && (await this.#receivedDirectly(peerReceived ? PUNCH_LISTENS : 1))
-    if (!this.isUnderWay) return
+    if (!this.isInProgress) return
 
     this.#anyPacketArrived ||= hasReceived || peerReceived
     if ((hasReceived && peerReceived) || turn >= TURNS_MAX) {
@@ -148,7 +148,7 @@ export class HolePunching {
 
   /** Tells the peer to send its hole punching probes next, and restarts the timeout. */
   #handOver(turn: number, heard: boolean): void {
-    if (!this.isUnderWay) return
+    if (!this.isInProgress) return
     this.#restartTimeout()
     this.#tunnel.send({ kind: 'turn', turn, heard })
   }
@@ -162,7 +162,7 @@ export class HolePunching {
   }
 
   async #finish(direct: boolean): Promise<void> {
-    if (!this.isUnderWay) return
+    if (!this.isInProgress) return
     if (this.#timer !== null) clearTimeout(this.#timer)
 
     const heard = this.#anyPacketArrived
@@ -181,7 +181,7 @@ export class HolePunching {
   }
 
   #restartTimeout(): void {
-    this.#tunnel.hold()
+    this.#tunnel.startBuffering()
     this.#isSettling = false
     if (this.#timer !== null) clearTimeout(this.#timer)
     this.#timer = setTimeout(() => this.#enqueue(() => this.#finish(false)), PUNCH_STEP_MS)

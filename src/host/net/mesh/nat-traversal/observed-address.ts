@@ -50,18 +50,18 @@ const OBSERVED_ADDRESS: RequestType<z.infer<typeof requestSchema>, z.infer<typeo
 }
 
 export interface ObservedAddressWatch {
-  moved(addresses: readonly Multiaddr[]): void
-  seenAt(ip: string): void
+  setLocalAddresses(addresses: readonly Multiaddr[]): void
+  setPublicIp(ip: string): void
   /** Records the `ip:port` at which each rendezvous server, keyed by peer ID, sees this machine. */
-  sighted(observedEndpoints: ReadonlyMap<string, string>): void
+  recordObservations(observedEndpoints: ReadonlyMap<string, string>): void
   join(network: Pick<Network, 'streams' | 'connected' | 'dialledAt'>): Promise<void>
-  isAt(ip: string): boolean
+  hasPublicIp(ip: string): boolean
   /** Returns the NAT type of a peer, or of this machine if `peer` is null. */
   natOf(peer: NodeId | null): NatType | null
   stop(): void
 }
 
-type MeshAccess = Pick<Mesh, 'endpoints' | 'isUnwanted' | 'observedState'>
+type MeshAccess = Pick<Mesh, 'endpoints' | 'isDisabled' | 'observedState'>
 
 export function watchObservedAddress(
   mesh: MeshAccess,
@@ -97,7 +97,7 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
     this.#peerEndpoints = mesh.endpoints()
   }
 
-  readonly moved = (newAddresses: readonly Multiaddr[]): void => {
+  readonly setLocalAddresses = (newAddresses: readonly Multiaddr[]): void => {
     // Remember the previous local addresses, because peers keep reporting for a while that they see us there. muster
     // would otherwise mistake such an address for our NAT's public address, and advertise an endpoint that is dead.
     for (const endpoint of endpointsAt(this.#localAddresses, this.#meshPort)) {
@@ -110,12 +110,12 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
     this.#onAddresses(addressesEvent(this.#localAddresses, this.#meshPort, this.#advertised.endpoints))
   }
 
-  readonly seenAt = (ip: string): void => {
+  readonly setPublicIp = (ip: string): void => {
     this.#publicIp = ip
     this.#updateEndpoints(performance.now())
   }
 
-  readonly sighted = (observedEndpoints: ReadonlyMap<string, string>): void => {
+  readonly recordObservations = (observedEndpoints: ReadonlyMap<string, string>): void => {
     const now = performance.now()
     for (const [observer, endpoint] of observedEndpoints) {
       this.#observations.add(observer, { endpoint: parseEndpoint(endpoint, null), dialled: null }, now)
@@ -130,7 +130,7 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
     void this.#runQueryLoop(network)
   }
 
-  readonly isAt = (ip: string): boolean =>
+  readonly hasPublicIp = (ip: string): boolean =>
     this.#advertised.endpoints.some((endpoint) => hostOfEndpoint(endpoint) === ip)
 
   readonly natOf = (peer: NodeId | null): NatType | null =>
@@ -188,7 +188,7 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
     const now = performance.now()
     for (const { peer, observation } of answers) {
       if (observation !== null) this.#observations.add(peer, observation, now)
-      if (observation?.endpoint != null) this.#observers.saw(peer)
+      if (observation?.endpoint != null) this.#observers.recordReport(peer)
     }
     this.#updateEndpoints(now)
   }
@@ -251,9 +251,9 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
       previousPeersKey = peersKey
 
       const isBehindNat = this.#advertised.endpoints.length > 0 || this.#advertised.nat !== null
-      const selectedPeers = this.#mesh.isUnwanted()
+      const selectedPeers = this.#mesh.isDisabled()
         ? []
-        : this.#observers.next(peers, isBehindNat, this.#directPeers())
+        : this.#observers.selectPeers(peers, isBehindNat, this.#directPeers())
       if (selectedPeers.length > 0) {
         // If the result cannot be announced, for example for lack of file descriptors, ask again in the next round.
         await this.#queryPeers(selectedPeers, network).catch(() => this.#observers.restart())

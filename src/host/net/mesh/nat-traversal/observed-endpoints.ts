@@ -54,8 +54,8 @@ export class ObservedEndpoints {
 
 interface AddressReport {
   readonly address: string
-  readonly at: number
-  readonly former: string | null
+  readonly reportedAt: number
+  readonly previousAddress: string | null
 }
 
 class LatestByObserver {
@@ -69,25 +69,27 @@ class LatestByObserver {
     if (address === null) return
     const previous = this.#reports.get(peer) ?? null
     const former =
-      previous === null || previous.address === address ? (previous?.former ?? null) : previous.address
+      previous === null || previous.address === address
+        ? (previous?.previousAddress ?? null)
+        : previous.address
     this.#reports.delete(peer)
 
     // Peers report our public `ip:port`. When it changes, drop the reports of the old value (`former`) once a second
     // peer confirms the change, because one peer could lie. A single old report is dropped without confirmation,
     // because its sender may be offline for hours.
     const isConfirmed =
-      former !== null && [...this.#reports.values()].some((report) => report.former === former)
+      former !== null && [...this.#reports.values()].some((report) => report.previousAddress === former)
     const outdatedReports = [...this.#reports].filter(
-      ([, report]) => report.address === former && report.at < now,
+      ([, report]) => report.address === former && report.reportedAt < now,
     )
     if (isConfirmed || outdatedReports.length === 1)
       for (const [observer] of outdatedReports) this.#reports.delete(observer)
 
-    setBounded(this.#reports, peer, { address, at: now, former }, OBSERVERS_MAX)
+    setBounded(this.#reports, peer, { address, reportedAt: now, previousAddress: former }, OBSERVERS_MAX)
   }
 
   all(now: number): string[] {
-    for (const [peer, { at }] of this.#reports) if (now - at > KEPT_MS) this.#reports.delete(peer)
+    for (const [peer, { reportedAt: at }] of this.#reports) if (now - at > KEPT_MS) this.#reports.delete(peer)
     return [...this.#reports.values()].map(({ address }) => address)
   }
 }

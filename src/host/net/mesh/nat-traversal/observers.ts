@@ -39,7 +39,7 @@ export class Observers {
     return this.#rounds < EAGER_ROUNDS
   }
 
-  saw(peer: NodeId): void {
+  recordReport(peer: NodeId): void {
     this.#reportingPeers.add(peer)
   }
 
@@ -48,7 +48,11 @@ export class Observers {
    * @param isBehindNat whether a NAT has been detected. If not, asking one peer at a time is enough to detect a new one
    * @param directPeers the peers to which the mesh has a direct path
    */
-  next(peers: readonly NodeId[], isBehindNat: boolean, directPeers: ReadonlySet<NodeId>): readonly NodeId[] {
+  selectPeers(
+    peers: readonly NodeId[],
+    isBehindNat: boolean,
+    directPeers: ReadonlySet<NodeId>,
+  ): readonly NodeId[] {
     for (const collection of [this.#lastQueryNumbers, this.#reportingPeers]) {
       for (const peer of collection.keys()) if (!peers.includes(peer)) collection.delete(peer)
     }

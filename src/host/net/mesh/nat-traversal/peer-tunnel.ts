@@ -57,7 +57,7 @@ export class PeerTunnel {
         if (!wasUsed) this.#backOff()
         options.onChange()
       },
-      onUdp: () => options.onUdp(this.#tunnel?.isByUdp ?? false),
+      onUdp: () => options.onUdp(this.#tunnel?.usesUdpRelay ?? false),
       count: options.count,
     })
     this.#tunnelReady.then(
@@ -70,11 +70,11 @@ export class PeerTunnel {
     )
   }
 
-  get isOver(): boolean {
+  get isClosed(): boolean {
     return this.#isClosed
   }
 
-  get line(): TcpTunnel | null {
+  get tcpTunnel(): TcpTunnel | null {
     return this.#isClosed ? null : this.#tunnel
   }
 
@@ -82,11 +82,11 @@ export class PeerTunnel {
    * Whether this machine has a smaller ID than the peer. The side with the smaller ID starts hole punching, and its
    * stream is kept if both sides open a tunnel at once.
    */
-  get isLeading(): boolean {
+  get isInitiator(): boolean {
     return this.#options.network.id < this.#peer
   }
 
-  want(now: number): void {
+  ensureOpen(now: number): void {
     if (this.#isClosed || this.#isOpening || this.#tunnel?.isOpen === true) return
     const isConnected = this.#options.network.routeTo(this.#peer) !== null
     if (now < this.#retryAt && !(this.#isUnconnected && isConnected)) return
@@ -99,7 +99,7 @@ export class PeerTunnel {
     try {
       const tunnel = await this.#tunnelReady
       const hasJustOpenedStream = tunnel.isOpen && performance.now() - this.#openedAt < SIMULTANEOUS_MS
-      if (this.#isClosed || (hasJustOpenedStream && this.isLeading)) {
+      if (this.#isClosed || (hasJustOpenedStream && this.isInitiator)) {
         stream.abort(new Error('there is another tunnel'))
         return
       }
@@ -124,7 +124,7 @@ export class PeerTunnel {
       const stream = await network.streams.open(this.#peer, TUNNEL_PROTOCOL, TUNNEL_STREAMS_MAX, signal)
       // If two peers open a tunnel to each other at once, both keep the one opened by the peer with the smaller node
       // ID.
-      if (this.#isClosed || (tunnel.isOpen && !this.isLeading)) {
+      if (this.#isClosed || (tunnel.isOpen && !this.isInitiator)) {
         stream.abort(new Error('there is another tunnel'))
         return
       }
@@ -149,10 +149,10 @@ export class PeerTunnel {
 
   #attachStream(tunnel: TcpTunnel, stream: Stream): void {
     widenWindow(stream)
-    tunnel.use(stream)
+    tunnel.attachStream(stream)
     // Ping the peer through the new tunnel stream. Its reply is the confirmation that it has accepted the stream.
     tunnel.send({ kind: 'ping', token: 0 })
-    tunnel.relayByUdp(() => this.#options.network.relayTicket(this.#peer))
+    tunnel.setUdpRelay(() => this.#options.network.relayTicket(this.#peer))
     this.#options.onChange()
   }
 

@@ -84,7 +84,7 @@ export class TcpTunnel {
     return now - this.#lastUsedAt > TUNNEL_IDLE_MS
   }
 
-  use(stream: Stream): void {
+  attachStream(stream: Stream): void {
     const previousStream = this.#stream
     const reader = new FrameReader()
     let isUsed = false
@@ -121,18 +121,18 @@ export class TcpTunnel {
     if (stream.status !== 'open') handleClose()
   }
 
-  get isByUdp(): boolean {
+  get usesUdpRelay(): boolean {
     return this.#udpRelay?.isOpen ?? false
   }
 
   /** Starts sending datagrams through a UDP relay, given a source of access tickets. Null stops using the relay. */
-  relayByUdp(requestTicket: (() => Promise<RelayTicket | null>) | null): void {
+  setUdpRelay(requestTicket: (() => Promise<RelayTicket | null>) | null): void {
     this.#udpRelay?.close()
     this.#udpRelay =
       requestTicket &&
       new UdpRelayClient({
-        ticket: requestTicket,
-        onTry: () => this.send({ kind: 'udp' }),
+        requestTicket,
+        onAttempt: () => this.send({ kind: 'udp' }),
         onChange: this.#options.onUdp,
         onDatagram: this.#sendToWireguard,
         count: this.#options.count,
@@ -148,7 +148,7 @@ export class TcpTunnel {
   }
 
   /** Buffers incoming datagrams during hole punching, so that WireGuard does not roam back to the tunnel. */
-  hold(): void {
+  startBuffering(): void {
     this.#heldDatagrams ??= []
   }
 

@@ -30,9 +30,9 @@ interface UdpRelayClientOptions {
    * Asks the machine that relays our connection to the peer for a credential to relay UDP traffic too. Returns null if
    * the connection is direct. Throws if the relaying machine does not support UDP.
    */
-  ticket(): Promise<RelayTicket | null>
+  requestTicket(): Promise<RelayTicket | null>
   /** Called when an attempt to use the UDP relay starts, so that the peer can be told to start pinging too. */
-  onTry(): void
+  onAttempt(): void
   onChange(): void
   onDatagram(datagram: Uint8Array): void
   count(counter: string): void
@@ -94,7 +94,7 @@ export class UdpRelayClient {
 
   /** Uses the UDP relay until it fails. Returns how many milliseconds it worked, or null if there is no relay. */
   async #tryRelay(): Promise<number | null> {
-    const relay = await this.#options.ticket()
+    const relay = await this.#options.requestTicket()
     if (relay === null) return null
     if (this.#closing.signal.aborted) return 0
 
@@ -135,7 +135,7 @@ export class UdpRelayClient {
       session.missed = Number.POSITIVE_INFINITY
     })
 
-    this.#options.onTry()
+    this.#options.onAttempt()
     let lastPingAt = Number.NEGATIVE_INFINITY
     while (session.missed < (session.openedAt === null ? UDP_TRIES : UDP_MISSED_MAX) && !signal.aborted) {
       const now = performance.now()

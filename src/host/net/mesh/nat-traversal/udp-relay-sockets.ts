@@ -147,9 +147,10 @@ function forwardDatagrams(
     const now = performance.now()
     const kind = pingKind(datagram)
     if (kind === null && !isWireguardMessage(datagram)) return
-    if (kind === 'ping') relay.locate(ticketIn(datagram), { address, port, socket: socketKey }, now)
+    if (kind === 'ping')
+      relay.recordClientAddress(ticketIn(datagram), { address, port, socket: socketKey }, now)
 
-    const destination = relay.onward({ address, port }, datagram.length, now)
+    const destination = relay.routeDatagram({ address, port }, datagram.length, now)
     if (destination === null) onStray?.(datagram, { address, port }, now)
     else sockets.get(destination.socket)?.send(datagram, destination.port, destination.address)
   })

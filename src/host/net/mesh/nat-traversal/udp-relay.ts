@@ -29,7 +29,7 @@ interface RelayClient {
   readonly ticket: string
   readonly share: RelayShare
   /** The lookup key of the client to which the UDP relay forwards this client's datagrams. */
-  readonly other: string
+  readonly peerKey: string
   address: RelayClientAddress | null
   lastSeenAt: number
 }
@@ -38,8 +38,8 @@ const clientKey = (owner: string, peer: string): string => `${owner} ${peer}`
 const addressKey = ({ address, port }: UdpAddress): string => `${address} ${port}`
 
 interface UdpRelayOptions {
-  readonly allowance: Pick<RelayBudget, 'share'>
-  readonly perOwner: number
+  readonly budget: Pick<RelayBudget, 'share'>
+  readonly clientsPerOwnerMax: number
   readonly isBlocked: (peer: string) => boolean
   readonly count: (counter: string) => void
 }
@@ -54,8 +54,8 @@ export class UdpRelay {
     this.#options = options
   }
 
-  issue(owner: string, peer: string, now: number): string | null {
-    const { allowance, perOwner, isBlocked } = this.#options
+  issueTicket(owner: string, peer: string, now: number): string | null {
+    const { budget: allowance, clientsPerOwnerMax: perOwner, isBlocked } = this.#options
     if (isBlocked(owner) || isBlocked(peer)) return null
 
     for (const [key, client] of this.#clients)
@@ -73,7 +73,7 @@ export class UdpRelay {
       owner,
       ticket,
       share,
-      other: clientKey(peer, owner),
+      peerKey: clientKey(peer, owner),
       address: null,
       lastSeenAt: now,
     }
@@ -82,7 +82,7 @@ export class UdpRelay {
     return ticket
   }
 
-  locate(ticket: string, address: RelayClientAddress, now: number): void {
+  recordClientAddress(ticket: string, address: RelayClientAddress, now: number): void {
     const client = this.#byTicket.get(ticket)
     if (client === undefined) return
 
@@ -93,18 +93,18 @@ export class UdpRelay {
   }
 
   /** Returns the address to which a datagram is forwarded, or null if the datagram must be dropped. */
-  onward(from: UdpAddress, bytes: number, now: number): RelayClientAddress | null {
+  routeDatagram(from: UdpAddress, bytes: number, now: number): RelayClientAddress | null {
     const client = this.#byAddress.get(addressKey(from))
     const receiver = client === undefined ? null : this.#findReceiver(client, now)
     if (client === undefined || receiver === null) return null
 
-    if (client.share.mayPass(bytes)) return receiver.address
+    if (client.share.mayForward(bytes)) return receiver.address
     this.#options.count('network.lane.refused')
     return null
   }
 
   #findReceiver(client: RelayClient, now: number): RelayClient | null {
-    const receiver = this.#clients.get(client.other)
+    const receiver = this.#clients.get(client.peerKey)
     if (receiver === undefined || now - receiver.lastSeenAt > CLIENT_TIMEOUT_MS) return null
     return this.#options.isBlocked(client.owner) || this.#options.isBlocked(receiver.owner) ? null : receiver
   }

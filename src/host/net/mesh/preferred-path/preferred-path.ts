@@ -21,9 +21,9 @@ export interface Move {
 
 export class PreferredPath {
   /** The endpoints to probe, best first. */
-  better: readonly string[] = []
+  betterEndpoints: readonly string[] = []
   /** The endpoint in use, if the path has left a better network that it has used before. */
-  lesser: string | null = null
+  degradedEndpoint: string | null = null
   /** The last situation in which the path was on the best working network. A pulled cable leaves no other trace. */
   #best: {
     readonly used: string
@@ -40,9 +40,9 @@ export class PreferredPath {
 
   /** Whether WireGuard must be polled often, to probe a better endpoint or to confirm a change. */
   get isUnsettled(): boolean {
-    const isUnconfirmed = this.#degradedSince !== null && this.lesser === null
-    const mayAnswerSoon = this.lesser !== null || this.#unansweredProbes < FAST_PROBES_MAX
-    return (this.better.length > 0 && mayAnswerSoon) || this.#answering !== null || isUnconfirmed
+    const isUnconfirmed = this.#degradedSince !== null && this.degradedEndpoint === null
+    const mayAnswerSoon = this.degradedEndpoint !== null || this.#unansweredProbes < FAST_PROBES_MAX
+    return (this.betterEndpoints.length > 0 && mayAnswerSoon) || this.#answering !== null || isUnconfirmed
   }
 
   /** @param currentEndpoint WireGuard's endpoint for the peer, or null if the path is not direct */
@@ -52,32 +52,32 @@ export class PreferredPath {
     lans: readonly Lan[],
     now: number,
   ): void {
-    this.better = []
+    this.betterEndpoints = []
     const isDegraded = currentEndpoint !== null && this.#compareWithBest(currentEndpoint, candidates, lans)
     this.#degradedSince = isDegraded ? (this.#degradedSince ?? now) : null
-    this.lesser = now - (this.#degradedSince ?? now) >= SETTLE_DELAY_MS ? currentEndpoint : null
+    this.degradedEndpoint = now - (this.#degradedSince ?? now) >= SETTLE_DELAY_MS ? currentEndpoint : null
 
-    if (this.better.length > 0) this.#betterSeenAt = now
+    if (this.betterEndpoints.length > 0) this.#betterSeenAt = now
     else if (isDegraded || currentEndpoint === null) this.#answering = null
     else if (this.#answering !== null && now - this.#betterSeenAt >= SETTLE_DELAY_MS) this.#endMove(now)
   }
 
   /** Records the best endpoint that answered a round of probes, and returns the move to attempt now, if any. */
-  probed(endpoint: string | null, now: number): Move | null {
+  recordProbe(endpoint: string | null, now: number): Move | null {
     if (now - this.#movedAt > MOVE_HISTORY_TTL_MS) this.#recentMoves = 0
     const since = this.#answering?.endpoint === endpoint ? this.#answering.since : now
     this.#answering = endpoint === null ? null : { endpoint, since }
     this.#unansweredProbes = endpoint === null ? this.#unansweredProbes + 1 : 0
 
     const holdMs = backOffMs(this.#recentMoves + 1, HOLD_DOWN_MIN_MS, HOLD_DOWN_MAX_MS)
-    const isStable = endpoint !== null && this.better.includes(endpoint) && now - since >= holdMs
+    const isStable = endpoint !== null && this.betterEndpoints.includes(endpoint) && now - since >= holdMs
     const drainMs = DRAIN_DURATIONS_MS[this.#moveAttempts]
     if (isStable && drainMs !== undefined) {
       this.#moveAttempts += 1
       return { endpoint, drainMs }
     }
 
-    if (this.#moveAttempts > 0 && this.better.length > 0) this.#endMove(now)
+    if (this.#moveAttempts > 0 && this.betterEndpoints.length > 0) this.#endMove(now)
     return null
   }
 
@@ -90,13 +90,13 @@ export class PreferredPath {
     // From a routed or VPN path, return only to an endpoint that has worked. A peer at another site may advertise
     // addresses that merely look local.
     const hasLeftLan = best !== null && isOnLan(best.used) && lanOf(currentEndpoint, lans) === undefined
-    this.better = hasLeftLan ? [best.used] : betterEndpoints(currentEndpoint, candidates, lans)
+    this.betterEndpoints = hasLeftLan ? [best.used] : betterEndpoints(currentEndpoint, candidates, lans)
 
     if (best !== null) {
       const isFallback = !isOnLan(best.used) && best.candidates.includes(currentEndpoint)
       const betterThanCurrent = isFallback
         ? betterEndpoints(currentEndpoint, best.candidates, best.lans)
-        : this.better
+        : this.betterEndpoints
       if (betterThanCurrent.includes(best.used) || hasLostInterface(currentEndpoint, best.lans, lans))
         return true
     }

@@ -28,14 +28,14 @@ export function startAccessRevocation(
 ): AccessRevocation {
   const timers = new Set<NodeJS.Timeout>()
 
-  swarm.addEventListener('connection:open', ({ detail: connection }) => strangers.admitted(connection))
+  swarm.addEventListener('connection:open', ({ detail: connection }) => strangers.recordAdmitted(connection))
   swarm.addEventListener('connection:close', ({ detail: connection }) => {
     // A peer that rejects this machine's outdated token sends no error. Infer the rejection from a connection that
     // closes right after it opened.
     const { open, close = Date.now() } = connection.timeline
     const isRejected = close - open < REJECTED_WITHIN_MS && !connections.has(connection.remotePeer.toString())
     if (isRejected) formerToken.recordRejectedBy(remoteIp(connection), performance.now())
-    else formerToken.met(remoteIp(connection))
+    else formerToken.clearRejections(remoteIp(connection))
   })
 
   /** Returns the IPs of connected peers. Omits very new connections, where the peer may still reject our token. */
@@ -72,7 +72,7 @@ export function startAccessRevocation(
       closeOutdated()
     },
     markTokenOutdated: () => {
-      keyring.outdate()
+      keyring.markOutdated()
       closeOutdated()
     },
     problems: () => formerToken.problems(performance.now(), connectedIps()),

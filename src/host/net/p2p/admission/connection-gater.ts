@@ -27,29 +27,29 @@ export interface Gatekeeper {
 
 type GatekeeperOptions = Pick<
   NetworkOptions,
-  'psk' | 'former' | 'isOutdated' | 'isMember' | 'onCloneDetected' | 'log' | 'count'
+  'psk' | 'formerKeys' | 'isOutdated' | 'isMember' | 'onCloneDetected' | 'log' | 'count'
 >
 
 export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
   const keyring = new Keyring(options.psk)
-  for (const { psk } of options.former ?? []) keyring.renew(psk)
+  for (const { psk } of options.formerKeys ?? []) keyring.renew(psk)
   keyring.renew(options.psk)
-  if (options.isOutdated === true) keyring.outdate()
+  if (options.isOutdated === true) keyring.markOutdated()
 
   const blocked = new BlockedPeers()
   const formerToken = new FormerTokenDetector()
   const strangers = watchHandshakes(options, (connection, ip, error) => {
-    if (keyring.isToItself(connection)) return
+    if (keyring.isSelfConnection(connection)) return
     if (isDialSelf(error)) options.onCloneDetected?.(ip)
     // A failed handshake suggests that our network token is outdated only if we used our newest token. We also dial
     // with older tokens, and those handshakes are expected to fail.
-    else if (keyring.isNewest(connection)) formerToken.recordRejectedBy(ip, performance.now())
+    else if (keyring.usesNewestKey(connection)) formerToken.recordRejectedBy(ip, performance.now())
   })
 
   const isBlocked = (peer: string): boolean => blocked.has(peer, performance.now())
 
   const hasFormerToken = (peer: string, connection: Handshake): boolean =>
-    keyring.isFormer(connection) && !options.isMember(nodeId(peer))
+    keyring.usesFormerKey(connection) && !options.isMember(nodeId(peer))
 
   return {
     keyring,
@@ -63,7 +63,7 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
       const usesFormerToken = hasFormerToken(peer, connection)
       if (usesFormerToken) formerToken.recordRejected(remoteIp(connection), performance.now())
       if (!usesFormerToken && !isBlocked(peer)) return false
-      strangers.denied(connection)
+      strangers.recordDenied(connection)
       return true
     },
   }

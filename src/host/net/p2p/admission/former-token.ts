@@ -11,8 +11,8 @@ const REJECTIONS_MIN = 3
 const MACHINES_MAX = 64
 
 interface RejectionCount {
-  times: number
-  at: number
+  count: number
+  lastAt: number
 }
 
 export class FormerTokenDetector {
@@ -29,7 +29,7 @@ export class FormerTokenDetector {
     countRejection(this.#rejectedBy, ip, now)
   }
 
-  met(ip: string): void {
+  clearRejections(ip: string): void {
     this.#rejected.delete(ip)
     this.#rejectedBy.delete(ip)
   }
@@ -66,8 +66,8 @@ export class FormerTokenDetector {
 
 function countRejection(rejections: Map<string, RejectionCount>, ip: string, now: number): void {
   const previous = rejections.get(ip)
-  const isExpired = previous === undefined || now - previous.at > REJECTION_TTL_MS
-  setBounded(rejections, ip, { times: isExpired ? 1 : previous.times + 1, at: now }, MACHINES_MAX)
+  const isExpired = previous === undefined || now - previous.lastAt > REJECTION_TTL_MS
+  setBounded(rejections, ip, { count: isExpired ? 1 : previous.count + 1, lastAt: now }, MACHINES_MAX)
 }
 
 const recentIps = (
@@ -76,7 +76,7 @@ const recentIps = (
   now: number,
 ): string[] =>
   [...rejections]
-    .filter(([, rejection]) => rejection.times >= minCount && now - rejection.at <= REJECTION_TTL_MS)
+    .filter(([, rejection]) => rejection.count >= minCount && now - rejection.lastAt <= REJECTION_TTL_MS)
     .map(([ip]) => ip)
     .sort()
 

@@ -16,7 +16,7 @@ export class Keyring {
   readonly #sentNonces = new Set<string>()
   readonly #selfConnections = new WeakSet<object>()
   /** The pre-shared key that was last used to dial each address, and whether it worked. */
-  readonly #lastDials = new Map<string, { readonly index: number; hasWorked: boolean }>()
+  readonly #lastDials = new Map<string, { readonly index: number; recordDialSuccess: boolean }>()
 
   constructor(key: Uint8Array) {
     this.#keys = [key]
@@ -26,7 +26,7 @@ export class Keyring {
     return this.#keys
   }
 
-  outdate(): void {
+  markOutdated(): void {
     this.#isOutdated = true
   }
 
@@ -41,44 +41,46 @@ export class Keyring {
    * Chooses the pre-shared key for a dial. After a failed dial it picks the next key, because the peer may have missed
    * a token rotation.
    */
-  forDial(address: string): Uint8Array {
+  chooseKeyForDial(address: string): Uint8Array {
     const lastDial = this.#lastDials.get(address)
     const index =
-      lastDial === undefined ? 0 : (lastDial.index + (lastDial.hasWorked ? 0 : 1)) % this.#keys.length
-    setBounded(this.#lastDials, address, { index, hasWorked: false }, TRACKED_ENTRIES_MAX)
+      lastDial === undefined ? 0 : (lastDial.index + (lastDial.recordDialSuccess ? 0 : 1)) % this.#keys.length
+    setBounded(this.#lastDials, address, { index, recordDialSuccess: false }, TRACKED_ENTRIES_MAX)
     return this.#keys[index] ?? this.#keys[0]
   }
 
-  hasWorked(address: string): void {
+  recordDialSuccess(address: string): void {
     const lastDial = this.#lastDials.get(address)
-    if (lastDial !== undefined) lastDial.hasWorked = true
+    if (lastDial !== undefined) lastDial.recordDialSuccess = true
   }
 
   /** Records a handshake nonce that we sent. If the same nonce is later received, this process has dialled itself. */
-  sends(nonce: Uint8Array): void {
+  recordSentNonce(nonce: Uint8Array): void {
     this.#sentNonces.add(Buffer.from(nonce).toString('base64'))
     const [oldest] = this.#sentNonces
     if (this.#sentNonces.size > TRACKED_ENTRIES_MAX && oldest !== undefined) this.#sentNonces.delete(oldest)
   }
 
-  receives({ timeline }: HasTimeline, nonce: Uint8Array): void {
+  recordReceivedNonce({ timeline }: HasTimeline, nonce: Uint8Array): void {
     if (this.#sentNonces.has(Buffer.from(nonce).toString('base64'))) this.#selfConnections.add(timeline)
   }
 
-  isToItself({ timeline }: HasTimeline): boolean {
+  isSelfConnection({ timeline }: HasTimeline): boolean {
     return this.#selfConnections.has(timeline)
   }
 
-  note({ timeline }: HasTimeline, key: Uint8Array): void {
+  recordConnectionKey({ timeline }: HasTimeline, key: Uint8Array): void {
     this.#keyByConnection.set(timeline, key)
   }
 
-  isNewest({ timeline }: HasTimeline): boolean {
+  usesNewestKey({ timeline }: HasTimeline): boolean {
     const key = this.#keyByConnection.get(timeline)
     return key !== undefined && Buffer.compare(key, this.#keys[0]) === 0
   }
 
-  isFormer(connection: HasTimeline): boolean {
-    return this.#keyByConnection.has(connection.timeline) && (this.#isOutdated || !this.isNewest(connection))
+  usesFormerKey(connection: HasTimeline): boolean {
+    return (
+      this.#keyByConnection.has(connection.timeline) && (this.#isOutdated || !this.usesNewestKey(connection))
+    )
   }
 }

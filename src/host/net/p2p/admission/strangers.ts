@@ -6,10 +6,10 @@ import { ipOf, peerIdOf } from '../addresses/addresses.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
 
 export interface Strangers {
-  isGreeting(ip: string): boolean
+  isHandshaking(ip: string): boolean
   watch(createProtector: () => ConnectionProtector): () => ConnectionProtector
-  admitted(connection: Connection): void
-  denied(connection: { readonly timeline: object }): void
+  recordAdmitted(connection: Connection): void
+  recordDenied(connection: { readonly timeline: object }): void
 }
 
 /** Tracks handshakes. Calls `onLost` if a connection closes mid-handshake without this machine rejecting it. */
@@ -24,7 +24,7 @@ export function watchHandshakes(
   const handshaking = new Map<object, string>()
 
   return {
-    isGreeting: (ip) => [...handshaking.values()].includes(ip),
+    isHandshaking: (ip) => [...handshaking.values()].includes(ip),
     watch: (createProtector) => () => {
       const protector = createProtector()
       return {
@@ -44,11 +44,11 @@ export function watchHandshakes(
         },
       }
     },
-    admitted: (connection) => {
+    recordAdmitted: (connection) => {
       admitted.add(connection.timeline)
       handshaking.delete(connection.timeline)
     },
-    denied: ({ timeline }) => {
+    recordDenied: ({ timeline }) => {
       denied.add(timeline)
     },
   }

@@ -25,23 +25,23 @@ export function encryptWithToken(keyring: Keyring): () => ConnectionProtector {
   return () => ({
     protect: async (connection, options) => {
       const localNonce = crypto.getRandomValues(new Uint8Array(NONCE_BYTES))
-      keyring.sends(localNonce)
+      keyring.recordSentNonce(localNonce)
 
       const bytes = byteStream(connection)
       const [remoteNonce] = await Promise.all([
         bytes.read({ ...options, bytes: NONCE_BYTES }),
         bytes.write(localNonce, options),
       ])
-      const nonces = { local: localNonce, theirs: remoteNonce.subarray() }
-      keyring.receives(connection, nonces.theirs)
+      const nonces = { local: localNonce, remote: remoteNonce.subarray() }
+      keyring.recordReceivedNonce(connection, nonces.remote)
 
       const isOutbound = connection.direction === 'outbound'
       const address = addressOf(connection)
-      const keys = isOutbound ? ([keyring.forDial(address)] as const) : keyring.keys
+      const keys = isOutbound ? ([keyring.chooseKeyForDial(address)] as const) : keyring.keys
       return new PrivateStream(bytes.unwrap(), nonces, keys, (key, isMatch) => {
         if (!isMatch) return
-        keyring.note(connection, key)
-        if (isOutbound) keyring.hasWorked(address)
+        keyring.recordConnectionKey(connection, key)
+        if (isOutbound) keyring.recordDialSuccess(address)
       })
     },
   })
@@ -80,7 +80,7 @@ export class XSalsa20 {
 
 interface Nonces {
   readonly local: Uint8Array
-  readonly theirs: Uint8Array
+  readonly remote: Uint8Array
 }
 
 type Keys = readonly [Uint8Array, ...Uint8Array[]]
@@ -133,13 +133,13 @@ class PrivateStream extends AbstractMessageStream {
     const key = matchingKey ?? this.#keys[0]
     this.#onKey(key, matchingKey !== undefined)
 
-    this.#inbound = new XSalsa20(key, this.#nonces.theirs)
+    this.#inbound = new XSalsa20(key, this.#nonces.remote)
     this.#outbound ??= new XSalsa20(key, this.#nonces.local)
     this.onData(this.#inbound.update(this.#bufferedBytes))
   }
 
   #decryptsHeader(key: Uint8Array): boolean {
-    const plaintext = new XSalsa20(key, this.#nonces.theirs).update(
+    const plaintext = new XSalsa20(key, this.#nonces.remote).update(
       this.#bufferedBytes.subarray(0, PROBE_BYTES),
     )
     return Buffer.compare(plaintext, MULTISTREAM_HEADER.subarray(0, PROBE_BYTES)) === 0

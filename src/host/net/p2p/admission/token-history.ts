@@ -37,13 +37,13 @@ export class TokenHistory {
     return this.#rotation === null ? this.#configuredToken : this.#rotation.token
   }
 
-  known(): Token {
+  newestKnown(): Token {
     return this.newest() ?? this.#configuredToken
   }
 
   /** Returns the newest known token and the configured token, which are equal until a rotation. */
   all(): [newest: Token, configured: Token] {
-    return [this.known(), this.#configuredToken]
+    return [this.newestKnown(), this.#configuredToken]
   }
 
   describeRotation(): { readonly generation: number; readonly token: string | null } {
@@ -51,8 +51,8 @@ export class TokenHistory {
     return { generation, token: token && encodeToken(token) }
   }
 
-  keys(): Pick<NetworkOptions, 'psk' | 'mdnsTag' | 'former' | 'isOutdated'> {
-    return { ...keyOf(this.known()), former: this.#formerKeys, isOutdated: this.newest() === null }
+  keys(): Pick<NetworkOptions, 'psk' | 'mdnsTag' | 'formerKeys' | 'isOutdated'> {
+    return { ...keyOf(this.newestKnown()), formerKeys: this.#formerKeys, isOutdated: this.newest() === null }
   }
 
   async join(network: KeyedNetwork): Promise<void> {
@@ -67,7 +67,8 @@ export class TokenHistory {
   }
 
   problems(): HostProblem[] {
-    const isFormer = Buffer.compare(this.known().secret.reveal(), this.#configuredToken.secret.reveal()) !== 0
+    const isFormer =
+      Buffer.compare(this.newestKnown().secret.reveal(), this.#configuredToken.secret.reveal()) !== 0
     return isFormer ? [FORMER_TOKEN] : []
   }
 

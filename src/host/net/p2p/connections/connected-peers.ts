@@ -32,14 +32,14 @@ export function trackConnectedPeers(
     connected: () => connections.peers().map(nodeId),
     inboundPeers: () => [...inboundPeers].map(nodeId),
     routeTo: (peer) => {
-      const connection = connections.to(peer)
+      const connection = connections.connectionTo(peer)
       if (connection === null) return null
       const relay = relayOf(connection.remoteAddr)
-      const rttMs = roundTrips.of(connection, performance.now())
+      const rttMs = roundTrips.cachedRttMs(connection, performance.now())
       return { via: relay === null || relay === RENDEZVOUS ? relay : nodeId(relay), rttMs }
     },
     dialledAt: (peer) => {
-      const connection = connections.direct(peer)
+      const connection = connections.directConnectionTo(peer)
       return connection?.direction === 'outbound' ? connection.remoteAddr : null
     },
   }

@@ -26,10 +26,10 @@ const CLOSE_SUSPECT_AFTER_MS = DEAD_MS + 2_000
 
 export interface Connections {
   /** Returns the preferred connection to a peer. Both sides choose the same one. */
-  to(peer: string): Connection | null
+  connectionTo(peer: string): Connection | null
   has(peer: string): boolean
   /** Returns the connection to a peer, or null if there is none or it is relayed. */
-  direct(peer: string): Connection | null
+  directConnectionTo(peer: string): Connection | null
   peers(): string[]
   abort(peer: string, reason: Error): void
   watch(watcher: ConnectionWatcher): void
@@ -88,9 +88,9 @@ export function watchConnections(node: Libp2p): Connections {
   }
 
   return {
-    to: (peer) => preferredConnection(self, peer, connectionsByPeer.get(peer) ?? []),
+    connectionTo: (peer) => preferredConnection(self, peer, connectionsByPeer.get(peer) ?? []),
     has: (peer) => connectionsByPeer.has(peer),
-    direct: (peer) => {
+    directConnectionTo: (peer) => {
       const connection = preferredConnection(self, peer, connectionsByPeer.get(peer) ?? [])
       return connection?.direct === true ? connection : null
     },

@@ -21,7 +21,7 @@ const RELAYED_CONNECTIONS_MAX = 2 * RELAYED_KEPT
 
 interface IdleConnectionsOptions {
   readonly self: string
-  readonly connections: Pick<Connections, 'to' | 'peers'>
+  readonly connections: Pick<Connections, 'connectionTo' | 'peers'>
   readonly targets: Pick<PeerStore, 'all'>
   readonly leader: () => string | null
 }
@@ -33,7 +33,7 @@ export function closeIdleConnections({
   leader,
 }: IdleConnectionsOptions): () => void {
   const closeExcessConnections = (): void => {
-    const openConnections = connections.peers().flatMap((peer) => connections.to(peer) ?? [])
+    const openConnections = connections.peers().flatMap((peer) => connections.connectionTo(peer) ?? [])
     const direct = openConnections.filter(isDirect)
     const relayed = openConnections.filter((connection) => !isDirect(connection))
     if (direct.length <= DIRECT_CONNECTIONS_MAX && relayed.length <= RELAYED_CONNECTIONS_MAX) return
@@ -45,7 +45,7 @@ export function closeIdleConnections({
     const requestedPeers = new Set(
       targets
         .all()
-        .flatMap(({ peer, written, requestedUntil: wantedUntil }) =>
+        .flatMap(({ peer, configuredAs: written, requestedUntil: wantedUntil }) =>
           written !== null || wantedUntil > now ? [peer] : [],
         ),
     )

@@ -40,10 +40,10 @@ interface PeerTimes {
   receivedAt: number
   /** When the first message that the peer has not yet acknowledged was sent. */
   unackedMessageSentAt: number | null
-  answeredAt: number | null
+  unackedReplySentAt: number | null
   /** When the first message that this node has not yet acknowledged was received. */
   unackedMessageReceivedAt: number | null
-  wasAnsweredAt: number | null
+  unackedReplyReceivedAt: number | null
 }
 
 export class Liveness {
@@ -54,9 +54,9 @@ export class Liveness {
       sentAt: now,
       receivedAt: now,
       unackedMessageSentAt: null,
-      answeredAt: null,
+      unackedReplySentAt: null,
       unackedMessageReceivedAt: null,
-      wasAnsweredAt: null,
+      unackedReplyReceivedAt: null,
     })
   }
 
@@ -64,17 +64,17 @@ export class Liveness {
     this.#peers.delete(peer)
   }
 
-  sent(peer: string, isEmpty: boolean, now: number): void {
+  recordSent(peer: string, isEmpty: boolean, now: number): void {
     const times = this.#peers.get(peer)
     if (times === undefined) return
 
     const isReply = times.unackedMessageReceivedAt !== null
     times.sentAt = now
     times.unackedMessageReceivedAt = null
-    times.wasAnsweredAt = null
+    times.unackedReplyReceivedAt = null
 
     if (isEmpty) return
-    if (isReply) times.answeredAt ??= now
+    if (isReply) times.unackedReplySentAt ??= now
     else times.unackedMessageSentAt ??= now
   }
 
@@ -85,37 +85,37 @@ export class Liveness {
     const isReply = times.unackedMessageSentAt !== null
     times.receivedAt = now
     times.unackedMessageSentAt = null
-    times.answeredAt = null
+    times.unackedReplySentAt = null
 
     if (isEmpty) return
-    if (isReply) times.wasAnsweredAt ??= now
+    if (isReply) times.unackedReplyReceivedAt ??= now
     else times.unackedMessageReceivedAt ??= now
   }
 
-  owed(now: number): string[] {
+  peersOwedAck(now: number): string[] {
     return this.#peersWhere(
-      ({ unackedMessageReceivedAt: wasAskedAt, wasAnsweredAt, sentAt }) =>
+      ({ unackedMessageReceivedAt: wasAskedAt, unackedReplyReceivedAt: wasAnsweredAt, sentAt }) =>
         hasElapsed(wasAskedAt, ANSWER_MS, now) ||
         hasElapsed(wasAnsweredAt, LATER_ANSWER_MS, now) ||
         hasElapsed(sentAt, IDLE_MS, now),
     )
   }
 
-  dead(now: number): string[] {
+  deadPeers(now: number): string[] {
     return this.#peersWhere(
-      ({ unackedMessageSentAt: askedAt, answeredAt, receivedAt: heardAt }) =>
+      ({ unackedMessageSentAt: askedAt, unackedReplySentAt: answeredAt, receivedAt: heardAt }) =>
         hasElapsed(askedAt, DEAD_MS, now) ||
         hasElapsed(answeredAt, LATER_DEAD_MS, now) ||
         hasElapsed(heardAt, IDLE_DEAD_MS, now),
     )
   }
 
-  excuse(durationMs: number): void {
+  extendDeadlines(durationMs: number): void {
     if (durationMs === 0) return
     for (const times of this.#peers.values()) {
       times.receivedAt += durationMs
       if (times.unackedMessageSentAt !== null) times.unackedMessageSentAt += durationMs
-      if (times.answeredAt !== null) times.answeredAt += durationMs
+      if (times.unackedReplySentAt !== null) times.unackedReplySentAt += durationMs
     }
   }
 

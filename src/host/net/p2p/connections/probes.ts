@@ -18,37 +18,40 @@ const SAMPLE_PROBES_MAX = 16
 const SAMPLE_PROBE_TIMEOUT_MS = 3 * DEAD_MS
 
 export class ConnectionProbes {
-  readonly #connections: Pick<Connections, 'to' | 'peers'>
+  readonly #connections: Pick<Connections, 'connectionTo' | 'peers'>
   readonly #ping: (connection: Connection) => void
   readonly #deadlines = new Map<Connection, number>()
 
-  constructor(connections: Pick<Connections, 'to' | 'peers'>, ping: (connection: Connection) => void) {
+  constructor(
+    connections: Pick<Connections, 'connectionTo' | 'peers'>,
+    ping: (connection: Connection) => void,
+  ) {
     this.#connections = connections
     this.#ping = ping
   }
 
   /** Pings a peer to check that its connection is alive. If the connection is relayed, also pings the relay. */
   probe(peer: string, now: number, timeoutMs = DEAD_MS): void {
-    const connection = this.#connections.to(peer)
+    const connection = this.#connections.connectionTo(peer)
     const relay = relayOf(connection?.remoteAddr)
-    for (const target of [connection, relay === null ? null : this.#connections.to(relay)]) {
+    for (const target of [connection, relay === null ? null : this.#connections.connectionTo(relay)]) {
       if (target !== null) this.#startProbe(target, now + timeoutMs)
     }
   }
 
-  probeSome(now: number): void {
+  probeSample(now: number): void {
     for (const peer of shuffled(this.#connections.peers()).slice(0, SAMPLE_PROBES_MAX)) {
       this.probe(peer, now, SAMPLE_PROBE_TIMEOUT_MS)
     }
   }
 
-  excuse(extensionMs: number): void {
+  extendDeadlines(extensionMs: number): void {
     for (const [connection, deadline] of this.#deadlines)
       this.#deadlines.set(connection, deadline + extensionMs)
   }
 
   /** Returns the connections whose probe has timed out since the last call. */
-  dead(now: number): Connection[] {
+  takeDeadConnections(now: number): Connection[] {
     const finished = [...this.#deadlines].filter(
       ([{ status }, deadline]) => status !== 'open' || now >= deadline,
     )

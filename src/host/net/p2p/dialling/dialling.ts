@@ -11,9 +11,9 @@ import { type Redial, startRedial } from './redial.ts'
 const UNVERIFIED_DIAL_TIMEOUT_MS = 10_000
 
 export interface Dialling
-  extends Pick<Network, 'dial' | 'dialUnverified' | 'known'>,
+  extends Pick<Network, 'dial' | 'dialUnverified' | 'knownPeers'>,
     Pick<Redial, 'want' | 'postpone' | 'failing' | 'stop'> {
-  readonly targets: PeerStore
+  readonly peerStore: PeerStore
   recordAnnouncement(peer: string, addresses: readonly string[]): void
   begin(
     configured: readonly { readonly text: string; readonly address: Multiaddr }[],
@@ -24,10 +24,10 @@ export interface Dialling
 export function startDialling(
   swarm: Swarm,
   connections: Connections,
-  options: Pick<NetworkOptions, 'isInside' | 'count'>,
+  options: Pick<NetworkOptions, 'isClusterInternal' | 'count'>,
 ): Dialling {
   const self = swarm.peerId.toString()
-  const peerStore = new PeerStore(self, connections.has, options.isInside)
+  const peerStore = new PeerStore(self, connections.has, options.isClusterInternal)
   const redial = startRedial(swarm, connections, peerStore, options)
   const cloneDetector = startCloneDetector(swarm)
 
@@ -38,23 +38,23 @@ export function startDialling(
   swarm.addEventListener('peer:identify', ({ detail }) => {
     const peer = detail.peerId.toString()
     const { direct, direction, remoteAddr } = detail.connection
-    const announcedAddresses = dialableAddresses(detail.listenAddrs, options.isInside).map(String)
+    const announcedAddresses = dialableAddresses(detail.listenAddrs, options.isClusterInternal).map(String)
     const reachedAddress = direct && direction === 'outbound' ? withoutPeerId(remoteAddr).toString() : null
     redial.learn(peer, reachedAddress === null ? announcedAddresses : [reachedAddress, ...announcedAddresses])
-    if (reachedAddress !== null) peerStore.prove(peer, reachedAddress)
+    if (reachedAddress !== null) peerStore.markProven(peer, reachedAddress)
   })
 
   return {
-    targets: peerStore,
+    peerStore,
     want: redial.want,
     postpone: redial.postpone,
     failing: redial.failing,
     recordAnnouncement: (peer, addresses) => {
-      if (peer === self) cloneDetector.seek(addresses)
+      if (peer === self) cloneDetector.checkAddresses(addresses)
       else redial.learn(peer, addresses, { answered: true })
     },
     dial: (peer, addresses) => {
-      if (peer === self) return cloneDetector.seek(addresses)
+      if (peer === self) return cloneDetector.checkAddresses(addresses)
       redial.learn(peer, addresses)
       redial.want(peer)
     },
@@ -69,9 +69,9 @@ export function startDialling(
         return false
       }
     },
-    known: () => peerStore.known(),
+    knownPeers: () => peerStore.knownPeers(),
     begin: (configured, remembered) => {
-      for (const { text, address } of configured) peerStore.write(text, address)
+      for (const { text, address } of configured) peerStore.addConfigured(text, address)
       redial.begin()
       for (const knownPeer of remembered) redial.remember(knownPeer)
     },

@@ -23,11 +23,11 @@ export interface StoredPeer {
   /** The libp2p peer ID. Null if the user configured only an address and no connection to it has succeeded yet. */
   peer: string | null
   /** The address as configured, or null for a discovered peer. Configured addresses are retried forever. */
-  readonly written: string | null
+  readonly configuredAs: string | null
   readonly addresses: Map<string, StoredAddress>
-  proven: string | null
-  dialling: boolean
-  nextAt: number
+  provenAddress: string | null
+  isDialling: boolean
+  nextDialAt: number
   connectedAt: number
   /** When the peer became disconnected. Connections that last less than 5 s do not reset this time. */
   absentSince: number
@@ -36,7 +36,7 @@ export interface StoredPeer {
   seenAt: number | null
   failure: DialFailure | null
   /** The IP addresses to which the host name resolved at the last failed dial. */
-  resolved: readonly string[]
+  resolvedIps: readonly string[]
   failingSince: Date | null
 }
 
@@ -61,7 +61,7 @@ export class PeerStore {
     return [...this.#targets.values()]
   }
 
-  of(peer: string): StoredPeer[] {
+  entriesOf(peer: string): StoredPeer[] {
     return this.all().filter((target) => target.peer === peer)
   }
 
@@ -80,7 +80,7 @@ export class PeerStore {
     )
   }
 
-  write(text: string, address: Multiaddr): void {
+  addConfigured(text: string, address: Multiaddr): void {
     const target = this.#createPeer(`written ${text}`, peerIdOf(address), text)
     const bareAddress = withoutPeerId(address)
     target.addresses.set(bareAddress.toString(), {
@@ -117,30 +117,30 @@ export class PeerStore {
   }
 
   /** Keeps an address at which the peer was reached, even if the peer does not announce it, as is common behind NAT. */
-  prove(peer: string, address: string): void {
+  markProven(peer: string, address: string): void {
     const target = this.#targets.get(peer)
-    if (target?.addresses.has(address) === true) target.proven = address
+    if (target?.addresses.has(address) === true) target.provenAddress = address
   }
 
   /** Requests a connection to a peer until the given time. The peer needs no known address, as a relay may reach it. */
-  want(peer: string, until: number): readonly StoredPeer[] {
+  requestConnection(peer: string, until: number): readonly StoredPeer[] {
     if (peer === this.#self) return []
-    const existingTargets = this.of(peer)
+    const existingTargets = this.entriesOf(peer)
     const requestedTargets =
       existingTargets.length > 0 ? existingTargets : [this.#createPeer(peer, peer, null)]
     for (const target of requestedTargets) target.requestedUntil = until
     return requestedTargets
   }
 
-  forget(now: number): void {
+  forgetExpired(now: number): void {
     for (const [key, target] of this.#targets) {
-      if (target.written !== null || target.dialling || this.isConnected(target)) continue
+      if (target.configuredAs !== null || target.isDialling || this.isConnected(target)) continue
       const ttlMs = target.seenAt === null ? UNSEEN_PEER_TTL_MS : SEEN_PEER_TTL_MS
       if (now - target.absentSince > ttlMs && target.requestedUntil < now) this.#targets.delete(key)
     }
   }
 
-  known(): KnownPeer[] {
+  knownPeers(): KnownPeer[] {
     const peersById = new Map<string, { readonly seenAt: number; readonly addresses: string[] }>()
     for (const target of this.all()) {
       const { peer, seenAt } = target
@@ -169,28 +169,28 @@ export class PeerStore {
     const now = performance.now()
     const target: StoredPeer = {
       peer,
-      written: configuredAs,
+      configuredAs,
       addresses: new Map(),
-      proven: null,
-      dialling: false,
-      nextAt: Number.POSITIVE_INFINITY,
+      provenAddress: null,
+      isDialling: false,
+      nextDialAt: Number.POSITIVE_INFINITY,
       connectedAt: now,
       absentSince: now,
       requestedUntil: 0,
       seenAt: null,
       failure: null,
-      resolved: [],
+      resolvedIps: [],
       failingSince: null,
     }
 
-    if (configuredAs !== null) target.nextAt = now
+    if (configuredAs !== null) target.nextDialAt = now
     this.#targets.set(key, target)
     return target
   }
 
   #evictOne(): void {
     const expendable = [...this.#targets].filter(
-      ([, target]) => target.written === null && !this.isConnected(target),
+      ([, target]) => target.configuredAs === null && !this.isConnected(target),
     )
     const [key] = expendable.find(([, target]) => target.seenAt === null) ?? expendable[0] ?? []
     if (key !== undefined) this.#targets.delete(key)
@@ -206,14 +206,14 @@ export function dialOrder(target: StoredPeer): Multiaddr[] {
   return [...target.addresses]
     .map(([text, entry]) => ({
       ...entry,
-      isFar: text !== target.proven && !isOnLocalNetwork(ipOf(entry.address) ?? ''),
+      isFar: text !== target.provenAddress && !isOnLocalNetwork(ipOf(entry.address) ?? ''),
       rank: byRecency.indexOf(text),
     }))
     .sort((a, b) => a.failedAt - b.failedAt || Number(a.isFar) - Number(b.isFar) || a.rank - b.rank)
     .map(({ address }) => address)
 }
 
-const addressesByRecency = ({ addresses, proven }: StoredPeer): string[] =>
+const addressesByRecency = ({ addresses, provenAddress: proven }: StoredPeer): string[] =>
   [...addresses]
     .sort(
       ([a, { announcedAt }], [b, other]) =>
@@ -221,7 +221,7 @@ const addressesByRecency = ({ addresses, proven }: StoredPeer): string[] =>
     )
     .map(([text]) => text)
 
-export const hostsOf = ({ addresses, resolved }: StoredPeer): ReadonlySet<string> =>
+export const hostsOf = ({ addresses, resolvedIps: resolved }: StoredPeer): ReadonlySet<string> =>
   new Set([...[...addresses.values()].map(({ address }) => hostOfAddress(address)), ...resolved])
 
 const hostOfAddress = (address: Multiaddr): string => address.getComponents()[0]?.value ?? ''

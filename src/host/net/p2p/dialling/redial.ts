@@ -48,7 +48,7 @@ const CONCURRENT_UPGRADE_DIALS_MAX = 8
 const SELF_REDIAL_DELAY_MS = 10 * 60_000
 
 export interface FailingAddress {
-  readonly written: string
+  readonly configuredAs: string
   readonly peer: string | null
   readonly hosts: ReadonlySet<string>
   readonly since: Date
@@ -119,12 +119,12 @@ class Redialler implements Redial {
 
   readonly remember = ({ id, addresses }: KnownPeer): void => {
     this.learn(id, addresses)
-    for (const target of this.#peerStore.of(id)) target.seenAt ??= performance.now()
+    for (const target of this.#peerStore.entriesOf(id)) target.seenAt ??= performance.now()
   }
 
   readonly want = (peer: string): void => {
     const now = performance.now()
-    for (const target of this.#peerStore.want(peer, now + WANTED_MS)) {
+    for (const target of this.#peerStore.requestConnection(peer, now + WANTED_MS)) {
       // Dial the peer at once, unless its last dial failed. An unreachable peer keeps its backoff, however often
       // callers ask for a connection.
       if (target.failure === null) this.#dialNoLaterThan(target, now)
@@ -135,16 +135,16 @@ class Redialler implements Redial {
   readonly begin = (): void => this.#polling.wake()
 
   readonly postpone = (peer: string, delayMs: number): void => {
-    for (const target of this.#peerStore.of(peer)) target.nextAt = performance.now() + delayMs
+    for (const target of this.#peerStore.entriesOf(peer)) target.nextDialAt = performance.now() + delayMs
   }
 
   readonly failing = (): FailingAddress[] =>
     this.#peerStore.all().flatMap((target) => {
-      const { written, failure, failingSince: since } = target
+      const { configuredAs: written, failure, failingSince: since } = target
       if (written === null || failure === null || since === null) return []
       if (this.#peerStore.isConnected(target)) return []
       if (failure.kind === 'unreachable' && this.#peerStore.isHostConnected(target)) return []
-      return [{ written, peer: target.peer, hosts: hostsOf(target), since, failure }]
+      return [{ configuredAs: written, peer: target.peer, hosts: hostsOf(target), since, failure }]
     })
 
   readonly stop = (): void => {
@@ -163,7 +163,10 @@ class Redialler implements Redial {
     const now = performance.now()
     const dueTargets = this.#peerStore
       .all()
-      .filter(({ dialling, nextAt, addresses }) => !dialling && nextAt <= now && addresses.size > 0)
+      .filter(
+        ({ isDialling: dialling, nextDialAt: nextAt, addresses }) =>
+          !dialling && nextAt <= now && addresses.size > 0,
+      )
     // Also redial configured peer addresses that led to this machine itself last time, because a DNS name may now point
     // to another machine.
     for (const target of dueTargets) if (target.peer === this.#self) target.peer = null
@@ -184,11 +187,11 @@ class Redialler implements Redial {
     const now = performance.now()
     if (now - this.#lastForgetAt < FORGET_INTERVAL_MS) return
     this.#lastForgetAt = now
-    this.#peerStore.forget(now)
+    this.#peerStore.forgetExpired(now)
   }
 
   async #dial(target: StoredPeer): Promise<void> {
-    target.dialling = true
+    target.isDialling = true
     this.#activeDials += 1
     try {
       const connection = await this.#dialAddresses(target)
@@ -196,7 +199,7 @@ class Redialler implements Redial {
     } catch (error) {
       if (!this.#isStopped) this.#recordDialFailure(target, dialFailure(error))
     } finally {
-      target.dialling = false
+      target.isDialling = false
       this.#activeDials -= 1
     }
   }
@@ -204,7 +207,7 @@ class Redialler implements Redial {
   async #dialAddresses(target: StoredPeer): Promise<Connection> {
     const signal = AbortSignal.timeout(DIAL_TIMEOUT_MS)
     // When dialling a configured address, accept any peer ID, because reinstalling a machine changes its ID.
-    if (target.peer === null || target.written !== null) {
+    if (target.peer === null || target.configuredAs !== null) {
       return await this.#node.dial(dialOrder(target), { signal })
     }
 
@@ -223,9 +226,9 @@ class Redialler implements Redial {
 
   #recordDialFailure(target: StoredPeer, failure: DialFailure): void {
     const now = performance.now()
-    if (failure.kind === 'self' && target.written !== null) {
+    if (failure.kind === 'self' && target.configuredAs !== null) {
       target.peer = this.#self
-      target.nextAt = now + SELF_REDIAL_DELAY_MS
+      target.nextDialAt = now + SELF_REDIAL_DELAY_MS
       return
     }
 
@@ -239,13 +242,13 @@ class Redialler implements Redial {
 
     target.failure = failure
     target.failingSince ??= new Date()
-    target.nextAt = now + this.#backoffMs(target, now)
-    if (target.written !== null) void resolveHostNames(target)
+    target.nextDialAt = now + this.#backoffMs(target, now)
+    if (target.configuredAs !== null) void resolveHostNames(target)
   }
 
   #onConnected(peer: string): void {
     const now = performance.now()
-    for (const target of this.#peerStore.of(peer)) {
+    for (const target of this.#peerStore.entriesOf(peer)) {
       target.seenAt = now
       target.connectedAt = now
       target.failure = null
@@ -263,7 +266,7 @@ class Redialler implements Redial {
 
   #onDisconnected(peer: string): void {
     const now = performance.now()
-    for (const target of this.#peerStore.of(peer)) {
+    for (const target of this.#peerStore.entriesOf(peer)) {
       target.seenAt = now
       const isShortLived = now - target.connectedAt < STABLE_AFTER_MS
       if (!isShortLived) target.absentSince = now
@@ -271,13 +274,13 @@ class Redialler implements Redial {
       const delayMs = isShortLived
         ? this.#backoffMs(target, now)
         : this.#tieBreakMs(peer) + Math.random() * 100
-      if (target.nextAt <= now) target.nextAt = now + delayMs
+      if (target.nextDialAt <= now) target.nextDialAt = now + delayMs
     }
     this.#polling.wake()
   }
 
   #dialNoLaterThan(target: StoredPeer, deadline: number): void {
-    target.nextAt = Math.min(target.nextAt, deadline)
+    target.nextDialAt = Math.min(target.nextDialAt, deadline)
     this.#polling.wake()
   }
 
@@ -287,7 +290,7 @@ class Redialler implements Redial {
 
   /** Whether the target needs no dial, because it is connected directly or is this machine. */
   #isReached({ peer }: StoredPeer): boolean {
-    return peer !== null && (peer === this.#self || this.#connections.direct(peer) !== null)
+    return peer !== null && (peer === this.#self || this.#connections.directConnectionTo(peer) !== null)
   }
 
   /** Returns the delay until the next dial, with jitter. It grows with the length of the peer's absence. */
@@ -316,7 +319,7 @@ function recordDialSuccess(target: StoredPeer, connection: Connection): void {
 async function resolveHostNames(target: StoredPeer): Promise<void> {
   const names = [...hostsOf(target)].filter((host) => isIP(host) === 0)
   const lookups = names.map((name) => lookup(name, { all: true }).catch(() => []))
-  target.resolved = (await Promise.all(lookups)).flat().map(({ address }) => address)
+  target.resolvedIps = (await Promise.all(lookups)).flat().map(({ address }) => address)
 }
 
 interface DialBudget<T> {
@@ -328,11 +331,11 @@ interface DialBudget<T> {
   readonly now: number
 }
 
-export function choosePeers<T extends Pick<StoredPeer, 'written' | 'requestedUntil' | 'failure'>>(
+export function choosePeers<T extends Pick<StoredPeer, 'configuredAs' | 'requestedUntil' | 'failure'>>(
   candidates: readonly T[],
   { freeSlots, freeUpgradeSlots, isRelayed, now }: DialBudget<T>,
 ): T[] {
-  const isRequested = (target: T): boolean => target.written !== null || target.requestedUntil > now
+  const isRequested = (target: T): boolean => target.configuredAs !== null || target.requestedUntil > now
   const disconnected = candidates.filter((target) => !isRelayed(target))
 
   // A node connects to only some of its peers. Pick them at random, because a fixed order could split a large network

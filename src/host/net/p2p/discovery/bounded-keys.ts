@@ -15,11 +15,11 @@ export class BoundedKeys {
     this.#capacity = capacity
   }
 
-  keep(keyText: string): void {
+  pin(keyText: string): void {
     this.#pinned.add(keyText)
   }
 
-  isKept(keyText: string): boolean {
+  isPinned(keyText: string): boolean {
     return this.#pinned.has(keyText)
   }
 
@@ -46,7 +46,7 @@ export class BoundedKeys {
   }
 
   /** Returns the keys that start with the prefix, oldest first. */
-  below(prefix: string): DatastoreKey[] {
+  withPrefix(prefix: string): DatastoreKey[] {
     const matchingKeys: DatastoreKey[] = []
     for (const [keyText, key] of this.#keys) if (keyText.startsWith(prefix)) matchingKeys.push(key)
     return matchingKeys

@@ -3,12 +3,12 @@ import { MemoryDatastore } from 'datastore-core/memory'
 import type { BoundedKeys, DatastoreKey } from './bounded-keys.ts'
 
 export abstract class BoundedStore extends MemoryDatastore {
-  protected abstract takes(keyText: string, value: Uint8Array): boolean
+  protected abstract accepts(keyText: string, value: Uint8Array): boolean
   protected abstract keySetFor(keyText: string): BoundedKeys | null
 
   override put(key: DatastoreKey, value: Uint8Array): DatastoreKey {
     const keyText = key.toString()
-    if (!this.takes(keyText, value)) return key
+    if (!this.accepts(keyText, value)) return key
 
     const evictedKey = this.keySetFor(keyText)?.add(keyText, key)
     if (evictedKey !== undefined) super.delete(evictedKey)

@@ -19,7 +19,7 @@ const FAILURES_MAX = 3
 
 export interface CloneDetector {
   /** Dials addresses announced under this machine's peer ID, to check whether another machine has a copy of its key. */
-  seek(addresses: readonly string[]): void
+  checkAddresses(addresses: readonly string[]): void
   stop(): void
 }
 
@@ -45,7 +45,7 @@ export function startCloneDetector(node: Pick<Libp2p, 'dial' | 'getMultiaddrs'>)
   })
 
   return {
-    seek: (addresses) => {
+    checkAddresses: (addresses) => {
       const localAddresses = new Set(node.getMultiaddrs().map((address) => withoutPeerId(address).toString()))
       for (const text of addresses) {
         const address = readMultiaddr(text)

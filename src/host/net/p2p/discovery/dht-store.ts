@@ -18,22 +18,22 @@ export class DhtStore extends BoundedStore {
   readonly #records = new BoundedKeys(RECORDS_MAX)
   readonly #peers = new BoundedKeys(PEERS_MAX)
 
-  keep(key: string): void {
-    this.#records.keep(`${RECORDS_PREFIX}${base32.baseEncode(new TextEncoder().encode(key))}`)
+  pinRecord(key: string): void {
+    this.#records.pin(`${RECORDS_PREFIX}${base32.baseEncode(new TextEncoder().encode(key))}`)
   }
 
-  keepPeer(peer: PeerId): void {
-    this.#peers.keep(`${PEERS_PREFIX}${peer.toCID().toString(base32)}`)
+  pinPeer(peer: PeerId): void {
+    this.#peers.pin(`${PEERS_PREFIX}${peer.toCID().toString(base32)}`)
   }
 
-  protected override takes(keyText: string, value: Uint8Array): boolean {
+  protected override accepts(keyText: string, value: Uint8Array): boolean {
     if (
       keyText.startsWith(PROVIDERS_PREFIX) ||
       (keyText.startsWith(RECORDS_PREFIX) && !isMusterRecord(keyText))
     )
       return false
     const isTooLarge = keyText.startsWith(PEERS_PREFIX) && value.length > PEER_BYTES_MAX
-    return !isTooLarge || this.#peers.isKept(keyText)
+    return !isTooLarge || this.#peers.isPinned(keyText)
   }
 
   protected override keySetFor(keyText: string): BoundedKeys | null {

@@ -131,14 +131,14 @@ export function startDhtClient(
 
   return {
     publish: (key, value) => {
-      store.keep(key)
+      store.pinRecord(key)
       const previous = pending.get(key)
       pending.set(key, { value, replaced: new AbortController() })
       if (previous === undefined) void publishUntilStored(key)
       else previous.replaced.abort()
     },
     lookup: async (key, signal) => {
-      store.keep(key)
+      store.pinRecord(key)
       const signals = [stopping.signal, AbortSignal.timeout(LOOKUP_TIMEOUT_MS)]
       const values = await collectAnswers(
         dht,

@@ -51,10 +51,10 @@ export const interfaceLabels = (isClusterInternal: IsClusterInternal): string[] 
 ]
 
 export interface MulticastInterfaces {
-  readonly four: readonly string[]
+  readonly ipv4Addresses: readonly string[]
   /** The names of the interfaces that have only IPv6. */
-  readonly six: readonly string[]
-  readonly anySix: readonly string[]
+  readonly ipv6Only: readonly string[]
+  readonly allIpv6: readonly string[]
 }
 
 export function multicastInterfaces(
@@ -64,9 +64,9 @@ export function multicastInterfaces(
   const ipv4Links = ipv4Interfaces(isClusterInternal, interfaces)
   const allIpv6 = ipv6Interfaces(isClusterInternal, interfaces)
   return {
-    four: [...ipv4Links.values()],
-    six: allIpv6.filter((name) => !ipv4Links.has(name)),
-    anySix: allIpv6,
+    ipv4Addresses: [...ipv4Links.values()],
+    ipv6Only: allIpv6.filter((name) => !ipv4Links.has(name)),
+    allIpv6,
   }
 }
 

@@ -55,17 +55,17 @@ export interface MdnsDiscovery {
 
 export interface MdnsListener {
   onPeer(peer: string, addresses: readonly string[]): void
-  peers(): number
+  peerCount(): number
   isConnected(peer: string): boolean
-  members(): number
+  memberCount(): number
   isForming(): boolean
 }
 
 const NO_LISTENER: MdnsListener = {
   onPeer: () => undefined,
-  peers: () => 0,
+  peerCount: () => 0,
   isConnected: () => false,
-  members: () => 0,
+  memberCount: () => 0,
   isForming: () => false,
 }
 
@@ -160,7 +160,7 @@ export function createMdnsDiscovery(
 
     const local: LocalAddresses = {
       addresses: () => components.addressManager.getAddresses().map(String),
-      ways: () => multicastInterfaces(isClusterInternal),
+      interfaces: () => multicastInterfaces(isClusterInternal),
     }
     const querier = new MdnsQuerier(createService, local, formerTags[0] ?? tag)
     for (const newerTag of [...formerTags.slice(1), tag]) void querier.retag(newerTag)
@@ -170,7 +170,7 @@ export function createMdnsDiscovery(
 
 interface LocalAddresses {
   addresses(): readonly string[]
-  ways(): MulticastInterfaces
+  interfaces(): MulticastInterfaces
 }
 
 class MdnsQuerier implements MdnsDiscovery {
@@ -284,7 +284,7 @@ class MdnsQuerier implements MdnsDiscovery {
   #adaptService({ mdns }: MdnsService, tag: string): void {
     if (mdns === undefined || this.#ipv6Sockets.has(mdns)) return
 
-    const ipv6Socket = openIpv6Mdns(this.#local.ways().anySix)
+    const ipv6Socket = openIpv6Mdns(this.#local.interfaces().allIpv6)
     for (const event of ['packet', 'query', 'response']) {
       ipv6Socket.on(event, (...args: readonly unknown[]) => mdns.emit(event, ...args))
     }
@@ -294,8 +294,8 @@ class MdnsQuerier implements MdnsDiscovery {
 
     // @libp2p/mdns sent its initial query only on the interface of the IPv4 default route. If this machine has other
     // interfaces, repeat the query on all of them.
-    const interfaces = this.#local.ways()
-    if (interfaces.four.length > 1 || interfaces.six.length > 0) mdns.query(questionFor(tag))
+    const interfaces = this.#local.interfaces()
+    if (interfaces.ipv4Addresses.length > 1 || interfaces.ipv6Only.length > 0) mdns.query(questionFor(tag))
   }
 
   /**
@@ -335,7 +335,7 @@ class MdnsQuerier implements MdnsDiscovery {
         isAnswered = false
         querier = from.address
 
-        const { peers, members } = this.#listener
+        const { peerCount: peers, memberCount: members } = this.#listener
         if (!wasAnswered || shouldAnswer(peers(), members(), Math.random())) handleQuery(packet, from)
       })
     }
@@ -355,22 +355,23 @@ class MdnsQuerier implements MdnsDiscovery {
     const respond = mdns.respond.bind(mdns)
 
     mdns.query = (question) => {
-      const interfaces = this.#local.ways()
-      if (interfaces.four.length === 0) query(question)
-      sendFromEach(interfaces.four, (socket, onSent) => socket.query(question, onSent))
+      const interfaces = this.#local.interfaces()
+      if (interfaces.ipv4Addresses.length === 0) query(question)
+      sendFromEach(interfaces.ipv4Addresses, (socket, onSent) => socket.query(question, onSent))
       // If IPv4 has found no peers, query over IPv6 on all interfaces, because the peers may have only IPv6.
-      const hasFoundNoPeers = this.#queryIntervalMs > FIRST_QUERY_INTERVAL_MS && this.#listener.peers() === 0
-      for (const nic of hasFoundNoPeers ? interfaces.anySix : interfaces.six) {
+      const hasFoundNoPeers =
+        this.#queryIntervalMs > FIRST_QUERY_INTERVAL_MS && this.#listener.peerCount() === 0
+      for (const nic of hasFoundNoPeers ? interfaces.allIpv6 : interfaces.ipv6Only) {
         ipv6Socket.query(question, mdnsGroupOn(nic))
       }
     }
 
     mdns.respond = (baseAnswers) => {
       const answers = withAllAddresses(baseAnswers, this.#local.addresses())
-      const interfaces = this.#local.ways()
-      if (interfaces.four.length === 0) respond(answers)
-      sendFromEach(interfaces.four, (socket, onSent) => socket.respond([...answers], onSent))
-      for (const nic of interfaces.six) ipv6Socket.respond([...answers], mdnsGroupOn(nic))
+      const interfaces = this.#local.interfaces()
+      if (interfaces.ipv4Addresses.length === 0) respond(answers)
+      sendFromEach(interfaces.ipv4Addresses, (socket, onSent) => socket.respond([...answers], onSent))
+      for (const nic of interfaces.ipv6Only) ipv6Socket.respond([...answers], mdnsGroupOn(nic))
 
       // Send unicast responses only to local subnets, because the source address may be spoofed.
       if (querier === null || !isOnLocalNetwork(querier.address)) return
@@ -388,7 +389,7 @@ class MdnsQuerier implements MdnsDiscovery {
       }
       this.#queryIntervalMs = nextPauseMs(
         this.#queryIntervalMs,
-        this.#listener.peers(),
+        this.#listener.peerCount(),
         this.#listener.isForming(),
       )
       this.#scheduleQuery()

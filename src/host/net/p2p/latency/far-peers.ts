@@ -34,18 +34,13 @@ export interface FarPeers {
 }
 
 interface FarPeersOptions {
-  readonly connections: Pick<Connections, 'to' | 'peers'>
-  readonly roundTrips: Pick<RoundTrips<Connection>, 'of' | 'pingNow'>
-  meshMs(peer: string): number | null
-  tell(farPeers: readonly FarPeer[]): void
+  readonly connections: Pick<Connections, 'connectionTo' | 'peers'>
+  readonly roundTrips: Pick<RoundTrips<Connection>, 'cachedRttMs' | 'pingNow'>
+  meshRttMs(peer: string): number | null
+  onChange(farPeers: readonly FarPeer[]): void
 }
 
-export function watchFarPeers({
-  connections,
-  roundTrips,
-  meshMs: meshRttMs,
-  tell: onChange,
-}: FarPeersOptions): FarPeers {
+export function watchFarPeers({ connections, roundTrips, meshRttMs, onChange }: FarPeersOptions): FarPeers {
   const farPeers = new Map<string, number | null>()
   /** For each peer, the number of consecutive slow pings that the kernel's TCP round-trip time did not confirm. */
   const slowPingCounts = new Map<string, number>()
@@ -72,7 +67,7 @@ export function watchFarPeers({
     const relay = relayOf(connection.remoteAddr)
     if (relay === null) return await kernelRoundTrip(connection)
 
-    const toRelay = connections.to(relay)
+    const toRelay = connections.connectionTo(relay)
     const toRelayMs = toRelay && (await kernelRoundTrip(toRelay))
     if (toRelayMs === null) return null
 
@@ -86,7 +81,7 @@ export function watchFarPeers({
     const meshMs = connection.direct ? null : meshRttMs(peer)
     const rttMs = meshMs ?? pingMs
     const confirmedMs = rttMs <= NEAR_RTT_MAX_MS ? rttMs : await kernelLowerBound(connection, pingMs)
-    if (connections.to(peer) === null) return
+    if (connections.connectionTo(peer) === null) return
 
     const slowPings = confirmedMs === null ? (slowPingCounts.get(peer) ?? 0) + 1 : 0
     slowPingCounts.set(peer, slowPings)
@@ -95,15 +90,15 @@ export function watchFarPeers({
   }
 
   const measure = async (peer: string): Promise<void> => {
-    const connection = connections.to(peer)
+    const connection = connections.connectionTo(peer)
     if (connection !== null) await evaluate(peer, connection, await roundTrips.pingNow(connection))
   }
 
   // Recheck the peers' latency periodically. This adds no pings, because it uses the cached round-trip times.
   const stopPolling = pollEvery(CHECK_INTERVAL_MS, () => {
     for (const peer of connections.peers()) {
-      const connection = connections.to(peer)
-      const rttMs = connection === null ? null : roundTrips.of(connection, performance.now())
+      const connection = connections.connectionTo(peer)
+      const rttMs = connection === null ? null : roundTrips.cachedRttMs(connection, performance.now())
       if (connection !== null && rttMs !== null) void evaluate(peer, connection, rttMs)
     }
   })

@@ -14,8 +14,8 @@ const PING_TIMEOUT_MS = 2_000
 interface RttState {
   readonly samples: number[]
   reportedMs: number | null
-  nextAt: number
-  awaited: Promise<void> | null
+  nextPingAt: number
+  pendingPing: Promise<void> | null
 }
 
 export class RoundTrips<Target extends object> {
@@ -27,9 +27,9 @@ export class RoundTrips<Target extends object> {
   }
 
   /** Returns the cached round-trip time in ms (at least 1, null at first), and refreshes it in the background. */
-  of(target: Target, now: number): number | null {
+  cachedRttMs(target: Target, now: number): number | null {
     const state = this.#stateOf(target, now)
-    if (now >= state.nextAt) void this.#measure(target, state)
+    if (now >= state.nextPingAt) void this.#measure(target, state)
     return state.reportedMs
   }
 
@@ -41,26 +41,31 @@ export class RoundTrips<Target extends object> {
   }
 
   #stateOf(target: Target, now: number): RttState {
-    const state = this.#states.get(target) ?? { samples: [], reportedMs: null, nextAt: now, awaited: null }
+    const state = this.#states.get(target) ?? {
+      samples: [],
+      reportedMs: null,
+      nextPingAt: now,
+      pendingPing: null,
+    }
     this.#states.set(target, state)
     return state
   }
 
   async #measure(target: Target, state: RttState): Promise<void> {
     const startedAt = performance.now()
-    state.awaited ??= this.#ping(target)
+    state.pendingPing ??= this.#ping(target)
       .then(
         () => addSample(state, startedAt, performance.now()),
         // If the ping fails, record no sample and retry later. The connection may be closing, or a firewall may drop
         // mesh traffic.
         () => {
-          state.nextAt = performance.now() + FAILED_PING_DELAY_MS
+          state.nextPingAt = performance.now() + FAILED_PING_DELAY_MS
         },
       )
       .finally(() => {
-        state.awaited = null
+        state.pendingPing = null
       })
-    await state.awaited
+    await state.pendingPing
   }
 }
 
@@ -76,7 +81,7 @@ function addSample(state: RttState, startedAt: number, now: number): void {
     state.reportedMs = shortest
 
   const isSettled = state.samples.length === SAMPLES_MAX && !differsSignificantly(sample, state.reportedMs)
-  state.nextAt = now + (isSettled ? STABLE_PING_INTERVAL_MS : INITIAL_PING_INTERVAL_MS)
+  state.nextPingAt = now + (isSettled ? STABLE_PING_INTERVAL_MS : INITIAL_PING_INTERVAL_MS)
 }
 
 const differsSignificantly = (sampleMs: number, referenceMs: number): boolean =>

@@ -12,7 +12,7 @@ const UDP_SWITCHES_MAX = 2
 
 export interface RelayRoute {
   readonly relay: string
-  readonly ms: number
+  readonly rttMs: number
 }
 
 export class RelayComparison {
@@ -21,7 +21,7 @@ export class RelayComparison {
   readonly #avoidedUntil = new Map<string, number>()
 
   /** Returns the relay to switch to, or null to keep the current one. */
-  next(
+  chooseReplacement(
     { relay, ms: currentRttMs }: { readonly relay: string; readonly ms: number | null },
     routes: readonly RelayRoute[],
     isOverTcp: boolean,
@@ -34,12 +34,12 @@ export class RelayComparison {
     const isBetter = (route: RelayRoute): boolean =>
       isUdpFailing ||
       (currentRttMs !== null &&
-        route.ms < currentRttMs * RTT_RATIO_MAX &&
-        route.ms <= currentRttMs - RTT_GAIN_MIN_MS)
+        route.rttMs < currentRttMs * RTT_RATIO_MAX &&
+        route.rttMs <= currentRttMs - RTT_GAIN_MIN_MS)
 
     const [bestRoute] = routes
       .filter((route) => route.relay !== relay && !this.#avoidedUntil.has(route.relay) && isBetter(route))
-      .toSorted((a, b) => a.ms - b.ms)
+      .toSorted((a, b) => a.rttMs - b.rttMs)
     this.#betterSince = bestRoute === undefined ? null : (this.#betterSince ?? now)
     if (bestRoute === undefined || this.#betterSince === null || now - this.#betterSince < SWITCH_AFTER_MS)
       return null

@@ -30,7 +30,7 @@ export class CpuCost {
   }
 
   /** Counts one datagram, and returns its estimated CPU time in milliseconds. */
-  next(now: number): number {
+  recordDatagram(now: number): number {
     if (now - this.#sampledAt >= SAMPLE_INTERVAL_MS) this.#sample(now)
     this.#datagramCount += 1
     return this.#costMs

@@ -18,10 +18,10 @@ const GUARANTEED_BURST_BYTES = 128 * 1024
 
 export interface RelayShare {
   /** Charges relayed data to the relay's CPU budget. If this returns false, await {@link waitForBudget} before sending more. */
-  passed(bytes: number, sendingMs: number): boolean
+  chargeData(bytes: number, sendingMs: number): boolean
   waitForBudget(): Promise<void>
   /** Whether the relay's CPU budget allows forwarding a datagram. If not, the caller drops the datagram. */
-  mayPass(bytes: number): boolean
+  mayForward(bytes: number): boolean
 }
 
 export class RelayBudget {
@@ -40,7 +40,7 @@ export class RelayBudget {
       performance.now(),
     )
     return {
-      passed: (bytes, sendingMs) => {
+      chargeData: (bytes, sendingMs) => {
         const now = performance.now()
         const debtMs = this.#cpuBudget.spend(sendingMs * CPU_COST_FACTOR, now)
         return guaranteedBytes.take(bytes, now) || (debtMs === 0 && this.#waitersByPair.size === 0)
@@ -50,9 +50,9 @@ export class RelayBudget {
           if (this.#waitersByPair.size === 0) this.#scheduleNextWaiter()
           this.#waitersByPair.set(pair, [...(this.#waitersByPair.get(pair) ?? []), resolve])
         }),
-      mayPass: (bytes) => {
+      mayForward: (bytes) => {
         const now = performance.now()
-        const cost = this.#cost.next(now)
+        const cost = this.#cost.recordDatagram(now)
         const mayPass = guaranteedBytes.take(bytes, now) || this.#cpuBudget.spend(0, now) === 0
         if (mayPass) this.#cpuBudget.spend(cost, now)
         return mayPass

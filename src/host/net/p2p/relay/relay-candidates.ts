@@ -9,7 +9,7 @@ const NEAREST_CANDIDATES = 2
 const LATENCY_BUCKET_MS = 10
 
 export interface RelayNeighbours {
-  readonly connections: Pick<Connections, 'to' | 'has' | 'direct' | 'peers'>
+  readonly connections: Pick<Connections, 'connectionTo' | 'has' | 'directConnectionTo' | 'peers'>
   readonly isBlocked: (peer: string) => boolean
   readonly roundTripOf: (connection: Connection) => number | null
 }
@@ -19,7 +19,7 @@ export function relayCandidates(
   { connections, isBlocked, roundTripOf }: RelayNeighbours,
 ): readonly Connection[] {
   const otherPeers = connections.peers().filter((other) => other !== peer && !isBlocked(other))
-  const directConnections = otherPeers.flatMap((other) => connections.direct(other) ?? [])
+  const directConnections = otherPeers.flatMap((other) => connections.directConnectionTo(other) ?? [])
   return rankRelays(
     shuffled(directConnections).map((connection) => ({
       connection,

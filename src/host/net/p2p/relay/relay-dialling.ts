@@ -49,11 +49,11 @@ interface RelayDiallingOptions extends RelayNeighbours {
   readonly self: string
   readonly targets: PeerStore
   readonly relay: Pick<Relay, 'connect' | 'hasRendezvous'>
-  readonly isGreeting: (ip: string) => boolean
+  readonly isHandshakingWith: (ip: string) => boolean
 }
 
 export function startRelayDialling(options: RelayDiallingOptions): RelayDialling {
-  const { self, connections, targets, relay, isBlocked, isGreeting } = options
+  const { self, connections, targets, relay, isBlocked, isHandshakingWith: isGreeting } = options
   const nextAttemptAt = new Map<string, number>()
   let activeDials = 0
 
@@ -72,7 +72,7 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
   }
 
   /** Whether the peer is still queued for its first direct connection attempt, as is common in a large cluster. */
-  const awaitsFirstDial = ({ addresses, dialling, failure }: StoredPeer): boolean =>
+  const awaitsFirstDial = ({ addresses, isDialling: dialling, failure }: StoredPeer): boolean =>
     addresses.size > 0 && !dialling && failure === null
 
   const isHandshaking = ({ addresses }: StoredPeer): boolean =>
@@ -96,7 +96,7 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
       if (attemptAt + BACKOFF_MAX_MS < now) nextAttemptAt.delete(peer)
     if (connected.length === 0 && !relay.hasRendezvous) return
 
-    const relayedCount = connected.filter((peer) => connections.direct(peer) === null).length
+    const relayedCount = connected.filter((peer) => connections.directConnectionTo(peer) === null).length
     const freeSlots = Math.min(RELAYED_KEPT - relayedCount, CONNECTIONS_KEPT - connected.length) - activeDials
     const dueTargets = targets.all().filter((target) => isDue(target, now))
     const requestedTargets = dueTargets.filter(({ requestedUntil: wantedUntil }) => wantedUntil > now)

@@ -10,7 +10,7 @@ const LATENCY_REQUEST = relayRequest('/muster/leg/1')
 
 interface RelayLatencyOptions {
   readonly node: Swarm
-  readonly connections: Pick<Connections, 'direct'>
+  readonly connections: Pick<Connections, 'directConnectionTo'>
   readonly roundTripOf: (connection: Connection) => number | null
 }
 
@@ -20,7 +20,7 @@ export async function startRelayLatency({
   roundTripOf,
 }: RelayLatencyOptions): Promise<(peer: string, relayConnection: Connection) => Promise<number | null>> {
   const answerLatency = (peerId: string): string => {
-    const connection = connections.direct(peerIdFromString(peerId).toString())
+    const connection = connections.directConnectionTo(peerIdFromString(peerId).toString())
     return String(connection && roundTripOf(connection))
   }
 

@@ -35,7 +35,7 @@ export interface RelayTarget {
   readonly from: string
   readonly share: RelayShare
   /** Called when relaying has ended or has failed to start. */
-  ended(): void
+  onEnded(): void
 }
 
 export async function relayStream(
@@ -50,11 +50,11 @@ export async function relayStream(
       .newStream(RELAYED_PROTOCOL, { signal, maxOutboundStreams: RELAYED_MAX })
       .catch(() => null)
     if (targetStream === null) {
-      target.ended()
+      target.onEnded()
       return 'absent'
     }
 
-    targetStream.addEventListener('close', () => target.ended())
+    targetStream.addEventListener('close', () => target.onEnded())
     closeTogether(stream, targetStream)
     for (const relayedStream of [stream, targetStream]) keepWindowSmall(relayedStream)
 

@@ -57,7 +57,9 @@ class RelayReplacer {
       if (this.#stopSignal.aborted) return
 
       const now = performance.now()
-      const directMembers = connections.peers().filter((peer) => connections.direct(peer) !== null)
+      const directMembers = connections
+        .peers()
+        .filter((peer) => connections.directConnectionTo(peer) !== null)
       const membersKey = directMembers.toSorted().join()
       const haveMembersChanged = membersKey !== previousMembersKey
       if (directMembers.length > 0 && (haveMembersChanged || now - searchedAt >= backoffMs)) {
@@ -76,7 +78,7 @@ class RelayReplacer {
   }
 
   #currentRelayOf(peer: string): string | null {
-    return relayOf(this.#options.connections.to(peer)?.remoteAddr)
+    return relayOf(this.#options.connections.connectionTo(peer)?.remoteAddr)
   }
 
   /** Lists the relayed peers for which this machine chooses the relay, because it has the smaller ID. */
@@ -111,7 +113,7 @@ class RelayReplacer {
   /** Measures the routes to a peer through its current relay and the candidates, and switches if one is better. */
   async #compareRelays(peer: string, currentRelay: string): Promise<void> {
     const { connections, isOverTcp } = this.#options
-    const currentConnection = connections.direct(currentRelay)
+    const currentConnection = connections.directConnectionTo(currentRelay)
     const candidates = relayCandidates(peer, this.#options).filter(
       (candidate) => candidate !== currentConnection,
     )
@@ -124,18 +126,18 @@ class RelayReplacer {
     )
     const now = performance.now()
     const measuredRoutes = routes.filter((route) => route !== null)
-    const currentRttMs = measuredRoutes.find((route) => route.relay === currentRelay)?.ms ?? null
+    const currentRttMs = measuredRoutes.find((route) => route.relay === currentRelay)?.rttMs ?? null
 
     const comparison = this.#comparisons.get(peer) ?? new RelayComparison()
     this.#comparisons.set(peer, comparison)
-    const betterRelay = comparison.next(
+    const betterRelay = comparison.chooseReplacement(
       { relay: currentRelay, ms: currentRttMs },
       measuredRoutes,
       isOverTcp(peer),
       now,
     )
 
-    const relayConnection = betterRelay === null ? null : connections.direct(betterRelay)
+    const relayConnection = betterRelay === null ? null : connections.directConnectionTo(betterRelay)
     if (relayConnection !== null) await this.#trySwitch(peer, relayConnection)
   }
 
@@ -144,6 +146,6 @@ class RelayReplacer {
     const toRelayMs = roundTripOf(relayConnection)
     const toPeerMs = await relay.latencyFrom(peer, relayConnection)
     if (toRelayMs === null || toPeerMs === null) return null
-    return { relay: relayConnection.remotePeer.toString(), ms: toRelayMs + toPeerMs }
+    return { relay: relayConnection.remotePeer.toString(), rttMs: toRelayMs + toPeerMs }
   }
 }

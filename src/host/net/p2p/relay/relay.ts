@@ -38,7 +38,7 @@ const UPGRADE_TIMEOUT_MS = 10_000
 interface RelayOptions extends RelayNeighbours {
   readonly node: Swarm
   readonly targets: PeerStore
-  readonly isGreeting: (ip: string) => boolean
+  readonly isHandshakingWith: (ip: string) => boolean
   readonly isOverTcp: (peer: string) => boolean
   readonly count: NetworkCallbacks['count']
 }
@@ -70,7 +70,7 @@ class RelayService implements Relay {
     const { node, isBlocked, count } = options
     this.#options = options
     this.#upgrader = node.services.upgrader
-    this.#udpRelay = new UdpRelay({ allowance: this.#budget, perOwner: STREAMS_MAX, isBlocked, count })
+    this.#udpRelay = new UdpRelay({ budget: this.#budget, clientsPerOwnerMax: STREAMS_MAX, isBlocked, count })
   }
 
   /** Registers the protocol handlers, and starts dialling through relays and looking for better ones. */
@@ -111,10 +111,10 @@ class RelayService implements Relay {
 
   readonly relayTicket: Relay['relayTicket'] = async (peer) => {
     const { connections } = this.#options
-    const relay = relayOf(connections.to(peer)?.remoteAddr)
+    const relay = relayOf(connections.connectionTo(peer)?.remoteAddr)
     if (relay === RENDEZVOUS && this.#rendezvous !== null) return await this.#rendezvous.relayTicket(peer)
 
-    const relayConnection = relay === null ? null : connections.direct(relay)
+    const relayConnection = relay === null ? null : connections.directConnectionTo(relay)
     return relayConnection && (await requestTicket(peer, relayConnection))
   }
 
@@ -147,7 +147,7 @@ class RelayService implements Relay {
   async #serveRelay(stream: Stream, from: Connection): Promise<void> {
     const { connections, count } = this.#options
     const isCarried = await relayStream(stream, (peerId) => {
-      const target = from.direct ? connections.direct(peerIdFromString(peerId).toString()) : null
+      const target = from.direct ? connections.directConnectionTo(peerIdFromString(peerId).toString()) : null
       if (target === null) return 'absent'
       if (this.#carriedCount >= RELAYED_MAX) return 'full'
 
@@ -157,7 +157,7 @@ class RelayService implements Relay {
         to: target,
         from: from.remotePeer.toString(),
         share: this.#budget.share(pair),
-        ended: () => {
+        onEnded: () => {
           this.#carriedCount -= 1
         },
       }
@@ -170,8 +170,8 @@ class RelayService implements Relay {
     const udpPort = (await this.#udpSockets?.renew()) ?? null
     await issueTicket(stream, udpPort, (peerId) => {
       const targetPeer = peerIdFromString(peerId).toString()
-      if (!from.direct || this.#options.connections.direct(targetPeer) === null) return null
-      return this.#udpRelay.issue(from.remotePeer.toString(), targetPeer, performance.now())
+      if (!from.direct || this.#options.connections.directConnectionTo(targetPeer) === null) return null
+      return this.#udpRelay.issueTicket(from.remotePeer.toString(), targetPeer, performance.now())
     })
   }
 

@@ -37,7 +37,7 @@ function forward(source: Stream, destination: Stream, share: RelayShare): void {
       const cpuBefore = process.threadCpuUsage()
       const canSendMore = destination.send(data)
       const { user, system } = process.threadCpuUsage(cpuBefore)
-      const isWithinBudget = share.passed(bytes, (user + system) / 1_000)
+      const isWithinBudget = share.chargeData(bytes, (user + system) / 1_000)
       if (canSendMore && isWithinBudget) return
 
       if (source.readStatus === 'readable') source.pause()

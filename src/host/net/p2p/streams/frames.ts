@@ -15,7 +15,7 @@ const WINDOW_BYTES_MAX = 1024 * 1024
 export interface FrameLimits {
   readonly frameBytesMax: number
   /** The stream is paused once this many unread bytes are buffered. The default is two frames. */
-  readonly waitingBytesMax?: number
+  readonly bufferedBytesMax?: number
   readonly stallMs?: number
 }
 
@@ -56,13 +56,13 @@ export class Frames {
   }
 
   /** Stops reading for a while, which throttles the peer once the stream's window is full. */
-  async rest(durationMs: number): Promise<void> {
+  async pauseFor(durationMs: number): Promise<void> {
     this.#pause()
     await sleep(durationMs)
     this.#resume()
   }
 
-  async *all(): AsyncGenerator<Uint8Array, void, undefined> {
+  async *readAll(): AsyncGenerator<Uint8Array, void, undefined> {
     for (;;) {
       try {
         yield await this.read()
@@ -88,7 +88,7 @@ export class Frames {
   }
 
   get #highWaterMark(): number {
-    return Math.max(this.#limits.waitingBytesMax ?? 0, 2 * this.#lowWaterMark)
+    return Math.max(this.#limits.bufferedBytesMax ?? 0, 2 * this.#lowWaterMark)
   }
 
   readonly #onMessage = ({ data }: { readonly data: { readonly byteLength: number } }): void => {

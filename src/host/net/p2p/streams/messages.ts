@@ -34,7 +34,7 @@ const EMPTY_FRAME = new Uint8Array(0)
 
 interface PeerChannel {
   readonly outbox: SendQueue
-  pumping: boolean
+  isSending: boolean
   open: { readonly stream: Stream; readonly connection: Connection } | null
 }
 
@@ -47,10 +47,10 @@ export interface Messages {
 interface MessagesOptions {
   readonly node: Libp2p
   readonly connections: Connections
-  readonly ports: Pick<NetworkCallbacks, 'onMessage' | 'log' | 'count'>
+  readonly callbacks: Pick<NetworkCallbacks, 'onMessage' | 'log' | 'count'>
   readonly ping: (connection: Connection) => void
   readonly requestConnection: (peer: string) => void
-  readonly shun: (peer: string, reason: Error) => void
+  readonly blockPeer: (peer: string, reason: Error) => void
 }
 
 export async function startMessages(options: MessagesOptions): Promise<Messages> {
@@ -63,7 +63,7 @@ export async function startMessages(options: MessagesOptions): Promise<Messages>
 class MessageTransport implements Messages {
   readonly #options: MessagesOptions
   readonly #connections: Connections
-  readonly #callbacks: MessagesOptions['ports']
+  readonly #callbacks: MessagesOptions['callbacks']
   readonly #probes: ConnectionProbes
   readonly #channels = new Map<string, PeerChannel>()
   readonly #rateLimits = new Map<string, PeerLimits>()
@@ -75,7 +75,7 @@ class MessageTransport implements Messages {
   constructor(options: MessagesOptions) {
     this.#options = options
     this.#connections = options.connections
-    this.#callbacks = options.ports
+    this.#callbacks = options.callbacks
     this.#probes = new ConnectionProbes(options.connections, options.ping)
   }
 
@@ -105,7 +105,7 @@ class MessageTransport implements Messages {
 
   readonly suspect = (peer: string | null, timeoutMs?: number): void => {
     const now = performance.now()
-    if (peer === null) this.#probes.probeSome(now)
+    if (peer === null) this.#probes.probeSample(now)
     else this.#probes.probe(peer, now, timeoutMs)
   }
 
@@ -114,7 +114,7 @@ class MessageTransport implements Messages {
   #onConnected(peer: string): void {
     this.#liveness.begin(peer, performance.now())
     const channel = this.#channels.get(peer)
-    if (channel !== undefined && !channel.pumping) void this.#sendQueued(peer, channel)
+    if (channel !== undefined && !channel.isSending) void this.#sendQueued(peer, channel)
   }
 
   #onDisconnected(peer: string): void {
@@ -133,10 +133,10 @@ class MessageTransport implements Messages {
 
     try {
       const frames = new Frames(stream, { frameBytesMax: MESSAGE_BYTES_MAX })
-      for await (const frame of frames.all()) {
+      for await (const frame of frames.readAll()) {
         this.#handleFrame(peer, frame, rateLimits)
         const delayMs = rateLimits.bytes.spend(frame.length, performance.now())
-        if (delayMs > 0) await frames.rest(delayMs)
+        if (delayMs > 0) await frames.pauseFor(delayMs)
       }
       await stream.close({ signal: AbortSignal.timeout(OPEN_TIMEOUT_MS) })
     } catch (error) {
@@ -147,7 +147,7 @@ class MessageTransport implements Messages {
       if (reason.kind === 'oversized')
         this.#warn('network.frame.oversized', peer, { limit: MESSAGE_BYTES_MAX })
       else this.#warn('network.frame.malformed', peer)
-      this.#options.shun(peer, reason)
+      this.#options.blockPeer(peer, reason)
     }
   }
 
@@ -178,38 +178,38 @@ class MessageTransport implements Messages {
   }
 
   #enqueue(peer: string, bytes: Uint8Array): void {
-    const channel = this.#channels.get(peer) ?? { outbox: new SendQueue(), pumping: false, open: null }
+    const channel = this.#channels.get(peer) ?? { outbox: new SendQueue(), isSending: false, open: null }
     this.#channels.set(peer, channel)
 
     const droppedCount = channel.outbox.add(bytes, performance.now())
     for (let i = 0; i < droppedCount; i++) this.#callbacks.count('network.queue.dropped')
 
     if (!this.#connections.has(peer)) this.#options.requestConnection(peer)
-    else if (!channel.pumping) void this.#sendQueued(peer, channel)
+    else if (!channel.isSending) void this.#sendQueued(peer, channel)
   }
 
   /** Sends a peer's queued frames until the queue is empty, the peer disconnects or a write fails. */
   async #sendQueued(peer: string, channel: PeerChannel): Promise<void> {
     const { outbox } = channel
-    channel.pumping = true
+    channel.isSending = true
     let connection: Connection | null = null
 
     try {
       for (;;) {
         this.#dropExpiredFrames(channel)
-        connection = this.#connections.to(peer)
+        connection = this.#connections.connectionTo(peer)
         if (outbox.size === 0 || connection === null) return
 
         const stream = await ensureStream(channel, connection)
         const bytes = outbox.take()
         if (bytes === undefined) return
-        this.#liveness.sent(peer, bytes.length === 0, performance.now())
+        this.#liveness.recordSent(peer, bytes.length === 0, performance.now())
         await writeFrame(stream, bytes, STALL_TIMEOUT_MS)
       }
     } catch (error) {
       this.#onSendFailed(peer, channel, connection, asError(error))
     } finally {
-      channel.pumping = false
+      channel.isSending = false
     }
   }
 
@@ -236,27 +236,27 @@ class MessageTransport implements Messages {
     const now = performance.now()
     const graceMs = stallGraceMs(now - this.#lastTickAt - TICK_INTERVAL_MS)
     this.#lastTickAt = now
-    this.#liveness.excuse(graceMs)
-    this.#probes.excuse(graceMs)
+    this.#liveness.extendDeadlines(graceMs)
+    this.#probes.extendDeadlines(graceMs)
 
     this.#closeDeadConnections(now)
-    for (const peer of this.#liveness.owed(now)) this.#enqueue(peer, EMPTY_FRAME)
+    for (const peer of this.#liveness.peersOwedAck(now)) this.#enqueue(peer, EMPTY_FRAME)
     this.#prunePeerState(now)
   }
 
   #closeDeadConnections(now: number): void {
     const timeoutError = (): Error => new UnreachablePeerError('the peer does not answer')
 
-    for (const peer of this.#liveness.dead(now)) {
+    for (const peer of this.#liveness.deadPeers(now)) {
       this.#closeDead(peer, () => this.#connections.abort(peer, timeoutError()))
     }
 
-    for (const connection of this.#probes.dead(now)) {
+    for (const connection of this.#probes.takeDeadConnections(now)) {
       const peer = connection.remotePeer.toString()
       this.#closeDead(peer, () => connection.abort(timeoutError()))
       // The peer may be waiting for an acknowledgement that was lost with the dead connection. If we have a second
       // connection to the peer, acknowledge there with an empty frame, or the peer would close that connection too.
-      if (this.#connections.to(peer) !== null) this.#enqueue(peer, EMPTY_FRAME)
+      if (this.#connections.connectionTo(peer) !== null) this.#enqueue(peer, EMPTY_FRAME)
     }
   }
 
@@ -265,7 +265,7 @@ class MessageTransport implements Messages {
     this.#warn('network.connection.silent', peer)
     close()
     // Ping some of the other peers, because the outage that killed this connection may have killed theirs too.
-    this.#probes.probeSome(performance.now())
+    this.#probes.probeSample(performance.now())
   }
 
   /** Drops expired frames, and forgets the empty queues and refilled rate limits of disconnected peers. */

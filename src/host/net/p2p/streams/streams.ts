@@ -15,7 +15,7 @@ export interface Streams {
   open(to: NodeId, protocol: string, streamsMax: number, signal: AbortSignal): Promise<Stream>
 }
 
-export function streamsOf(node: Libp2p, connections: Pick<Connections, 'to'>): Streams {
+export function streamsOf(node: Libp2p, connections: Pick<Connections, 'connectionTo'>): Streams {
   return {
     handle: async (protocol, streamsMax, onStream) => {
       const limits = { maxInboundStreams: streamsMax, maxOutboundStreams: streamsMax, force: true } as const
@@ -26,7 +26,7 @@ export function streamsOf(node: Libp2p, connections: Pick<Connections, 'to'>): S
       )
     },
     open: async (to, protocol, streamsMax, signal) => {
-      const connection = connections.to(to)
+      const connection = connections.connectionTo(to)
       if (connection === null) throw new Error('the peer is not connected')
       return await connection.newStream(protocol, { signal, maxOutboundStreams: streamsMax })
     },

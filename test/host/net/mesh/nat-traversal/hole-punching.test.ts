@@ -62,9 +62,9 @@ async function search(
         isOpen: true,
         send: (message: TunnelMessage) => {
           if (message.kind === 'turn' || message.kind === 'over')
-            queueMicrotask(() => searches[index === 0 ? 1 : 0].take(message))
+            queueMicrotask(() => searches[index === 0 ? 1 : 0].handleMessage(message))
         },
-        hold: async () => undefined,
+        startBuffering: async () => undefined,
         release: () => undefined,
       },
       {
@@ -136,7 +136,7 @@ it('a machine sends only one probe and one reply if a peer repeats the same hole
       endpoint: TUNNEL,
       isOpen: true,
       send: (message) => sent.push(message),
-      hold: async () => undefined,
+      startBuffering: async () => undefined,
       release: vi.fn(),
     },
     { probe, answer: async () => undefined, endpoint: async () => TUNNEL },
@@ -144,7 +144,7 @@ it('a machine sends only one probe and one reply if a peer repeats the same hole
     () => undefined,
   )
   for (const turn of [1, 3]) {
-    for (let i = 0; i < 1_000; i++) search.take({ kind: 'turn', turn, heard: false })
+    for (let i = 0; i < 1_000; i++) search.handleMessage({ kind: 'turn', turn, heard: false })
     await eventually(() => expect(sent.at(-1)).toMatchObject({ turn: turn + 1 }))
   }
   search.stop()
@@ -156,7 +156,7 @@ it('a machine sends only one probe and one reply if a peer repeats the same hole
 function beginAlone(probe: (endpoints: readonly string[], back: string) => Promise<void>) {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
-  const tunnel = { endpoint: TUNNEL, isOpen: true, send: vi.fn(), hold: vi.fn(), release: vi.fn() }
+  const tunnel = { endpoint: TUNNEL, isOpen: true, send: vi.fn(), startBuffering: vi.fn(), release: vi.fn() }
   const onOver = vi.fn()
   const wireguard = { probe, answer: async () => undefined, endpoint: async () => TUNNEL }
   const punching = new HolePunching(tunnel, wireguard, () => [], onOver)
@@ -168,21 +168,21 @@ it('hole punching returns to the tunnel and delivers the buffered datagrams if t
   const probe = vi.fn(async () => undefined)
   const { punching, tunnel, onOver } = beginAlone(probe)
   await vi.advanceTimersByTimeAsync(1_999)
-  expect(punching.isUnderWay).toBe(true)
+  expect(punching.isInProgress).toBe(true)
 
   probe.mockClear()
   await vi.advanceTimersByTimeAsync(1)
   expect(probe).toHaveBeenCalledExactlyOnceWith([], TUNNEL)
   expect(tunnel.release).toHaveBeenCalledExactlyOnceWith(true)
   expect(onOver).toHaveBeenCalledExactlyOnceWith({ direct: false, heard: false })
-  expect(punching.isUnderWay).toBe(false)
+  expect(punching.isInProgress).toBe(false)
 })
 
 it('hole punching stops buffering if `wg` fails, and can start again', async () => {
   const probe = vi.fn(async () => undefined).mockRejectedValueOnce(new Error('wg failed'))
   const { punching, tunnel } = beginAlone(probe)
   await vi.advanceTimersByTimeAsync(1_000)
-  expect(punching.isUnderWay).toBe(false)
+  expect(punching.isInProgress).toBe(false)
   expect(tunnel.release).toHaveBeenCalledOnce()
 
   punching.begin()

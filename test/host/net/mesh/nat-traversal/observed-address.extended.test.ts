@@ -23,10 +23,10 @@ const SOON = { timeout: 120_000, interval: 20 }
 async function watch(peer: TestPeer, sees: ReadonlyMap<NodeId, string>) {
   const events: Event[] = []
   const facts = () => ({ up: true, peers: [], problems: [] })
-  const mesh = { endpoints: async () => sees, isUnwanted: () => false, observedState: facts }
+  const mesh = { endpoints: async () => sees, isDisabled: () => false, observedState: facts }
   const watched = watchObservedAddress(mesh, 51_871, (event) => events.push(event))
   watches.push(watched)
-  watched.moved([multiaddr('/ip4/192.168.1.10/tcp/7946')])
+  watched.setLocalAddresses([multiaddr('/ip4/192.168.1.10/tcp/7946')])
   await watched.join(peer.network)
   const endpoints = (): readonly string[] => {
     const event = events.at(-1)
@@ -80,9 +80,9 @@ it('a machine does not announce a loopback address as its WireGuard endpoint, ev
 it('a machine announces its public IP and port as seen by a rendezvous if no member has observed them', async () => {
   const home = await peers.start({ listen: [] })
   const { watched, endpoints } = await watch(home, new Map())
-  watched.seenAt('203.0.113.7')
+  watched.setPublicIp('203.0.113.7')
   expect(endpoints()).toEqual(['192.168.1.10:51871', '203.0.113.7:51871'])
-  watched.sighted(new Map([['a rendezvous', '203.0.113.7:40001']]))
+  watched.recordObservations(new Map([['a rendezvous', '203.0.113.7:40001']]))
   expect(endpoints()).toEqual(['192.168.1.10:51871', '203.0.113.7:40001'])
 })
 
@@ -93,9 +93,9 @@ it('a machine whose IP address changed does not announce its former address, eve
     ['a', '192.168.1.10:51871'],
     ['b', '192.168.1.10:51871'],
   ])
-  watched.sighted(former)
-  watched.moved([multiaddr('/ip4/10.20.0.10/tcp/7946')])
-  watched.sighted(former)
+  watched.recordObservations(former)
+  watched.setLocalAddresses([multiaddr('/ip4/10.20.0.10/tcp/7946')])
+  watched.recordObservations(former)
   expect(endpoints()).toEqual(['10.20.0.10:51871'])
 })
 

@@ -16,8 +16,8 @@ function asked(
   direct = PEERS.slice(0, 0),
 ) {
   return Array.from({ length: ROUNDS }, () => {
-    const next = observers.next(PEERS, hasRouter, new Set(direct))
-    for (const peer of next.filter(sees)) observers.saw(peer)
+    const next = observers.selectPeers(PEERS, hasRouter, new Set(direct))
+    for (const peer of next.filter(sees)) observers.recordReport(peer)
     return next.length
   })
 }
@@ -57,7 +57,7 @@ it.each([
   ['ten times if the peer never reports an endpoint', false, 10],
 ])('a machine asks a new peer for the machine’s public endpoint %s', (_, sees, times) => {
   const observers = new Observers()
-  for (let round = 0; round < 30; round++) observers.next(PEERS, false, new Set())
+  for (let round = 0; round < 30; round++) observers.selectPeers(PEERS, false, new Set())
   const counts = asked(observers, false, () => sees, PEERS.slice(4, 5))
   expect(counts.slice(0, times + 1)).toEqual([...Array(times).fill(1), 0])
 })

@@ -46,11 +46,11 @@ async function startTunnel(self: 'a' | 'c', wireguardPort?: number) {
   /** Asks for the tunnel, and returns the attempt that this starts, if any. */
   const want = async (afterMs = 0): Promise<PromiseWithResolvers<Stream> | undefined> => {
     const before = attempts.length
-    tunnel.want(performance.now() + afterMs)
+    tunnel.ensureOpen(performance.now() + afterMs)
     await new Promise(setImmediate)
     return attempts[before]
   }
-  await eventually(() => expect(tunnel.line !== null || tunnel.isOver).toBe(true))
+  await eventually(() => expect(tunnel.tcpTunnel !== null || tunnel.isClosed).toBe(true))
   return { tunnel, peer, want, suspect, ...ports }
 }
 
@@ -72,7 +72,7 @@ it('a TCP tunnel that cannot be opened is retried after 1 s, and then after 2 s'
   }
 
   attempt?.resolve((await streamPair())[0])
-  await eventually(() => expect(tunnel.line?.isOpen).toBe(true))
+  await eventually(() => expect(tunnel.tcpTunnel?.isOpen).toBe(true))
   expect(onFailed).toHaveBeenCalledTimes(2)
 })
 
@@ -139,5 +139,5 @@ it('a TCP tunnel whose loopback socket cannot be opened ends, and rejects the pe
   const { tunnel } = await startTunnel('a', 0)
   const [, incoming] = await streamPair()
   await tunnel.accept(incoming)
-  expect([tunnel.isOver, incoming.status]).toEqual([true, 'aborted'])
+  expect([tunnel.isClosed, incoming.status]).toEqual([true, 'aborted'])
 })

@@ -45,7 +45,7 @@ it('the WireGuard-over-TCP tunnel delivers messages on a replacement stream, eve
   tunnel,
 }) => {
   const [first] = await streamPair()
-  tunnel.use(first)
+  tunnel.attachStream(first)
   const closed = first.close()
   expect([first.status, first.writeStatus]).toEqual(['open', 'closing'])
   tunnel.send({ kind: 'please' })
@@ -54,7 +54,7 @@ it('the WireGuard-over-TCP tunnel delivers messages on a replacement stream, eve
 
   const [next, there] = await streamPair()
   const frames = received(there)
-  tunnel.use(next)
+  tunnel.attachStream(next)
   tunnel.send({ kind: 'ping', token: 7 })
   await eventually(() => expect(frames).toContainEqual([0, 4, 7]))
 })
@@ -64,7 +64,7 @@ it('the WireGuard-over-TCP tunnel closes when its underlying connection is dead'
   lost,
 }) => {
   const [stream] = await streamPair()
-  tunnel.use(stream)
+  tunnel.attachStream(stream)
   vi.spyOn(stream, 'send').mockImplementation(() => {
     throw new Error('Cannot write to a stream that is closing')
   })
@@ -80,7 +80,7 @@ it.for([
   'the WireGuard-over-TCP tunnel resets its stream after %s',
   async ([, bytes], { tunnel, lost }) => {
     const [stream, remote] = await streamPair()
-    tunnel.use(stream)
+    tunnel.attachStream(stream)
     remote.send(Uint8Array.from(bytes))
     await eventually(() => expect(remote.status).toBe('reset'))
     expect(lost).toHaveBeenCalledOnce()
@@ -92,7 +92,7 @@ it('WireGuard keeps using a TCP tunnel for 8 s after the peer has closed a worki
   lost,
 }) => {
   const [stream, remote] = await streamPair()
-  tunnel.use(stream)
+  tunnel.attachStream(stream)
   remote.send(Uint8Array.of(0, 2, 0, 1))
   const before = performance.now()
   await remote.close()
@@ -109,7 +109,7 @@ it('the WireGuard-over-TCP tunnel drops the oldest frames when its queue is full
   // Each ping has three bytes, and the queue holds 256 KiB.
   const capacity = Math.floor((256 * 1024) / 3)
   for (let i = 0; i < capacity; i++) tunnel.send({ kind: 'ping', token: 7 })
-  tunnel.use(stream)
+  tunnel.attachStream(stream)
 
   await eventually(() => expect(frames.length).toBeGreaterThan(0))
   expect(frames[0]).toEqual([0, 4, 7])
@@ -129,7 +129,7 @@ test('the WireGuard-over-TCP tunnel survives a closed WireGuard port, and delive
   })
   onTestFinished(() => tunnel.close())
   const [stream, remote] = await streamPair()
-  tunnel.use(stream)
+  tunnel.attachStream(stream)
   /** Sends a datagram, and waits until the tunnel has read it. */
   const arrive = async (mark: number): Promise<void> => {
     onControlMessage.mockClear()
@@ -147,7 +147,7 @@ test('the WireGuard-over-TCP tunnel survives a closed WireGuard port, and delive
   wireguard.on('message', (datagram) => marks.push(datagram.at(-1) ?? 0))
   await once(wireguard, 'listening')
   for (const mark of [2, 3]) {
-    tunnel.hold()
+    tunnel.startBuffering()
     await arrive(mark)
     tunnel.release(mark === 3)
   }

@@ -34,8 +34,8 @@ async function relayed(): Promise<[relay: TestPeer, a: TestPeer, b: TestPeer]> {
 function clientOf(from: TestPeer, to: TestPeer): { client: UdpRelayClient; received: number[] } {
   const received: number[] = []
   const client = new UdpRelayClient({
-    ticket: () => from.network.relayTicket(to.id),
-    onTry: () => undefined,
+    requestTicket: () => from.network.relayTicket(to.id),
+    onAttempt: () => undefined,
     onChange: () => undefined,
     onDatagram: (each) => received.push(each.at(-1) ?? 0),
     count: () => undefined,
@@ -90,12 +90,12 @@ it('a UDP relay client retries after an unusable ticket, leaves a relay that dro
   const states: boolean[] = []
   const unusablePorts = [0]
   const client: UdpRelayClient = new UdpRelayClient({
-    ticket: async () => ({
+    requestTicket: async () => ({
       host: '127.0.0.1',
       port: unusablePorts.pop() ?? relay.address().port,
       ticket: new Uint8Array(16),
     }),
-    onTry: () => undefined,
+    onAttempt: () => undefined,
     onChange: () => {
       states.push(client.isOpen)
       isDropping = client.isOpen

@@ -7,11 +7,11 @@ it('a relay that refuses UDP tickets is asked again with exponential backoff, or
   const start = performance.now()
   const askedAt: number[] = []
   const client = new UdpRelayClient({
-    ticket: (): Promise<RelayTicket> => {
+    requestTicket: (): Promise<RelayTicket> => {
       askedAt.push(Math.round((performance.now() - start) / 1_000))
       return Promise.reject(new Error('the relay does not support UDP'))
     },
-    onTry: () => undefined,
+    onAttempt: () => undefined,
     onChange: () => undefined,
     onDatagram: () => undefined,
     count: () => undefined,

@@ -30,8 +30,8 @@ it('the UDP relay replies from the address that each client contacted, including
   onTestFinished,
 }) => {
   const relay = new UdpRelay({
-    allowance: new RelayBudget(),
-    perOwner: 64,
+    budget: new RelayBudget(),
+    clientsPerOwnerMax: 64,
     isBlocked: () => false,
     count: () => undefined,
   })
@@ -50,7 +50,10 @@ it('the UDP relay replies from the address that each client contacted, including
   onTestFinished(() => {
     for (const { socket } of clients) socket.close()
   })
-  const tickets = [relay.issue('a', 'b', performance.now()), relay.issue('b', 'a', performance.now())]
+  const tickets = [
+    relay.issueTicket('a', 'b', performance.now()),
+    relay.issueTicket('b', 'a', performance.now()),
+  ]
   await eventually(() => {
     for (const [i, { socket }] of clients.entries()) {
       socket.send(pingWith(Buffer.from(tickets[i] ?? '', 'hex')))
@@ -73,7 +76,12 @@ it('the UDP relay reports a port that is in use, skips a missing address, and bi
   await once(other, 'listening')
   const { port } = other.address()
   const count = (): void => undefined
-  const relay = new UdpRelay({ allowance: new RelayBudget(), perOwner: 64, isBlocked: () => false, count })
+  const relay = new UdpRelay({
+    budget: new RelayBudget(),
+    clientsPerOwnerMax: 64,
+    isBlocked: () => false,
+    count,
+  })
   const listeners = [multiaddr('/ip6/2001:db8::dead/tcp/7946'), multiaddr(`/ip4/127.0.0.1/tcp/${port}`)]
   const sockets = await openUdpRelaySockets(listeners, { relay, count })
   onTestFinished(sockets.close)

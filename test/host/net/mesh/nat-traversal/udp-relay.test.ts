@@ -17,80 +17,82 @@ const B: RelayClientAddress = { address: '203.0.113.8', port: 40_002, socket: '2
 const BYTES = 1_452
 
 const make = (isBlocked: (peer: string) => boolean = () => false, perOwner = 64) =>
-  new UdpRelay({ allowance: new RelayBudget(), perOwner, isBlocked, count: () => undefined })
+  new UdpRelay({ budget: new RelayBudget(), clientsPerOwnerMax: perOwner, isBlocked, count: () => undefined })
 
 /** Registers both clients, and returns the access ticket of client `a`. */
 function join(relay: UdpRelay, now = 0): string {
-  const [ofA, ofB] = [relay.issue('a', 'b', now) ?? '', relay.issue('b', 'a', now) ?? '']
-  relay.locate(ofA, A, now)
-  relay.locate(ofB, B, now)
+  const [ofA, ofB] = [relay.issueTicket('a', 'b', now) ?? '', relay.issueTicket('b', 'a', now) ?? '']
+  relay.recordClientAddress(ofA, A, now)
+  relay.recordClientAddress(ofB, B, now)
   return ofA
 }
 
 it('the UDP relay forwards datagrams between a registered pair of clients, and drops datagrams from any other address', () => {
   const relay = make()
   join(relay)
-  expect(relay.onward(A, BYTES, 0)).toEqual(B)
-  expect(relay.onward(B, BYTES, 0)).toEqual(A)
-  expect(relay.onward({ ...A, port: 40_003 }, BYTES, 0)).toBeNull()
+  expect(relay.routeDatagram(A, BYTES, 0)).toEqual(B)
+  expect(relay.routeDatagram(B, BYTES, 0)).toEqual(A)
+  expect(relay.routeDatagram({ ...A, port: 40_003 }, BYTES, 0)).toBeNull()
 })
 
 it('the UDP relay forwards no datagram between two clients until both have authenticated with their access tickets', () => {
   const relay = make()
-  relay.locate(relay.issue('a', 'b', 0) ?? '', A, 0)
-  expect(relay.onward(A, BYTES, 0)).toBeNull()
-  expect(relay.issue('b', 'a', 0)).not.toBeNull()
-  expect(relay.onward(A, BYTES, 0)).toBeNull()
+  relay.recordClientAddress(relay.issueTicket('a', 'b', 0) ?? '', A, 0)
+  expect(relay.routeDatagram(A, BYTES, 0)).toBeNull()
+  expect(relay.issueTicket('b', 'a', 0)).not.toBeNull()
+  expect(relay.routeDatagram(A, BYTES, 0)).toBeNull()
 })
 
 it('the UDP relay forwards to a client’s new address only after the client sends its access ticket from there', () => {
   const relay = make()
   const ticket = join(relay)
   const moved = { ...A, address: '203.0.113.9' }
-  relay.locate('00'.repeat(16), moved, 1)
-  expect(relay.onward(B, BYTES, 1)).toEqual(A)
-  relay.locate(ticket, moved, 1)
-  expect(relay.onward(B, BYTES, 1)).toEqual(moved)
-  expect(relay.onward(A, BYTES, 1)).toBeNull()
+  relay.recordClientAddress('00'.repeat(16), moved, 1)
+  expect(relay.routeDatagram(B, BYTES, 1)).toEqual(A)
+  relay.recordClientAddress(ticket, moved, 1)
+  expect(relay.routeDatagram(B, BYTES, 1)).toEqual(moved)
+  expect(relay.routeDatagram(A, BYTES, 1)).toBeNull()
 })
 
 it('the UDP relay forgets a client that has not sent its access ticket for a minute', () => {
   const relay = make()
   join(relay)
-  expect(relay.onward(A, BYTES, 61_000)).toBeNull()
+  expect(relay.routeDatagram(A, BYTES, 61_000)).toBeNull()
 })
 
 it('the UDP relay issues no access tickets to blocked peers, and stops forwarding once a peer is blocked', () => {
   const blocked = new Set(['c'])
   const relay = make((peer) => blocked.has(peer))
-  expect([relay.issue('c', 'a', 0), relay.issue('a', 'c', 0)]).toEqual([null, null])
+  expect([relay.issueTicket('c', 'a', 0), relay.issueTicket('a', 'c', 0)]).toEqual([null, null])
   join(relay)
   blocked.add('b')
-  expect([relay.onward(A, BYTES, 0), relay.onward(B, BYTES, 0)]).toEqual([null, null])
+  expect([relay.routeDatagram(A, BYTES, 0), relay.routeDatagram(B, BYTES, 0)]).toEqual([null, null])
 })
 
 it('the UDP relay limits the number of access tickets that it issues per member and in total', () => {
   const relay = make(() => false, 2)
-  const tickets = ['b', 'c', 'd'].map((other) => relay.issue('a', other, 0))
+  const tickets = ['b', 'c', 'd'].map((other) => relay.issueTicket('a', other, 0))
   expect(tickets.map((ticket) => ticket !== null)).toEqual([true, true, false])
-  expect(relay.issue('a', 'b', 0)).not.toBeNull()
-  for (let i = 0; i < 1_000; i++) relay.issue(`p${i}`, 'a', 0)
-  expect(relay.issue('b', 'a', 0)).toBeNull()
-  expect(relay.issue('b', 'a', 61_000)).not.toBeNull()
+  expect(relay.issueTicket('a', 'b', 0)).not.toBeNull()
+  for (let i = 0; i < 1_000; i++) relay.issueTicket(`p${i}`, 'a', 0)
+  expect(relay.issueTicket('b', 'a', 0)).toBeNull()
+  expect(relay.issueTicket('b', 'a', 61_000)).not.toBeNull()
 })
 
 it('the UDP relay drops and counts datagrams over its rate limit, but still forwards light traffic', () => {
   const allowance = new RelayBudget()
   const counted: string[] = []
   const count = (counter: string) => counted.push(counter)
-  const relay = new UdpRelay({ allowance, perOwner: 64, isBlocked: () => false, count })
+  const relay = new UdpRelay({ budget: allowance, clientsPerOwnerMax: 64, isBlocked: () => false, count })
   join(relay)
   // Spend more of the budget than can refill during the test.
-  allowance.share('c,d').passed(1024 * 1024, 60_000)
-  const passed = Array.from({ length: 1_000 }, () => relay.onward(A, BYTES, 0)).filter((to) => to !== null)
+  allowance.share('c,d').chargeData(1024 * 1024, 60_000)
+  const passed = Array.from({ length: 1_000 }, () => relay.routeDatagram(A, BYTES, 0)).filter(
+    (to) => to !== null,
+  )
   expect(passed.length).toBeLessThan(200)
   expect(counted).toEqual(Array(1_000 - passed.length).fill('network.lane.refused'))
-  expect(relay.onward(B, 148, 0)).toEqual(A)
+  expect(relay.routeDatagram(B, 148, 0)).toEqual(A)
 })
 
 describe('the UDP relay’s estimate of CPU time per datagram', () => {
@@ -104,7 +106,7 @@ describe('the UDP relay’s estimate of CPU time per datagram', () => {
     const estimator = new CpuCost(spentMs)
     return Array.from({ length: 5 * perSecond }, (_, i) => {
       now = (i * 1_000) / perSecond
-      return estimator.next(now)
+      return estimator.recordDatagram(now)
     })
   }
 

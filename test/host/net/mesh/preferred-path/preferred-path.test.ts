@@ -27,8 +27,8 @@ function run(
   for (let i = 0; i < seconds; i++) {
     now += 1_000
     path.observe(used, candidates, lans, now)
-    if (path.better.length === 0) continue
-    const move = path.probed(answers ? CABLE : null, now)
+    if (path.betterEndpoints.length === 0) continue
+    const move = path.recordProbe(answers ? CABLE : null, now)
     if (move !== null) moves.push(move)
   }
   return moves
@@ -44,16 +44,16 @@ function secondsUntilReturn(): number {
 it('a mesh path returns to a repaired cable after 20 s, and then needs no more polls', () => {
   run(1, CABLE)
   expect(run(3_600, RADIO, { answers: false })).toEqual([])
-  expect(path.lesser).toBe(RADIO)
+  expect(path.degradedEndpoint).toBe(RADIO)
   expect(secondsUntilReturn()).toBe(20)
-  expect(path).toMatchObject({ lesser: null, isUnsettled: false })
+  expect(path).toMatchObject({ degradedEndpoint: null, isUnsettled: false })
 })
 
 it('a preferred network that has never worked causes no warning, and soon no extra polls', () => {
   run(10, RADIO, { answers: false })
-  expect(path).toMatchObject({ lesser: null, isUnsettled: true })
+  expect(path).toMatchObject({ degradedEndpoint: null, isUnsettled: true })
   run(60, RADIO, { answers: false })
-  expect(path).toMatchObject({ lesser: null, isUnsettled: false, better: [CABLE] })
+  expect(path).toMatchObject({ degradedEndpoint: null, isUnsettled: false, betterEndpoints: [CABLE] })
 })
 
 it('a mesh path moves to a preferred network that begins to answer after an hour', () => {
@@ -86,22 +86,22 @@ it.each([
   run(1, CABLE)
   run(5, CABLE, pulled)
   run(10, RADIO, pulled)
-  expect(path).toMatchObject({ lesser: RADIO, isUnsettled: false })
+  expect(path).toMatchObject({ degradedEndpoint: RADIO, isUnsettled: false })
 })
 
 it('Wi-Fi in the cable’s subnet is reported as a lesser path while this machine’s cable is pulled', () => {
   const lans = LANS.map((lan) => ({ ...lan, cidrs: ['10.0.1.0/24'] }))
   run(1, CABLE, { lans })
   run(10, CABLE, { lans: lans.slice(1) })
-  expect(path.lesser).toBe(CABLE)
+  expect(path.degradedEndpoint).toBe(CABLE)
   run(1, CABLE, { lans })
-  expect(path.lesser).toBeNull()
+  expect(path.degradedEndpoint).toBeNull()
 })
 
 it('a peer’s new DHCP address is not a lesser path', () => {
   run(1, CABLE)
   run(10, '10.0.1.9:1', { candidates: ['10.0.1.9:1', RADIO] })
-  expect(path.lesser).toBeNull()
+  expect(path.degradedEndpoint).toBeNull()
 })
 
 it('a mesh path returns from a VPN only to a LAN endpoint that has worked before', () => {

@@ -118,7 +118,7 @@ describe('the cluster-internal IP ranges that peer discovery ignores', () => {
     const targets = new PeerStore('self', () => true, inside({}))
     expect(targets.learn('peer', ['/ip4/10.42.2.0/tcp/7946'])).toBeNull()
     targets.learn('peer', ['/ip4/10.42.2.0/tcp/7946', '/ip4/192.0.2.6/tcp/7946'])
-    expect(targets.known()).toEqual([{ id: 'peer', addresses: ['/ip4/192.0.2.6/tcp/7946'] }])
+    expect(targets.knownPeers()).toEqual([{ id: 'peer', addresses: ['/ip4/192.0.2.6/tcp/7946'] }])
   })
 })
 

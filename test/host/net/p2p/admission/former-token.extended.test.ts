@@ -12,7 +12,7 @@ describe('a non-member that still uses the old network token after a rotation', 
     'reports token.refused when it %s, and the member at the other end reports token.former-there',
     async (how) => {
       const former = [{ psk: pskOf(OLD), mdnsTag: '_old._udp.local' }]
-      const member = await peers.start({ token: NEW, former, isMember: () => false })
+      const member = await peers.start({ token: NEW, formerKeys: former, isMember: () => false })
       const late = await peers.start({ token: OLD, peers: how === 'dials' ? [member.address] : [] })
       if (how !== 'dials') member.network.dial(late.id, late.network.addresses().map(String))
       const codes = (peer: typeof late): string[] => peer.network.problems().map(({ code }) => code)

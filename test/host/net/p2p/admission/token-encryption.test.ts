@@ -44,7 +44,7 @@ describe('libp2p private network encryption', () => {
     const receiver = await peers.startRawPeer({
       onStream: (stream) =>
         received.resolve(
-          Array.fromAsync(new Frames(stream, { frameBytesMax: MESSAGE_BYTES_MAX }).all(), checksum),
+          Array.fromAsync(new Frames(stream, { frameBytesMax: MESSAGE_BYTES_MAX }).readAll(), checksum),
         ),
     })
     const sender = await peers.startRawPeer()

@@ -66,7 +66,7 @@ it('a daemon that sees several token rotations stores the key of each, for membe
   const tags = [deriveKeys(first).mdnsTag]
   for (const generation of [1, 2, 3]) {
     token.rotate({ generation, genesis, secret: new Secret(new Uint8Array(32).fill(10 + generation)) })
-    tags.push(deriveKeys(token.known()).mdnsTag)
+    tags.push(deriveKeys(token.newestKnown()).mdnsTag)
     await eventually(() => expect(readFormerKeys(own).at(-1)?.mdnsTag).toBe(tags.at(-1)))
   }
   expect(readFormerKeys(own).map((key) => key.mdnsTag)).toEqual(tags)

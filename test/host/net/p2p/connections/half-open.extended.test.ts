@@ -39,7 +39,7 @@ it('a machine replaces a half-open direct connection when the peer reconnects th
   const client = await peers.start({
     listen: [],
     peers: [router.address, relay.address],
-    isInside: (ip) => ip === BEHIND_ROUTER,
+    isClusterInternal: (ip) => ip === BEHIND_ROUTER,
   })
   await eventually(() => {
     expect(relay.network.connected()).toHaveLength(2)

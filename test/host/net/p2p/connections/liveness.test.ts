@@ -24,7 +24,7 @@ describe('the check for dead peer connections', () => {
         const inFlight: { to: 'a' | 'b'; by: 'a' | 'b'; isEmpty: boolean; at: number }[] = []
         const send = (by: 'a' | 'b', isEmpty: boolean, now: number): void => {
           const to = by === 'a' ? 'b' : 'a'
-          sides[by].sent(to, isEmpty, now)
+          sides[by].recordSent(to, isEmpty, now)
           inFlight.push({ to, by, isEmpty, at: now + delayMs })
         }
         let next = 0
@@ -37,8 +37,9 @@ describe('the check for dead peer connections', () => {
           for (; next < messages.length && at <= now; next += 1, at += messages[next]?.after ?? 0) {
             send(messages[next]?.by ?? 'a', false, now)
           }
-          for (const by of ['a', 'b'] as const) if (sides[by].owed(now).length > 0) send(by, true, now)
-          expect([...sides.a.dead(now), ...sides.b.dead(now)]).toEqual([])
+          for (const by of ['a', 'b'] as const)
+            if (sides[by].peersOwedAck(now).length > 0) send(by, true, now)
+          expect([...sides.a.deadPeers(now), ...sides.b.deadPeers(now)]).toEqual([])
         }
       }),
       { numRuns: 50 },
@@ -51,9 +52,9 @@ describe('the check for dead peer connections', () => {
     let keepalives = 0
     for (let now = 0; now <= 10 * IDLE_MS; now += 1_000) {
       if (now % IDLE_MS === 0) liveness.recordReceived('b', true, now)
-      if (liveness.owed(now).length === 0) continue
+      if (liveness.peersOwedAck(now).length === 0) continue
       keepalives += 1
-      liveness.sent('b', true, now)
+      liveness.recordSent('b', true, now)
     }
     expect(keepalives).toBe(10)
   })
@@ -63,11 +64,11 @@ describe('the check for dead peer connections', () => {
     liveness.begin('b', 0)
     for (let now = 0; now < 20_000; now += 1_000) {
       liveness.recordReceived('b', false, now)
-      liveness.sent('b', false, now + 10)
-      expect(liveness.owed(now + 990)).toEqual([])
+      liveness.recordSent('b', false, now + 10)
+      expect(liveness.peersOwedAck(now + 990)).toEqual([])
     }
     liveness.recordReceived('b', false, 20_000)
-    expect(liveness.owed(20_000 + ANSWER_MS)).toEqual(['b'])
+    expect(liveness.peersOwedAck(20_000 + ANSWER_MS)).toEqual(['b'])
   })
 
   /** Returns both sides' state after a heartbeat that the leader answered immediately. */
@@ -75,46 +76,49 @@ describe('the check for dead peer connections', () => {
     const [agent, leader] = [new Liveness(), new Liveness()]
     agent.begin('leader', 0)
     leader.begin('agent', 0)
-    agent.sent('leader', false, 0)
+    agent.recordSent('leader', false, 0)
     leader.recordReceived('agent', false, 0)
-    leader.sent('agent', false, 0)
+    leader.recordSent('agent', false, 0)
     agent.recordReceived('leader', false, 0)
     return { agent, leader }
   }
 
   it('makes the leader declare an agent dead if the agent sends nothing for 12 s after a heartbeat exchange', () => {
     const { agent, leader } = afterHeartbeat()
-    expect([agent.owed(LATER_ANSWER_MS - 1), leader.dead(LATER_DEAD_MS - 1)]).toEqual([[], []])
-    expect([agent.owed(LATER_ANSWER_MS), leader.dead(LATER_DEAD_MS)]).toEqual([['leader'], ['agent']])
+    expect([agent.peersOwedAck(LATER_ANSWER_MS - 1), leader.deadPeers(LATER_DEAD_MS - 1)]).toEqual([[], []])
+    expect([agent.peersOwedAck(LATER_ANSWER_MS), leader.deadPeers(LATER_DEAD_MS)]).toEqual([
+      ['leader'],
+      ['agent'],
+    ])
   })
 
   it('declares a peer dead after 5 s without a reply, even if the peer answered the previous request', () => {
     const { agent, leader } = afterHeartbeat()
-    agent.sent('leader', false, 4_000)
+    agent.recordSent('leader', false, 4_000)
     leader.recordReceived('agent', false, 4_000)
-    expect(leader.owed(4_000 + ANSWER_MS)).toEqual(['agent'])
-    expect(agent.dead(4_000 + DEAD_MS)).toEqual(['leader'])
+    expect(leader.peersOwedAck(4_000 + ANSWER_MS)).toEqual(['agent'])
+    expect(agent.deadPeers(4_000 + DEAD_MS)).toEqual(['leader'])
   })
 
   it('declares a peer dead if a message gets no reply for 5 s, or if an idle connection carries no traffic for 150 s', () => {
     const liveness = new Liveness()
     liveness.begin('b', 0)
-    expect(liveness.dead(IDLE_DEAD_MS - 1)).toEqual([])
-    expect(liveness.dead(IDLE_DEAD_MS)).toEqual(['b'])
+    expect(liveness.deadPeers(IDLE_DEAD_MS - 1)).toEqual([])
+    expect(liveness.deadPeers(IDLE_DEAD_MS)).toEqual(['b'])
     liveness.begin('b', 0)
-    liveness.sent('b', false, 1_000)
-    liveness.sent('b', false, 4_000)
-    expect(liveness.dead(1_000 + DEAD_MS - 1)).toEqual([])
-    expect(liveness.dead(1_000 + DEAD_MS)).toEqual(['b'])
+    liveness.recordSent('b', false, 1_000)
+    liveness.recordSent('b', false, 4_000)
+    expect(liveness.deadPeers(1_000 + DEAD_MS - 1)).toEqual([])
+    expect(liveness.deadPeers(1_000 + DEAD_MS)).toEqual(['b'])
   })
 
   it('does not count time during which the local process was suspended towards a peer’s timeout', () => {
     const liveness = new Liveness()
     liveness.begin('b', 0)
-    liveness.sent('b', false, 1_000)
-    liveness.excuse(stallGraceMs(3_600_000))
-    expect(liveness.dead(3_602_000)).toEqual([])
-    expect(liveness.dead(3_602_000 + DEAD_MS)).toEqual(['b'])
+    liveness.recordSent('b', false, 1_000)
+    liveness.extendDeadlines(stallGraceMs(3_600_000))
+    expect(liveness.deadPeers(3_602_000)).toEqual([])
+    expect(liveness.deadPeers(3_602_000 + DEAD_MS)).toEqual(['b'])
   })
 
   it('extends its timeout by a limited amount while the local machine is overloaded', () => {
@@ -122,10 +126,10 @@ describe('the check for dead peer connections', () => {
     const pollsUntilDead = (lateMs: number): number => {
       const liveness = new Liveness()
       liveness.begin('b', 0)
-      liveness.sent('b', false, 0)
+      liveness.recordSent('b', false, 0)
       for (let polls = 1; ; polls++) {
-        liveness.excuse(stallGraceMs(lateMs))
-        if (liveness.dead(polls * (1_000 + lateMs)).length > 0) return polls
+        liveness.extendDeadlines(stallGraceMs(lateMs))
+        if (liveness.deadPeers(polls * (1_000 + lateMs)).length > 0) return polls
       }
     }
     expect([0, 10, 100, 500, 60_000].map(pollsUntilDead)).toEqual([5, 5, 9, 20, 20])

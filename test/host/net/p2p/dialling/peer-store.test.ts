@@ -19,7 +19,7 @@ it('the peer store keeps the newest 16 addresses of a peer whose address changes
     targets.learn('peer', [LAN, addressOfDay(night)])
     vi.advanceTimersByTime(24 * 60 * 60_000)
   }
-  const [known] = targets.known()
+  const [known] = targets.knownPeers()
   expect(known?.addresses).toHaveLength(16)
   expect(known?.addresses.slice(0, 3)).toEqual([LAN, addressOfDay(100), addressOfDay(99)])
   const [target] = targets.all()
@@ -27,7 +27,7 @@ it('the peer store keeps the newest 16 addresses of a peer whose address changes
   // Mark all known addresses as recently failed.
   for (const entry of target?.addresses.values() ?? []) entry.failedAt = performance.now()
   expect(targets.learn('peer', [LAN, addressOfDay(101)])?.isNew).toBe(true)
-  expect(targets.known()[0]?.addresses.slice(0, 2)).toEqual([LAN, addressOfDay(101)])
+  expect(targets.knownPeers()[0]?.addresses.slice(0, 2)).toEqual([LAN, addressOfDay(101)])
 })
 
 it('the peer store keeps a peer’s last working address, however many new addresses that peer announces', () => {
@@ -40,12 +40,12 @@ it('the peer store keeps a peer’s last working address, however many new addre
   const own = (day: number): string[] =>
     Array.from({ length: 16 }, (_, n) => `/ip4/172.${n + 100}.${day}.1/tcp/7946`)
   targets.learn('peer', [router])
-  targets.prove('peer', router)
+  targets.markProven('peer', router)
   for (let day = 1; day <= 3; day++) {
     vi.advanceTimersByTime(1_000)
     targets.learn('peer', own(day))
   }
-  expect(targets.known()[0]?.addresses).toEqual([router, ...own(3).slice(0, 15)])
+  expect(targets.knownPeers()[0]?.addresses).toEqual([router, ...own(3).slice(0, 15)])
   const [target] = targets.all()
   expect(target && dialOrder(target).map(String)[0]).toBe(router)
 })
@@ -57,7 +57,7 @@ it('a host that discovery.peers lists with two ports counts as connected if a pe
     () => false,
   )
   for (const port of [7946, 7947])
-    targets.write(`home.example:${port}`, multiaddr(`/dns/home.example/tcp/${port}`))
+    targets.addConfigured(`home.example:${port}`, multiaddr(`/dns/home.example/tcp/${port}`))
   const [first, second] = atLeast(2, targets.all())
   first.peer = 'self'
   expect(targets.isHostConnected(second)).toBe(false)
@@ -71,11 +71,11 @@ it('a host listed in discovery.peers counts as connected even if the connection 
     (peer) => peer === 'rented',
     () => false,
   )
-  targets.write('[2001:db8::1]:7946', multiaddr('/ip6/2001:db8::1/tcp/7946'))
-  targets.write('shop.example', multiaddr('/dns/shop.example/tcp/7946'))
+  targets.addConfigured('[2001:db8::1]:7946', multiaddr('/ip6/2001:db8::1/tcp/7946'))
+  targets.addConfigured('shop.example', multiaddr('/dns/shop.example/tcp/7946'))
   const [six, name] = atLeast(2, targets.all())
   expect([six, name].map((target) => targets.isHostConnected(target))).toEqual([false, false])
   targets.learn('rented', ['/ip4/192.0.2.1/tcp/7946', '/ip6/2001:db8::1/tcp/7946'])
-  name.resolved = ['192.0.2.1']
+  name.resolvedIps = ['192.0.2.1']
   expect([six, name].map((target) => targets.isHostConnected(target))).toEqual([true, true])
 })

@@ -44,7 +44,7 @@ it('after a dial has timed out, the next dial starts with the addresses that cam
 
 it('a discovered peer that never answers is forgotten after ten minutes, but a configured address is not', async () => {
   const { redial, targets, dials } = startFailing('no answer')
-  targets.write('192.0.2.1', multiaddr(addressOf(1)))
+  targets.addConfigured('192.0.2.1', multiaddr(addressOf(1)))
   redial.learn(PEER, [addressOf(2)])
   const dialledDuring = async (minutes: number): Promise<string[]> => {
     dials.length = 0
@@ -59,7 +59,7 @@ it('a discovered peer that never answers is forgotten after ten minutes, but a c
 
 it('a configured address that leads to this machine is dialled again after ten minutes', async () => {
   const { targets, dials } = startFailing('Can not dial self')
-  targets.write('192.0.2.1', multiaddr(addressOf(1)))
+  targets.addConfigured('192.0.2.1', multiaddr(addressOf(1)))
 
   await vi.advanceTimersByTimeAsync(9 * 60_000)
   expect(dials).toHaveLength(1)
@@ -69,11 +69,11 @@ it('a configured address that leads to this machine is dialled again after ten m
 
 it('a full peer store evicts a peer that was never connected, and keeps configured and remembered peers', () => {
   const { redial, targets } = startFailing('no answer')
-  targets.write('192.0.2.1', multiaddr(addressOf(1)))
+  targets.addConfigured('192.0.2.1', multiaddr(addressOf(1)))
   redial.remember({ id: PEER, addresses: [addressOf(2)] })
   for (let number = 0; number < 4_095; number++) targets.learn(`stranger-${number}`, [addressOf(3)])
 
-  const names = targets.all().map(({ written, peer }) => written ?? peer)
+  const names = targets.all().map(({ configuredAs: written, peer }) => written ?? peer)
   expect(names).toHaveLength(4_096)
   expect(names.slice(0, 3)).toEqual(['192.0.2.1', PEER, 'stranger-1'])
 })

@@ -40,7 +40,7 @@ it.each([
   vi.useFakeTimers()
   const dial = vi.fn(() => Promise.reject(new Error(error)))
   const detector = startCloneDetector({ dial, getMultiaddrs: () => [] })
-  detector.seek(['/ip4/192.0.2.1/tcp/7946'])
+  detector.checkAddresses(['/ip4/192.0.2.1/tcp/7946'])
 
   await vi.advanceTimersByTimeAsync(62_000)
   detector.stop()

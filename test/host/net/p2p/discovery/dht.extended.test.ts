@@ -102,7 +102,7 @@ describe('a machine’s local store of DHT records', () => {
   it('evicts the oldest records when full, but never a record that the local machine uses', () => {
     const store = new DhtStore()
     const theirs = Array.from({ length: 10 * RECORDS_MAX }, (_, i) => recordKey(`/muster/leader/${i}`))
-    store.keep('/muster/leader/ours')
+    store.pinRecord('/muster/leader/ours')
     store.put(recordKey('/muster/leader/ours'), bytes('x'))
     for (const key of theirs) store.put(key, bytes('y'))
     expect(store.has(recordKey('/muster/leader/ours'))).toBe(true)
@@ -122,7 +122,7 @@ describe('a machine’s local store of DHT records', () => {
     const self = peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
     const peerKey = (name: string): Key => ({ toString: () => `/peers/${name}` }) as Key
     const own = peerKey(self.toCID().toString())
-    store.keepPeer(self)
+    store.pinPeer(self)
     store.put(own, bytes('x'))
     const theirs = Array.from({ length: 2 * PEERS_MAX }, (_, i) => peerKey(`${i}`))
     for (const key of theirs) store.put(key, bytes('y'))

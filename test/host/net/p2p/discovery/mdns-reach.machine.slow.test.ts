@@ -91,9 +91,9 @@ it('mDNS queries go out once per LAN interface, and not to containers, pods or t
     muster0: [on('10.77.0.1'), on('fe80::5')],
   }
   expect(multicastInterfaces((ip) => ip === '10.77.0.1', interfaces)).toEqual({
-    four: ['192.168.78.1', '192.168.79.1'],
-    six: ['eth1'],
-    anySix: ['eth0', 'eth1'],
+    ipv4Addresses: ['192.168.78.1', '192.168.79.1'],
+    ipv6Only: ['eth1'],
+    allIpv6: ['eth0', 'eth1'],
   })
 })
 

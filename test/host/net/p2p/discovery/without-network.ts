@@ -26,7 +26,13 @@ const node = await createLibp2p({
   services: { mdns: createMdnsDiscovery('_test._udp.local', [], never) },
 })
 const { mdns } = node.services
-await mdns.begin({ onPeer: never, peers: () => 0, isConnected: never, members: () => 0, isForming: never })
+await mdns.begin({
+  onPeer: never,
+  peerCount: () => 0,
+  isConnected: never,
+  memberCount: () => 0,
+  isForming: never,
+})
 await until(() => mdns.error() !== null)
 const mdnsError = mdns.error()?.message
 
@@ -37,7 +43,7 @@ const listener = openIpv6Mdns(['gone0', 'cable'])
 const [query] = await once(listener, 'query')
 
 const targets = new PeerStore(node.peerId.toString(), never, never)
-targets.write(NAME, parseAddress(NAME))
+targets.addConfigured(NAME, parseAddress(NAME))
 let failedDials = 0
 const redial = startRedial(node, watchConnections(node), targets, { count: () => void failedDials++ })
 await until(() => failedDials >= 2)
@@ -48,7 +54,7 @@ console.log(
     mdnsError,
     laterError: mdns.error(),
     laterQuery: query.questions[0]?.name,
-    failing: redial.failing().map(({ written }) => written),
+    failing: redial.failing().map(({ configuredAs: written }) => written),
     resolved: (await resolveHosts(hosts)).map(({ cidr }) => cidr),
   }),
 )

@@ -41,10 +41,10 @@ const RELAYED = {
 function measured(connection: Connection, pingMs: () => number, meshMs: number | null = null) {
   const told: (readonly FarPeer[])[] = []
   const distances: FarPeers = watchFarPeers({
-    connections: { to: () => connection, peers: () => ['peer'] },
-    roundTrips: { of: pingMs, pingNow: async () => pingMs() },
-    meshMs: () => meshMs,
-    tell: (far) => told.push(far),
+    connections: { connectionTo: () => connection, peers: () => ['peer'] },
+    roundTrips: { cachedRttMs: pingMs, pingNow: async () => pingMs() },
+    meshRttMs: () => meshMs,
+    onChange: (far) => told.push(far),
   })
   cleanups.push(distances.stop)
   distances.opened('peer')

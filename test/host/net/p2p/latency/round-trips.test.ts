@@ -10,11 +10,11 @@ it('a failed ping leaves the round-trip time unknown, and is repeated after a mi
   const peer = {}
 
   for (let second = 0; second <= 60; second++) {
-    expect(roundTrips.of(peer, performance.now())).toBeNull()
+    expect(roundTrips.cachedRttMs(peer, performance.now())).toBeNull()
     await vi.advanceTimersByTimeAsync(1_000)
   }
   expect(ping).toHaveBeenCalledTimes(2)
-  expect(roundTrips.of(peer, performance.now())).toBe(1)
+  expect(roundTrips.cachedRttMs(peer, performance.now())).toBe(1)
 })
 
 it('waiting for a ping that gets no reply ends after 2 s, with an infinite round-trip time', async () => {

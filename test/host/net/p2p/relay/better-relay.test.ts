@@ -15,14 +15,14 @@ function relaysOver(
   for (let poll = 0; poll < polls; poll++) {
     const relay = relays.at(-1) ?? ''
     const routes = routesAt(poll)
-    const ms = routes.find((route) => route.relay === relay)?.ms ?? null
-    const next = comparison.next({ relay, ms }, routes, isOverTcp(relay), poll * POLL_MS)
+    const ms = routes.find((route) => route.relay === relay)?.rttMs ?? null
+    const next = comparison.chooseReplacement({ relay, ms }, routes, isOverTcp(relay), poll * POLL_MS)
     if (next !== null) relays.push(next)
   }
   return relays
 }
 
-const first = { relay: 'first', ms: 180 }
+const first = { relay: 'first', rttMs: 180 }
 const near = { relay: 'near', ms: 20 }
 
 it('a relayed connection switches to another relay once that relay has consistently had the lowest latency', () => {
@@ -36,14 +36,14 @@ it('relay selection does not flap when round-trip times jitter or differ only sl
   const jitteredMs = (): number => 30 + Math.random() * 10
   expect(
     relaysOver(1_000, () => [
-      { relay: 'first', ms: jitteredMs() },
-      { relay: 'near', ms: jitteredMs() },
+      { relay: 'first', rttMs: jitteredMs() },
+      { relay: 'near', rttMs: jitteredMs() },
     ]),
   ).toEqual(['first'])
   expect(
     relaysOver(100, () => [
-      { relay: 'first', ms: 9 },
-      { relay: 'near', ms: 1 },
+      { relay: 'first', rttMs: 9 },
+      { relay: 'near', rttMs: 1 },
     ]),
   ).toEqual(['first'])
 })
@@ -60,7 +60,7 @@ it('a relayed connection switches to a relay with higher latency if its current 
 })
 
 it('a machine tries only three relays per hour for a connection if none of the relays can forward UDP', () => {
-  const all = ['first', 'b', 'c', 'd', 'e'].map((relay) => ({ relay, ms: 50 }))
+  const all = ['first', 'b', 'c', 'd', 'e'].map((relay) => ({ relay, rttMs: 50 }))
   const polls = HOUR_MS / POLL_MS
   expect(
     relaysOver(

@@ -22,15 +22,15 @@ async function askedAfter(
     () => false,
   )
   const learnt = targets.learn('b', [`/ip4/${IP}/tcp/7946`])
-  if (learnt !== null) learnt.target.dialling = isDialled
+  if (learnt !== null) learnt.target.isDialling = isDialled
   let seconds = 0
   let asked = Number.POSITIVE_INFINITY
   const relayDialling = startRelayDialling({
     self: 'a',
     connections: {
-      to: () => null,
+      connectionTo: () => null,
       has: () => false,
-      direct: (peer) => (peer === 'r' ? relay : null),
+      directConnectionTo: (peer) => (peer === 'r' ? relay : null),
       peers: () => ['r'],
     },
     targets,
@@ -42,7 +42,7 @@ async function askedAfter(
     },
     isBlocked: () => false,
     roundTripOf: () => null,
-    isGreeting: (ip) => isGreeting(ip, seconds),
+    isHandshakingWith: (ip) => isGreeting(ip, seconds),
   })
   for (; seconds < 20; seconds++) await vi.advanceTimersByTimeAsync(1_000)
   relayDialling.stop()
@@ -80,14 +80,14 @@ it('a machine tries each member and then the rendezvous as a relay, and repeats 
     () => isConnected,
     () => false,
   )
-  targets.want('b', Number.POSITIVE_INFINITY)
+  targets.requestConnection('b', Number.POSITIVE_INFINITY)
 
   const relayDialling = startRelayDialling({
     self: 'a',
     connections: {
-      to: () => null,
+      connectionTo: () => null,
       has: () => isConnected,
-      direct: (peer) => members.get(peer) ?? null,
+      directConnectionTo: (peer) => members.get(peer) ?? null,
       peers: () => [...members.keys()],
     },
     targets,
@@ -101,7 +101,7 @@ it('a machine tries each member and then the rendezvous as a relay, and repeats 
     },
     isBlocked: () => false,
     roundTripOf: ({ id }) => (id === 'near' ? 1 : 100),
-    isGreeting: () => false,
+    isHandshakingWith: () => false,
   })
   await vi.advanceTimersByTimeAsync(60_000)
   relayDialling.stop()

@@ -27,7 +27,7 @@ async function askRelay(target: ((stream: Stream) => unknown) | null) {
 
   const ended = vi.fn()
   const share = new RelayBudget().share('a,b')
-  const isCarried = relayStream(atRelay, () => ({ to, from: 'a', share, ended }))
+  const isCarried = relayStream(atRelay, () => ({ to, from: 'a', share, onEnded: ended }))
   const opened = requestRelay(
     'b',
     connectionWith(async () => request),
@@ -79,7 +79,7 @@ it('a relay resets the other end and frees its capacity if one end of a relayed 
 it('the latency through a relay is unknown if the relay does not answer the request', async () => {
   const latencyFrom = await startRelayLatency({
     node: { handle: async () => undefined } as unknown as Swarm,
-    connections: { direct: () => null },
+    connections: { directConnectionTo: () => null },
     roundTripOf: () => null,
   })
   const [stream, atRelay] = await streamPair()

@@ -20,9 +20,9 @@ it('a connection through a rendezvous moves to the first member that can relay i
   const stop = replaceRelays({
     self: 'a',
     connections: {
-      to: (peer) => (peer === 'b' && !isMoved ? viaRendezvous : null),
+      connectionTo: (peer) => (peer === 'b' && !isMoved ? viaRendezvous : null),
       has: () => true,
-      direct: (peer) => members.get(peer) ?? null,
+      directConnectionTo: (peer) => members.get(peer) ?? null,
       peers: () => ['b', ...members.keys()],
     },
     relay: {
@@ -65,9 +65,9 @@ it('a connection moves to another relay after a minute if its relay forwards no 
   const stop = replaceRelays({
     self: 'a',
     connections: {
-      to: (peer) => (peer === 'b' ? relayed : null),
+      connectionTo: (peer) => (peer === 'b' ? relayed : null),
       has: () => true,
-      direct: (peer) => members.get(peer) ?? null,
+      directConnectionTo: (peer) => members.get(peer) ?? null,
       peers: () => ['b', ...members.keys()],
     },
     relay: {

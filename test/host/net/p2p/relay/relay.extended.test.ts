@@ -70,12 +70,12 @@ describe('two peers that accept no inbound connections', () => {
   it('switch from a relay to a direct connection once one of them can be dialled after all', async () => {
     const relay = await peers.start()
     const a = await startBehindNat(relay)
-    const b = await peers.start({ peers: [relay.address], isInside: () => false })
+    const b = await peers.start({ peers: [relay.address], isClusterInternal: () => false })
     await vi.waitFor(() => expect(relay.network.connected()).toHaveLength(2), SOON)
     // `a` does not know the address of `b` yet.
     await deliver(a, b, 'through the relay')
     a.network.dial(b.id, [`/ip4/127.0.0.1/tcp/${b.address.split(':')[1]}`])
-    await vi.waitFor(() => expect(a.network.known().map(({ id }) => id)).toContain(b.id), SOON)
+    await vi.waitFor(() => expect(a.network.knownPeers().map(({ id }) => id)).toContain(b.id), SOON)
     await relay.network.stop()
     await vi.waitFor(() => expect(a.network.connected()).toEqual([b.id]), SOON)
     await deliver(a, b, 'directly')
@@ -170,15 +170,15 @@ describe('a relay', () => {
     const allowance = new RelayBudget()
     const [download, heartbeats] = [allowance.share('a,b'), allowance.share('a,c')]
     // Spend more of the budget than can refill during the test.
-    expect(download.passed(1024 * 1024, 60_000)).toBe(false)
-    expect(heartbeats.passed(400, 0.1)).toBe(true)
+    expect(download.chargeData(1024 * 1024, 60_000)).toBe(false)
+    expect(heartbeats.chargeData(400, 0.1)).toBe(true)
   })
 
   it('shares its bandwidth equally among pairs of peers, regardless of how many connections each pair has', async () => {
     const allowance = new RelayBudget()
     const pairs = ['a,b', 'a,b', 'a,b', 'c,d']
     const shares = pairs.map((pair) => allowance.share(pair))
-    for (const share of shares) while (share.passed(1024 * 1024, 10));
+    for (const share of shares) while (share.chargeData(1024 * 1024, 10));
     const served: string[] = []
     await Promise.all(shares.map((share, i) => share.waitForBudget().then(() => served.push(pairs[i] ?? ''))))
     expect(served).toEqual(['a,b', 'c,d', 'a,b', 'a,b'])

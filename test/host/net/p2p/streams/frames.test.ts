@@ -31,7 +31,7 @@ describe('a p2p frame', () => {
       one.send(Uint8Array.of(byte))
     const read: number[] = []
     const reading = (async () => {
-      for await (const frame of new Frames(other, LIMITS).all()) read.push(frame.length)
+      for await (const frame of new Frames(other, LIMITS).readAll()) read.push(frame.length)
     })()
     await eventually(() => expect(read).toEqual([900, 0, 5]))
     await one.close()
@@ -75,7 +75,7 @@ it('a p2p stream is paused while its frames are not being read, and then deliver
 it('a p2p stream stops reading as soon as the rate limiter pauses it, and resumes after the rate limiter’s delay', async () => {
   const [one, other] = await streamPair()
   const frames = new Frames(other, LIMITS)
-  const sleeping = frames.rest(1)
+  const sleeping = frames.pauseFor(1)
   expect(other.readStatus).toBe('paused')
   await sleeping
   await new Frames(one, LIMITS).write(Buffer.from('late'))
