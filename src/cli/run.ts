@@ -206,7 +206,7 @@ async function runLocally(args: readonly string[], options: RunOptions, context:
     context.printNote(`muster: ${error.message}`)
     context.setExitCode(EXIT_INTERRUPTED)
   } finally {
-    gatedProcess.shut()
+    gatedProcess.cancel()
     removeSignalHandler()
   }
 }
@@ -260,7 +260,7 @@ async function waitForPermission(
     }
   }
 
-  gatedProcess.shut()
+  gatedProcess.cancel()
   await releaseLock(request, gatedProcess)
   if (request.stop.aborted) {
     throw new InterruptedError('interrupted before the command started: no lock is held')

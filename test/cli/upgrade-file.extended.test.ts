@@ -88,7 +88,7 @@ async function startDaemon(kind: SlotKind = 'none'): Promise<void> {
       health: { commands: [], timeoutMs: 1 },
       registries: new Map(),
     },
-    notes: join(work, 'notes'),
+    markerDirectory: join(work, 'notes'),
     drainer: noDrainer('a test', log),
     content,
     peers,

@@ -26,7 +26,7 @@ describe('the boot check for health-checker and greenboot', () => {
     await engine.arm({ attempt: 1, digest: target.digest })
     const { bootId } = await engine.status()
     const state = { kind: 'down', attempt: 1, bootId, undoes: null } as const
-    await writeRolloutStep(dirname(machine.record), { state, image: null, isEmpty: true, retried: null })
+    await writeRolloutStep(dirname(machine.record), { state, image: null, isDrained: true, retried: null })
     await machine.boot()
   }
 

@@ -76,7 +76,7 @@ describe('pulling from a registry with a password', () => {
   async function pull({ host }: Registry, { os: { registries } }: NodeConfig): Promise<string> {
     const reference = defined(parseReference(`${host}/os/test:v1`))
     const { signal } = new AbortController()
-    return String(await registryBlobs({ reference, registries, work, env: {}, signal }).root())
+    return String(await registryBlobs({ reference, registries, workDirectory: work, env: {}, signal }).root())
   }
 
   it('names a missing file, uses and redacts a renewed password at once, and keeps it if the file is lost', async () => {

@@ -37,7 +37,7 @@ async function stages() {
     '[ "$1" != config ] || printf -- "- /srv/data/tills\\n- /opt\\n"',
   )
   const env = { ...process.env, PATH: `${bin}:${process.env.PATH}` }
-  return await kairosStages(systemShell({ env, notes: directory }), join(directory, 'point'))
+  return await kairosStages(systemShell({ env, markerDirectory: directory }), join(directory, 'point'))
 }
 
 it('on Kairos, muster runs the before-upgrade and after-upgrade hooks on the host, and the after-upgrade-chroot hook inside the new OS image', async () => {

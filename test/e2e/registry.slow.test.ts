@@ -73,7 +73,7 @@ const blobsIn = (directory: string) =>
   registryBlobs({
     reference: reference(),
     registries: new Map([[host, access]]),
-    work: place(directory),
+    workDirectory: place(directory),
     env: {},
     signal,
   })
@@ -120,7 +120,7 @@ it('skopeo reads muster’s image archives, and muster reads skopeo’s', async 
     Labels: { 'org.opencontainers.image.version': 'v1.2-container' },
   })
   // Run skopeo as an unprivileged user, as bootc and rpm-ostree do.
-  const shell = systemShell({ env: process.env, notes: place('notes') })
+  const shell = systemShell({ env: process.env, markerDirectory: place('notes') })
   const unpacked = await withLayout(
     shell,
     by(null, 'v2', place('bundled.tar')),

@@ -14,7 +14,7 @@ import { type PrepareReset, resetCaller, resetHandlers } from './peer-call.ts'
 
 export function factoryResetFeature(context: FeatureContext): Feature {
   const { config, driver } = context
-  const shell = systemShell({ env: process.env, notes: notesOf(config) })
+  const shell = systemShell({ env: process.env, markerDirectory: notesOf(config) })
   let clusterId: string | null = null
   const reset = startFactoryReset({
     ...context,

@@ -274,7 +274,7 @@ export function startSystemParts(
     root: '/',
     env,
     os: config.os,
-    notes: notesPath,
+    markerDirectory: notesPath,
     drainer,
     content,
     peers: imagePeers(
@@ -294,8 +294,8 @@ export function startSystemParts(
   cleanup.defer(async () => (await slots).stop())
 
   const rebooters = watchRebooters({
-    shell: systemShell({ env: process.env, notes: notesPath }),
-    isAllowed: config.os.onlyMusterReboots,
+    shell: systemShell({ env: process.env, markerDirectory: notesPath }),
+    mayDisable: config.os.onlyMusterReboots,
     log: report.log,
   })
   cleanup.defer(() => rebooters.stop())
@@ -332,12 +332,12 @@ function startGuardedCommands(
   beforeReboot: (signal: AbortSignal) => Promise<void>,
 ): Omit<SystemParts, 'serving' | 'slots' | 'rebooters'> {
   const commandWatch = startGuardedCommandWatch({
-    onOver: (process, code) => core.report({ kind: 'errand.over', process, code }),
+    onExit: (process, code) => core.report({ kind: 'errand.over', process, code }),
   })
   cleanup.defer(() => commandWatch.stop())
 
   const guardedCommandDrain = startGuardedCommandDrain({
-    mark: join(config.stateDirectory, 'errand.emptied'),
+    markerPath: join(config.stateDirectory, 'errand.emptied'),
     drainer,
     heldLock: () => {
       const { act: lock, self } = core.driver.status()
@@ -351,7 +351,7 @@ function startGuardedCommands(
   const guardedCommandRunner = startGuardedCommandRunner({
     directory: guardedCommandDirectory(config.stateDirectory),
     env: { ...inheritedEnv, PATH: process.env.PATH },
-    takesSignedOnly: config.os.keys.length > 0,
+    requiresSignatures: config.os.keys.length > 0,
     begin: (guardedCommand) => core.driver.beginGuardedCommand(guardedCommand),
     onVerdict: (lockId, error) => core.report({ kind: 'errand.verdict', attempt: lockId, fault: error }),
     withoutSecrets: (text) => redactor.text(text),

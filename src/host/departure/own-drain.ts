@@ -65,7 +65,7 @@ export class OwnDrain {
     this.#options = options
     const { mark: markerPath, drainer } = options
     const heldLock = (): number | null => (this.#staysCordoned() ? 0 : null)
-    this.#drain = startGuardedCommandDrain({ mark: markerPath, drainer, heldLock, pollMs: CHECK_INTERVAL_MS })
+    this.#drain = startGuardedCommandDrain({ markerPath, drainer, heldLock, pollMs: CHECK_INTERVAL_MS })
   }
 
   async answer({ action, signed }: DrainRequest, from: NodeId): Promise<DrainReport> {

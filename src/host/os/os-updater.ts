@@ -58,7 +58,7 @@ export interface OsUpdaterOptions {
     readonly registries: ReadonlyMap<string, RegistrySettings>
   }
   /** A directory on tmpfs for marker files that must disappear at reboot. */
-  readonly notes: string
+  readonly markerDirectory: string
   readonly drainer: NodeDrainer
   readonly isBroken?: () => boolean
   readonly content: Pick<Content, 'ensure' | 'adoptLocal' | 'adoptPart' | 'find' | 'keep'>
@@ -70,7 +70,7 @@ export interface OsUpdaterOptions {
   readonly isNew?: boolean
   /** Returns the cluster's format level, which the muster version in a new image must support. */
   level?(): number
-  readonly againMs?: number
+  readonly retryDelayMs?: number
   readonly log: WriteLog
 }
 
@@ -99,7 +99,11 @@ const COMMIT_BASED_KINDS: ReadonlySet<SlotKind> = new Set(['ostree', 'rpm-ostree
 export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdater> {
   noteStarted(options.root)
   const { directory, env, root } = options
-  const shell = systemShell({ env: { ...process.env, ...env }, notes: options.notes, root })
+  const shell = systemShell({
+    env: { ...process.env, ...env },
+    markerDirectory: options.markerDirectory,
+    root,
+  })
 
   // Sync the new directory, so that a power cut cannot lose it together with the upgrade state inside.
   await makeDirectoryDurably(directory)
@@ -297,7 +301,7 @@ class RunningOsUpdater implements OsUpdater {
 
     const foundEngine = await searchEngine({ shell: this.#shell, stateDirectory: directory, root }, os, {
       signal,
-      ...(options.againMs === undefined ? {} : { againMs: options.againMs }),
+      ...(options.retryDelayMs === undefined ? {} : { retryDelayMs: options.retryDelayMs }),
       onError: (error) => {
         this.#slotError = error
         log('warn', 'slots.unreadable', { message: error.message, hint: error.hint })
@@ -340,7 +344,7 @@ class RunningOsUpdater implements OsUpdater {
       await this.checkSize(image)
       this.#imageConfigs.set(image.digest, configs[index])
     }
-    await this.#storage.keptImages.offer(imageOffer.images.map(({ digest }) => digest))
+    await this.#storage.keptImages.addOfferedImages(imageOffer.images.map(({ digest }) => digest))
 
     log('info', 'slots.offered', { source: request.source, images: imageOffer.images.length })
     for (const message of await this.warnings(imageOffer)) log('warn', 'slots.image-warning', { message })
@@ -361,7 +365,7 @@ class RunningOsUpdater implements OsUpdater {
       layerCache,
       signal,
       ...(bundled === undefined ? {} : { bundled }),
-      uploaded: async (sha256) => (await this.#storage.uploads()).whole(sha256, signal),
+      uploaded: async (sha256) => (await this.#storage.uploads()).finishedFile(sha256, signal),
       keys: signingKeysOf(os),
       ...(COMMIT_BASED_KINDS.has(this.#slotKind) ? { pin: (ref) => pinBranch(this.#shell, ref) } : {}),
     }
@@ -402,7 +406,7 @@ function createSlotController(
     stagedImageError: () =>
       stagedImageError(engine, {
         shell,
-        point: join(options.notes, 'new-root'),
+        point: join(options.markerDirectory, 'new-root'),
         level: options.level?.(),
         log,
       }),

@@ -17,9 +17,9 @@ export interface Shell {
   /** Reads a text file. Returns null on any error. */
   read(path: string): Promise<string | null>
   /** Writes a marker file, which disappears at the next reboot. */
-  note(name: string, text: string): Promise<void>
+  writeMarker(name: string, text: string): Promise<void>
   /** Reads a marker file. Returns null if it has not been written in this boot. */
-  noted(name: string): Promise<string | null>
+  readMarker(name: string): Promise<string | null>
   /** Whether a binary is installed, given by its name or absolute path. */
   has(program: string): Promise<boolean>
 }
@@ -41,14 +41,14 @@ const QUOTED_LENGTH_MAX = 500
 export interface ShellOptions {
   readonly env: Readonly<Record<string, string | undefined>>
   /** A directory on tmpfs for marker files that must disappear at reboot. */
-  readonly notes: string
+  readonly markerDirectory: string
   /**
    * The directory against which `Shell.read` resolves file paths, `/` by default. Programs are not chrooted into it.
    */
   readonly root?: string
 }
 
-export function systemShell({ env, notes: markerDirectory, root = '/' }: ShellOptions): Shell {
+export function systemShell({ env, markerDirectory, root = '/' }: ShellOptions): Shell {
   return {
     run: async (program, args, { input = '', timeoutMs = QUESTION_MS } = {}) => {
       await using stdinFile = await anonymousFile(input)
@@ -74,11 +74,11 @@ export function systemShell({ env, notes: markerDirectory, root = '/' }: ShellOp
       )
     },
     read: (path) => readFile(join(root, path), 'utf8').catch(() => null),
-    note: async (name, text) => {
+    writeMarker: async (name, text) => {
       await mkdir(markerDirectory, { recursive: true, mode: 0o700 })
       await writeFile(join(markerDirectory, name), text)
     },
-    noted: (name) => readFile(join(markerDirectory, name), 'utf8').catch(() => null),
+    readMarker: (name) => readFile(join(markerDirectory, name), 'utf8').catch(() => null),
     has: async (program) => {
       const paths = program.includes('/')
         ? [program]

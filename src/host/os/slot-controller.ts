@@ -36,7 +36,7 @@ export interface SlotControllerOptions extends RolloutStepActionsOptions {
   levelsOf?(status: SlotStatus): Promise<SlotLevels>
   onObserved(observed: OsFacts): void
   readonly pollMs?: number
-  readonly upMs?: () => number
+  readonly uptimeMs?: () => number
   readonly reserveBytes?: number
 }
 
@@ -84,7 +84,7 @@ export class SlotController {
         const spec = this.#spec
         await this.#begin()
         if (spec !== null) {
-          await actions.carryOut(spec, { signal, fetch: (target) => this.#fetch(target, signal) })
+          await actions.perform(spec, { signal, fetch: (target) => this.#fetch(target, signal) })
         }
 
         this.#problem = null
@@ -146,8 +146,8 @@ export class SlotController {
   }
 
   async #observeAndPublish(record: RolloutStepRecord, spec: OsOrder | null): Promise<void> {
-    const { engine, health, levelsOf, name, upMs: uptimeMs = () => uptime() * 1_000 } = this.#options
-    const { declares } = engine
+    const { engine, health, levelsOf, name, uptimeMs = () => uptime() * 1_000 } = this.#options
+    const { traits: declares } = engine
     const status = await this.#bootedImage.status()
     await record.observe(status)
 

@@ -117,7 +117,7 @@ export interface StagedRoot {
 }
 
 export interface SlotEngine {
-  readonly declares: EngineTraits
+  readonly traits: EngineTraits
   /**
    * Keeps a new image marked as unconfirmed in the boot loader, even if the OS has marked the boot as successful. It is
    * called before any other method after a boot, and repeatedly during a trial boot.

@@ -46,7 +46,7 @@ beforeAll(() => {
 })
 
 it('muster stages an OS deployment with the real ostree, selects it for the next boot, and can roll it back', async () => {
-  const shell = systemShell({ env: process.env, notes: join(directory, 'notes'), root: sysroot })
+  const shell = systemShell({ env: process.env, markerDirectory: join(directory, 'notes'), root: sysroot })
   const tool = new OstreeTool(shell, options, ['--os=test'])
   const armed = { attempt: 1, digest: v2, slot: v2, from: v1 }
   expect(await tool.observe()).toEqual({

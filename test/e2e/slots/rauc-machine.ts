@@ -77,7 +77,7 @@ export class RaucMachine implements TestMachine {
   }
 
   async engine(): Promise<SlotEngine> {
-    const shell = systemShell({ env: this.#env, notes: this.#at('notes'), root: this.#directory })
+    const shell = systemShell({ env: this.#env, markerDirectory: this.#at('notes'), root: this.#directory })
     const bootId = async (): Promise<string> => `boot-${this.#boots}`
     const tool = await RaucTool.start(shell, [], 'system.conf')
     return new ToolEngine({ tool, path: this.#at('slots.json'), bootId })

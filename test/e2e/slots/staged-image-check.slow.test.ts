@@ -44,7 +44,7 @@ async function check(
   path: string,
   { tool = null as string | null, here = '', level = 15 } = {},
 ): Promise<string | null> {
-  const real = systemShell({ env: process.env, notes: directory })
+  const real = systemShell({ env: process.env, markerDirectory: directory })
   const shell: Shell = {
     ...real,
     run: (program, args, options) =>

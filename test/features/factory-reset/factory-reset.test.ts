@@ -55,7 +55,7 @@ async function start(
     root,
     stateDirectory: stateDirectory(),
     shell: {
-      ...systemShell({ env: {}, notes: root }),
+      ...systemShell({ env: {}, markerDirectory: root }),
       run: async (program, args) => {
         done.push([program, ...args].join(' '))
         return { exitCode: 0, stdout: '', stderr: '' }
@@ -140,7 +140,7 @@ describe('a machine with a pending factory reset', () => {
   it('does not reboot if Kairos cannot select its reset entry', async () => {
     const run = async () => ({ exitCode: 1, stdout: '', stderr: 'no such entry' })
     const reset = await start(KAIROS, 'first boot', {
-      shell: { ...systemShell({ env: {}, notes: root }), run },
+      shell: { ...systemShell({ env: {}, markerDirectory: root }), run },
     })
     await reset.prepare(MARK)
     removedWith = MARK

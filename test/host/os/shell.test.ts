@@ -7,7 +7,7 @@ import { testDirectory } from '../../directories.ts'
 
 it('muster kills an OS update tool and its child processes as soon as the toolâ€™s timeout expires', async () => {
   const directory = testDirectory()
-  const shell = systemShell({ env: process.env, notes: directory })
+  const shell = systemShell({ env: process.env, markerDirectory: directory })
   const fifo = join(directory, 'fifo')
   await runOrThrow(shell, 'mkfifo', [fifo])
 
@@ -23,7 +23,7 @@ it('muster kills an OS update tool and its child processes as soon as the toolâ€
 })
 
 it('muster captures the final error message of an OS update tool even after 5 MB of other output on stderr', async () => {
-  const shell = systemShell({ env: process.env, notes: tmpdir() })
+  const shell = systemShell({ env: process.env, markerDirectory: tmpdir() })
   const script = 'head -c 5000000 /dev/zero | tr "\\0" . >&2; echo the disk is full >&2; echo {}; exit 1'
   const { exitCode, stdout, stderr } = await shell.run('sh', ['-c', script])
   expect([exitCode, stdout]).toEqual([1, '{}\n'])
@@ -31,7 +31,7 @@ it('muster captures the final error message of an OS update tool even after 5 MB
 })
 
 it('an OS update script that muster runs can open /dev/stdin, /dev/stdout and /dev/stderr', async () => {
-  const shell = systemShell({ env: process.env, notes: tmpdir() })
+  const shell = systemShell({ env: process.env, markerDirectory: tmpdir() })
   const script =
     'set -e; cat /dev/stdin >/dev/stdout; echo before >&2; echo sorry >/dev/stderr; echo after >&2; exit 4'
   expect(await shell.run('sh', ['-c', script], { input: 'asked' })).toEqual({
@@ -47,7 +47,7 @@ it.each([
 ])(
   'muster suggests registry credentials or a mirror if an OS update tool fails with the rate-limit error "%s"',
   async (output) => {
-    const shell = systemShell({ env: process.env, notes: tmpdir() })
+    const shell = systemShell({ env: process.env, markerDirectory: tmpdir() })
     const result = runOrThrow(shell, 'sh', ['-c', `echo '${output}' >&2; exit 1`])
     await expect(result).rejects.toMatchObject({
       code: 'MUSTER_E_SLOT_SOURCE',

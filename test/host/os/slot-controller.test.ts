@@ -188,7 +188,7 @@ describe('a machine that upgrades its OS in a rollout', () => {
 })
 
 test('muster resumes an OS upgrade, and reports no failure, if the upgrade was interrupted before the trial boot was scheduled', async () => {
-  machine.declares = { ...NO_TRAITS, armReboots: true }
+  machine.traits = { ...NO_TRAITS, armReboots: true }
   machine.fallback = { from: NEW, attempt: 7, reason: 'never-armed', evidence: '' }
   const slots = start()
   await expectFacts({ fallback: null })
@@ -254,7 +254,7 @@ describe('a requested rollback to the previous OS image', () => {
   })
 
   test('leaves the reboot to the OS update tool if the tool’s rollback command includes a reboot', async () => {
-    machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
+    machine.traits = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
     const slots = start()
     slots.apply(rollbackOrder({ kind: 'drain', attempt: 9 }))
     await expectFacts({ drained: 9 })
@@ -332,7 +332,7 @@ describe('if a requested reboot does not happen during an OS upgrade,', () => {
 
   test('muster retries and reports a problem, even though the reboot command exited successfully', async () => {
     isRefused = false
-    start({ reboot, downMs: 20 }).apply(order({ kind: 'stage' }))
+    start({ reboot, shutdownTimeoutMs: 20 }).apply(order({ kind: 'stage' }))
     await expectFacts({ staged: 1 })
     running?.apply(order({ kind: 'drain', attempt: 7 }))
     await expectFacts({ drained: 7 })
@@ -370,7 +370,7 @@ describe('if staging an OS image also makes the image boot next,', () => {
   const requestDrain = (): void => running?.apply(order({ kind: 'drain', attempt: 7 }))
 
   test('muster downloads the image in advance, but delays staging until the rollout reaches the machine', async () => {
-    machine.declares = { ...NO_TRAITS, stageArms: true }
+    machine.traits = { ...NO_TRAITS, stageArms: true }
     machine.prefetch = async () => {
       machine.calls.push('prefetch')
     }
@@ -383,7 +383,7 @@ describe('if staging an OS image also makes the image boot next,', () => {
   })
 
   test('muster sets the current image to boot next again after a failed drain', async () => {
-    machine.declares = { ...NO_TRAITS, stageArms: true }
+    machine.traits = { ...NO_TRAITS, stageArms: true }
     const empty = () =>
       Promise.reject(new DrainError('default/web did not leave', 'let it run elsewhere too'))
     start({ drainer: { drain: empty, uncordon: async () => undefined } }).apply(order({ kind: 'stage' }))
@@ -395,7 +395,7 @@ describe('if staging an OS image also makes the image boot next,', () => {
   })
 
   test('muster skips the drain when staging shows that the machine is already up to date', async () => {
-    machine.declares = { ...NO_TRAITS, stageArms: true }
+    machine.traits = { ...NO_TRAITS, stageArms: true }
     machine.stage = async () => undefined
     machine.adoptRunning = async ({ digest }) => {
       machine.booted = digest
@@ -413,7 +413,7 @@ describe('if staging an OS image also makes the image boot next,', () => {
   })
 
   test('muster drains the Node before staging on systems where only a reboot can undo staging', async () => {
-    machine.declares = { ...NO_TRAITS, stageArms: true, armReboots: true, rollbackReboots: true }
+    machine.traits = { ...NO_TRAITS, stageArms: true, armReboots: true, rollbackReboots: true }
     const arm = machine.arm
     machine.arm = async (trial) => {
       if (machine.armed === null) await arm(trial)

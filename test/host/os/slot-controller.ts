@@ -42,7 +42,7 @@ export const start = (changes: Partial<SlotControllerOptions> = {}): SlotControl
     health: { failure: () => null, stop: async () => undefined },
     log: () => undefined,
     pollMs: 5,
-    upMs: () => 7_000,
+    uptimeMs: () => 7_000,
     ...changes,
     onObserved: (next) => {
       facts = next

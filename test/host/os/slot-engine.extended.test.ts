@@ -101,9 +101,9 @@ it.each([
   onTestFinished(() => machine.remove())
   const engine = await machine.engine()
   await engine.stage(machine.target('v2'))
-  if (!engine.declares.armReboots) await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
+  if (!engine.traits.armReboots) await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
   expect(machine.isGoingDown).toBe(false)
-  if (engine.declares.armReboots) await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
+  if (engine.traits.armReboots) await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
   expect(await machine.boot()).toBe('v2')
 })
 
@@ -141,7 +141,7 @@ describe('the `exec` OS upgrade backend reports an error if the custom update pr
   const directory = useSharedDirectory()
   const start = async (script: string): Promise<ExecTool> => {
     const program = putFile(join(directory, 'program'), `#!/bin/sh\n${script}\n`, 0o755)
-    return ExecTool.start(program, systemShell({ env: process.env, notes: directory }))
+    return ExecTool.start(program, systemShell({ env: process.env, markerDirectory: directory }))
   }
 
   it.each([
@@ -157,7 +157,7 @@ describe('the `exec` OS upgrade backend reports an error if the custom update pr
   })
 
   it('does not exist', async () => {
-    const shell = systemShell({ env: process.env, notes: directory })
+    const shell = systemShell({ env: process.env, markerDirectory: directory })
     await expect(ExecTool.start('/nowhere/slots', shell)).rejects.toMatchObject({
       code: 'MUSTER_E_SLOT_ADAPTER',
     })

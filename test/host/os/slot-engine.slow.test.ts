@@ -50,7 +50,10 @@ class ExecMachine implements TestMachine {
   }
 
   async engine(): Promise<SlotEngine> {
-    const shell = systemShell({ env: process.env, notes: join(this.#directory, `notes-${this.#boots}`) })
+    const shell = systemShell({
+      env: process.env,
+      markerDirectory: join(this.#directory, `notes-${this.#boots}`),
+    })
     const bootId = async (): Promise<string> => `boot-${this.#boots}`
     const tool = await ExecTool.start(this.program, shell)
     return new ToolEngine({ tool, path: join(this.#directory, 'slots.json'), bootId })

@@ -84,7 +84,7 @@ export function slotContract({ name, machine: make, bootFailureReason }: EngineU
       const staged = await status()
       expect(staged).toMatchObject({ staged: { digest: target.digest }, trial: null, fallback: null })
       expect(staged.booted.digest).not.toBe(target.digest)
-      if (!engine.declares.stageArms) expect(staged.next.slot).toBe(before)
+      if (!engine.traits.stageArms) expect(staged.next.slot).toBe(before)
       await engine.arm({ attempt: 7, digest: target.digest })
       if (machine.isUnresponsive !== true) {
         const { trial } = await status()
@@ -117,7 +117,7 @@ export function slotContract({ name, machine: make, bootFailureReason }: EngineU
     })
 
     it('can upgrade to the image in the passive slot without being given an image file', async (test) => {
-      const { declares } = await machine.engine()
+      const { traits: declares } = await machine.engine()
       for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
         expect(await upgrade(version, attempt)).toBe(version)
         await (await machine.engine()).confirm(attempt)
@@ -153,7 +153,7 @@ export function slotContract({ name, machine: make, bootFailureReason }: EngineU
       expect((await status()).reversible).toBe(5)
       await (await machine.engine()).rollback(5, 'all machines went back')
       // The upgrade counts as reversible until the machine reboots.
-      const { declares } = await machine.engine()
+      const { traits: declares } = await machine.engine()
       if (!declares.rollbackReboots) expect((await status()).reversible).toBe(5)
       for (let i = 0; i < 2; i++) expect(await machine.boot()).toBe('v1')
       const after = await status()
@@ -173,7 +173,7 @@ export function slotContract({ name, machine: make, bootFailureReason }: EngineU
     it('correctly declares whether staging a new image is enough to make the machine boot that image', async () => {
       const engine = await machine.engine()
       await engine.stage(machine.target('v2'))
-      expect(await machine.boot()).toBe(engine.declares.stageArms ? 'v2' : 'v1')
+      expect(await machine.boot()).toBe(engine.traits.stageArms ? 'v2' : 'v1')
       expect((await status()).fallback).toBeNull()
     })
 
@@ -210,7 +210,7 @@ export function slotContract({ name, machine: make, bootFailureReason }: EngineU
 
     it('keeps the machine on the current image if a scheduled trial boot is cancelled before the reboot', async (test) => {
       const engine = await machine.engine()
-      if (engine.declares.rollbackReboots) notApplicable(test, 'an engine that rolls back without a reboot')
+      if (engine.traits.rollbackReboots) notApplicable(test, 'an engine that rolls back without a reboot')
       // Upgrade first, so that an older version exists too.
       await upgrade('v2', 1)
       await (await machine.engine()).confirm(1)
@@ -228,7 +228,7 @@ export function slotContract({ name, machine: make, bootFailureReason }: EngineU
 
     it('can discard a staged image that is already set to boot next, so that the machine stays on the current image', async (test) => {
       const engine = await machine.engine()
-      if (!engine.declares.stageArms || engine.declares.rollbackReboots)
+      if (!engine.traits.stageArms || engine.traits.rollbackReboots)
         notApplicable(test, 'an engine that arms when it stages, and rolls back without a reboot')
       await upgrade('v2', 1)
       await (await machine.engine()).confirm(1)
@@ -258,7 +258,7 @@ export function slotContract({ name, machine: make, bootFailureReason }: EngineU
       const target = machine.target('v2')
       const engine = await machine.engine()
       for (const attempt of [1, 2]) {
-        if (attempt === 1 || engine.declares.stageArms) await engine.stage(target)
+        if (attempt === 1 || engine.traits.stageArms) await engine.stage(target)
         await engine.arm({ attempt, digest: target.digest })
         if (machine.isUnresponsive === true) notApplicable(test, 'an engine that arms without a reboot')
         expect((await status()).trial).toMatchObject({ attempt, isBooted: false })
@@ -280,7 +280,7 @@ export function slotContract({ name, machine: make, bootFailureReason }: EngineU
 
     it('returns the machine to the previous image if a rollback is repeated because the first rollback was not recorded', async (test) => {
       const engine = await machine.engine()
-      if (machine.record === undefined || engine.declares.rollbackReboots)
+      if (machine.record === undefined || engine.traits.rollbackReboots)
         notApplicable(test, 'an engine that has a state file, and rolls back without a reboot')
       await upgrade('v2', 1)
       const before = readFileSync(machine.record)

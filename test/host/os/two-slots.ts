@@ -16,7 +16,7 @@ export const NO_CHECKS = { stagedImageError: async () => null, reserveBytes: 1 }
 /** A fake machine that never reboots by itself. The test triggers each reboot. */
 export class TwoSlotMachine implements SlotEngine {
   readonly calls: string[] = []
-  declares: EngineTraits = NO_TRAITS
+  traits: EngineTraits = NO_TRAITS
   begin = async (): Promise<void> => undefined
   renewRecovery?: () => Promise<boolean>
   prefetch?: () => Promise<void>

@@ -154,7 +154,7 @@ async function obtainPart(part: BundlePart, options: BuildContext): Promise<Loca
       const { work: workDirectory, registries, origin, signal } = options
       const { reference, architectures } = from
       const layers = join(workDirectory, 'layers')
-      const blobs = registryBlobs({ reference, registries, work: layers, env: origin.env, signal })
+      const blobs = registryBlobs({ reference, registries, workDirectory: layers, env: origin.env, signal })
       const path = join(workDirectory, part.file)
       await withDiskErrors(`cannot write ${path}`, () => archiveContainer(blobs, architectures, path, signal))
       return await describeFile(path)

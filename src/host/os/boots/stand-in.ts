@@ -38,7 +38,7 @@ export function readStandIn(root: string): StandIn | null {
 
   const { assessment, bootError } = layoutOf(KAIROS_PATHS)
   const trigger = fallbackTriggerOf(
-    { slot, fell: fallCause(commandLine) },
+    { slot, fallbackTrigger: fallCause(commandLine) },
     parseEnvBlock(readOrEmpty(assessment)),
   )
   const detail = toPrintable(

@@ -39,12 +39,12 @@ const statusSchema = z.object({
 
 export class BootcTool implements SlotTool {
   readonly name = 'bootc'
-  readonly declares: EngineTraits
+  readonly traits: EngineTraits
   readonly #shell: Shell
 
   private constructor(shell: Shell, confirmsItself: boolean) {
     this.#shell = shell
-    this.declares = { ...NO_TRAITS, stageArms: true, confirmsItself }
+    this.traits = { ...NO_TRAITS, stageArms: true, confirmsItself }
   }
 
   static async start(shell: Shell): Promise<BootcTool> {
@@ -97,7 +97,7 @@ export class BootcTool implements SlotTool {
   }
 
   /** Returns whether bootc has staged the running image again, as it does for the same image from another source. */
-  async runs(): Promise<boolean> {
+  async isRunning(): Promise<boolean> {
     const { staged, booted } = await this.#status()
     return digestOf(staged) !== null && digestOf(staged) === digestOf(booted)
   }

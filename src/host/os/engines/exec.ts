@@ -55,7 +55,7 @@ const EXIT_RETRY_LATER = 75
 
 export class ExecTool implements SlotTool {
   readonly name: string
-  readonly declares: EngineTraits
+  readonly traits: EngineTraits
   readonly #program: string
   readonly #shell: Shell
 
@@ -63,7 +63,7 @@ export class ExecTool implements SlotTool {
     this.name = program
     this.#program = program
     this.#shell = shell
-    this.declares = declares
+    this.traits = declares
   }
 
   static async start(program: string, shell: Shell): Promise<ExecTool> {

@@ -17,7 +17,7 @@ export interface FoundEngine {
 export interface SearchOptions {
   readonly signal: AbortSignal
   onError(failure: SlotError): void
-  readonly againMs?: number
+  readonly retryDelayMs?: number
 }
 
 const RETRY_DELAY_MS = 10_000
@@ -25,7 +25,7 @@ const RETRY_DELAY_MS = 10_000
 export async function searchEngine(
   machine: EngineContext,
   settings: SlotsSettings,
-  { signal, onError, againMs: retryDelayMs = RETRY_DELAY_MS }: SearchOptions,
+  { signal, onError, retryDelayMs = RETRY_DELAY_MS }: SearchOptions,
 ): Promise<FoundEngine | null> {
   let lastMessage: string | null = null
   while (!signal.aborted) {

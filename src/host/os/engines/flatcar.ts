@@ -50,7 +50,7 @@ interface Partition {
 
 export class FlatcarTool implements SlotTool {
   readonly name = 'flatcar-update'
-  readonly declares = { ...NO_TRAITS, stageArms: true, confirmsItself: true }
+  readonly traits = { ...NO_TRAITS, stageArms: true, confirmsItself: true }
   readonly #shell: Shell
   readonly #savedStatePath: string
 

@@ -28,7 +28,7 @@ type Components = z.infer<typeof componentsSchema>
 
 export class K3osTool implements SlotTool {
   readonly name = 'k3os'
-  readonly declares = { ...NO_TRAITS, stageArms: true, confirmsItself: true }
+  readonly traits = { ...NO_TRAITS, stageArms: true, confirmsItself: true }
   readonly #shell: Shell
   readonly #savedComponentsPath: string
 

@@ -26,7 +26,7 @@ const PASSIVE_ENTRY_GLOB = 'passive[.+]*'
 
 export class KairosAgentTool implements SlotTool {
   readonly name = 'kairos-agent'
-  readonly declares = { ...NO_TRAITS, stageArms: true, confirmsItself: true }
+  readonly traits = { ...NO_TRAITS, stageArms: true, confirmsItself: true }
   readonly #shell: Shell
   readonly #isUki: boolean
 
@@ -42,7 +42,7 @@ export class KairosAgentTool implements SlotTool {
   async observe(): Promise<ToolFacts> {
     const reportedSlot = SLOTS_BY_BOOT_MODE[(await this.#runAgent('state', 'get', 'boot')).trim()] ?? null
     const version = (await this.#runAgent('state', 'get', 'kairos.version')).trim() || null
-    const stagedSource = await this.#shell.noted(STAGED_MARKER)
+    const stagedSource = await this.#shell.readMarker(STAGED_MARKER)
 
     // Staging an upgrade moves the running image from the active slot to the passive slot. kairos-agent keeps reporting
     // `active` as the booted slot, so correct its answer.
@@ -70,7 +70,7 @@ export class KairosAgentTool implements SlotTool {
       )
     }
 
-    const stagedSource = await this.#shell.noted(STAGED_MARKER)
+    const stagedSource = await this.#shell.readMarker(STAGED_MARKER)
     if (stagedSource === source) return 'active'
     if (stagedSource !== null) {
       throw new SlotError(
@@ -83,7 +83,7 @@ export class KairosAgentTool implements SlotTool {
     await this.#rejectAutoReboot()
     if (this.#isUki && (await this.observe()).booted === 'passive') await this.#preservePassiveImage()
     await this.#runAgent('upgrade', '--source', source)
-    await this.#shell.note(STAGED_MARKER, source)
+    await this.#shell.writeMarker(STAGED_MARKER, source)
     return 'active'
   }
 

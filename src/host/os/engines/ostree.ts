@@ -14,7 +14,7 @@ const VERSION_LINE = /^ +Version: (.+)$/
 
 export class OstreeTool implements SlotTool {
   readonly name = 'ostree'
-  readonly declares = NO_TRAITS
+  readonly traits = NO_TRAITS
   readonly #shell: Shell
   readonly #options: readonly string[]
   readonly #deployOptions: readonly string[]

@@ -23,7 +23,7 @@ export async function refusePendingChange(
   shell: Shell,
   { slot, noun, discardCommand }: PendingChange,
 ): Promise<void> {
-  const recordedSelection = await shell.noted(SELECTION_MARKER)
+  const recordedSelection = await shell.readMarker(SELECTION_MARKER)
   if (recordedSelection === slot || recordedSelection === IN_PROGRESS) return
 
   throw new SlotError(
@@ -40,14 +40,14 @@ export async function selectingNextBoot<T>(
   action: () => Promise<T>,
 ): Promise<T> {
   const slotBefore = (await tool.observe()).next.slot
-  const recordedSelection = (await shell.noted(SELECTION_MARKER)) ?? ''
+  const recordedSelection = (await shell.readMarker(SELECTION_MARKER)) ?? ''
 
-  await shell.note(SELECTION_MARKER, IN_PROGRESS)
+  await shell.writeMarker(SELECTION_MARKER, IN_PROGRESS)
   try {
     return await action()
   } finally {
     const slotAfter = (await tool.observe()).next.slot
-    await shell.note(
+    await shell.writeMarker(
       SELECTION_MARKER,
       slotAfter === slotBefore && recordedSelection !== IN_PROGRESS ? recordedSelection : (slotAfter ?? ''),
     )

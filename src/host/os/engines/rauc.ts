@@ -33,13 +33,13 @@ interface RaucSlot {
 
 export class RaucTool implements SlotTool {
   readonly name = 'rauc'
-  readonly declares: EngineTraits
+  readonly traits: EngineTraits
   readonly #shell: Shell
   readonly #options: readonly string[]
 
   private constructor(shell: Shell, declares: EngineTraits, options: readonly string[]) {
     this.#shell = shell
-    this.declares = declares
+    this.traits = declares
     this.#options = options
   }
 

@@ -19,7 +19,7 @@ const RELEASE_REPOSITORY = 'rancher/os'
 
 export class RosTool implements SlotTool {
   readonly name = 'ros'
-  readonly declares = { ...NO_TRAITS, stageArms: true, confirmsItself: true }
+  readonly traits = { ...NO_TRAITS, stageArms: true, confirmsItself: true }
   readonly #shell: Shell
 
   constructor(shell: Shell) {
@@ -28,7 +28,7 @@ export class RosTool implements SlotTool {
 
   async observe(): Promise<ToolFacts> {
     const runningVersion = await this.#runningVersion()
-    const stagedVersion = await this.#shell.noted(STAGED_MARKER)
+    const stagedVersion = await this.#shell.readMarker(STAGED_MARKER)
 
     const toSlot = (version: string) => ({ slot: version, digest: null, version, state: 'unknown' as const })
     const stagedSlots =
@@ -86,6 +86,6 @@ export class RosTool implements SlotTool {
       )
     }
 
-    await this.#shell.note(STAGED_MARKER, version)
+    await this.#shell.writeMarker(STAGED_MARKER, version)
   }
 }

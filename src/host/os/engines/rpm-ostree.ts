@@ -34,7 +34,7 @@ const FINALIZE_FAILURE_STAMP = '/boot/ostree/finalize-failure.stamp'
 
 export class RpmOstreeTool implements SlotTool {
   readonly name: string
-  readonly declares: EngineTraits
+  readonly traits: EngineTraits
   readonly #shell: Shell
   readonly #command: readonly [string, ...string[]]
 
@@ -42,7 +42,7 @@ export class RpmOstreeTool implements SlotTool {
     this.#shell = shell
     this.#command = command
     this.name = command.join(' ')
-    this.declares = { ...NO_TRAITS, stageArms: true, confirmsItself }
+    this.traits = { ...NO_TRAITS, stageArms: true, confirmsItself }
   }
 
   static async start(
@@ -86,7 +86,7 @@ export class RpmOstreeTool implements SlotTool {
     return next.slot === booted ? null : next.slot
   }
 
-  async runs(target: StageTarget): Promise<boolean> {
+  async isRunning(target: StageTarget): Promise<boolean> {
     const deployments = await this.#deployments()
     const bootedDeployment = deployments.find(({ booted }) => booted)
     // Rebasing to another name for the running commit adds a second deployment of that commit.

@@ -19,7 +19,7 @@ const SNAPD_STOPPED = /cannot communicate with server|connection refused/
 
 export class SnapTool implements SlotTool {
   readonly name = 'snap'
-  readonly declares = {
+  readonly traits = {
     ...NO_TRAITS,
     confirmsItself: true,
     armReboots: true,
@@ -41,7 +41,7 @@ export class SnapTool implements SlotTool {
     const installedSlots = kernels.map(({ name, version, revision }) =>
       toSlot(`${name}=${revision}`, version),
     )
-    const stagedSlot = await this.#shell.noted(STAGED_MARKER)
+    const stagedSlot = await this.#shell.readMarker(STAGED_MARKER)
     const isStagedUnlisted = stagedSlot !== null && !installedSlots.some(({ slot }) => slot === stagedSlot)
     const slots = isStagedUnlisted ? [...installedSlots, toSlot(stagedSlot, null)] : installedSlots
 
@@ -91,7 +91,7 @@ export class SnapTool implements SlotTool {
       )
     }
 
-    await this.#shell.note(STAGED_MARKER, slot)
+    await this.#shell.writeMarker(STAGED_MARKER, slot)
     return slot
   }
 

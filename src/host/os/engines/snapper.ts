@@ -54,7 +54,7 @@ printf 'LAST_WORKING_BTRFS_ID=%s\\nLAST_WORKING_SNAPSHOT=%s\\n' "$2" "$9" >"$0.n
 
 export class SnapperTool implements SlotTool {
   readonly name = 'transactional-update'
-  readonly declares: EngineTraits
+  readonly traits: EngineTraits
   readonly #shell: Shell
   readonly #arch: string
   /** The digest of the target for which transactional-update last found no package to update. */
@@ -63,7 +63,7 @@ export class SnapperTool implements SlotTool {
   private constructor(shell: Shell, confirmsItself: boolean, arch: string) {
     this.#shell = shell
     this.#arch = arch
-    this.declares = { ...NO_TRAITS, stageArms: true, confirmsItself }
+    this.traits = { ...NO_TRAITS, stageArms: true, confirmsItself }
   }
 
   static async start(shell: Shell, arch: string = process.arch): Promise<SnapperTool> {
@@ -127,7 +127,7 @@ export class SnapperTool implements SlotTool {
     })
   }
 
-  async runs({ digest }: StageTarget): Promise<boolean> {
+  async isRunning({ digest }: StageTarget): Promise<boolean> {
     return this.#upToDateDigest === digest
   }
 
@@ -210,7 +210,7 @@ export class SnapperTool implements SlotTool {
   async fallbackCause({ slot }: ArmedSlot): Promise<FallbackCause | null> {
     // If openSUSE's health-checker is installed (`confirmsItself`), assume that it rolled back the upgrade. muster
     // cannot verify this, because health-checker 1.13 with systemd-boot clears its state after the next healthy boot.
-    if (!this.declares.confirmsItself) return null
+    if (!this.traits.confirmsItself) return null
 
     const { booted } = await this.observe()
     return {
@@ -225,7 +225,7 @@ export class SnapperTool implements SlotTool {
     if (from === null || (await this.observe()).next.slot !== from) {
       await selectingNextBoot(this.#shell, this, () => this.#makeDefault(from))
     }
-    if (this.declares.confirmsItself) {
+    if (this.traits.confirmsItself) {
       await runOrThrow(this.#shell, 'sh', ['-c', MARK_WORKING_SCRIPT, HEALTH_CHECKER_STATE])
     }
   }

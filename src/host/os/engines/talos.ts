@@ -16,14 +16,14 @@ const INSTALLER_MARKER = 'talos-installer'
 
 export class TalosTool implements SlotTool {
   readonly name = 'talosctl'
-  readonly declares: EngineTraits
+  readonly traits: EngineTraits
   readonly #shell: Shell
   readonly #node: string
 
   private constructor(shell: Shell, node: string, upgradeReboots: boolean) {
     this.#shell = shell
     this.#node = node
-    this.declares = {
+    this.traits = {
       ...NO_TRAITS,
       confirmsItself: true,
       rollbackReboots: true,
@@ -38,13 +38,13 @@ export class TalosTool implements SlotTool {
 
   async observe(): Promise<ToolFacts> {
     const tag = await readTalosVersion(this.#shell, this.#node)
-    const stagedVersion = await this.#shell.noted(STAGED_MARKER)
+    const stagedVersion = await this.#shell.readMarker(STAGED_MARKER)
 
     const toSlot = (version: string) => ({ slot: version, digest: null, version, state: 'unknown' as const })
     const stagedSlots = stagedVersion === null || stagedVersion === tag ? [] : [toSlot(stagedVersion)]
     return {
       booted: tag,
-      next: { slot: (this.declares.stageArms ? stagedVersion : null) ?? tag, once: false },
+      next: { slot: (this.traits.stageArms ? stagedVersion : null) ?? tag, once: false },
       slots: [toSlot(tag), ...stagedSlots],
     }
   }
@@ -55,14 +55,14 @@ export class TalosTool implements SlotTool {
 
   async stage(target: StageTarget): Promise<string> {
     const { image, tag } = await this.#checkUpgrade(target)
-    if (this.declares.stageArms) await this.#run('upgrade', '--image', image, '--no-reboot', '--drain=false')
-    await this.#shell.note(INSTALLER_MARKER, image)
-    await this.#shell.note(STAGED_MARKER, tag)
+    if (this.traits.stageArms) await this.#run('upgrade', '--image', image, '--no-reboot', '--drain=false')
+    await this.#shell.writeMarker(INSTALLER_MARKER, image)
+    await this.#shell.writeMarker(STAGED_MARKER, tag)
     return tag
   }
 
   async #checkUpgrade({ ref }: StageTarget): Promise<TaggedImage> {
-    if (this.declares.stageArms && !(await this.#run('upgrade', '--help')).includes('--no-reboot')) {
+    if (this.traits.stageArms && !(await this.#run('upgrade', '--help')).includes('--no-reboot')) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
         'this talosctl cannot upgrade Talos 1.13 or later without rebooting at once',
@@ -76,9 +76,14 @@ export class TalosTool implements SlotTool {
 
   async arm(): Promise<void> {
     // On Talos 1.13 and later, staging has already selected the image for the next boot.
-    if (!this.declares.armReboots) return
+    if (!this.traits.armReboots) return
     // Before Talos 1.8, an upgrade without `--preserve` deletes the machine's data.
-    await this.#run('upgrade', '--image', (await this.#shell.noted(INSTALLER_MARKER)) ?? '', '--preserve')
+    await this.#run(
+      'upgrade',
+      '--image',
+      (await this.#shell.readMarker(INSTALLER_MARKER)) ?? '',
+      '--preserve',
+    )
   }
 
   async confirm(): Promise<void> {

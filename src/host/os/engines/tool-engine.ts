@@ -120,8 +120,8 @@ export class ToolEngine implements SlotEngine {
     this.#readBootId = bootId
   }
 
-  get declares(): SlotEngine['declares'] {
-    return this.#tool.declares
+  get traits(): SlotEngine['traits'] {
+    return this.#tool.traits
   }
 
   get reboot(): SlotEngine['reboot'] {
@@ -232,7 +232,7 @@ export class ToolEngine implements SlotEngine {
   async adoptRunning(target: StageTarget): Promise<boolean> {
     const { record, running } = await this.#readState()
     if (running === null) return false
-    if (running.digest !== target.digest && (await this.#tool.runs?.(target)) !== true) return false
+    if (running.digest !== target.digest && (await this.#tool.isRunning?.(target)) !== true) return false
 
     await this.#writeRecord({ ...record, known: await this.#knownImagesWith(record, running, target) })
     return true
@@ -315,7 +315,7 @@ export class ToolEngine implements SlotEngine {
     const { record, bootId, running, next } = await this.#readState()
     // Repeat a rollback if the rejected image is set to boot next again. A tool that reboots to roll back may still
     // report that image while it shuts down, and must not be run twice.
-    const isRejectedImageNext = next.slot === record.ended?.slot && !this.declares.rollbackReboots
+    const isRejectedImageNext = next.slot === record.ended?.slot && !this.traits.rollbackReboots
     const lastUpgrade: ArmedSlot | null =
       toRollBack(record, attempt) ?? (isRejectedImageNext ? record.ended : null)
     if (lastUpgrade === null) return
@@ -364,7 +364,7 @@ export class ToolEngine implements SlotEngine {
     // Ask the update tool why the new image failed only if the image was selected for booting, because the tool also
     // marks a partly written slot as bad. With a tool that reboots as soon as it selects an image (`armReboots`),
     // muster may have had no time to record the selection, so assume that it happened.
-    const isSet = armed.isSet || this.declares.armReboots
+    const isSet = armed.isSet || this.traits.armReboots
     const reportedCause = isSet ? await this.#tool.fallbackCause(armed) : null
     const defaultCause = armed.isSet ? UNKNOWN_CAUSE : NEVER_ARMED_CAUSE
     const cause = reportedCause ?? defaultCause

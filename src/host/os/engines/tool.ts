@@ -23,7 +23,7 @@ export interface ArmedSlot {
 
 export interface SlotTool {
   readonly name: string
-  readonly declares: EngineTraits
+  readonly traits: EngineTraits
   /** Reads the slots and the boot order from the update tool. */
   observe(): Promise<ToolFacts>
   /** Downloads the image or checks preconditions before this machine's rollout step, without changing a slot. */
@@ -37,7 +37,7 @@ export interface SlotTool {
    * Returns whether the running system is provably the target. Called after `stage` has installed nothing, unless the
    * running slot has the target's digest. The exit code of the update is no proof.
    */
-  runs?(target: StageTarget): Promise<boolean>
+  isRunning?(target: StageTarget): Promise<boolean>
   /**
    * Returns whether a slot provably no longer holds the image that muster installed there. Needed if the system's own
    * updates can overwrite a slot without changing the slot's `digest`.

@@ -18,7 +18,7 @@ export interface GuardedCommandDrain {
 
 export interface GuardedCommandDrainOptions {
   /** The path of a marker file that tells a restarted daemon that the machine still needs to be uncordoned. */
-  readonly mark: string
+  readonly markerPath: string
   readonly drainer: NodeDrainer
   /** Returns the ID of this machine's disruption lock for `muster run`, or null if the machine holds no such lock. */
   heldLock(): number | null
@@ -37,7 +37,7 @@ const DRAINING_ANSWER = no(
 )
 
 export function startGuardedCommandDrain({
-  mark: markerPath,
+  markerPath,
   drainer,
   heldLock,
   pollMs = POLL_INTERVAL_MS,

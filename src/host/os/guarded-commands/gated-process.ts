@@ -22,7 +22,7 @@ export interface GatedProcess {
   /** Lets the command run. */
   open(): void
   /** Makes the process exit without running the command. */
-  shut(): void
+  cancel(): void
   signal(name: NodeJS.Signals): void
   readonly ended: Promise<number>
 }
@@ -48,7 +48,7 @@ export async function startGatedProcess(
   return {
     process: identity,
     open: () => void child.input?.end('go\n'),
-    shut: () => void child.input?.end(),
+    cancel: () => void child.input?.end(),
     signal: child.kill,
     ended: child.ended.then(
       ({ exitCode, signal }) => exitCode ?? SIGNAL_EXIT_BASE + (SIGNAL_NUMBERS[signal ?? ''] ?? 0),

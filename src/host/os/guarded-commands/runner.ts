@@ -29,7 +29,7 @@ export interface GuardedCommandRunnerOptions {
   /**
    * Whether this machine accepts only signed updates (`os.keys`). If so, it refuses the unsigned `muster run --all`.
    */
-  readonly takesSignedOnly: boolean
+  readonly requiresSignatures: boolean
   begin(command: GuardedCommandBegin): Promise<CommandAnswer>
   onVerdict(attempt: number, failure: string | null): void
   withoutSecrets(text: string): string
@@ -39,7 +39,7 @@ export interface GuardedCommandRunnerOptions {
   watchHealth(): HealthChecks
   readonly pollMs?: number
   readonly isGoingDown?: () => Promise<boolean>
-  readonly patienceMs?: number
+  readonly healthTimeoutMs?: number
 }
 
 const POLL_INTERVAL_MS = 500
@@ -75,7 +75,7 @@ class DetachedCommandRunner implements GuardedCommandRunner {
   constructor(options: GuardedCommandRunnerOptions) {
     this.#options = options
     this.#pollMs = options.pollMs ?? POLL_INTERVAL_MS
-    this.#healthTimeoutMs = options.patienceMs ?? HEALTH_TIMEOUT_MS
+    this.#healthTimeoutMs = options.healthTimeoutMs ?? HEALTH_TIMEOUT_MS
     this.#isShuttingDown = options.isGoingDown ?? isShuttingDown
   }
 
@@ -111,7 +111,7 @@ class DetachedCommandRunner implements GuardedCommandRunner {
     signal: AbortSignal,
   ): Promise<string | null> {
     const options = this.#options
-    if (options.takesSignedOnly) {
+    if (options.requiresSignatures) {
       options.onVerdict(
         lockId,
         'this machine requires signed updates (os.keys), so it refuses commands from `muster run --all`',
@@ -136,7 +136,7 @@ class DetachedCommandRunner implements GuardedCommandRunner {
       await pause(RETRY_DELAY_MS, signal)
     }
 
-    gated.shut()
+    gated.cancel()
     return null
   }
 

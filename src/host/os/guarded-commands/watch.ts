@@ -15,7 +15,7 @@ export interface GuardedCommandWatch {
 }
 
 export interface GuardedCommandWatchOptions {
-  readonly onOver: (process: string, code: number | null) => void
+  readonly onExit: (process: string, code: number | null) => void
   readonly root?: string
   readonly pollMs?: number
   readonly isGoingDown?: () => Promise<boolean>
@@ -25,7 +25,12 @@ const POLL_INTERVAL_MS = 500
 const QUERY_TIMEOUT_MS = 5_000
 
 export function startGuardedCommandWatch(options: GuardedCommandWatchOptions): GuardedCommandWatch {
-  const { onOver, root = '/', pollMs = POLL_INTERVAL_MS, isGoingDown = () => isShuttingDown(root) } = options
+  const {
+    onExit: onOver,
+    root = '/',
+    pollMs = POLL_INTERVAL_MS,
+    isGoingDown = () => isShuttingDown(root),
+  } = options
   const stopped = new AbortController()
   const exitCodes = new Map<string, number>()
   let watchedProcess: string | null = null

@@ -287,7 +287,7 @@ async function openBlobs(
       const { reference } = source
       const layersDirectory = join(directory, LAYERS_DIRECTORY)
       const backoff = backoffMs === undefined ? {} : { backoffMs }
-      return registryBlobs({ reference, registries, work: layersDirectory, env, signal, ...backoff })
+      return registryBlobs({ reference, registries, workDirectory: layersDirectory, env, signal, ...backoff })
     }
   }
 }

@@ -47,7 +47,7 @@ interface Partition extends Extent {
   readonly number: string
   readonly sectorBytes: number
   /** Free space up to the end of the disk; 0 if another partition follows. */
-  readonly bytesBehind: number
+  readonly freeBytesAfter: number
 }
 
 /** Grows the partition and its file system. Errors are returned as problems, so that the daemon still starts. */
@@ -80,7 +80,7 @@ export async function growPersistent(
 
 /** Extends the partition if possible, and returns its resulting size in bytes. */
 async function growPartition(partition: Partition, point: string): Promise<number> {
-  if (partition.bytesBehind < GAIN_MIN_BYTES) return partition.bytes
+  if (partition.freeBytesAfter < GAIN_MIN_BYTES) return partition.bytes
 
   const { disk, number } = partition
   let entry = await readGrowableEntry(partition)
@@ -160,7 +160,7 @@ function partitionAt(point: string): Partition | null {
     sectorBytes: readNumber(disk, 'queue/logical_block_size'),
     start,
     bytes,
-    bytesBehind: isLast ? readSectorsAsBytes(disk, 'size') - start - bytes : 0,
+    freeBytesAfter: isLast ? readSectorsAsBytes(disk, 'size') - start - bytes : 0,
   }
 }
 

@@ -197,7 +197,7 @@ export interface RebooterWatch {
 
 export interface RebooterWatchOptions {
   readonly shell: Shell
-  readonly isAllowed: boolean
+  readonly mayDisable: boolean
   readonly log: WriteLog
 }
 
@@ -207,7 +207,7 @@ export interface RebooterWatchOptions {
  */
 const RESCAN_INTERVAL_MS = 10 * 60_000
 
-export function watchRebooters({ shell, isAllowed: mayDisable, log }: RebooterWatchOptions): RebooterWatch {
+export function watchRebooters({ shell, mayDisable, log }: RebooterWatchOptions): RebooterWatch {
   let clusterWatch: ClusterRebooters | null = null
   let rebooters: readonly Rebooter[] = []
 

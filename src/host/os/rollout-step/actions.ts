@@ -60,7 +60,7 @@ export class RolloutStepActions {
   }
 
   /** Performs the action that the spec requests. Actions are idempotent, because the request is repeated. */
-  async carryOut({ number: rolloutNumber, target, step }: OsOrder, context: StepContext): Promise<void> {
+  async perform({ number: rolloutNumber, target, step }: OsOrder, context: StepContext): Promise<void> {
     if (step.kind === 'wait') return
 
     const { engine, log } = this.#options
@@ -79,7 +79,7 @@ export class RolloutStepActions {
         return
       case 'drain':
         if (isOnTrial(state) || hasFailed(state, step.attempt)) return
-        if (drainedFor(state, status, engine.declares) === step.attempt) return
+        if (drainedFor(state, status, engine.traits) === step.attempt) return
         if (state.kind === 'up' && state.attempt === step.attempt && state.bootId !== status.bootId) {
           await this.#refuse(
             step.attempt,
@@ -107,11 +107,11 @@ export class RolloutStepActions {
         log('info', 'slots.confirmed', { attempt: step.attempt })
         return
       case 'disown':
-        if (!engine.declares.rollbackReboots) await this.#failTrial(step.attempt, step.reason, status)
+        if (!engine.traits.rollbackReboots) await this.#failTrial(step.attempt, step.reason, status)
         return
       case 'rollback':
         if (await this.#failTrial(step.attempt, step.reason, status)) {
-          await this.#rebootRequest.request(step.attempt, engine.declares.rollbackReboots)
+          await this.#rebootRequest.request(step.attempt, engine.traits.rollbackReboots)
         }
         return
     }
@@ -120,13 +120,13 @@ export class RolloutStepActions {
   /** Ends any unfinished rollout step. This runs at every poll, and each read of the slots may start a program. */
   async #finishStep(initialStatus: SlotStatus): Promise<void> {
     const { engine } = this.#options
-    const { state, isEmpty } = this.#record
+    const { state, isDrained: isEmpty } = this.#record
     const isUnfinished =
       isEmpty || initialStatus.trial !== null || ['staging', 'ready', 'down'].includes(state.kind)
     if (isUnfinished) await this.#withdraw()
     const status = isUnfinished ? await this.#bootedImage.status() : initialStatus
 
-    if (isLeftArmed(status, engine.declares)) {
+    if (isLeftArmed(status, engine.traits)) {
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',
         'the upgrade was cancelled, but the new image is still set to boot next, because this OS cannot undo an upgrade without rebooting',
@@ -149,7 +149,7 @@ export class RolloutStepActions {
    */
   async #stage(rolloutNumber: number, target: OsRelease, { fetch }: StepContext): Promise<void> {
     const { engine, log, stagedImageError } = this.#options
-    const { stageArms } = engine.declares
+    const { stageArms } = engine.traits
     const status = await this.#bootedImage.status()
     const recordedImage = recordedImageOf(target, this.#record.image)
     if (
@@ -168,7 +168,7 @@ export class RolloutStepActions {
       if (imageError !== null) throw imageError
     }
 
-    await this.#record.note({ image: { number: rolloutNumber, digest: image.digest } })
+    await this.#record.update({ image: { number: rolloutNumber, digest: image.digest } })
     log('info', 'slots.staged', { number: rolloutNumber, digest: image.digest })
   }
 
@@ -181,7 +181,7 @@ export class RolloutStepActions {
     context: StepContext,
   ): Promise<void> {
     const { engine } = this.#options
-    const { stageArms, armReboots, rollbackReboots } = engine.declares
+    const { stageArms, armReboots, rollbackReboots } = engine.traits
     const image = recordedImageOf(target, this.#record.image)
     if (image?.number !== rolloutNumber) {
       throw new SlotError(
@@ -224,7 +224,7 @@ export class RolloutStepActions {
       return false
     }
 
-    if (!engine.declares.armReboots) await engine.arm({ attempt, digest: image.digest })
+    if (!engine.traits.armReboots) await engine.arm({ attempt, digest: image.digest })
     return true
   }
 
@@ -264,7 +264,7 @@ export class RolloutStepActions {
     // which case no replacement pod becomes ready and disruption budgets would block the drain forever.
     if (!(await this.#drain(attempt, context, this.#options.isBroken?.()))) return
 
-    if (!this.#options.engine.declares.rollbackReboots) {
+    if (!this.#options.engine.traits.rollbackReboots) {
       await this.#record.move(this.#requireOffTrial(), { kind: 'withdrawn', attempt: reversible })
       if (!(await this.#rollBack(attempt, reversible))) return
     }
@@ -292,10 +292,10 @@ export class RolloutStepActions {
   /** Drains the node. Returns false, and records the attempt as refused, if a drain error prevents the reboot. */
   async #drain(attempt: number, { signal }: StepContext, mayLeavePods = false): Promise<boolean> {
     const { engine, drainer, log } = this.#options
-    await this.#record.note({ isEmpty: true })
+    await this.#record.update({ isDrained: true })
 
     try {
-      if (!(await drainer.drain(signal))) await this.#record.note({ isEmpty: false })
+      if (!(await drainer.drain(signal))) await this.#record.update({ isDrained: false })
       return true
     } catch (error) {
       if (!(error instanceof DrainError)) throw error
@@ -322,9 +322,9 @@ export class RolloutStepActions {
   }
 
   async #uncordon(): Promise<void> {
-    if (!this.#record.isEmpty) return
+    if (!this.#record.isDrained) return
     await this.#options.drainer.uncordon()
-    await this.#record.note({ isEmpty: false })
+    await this.#record.update({ isDrained: false })
   }
 
   /** Cancels a pending trial boot, so that an unplanned reboot does not start the new image. */
@@ -334,7 +334,7 @@ export class RolloutStepActions {
     if (isOnTrial(state)) return
 
     const status = await this.#bootedImage.status()
-    const attempt = armedIn(state, status, engine.declares)
+    const attempt = armedIn(state, status, engine.traits)
     if (attempt !== null) {
       if (status.trial === null) await engine.unstage?.()
       await this.#record.move(state, { kind: 'withdrawn', attempt })
@@ -359,10 +359,10 @@ export class RolloutStepActions {
     const { engine } = this.#options
     const { state, image } = this.#record
     if (state.kind !== 'ready' && state.kind !== 'down') return
-    if (drainedFor(state, status, engine.declares) !== attempt) return
+    if (drainedFor(state, status, engine.traits) !== attempt) return
 
     if (state.kind === 'ready') await this.#record.move(state, { ...state, kind: 'down' })
-    const { armReboots, rollbackReboots } = engine.declares
+    const { armReboots, rollbackReboots } = engine.traits
     if (state.undoes === null) {
       if (armReboots) await engine.arm({ attempt, digest: image?.digest ?? '' })
       await this.#rebootRequest.request(attempt, armReboots)

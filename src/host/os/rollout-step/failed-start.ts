@@ -46,8 +46,8 @@ export async function afterFailedStart(
 export interface FailedStart {
   engine(): Promise<SlotEngine | null>
   reboot(engine: SlotEngine): Promise<void>
-  readonly upMs: number
-  readonly againMs?: number
+  readonly uptimeMs: number
+  readonly retryDelayMs?: number
 }
 
 /**
@@ -58,7 +58,7 @@ function rollbackContext(env: Environment, stateDirectory: string, root: string)
   const isService = env.INVOCATION_ID !== undefined || env.RC_SVCNAME !== undefined
   if (!isService || existsSync(join(root, STARTED_MARKER))) return null
 
-  const shell = systemShell({ env, notes: join(root, 'run/muster.notes'), root })
+  const shell = systemShell({ env, markerDirectory: join(root, 'run/muster.notes'), root })
   const machine = { shell, stateDirectory: join(stateDirectory, 'os'), root }
   return {
     engine: async () => {
@@ -66,14 +66,14 @@ function rollbackContext(env: Environment, stateDirectory: string, root: string)
       return kind === 'none' ? null : await engineOf(kind, machine, AUTO_DETECT_SETTINGS)
     },
     reboot: (engine) => rebootMachine(engine, shell, root),
-    upMs: uptime() * 1_000,
+    uptimeMs: uptime() * 1_000,
   }
 }
 
 /** Waits or rolls back if a new OS image is on trial. Returns null if the failed start is unrelated to a trial boot. */
 export async function judgeFailedStart(
   error: unknown,
-  { engine: findEngine, reboot, upMs: uptimeMs, againMs: retryDelayMs = RETRY_DELAY_MS }: FailedStart,
+  { engine: findEngine, reboot, uptimeMs, retryDelayMs = RETRY_DELAY_MS }: FailedStart,
 ): Promise<OnTrialError | null> {
   try {
     const engine = await findEngine()
@@ -94,7 +94,7 @@ export async function judgeFailedStart(
     }
 
     if (trial !== null) await engine.rollback(trial.attempt, `its muster does not start: ${errorText(error)}`)
-    if (trial === null || !engine.declares.rollbackReboots) await reboot(engine)
+    if (trial === null || !engine.traits.rollbackReboots) await reboot(engine)
     return new OnTrialError(
       'the new OS image failed its trial boot, so the machine is rebooting into the previous image',
       {

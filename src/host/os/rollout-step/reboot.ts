@@ -19,7 +19,7 @@ export async function rebootMachine(
 export interface RebootOptions {
   reboot(): Promise<void>
   readonly log: WriteLog
-  readonly downMs?: number
+  readonly shutdownTimeoutMs?: number
 }
 
 /** How long a shutdown may take. systemd gives each service 90 s to stop, and some services stop sequentially. */
@@ -39,7 +39,7 @@ export class RebootRequest {
    * @param isAlreadyRequested whether the system's update tool has already requested the reboot
    */
   async request(attempt: number, isAlreadyRequested: boolean): Promise<void> {
-    const { reboot, log, downMs: shutdownTimeoutMs = SHUTDOWN_TIMEOUT_MS } = this.#options
+    const { reboot, log, shutdownTimeoutMs = SHUTDOWN_TIMEOUT_MS } = this.#options
     const previousRequest = this.#lastRequest?.attempt === attempt ? this.#lastRequest : null
     if (previousRequest === null || performance.now() - previousRequest.at >= shutdownTimeoutMs) {
       log('info', 'slots.rebooting', { attempt })

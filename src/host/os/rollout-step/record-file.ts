@@ -58,7 +58,7 @@ export function readRolloutStep(directory: string): RolloutStepMemory {
       : { digest: secondTry.digest, attempt: secondTry.again }
 
   const state = decodeState(rollout ?? NO_ACTIONS, secondTry)
-  return { state, image: rollout?.staged ?? null, isEmpty: rollout?.isEmpty ?? false, retried }
+  return { state, image: rollout?.staged ?? null, isDrained: rollout?.isEmpty ?? false, retried }
 }
 
 /**
@@ -81,7 +81,7 @@ const NO_ACTIONS: CompletedActions = {
   takenBack: null,
 }
 
-const rolloutOf = ({ state, image, isEmpty }: RolloutStepMemory): Rollout => ({
+const rolloutOf = ({ state, image, isDrained: isEmpty }: RolloutStepMemory): Rollout => ({
   staged: image,
   isEmpty,
   ...NO_ACTIONS,
@@ -212,7 +212,7 @@ export interface RolloutStepMemory {
   /** The digest of the OS image that was last written to a slot, and the number of the rollout that requested it. */
   readonly image: { readonly number: number; readonly digest: string } | null
   /** Whether muster has drained this machine and has not uncordoned it yet. */
-  readonly isEmpty: boolean
+  readonly isDrained: boolean
   /** The last trial boot that was retried. Each image gets only one retry. */
   readonly retried: { readonly digest: string; readonly attempt: number } | null
 }

@@ -78,11 +78,11 @@ export class RolloutStepRecord {
     return this.#memory.image
   }
 
-  get isEmpty(): boolean {
-    return this.#memory.isEmpty
+  get isDrained(): boolean {
+    return this.#memory.isDrained
   }
 
-  async note(changes: Partial<Pick<RolloutStepMemory, 'image' | 'isEmpty'>>): Promise<void> {
+  async update(changes: Partial<Pick<RolloutStepMemory, 'image' | 'isDrained'>>): Promise<void> {
     await this.#save({ ...this.#memory, ...changes })
   }
 

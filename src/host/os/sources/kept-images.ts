@@ -31,7 +31,7 @@ export class KeptImages {
     this.#notify()
   }
 
-  async offer(digests: readonly string[]): Promise<void> {
+  async addOfferedImages(digests: readonly string[]): Promise<void> {
     const offered = [...this.#keptImages.offered.filter((digest) => !digests.includes(digest)), ...digests]
     await this.#update({
       ...this.#keptImages,

@@ -12,31 +12,31 @@ interface NativeForm {
    * Matches the version or branch names that the OS update tool accepts. It must reject a leading hyphen, which the
    * tool would parse as an option.
    */
-  readonly form: RegExp
+  readonly pattern: RegExp
   readonly example: string
   /** Matches mutable references, such as branches, whose target can change over time. */
-  readonly moving?: RegExp
+  readonly mutablePattern?: RegExp
 }
 
 const RPM_OSTREE: NativeForm = {
-  form: /^\w[\w.-]*(?::\w[\w./-]*)?$/,
+  pattern: /^\w[\w.-]*(?::\w[\w./-]*)?$/,
   example: '41.20250101.3.0 or fedora:fedora/41/x86_64/iot',
-  moving: /:/,
+  mutablePattern: /:/,
 }
 
 const NATIVE_FORMS: Partial<Record<SlotKind, NativeForm>> = {
   ostree: {
-    form: /^\w[\w.-]*:\w[\w./-]*(?:@[0-9a-f]{64})?$/,
+    pattern: /^\w[\w.-]*:\w[\w./-]*(?:@[0-9a-f]{64})?$/,
     example: 'debian:stable/amd64 or debian:stable/amd64@COMMIT',
-    moving: /^[^@]+$/,
+    mutablePattern: /^[^@]+$/,
   },
   'rpm-ostree': RPM_OSTREE,
   atomic: RPM_OSTREE,
-  flatcar: { form: /^\d+(?:\.\d+){2}$/, example: '4081.2.0' },
-  'transactional-update': { form: /^(?:dup|up|patch)$/, example: 'dup', moving: /./ },
-  snap: { form: /^[a-z0-9][a-z0-9-]*=\d{1,9}$/, example: 'pc-kernel=1234' },
-  k3os: { form: /^v\d[\w.+-]*$/, example: 'v0.21.5-k3s2r1' },
-  exec: { form: /^\w[!-~]*$/, example: 'v2' },
+  flatcar: { pattern: /^\d+(?:\.\d+){2}$/, example: '4081.2.0' },
+  'transactional-update': { pattern: /^(?:dup|up|patch)$/, example: 'dup', mutablePattern: /./ },
+  snap: { pattern: /^[a-z0-9][a-z0-9-]*=\d{1,9}$/, example: 'pc-kernel=1234' },
+  k3os: { pattern: /^v\d[\w.+-]*$/, example: 'v0.21.5-k3s2r1' },
+  exec: { pattern: /^\w[!-~]*$/, example: 'v2' },
 }
 
 export const nativeReference = (source: string): string | null =>
@@ -44,7 +44,8 @@ export const nativeReference = (source: string): string | null =>
 
 export function checkNativeReference(kind: SlotKind, ref: string): string {
   const nativeForm = NATIVE_FORMS[kind]
-  if (nativeForm !== undefined && ref.length <= REFERENCE_LENGTH_MAX && nativeForm.form.test(ref)) return ref
+  if (nativeForm !== undefined && ref.length <= REFERENCE_LENGTH_MAX && nativeForm.pattern.test(ref))
+    return ref
   throw new SlotError(
     'MUSTER_E_SLOT_SOURCE',
     nativeForm === undefined
@@ -67,7 +68,7 @@ export function nameOfNativeReference(
 ): Pick<StageTarget, 'digest' | 'version'> {
   const date = now.toISOString()
   const commit = /@([0-9a-f]{64})$/.exec(ref)?.[1]
-  if (commit === undefined && NATIVE_FORMS[kind]?.moving?.test(ref) === true) {
+  if (commit === undefined && NATIVE_FORMS[kind]?.mutablePattern?.test(ref) === true) {
     return { digest: `${ref} ${date}`, version: `${ref.slice(0, VERSION_LENGTH_MAX)} ${date.slice(0, 10)}` }
   }
   return { digest: commit ?? ref, version: ref.slice(0, VERSION_LENGTH_MAX) }

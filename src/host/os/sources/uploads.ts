@@ -164,7 +164,7 @@ export class Uploads {
   }
 
   /** Returns the path and size of a finished upload. If another member received the file, downloads it from there. */
-  async whole(
+  async finishedFile(
     sha256: string,
     signal: AbortSignal,
   ): Promise<{ readonly path: string; readonly size: number }> {

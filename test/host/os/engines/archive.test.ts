@@ -43,7 +43,7 @@ it('an OS upgrade from an OCI archive unpacks the archive into a private directo
   const place = join(directory, 'cache')
   // Simulate a directory that a killed daemon left behind.
   mkdirSync(join(place, 'os-before'), { recursive: true })
-  const shell = systemShell({ env: process.env, notes: directory })
+  const shell = systemShell({ env: process.env, markerDirectory: directory })
   const seen = await withLayout(
     shell,
     by(null, 'v2', archive),
@@ -68,7 +68,7 @@ it.each([
   putFile(join(directory, 'image/layer'), Buffer.alloc(100_000))
   execFileSync('tar', ['-cf', archive, '-C', join(directory, 'image'), '.'])
   if (bytes !== null) truncateSync(archive, bytes)
-  const shell = systemShell({ env: process.env, notes: directory })
+  const shell = systemShell({ env: process.env, markerDirectory: directory })
   const cache = join(directory, 'cache')
 
   const installed = withLayout(

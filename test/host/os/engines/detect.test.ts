@@ -21,8 +21,8 @@ function shellOf(
   return {
     run: async () => ({ exitCode: 0, stdout: '', stderr: '', ...ended }),
     read: async (path) => files[path] ?? null,
-    note: async () => undefined,
-    noted: async () => null,
+    writeMarker: async () => undefined,
+    readMarker: async () => null,
     has: async (program) => programs.includes(program),
   }
 }

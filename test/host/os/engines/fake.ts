@@ -43,8 +43,8 @@ export abstract class FakeOs implements TestMachine {
       return { exitCode: 0, stdout: '', stderr: '', ...ended }
     },
     read: async (path) => this.files.get(path) ?? null,
-    note: async (name, text) => void this.#notes.set(name, text),
-    noted: async (name) => this.#notes.get(name) ?? null,
+    writeMarker: async (name, text) => void this.#notes.set(name, text),
+    readMarker: async (name) => this.#notes.get(name) ?? null,
     has: async (program) => program in this.programs || this.files.has(program),
   }
 

@@ -26,7 +26,7 @@ async function start(settings: SlotsSettings): Promise<void> {
     root: directory,
     env: {},
     os: { ...settings, keys: [], health: { commands: [], timeoutMs: 1 }, registries: new Map() },
-    notes: join(directory, 'notes'),
+    markerDirectory: join(directory, 'notes'),
     drainer: { drain: async () => true, uncordon: async () => undefined },
     content: {
       ensure: () => Promise.reject(new Error('nothing is fetched')),
@@ -36,7 +36,7 @@ async function start(settings: SlotsSettings): Promise<void> {
       keep: async () => [],
     },
     peers: NO_PEERS,
-    againMs: 20,
+    retryDelayMs: 20,
     onObserved: (reported) => void facts.push(reported),
     log: (_, event) => void logged.push(event),
   })

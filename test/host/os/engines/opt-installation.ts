@@ -60,7 +60,7 @@ export function optInstallationTests(start: () => Promise<RealSystem>): void {
       await stageOn(os, os.target(version))
       await (await os.engine()).arm({ attempt: 1, digest: os.target(version).digest })
       const state = { kind: 'down', attempt: 1, bootId: null, undoes: null } as const
-      await writeRolloutStep(os.machine.directory, { state, image: null, isEmpty: true, retried: null })
+      await writeRolloutStep(os.machine.directory, { state, image: null, isDrained: true, retried: null })
     }
 
     it('starts again after a reboot and after an upgrade', async () => {

@@ -107,7 +107,7 @@ export class RealOstree implements TestMachine {
     const ostree = new OstreeTool(this.shell)
     return this.machine.engine({
       name: ostree.name,
-      declares: { ...ostree.declares, stageArms: true },
+      traits: { ...ostree.traits, stageArms: true },
       observe: () => ostree.observe(),
       rootOf: (slot) => ostree.rootOf(slot),
       confirm: () => ostree.confirm(),

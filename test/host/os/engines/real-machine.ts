@@ -71,7 +71,7 @@ export class RealMachine {
   readonly directory = mkdtempSync(join(tmpdir(), 'muster-real-'))
   readonly record = join(this.directory, 'slots.json')
   readonly #root: string
-  readonly #host = systemShell({ env: ENV, notes: this.directory })
+  readonly #host = systemShell({ env: ENV, markerDirectory: this.directory })
   readonly #disks: string[] = []
   #running: ChildProcess | null = null
 
@@ -89,8 +89,8 @@ export class RealMachine {
       const { exitCode, stdout } = await this.shell.run('cat', [path])
       return exitCode === 0 ? stdout : null
     },
-    note: async (name, text) => void (await this.sh('printf %s "$1" >"/run/note-$0"', name, text)),
-    noted: (name) => this.shell.read(`/run/note-${name}`),
+    writeMarker: async (name, text) => void (await this.sh('printf %s "$1" >"/run/note-$0"', name, text)),
+    readMarker: (name) => this.shell.read(`/run/note-${name}`),
     has: async (program) => (await this.shell.run('sh', ['-c', 'command -v "$0"', program])).exitCode === 0,
   }
 

@@ -79,8 +79,8 @@ export function realSnap(unpacked: string): Shell {
       return { exitCode: 0, stdout, stderr: '' }
     },
     read: async () => null,
-    note: async () => undefined,
-    noted: async () => null,
+    writeMarker: async () => undefined,
+    readMarker: async () => null,
     has: async () => true,
   }
 }

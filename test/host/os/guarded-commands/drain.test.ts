@@ -11,7 +11,7 @@ function machine(drain: NodeDrainer['drain'] = async () => true) {
   const node = { act: 7 as number | null, isCordoned: false, looks: 0 }
   const start = () => {
     const service = startGuardedCommandDrain({
-      mark: join(directory, 'emptied'),
+      markerPath: join(directory, 'emptied'),
       drainer: {
         drain: (signal) => {
           node.isCordoned = true
@@ -80,7 +80,7 @@ it('uncordoning after a guarded command is retried until the API server responds
   const uncordon = vi.fn(async () => undefined).mockRejectedValueOnce(new Error('connection refused'))
 
   const service = startGuardedCommandDrain({
-    mark,
+    markerPath: mark,
     drainer: { drain: async () => true, uncordon },
     heldLock: () => null,
   })

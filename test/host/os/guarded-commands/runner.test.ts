@@ -44,7 +44,7 @@ function start(options: Partial<GuardedCommandRunnerOptions> = {}) {
   const part = startGuardedCommandRunner({
     directory: join(directory, 'errand'),
     env: { PATH: process.env.PATH },
-    takesSignedOnly: false,
+    requiresSignatures: false,
     begin: async ({ process: name }) => {
       asked.push(name)
       return YES
@@ -156,7 +156,7 @@ it('a guarded command counts as successful only after the configured health chec
   // Let the check fail before the runner's timeout starts, however long its shell takes to start.
   const failing = watch()
   await expect.poll(() => failing.failure()).toContain('test -e')
-  const unhealthy = start({ watchHealth: () => failing, patienceMs: 50 })
+  const unhealthy = start({ watchHealth: () => failing, healthTimeoutMs: 50 })
   unhealthy.part.apply(order('true', { attempt: 8 }))
   await expect.poll(() => unhealthy.verdicts).toEqual([[8, expect.stringContaining('test -e')]])
 })
@@ -197,7 +197,7 @@ it('muster holds back a guarded command’s result while the machine is shutting
 })
 
 it('a machine refuses to run a rollout’s guarded command if `os.keys` restricts the machine to signed OS images', async () => {
-  const { part, verdicts, asked } = start({ takesSignedOnly: true })
+  const { part, verdicts, asked } = start({ requiresSignatures: true })
   part.apply(order(`echo began >${note()}`))
   await expect.poll(() => verdicts).toEqual([[7, expect.stringContaining('os.keys')]])
   expect(asked).toEqual([])

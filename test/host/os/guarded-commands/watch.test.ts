@@ -39,7 +39,7 @@ function watching(isGoingDown?: () => Promise<boolean>): GuardedCommandWatch {
   watch = startGuardedCommandWatch({
     root,
     pollMs: 5,
-    onOver: (process, code) => finished.push([process, code]),
+    onExit: (process, code) => finished.push([process, code]),
     ...(isGoingDown === undefined ? {} : { isGoingDown }),
   })
   return watch

@@ -62,7 +62,7 @@ it('a new unified kernel image is rejected if muster is in the running image but
 }, async () => {
   const check = async (path: string, here: readonly string[]): Promise<string | undefined> => {
     const shell = {
-      ...systemShell({ env: process.env, notes: directory }),
+      ...systemShell({ env: process.env, markerDirectory: directory }),
       has: async (program: string) => here.includes(program),
     }
     const engine = { stagedRoot: async () => ({ path, tool: 'kairos-agent' }) }
@@ -88,7 +88,7 @@ it('searching a file’s initrd fails with "not a unified kernel image" if the f
 it('a unified kernel image with a truncated initrd is not rejected, because it cannot be inspected', async () => {
   const path = programWith({ '.initrd': zstdCompressSync('070701') })
   const log = vi.fn()
-  const shell = systemShell({ env: {}, notes: directory })
+  const shell = systemShell({ env: {}, markerDirectory: directory })
 
   const error = await stagedImageError(
     { stagedRoot: async () => ({ path, tool: null }) },

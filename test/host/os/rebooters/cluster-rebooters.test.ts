@@ -75,7 +75,7 @@ it('the leader reports Kubernetes controllers and systemd services that reboot m
   await api.request('POST', '/apis/apps/v1/namespaces/kube-system/daemonsets', kured)
 
   const shell = {
-    ...systemShell({ env: {}, notes: '/nowhere' }),
+    ...systemShell({ env: {}, markerDirectory: '/nowhere' }),
     read: async () => 'systemd\n',
     run: async (_: string, [, ...units]: readonly string[]) => ({
       exitCode: 0,
@@ -83,7 +83,7 @@ it('the leader reports Kubernetes controllers and systemd services that reboot m
       stderr: '',
     }),
   }
-  const watching = watchRebooters({ shell, isAllowed: false, log: () => undefined })
+  const watching = watchRebooters({ shell, mayDisable: false, log: () => undefined })
   try {
     const status = () => {
       const ready = readyStatus()

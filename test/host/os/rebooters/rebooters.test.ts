@@ -214,7 +214,7 @@ describe('a service that reboots the machine on its own', () => {
     const { shell, ran } = machineWith(setup)
     const log = vi.fn()
     const run = vi.spyOn(shell, 'run')
-    const watching = watchRebooters({ shell, isAllowed, log })
+    const watching = watchRebooters({ shell, mayDisable: isAllowed, log })
     // Wait until the first scan has begun. `stop` then waits for that scan to finish.
     await expect.poll(() => run).toHaveBeenCalled()
     await watching.stop()
@@ -252,7 +252,7 @@ describe('if a program of the scan for automatic reboots is missing,', () => {
   /** Builds a machine on which these units are active, and only `systemctl is-active` is installed. */
   function shellWith(...active: string[]): Shell {
     const { shell } = machineWith({ active, files: { '/proc/cmdline': 'snapd_recovery_mode=run' } })
-    const withoutPrograms = systemShell({ env: { PATH: testDirectory() }, notes: '/nowhere' })
+    const withoutPrograms = systemShell({ env: { PATH: testDirectory() }, markerDirectory: '/nowhere' })
     return {
       ...shell,
       run: (program, args) => (args[0] === 'is-active' ? shell : withoutPrograms).run(program, args),
@@ -272,7 +272,7 @@ describe('if a program of the scan for automatic reboots is missing,', () => {
     const { shell } = machineWith({ active: ['locksmithd.service'] })
     vi.spyOn(shell, 'run').mockRejectedValueOnce(new Error('systemctl is missing'))
     const log = vi.fn()
-    const watching = watchRebooters({ shell, isAllowed: false, log })
+    const watching = watchRebooters({ shell, mayDisable: false, log })
     onTestFinished(watching.stop)
 
     await expect.poll(() => watching.problems()).toHaveLength(1)

@@ -8,7 +8,7 @@ import { NEW, OLD } from '../two-slots.ts'
 
 useSlotMachine()
 beforeEach(() => {
-  machine.declares = { ...NO_TRAITS, stageArms: true }
+  machine.traits = { ...NO_TRAITS, stageArms: true }
 })
 
 const bootedOn = (digest: string) => ({ slot: 'active', digest, version: null })
@@ -46,7 +46,7 @@ test.each([
 ])(
   'staging fails if the update tool reports success %s the rollout step, but installs nothing',
   async (_, isEarly) => {
-    machine.declares = { ...NO_TRAITS, stageArms: !isEarly }
+    machine.traits = { ...NO_TRAITS, stageArms: !isEarly }
     machine.stage = async ({ digest }) => {
       machine.booted = digest
     }

@@ -35,7 +35,7 @@ test('a machine cancels its scheduled trial boot and reports the reason if the r
 })
 
 test('cancelling an OS upgrade makes the current image boot next again, even if the update tool was killed just after selecting the new image', async () => {
-  machine.declares = { ...NO_TRAITS, stageArms: true }
+  machine.traits = { ...NO_TRAITS, stageArms: true }
   const { status } = machine
   let next = 'active'
   machine.status = async () => ({ ...(await status()), next: { slot: next, once: false } })
@@ -59,7 +59,7 @@ test('cancelling an OS upgrade makes the current image boot next again, even if 
 })
 
 test('a machine reports a problem if a cancelled upgrade’s OS image is still set to boot next and the update tool cannot undo that without rebooting', async () => {
-  machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
+  machine.traits = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
   machine.armed = { attempt: 7, digest: NEW }
   slots.apply(order({ kind: 'rest' }))
   await expectFacts({ armed: null, problem: expect.stringMatching(/set to boot next/) })

@@ -18,8 +18,8 @@ beforeEach(() => {
 const judge = (upMs: number, engine = async (): Promise<TwoSlotMachine | null> => machine) =>
   judgeFailedStart(UNKNOWN, {
     engine,
-    upMs,
-    againMs: 1,
+    uptimeMs: upMs,
+    retryDelayMs: 1,
     reboot: async () => void machine.calls.push('reboot'),
   })
 

@@ -51,7 +51,7 @@ const directory = useEmptyDirectory()
 /** Starts the current slot controller on the recorded files, and returns its first report. */
 async function firstReport({ declares, status }: Recorded): Promise<OsFacts | null> {
   let facts: OsFacts | null = null
-  const engine = Object.assign(new TwoSlotMachine(), { declares, status: async () => status })
+  const engine = Object.assign(new TwoSlotMachine(), { traits: declares, status: async () => status })
   const slots = new SlotController({
     ...{ ...NO_CHECKS, engine, name: 'kairos', directory },
     drainer: { drain: async () => true, uncordon: async () => undefined },

@@ -33,7 +33,7 @@ describe('a new OS image that does not contain muster', () => {
   })
 
   test('is discarded without a reboot, even if the update tool has already set the image to boot next', async () => {
-    machine.declares = { ...NO_TRAITS, stageArms: true }
+    machine.traits = { ...NO_TRAITS, stageArms: true }
     machine.unstage = async () => void machine.calls.push('unstage')
     await restart({ stagedImageError })
     running?.apply(order({ kind: 'stage' }))

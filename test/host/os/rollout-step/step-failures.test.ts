@@ -37,7 +37,7 @@ test('a drain that fails with an unexpected error is retried, and does not fail 
 })
 
 test('an image whose installation selects the next boot is not installed again when the drain is retried', async () => {
-  machine.declares = { ...NO_TRAITS, stageArms: true }
+  machine.traits = { ...NO_TRAITS, stageArms: true }
   const drain = vi.fn(async () => true).mockRejectedValueOnce(new Error('connection refused'))
   const slots = start({ drainer: { drain, uncordon: async () => undefined } })
   slots.apply(order({ kind: 'stage' }))

@@ -133,7 +133,7 @@ describe('an upload', () => {
     const uploads = await openUploads()
     await uploads.begin(REQUEST, async () => true)
 
-    await expect(withoutWaiting(() => uploads.whole(SHA256, signal))).rejects.toMatchObject({
+    await expect(withoutWaiting(() => uploads.finishedFile(SHA256, signal))).rejects.toMatchObject({
       message: expect.stringContaining('no connected machine has the file that was sent'),
       hint: 'run the command again',
     })
@@ -150,7 +150,7 @@ describe('the OS updater', () => {
       root: directory,
       env: {},
       os: { slots: 'none', exec: null, talosNode: null, keys: [], health, registries: new Map() },
-      notes: join(directory, 'notes'),
+      markerDirectory: join(directory, 'notes'),
       drainer: { drain: async () => true, uncordon: async () => undefined },
       content,
       peers: NO_PEERS,

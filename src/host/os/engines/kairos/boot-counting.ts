@@ -60,7 +60,7 @@ const ONE_BOOT_LEFT = '2'
 export interface AfterBoot {
   readonly changes: Readonly<Record<string, string | null>>
   /** Whether to reboot and retry the normal OS, after GRUB gave up on it and booted a fallback slot instead. */
-  readonly isAgain: boolean
+  readonly shouldReboot: boolean
 }
 
 /**
@@ -72,30 +72,30 @@ export interface AfterBoot {
  * fallback to recovery causes no reboot, because the machine could otherwise alternate between the two forever.
  */
 export function afterBoot(
-  { slot, fell: trigger }: Pick<BootedSlot, 'slot' | 'fell'>,
+  { slot, fallbackTrigger: trigger }: Pick<BootedSlot, 'slot' | 'fallbackTrigger'>,
   env: GrubEnv,
 ): AfterBoot {
   const lastFallbackSlot = env.get(LAST_FALLBACK_SLOT)
 
-  if (slot === 'active') return { changes: uncounted(), isAgain: false }
+  if (slot === 'active') return { changes: uncounted(), shouldReboot: false }
   if (slot === 'passive' && trigger === 'boots') {
     const changes = {
       [ACTIVE_FAILED_BOOTS]: ONE_BOOT_LEFT,
       [PASSIVE_FAILED_BOOTS]: null,
       [LAST_FALLBACK_SLOT]: slot,
     }
-    return { changes, isAgain: lastFallbackSlot === undefined }
+    return { changes, shouldReboot: lastFallbackSlot === undefined }
   }
   if (slot === 'passive') {
-    return { changes: { [PASSIVE_FAILED_BOOTS]: null, [LAST_FALLBACK_SLOT]: null }, isAgain: false }
+    return { changes: { [PASSIVE_FAILED_BOOTS]: null, [LAST_FALLBACK_SLOT]: null }, shouldReboot: false }
   }
 
   // GRUB fell back to the recovery system. Leave its failed-boot counters unchanged, because GRUB has already set them
   // to give each of the two normal slots one more attempt.
   if (slot === 'recovery' && trigger !== undefined) {
-    return { changes: { [LAST_FALLBACK_SLOT]: slot }, isAgain: lastFallbackSlot !== slot }
+    return { changes: { [LAST_FALLBACK_SLOT]: slot }, shouldReboot: lastFallbackSlot !== slot }
   }
-  return { changes: {}, isAgain: false }
+  return { changes: {}, shouldReboot: false }
 }
 
 /** Returns the changes that reset GRUB's counters of failed boots. */
@@ -110,7 +110,7 @@ export const uncounted = (): Record<string, null> => ({
  * muster 0.1.0 reports an unloadable image in a GRUB variable instead.
  */
 export function fallbackTriggerOf(
-  { slot, fell: trigger }: Pick<BootedSlot, 'slot' | 'fell'>,
+  { slot, fallbackTrigger: trigger }: Pick<BootedSlot, 'slot' | 'fallbackTrigger'>,
   env: GrubEnv,
 ): FallbackTrigger | undefined {
   const isInGrubVariable = slot === 'passive' && env.get(WHY) === 'unreadable' && env.get(ENABLE) !== 'yes'

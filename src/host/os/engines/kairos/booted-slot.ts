@@ -9,7 +9,7 @@ export interface BootedSlot {
   readonly isAfterFailure: boolean
   readonly bootId: string
   /** Why GRUB fell back to this slot. Absent if the slot is the default or was selected manually. */
-  readonly fell?: FallbackTrigger | undefined
+  readonly fallbackTrigger?: FallbackTrigger | undefined
   /** Whether GRUB booted this system with a new grub.cfg that is still on trial. */
   readonly isConfigTrial?: boolean
 }
@@ -46,7 +46,7 @@ export async function readBooted(root: string): Promise<BootedSlot> {
 
   return {
     slot: bootedSlot(commandLine),
-    fell: fallCause(commandLine),
+    fallbackTrigger: fallCause(commandLine),
     isAfterFailure: args.includes('upgrade_failure'),
     isConfigTrial: args.includes(CONFIG_TRIAL_ARGUMENT),
     bootId: bootId.trim(),

@@ -41,7 +41,7 @@ export interface KairosEngineOptions {
   readonly disk: SlotDisk
   booted(): Promise<BootedSlot>
   /** Checks that this machine's boot loader can boot the OS image at this path, and throws a SlotError if not. */
-  fits?(image: string): Promise<void>
+  checkBootable?(image: string): Promise<void>
   /** Whether the running image's initrd finds its root by file name, so that it boots from any slot without a new label. */
   readonly ignoresLabel?: boolean
   readonly stages?: KairosStages
@@ -58,7 +58,7 @@ interface SlotState extends BootFacts {
 }
 
 export class KairosEngine implements SlotEngine {
-  readonly declares = NO_TRAITS
+  readonly traits = NO_TRAITS
   readonly #layout: KairosLayout
   readonly #disk: SlotDisk
   readonly #readBootedSlot: () => Promise<BootedSlot>
@@ -68,7 +68,15 @@ export class KairosEngine implements SlotEngine {
   readonly #grubConfig: string | undefined
   readonly #configUpdate: GrubConfigUpdate
 
-  constructor({ layout, disk, booted, fits, ignoresLabel = false, stages, grubConfig }: KairosEngineOptions) {
+  constructor({
+    layout,
+    disk,
+    booted,
+    checkBootable: fits,
+    ignoresLabel = false,
+    stages,
+    grubConfig,
+  }: KairosEngineOptions) {
     this.#layout = layout
     this.#disk = disk
     this.#readBootedSlot = booted
@@ -358,10 +366,10 @@ export class KairosEngine implements SlotEngine {
     const { assessment: path, bootError } = this.#layout
     const booted = await this.#readBootedSlot()
     const env = await this.#readEnv(path)
-    const { changes, isAgain: shouldRetry } = assessment.afterBoot(booted, env)
+    const { changes, shouldReboot: shouldRetry } = assessment.afterBoot(booted, env)
     await this.#updateAssessment(env, changes)
 
-    const isNormalBoot = booted.slot !== 'recovery' && booted.fell === undefined
+    const isNormalBoot = booted.slot !== 'recovery' && booted.fallbackTrigger === undefined
     if (isNormalBoot && (await this.#disk.size(bootError)) !== null) {
       await this.#disk.writable(() => this.#disk.remove(bootError))
     }

@@ -32,7 +32,7 @@ export async function installedSlots(root: string): Promise<KairosEngineOptions>
     const disk = slotDisk({ mountPoint: state, oemPoint: oem, recoveryPoint: recovery })
     // Only images with muster's own initrd have this file.
     const ignoresLabel = existsSync(join(root, 'boot/counted'))
-    return { layout, disk, booted, ignoresLabel, fits: (image) => checkBootArgs(state, image) }
+    return { layout, disk, booted, ignoresLabel, checkBootable: (image) => checkBootArgs(state, image) }
   }
 
   const mountPoint = join(root, STATE_IN_RECOVERY)

@@ -27,17 +27,17 @@ export class RegistryError extends Error {
   /** Whether a retry would fail in the same way. */
   readonly isFinal: boolean
   /** The delay that the registry requested with Retry-After, or null. */
-  readonly restMs: number | null
+  readonly retryDelayMs: number | null
   readonly isRateLimited: boolean
 
   constructor(
     message: string,
     isFinal: boolean,
-    options?: ErrorOptions & { readonly restMs?: number | null; readonly isRateLimited?: boolean },
+    options?: ErrorOptions & { readonly retryDelayMs?: number | null; readonly isRateLimited?: boolean },
   ) {
     super(message, options)
     this.isFinal = isFinal
-    this.restMs = options?.restMs ?? null
+    this.retryDelayMs = options?.retryDelayMs ?? null
     this.isRateLimited = options?.isRateLimited ?? false
   }
 }
@@ -253,7 +253,7 @@ function httpError({ statusCode: status = 0, headers }: IncomingMessage): Regist
   const retryDelayMs = retryAfterMs(headers['retry-after'], Date.now())
   const description = `${reasons[status] ?? `HTTP status ${status}`}${retryAfterText(retryDelayMs)}`
   return new RegistryError(description, FINAL_STATUS.has(status), {
-    restMs: retryDelayMs,
+    retryDelayMs,
     isRateLimited: status === 429,
   })
 }

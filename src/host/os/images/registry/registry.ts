@@ -22,7 +22,7 @@ export interface RegistryOptions {
   /** The settings of registries and mirrors, keyed by host. */
   readonly registries: ReadonlyMap<string, RegistrySettings>
   /** The directory for image layers pulled from the registry. It persists, so that pulls resume after a restart. */
-  readonly work: string
+  readonly workDirectory: string
   readonly env: Readonly<Record<string, string | undefined>>
   readonly signal: AbortSignal
   readonly backoffMs?: number
@@ -119,7 +119,7 @@ class RegistryBlobs implements ImageBlobs {
 
   /** Returns the path of a verified layer, after downloading whatever part of it is not cached. */
   async #fetchLayer(descriptor: OciDescriptor, onBytes?: (bytes: number) => void): Promise<string> {
-    const { work: workDirectory } = this.#options
+    const { workDirectory } = this.#options
     const path = join(workDirectory, hexDigestOf(descriptor))
     if (existsSync(path)) {
       // Verify the cached layer again, because a power cut may have truncated it.
@@ -198,7 +198,7 @@ class RegistryBlobs implements ImageBlobs {
         if (!(error instanceof RegistryError)) throw error
 
         failures = progress() > progressBefore ? 1 : failures + 1
-        const requestedDelayMs = error.restMs ?? 0
+        const requestedDelayMs = error.retryDelayMs ?? 0
         const givesUp = error.isFinal || failures >= ATTEMPTS_MAX || requestedDelayMs > RETRY_DELAY_MAX_MS
         if (givesUp) throw downloadError(subject, error)
 
@@ -227,12 +227,12 @@ class RegistryBlobs implements ImageBlobs {
         isFinal &&= error.isFinal
         isRateLimited ||= error.isRateLimited
         errors.push(`${host}: ${error.message}`)
-        if (error.restMs !== null) delays.push(error.restMs)
+        if (error.retryDelayMs !== null) delays.push(error.retryDelayMs)
       }
     }
 
     throw new RegistryError(errors.join('; '), isFinal, {
-      restMs: delays.length === 0 ? null : Math.min(...delays),
+      retryDelayMs: delays.length === 0 ? null : Math.min(...delays),
       isRateLimited,
     })
   }

@@ -28,7 +28,7 @@ export async function resolveContainer(
   const blobs = registryBlobs({
     reference,
     registries,
-    work: join(directory, 'resolved'),
+    workDirectory: join(directory, 'resolved'),
     env,
     signal,
     ...(backoffMs === undefined ? {} : { backoffMs }),

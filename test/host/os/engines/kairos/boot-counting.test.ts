@@ -18,35 +18,35 @@ it.each([
   ],
   [
     'reboots once to retry the active slot if failed boots made GRUB fall back to the passive slot',
-    { slot: 'passive', fell: 'boots' },
+    { slot: 'passive', fallbackTrigger: 'boots' },
     null,
     true,
     FELL_BACK,
   ],
   [
     'stays on the passive slot, without retrying the active slot, if an earlier boot fell back to the recovery system',
-    { slot: 'passive', fell: 'boots' },
+    { slot: 'passive', fallbackTrigger: 'boots' },
     'recovery',
     false,
     FELL_BACK,
   ],
   [
     'stays on the passive slot, without a reboot, if GRUB could not read the active slot',
-    { slot: 'passive', fell: 'unreadable' },
+    { slot: 'passive', fallbackTrigger: 'unreadable' },
     null,
     false,
     { muster_passive: null, muster_stood_in: null },
   ],
   [
     'reboots once to retry the OS slots if failed boots made GRUB fall back to the recovery system',
-    { slot: 'recovery', fell: 'boots' },
+    { slot: 'recovery', fallbackTrigger: 'boots' },
     'passive',
     true,
     { muster_stood_in: 'recovery' },
   ],
   [
     'does not reboot after a second fallback to the recovery system',
-    { slot: 'recovery', fell: 'boots' },
+    { slot: 'recovery', fallbackTrigger: 'boots' },
     'recovery',
     false,
     { muster_stood_in: 'recovery' },
@@ -60,14 +60,14 @@ it.each([
   ],
   [
     'leaves GRUB’s boot counters unchanged if the booted slot is unknown',
-    { slot: null, fell: 'boots' },
+    { slot: null, fallbackTrigger: 'boots' },
     null,
     false,
     {},
   ],
 ] as const)('at boot, muster %s', (_, booted, previousFallback, isAgain, changes) => {
   const env = new Map(previousFallback === null ? [] : [['muster_stood_in', previousFallback]])
-  expect(afterBoot(booted, env)).toEqual({ changes, isAgain })
+  expect(afterBoot(booted, env)).toEqual({ changes, shouldReboot: isAgain })
 })
 
 it.each([

@@ -93,8 +93,10 @@ describe('on an installed Kairos machine, muster', () => {
     const { path } = await imageOf('v2')
     const state = join(root, 'run/initramfs/cos-state')
     writeFileSync(join(state, 'grub.cfg'), GRUB_CONFIG)
-    await (await installedSlots(root)).fits?.(path)
+    await (await installedSlots(root)).checkBootable?.(path)
     writeFileSync(join(state, 'grub2/grub.cfg'), 'source (loop0)/etc/cos/bootargs.cfg\n')
-    await expect((await installedSlots(root)).fits?.(path)).rejects.toThrow(/no \/etc\/cos\/bootargs\.cfg/)
+    await expect((await installedSlots(root)).checkBootable?.(path)).rejects.toThrow(
+      /no \/etc\/cos\/bootargs\.cfg/,
+    )
   })
 })

@@ -92,7 +92,7 @@ export class GrubMachine implements AsyncDisposable {
   engine(grubConfig = GRUB_CONFIG): KairosEngine {
     const booted: BootedSlot = {
       slot: bootedSlot(this.commandLine),
-      fell: fallCause(this.commandLine),
+      fallbackTrigger: fallCause(this.commandLine),
       isAfterFailure: this.commandLine.includes('upgrade_failure'),
       isConfigTrial: this.commandLine.includes(CONFIG_TRIAL_ARGUMENT),
       bootId: `grub-${this.#boots}`,

@@ -51,7 +51,7 @@ function connect(accesses: Readonly<Record<string, Partial<RegistrySettings>>>):
     ]),
   )
   const { signal } = new AbortController()
-  return registryBlobs({ reference, registries, work: directory, env: {}, signal, backoffMs: 1 })
+  return registryBlobs({ reference, registries, workDirectory: directory, env: {}, signal, backoffMs: 1 })
 }
 const get = async (accesses: Parameters<typeof connect>[0]): Promise<string> =>
   Buffer.from(await connect(accesses).root()).toString()

@@ -70,7 +70,7 @@ function blobs(mirror: Server | null = null): ImageBlobs {
   if (mirror !== null) registries.set(mirror.host, plain)
   const reference = { registry: registry.host, repository: 'os', target: 'v1', digest: null }
   const { signal } = new AbortController()
-  return registryBlobs({ reference, registries, work, env: {}, signal, backoffMs: 1 })
+  return registryBlobs({ reference, registries, workDirectory: work, env: {}, signal, backoffMs: 1 })
 }
 
 const pull = async (mirror: Server | null = null): Promise<string> =>

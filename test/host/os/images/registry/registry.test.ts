@@ -18,7 +18,14 @@ function ask(image = `${registry.host}/os/test:v1`, mirror: string | null = null
   const access = { ...PLAIN_REGISTRY, mirror, caFile: registry.caFile }
   const registries = new Map([[reference.registry, access]])
   const { signal } = new AbortController()
-  return registryBlobs({ reference, registries, work: directory, env: {}, signal, backoffMs: 1 }).root()
+  return registryBlobs({
+    reference,
+    registries,
+    workDirectory: directory,
+    env: {},
+    signal,
+    backoffMs: 1,
+  }).root()
 }
 
 it('the registry client waits one second and retries if a rate-limited response has "Retry-After: 1"', async () => {
