@@ -7,7 +7,7 @@ import { assertNever, type Digest, type NodeId } from '../../src/core/base/ids.t
 import { COMMAND_WAIT_MS } from '../../src/core/base/timing.ts'
 import { generationStatement } from '../../src/core/generations/generation.ts'
 import type { GenerationProposal, RecoverySurvey } from '../../src/core/generations/survey.ts'
-import { type Command, commandStatement, type OrderedCommand } from '../../src/core/plan/commands.ts'
+import { type Command, type CommandRequest, commandStatement } from '../../src/core/plan/commands.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Keys } from '../engine/crypto.ts'
 import type { World } from '../engine/world.ts'
@@ -51,7 +51,7 @@ const ANNOUNCE_MS = 1_000
 export function createOperator(world: World, keys: Keys | null): Operator {
   let given = 0
   /** Signed commands that an attacker may replay. */
-  const intercepted: OrderedCommand[] = []
+  const intercepted: CommandRequest[] = []
 
   const commandOf = (fault: CommandFault, target: Machine): Command | null => {
     const node = target.keys.id
@@ -131,7 +131,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
     machine: Machine,
     era: Digest,
     command: Command,
-    operator: NonNullable<OrderedCommand['operator']>,
+    operator: NonNullable<CommandRequest['operator']>,
   ): void => {
     const id = machine.keys.crypto.hash(commandStatement(era, command, operator.index))
     const { index } = operator

@@ -1,7 +1,7 @@
 /** The simulation's default cluster settings, and the state of a host without a datastore. */
 
 import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/base/settings.ts'
-import type { DistributionFacts } from '../../src/core/plan/orders.ts'
+import type { DistributionFacts } from '../../src/core/plan/specs.ts'
 
 export const CLUSTER: ClusterSettings = {
   servers: 'auto',

@@ -1,12 +1,12 @@
 /**
  * The shared address on a network interface. The kernel keeps it until its lifetime expires, even if the daemon dies.
  */
-import type { AddressOrder } from '../../src/core/plan/orders.ts'
+import type { AddressSpec } from '../../src/core/plan/specs.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from './machine.ts'
 
 export interface AddressPart {
-  order(order: AddressOrder): void
+  order(order: AddressSpec): void
   stopped(power: boolean): void
   held(): string | null
 }
@@ -25,7 +25,7 @@ export function createAddressPart(world: World, machine: Machine): AddressPart {
     change += 1
   }
 
-  const carryOut = ({ address: wanted, hold }: AddressOrder): void => {
+  const carryOut = ({ address: wanted, hold }: AddressSpec): void => {
     if (hold === 'as-is') return
     if (hold === 'no' || wanted === null) {
       drop()

@@ -5,7 +5,7 @@
 
 import { GUARDED_COMMAND_ASK_MS } from '../../src/core/base/timing.ts'
 import type { Effect } from '../../src/core/events.ts'
-import type { GuardedCommandOrder } from '../../src/core/plan/command-rollout.ts'
+import type { GuardedCommandSpec } from '../../src/core/plan/command-rollout.ts'
 import { REBOOT_MS } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
@@ -13,7 +13,7 @@ import { createDrain } from './drain.ts'
 import type { Machine } from './machine.ts'
 
 export interface GuardedCommandRunnerPart {
-  order(order: GuardedCommandOrder | null): void
+  order(order: GuardedCommandSpec | null): void
   answered(effect: Extract<Effect, { kind: 'answer' }>): void
   stopped(power: boolean): void
   runs(process: string): boolean
@@ -26,7 +26,7 @@ const LATE_MS = 45_000
 const INTERRUPTED = 'it did not come to its end'
 
 interface RolloutStep {
-  readonly order: GuardedCommandOrder
+  readonly order: GuardedCommandSpec
   readonly process: string
   isRunning: boolean
   isCancelled?: true
@@ -97,7 +97,7 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
   }
 
   /** Reports the result. A stopped daemon gets the result after its next start. */
-  const reportResult = ({ attempt, hasBooted, words: [how] }: GuardedCommandOrder): void => {
+  const reportResult = ({ attempt, hasBooted, words: [how] }: GuardedCommandSpec): void => {
     if (machine.state === null) return
     const isExpected = hasBooted && how === 'reboots'
     const fault = codes.has(attempt) ? (codes.get(attempt) ?? null) : isExpected ? null : INTERRUPTED

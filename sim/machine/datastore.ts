@@ -6,7 +6,7 @@
 import type { Digest, NodeId } from '../../src/core/base/ids.ts'
 import type { HostProblem } from '../../src/core/base/problem.ts'
 import type { Effect } from '../../src/core/events.ts'
-import type { DistributionFacts, DistributionOrder } from '../../src/core/plan/orders.ts'
+import type { DistributionFacts, DistributionSpec } from '../../src/core/plan/specs.ts'
 import type { World } from '../engine/world.ts'
 import { KEEPS_FAILING, MEMBER_REMOVED, NO_DATA, NO_SNAPSHOT, STALE_MEMBER } from './datastore-problems.ts'
 import { quorumsOf } from './datastore-quorums.ts'
@@ -78,11 +78,11 @@ const POLL_MS = 400
 const CAUGHT_UP_MS = 600
 const EVICT_AFTER_MS = 10_000
 
-type DatastoreOrder = Exclude<DistributionOrder, { kind: 'none' }>
+type DatastoreOrder = Exclude<DistributionSpec, { kind: 'none' }>
 
 export function createDatastorePart(world: World, machine: Machine): DatastorePart {
   let data: Data | null = null
-  let order: DistributionOrder | null = null
+  let order: DistributionSpec | null = null
   let hangs = false
   let fails = false
   let mute = false

@@ -5,14 +5,14 @@
 
 import type { HostProblem } from '../../src/core/base/problem.ts'
 import { k3sVersion } from '../../src/core/kubernetes/settings.ts'
-import type { DistributionFacts, KubernetesOrder } from '../../src/core/plan/orders.ts'
+import type { DistributionFacts, KubernetesSpec } from '../../src/core/plan/specs.ts'
 import { memoize } from '../engine/memoize.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
 import type { Datastore } from './datastore.ts'
 import type { Machine } from './machine.ts'
 
-export type K3sOrder = KubernetesOrder
+export type K3sOrder = KubernetesSpec
 
 interface Api {
   /** Secret that encrypts the datastore's content. A server starts only with the right one. */

@@ -2,7 +2,7 @@
 
 import type { HostProblem } from '../../src/core/base/problem.ts'
 import type { Effect } from '../../src/core/events.ts'
-import type { MeshFacts, MeshOrder } from '../../src/core/plan/orders.ts'
+import type { MeshFacts, MeshSpec } from '../../src/core/plan/specs.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from './machine.ts'
 
@@ -48,9 +48,9 @@ const COMMAND_FAILED: HostProblem = {
 
 /** Simulates kernel WireGuard, whose interface survives a daemon restart but not a reboot. */
 export function createMeshPart(world: World, machine: Machine): MeshPart {
-  let order: MeshOrder | null = null
+  let order: MeshSpec | null = null
   /** The configuration in effect, which is outdated while commands hang or fail. */
-  let applied: MeshOrder | null = null
+  let applied: MeshSpec | null = null
   let isUp = false
   let isLost = false
   let hangs = false

@@ -7,22 +7,22 @@ import { isAlive } from '../../src/core/consensus/heartbeats.ts'
 import { planOf } from '../../src/core/consensus/voters.ts'
 import {
   holdOf,
+  mergeShutdownRequest,
   recordAt,
   type ShutdownHold,
-  type ShutdownOrder,
   type ShutdownRecord,
-  takeOrder,
+  type ShutdownRequestMessage,
   type Uptime,
-} from '../../src/core/shutdown/order.ts'
+} from '../../src/core/shutdown/request.ts'
 import type { NodeState } from '../../src/core/state.ts'
 import {
   afterCall,
-  afterOrderFrom,
+  afterRequestFrom,
   answerToCall,
   CALL_ANSWER_MS,
   type Callee,
-  mayOrder,
-  orderFor,
+  mayRequestShutdown,
+  shutdownRequestFor,
   UNCALLED,
 } from '../../src/features/shutdown/core/calls.ts'
 import { areAllBack } from '../../src/features/shutdown/core/return.ts'
@@ -79,7 +79,7 @@ export class ShutdownPart {
   begin(timeoutMs: number): void {
     const { oracles, machines, counters } = this.#world
     const ids = [oracles.shutdowns.requested(this.#machine, timeoutMs)]
-    const orderAt = ({ boot, now }: Uptime): ShutdownOrder => ({
+    const orderAt = ({ boot, now }: Uptime): ShutdownRequestMessage => ({
       ...{ ids, who: 'UPS', why: null, boot, until: now + timeoutMs, timeoutMs },
       ...{ stage: 'announce', remarks: { apps: null, backup: null } },
     })
@@ -95,7 +95,7 @@ export class ShutdownPart {
 
   #isServer(id: NodeId): boolean {
     const { state } = this.#machine
-    return mayOrder(state && planOf(state), id)
+    return mayRequestShutdown(state && planOf(state), id)
   }
 
   #isServing(): boolean {
@@ -110,15 +110,15 @@ export class ShutdownPart {
     )
   }
 
-  #answer(order: ShutdownOrder | null, from: NodeId): ShutdownReport {
+  #answer(order: ShutdownRequestMessage | null, from: NodeId): ShutdownReport {
     const isFromServer = this.#isServer(from)
     if (order !== null && isFromServer) {
       this.#change(this.#record && recordAt(this.#record, this.#uptime()))
       const alive = this.#members().flatMap(({ id, alive }) => (alive ? id : []))
-      const record = takeOrder(this.#record, order, this.#uptime(), alive)
+      const record = mergeShutdownRequest(this.#record, order, this.#uptime(), alive)
       if (record !== this.#record) this.#world.oracles.shutdowns.taken(this.#machine, from, order.ids)
       this.#change(record)
-      this.#work.callees.set(from, afterOrderFrom(this.#callee(from), order))
+      this.#work.callees.set(from, afterRequestFrom(this.#callee(from), order))
     }
     return {
       ...this.#uptime(),
@@ -225,7 +225,7 @@ export class ShutdownPart {
 
   #call(id: NodeId, record: ShutdownRecord): void {
     const [world, machine, work] = [this.#world, this.#machine, this.#work]
-    const order = orderFor(this.#callee(id), record)
+    const order = shutdownRequestFor(this.#callee(id), record)
     let isOver = false
     const end = (report: ShutdownReport | null): void => {
       if (isOver || work !== this.#work) return

@@ -6,9 +6,9 @@
  * `alone` blocks both directions, `deaf` incoming traffic, and `mute` outgoing traffic. `router` isolates all agents
  * and a minority of the servers, and `shut` blocks everything except the mesh.
  */
-import type { OsFacts, OsOrder, OsRollout } from '../../src/core/plan/os.ts'
+import type { OsFacts, OsRollout, OsSpec } from '../../src/core/plan/os.ts'
 import { majorityOf } from '../../src/core/plan/quorum.ts'
-import type { ServingOrder } from '../../src/core/serving/types.ts'
+import type { ServingSpec } from '../../src/core/serving/types.ts'
 import { recordedImageOf } from '../../src/host/os/rollout-step/facts.ts'
 import { REBOOT_MS } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
@@ -22,8 +22,8 @@ export interface OsPart {
   started(): void
   stopped(power: boolean): void
   wiped(): void
-  order(order: OsOrder): void
-  orderServing(order: ServingOrder | null): void
+  order(order: OsSpec): void
+  orderServing(order: ServingSpec | null): void
   readonly booted: string
   readonly kept: ReadonlySet<string>
   readonly isOnTrial: boolean
@@ -84,7 +84,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   let booted = FIRST_IMAGE
   let bootedAt = 0
   let isPowered = false
-  let order: OsOrder | null = null
+  let order: OsSpec | null = null
   let doing: { readonly key: string; readonly at: number } | null = null
   let isPolling = false
   let lastReport = ''
@@ -97,7 +97,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   let reached: readonly Machine[] = []
   let awakeMs = 0
   let lateMs = 0
-  let serving: ServingOrder | null = null
+  let serving: ServingSpec | null = null
   /** The change for which the baseline of the serving checks is stored on disk. */
   let baseline: string | null = null
   const windowOffsetMs = randomFrom(world.seed, `dusk ${machine.index}`).below(DAY_MS)

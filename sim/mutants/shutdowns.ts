@@ -12,21 +12,21 @@ export const shutdownMutants: readonly Mutant[] = [
   {
     seedKind: 'shutdowns',
     name: 'shutdown: an expired request is accepted',
-    file: 'shutdown/order.ts',
+    file: 'shutdown/request.ts',
     from: ' || now >= request.until',
     to: '',
   },
   {
     seedKind: 'shutdowns',
     name: 'shutdown: a request for a different boot is accepted',
-    file: 'shutdown/order.ts',
+    file: 'shutdown/request.ts',
     from: 'request.boot !== boot || ',
     to: '',
   },
   {
     seedKind: 'shutdowns',
     name: 'shutdown: a restarted machine repeats a completed shutdown',
-    file: 'shutdown/order.ts',
+    file: 'shutdown/request.ts',
     from: "record.stage === 'off' ? record.ids : []",
     to: '[]',
   },
@@ -40,7 +40,7 @@ export const shutdownMutants: readonly Mutant[] = [
   {
     seedKind: 'shutdowns',
     name: 'shutdown: the earlier deadline of a second request is ignored',
-    file: 'shutdown/order.ts',
+    file: 'shutdown/request.ts',
     from: 'newIds.length > 0 && request.until < record.until',
     to: 'false',
   },
@@ -80,7 +80,7 @@ export const shutdownMutants: readonly Mutant[] = [
   {
     seedKind: 'shutdowns',
     name: 'shutdown: the cluster waits for ever for a machine',
-    file: 'shutdown/order.ts',
+    file: 'shutdown/request.ts',
     from: 'return now < record.until ? record',
     to: 'return true ? record',
   },

@@ -8,8 +8,8 @@
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
 import { settingsOf } from '../../src/core/old-formats/plan.ts'
-import type { FailoverOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
+import type { FailoverSpec } from '../../src/core/plan/specs.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import { CURRENT_CORE } from '../engine/releases.ts'
 import type { World } from '../engine/world.ts'
@@ -25,7 +25,7 @@ export interface FailoverOracle {
   stepped(machine: Machine, event: Event, effects: readonly Effect[]): void
   /** Called at the end of a probe in which `machine` did not reach the kubelet of `id`. */
   missed(machine: Machine, id: NodeId, startedAt: number): void
-  ordered(machine: Machine, order: FailoverOrder): void
+  ordered(machine: Machine, order: FailoverSpec): void
 }
 
 /** The maximum age of a failed probe. */

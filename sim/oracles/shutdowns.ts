@@ -3,7 +3,7 @@
  * replacement and failover are suspended, and resume within ten minutes of the next start. All times are simulated.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
-import type { ShutdownRecord } from '../../src/core/shutdown/order.ts'
+import type { ShutdownRecord } from '../../src/core/shutdown/request.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import type { Copies } from './copies.ts'

@@ -1,5 +1,5 @@
 /** Adds cluster shutdowns from one or several UPSes. Some machines restart before the others are off. */
-import { OVERDUE_MS, RETURN_MS } from '../../src/core/shutdown/order.ts'
+import { OVERDUE_MS, RETURN_MS } from '../../src/core/shutdown/request.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'

@@ -3,7 +3,7 @@
  * the loss of all machines.
  */
 import { errorText } from '../../src/core/base/error-text.ts'
-import { placeOrder } from '../../src/features/volumes/backup-server/place-order.ts'
+import { submitVolumeRequest } from '../../src/features/volumes/backup-server/submit-request.ts'
 import { listed, requestSchema, type VolumeRequest } from '../../src/features/volumes/core/listing.ts'
 import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
 import { randomFrom } from '../engine/random.ts'
@@ -221,7 +221,11 @@ export class Scenario {
     const [host, { server }] = world.random.pick([...this.#servers])
     const checkChoice = this.#choice.begin(host)
     try {
-      const planned = await placeOrder(server, requestSchema.parse({ kind, claim: CLAIM, dryRun }), signal)
+      const planned = await submitVolumeRequest(
+        server,
+        requestSchema.parse({ kind, claim: CLAIM, dryRun }),
+        signal,
+      )
       if (kind === 'cancel') this.#orders.delete(planned.id)
       else if (!dryRun) this.#orders.set(planned.id, { kind, at: world.now })
       if (kind === 'restore') checkChoice(planned)

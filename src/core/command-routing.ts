@@ -32,12 +32,12 @@ import { shownCommand } from './plan/command-rollout.ts'
 import {
   type Command,
   type CommandAnswer,
+  type CommandRequest,
   commandStatement,
   LEADER_TIMEOUT,
   levelOfCommand,
   NO_LEADER,
   no,
-  type OrderedCommand,
   yes,
 } from './plan/commands.ts'
 import { isDeferred } from './plan/deferral.ts'
@@ -93,7 +93,7 @@ function queueCommand(step: Step, event: CommandEvent): CommandAnswer | null {
   commands.receivedCount += 1
   const idData = idStatement(state, committed.plan, event, index)
 
-  const ordered: OrderedCommand = {
+  const ordered: CommandRequest = {
     id: step.crypto.hash(idData),
     command,
     origin: state.id,
@@ -264,7 +264,7 @@ export function handleLeave(step: Step, from: NodeId, message: MessageOf<'leave'
 }
 
 /** Validates a command on the leader and proposes it, or answers at once if it is invalid or already applied. */
-function executeCommand(step: Step, replyTo: NodeId, ordered: OrderedCommand, basis?: Basis): void {
+function executeCommand(step: Step, replyTo: NodeId, ordered: CommandRequest, basis?: Basis): void {
   const { state } = step
   const { proposals } = state
   const committed = certifiedOf(state)
@@ -329,7 +329,7 @@ function executeCommand(step: Step, replyTo: NodeId, ordered: OrderedCommand, ba
 function buildCommandChange(
   step: Step,
   plan: Plan,
-  ordered: OrderedCommand,
+  ordered: CommandRequest,
   resolved: Pick<CommandCause, 'targets' | 'records'>,
 ): CommandCause {
   const { verb } = ordered.command

@@ -16,23 +16,23 @@ import type { HardwareIds } from './membership/hardware-ids.ts'
 import type { SavedDowntime } from './membership/state.ts'
 import type { ReachedMembers } from './os/state.ts'
 import type { Basis } from './plan/basis.ts'
-import type { GuardedCommandOrder } from './plan/command-rollout.ts'
+import type { GuardedCommandSpec } from './plan/command-rollout.ts'
 import type { Command, CommandAnswer, IdempotencyKey, SignedCommand } from './plan/commands.ts'
+import type { OsFacts, OsSpec } from './plan/os.ts'
 import type {
   AddressFacts,
-  AddressOrder,
+  AddressSpec,
   DistributionFacts,
-  DistributionOrder,
-  FailoverOrder,
-  ManifestsOrder,
+  DistributionSpec,
+  FailoverSpec,
+  ManifestsSpec,
   MeshFacts,
-  MeshOrder,
-} from './plan/orders.ts'
-import type { OsFacts, OsOrder } from './plan/os.ts'
+  MeshSpec,
+} from './plan/specs.ts'
 import type { Message } from './protocol.ts'
 import type { Lacking } from './rollouts/state.ts'
-import type { ServingEvent, ServingOrder } from './serving/types.ts'
-import type { ShutdownHold } from './shutdown/order.ts'
+import type { ServingEvent, ServingSpec } from './serving/types.ts'
+import type { ShutdownHold } from './shutdown/request.ts'
 import type { Durable, StandIn } from './state.ts'
 import type { Observation } from './status/apps/workloads.ts'
 
@@ -177,19 +177,19 @@ export type Effect =
   | { readonly kind: 'bootstrap-levels'; readonly levels: BootstrapLevels }
   | { readonly kind: 'send'; readonly to: NodeId; readonly message: Message }
   | { readonly kind: 'dial'; readonly peer: NodeId; readonly addresses: readonly string[] }
-  | { readonly kind: 'mesh'; readonly order: MeshOrder }
-  | { readonly kind: 'distribution'; readonly order: DistributionOrder }
-  | { readonly kind: 'manifests'; readonly order: ManifestsOrder }
-  | { readonly kind: 'address'; readonly order: AddressOrder }
-  | { readonly kind: 'failover'; readonly order: FailoverOrder }
+  | { readonly kind: 'mesh'; readonly order: MeshSpec }
+  | { readonly kind: 'distribution'; readonly order: DistributionSpec }
+  | { readonly kind: 'manifests'; readonly order: ManifestsSpec }
+  | { readonly kind: 'address'; readonly order: AddressSpec }
+  | { readonly kind: 'failover'; readonly order: FailoverSpec }
   | {
       readonly kind: 'probe'
       readonly at: Millis
       readonly machines: readonly { readonly id: NodeId; readonly address: string }[]
     }
   | { readonly kind: 'ask-apps'; readonly at: Millis }
-  | { readonly kind: 'os'; readonly order: OsOrder }
-  | { readonly kind: 'serving'; readonly order: ServingOrder | null }
+  | { readonly kind: 'os'; readonly order: OsSpec }
+  | { readonly kind: 'serving'; readonly order: ServingSpec | null }
   /** Saves this machine's hardware IDs in a separate file. */
   | { readonly kind: 'signs'; readonly signs: HardwareIds }
   /** Saves how long members have been unreachable, in a separate file. A failed write is harmless. */
@@ -199,7 +199,7 @@ export type Effect =
   /** Asks the host layer to report when the process of a `muster run` command has exited. */
   | { readonly kind: 'errand'; readonly process: string }
   /** The command to run for `muster run --all`, or null once this machine's rollout step is over. */
-  | { readonly kind: 'errand-order'; readonly order: GuardedCommandOrder | null }
+  | { readonly kind: 'errand-order'; readonly order: GuardedCommandSpec | null }
   | { readonly kind: 'publish'; readonly record: LeaderRecord }
   | { readonly kind: 'lookup'; readonly era: Digest }
   /** The answer to a command. Each command gets exactly one. */

@@ -81,7 +81,7 @@ export const FOLLOWERS_MAX = 2
  * Returns the order in which nodes try to download a file. Every node computes the same order, by rendezvous hashing
  * (Thaler and Ravishankar, 1998).
  */
-export function originOrder(fileKey: string, nodes: readonly NodeId[]): NodeId[] {
+export function downloadSequence(fileKey: string, nodes: readonly NodeId[]): NodeId[] {
   const score = (id: NodeId): string => bytesToHex(sha256(utf8ToBytes(`muster origin ${fileKey} ${id}`)))
   return nodes
     .map((id) => ({ id, score: score(id) }))
@@ -169,7 +169,7 @@ function bestPeerOf(
   if (currentSource !== undefined || bestPeers.length < 2) return currentSource ?? bestPeers[0]
 
   // Several peers are equally good download sources. Choose by a hash of this node's ID, to spread the load.
-  const [firstId] = originOrder(
+  const [firstId] = downloadSequence(
     `${sha256} ${self}`,
     bestPeers.map(({ id }) => id),
   )
@@ -183,6 +183,6 @@ function bestPeerOf(
 function mayStartNow({ sha256, self, now, idleSince }: SourceView, rivals: readonly FilePeer[]): boolean {
   const activeRivals = rivals.filter(({ failed }) => !failed).map(({ id }) => id)
   if (activeRivals.length === 0) return true
-  const position = originOrder(sha256, [self, ...activeRivals]).indexOf(self)
+  const position = downloadSequence(sha256, [self, ...activeRivals]).indexOf(self)
   return now - idleSince >= position * DOWNLOAD_STAGGER_MS
 }

@@ -5,7 +5,7 @@
  *   discovering   looks for enough machines to form a cluster, or for an existing cluster
  *   founding      waits until a quorum of machines has accepted one genesis (bootstrap.ts)
  *   joining       has a genesis, and asks a server for admission (joining.ts, admission.ts)
- *   meshing       is a member, and sets up WireGuard paths to all live peers (mesh-order.ts)
+ *   meshing       is a member, and sets up WireGuard paths to all live peers (mesh-spec.ts)
  *   distributing  on a server, waits until its datastore member is a healthy voter (distribution.ts, permits.ts)
  *   ready         has reached the state that the plan specifies
  *   leaving       on a server, leaves the datastore and then the voters (server-replacement.ts)
@@ -80,7 +80,7 @@ import {
   tickGuardedCommand,
 } from './guarded-commands/guarded-command.ts'
 import { startGuardedCommand } from './guarded-commands/phase.ts'
-import { giveHostOrders } from './host-orders.ts'
+import { emitHostSpecs } from './host-specs.ts'
 import { announceRecovery, isAboutRecovery, onlyReports } from './in-recovery.ts'
 import { lockResultReport } from './locks/lock-result.ts'
 import { admissionDeadlines, tickAdmission } from './membership/admission.ts'
@@ -106,7 +106,7 @@ import { heldLockDeadlines, tickHeldLock } from './rollouts/held-lock.ts'
 import { stageOf } from './rollouts/node-stage.ts'
 import { tickPriorities } from './rollouts/priorities.ts'
 import { startRolloutStepTimes } from './rollouts/rollout-steps.ts'
-import { tickServingOrder } from './rollouts/serving-order.ts'
+import { tickServingSpec } from './rollouts/serving-spec.ts'
 import { servingReport, startServing, takeServingEvent } from './serving/state.ts'
 import { addressDeadlines, startAddress, tickAddress } from './shared-address/lease.ts'
 import { freshDurable, type NodeState } from './state.ts'
@@ -383,8 +383,8 @@ function finishStep(step: Step): Effect[] {
 
   // Schedule the pod and network checks again. A single server commits plan changes immediately, so it may just have
   // begun its own update, and those checks must run before the update does.
-  tickServingOrder(step)
-  giveHostOrders(step)
+  tickServingSpec(step)
+  emitHostSpecs(step)
   tickManifests(step)
   tickAddress(step)
   tickFailover(step, (request) => handleProbe(step, step.state.id, request))
@@ -416,7 +416,7 @@ function tickParticipation(step: Step): void {
 
 function tickLockHolder(step: Step): void {
   tickOwnRestart(step)
-  tickServingOrder(step)
+  tickServingSpec(step)
   // Update the machine's health first, because the next calls use it to decide whether to release the disruption lock.
   tickOsRolloutStep(step)
   tickHeldLock(step)

@@ -25,7 +25,7 @@ import { CAUSES_MAX, PROBED_MAX, RECORD_BUCKETS, RECORDS_MAX, RECORDS_PER_MESSAG
 import { generationSchema } from './generations/generation.ts'
 import { basisSchema } from './plan/basis.ts'
 import { causeSchema, declineSchema, outcomeSchema, ranSchema } from './plan/causes.ts'
-import { orderedCommandSchema } from './plan/commands.ts'
+import { commandRequestSchema } from './plan/commands.ts'
 import { acceptanceSchema, certifiedGenesisSchema, genesisSchema, ROUNDS_MAX } from './plan/genesis.ts'
 import { osFactsSchema } from './plan/os.ts'
 import { planPatchSchema } from './plan/patch.ts'
@@ -439,7 +439,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('command'),
     era: digestSchema,
-    ordered: orderedCommandSchema,
+    ordered: commandRequestSchema,
     basis: basisSchema.optional(),
   }),
   z.object({

@@ -32,15 +32,15 @@ import type { AdmissionState, DowntimeState, MembershipState, SecretsState } fro
 import type { OsState } from './os/state.ts'
 import type { Basis } from './plan/basis.ts'
 import type { CommandCause } from './plan/causes.ts'
-import type { OrderedCommand } from './plan/commands.ts'
+import type { CommandRequest } from './plan/commands.ts'
 import { certifiedGenesisSchema } from './plan/genesis.ts'
-import type { AddressFacts, AddressOrder, DistributionFacts, MeshFacts } from './plan/orders.ts'
 import { type CertifiedPlan, certifiedPlanSchema, type GenerationRoot } from './plan/plan.ts'
 import type { RolloutKind } from './plan/rollout.ts'
+import type { AddressFacts, AddressSpec, DistributionFacts, MeshFacts } from './plan/specs.ts'
 import { type MessageOf, proposalSchema } from './protocol.ts'
 import type { AppsWait, RolloutStepTimes } from './rollouts/state.ts'
 import type { ServingState } from './serving/types.ts'
-import type { ShutdownHold } from './shutdown/order.ts'
+import type { ShutdownHold } from './shutdown/request.ts'
 import type { SinceClock } from './status/since.ts'
 
 /**
@@ -271,7 +271,7 @@ export interface NodeState extends StateOfGeneration {
 
 export interface PendingCommand {
   readonly request: string
-  readonly ordered: OrderedCommand
+  readonly ordered: CommandRequest
   readonly basis: Basis | undefined
   readonly until: Millis
   nextSendAt: Millis
@@ -362,7 +362,7 @@ export interface AddressState {
   holder: { readonly id: NodeId; readonly at: Millis } | null
   /** When any server of this cluster last held the currently configured virtual IP. */
   heldAt: Millis | null
-  spec: AddressOrder
+  spec: AddressSpec
 }
 
 export type SharedProblem = NonNullable<MessageOf<'trouble'>['problem']>

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { membersIn } from '../../lab/boot/rack.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { KAIROS_ORDER, KAIROS_ORDER_TEXT } from '../../src/features/factory-reset/methods.ts'
+import { KAIROS_RESET_CONFIG, KAIROS_RESET_FILE } from '../../src/features/factory-reset/methods.ts'
 import { leaveOut } from '../left-out.ts'
 import { SLOW_MS, useKairosMachine } from './kairos-machine.ts'
 
@@ -29,7 +29,7 @@ function defineTests(base: string): void {
   // `muster node reset` refuses to reset a cluster's only server, so the test performs that command's steps itself.
   it('a machine gets a new node ID after the Kairos boot entry `statereset` has erased its data', async () => {
     await machine.run(
-      `echo ${Buffer.from(KAIROS_ORDER_TEXT).toString('base64')} | base64 -d >/${KAIROS_ORDER}`,
+      `echo ${Buffer.from(KAIROS_RESET_CONFIG).toString('base64')} | base64 -d >/${KAIROS_RESET_FILE}`,
     )
     await machine.run('touch /usr/local/data && kairos-agent bootentry --select statereset')
     await machine.run('systemd-run --on-active=1 systemctl reboot')

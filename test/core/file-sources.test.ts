@@ -5,16 +5,16 @@ import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, DOWNLOAD_STAGGER_MS } from '../../
 import {
   artefactSchema,
   chooseSource,
+  downloadSequence,
   type FilePeer,
   type FileSource,
   FOLLOWERS_MAX,
-  originOrder,
   type SourceView,
 } from '../../src/core/file-sources.ts'
 
 const ARTEFACT = 'ab'.repeat(32)
 const NODES = ['a', 'b', 'c', 'd'].map(nodeId)
-const ORDER = originOrder(ARTEFACT, NODES)
+const ORDER = downloadSequence(ARTEFACT, NODES)
 const at = (position: number): NodeId => ORDER[position] ?? nodeId('none')
 const NOW = 100_000
 
@@ -91,8 +91,9 @@ describe('in peer-to-peer file sharing, a node', () => {
   })
 
   it('agrees with all other nodes on which node downloads a given file from the origin URL first', () => {
-    for (const given of [NODES, [...NODES].reverse()]) expect(originOrder(ARTEFACT, given)).toEqual(ORDER)
-    const firsts = Array.from({ length: 64 }, (_, i) => originOrder(`${i}`, NODES)[0])
+    for (const given of [NODES, [...NODES].reverse()])
+      expect(downloadSequence(ARTEFACT, given)).toEqual(ORDER)
+    const firsts = Array.from({ length: 64 }, (_, i) => downloadSequence(`${i}`, NODES)[0])
     expect(new Set(firsts).size).toBe(NODES.length)
     expect(choose(0, [peer(1), peer(2)])).toEqual({ kind: 'origin' })
     expect(choose(1, [peer(0), peer(2)]).kind).toBe('none')

@@ -15,8 +15,8 @@ import type { Effect, Event } from '../../src/core/events.ts'
 import type { SavedDowntime } from '../../src/core/membership/state.ts'
 import { start } from '../../src/core/node.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
-import type { DistributionFacts, DistributionOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
+import type { DistributionFacts, DistributionSpec } from '../../src/core/plan/specs.ts'
 import type { Message, MessageOf } from '../../src/core/protocol.ts'
 import type { Durable, NodeState, StandIn } from '../../src/core/state.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
@@ -64,7 +64,7 @@ export interface Actor {
   /** All effects except messages. */
   readonly effects: Effect[]
   /** The last desired state that was sent to the distribution driver. */
-  order: DistributionOrder | null
+  order: DistributionSpec | null
 }
 
 export interface WorldOptions {

@@ -2,10 +2,10 @@
 import { NO_DATASTORE } from '../../sim/engine/defaults.ts'
 import type { KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import type { DistributionFacts, KubernetesOrder } from '../../src/core/plan/orders.ts'
+import type { DistributionFacts, KubernetesSpec } from '../../src/core/plan/specs.ts'
 import { type Actor, formed, planIn, sendCommand, type TestWorld, type WorldOptions } from './harness.ts'
 
-export type K3sOrder = KubernetesOrder
+export type K3sOrder = KubernetesSpec
 export const CLUSTER_ID = 'c'.repeat(64)
 
 export const orderOf = (actor: Actor): K3sOrder => {

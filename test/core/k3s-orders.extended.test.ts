@@ -3,7 +3,7 @@ import type { HostProblem } from '../../src/core/base/problem.ts'
 import { K3S_DEADLINE_MS, UPGRADE_ERROR_MS } from '../../src/core/base/timing.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
-import type { DistributionFacts } from '../../src/core/plan/orders.ts'
+import type { DistributionFacts } from '../../src/core/plan/specs.ts'
 import { atLeast, defined } from '../defined.ts'
 import { type Actor, formed, leaderOf, logged, planIn, sent, statusIn } from './harness.ts'
 import {

@@ -1,18 +1,18 @@
 import { describe, expect, test } from 'vitest'
-import { meshNames, meshOrder, meshOrderText } from '../../src/core/mesh-order.ts'
-import type { MeshOrder } from '../../src/core/plan/orders.ts'
+import { buildMeshSpec, meshNames, meshSpecText } from '../../src/core/mesh-spec.ts'
+import type { MeshSpec } from '../../src/core/plan/specs.ts'
 import { defined } from '../defined.ts'
 import { formed } from './harness.ts'
 
-async function order(): Promise<MeshOrder> {
+async function order(): Promise<MeshSpec> {
   const world = await formed({ count: 3 })
-  return defined(meshOrder(world.actor(0).state))
+  return defined(buildMeshSpec(world.actor(0).state))
 }
 
 test('a member updates its mesh configuration when a peer’s daemon restarts', async () => {
   const world = await formed({ count: 3 })
   const [a, b] = [world.actor(0), world.actor(1)]
-  const sessionOfB = () => meshOrder(a.state)?.peers.find(({ id }) => id === b.id)?.session
+  const sessionOfB = () => buildMeshSpec(a.state)?.peers.find(({ id }) => id === b.id)?.session
   const before = a.state.lastSpecs.mesh
   expect(sessionOfB()).toBe(b.state.session)
   world.restart(b)
@@ -39,6 +39,6 @@ describe('mesh DNS names', () => {
   test('are updated when a peer is renamed', async () => {
     const made = await order()
     const peers = made.peers.map((peer) => ({ ...peer, name: `${peer.name}-2` }))
-    expect(meshOrderText({ ...made, peers })).not.toBe(meshOrderText(made))
+    expect(meshSpecText({ ...made, peers })).not.toBe(meshSpecText(made))
   })
 })

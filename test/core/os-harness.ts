@@ -7,9 +7,9 @@ import type { Command, CommandAnswer } from '../../src/core/plan/commands.ts'
 import {
   DEFAULT_POLICY,
   type OsFacts,
-  type OsOrder,
   type OsRelease,
   type OsRollout,
+  type OsSpec,
   type RolloutPolicy,
 } from '../../src/core/plan/os.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
@@ -77,7 +77,7 @@ const FACTS: OsFacts = {
   problem: null,
 }
 
-export const osOrderOf = (actor: Actor): OsOrder | null =>
+export const osOrderOf = (actor: Actor): OsSpec | null =>
   actor.effects.findLast((effect) => effect.kind === 'os')?.order ?? null
 
 /** Forms a cluster with A/B slots. `first` is the digest of the running image, or null if it is unknown. */

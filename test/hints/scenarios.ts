@@ -14,7 +14,7 @@ import { digest } from '../../src/core/base/ids.ts'
 import type { ProblemRow, ReportedProblem } from '../../src/core/base/problem.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import type { KubernetesOrder } from '../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../src/core/plan/specs.ts'
 import { problemOf } from '../../src/host/distribution/datastore-problems.ts'
 import { etcdVersion } from '../../src/host/distribution/etcd/process.ts'
 import { checkDropIns } from '../../src/host/distribution/k3s/drop-ins.ts'
@@ -212,7 +212,7 @@ export const MACHINE_SCENARIOS: HintScenarios = {
     const order = { kind: 'k3s', role: 'server', genesis: digest('a1'.repeat(32)), epoch: 1, self }
     const hooks = { before: ['no-such-command'], after: [] }
     return {
-      problems: () => refusal(() => runHooks('before', hooks, order as KubernetesOrder, join(root, 'state'))),
+      problems: () => refusal(() => runHooks('before', hooks, order as KubernetesSpec, join(root, 'state'))),
       follow: () => (hooks.before = ['true']),
     }
   },

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import type { Lab } from '../../lab/machines/lab.ts'
 import { until } from '../../lab/machines/until.ts'
-import type { KubernetesOrder } from '../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../src/core/plan/specs.ts'
 import { bootstrapToken } from '../../src/host/distribution/k0s/tokens.ts'
 import { AGENT_SECRET, planOf, SECRET, STATE } from '../k3s/distribution-node.ts'
 import { expectVoters, TIMEOUT_MS } from '../k3s/machines.ts'
@@ -26,9 +26,9 @@ describe('k0s servers managed by muster', () => {
   const planFor = (
     node: K0sNode,
     members: readonly K0sNode[],
-    more: Partial<KubernetesOrder> = {},
-  ): Partial<KubernetesOrder> => planOf(a, node, members, more)
-  const runAll = async (servers: readonly K0sNode[], more: Partial<KubernetesOrder> = {}): Promise<void> => {
+    more: Partial<KubernetesSpec> = {},
+  ): Partial<KubernetesSpec> => planOf(a, node, members, more)
+  const runAll = async (servers: readonly K0sNode[], more: Partial<KubernetesSpec> = {}): Promise<void> => {
     for (const server of servers) server.apply('run', planFor(server, servers, more))
     for (const server of servers) await server.untilReady()
   }

@@ -8,7 +8,7 @@ import { until } from '../../lab/machines/until.ts'
 import { digest, nodeId } from '../../src/core/base/ids.ts'
 import type { KubernetesKind } from '../../src/core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import type { DatastoreMember, DistributionFacts, KubernetesOrder } from '../../src/core/plan/orders.ts'
+import type { DatastoreMember, DistributionFacts, KubernetesSpec } from '../../src/core/plan/specs.ts'
 import type { ServiceManager } from '../../src/host/distribution/service/service.ts'
 import { k3sOrder } from '../host/distribution/k3s/fixtures.ts'
 import { K3S, type K3sMachine, scriptPids, TIMEOUT_MS } from './machines.ts'
@@ -40,8 +40,8 @@ export function planOf(
   first: AnyNode,
   node: AnyNode,
   members: readonly AnyNode[],
-  more: Partial<KubernetesOrder> = {},
-): Partial<KubernetesOrder> {
+  more: Partial<KubernetesSpec> = {},
+): Partial<KubernetesSpec> {
   const selves = members.map(({ self }) => self)
   return {
     clusterId: first.facts?.clusterId ?? null,
@@ -154,7 +154,7 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
     return this
   }
 
-  order(action: KubernetesOrder['action'], more: Partial<KubernetesOrder> = {}): KubernetesOrder {
+  order(action: KubernetesSpec['action'], more: Partial<KubernetesSpec> = {}): KubernetesSpec {
     const mine = more.settings ?? this.#program.settings()
     const revision = more.revision ?? 1
     return {
@@ -174,7 +174,7 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
     }
   }
 
-  apply(action: KubernetesOrder['action'], more: Partial<KubernetesOrder> = {}): void {
+  apply(action: KubernetesSpec['action'], more: Partial<KubernetesSpec> = {}): void {
     const order = this.order(action, more)
     const asNumbers = (_key: string, value: unknown): unknown =>
       value instanceof Uint8Array ? [...value] : value

@@ -1,6 +1,6 @@
 /** The tests build on each other. */
 import { afterAll, beforeAll, describe, expect } from 'vitest'
-import type { KubernetesOrder } from '../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../src/core/plan/specs.ts'
 import { defined } from '../defined.ts'
 import { eventually } from '../eventually.ts'
 import { AGENT_SECRET, DistributionNode, planOf, SECRET } from './distribution-node.ts'
@@ -21,8 +21,8 @@ describe('k3s servers managed by muster', () => {
   const planFor = (
     node: DistributionNode,
     members: readonly DistributionNode[],
-    more: Partial<KubernetesOrder> = {},
-  ): Partial<KubernetesOrder> => planOf(a, node, members, more)
+    more: Partial<KubernetesSpec> = {},
+  ): Partial<KubernetesSpec> => planOf(a, node, members, more)
   const configOf = async (node: DistributionNode): Promise<string> =>
     (await node.machine.host.exec(['sh', '-c', `cat ${CONFIG} ${CONFIG}.d/* 2>/dev/null`])).stdout
 
@@ -115,7 +115,7 @@ describe('k3s servers managed by muster', () => {
   })
 
   itNeeds(['node'], 'accept a restarted agent even if the agent’s original server is down', async () => {
-    const agent = (members: readonly DistributionNode[]): Partial<KubernetesOrder> => ({
+    const agent = (members: readonly DistributionNode[]): Partial<KubernetesSpec> => ({
       ...planFor(d, members),
       role: 'agent',
       secret: null,

@@ -1,7 +1,7 @@
 /** Checks for both k3s and k0s. */
 import { expect } from 'vitest'
 import { until } from '../../lab/machines/until.ts'
-import type { KubernetesOrder } from '../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../src/core/plan/specs.ts'
 import type { DistributionNode } from './distribution-node.ts'
 import { type K3sMachine, TIMEOUT_MS } from './machines.ts'
 
@@ -28,7 +28,7 @@ export async function expectOneByOne(
 /** Expects that a restarted daemon with the same desired state does not restart k3s or k0s. */
 export async function expectTakenOver<Machine extends Pick<K3sMachine, 'host' | 'read' | 'pids'>>(
   node: DistributionNode<Machine>,
-  order: Partial<KubernetesOrder>,
+  order: Partial<KubernetesSpec>,
 ): Promise<void> {
   const { machine } = node
   const before = await machine.pids()

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, expect } from 'vitest'
-import type { KubernetesOrder } from '../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../src/core/plan/specs.ts'
 import { agentPassword, serverPassword } from '../../src/host/distribution/k3s/tokens.ts'
 import { AGENT_SECRET, DistributionNode, SECRET } from './distribution-node.ts'
 import { createMachines, type K3sMachines } from './machines.ts'
@@ -14,7 +14,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
   let b: DistributionNode
   let agent: DistributionNode
 
-  const orderOf = (node: DistributionNode, more: Partial<KubernetesOrder>): Partial<KubernetesOrder> => ({
+  const orderOf = (node: DistributionNode, more: Partial<KubernetesSpec>): Partial<KubernetesSpec> => ({
     clusterId: a.facts?.clusterId ?? null,
     members: [a, b].filter((each) => each !== node).map(({ self }) => self),
     servers: [a.self, b.self],

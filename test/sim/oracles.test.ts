@@ -2,8 +2,8 @@ import { beforeEach, describe, expect, test } from 'vitest'
 import type { Datastore } from '../../sim/machine/datastore.ts'
 import { millis, term } from '../../src/core/base/ids.ts'
 import { MANIFEST_LEASE_MS } from '../../src/core/base/timing.ts'
-import type { DistributionOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
+import type { DistributionSpec } from '../../src/core/plan/specs.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import { type Actor, createWorld, formed, genesisIn, planIn, sent } from '../core/harness.ts'
 
@@ -241,7 +241,7 @@ describe('the simulator’s check that a cluster has one leader and one plan', (
 })
 
 describe('the simulator’s datastore safety check', () => {
-  const order = (actor: Actor, changes: Partial<Extract<DistributionOrder, { kind: 'etcd' }>>): void => {
+  const order = (actor: Actor, changes: Partial<Extract<DistributionSpec, { kind: 'etcd' }>>): void => {
     const { plan } = planIn(actor)
     const [member] = plan.members
     if (member === undefined) throw new Error('no member')

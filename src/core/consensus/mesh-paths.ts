@@ -1,7 +1,7 @@
 /** Looks up how this node reaches each peer through the WireGuard mesh. */
 import type { Millis, NodeId } from '../base/ids.ts'
-import type { MeshFacts, PathKind, RelayFacts } from '../plan/orders.ts'
 import type { Plan } from '../plan/plan.ts'
+import type { MeshFacts, PathKind, RelayFacts } from '../plan/specs.ts'
 import type { NodeState } from '../state.ts'
 import { isAlive } from './heartbeats.ts'
 import { planOf } from './voters.ts'

@@ -40,7 +40,7 @@ export const isOldCopy = ({ durable }: NodeState): boolean => durable.restored
  * Whether muster may reconfigure this machine's services. It leaves them untouched while the node is blocked from the
  * cluster. The exceptions are a removed node and a node with an outdated disk, whose services must be stopped.
  */
-export const mayGiveHostOrders = (state: NodeState): boolean =>
+export const mayConfigureHost = (state: NodeState): boolean =>
   state.blocked === null || isOldCopy(state) || departureOf(state) !== undefined
 
 export function departureOf(state: NodeState): DepartedMember | undefined {

@@ -20,12 +20,12 @@ import { backupToTake } from '../plan/backup.ts'
 import { pendingName } from '../plan/changes/membership.ts'
 import { isSpaceAlarm } from '../plan/datastore-alarms.ts'
 import type { Member } from '../plan/genesis.ts'
-import type { DatastoreMember, DistributionOrder } from '../plan/orders.ts'
 import { departedOf, isLeaving, isServer, madeIn, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import { hasMoved, newestSettings, revisionFor, revisionsInUse, settingsUnderWay } from '../plan/revisions.ts'
 import { isDistributionHeldBack, snapshotToTake } from '../plan/rollback-restore.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
 import { type JoinSettings, joinSettingsOf } from '../plan/settings-to-join.ts'
+import type { DatastoreMember, DistributionSpec } from '../plan/specs.ts'
 import type { NodeFacts } from '../protocol.ts'
 import { awaitsBaseline, overdueServingFailure, servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
@@ -34,7 +34,7 @@ import type { NodeState } from '../state.ts'
  * Returns the desired state of k3s, k0s or etcd, or null while a starting server is still checking that its disk is up
  * to date. The caller must first check that it may configure the host.
  */
-export function distributionOrder(step: Step, mayRestart = false): DistributionOrder | null {
+export function buildDistributionSpec(step: Step, mayRestart = false): DistributionSpec | null {
   const { state } = step
   const plan = planOf(state)
   if (plan === null || isRecalling(state)) return null

@@ -20,7 +20,7 @@ import { ownLock } from '../locks/permits.ts'
 import { isMachineHealthy, isSystemHealthy } from '../os/machine-health.ts'
 import { signGuardedCommandResult } from '../plan/causes.ts'
 import { isRebootRecorded } from '../plan/changes/guarded-command.ts'
-import { GUARDED_COMMAND_ERROR_MAX, type GuardedCommandOrder } from '../plan/command-rollout.ts'
+import { GUARDED_COMMAND_ERROR_MAX, type GuardedCommandSpec } from '../plan/command-rollout.ts'
 import { type CommandAnswer, no, yes } from '../plan/commands.ts'
 import { restartsHolder } from '../plan/lock-kinds.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
@@ -285,7 +285,7 @@ function signResult(step: Step, plan: Plan, { attempt: lockId, began }: GuardedC
 
 // --- this machine's rollout step in `muster run --all` -----------------------------------------------------
 
-export function guardedCommandOrder(state: NodeState): GuardedCommandOrder | null {
+export function buildGuardedCommandSpec(state: NodeState): GuardedCommandSpec | null {
   const plan = planOf(state)
   const lock = ownLock(state)
   if (plan?.errand === undefined || lock === null || commandRolloutStep(plan) !== lock) return null

@@ -3,15 +3,15 @@
 import { assertNever, type Millis, millis } from '../base/ids.ts'
 import type { Deadline, Step } from '../base/step.ts'
 import { OS_STEADY_MS } from '../base/timing.ts'
-import { mayGiveHostOrders, planOf } from '../consensus/voters.ts'
+import { mayConfigureHost, planOf } from '../consensus/voters.ts'
 import { isIsolated, isolatedDeadlines, tickIsolated } from '../locks/isolated.ts'
 import { ownLock } from '../locks/permits.ts'
 import type { LockStep } from '../locks/state.ts'
 import { signRebootResult } from '../plan/causes.ts'
 import {
   type OsFacts,
-  type OsOrder,
   type OsRollout,
+  type OsSpec,
   originIn,
   osRolloutStepOf,
   type RebootResult,
@@ -21,7 +21,7 @@ import { awaitsBaseline } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 import { isMachineHealthy } from './machine-health.ts'
 import { osPhase, ROLLOUT_ABORTED_REASON, stepToPermit, trialError } from './os-phase.ts'
-import { orderUnplanned, trialEnd } from './os-unplanned.ts'
+import { buildOsSpecWithoutRollout, trialEnd } from './os-unplanned.ts'
 import { saveReachedMembers } from './reached-members.ts'
 
 export function takeOsFacts({ state, now }: Step, observed: OsFacts | null): void {
@@ -59,12 +59,13 @@ export function tickOsRolloutStep(step: Step): void {
 }
 
 /** Returns the desired state of this machine's A/B slots, or null if the slots must be left alone. */
-export function osOrder(step: Step): OsOrder | null {
+export function buildOsSpec(step: Step): OsSpec | null {
   const { state } = step
   const plan = planOf(state)
   const { facts: observed } = state.os
   if (observed === null) return null
-  if (plan === null || plan.os === null || !mayGiveHostOrders(state)) return orderUnplanned(step, observed)
+  if (plan === null || plan.os === null || !mayConfigureHost(state))
+    return buildOsSpecWithoutRollout(step, observed)
 
   const { number, isBack, policy } = plan.os
   const target = isBack ? null : plan.os.target
@@ -76,7 +77,7 @@ function desiredSlotAction(
   plan: Plan,
   os: OsRollout,
   observed: OsFacts,
-): OsOrder['step'] {
+): OsSpec['step'] {
   if (memberOf(plan, state.id) === undefined) return { kind: 'rest' }
 
   const stepId = observed.trial ?? osRolloutStepOf(plan, state.id)?.attempt

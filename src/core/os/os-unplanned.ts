@@ -10,26 +10,26 @@
 
 import type { Millis } from '../base/ids.ts'
 import type { Step } from '../base/step.ts'
-import { mayGiveHostOrders, planOf } from '../consensus/voters.ts'
-import { DEFAULT_POLICY, type OsFacts, type OsOrder } from '../plan/os.ts'
+import { mayConfigureHost, planOf } from '../consensus/voters.ts'
+import { DEFAULT_POLICY, type OsFacts, type OsSpec } from '../plan/os.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import { osPhase } from './os-phase.ts'
 
 /** The problems that are detected at startup, and that disable a node until a reboot or a manual fix. */
 const STARTUP_PROBLEMS: ReadonlySet<Blocked['code']> = new Set(['state.other-machine', 'state.ephemeral'])
 
-export function orderUnplanned({ state, now }: Step, observed: OsFacts): OsOrder | null {
+export function buildOsSpecWithoutRollout({ state, now }: Step, observed: OsFacts): OsSpec | null {
   const plan = planOf(state)
   const { blocked } = state
 
-  const buildSpec = (step: OsOrder['step']): OsOrder => ({
+  const buildSpec = (step: OsSpec['step']): OsSpec => ({
     number: plan?.os?.number ?? 0,
     target: null,
     window: null,
     step,
   })
 
-  if (!mayGiveHostOrders(state)) {
+  if (!mayConfigureHost(state)) {
     const isIdle = blocked !== null && STARTUP_PROBLEMS.has(blocked.code) && !state.distribution.running
     if (!isIdle || observed.trial === null || now < trialEnd(state, now)) return null
 

@@ -13,10 +13,10 @@
 import type { Millis } from '../base/ids.ts'
 import type { Step } from '../base/step.ts'
 import { ISOLATED_MS } from '../base/timing.ts'
-import { mayGiveHostOrders, planOf } from '../consensus/voters.ts'
+import { mayConfigureHost, planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
 import { isDatastoreUnaffected, watchDatastoreLeader } from '../locks/isolated.ts'
-import type { OsOrder } from '../plan/os.ts'
+import type { OsSpec } from '../plan/os.ts'
 import { isServer } from '../plan/plan.ts'
 import { osPhase } from './os-phase.ts'
 import { takeOsFacts } from './os-rollout-step.ts'
@@ -30,7 +30,7 @@ export function rollbackWhileDiskFull(
   step: Step,
   diskFullSince: Millis,
   queuedEvents: readonly Event[],
-): OsOrder | null {
+): OsSpec | null {
   const { state, now } = step
 
   // Apply only the newest queued report of each kind. The reports stay queued, so applying outdated OS reports on every
@@ -44,7 +44,7 @@ export function rollbackWhileDiskFull(
 
   const plan = planOf(state)
   const trial = state.os.facts?.trial ?? null
-  if (plan === null || plan.os === null || trial === null || !mayGiveHostOrders(state)) return null
+  if (plan === null || plan.os === null || trial === null || !mayConfigureHost(state)) return null
 
   watchDatastoreLeader(state, plan, now)
   // The disk is full, so this node cannot take part in the cluster. Evaluate the new OS image as if the machine were

@@ -17,7 +17,7 @@ import {
 } from '../base/record.ts'
 import { clusterSettingsSchema } from './cluster-settings.ts'
 import { GUARDED_COMMAND_ERROR_MAX } from './command-rollout.ts'
-import { orderedCommandSchema } from './commands.ts'
+import { commandRequestSchema } from './commands.ts'
 import { DEFERRABLE_KINDS } from './deferral.ts'
 import { sealedSecretSchema } from './genesis.ts'
 import { beginsDatastore } from './lock-kinds.ts'
@@ -85,7 +85,7 @@ const changeSchemas = [
   z.strictObject({ kind: z.literal('rename'), node: nodeIdSchema }),
   z.strictObject({
     kind: z.literal('command'),
-    ordered: orderedCommandSchema,
+    ordered: commandRequestSchema,
     targets: z.array(nodeIdSchema).max(2),
     /** The signed self-descriptions (gossip records) of the nodes that the command names, if they are not members. */
     records: z.array(signedRecordSchema).max(2),

@@ -30,7 +30,7 @@ import { endReboot, failedAgent, movedImage, rebootAgent, rebootServer } from '.
 import { type CommandRefusal, isRefusal } from './changes/refusal.ts'
 import { endRollout, haltRollout } from './changes/rollout.ts'
 import { completeAgentStep, postponeAgentStep, startAgentStep, upgrade } from './changes/settings-rollout.ts'
-import type { OrderedCommand } from './commands.ts'
+import type { CommandRequest } from './commands.ts'
 import { HISTORY_MAX, type NextPlan, type Plan } from './plan.ts'
 
 /** Returns the next plan, or null if the change is invalid, in which case no honest voter signs it. */
@@ -188,7 +188,7 @@ const historyAuthorField = (details: Cause['what']): Plan['history'][number]['by
     : null
 
 /** Returns a command's author. For a signed command this is the key, because the user name can be forged. */
-const authorOf = ({ who: userName, operator }: OrderedCommand): string =>
+const authorOf = ({ who: userName, operator }: CommandRequest): string =>
   operator === null ? userName : `operator …${operator.operator.slice(-8)}`
 
 /** Applies the changes in order. Returns null if any of them is invalid. */

@@ -3,14 +3,14 @@
  * is not enough.
  */
 import type { Crypto } from '../base/crypto.ts'
-import { commandStatement, isSigned, type OrderedCommand } from './commands.ts'
+import { type CommandRequest, commandStatement, isSigned } from './commands.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'
 
 /** Returns why a command is unauthorised, or null. The receiving server and every voter run this check. */
 export function authorityError(
   crypto: Crypto,
   plan: Plan,
-  { id, command, origin, index, operator }: OrderedCommand,
+  { id, command, origin, index, operator }: CommandRequest,
 ): { readonly message: string; readonly hint: string } | null {
   if (operator === null) {
     if (isServer(plan, origin)) return null

@@ -78,7 +78,7 @@ export const withQueue = (active: CommandRollout, queued: readonly CommandRollou
   queued.length === 0 ? active : { ...active, queued: [...queued] }
 
 /** A `muster run --all` command that this machine must run once the servers have approved it. */
-export interface GuardedCommandOrder {
+export interface GuardedCommandSpec {
   /** The ID of the disruption lock. */
   readonly attempt: number
   readonly words: readonly string[]

@@ -175,7 +175,7 @@ export const signedCommandSchema = z.strictObject({
 })
 export type SignedCommand = z.infer<typeof signedCommandSchema>
 
-export const orderedCommandSchema = z.strictObject({
+export const commandRequestSchema = z.strictObject({
   id: digestSchema,
   command: commandSchema,
   /** The node on which the command was issued. */
@@ -188,7 +188,7 @@ export const orderedCommandSchema = z.strictObject({
   why: z.string().max(256).nullable(),
   operator: signedCommandSchema.nullable(),
 })
-export type OrderedCommand = z.infer<typeof orderedCommandSchema>
+export type CommandRequest = z.infer<typeof commandRequestSchema>
 
 /** A command retried with the same key runs only once, on any server. Save the key before the first attempt. */
 export interface IdempotencyKey {

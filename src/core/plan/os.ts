@@ -201,7 +201,7 @@ export const osFactsSchema = z.object({
 })
 export type OsReport = z.infer<typeof osFactsSchema>
 
-export interface OsOrder {
+export interface OsSpec {
   readonly number: number
   /** The release to install, or null to roll back to the previous image. */
   readonly target: OsRelease | null

@@ -1,10 +1,10 @@
 /** Tracks which revision of the k3s or k0s settings each node runs, and validates new revisions. */
 import type { NodeId } from '../base/ids.ts'
 import { type KubernetesSettings, k3sVersion, sameKubernetes } from '../kubernetes/settings.ts'
-import type { DistributionFacts } from './orders.ts'
 import { isServer, type Plan } from './plan.ts'
 import { tooFewServers } from './quorum.ts'
 import { LEFT_MAX, type Revision, type SettingsRollout } from './settings-rollout.ts'
+import type { DistributionFacts } from './specs.ts'
 
 export const revisionOf = ({ rollout }: Plan): number => rollout?.number ?? 0
 

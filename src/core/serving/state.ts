@@ -6,8 +6,8 @@
 import type { NodeState } from '../state.ts'
 import {
   type ServingEvent,
-  type ServingOrder,
   type ServingReport,
+  type ServingSpec,
   type ServingState,
   TEXT_MAX,
 } from './types.ts'
@@ -21,14 +21,14 @@ export const startServing = (isEnabled: boolean): ServingState => ({
   entryPointFailure: null,
 })
 
-export const isSameOrder = (a: ServingOrder | null, b: ServingOrder | null): boolean =>
+export const isSameServingSpec = (a: ServingSpec | null, b: ServingSpec | null): boolean =>
   a?.change === b?.change && a?.phase === b?.phase && a?.revision === b?.revision
 
 export function takeServingEvent({ serving }: NodeState, event: ServingEvent): void {
   if (event.kind === 'serving.baseline') serving.baseline = event.change
   else if (event.kind === 'serving.drain') serving.drainNote = serving.order === null ? null : event.note
   else if (event.kind === 'serving.entry-point') serving.entryPointFailure = event.failure
-  else if (isSameOrder(event.order, serving.order)) serving.result = event.result
+  else if (isSameServingSpec(event.order, serving.order)) serving.result = event.result
 }
 
 /**

@@ -1,7 +1,7 @@
 /** The specs, results and reports of serving checks. state.ts explains the checks. */
 import * as z from 'zod'
 
-export interface ServingOrder {
+export interface ServingSpec {
   /** The ID of the upgrade, settings change or command before and after which the machine's pod checks run. */
   readonly change: string
   readonly phase: 'before' | 'after'
@@ -32,7 +32,7 @@ export interface ServingResult {
 export type ServingEvent =
   | { readonly kind: 'serving.baseline'; readonly change: string }
   | { readonly kind: 'serving.drain'; readonly note: string | null }
-  | { readonly kind: 'serving.result'; readonly order: ServingOrder; readonly result: ServingResult }
+  | { readonly kind: 'serving.result'; readonly order: ServingSpec; readonly result: ServingResult }
   /**
    * The result of periodically probing the Ingress on this server. `failure` is the error, or null if there is none.
    */
@@ -40,7 +40,7 @@ export type ServingEvent =
 
 export interface ServingState {
   readonly isEnabled: boolean
-  order: ServingOrder | null
+  order: ServingSpec | null
   /** The ID of the upgrade or other change for which this machine has finished its pre-change checks. */
   baseline: string | null
   /** The latest result of checking that this machine can run and expose pods. */

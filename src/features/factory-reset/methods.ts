@@ -18,13 +18,13 @@ export interface ResetMethod {
 /** The initramfs script that erases the persistent partition for a factory reset. Only muster's OS images have it. */
 const RESET_SCRIPT = 'etc/initramfs-tools/scripts/reset'
 const RESET_REQUEST_FILE = 'oem/factory-reset'
-export const KAIROS_ORDER = 'oem/95_muster_reset.yaml'
+export const KAIROS_RESET_FILE = 'oem/95_muster_reset.yaml'
 /**
  * The cloud-config for a Kairos factory reset. It sets `nousers`, because kairos-agent otherwise refuses to reset a
  * machine without an admin user. It also makes the active slot GRUB's default, because a machine that was rolled back
  * earlier would otherwise keep booting the passive slot.
  */
-export const KAIROS_ORDER_TEXT = `#cloud-config
+export const KAIROS_RESET_CONFIG = `#cloud-config
 install:
   nousers: true
 stages:
@@ -93,10 +93,10 @@ export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): R
   return {
     kind: 'kairos',
     async scheduleErase() {
-      await writeDurably(underRoot(KAIROS_ORDER), KAIROS_ORDER_TEXT)
+      await writeDurably(underRoot(KAIROS_RESET_FILE), KAIROS_RESET_CONFIG)
       await runOrThrow(shell, 'kairos-agent', ['bootentry', '--select', KAIROS_ENTRY])
     },
-    cancelErase: () => removeDurably(underRoot(KAIROS_ORDER)),
+    cancelErase: () => removeDurably(underRoot(KAIROS_RESET_FILE)),
   }
 }
 

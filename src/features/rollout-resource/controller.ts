@@ -27,7 +27,12 @@ import {
 import { readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 import type { CommandIssuer } from '../../host/state/core-driver.ts'
-import { orderedBy, type RolloutClusterState, reconcileRollout, type StepOutcomes } from './reconcile.ts'
+import {
+  commandIssuerOf,
+  type RolloutClusterState,
+  reconcileRollout,
+  type StepOutcomes,
+} from './reconcile.ts'
 import { type RolloutResource, type RolloutStatus, resourceSchema } from './resource.ts'
 import {
   API_VERSION,
@@ -187,7 +192,7 @@ class LeaderTerm {
 
       if (nextStep?.kind === 'order') {
         const { command, once, why: reason } = nextStep
-        const issuer = { who: orderedBy(resource), why: reason, operator: null, once }
+        const issuer = { who: commandIssuerOf(resource), why: reason, operator: null, once }
         const refusal =
           command.verb === 'upgrade' && !nextStep.isRetry
             ? failedImageError(await this.#options.failedImages(), command.target, 'raise `resume`')

@@ -1,6 +1,6 @@
 /** Declares the API routes for shutting down the cluster. */
 
-import { timeoutSchema } from '../../core/shutdown/order.ts'
+import { timeoutSchema } from '../../core/shutdown/request.ts'
 import { issuerSchema } from '../../host/api/request-schemas.ts'
 import { post, type RouteTable } from '../../host/api/route.ts'
 import { shutdownProgressSchema } from './core/stages.ts'

@@ -2,11 +2,11 @@
 
 import { errorText } from '../../core/base/error-text.ts'
 import { joinNames } from '../../core/base/join-names.ts'
-import { type ShutdownRecord, stayingOn, WARNING_MAX } from '../../core/shutdown/order.ts'
+import { type ShutdownRecord, stayingOn, WARNING_MAX } from '../../core/shutdown/request.ts'
 import type { ClusterMember } from '../../core/status/report.ts'
 import { hasKubernetes, type StatusDocument } from '../../core/status/status.ts'
 import { stopApps } from './apps.ts'
-import { mayOrder } from './core/calls.ts'
+import { mayRequestShutdown } from './core/calls.ts'
 import {
   advance,
   isWorker,
@@ -104,7 +104,7 @@ export class GoingDown {
   #view(): ShutdownView {
     const status = this.#machine.status()
     const { id, plan } = this.#machine
-    const role = mayOrder(plan(), id) ? 'server' : 'agent'
+    const role = mayRequestShutdown(plan(), id) ? 'server' : 'agent'
     const peers = role === 'server' ? otherMembers(this.#machine) : []
     return {
       self: { id, role, isServing: isServing(status) },

@@ -2,7 +2,12 @@
 
 import type { NodeId } from '../../core/base/ids.ts'
 import type { Plan } from '../../core/plan/plan.ts'
-import type { ShutdownHold, ShutdownOrder, ShutdownRecord, Uptime } from '../../core/shutdown/order.ts'
+import type {
+  ShutdownHold,
+  ShutdownRecord,
+  ShutdownRequestMessage,
+  Uptime,
+} from '../../core/shutdown/request.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import type { KubernetesApi } from '../../host/distribution/kubernetes/api.ts'
 import type { ShutdownReport } from './core/stages.ts'
@@ -16,7 +21,7 @@ export interface ShutdownMachine extends Pick<FeatureContext, 'status' | 'peerCl
    * Sends a shutdown request to a member, or only polls its progress if `order` is null. Returns
    * null if the call fails.
    */
-  call(id: NodeId, order: ShutdownOrder | null, ending: AbortSignal): Promise<ShutdownReport | null>
+  call(id: NodeId, order: ShutdownRequestMessage | null, ending: AbortSignal): Promise<ShutdownReport | null>
   /** Runs a function with a client of this server's Kubernetes API. */
   withApi<T>(use: (api: KubernetesApi) => Promise<T>): Promise<T>
   /** Saves a datastore backup, and returns its name. */

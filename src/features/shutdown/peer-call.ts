@@ -1,7 +1,7 @@
 /** Declares the peer RPC that sends a shutdown request to another member, and returns that member's progress. */
 import * as z from 'zod'
 import type { NodeId } from '../../core/base/ids.ts'
-import { type ShutdownOrder, shutdownOrderSchema } from '../../core/shutdown/order.ts'
+import { type ShutdownRequestMessage, shutdownRequestMessageSchema } from '../../core/shutdown/request.ts'
 import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
 import type { DedicatedCall, PeerCallHandler } from '../../host/net/rpc/call.ts'
 import { handleCall, handleDedicated, peerCall } from '../../host/net/rpc/call.ts'
@@ -12,8 +12,8 @@ import { CALL_ANSWER_MS } from './core/calls.ts'
 import { type ShutdownReport, shutdownReportSchema } from './core/stages.ts'
 import type { ShutdownMachine } from './machine.ts'
 
-const requestSchema = z.object({ order: shutdownOrderSchema.nullable() })
-type Request = { readonly order: ShutdownOrder | null }
+const requestSchema = z.object({ order: shutdownRequestMessageSchema.nullable() })
+type Request = { readonly order: ShutdownRequestMessage | null }
 
 const SHUTDOWN_CALL: DedicatedCall<Request, ShutdownReport> = {
   protocol: '/muster/shutdown/1',
@@ -38,7 +38,7 @@ const LEGACY_SHUTDOWN_CALL = peerCall({
 })
 
 export const shutdownHandlers = (
-  answer: (order: ShutdownOrder | null, from: NodeId) => ShutdownReport,
+  answer: (order: ShutdownRequestMessage | null, from: NodeId) => ShutdownReport,
 ): PeerCallHandler[] => [
   handleDedicated(SHUTDOWN_CALL, ({ order }, _, from) => answer(order, from)),
   handleCall(LEGACY_SHUTDOWN_CALL, ({ order }, _, from) => [answer(order, from)]),

@@ -1,8 +1,8 @@
 /** Calls all other members repeatedly while this server shuts down, as core/calls.ts decides. */
 import type { NodeId } from '../../core/base/ids.ts'
-import type { ShutdownOrder, ShutdownRecord } from '../../core/shutdown/order.ts'
+import type { ShutdownRecord, ShutdownRequestMessage } from '../../core/shutdown/request.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
-import { afterCall, afterOrderFrom, type Callee, orderFor, UNCALLED } from './core/calls.ts'
+import { afterCall, afterRequestFrom, type Callee, shutdownRequestFor, UNCALLED } from './core/calls.ts'
 import type { ShutdownMachine } from './machine.ts'
 
 interface MemberCallsOptions extends Pick<ShutdownMachine, 'call' | 'uptime'> {
@@ -28,8 +28,8 @@ export class MemberCalls {
     return this.#lastKnownState(id)
   }
 
-  recordRequestFrom(id: NodeId, request: ShutdownOrder): void {
-    this.#callees.set(id, afterOrderFrom(this.#lastKnownState(id), request))
+  recordRequestFrom(id: NodeId, request: ShutdownRequestMessage): void {
+    this.#callees.set(id, afterRequestFrom(this.#lastKnownState(id), request))
   }
 
   /** Calls all members immediately. Use it when the shutdown request has changed. */
@@ -49,7 +49,7 @@ export class MemberCalls {
     const { call, record, uptime, onUpdate: onNews } = this.#options
     const loop: ControllerLoop = new ControllerLoop({
       reconcile: async () => {
-        const report = await call(id, orderFor(this.#lastKnownState(id), record()), loop.stopped)
+        const report = await call(id, shutdownRequestFor(this.#lastKnownState(id), record()), loop.stopped)
         const { callee, againMs: nextCallDelayMs } = afterCall(this.#lastKnownState(id), report, uptime().now)
         this.#callees.set(id, callee)
         onNews()

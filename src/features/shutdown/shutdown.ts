@@ -1,5 +1,5 @@
 /**
- * Runs this machine's part of `muster shutdown`, driven by the state that it stores on disk (core/shutdown/order.ts).
+ * Runs this machine's part of `muster shutdown`, driven by the state that it stores on disk (core/shutdown/request.ts).
  */
 
 import { aborted, isDeepStrictEqual } from 'node:util'
@@ -10,21 +10,21 @@ import { type CommandAnswer, no } from '../../core/plan/commands.ts'
 import { memberOf } from '../../core/plan/plan.ts'
 import {
   holdOf,
+  mergeShutdownRequest,
   recordAt,
-  type ShutdownOrder,
   type ShutdownRecord,
-  takeOrder,
-} from '../../core/shutdown/order.ts'
+  type ShutdownRequestMessage,
+} from '../../core/shutdown/request.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import { ComingBack } from './coming-back.ts'
-import { answerToCall, mayOrder } from './core/calls.ts'
+import { answerToCall, mayRequestShutdown } from './core/calls.ts'
 import { areAllBack, type RestartView, shutdownProblems } from './core/return.ts'
 import type { ShutdownProgress, ShutdownReport } from './core/stages.ts'
 import { GoingDown, isServing, otherMembers } from './going-down.ts'
 import type { ShutdownMachine } from './machine.ts'
 
-export type ShutdownRequest = Pick<ShutdownOrder, 'who' | 'why' | 'timeoutMs'>
+export type ShutdownRequest = Pick<ShutdownRequestMessage, 'who' | 'why' | 'timeoutMs'>
 
 const SHUTDOWN_POLL_INTERVAL_MS = 250
 const RESTART_POLL_INTERVAL_MS = 2_000
@@ -73,7 +73,7 @@ export class Shutdown {
     if (plan === null || memberOf(plan, id) === undefined) {
       return no('this machine is not in a cluster', 'run `poweroff` to shut down only this machine')
     }
-    if (!mayOrder(plan, id)) {
+    if (!mayRequestShutdown(plan, id)) {
       const servers = plan.members.flatMap(({ name, role }) => (role === 'server' ? name : []))
       return no(
         'only a server can shut the cluster down',
@@ -89,9 +89,9 @@ export class Shutdown {
   }
 
   /** Handles another member's shutdown call. */
-  answer(request: ShutdownOrder | null, from: NodeId): ShutdownReport {
+  answer(request: ShutdownRequestMessage | null, from: NodeId): ShutdownReport {
     const { plan, status, uptime } = this.#machine
-    const isFromServer = mayOrder(plan(), from)
+    const isFromServer = mayRequestShutdown(plan(), from)
     if (request !== null && isFromServer) {
       this.#acceptRequest(request)
       this.#sequence?.calls.recordRequestFrom(from, request)
@@ -117,13 +117,13 @@ export class Shutdown {
     void this.#loop.stop()
   }
 
-  #acceptRequest(request: ShutdownOrder): void {
+  #acceptRequest(request: ShutdownRequestMessage): void {
     const { id, uptime } = this.#machine
     const alive = [id, ...otherMembers(this.#machine).flatMap((other) => (other.alive ? other.id : []))]
     // Expire the state of any earlier shutdown first, so that the new request is not merged into it. The periodic check
     // for expiry may not have run yet.
     this.#expireRecord()
-    const record = takeOrder(this.#record, request, uptime(), alive)
+    const record = mergeShutdownRequest(this.#record, request, uptime(), alive)
     if (record !== null) this.#updateRecord(record)
     // Run a shutdown step immediately, so that the response to this request reports up-to-date progress.
     if (record?.phase === 'going') this.#ensureSequence().step()

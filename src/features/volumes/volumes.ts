@@ -32,9 +32,9 @@ import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { AppBackups } from './backup-server/app-backups.ts'
 import { type BackupServer, TOOLS } from './backup-server/backup-server.ts'
 import { backupsHere, findBackups } from './backup-server/find-backups.ts'
-import { placeOrder } from './backup-server/place-order.ts'
 import { BUSY_MS, IDLE_MS, Scheduler } from './backup-server/scheduler.ts'
 import { bucketStore, directoryStore } from './backup-server/stores.ts'
+import { submitVolumeRequest } from './backup-server/submit-request.ts'
 import { volumeCaller, volumeCallHandler } from './calls.ts'
 import { removedMachines } from './core/claims.ts'
 import { deletedVolumeProblems } from './core/deleted-volumes.ts'
@@ -175,7 +175,7 @@ export class Volumes {
   }
 
   submitRequest(request: VolumeRequest, signal: AbortSignal): Promise<Planned> {
-    return this.withServer((server) => placeOrder(server, request, signal))
+    return this.withServer((server) => submitVolumeRequest(server, request, signal))
   }
 
   /** Returns the backup state of the volumes that have backups enabled, as of the last pass. */

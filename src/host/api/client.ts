@@ -9,7 +9,7 @@ import type { Command } from '../../core/plan/commands.ts'
 import { DaemonApiError } from './errors.ts'
 import type { ApiIssuer } from './request-schemas.ts'
 import type { RouteTable } from './route.ts'
-import { orderRoute, ROUTES } from './routes.ts'
+import { commandRoute, ROUTES } from './routes.ts'
 import { statusClientOver } from './status-client.ts'
 import {
   type DaemonTransport,
@@ -50,7 +50,7 @@ export function clientOver(transport: DaemonTransport) {
       { verb, ...commandFields }: Command,
       { who, why, operator, once, basis, listsSettings, allowUnchecked, drain }: ApiIssuer,
     ) {
-      const route = orderRoute(verb)
+      const route = commandRoute(verb)
       const body = { ...commandFields, who, why, operator: withBase64Signature(operator), once: once ?? null }
       return withNewerFields({ drain, listsSettings, basis, allowUnchecked }, (fields) =>
         exchange(transport, requestOf(route, { ...body, ...fields }), route.answer),

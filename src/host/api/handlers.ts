@@ -17,7 +17,7 @@ import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
 import { logStream } from './log-stream.ts'
 import { FILES_OF_MACHINE, type RemoteCaller, whyRemoteDenied } from './remote-access.ts'
 import type { ErrorDocument, Route } from './route.ts'
-import { ORDER_ROUTES, ROUTES } from './routes.ts'
+import { COMMAND_ROUTES, ROUTES } from './routes.ts'
 import {
   bindRoutes,
   errorResponse,
@@ -62,7 +62,7 @@ export function allRoutes({ view, onFailure }: RouteOptions, caller: RemoteCalle
       // the type `DaemonHandlers` makes the daemon implement all remaining routes.
       bindRoutes({ [name]: route as Route }, (name in builtinHandlers ? builtinHandlers : view) as never),
     ),
-    ...ORDER_ROUTES.flatMap((order) =>
+    ...COMMAND_ROUTES.flatMap((order) =>
       bindRoutes({ order }, { order: ({ command, ...issuer }) => view.order(command, issuer) }),
     ),
     ...view.featureRoutes(),

@@ -29,12 +29,12 @@ import {
 import { documentOf, settingsSchema } from './answer-schemas.ts'
 import type { PermissionName } from './remote-access.ts'
 import {
+  commandRequestSchemaOf,
   departureOptionsSchema,
   generationSignatureSchema,
   issuerSchema,
   logsQuerySchema,
   nodeQuerySchema,
-  orderSchemaOf,
   overrideSchema,
   pathSchema,
   processSchema,
@@ -264,13 +264,13 @@ const COMMAND_PERMISSIONS: Readonly<Record<Command['verb'], PermissionName>> = {
   rollout: 'command',
 }
 
-export const orderRoute = (verb: Command['verb']) =>
+export const commandRoute = (verb: Command['verb']) =>
   post(`/v1/commands/${verb}`, COMMAND_PERMISSIONS[verb], {
-    request: orderSchemaOf(verb),
+    request: commandRequestSchemaOf(verb),
     answer: commandAnswerSchema,
   })
 
-export const ORDER_ROUTES = (Object.keys(COMMAND_PERMISSIONS) as Command['verb'][]).map(orderRoute)
+export const COMMAND_ROUTES = (Object.keys(COMMAND_PERMISSIONS) as Command['verb'][]).map(commandRoute)
 
 export type RouteName = keyof typeof ROUTES
 

@@ -5,7 +5,7 @@
 import { resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../core/base/settings.ts'
-import type { DistributionFacts, DistributionOrder } from '../../core/plan/orders.ts'
+import type { DistributionFacts, DistributionSpec } from '../../core/plan/specs.ts'
 import type { OnBug } from '../../core/status/guard.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import { meshOnlyCluster } from './datastore-problems.ts'
@@ -69,7 +69,7 @@ class SwitchingDistribution implements Distribution {
   readonly #options: DistributionOptions
   #kind: BackendKind
   #reconciler: Distribution
-  #spec: DistributionOrder | null = null
+  #spec: DistributionSpec | null = null
   #pendingSwitch: Promise<void> | null = null
   #isStopped = false
   /** Used to delete the downloaded k3s or k0s binaries and images once the cluster no longer runs Kubernetes. */
@@ -102,7 +102,7 @@ class SwitchingDistribution implements Distribution {
     return renewal.runHourly(this.#stopping.signal)
   }
 
-  apply(spec: DistributionOrder): void {
+  apply(spec: DistributionSpec): void {
     this.#spec = spec
     if (this.#pendingSwitch !== null) return
 
@@ -125,7 +125,7 @@ class SwitchingDistribution implements Distribution {
    * Whether the cluster definitely does not use Kubernetes, so that the k3s or k0s downloads can be deleted. `kind ===
    * 'none'` is not enough, because that is also the value while the cluster's settings are still unknown.
    */
-  #needsNoFiles({ kind }: DistributionOrder): boolean {
+  #needsNoFiles({ kind }: DistributionSpec): boolean {
     return kind === 'etcd' || (kind === 'none' && this.#kind === 'etcd' && this.#options.expected === 'none')
   }
 

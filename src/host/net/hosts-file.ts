@@ -10,7 +10,7 @@
 import { chmod, open, readFile, realpath, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { errorCode } from '../../core/base/error-text.ts'
-import type { MeshName } from '../../core/mesh-order.ts'
+import type { MeshName } from '../../core/mesh-spec.ts'
 import { syncDirectory } from '../base/files/durable-file.ts'
 import { nullIfMissing } from '../base/files/read.ts'
 import { runProgram } from '../base/run-program.ts'

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Artefact } from '../../core/file-sources.ts'
 import { type Conversion, conversionSchema } from '../../core/os/conversions.ts'
-import type { OsFacts, OsOrder } from '../../core/plan/os.ts'
+import type { OsFacts, OsSpec } from '../../core/plan/os.ts'
 import { makeDirectoryDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
 import type { WriteLog } from '../base/log/log.ts'
@@ -78,7 +78,7 @@ type SizedImage = Pick<ImageOffer['images'][number], 'digest' | 'size' | 'arch'>
 
 export interface OsUpdater {
   /** Requests the next action of an OS upgrade on this machine. The action waits until the slot status can be read. */
-  apply(spec: OsOrder): void
+  apply(spec: OsSpec): void
   offer(request: OfferRequest, signal: AbortSignal): Promise<ImageOffer>
   /** Describes the current step of the conversion of this source, or returns null if it is not being converted. */
   progressOf(source: string): string | null
@@ -202,7 +202,7 @@ class RunningOsUpdater implements OsUpdater {
   #slotError: SlotError | null = null
   #slotController: SlotController | null = null
   /** The latest spec, which is applied as soon as the slot engine has been found. */
-  #spec: OsOrder | null = null
+  #spec: OsSpec | null = null
 
   /** Prepares OS images for rollouts one at a time, because they all use the same download directory. */
   readonly #offerQueue = new SerialQueue()

@@ -4,7 +4,7 @@ import { uptime } from 'node:os'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
-import { isImageOf, type OsFacts, type OsOrder, type OsRelease, type SlotLevels } from '../../core/plan/os.ts'
+import { isImageOf, type OsFacts, type OsRelease, type OsSpec, type SlotLevels } from '../../core/plan/os.ts'
 import { type Controller, ControllerLoop } from '../base/controller-loop.ts'
 import { errorIn, unreadable } from './engines/find-engine.ts'
 import { RolloutStepActions, type RolloutStepActionsOptions } from './rollout-step/actions.ts'
@@ -49,7 +49,7 @@ const PROGRESS_STEPS = 20
 export class SlotController {
   readonly #options: SlotControllerOptions
   readonly #loop: ControllerLoop
-  #spec: OsOrder | null = null
+  #spec: OsSpec | null = null
   #problem: string | null = null
   #hasBegun = false
   #lastObserved: OsFacts | null = null
@@ -64,7 +64,7 @@ export class SlotController {
     this.#loop = new ControllerLoop(this.#createController())
   }
 
-  apply(spec: OsOrder): void {
+  apply(spec: OsSpec): void {
     if (isDeepStrictEqual(spec, this.#spec)) return
     this.#spec = spec
     this.#loop.wake()
@@ -100,7 +100,7 @@ export class SlotController {
     }
   }
 
-  async #report(record: RolloutStepRecord, spec: OsOrder | null): Promise<void> {
+  async #report(record: RolloutStepRecord, spec: OsSpec | null): Promise<void> {
     try {
       await this.#observeAndPublish(record, spec)
     } catch (error) {
@@ -145,7 +145,7 @@ export class SlotController {
     return image
   }
 
-  async #observeAndPublish(record: RolloutStepRecord, spec: OsOrder | null): Promise<void> {
+  async #observeAndPublish(record: RolloutStepRecord, spec: OsSpec | null): Promise<void> {
     const { engine, health, levelsOf, name, uptimeMs = () => uptime() * 1_000 } = this.#options
     const { traits: declares } = engine
     const status = await this.#bootedImage.status()

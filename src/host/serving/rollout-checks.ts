@@ -5,7 +5,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { errorText } from '../../core/base/error-text.ts'
-import type { ServingEvent, ServingOrder } from '../../core/serving/types.ts'
+import type { ServingEvent, ServingSpec } from '../../core/serving/types.ts'
 import {
   awaitedPods,
   type Baseline,
@@ -65,7 +65,7 @@ export interface CheckedMachine {
 
 /** The progress of the pod and network checks that run on this machine before or after a rollout changes it. */
 interface CheckRun {
-  readonly spec: ServingOrder
+  readonly spec: ServingSpec
   /** A random ID for the test pod, so that a pod from before the machine's upgrade is not mistaken for a new one. */
   readonly podId: string
   readonly startedAt: number
@@ -92,7 +92,7 @@ const BASELINE_RETRY_WINDOW_MS = 15_000
 /** The retry time if only checks fail that an owner may block on purpose, which would delay every rollout. */
 const POLICY_RETRY_WINDOW_MS = 5_000
 
-const newRun = (spec: ServingOrder): CheckRun => ({
+const newRun = (spec: ServingSpec): CheckRun => ({
   spec,
   podId: randomBytes(6).toString('hex'),
   startedAt: performance.now(),
@@ -123,7 +123,7 @@ export class RolloutChecks {
     this.#mayHavePod = storedBaseline?.image != null
   }
 
-  apply(spec: ServingOrder | null): void {
+  apply(spec: ServingSpec | null): void {
     this.#rolloutRun = spec && newRun(spec)
   }
 

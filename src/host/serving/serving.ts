@@ -6,7 +6,7 @@ import * as z from 'zod'
 import { backOffMs } from '../../core/base/back-off.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
-import type { ServingOrder } from '../../core/serving/types.ts'
+import type { ServingSpec } from '../../core/serving/types.ts'
 import {
   baselineSchema,
   failed,
@@ -55,7 +55,7 @@ export interface ServingOptions
 }
 
 export interface Serving {
-  apply(spec: ServingOrder | null): void
+  apply(spec: ServingSpec | null): void
   /** Waits until the node's ready pods have been recorded. Call this before a drain evicts those pods. */
   waitForBaseline(signal: AbortSignal): Promise<void>
   wasBroken(): boolean

@@ -41,21 +41,21 @@ import { nextDeadline, start, step } from '../../core/node.ts'
 import { fromOldPlan } from '../../core/old-formats/plan.ts'
 import { rollbackWhileDiskFull } from '../../core/os/rollback-while-disk-full.ts'
 import type { ReachedMembers } from '../../core/os/state.ts'
-import type { GuardedCommandOrder } from '../../core/plan/command-rollout.ts'
+import type { GuardedCommandSpec } from '../../core/plan/command-rollout.ts'
 import { type Command, type CommandAnswer, no } from '../../core/plan/commands.ts'
-import type {
-  AddressOrder,
-  DistributionOrder,
-  FailoverOrder,
-  ManifestsOrder,
-  MeshOrder,
-} from '../../core/plan/orders.ts'
-import type { OsOrder } from '../../core/plan/os.ts'
+import type { OsSpec } from '../../core/plan/os.ts'
 import { type GenerationRoot, isServer, memberOf, type Plan } from '../../core/plan/plan.ts'
 import { replacedSettings } from '../../core/plan/revisions.ts'
+import type {
+  AddressSpec,
+  DistributionSpec,
+  FailoverSpec,
+  ManifestsSpec,
+  MeshSpec,
+} from '../../core/plan/specs.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../core/protocol.ts'
 import type { Lacking } from '../../core/rollouts/state.ts'
-import type { ServingOrder } from '../../core/serving/types.ts'
+import type { ServingSpec } from '../../core/serving/types.ts'
 import type { Durable, NodeState } from '../../core/state.ts'
 import type { Observation } from '../../core/status/apps/workloads.ts'
 import { guarded } from '../../core/status/guard.ts'
@@ -84,22 +84,22 @@ export interface CoreHost {
   dial(peer: NodeId, addresses: readonly string[]): void
   publish(key: string, value: Uint8Array): void
   lookup(key: string): Promise<Uint8Array[]>
-  applyMeshSpec(spec: MeshOrder): void
-  applyDistributionSpec(spec: DistributionOrder): void
-  applyManifestsSpec(spec: ManifestsOrder): void
-  applyAddressSpec(spec: AddressOrder): void
-  applyFailoverSpec(spec: FailoverOrder): void
+  applyMeshSpec(spec: MeshSpec): void
+  applyDistributionSpec(spec: DistributionSpec): void
+  applyManifestsSpec(spec: ManifestsSpec): void
+  applyAddressSpec(spec: AddressSpec): void
+  applyFailoverSpec(spec: FailoverSpec): void
   /** Resolves to true if the kubelet at this address does not respond within PROBE_MS. */
   isKubeletUnreachable(address: string): Promise<boolean>
   /** Asks Kubernetes which apps lack replicas. The list is null if Kubernetes does not answer. */
   appsMissingReplicas(): Promise<Observation<Lacking>>
-  applyOsSpec(spec: OsOrder): void
-  applyServingSpec(spec: ServingOrder | null): void
+  applyOsSpec(spec: OsSpec): void
+  applyServingSpec(spec: ServingSpec | null): void
   /**
    * Runs this machine's part of `muster run --all`, which executes a command on every machine as a rollout. A null
    * `spec` means that this machine's rollout step is over.
    */
-  applyGuardedCommandSpec(spec: GuardedCommandOrder | null): void
+  applyGuardedCommandSpec(spec: GuardedCommandSpec | null): void
   /** Watches the process of a `muster run` command, and notifies the core state machine when the process has exited. */
   watchGuardedCommand(process: string): void
   /** Saves the hardware IDs, so that the next start can detect that the disk was moved to another machine. */

@@ -9,7 +9,7 @@ import {
   type ShutdownRecord,
   shutdownRecordSchema,
   type Uptime,
-} from '../../core/shutdown/order.ts'
+} from '../../core/shutdown/request.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
 import { bootId } from './identity/fingerprint.ts'

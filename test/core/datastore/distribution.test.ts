@@ -2,9 +2,9 @@ import { describe, expect, test } from 'vitest'
 import { NO_DATASTORE } from '../../../sim/engine/defaults.ts'
 import { millis, type NodeId } from '../../../src/core/base/ids.ts'
 import { INITIALISE_DEADLINE_MS, JOIN_DEADLINE_MS, RECALL_MS } from '../../../src/core/base/timing.ts'
-import { distributionOrder } from '../../../src/core/datastore/distribution.ts'
-import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
+import { buildDistributionSpec } from '../../../src/core/datastore/distribution.ts'
 import type { DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
+import type { DistributionFacts } from '../../../src/core/plan/specs.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, formed, leaderOf, logged, patchPlan, planIn, type TestWorld } from '../harness.ts'
 
@@ -177,7 +177,7 @@ describe('the etcd configuration that muster computes for a server', () => {
       server.state.locks.permittedLockId = act?.attempt ?? null
       const { state, keys } = server
       const step = { now: world.now, crypto: keys.crypto, state, effects: [], dirty: false }
-      const order = distributionOrder(step)
+      const order = buildDistributionSpec(step)
       return order?.kind === 'etcd' ? [order.action, order.members.map(({ id }) => id)] : []
     }
     const both = [other.id, third.id].sort()
@@ -300,7 +300,7 @@ describe('adding a server to the datastore:', () => {
       durable: { ...actor.state.durable, certified: { ...certified, plan } },
     }
     const nodeStep = { now: world.now, crypto: actor.keys.crypto, state, effects: [], dirty: false }
-    const order = distributionOrder(nodeStep)
+    const order = buildDistributionSpec(nodeStep)
     return order?.kind === 'etcd' ? order.evict : []
   }
 

@@ -14,7 +14,7 @@ import {
   tickFailover,
 } from '../../../src/core/failover/lost-machines.ts'
 import { handleProbe, takeProbed } from '../../../src/core/failover/witness.ts'
-import type { MeshFacts } from '../../../src/core/plan/orders.ts'
+import type { MeshFacts } from '../../../src/core/plan/specs.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
 import { type Actor, patchPlan, planIn } from '../harness.ts'
 import { agent, agents, alone, leader, second, third } from './harness.ts'

@@ -4,8 +4,8 @@ import { digest, nodeId } from '../../../src/core/base/ids.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { GENERATIONS_MAX } from '../../../src/core/generations/generation.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
+import type { DistributionFacts } from '../../../src/core/plan/specs.ts'
 import { type Actor, patchPlan, planIn, sent, type TestWorld } from '../harness.ts'
 import {
   answerTo,

@@ -6,8 +6,8 @@ import {
   OS_ROLLOUT_STEP_MS,
   RECALL_MS,
 } from '../../../src/core/base/timing.ts'
-import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import { nameOf } from '../../../src/core/plan/plan.ts'
+import type { DistributionFacts } from '../../../src/core/plan/specs.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, patchPlan, planIn, sent, statusIn } from '../harness.ts'
 import { inTrialBoot, osOrderOf, type SlotWorld } from '../os-harness.ts'

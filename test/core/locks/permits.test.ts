@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { millis } from '../../../src/core/base/ids.ts'
 import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../../../src/core/base/timing.ts'
-import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
+import type { DistributionFacts } from '../../../src/core/plan/specs.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, createWorld, logged, patchPlan, planIn, sent, type TestWorld } from '../harness.ts'

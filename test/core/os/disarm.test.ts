@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { wantsGuardedCommandPermit } from '../../../src/core/guarded-commands/phase.ts'
-import { osOrder } from '../../../src/core/os/os-rollout-step.ts'
+import { buildOsSpec } from '../../../src/core/os/os-rollout-step.ts'
 import type { OsFacts } from '../../../src/core/plan/os.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, leaderOf, patchPlan, planIn } from '../harness.ts'
@@ -67,7 +67,7 @@ test('a server that has booted the image of an aborted OS rollout needs the disr
     patchPlan(server, changes)
     server.state.locks.permittedLockId = trial
     const { state, keys } = server
-    return osOrder({ now: world.now, crypto: keys.crypto, state, effects: [], dirty: false })?.step.kind
+    return buildOsSpec({ now: world.now, crypto: keys.crypto, state, effects: [], dirty: false })?.step.kind
   }
   expect(stepIn({})).toBe('confirm')
   expect(stepIn({ os: { ...os, state: 'aborted' } })).toBe('rollback')

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { ISOLATED_MS } from '../../../src/core/base/timing.ts'
 import { rollbackWhileDiskFull } from '../../../src/core/os/rollback-while-disk-full.ts'
-import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
+import type { DistributionFacts } from '../../../src/core/plan/specs.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, patchPlan, planIn } from '../harness.ts'
 import type { SlotWorld } from '../os-harness.ts'

@@ -1,10 +1,10 @@
 /** A k3s cluster with A/B slots, one of whose agents is powered off, and the operations that an owner runs in it. */
 import type { KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
-import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { nameOf, type Plan } from '../../../src/core/plan/plan.ts'
 import { ROLLOUT_KINDS, rolloutOf } from '../../../src/core/plan/rollout.ts'
+import type { DistributionFacts } from '../../../src/core/plan/specs.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, leaderOf, planIn, runCommand, statusIn } from '../harness.ts'

@@ -1,8 +1,8 @@
 /** A fake host that runs the commands of `muster run --all` immediately. */
-import type { GuardedCommandOrder } from '../../../src/core/plan/command-rollout.ts'
+import type { GuardedCommandSpec } from '../../../src/core/plan/command-rollout.ts'
 import type { Actor, TestWorld } from '../harness.ts'
 
-export const commandOrderOf = (actor: Actor): GuardedCommandOrder | null =>
+export const commandOrderOf = (actor: Actor): GuardedCommandSpec | null =>
   actor.effects.findLast((effect) => effect.kind === 'errand-order')?.order ?? null
 
 /**
@@ -11,8 +11,8 @@ export const commandOrderOf = (actor: Actor): GuardedCommandOrder | null =>
  */
 export function commandHost(
   world: TestWorld,
-  onBegin: (actor: Actor, order: GuardedCommandOrder) => void,
-  run: (actor: Actor, order: GuardedCommandOrder) => string | null | 'runs' = () => null,
+  onBegin: (actor: Actor, order: GuardedCommandSpec) => void,
+  run: (actor: Actor, order: GuardedCommandSpec) => string | null | 'runs' = () => null,
 ): (actor: Actor) => void {
   const known = new Map<Actor, number>()
   return (actor) => {

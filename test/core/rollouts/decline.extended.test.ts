@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { millis } from '../../../src/core/base/ids.ts'
 import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
-import { osOrder } from '../../../src/core/os/os-rollout-step.ts'
+import { buildOsSpec } from '../../../src/core/os/os-rollout-step.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, leaderOf, patchPlan, planIn } from '../harness.ts'
 import { OLD, osOrderOf, reportSlots, slotCluster, upgrade, upgrading } from '../os-harness.ts'
@@ -37,7 +37,7 @@ test('an agent that has postponed its OS upgrade skips draining its pods only if
   const stepAfter = (era: typeof base) => {
     agent.state.durable = { ...agent.state.durable, declined: { era, attempt } }
     const { state, keys } = agent
-    return osOrder({ now: world.now, crypto: keys.crypto, state, effects: [], dirty: false })?.step.kind
+    return buildOsSpec({ now: world.now, crypto: keys.crypto, state, effects: [], dirty: false })?.step.kind
   }
   expect(stepAfter(plan.era)).toBe('stage')
   expect(stepAfter(base)).toBe('drain')
@@ -82,7 +82,7 @@ test('a machine does not mark its trial boot as successful if the plan records t
   const stepIn = (changes: Partial<typeof os>) => {
     patchPlan(server, { os: { ...os, ...changes } })
     const { state, keys } = server
-    return osOrder({ now: world.now, crypto: keys.crypto, state, effects: [], dirty: false })?.step.kind
+    return buildOsSpec({ now: world.now, crypto: keys.crypto, state, effects: [], dirty: false })?.step.kind
   }
   const others = os.moved.filter((id) => id !== server.id)
   expect(stepIn({ isBack: true })).toBe('wait')

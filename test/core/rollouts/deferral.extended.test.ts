@@ -7,7 +7,7 @@ import { ownLock } from '../../../src/core/locks/permits.ts'
 import { UNFINISHED_COMMANDS_MAX } from '../../../src/core/plan/command-rollout.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import { replacedSettings } from '../../../src/core/plan/revisions.ts'
-import { tickServingOrder } from '../../../src/core/rollouts/serving-order.ts'
+import { tickServingSpec } from '../../../src/core/rollouts/serving-spec.ts'
 import { clusterEventsOf } from '../../../src/core/status/cluster-events.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
 import { rolloutOutcome } from '../../../src/core/status/rollout-outcome.ts'
@@ -143,7 +143,7 @@ describe('an agent that misses settings changes', () => {
       site.until(() => holder() !== undefined)
       const { state } = defined(holder())
       const serving = { ...state.serving, isEnabled: true }
-      tickServingOrder({ state: { ...state, serving }, effects: [] } as unknown as Step)
+      tickServingSpec({ state: { ...state, serving }, effects: [] } as unknown as Step)
       site.settle()
       return serving.order?.phase
     }

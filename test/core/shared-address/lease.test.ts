@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { millis } from '../../../src/core/base/ids.ts'
 import { NEVER } from '../../../src/core/base/step.ts'
-import type { AddressOrder } from '../../../src/core/plan/orders.ts'
+import type { AddressSpec } from '../../../src/core/plan/specs.ts'
 import { addressHolder } from '../../../src/core/shared-address/lease.ts'
 import { statusOf } from '../../../src/core/status/report.ts'
 import { defined } from '../../defined.ts'
@@ -9,7 +9,7 @@ import { type Actor, formed, leaderOf, planIn, sendCommand, type TestWorld } fro
 
 const ADDRESS = '192.168.0.10'
 
-const orderOf = (actor: Actor): AddressOrder | undefined =>
+const orderOf = (actor: Actor): AddressSpec | undefined =>
   actor.effects.findLast((effect) => effect.kind === 'address')?.order
 
 /** Returns the machines whose kernel was told to hold the address now. */

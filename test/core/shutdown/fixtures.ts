@@ -1,11 +1,11 @@
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import type { ShutdownOrder, ShutdownRecord } from '../../../src/core/shutdown/order.ts'
+import type { ShutdownRecord, ShutdownRequestMessage } from '../../../src/core/shutdown/request.ts'
 import { formed, planIn } from '../harness.ts'
 
 export const TIMEOUT_MS = 100_000
 
-export const ORDER: ShutdownOrder = {
+export const ORDER: ShutdownRequestMessage = {
   ids: ['old'],
   who: 'root',
   why: null,

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import type { ShutdownHold } from '../../../src/core/shutdown/order.ts'
+import type { ShutdownHold } from '../../../src/core/shutdown/request.ts'
 import { formed, leaderOf, planIn, sent, type TestWorld } from '../harness.ts'
 import { agentsOf, configure, reconcile, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
 

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
-import { stayingOn } from '../../../src/core/shutdown/order.ts'
+import { stayingOn } from '../../../src/core/shutdown/request.ts'
 import {
   afterCall,
   answerToCall,
-  mayOrder,
-  orderFor,
+  mayRequestShutdown,
+  shutdownRequestFor,
   UNCALLED,
 } from '../../../src/features/shutdown/core/calls.ts'
 import { ORDER, planWith, SHUTTING_DOWN, TIMEOUT_MS } from '../../core/shutdown/fixtures.ts'
@@ -14,15 +14,21 @@ const REPORT = { boot: 'theirs', now: 7_000, stage: null, isServing: false, stay
 
 test('a machine accepts a cluster shutdown request only from a server of its cluster', () => {
   const plan = planWith(['server', 'agent'].map((role) => ({ id: role, name: role, role })))
-  expect(['server', 'agent', 'stranger'].filter((id) => mayOrder(plan, id as NodeId))).toEqual(['server'])
-  expect(mayOrder(null, 'server' as NodeId)).toBe(false)
+  expect(['server', 'agent', 'stranger'].filter((id) => mayRequestShutdown(plan, id as NodeId))).toEqual([
+    'server',
+  ])
+  expect(mayRequestShutdown(null, 'server' as NodeId)).toBe(false)
 })
 
 test('the server that announces a cluster shutdown converts the deadline to each member’s clock before sending it', () => {
-  expect(orderFor(UNCALLED, SHUTTING_DOWN)).toBeNull()
+  expect(shutdownRequestFor(UNCALLED, SHUTTING_DOWN)).toBeNull()
   const { callee, againMs } = afterCall(UNCALLED, REPORT, 2_000)
   expect([callee.answer, againMs]).toEqual(['awaited', 0])
-  expect(orderFor(callee, SHUTTING_DOWN)).toEqual({ ...ORDER, boot: 'theirs', until: TIMEOUT_MS + 5_000 })
+  expect(shutdownRequestFor(callee, SHUTTING_DOWN)).toEqual({
+    ...ORDER,
+    boot: 'theirs',
+    until: TIMEOUT_MS + 5_000,
+  })
   const notified = afterCall(callee, REPORT, 2_000).callee
   expect(notified).toMatchObject({ answer: 'given', reported: REPORT })
   expect(afterCall(notified, null, 9_000).callee).toEqual({ ...notified, answer: 'none' })

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { ShutdownRecord } from '../../../src/core/shutdown/order.ts'
+import type { ShutdownRecord } from '../../../src/core/shutdown/request.ts'
 import type { StatusDocument, StatusNode } from '../../../src/core/status/status.ts'
 import {
   APPS_WAIT_MS,

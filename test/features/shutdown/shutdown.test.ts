@@ -5,7 +5,7 @@
 
 import { afterEach, describe, expect, it } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
-import { OVERDUE_MS, RETURN_MS, recordAt, type ShutdownRecord } from '../../../src/core/shutdown/order.ts'
+import { OVERDUE_MS, RETURN_MS, recordAt, type ShutdownRecord } from '../../../src/core/shutdown/request.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import type { ShutdownProgress } from '../../../src/features/shutdown/core/stages.ts'
 import { Shutdown } from '../../../src/features/shutdown/shutdown.ts'

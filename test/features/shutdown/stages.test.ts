@@ -1,6 +1,6 @@
 /** In these tests, the shutdown has a timeout of 100 s, and the machine under test has the ID `m`. */
 import { describe, expect, test } from 'vitest'
-import type { ShutdownStage } from '../../../src/core/shutdown/order.ts'
+import type { ShutdownStage } from '../../../src/core/shutdown/request.ts'
 import {
   advance,
   isWorker,

@@ -6,8 +6,8 @@ import { offSiteOf, otherServerOf } from '../../../src/features/volumes/core/pro
 import {
   type ClusterView,
   type LocalVolume,
-  type Order,
   recordSchema,
+  type StoredVolumeRequest,
   type VolumeRecord,
 } from '../../../src/features/volumes/core/record.ts'
 import {
@@ -147,7 +147,7 @@ it.each([
   ],
   ['is finished by its server if interrupted after the data was replaced', 'bind', 0, '', 'b: finish'],
 ] as const)('a volume restore %s', (_, step, hours, unreachable, expected) => {
-  const order: Order = {
+  const order: StoredVolumeRequest = {
     id: '',
     kind: 'restore',
     step,
@@ -168,7 +168,7 @@ it('when muster restores the volumes of lost machines, volumes that shared a mac
   const all = [on('a', { cameFrom: 'x' }), second, other]
   expect([second, other].map((one) => homeFor(one, all, ['a', 'b']))).toEqual(['a', 'b'])
   // The volume is being moved from x. It shared machine y with the other volume only in the past.
-  const order: Order = {
+  const order: StoredVolumeRequest = {
     id: '',
     kind: 'restore',
     step: 'prepare',
@@ -369,7 +369,7 @@ it('the status reports volume.same-machine if a volume’s only backup is on the
 })
 
 describe('running volume jobs:', () => {
-  const running = (kind: Order['kind'], step: Order['step']): LocalVolume => {
+  const running = (kind: StoredVolumeRequest['kind'], step: StoredVolumeRequest['step']): LocalVolume => {
     const backup = { id: '', at: 0, kind: 'live', bytes: 1, machine: 'd', volume: '', cluster: '' } as const
     const snapshot =
       kind === 'restore' ? ({ ...backup, server: 'b', store: 'server', place: 'b' } as const) : null
@@ -403,7 +403,7 @@ describe('running volume jobs:', () => {
   })
 
   it('a volume move is reported as stalled after 2 minutes without progress while stopping the app, or after 30 minutes while copying data', () => {
-    const problemsAfter = (minutes: number, step: Order['step']) =>
+    const problemsAfter = (minutes: number, step: StoredVolumeRequest['step']) =>
       stalledJobProblems(running('move', step), view('a'), minutes * 60_000)
     expect([...problemsAfter(1, 'stop'), ...problemsAfter(29, 'prepare')]).toEqual([])
     const problem = { code: 'volume.stalled.shop/till', message: expect.stringContaining('waiting for d') }

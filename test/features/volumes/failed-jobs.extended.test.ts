@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { BUCKET, CLAIM, FULL_BYTES, MINUTE } from '../../../sim/volumes/world.ts'
 import { copyOffSite } from '../../../src/features/volumes/backup-server/back-up.ts'
-import { placeOrder } from '../../../src/features/volumes/backup-server/place-order.ts'
+import { submitVolumeRequest } from '../../../src/features/volumes/backup-server/submit-request.ts'
 import { Unanswered } from '../../../src/features/volumes/calls.ts'
 import { requestSchema, type VolumeRequest } from '../../../src/features/volumes/core/listing.ts'
 import { HOW } from '../../../src/features/volumes/core/policy.ts'
@@ -37,7 +37,7 @@ async function startCluster() {
     during,
     agent: defined(world.host('d')),
     order: (request: Partial<VolumeRequest>, minutes = 2) =>
-      during(placeOrder(server, requestSchema.parse({ claim: CLAIM, ...request }), signal), minutes),
+      during(submitVolumeRequest(server, requestSchema.parse({ claim: CLAIM, ...request }), signal), minutes),
 
     /** Passes each server's calls with this name through `change`. */
     intercept(name: string, change: (call: () => Promise<unknown>) => Promise<unknown>): void {

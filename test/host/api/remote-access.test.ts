@@ -4,7 +4,7 @@ import { allRoutes, openRoutes } from '../../../src/host/api/handlers.ts'
 import type { RemoteCaller } from '../../../src/host/api/remote-access.ts'
 import { PERMISSIONS } from '../../../src/host/api/remote-access.ts'
 import type { Route } from '../../../src/host/api/route.ts'
-import { ORDER_ROUTES, ROUTES } from '../../../src/host/api/routes.ts'
+import { COMMAND_ROUTES, ROUTES } from '../../../src/host/api/routes.ts'
 import type { Routes } from '../../../src/host/api/routing.ts'
 import { FakeDaemon } from './fixtures.ts'
 
@@ -19,7 +19,7 @@ const COLUMNS = ['server', 'agent', 'operator', 'reader', 'page', 'token'] as co
 describe('the remote API permission table', () => {
   it('lists exactly the routes of the API, each once', () => {
     const view = new FakeDaemon()
-    const all = [...Object.values(ROUTES), ...ORDER_ROUTES, ...view.featureRoutes()]
+    const all = [...Object.values(ROUTES), ...COMMAND_ROUTES, ...view.featureRoutes()]
     const named = (rows: readonly Route[]): string[] =>
       rows.map(({ method, path }) => `${method} ${path}`).toSorted()
     expect(named(all)).toEqual(namesOf(allRoutes({ view })))

@@ -4,7 +4,7 @@ import type { RequestListener } from 'node:http'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import type { KubernetesOrder } from '../../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../src/core/plan/specs.ts'
 import { k0sDistro } from '../../../src/host/distribution/k0s/k0s.ts'
 import { k0sPaths } from '../../../src/host/distribution/k0s/paths.ts'
 import { k3sDistro } from '../../../src/host/distribution/k3s/k3s.ts'
@@ -29,7 +29,7 @@ const refuses: RequestListener = (_, response) => response.writeHead(503).end()
 const hangs: RequestListener = () => undefined
 
 describe('a k0s agent', () => {
-  const order: KubernetesOrder = { ...k3sOrder({ role: 'agent', members }), kind: 'k0s' }
+  const order: KubernetesSpec = { ...k3sOrder({ role: 'agent', members }), kind: 'k0s' }
   const cordoned = { metadata: { name: 'ada', annotations: { 'muster.dev/cordoned': 'for a reboot' } } }
 
   function agent() {
@@ -84,7 +84,7 @@ describe.each([
   ['k3s', () => k3sDistro({ ...directoriesIn(root), externalDatastore: () => null })],
   ['k0s', () => k0sDistro({ ...directoriesIn(root), content: null })],
 ] as const)('a joining %s server', (kind, distro) => {
-  const order: KubernetesOrder = { ...k3sOrder({ action: 'join', members }), kind }
+  const order: KubernetesSpec = { ...k3sOrder({ action: 'join', members }), kind }
   const works = answering({ 'GET /ping': 200 })
 
   it('switches to another server if the one from its last start is down', async () => {

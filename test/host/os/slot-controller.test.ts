@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { beforeEach, describe, expect, test } from 'vitest'
-import type { OsFacts, OsOrder } from '../../../src/core/plan/os.ts'
+import type { OsFacts, OsSpec } from '../../../src/core/plan/os.ts'
 import { DrainError, PodsRemainError } from '../../../src/host/distribution/node-drainer.ts'
 import { NO_TRAITS, SlotError } from '../../../src/host/os/slot-engine.ts'
 import { eventually } from '../../eventually.ts'
@@ -16,7 +16,7 @@ import {
 } from './slot-controller.ts'
 import { NEW, OLD } from './two-slots.ts'
 
-const rollbackOrder = (step: OsOrder['step']): OsOrder => ({ number: 2, target: null, window: null, step })
+const rollbackOrder = (step: OsSpec['step']): OsSpec => ({ number: 2, target: null, window: null, step })
 
 useSlotMachine()
 

@@ -1,6 +1,6 @@
 /** A slot controller on a fake machine with two slots. The exported variables belong to the running test. */
 import { afterEach, beforeEach, expect } from 'vitest'
-import type { OsFacts, OsOrder, OsRelease } from '../../../src/core/plan/os.ts'
+import type { OsFacts, OsRelease, OsSpec } from '../../../src/core/plan/os.ts'
 import { SlotController, type SlotControllerOptions } from '../../../src/host/os/slot-controller.ts'
 import { testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
@@ -10,7 +10,7 @@ const target = (digest = NEW): OsRelease => ({
   version: 'v2',
   images: [{ digest, arch: null, size: 3, source: null, signature: null }],
 })
-export const order = (step: OsOrder['step'], digest = NEW): OsOrder => ({
+export const order = (step: OsSpec['step'], digest = NEW): OsSpec => ({
   number: 1,
   target: target(digest),
   window: null,

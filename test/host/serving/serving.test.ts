@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
-import type { ServingOrder, ServingResult } from '../../../src/core/serving/types.ts'
+import type { ServingResult, ServingSpec } from '../../../src/core/serving/types.ts'
 import {
   type Baseline,
   failed,
@@ -39,7 +39,7 @@ const till = (changes: Partial<WorkloadPod>): Partial<Survey> => ({ pods: [{ ...
 const NO_PODS = { testPod: { state: 'failing', reason: 'no runc' } } as const
 
 /** Starts the serving checks before or after a change. If `state` is null, Kubernetes does not respond. */
-function start(order: Partial<ServingOrder>, state: Partial<Survey> | null, stored: Baseline | null = null) {
+function start(order: Partial<ServingSpec>, state: Partial<Survey> | null, stored: Baseline | null = null) {
   const results: ServingResult[] = []
   const machine = {
     hasKubernetes: (): boolean => true,

@@ -8,7 +8,7 @@ import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { digest, type NodeId, term } from '../../../src/core/base/ids.ts'
 import { DISCOVERY_MS, ISOLATED_MS } from '../../../src/core/base/timing.ts'
 import type { NodeStart } from '../../../src/core/events.ts'
-import { DEFAULT_POLICY, type OsOrder } from '../../../src/core/plan/os.ts'
+import { DEFAULT_POLICY, type OsSpec } from '../../../src/core/plan/os.ts'
 import { isServer } from '../../../src/core/plan/plan.ts'
 import { decodeMessage } from '../../../src/core/protocol.ts'
 import type { Durable } from '../../../src/core/state.ts'
@@ -252,7 +252,7 @@ describe('the daemon’s consensus event loop', () => {
     const [server] = atLeast(1, world.boots)
     const facts = defined(world.slots.get(server)?.facts)
     machine.disk = () => Promise.reject(new Error('no space left'))
-    const ordered: OsOrder[] = []
+    const ordered: OsSpec[] = []
     machine.applyOsSpec = (order) => void ordered.push(order)
     const real = performance.now.bind(performance)
     let elapsedMs = 0

@@ -5,7 +5,7 @@
  */
 import type { NodeId } from '../../../core/base/ids.ts'
 import { isServer, type Plan } from '../../../core/plan/plan.ts'
-import type { ShutdownOrder, ShutdownRecord } from '../../../core/shutdown/order.ts'
+import type { ShutdownRecord, ShutdownRequestMessage } from '../../../core/shutdown/request.ts'
 import type { ShutdownPeer, ShutdownReport } from './stages.ts'
 
 /** How often a server calls each member during a shutdown. Older releases accept only one call per second. */
@@ -16,7 +16,8 @@ export const CALL_ANSWER_MS = 4_000
  * Whether the sender may power off this machine. Only servers may, because anyone with the token can be an agent
  * (rule 9 of docs/protocol.md).
  */
-export const mayOrder = (plan: Plan | null, from: NodeId): boolean => plan !== null && isServer(plan, from)
+export const mayRequestShutdown = (plan: Plan | null, from: NodeId): boolean =>
+  plan !== null && isServer(plan, from)
 
 /** What a server has learned about another member from its shutdown calls. */
 export interface Callee extends Pick<ShutdownPeer, 'answer' | 'reported'> {
@@ -30,7 +31,7 @@ export interface Callee extends Pick<ShutdownPeer, 'answer' | 'reported'> {
 
 export const UNCALLED: Callee = { answer: 'awaited', reported: null, clock: null }
 
-export function orderFor({ clock }: Callee, record: ShutdownRecord): ShutdownOrder | null {
+export function shutdownRequestFor({ clock }: Callee, record: ShutdownRecord): ShutdownRequestMessage | null {
   const { phase, expected, failure, ...request } = record
   return clock && { ...request, boot: clock.boot, until: request.until + clock.aheadMs }
 }
@@ -56,7 +57,7 @@ export function afterCall(
  * Records another server's shutdown stage when a shutdown request arrives from that server. Waiting for the next poll
  * could be too late, because the server may have powered off by then.
  */
-export const afterOrderFrom = (server: Callee, { stage }: ShutdownOrder): Callee => ({
+export const afterRequestFrom = (server: Callee, { stage }: ShutdownRequestMessage): Callee => ({
   ...server,
   answer: 'given',
   reported: { stage, isServing: server.reported?.isServing ?? true, stays: null },
@@ -68,7 +69,7 @@ export const afterOrderFrom = (server: Callee, { stage }: ShutdownOrder): Callee
  */
 export function answerToCall(
   record: ShutdownRecord | null,
-  request: ShutdownOrder | null,
+  request: ShutdownRequestMessage | null,
   isFromServer: boolean,
 ): Pick<ShutdownReport, 'stage' | 'stays'> {
   if (record?.phase === 'going') return { stage: record.stage, stays: null }

@@ -1,7 +1,7 @@
 /** Decides when the apps start again after a shutdown and when the restart is complete, and reports its problems. */
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { RETURN_MS, type ShutdownRecord } from '../../../core/shutdown/order.ts'
+import { RETURN_MS, type ShutdownRecord } from '../../../core/shutdown/request.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
 
 /** How long apps wait for machines to boot after a shutdown. By then, missing Nodes are NotReady and get no pods. */

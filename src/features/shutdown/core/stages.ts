@@ -14,7 +14,7 @@ import {
   stageSchema,
   WARNING_MAX,
   warningsSchema,
-} from '../../../core/shutdown/order.ts'
+} from '../../../core/shutdown/request.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
 
 /** When each stage ends, as a fraction of the timeout. The last quarter is for the servers' OS to power off. */

@@ -2,7 +2,7 @@
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { awaitsFinalBackup, heldClaimHint } from '../core/claims.ts'
 import { backupServerOf } from '../core/jobs.ts'
-import type { LocalVolume, Order } from '../core/record.ts'
+import type { LocalVolume, StoredVolumeRequest } from '../core/record.ts'
 import { readClaims, setHeld } from '../kubernetes/claims.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { placedPodNames, podsUsing } from '../kubernetes/pods.ts'
@@ -102,7 +102,7 @@ async function requestFinalBackup(
     await server.call(peer, 'wake', null, signal)
   }
 
-  const order: Order = {
+  const order: StoredVolumeRequest = {
     id,
     kind: 'save',
     isFinal: true,

@@ -8,8 +8,8 @@ import { changeRecord } from '../kubernetes/records.ts'
 import { NoRoom } from '../room.ts'
 import { backUp, copyOffSite, passOver } from './back-up.ts'
 import { type BackupServer, livingMachine } from './backup-server.ts'
-import { OrderRun } from './execute-order.ts'
-import { placeOrder } from './place-order.ts'
+import { VolumeOperation } from './execute-request.ts'
+import { submitVolumeRequest } from './submit-request.ts'
 
 class NodeNotReady extends VolumeError {
   override readonly name = 'NodeNotReady'
@@ -45,7 +45,7 @@ export async function runJob(
         }
       })
     default:
-      if (record?.order) await new OrderRun(server, volume, record.order, signal).run(job)
+      if (record?.order) await new VolumeOperation(server, volume, record.order, signal).run(job)
   }
 }
 
@@ -104,7 +104,7 @@ async function recover(server: BackupServer, volume: LocalVolume, signal: AbortS
     )
   }
 
-  await placeOrder(
+  await submitVolumeRequest(
     server,
     { kind: 'restore', claim, to: null, at: null, live: false, dryRun: false },
     signal,

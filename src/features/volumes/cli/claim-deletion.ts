@@ -15,7 +15,7 @@ import {
   parentKey,
 } from '../core/claims.ts'
 import { hasShrunk, newestFirst, preferring } from '../core/snapshots.ts'
-import { accepted, followOrder } from './follow.ts'
+import { accepted, followRequest } from './follow.ts'
 import { timeText } from './text.ts'
 
 const POLL_INTERVAL_MS = 1_500
@@ -126,7 +126,7 @@ export async function withClaimBackups(
     context.printNote(`Backing up ${claim}.`)
     try {
       const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'save', claim }))
-      const { volume } = await followOrder(client, claim, id, context)
+      const { volume } = await followRequest(client, claim, id, context)
       if (volume.damage) throw new Error(volume.damage)
     } catch (error) {
       throw backupFailedError(claim, error)

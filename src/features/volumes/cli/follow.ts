@@ -26,7 +26,7 @@ export function accepted<T extends { ok: true }>(
   throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
 }
 
-export async function followOrder(
+export async function followRequest(
   client: DaemonClient,
   claim: string,
   id: string,

@@ -5,7 +5,7 @@ import { ask, isYes } from '../../../cli/terminal/confirm.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../api.ts'
-import { accepted, followOrder } from './follow.ts'
+import { accepted, followRequest } from './follow.ts'
 
 /** Offers to move a machine's volumes. Throws if a move fails, which aborts the machine's removal or reset. */
 export async function offerMove(client: DaemonClient, machine: string, context: Context): Promise<void> {
@@ -27,6 +27,6 @@ export async function offerMove(client: DaemonClient, machine: string, context: 
   if (!isYes(await ask(question, context.io))) return
   for (const claim of claims) {
     const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'move', claim }))
-    context.printNote((await followOrder(client, claim, id, context)).message)
+    context.printNote((await followRequest(client, claim, id, context)).message)
   }
 }

@@ -17,7 +17,7 @@ import { durationText } from '../../../host/api/status-text.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import type { Planned, VolumeRequest } from '../core/listing.ts'
 import type { CopyKind } from '../core/snapshots.ts'
-import { accepted, followOrder } from './follow.ts'
+import { accepted, followRequest } from './follow.ts'
 import { type BackupOptions, CLAIM_HELP, parseClaim, parseTime, timeText, withBackupOptions } from './text.ts'
 
 interface Options extends JsonOption, SocketOption, BackupOptions {
@@ -92,7 +92,7 @@ async function transfer(
     for (const line of lines) context.printNote(line)
   }
 
-  const { message } = await followOrder(client, claim, planned.id, context)
+  const { message } = await followRequest(client, claim, planned.id, context)
   if (options.json) context.printJson({ ok: true, message })
   else context.print(plain(message))
 }

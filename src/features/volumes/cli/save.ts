@@ -11,7 +11,7 @@ import { CliError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { VOLUME_ROUTES } from '../api.ts'
-import { accepted, followOrder } from './follow.ts'
+import { accepted, followRequest } from './follow.ts'
 import { CLAIM_HELP, KIND_TEXT, parseClaim } from './text.ts'
 
 type Options = JsonOption & SocketOption & { readonly acceptSize?: true }
@@ -38,7 +38,7 @@ async function save(claim: string, options: Options, context: Context): Promise<
   const { id } = accepted(
     await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'save', claim, acceptsSize: options.acceptSize }),
   )
-  const { message, volume } = await followOrder(client, claim, id, context)
+  const { message, volume } = await followRequest(client, claim, id, context)
 
   const {
     backup,

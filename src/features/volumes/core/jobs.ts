@@ -9,9 +9,9 @@ import {
   type LocalVolume,
   type Machine,
   machineCalled,
-  type Order,
   placesOf,
   type Reason,
+  type StoredVolumeRequest,
 } from './record.ts'
 import { preferring } from './snapshots.ts'
 
@@ -69,7 +69,7 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
   return isResponsible && record?.left.some((name) => isAlive(view, name)) ? 'retire' : null
 }
 
-function jobForRequest(request: Order, view: ClusterView, elapsed: Elapsed): Job | null {
+function jobForRequest(request: StoredVolumeRequest, view: ClusterView, elapsed: Elapsed): Job | null {
   const { by: executorId, step } = request
   const isLeased =
     elapsed.sinceRenewal < LEASE_DURATION_MS &&

@@ -39,7 +39,7 @@ const operationSchema = z.object({
   isFinal: z.boolean().optional(),
   isCancelled: z.boolean().optional(),
 })
-export type Order = Inferred<typeof operationSchema>
+export type StoredVolumeRequest = Inferred<typeof operationSchema>
 
 export const savedSchema = z.object({
   kind: copyKindSchema,
@@ -202,4 +202,4 @@ export function damageOf(record: VolumeRecord | null): string | null {
 export const epochOf = (record: VolumeRecord | null): string =>
   record?.order ? `${record.order.id} ${record.order.by}` : `${record?.outcome?.id} ${record?.cancellation}`
 
-export const isCancellable = ({ step }: Order): boolean => step !== 'swap' && step !== 'bind'
+export const isCancellable = ({ step }: StoredVolumeRequest): boolean => step !== 'swap' && step !== 'bind'

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { Digest } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { DistributionOrder } from '../../../core/plan/orders.ts'
+import type { DistributionSpec } from '../../../core/plan/specs.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { asideOf, moveAside, replaceData } from '../data-directory.ts'
 import {
@@ -59,7 +59,7 @@ export interface EtcdOptions {
   readonly log: WriteLog
 }
 
-type EtcdSpec = Extract<DistributionOrder, { kind: 'etcd' }>
+type EtcdSpec = Extract<DistributionSpec, { kind: 'etcd' }>
 
 export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig> {
   readonly kind = 'etcd'

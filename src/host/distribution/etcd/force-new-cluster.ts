@@ -7,7 +7,7 @@ import { OutputLog } from '../../base/log/output-log.ts'
 import { copyAside } from '../data-directory.ts'
 import { type DatastoreError, foreignData, noData } from '../datastore-problems.ts'
 import { type DataState, isEarlierEpoch, writeMarker } from '../marker.ts'
-import type { MemberOrder, ReconcilerHandle } from '../reconciler/backend.ts'
+import type { MemberSpec, ReconcilerHandle } from '../reconciler/backend.ts'
 import { adoptDetached, startDetached } from '../service/detached.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import type { Launch } from '../service/service.ts'
@@ -26,7 +26,7 @@ export interface ForceNewClusterOptions extends Pick<Launch, 'binary' | 'args' |
 }
 
 export async function forceNewCluster(
-  spec: MemberOrder,
+  spec: MemberSpec,
   { hasLog, marker }: DataState,
   { data, dataDirectory, binary, args, environment, log: logPath, isAlone, toError }: ForceNewClusterOptions,
   { loop, logEvent, stopService }: Pick<ReconcilerHandle, 'loop' | 'logEvent' | 'stopService'>,

@@ -3,7 +3,7 @@
  */
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
 import { readIfExists } from '../kubernetes/managed-files.ts'
 import type { Marker } from '../marker.ts'
@@ -21,7 +21,7 @@ export const noteKeptClusterId = (stateDirectory: string, restored: Marker, reas
  */
 export async function keptClusterIdWarning(
   stateDirectory: string,
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
 ): Promise<HostProblem | null> {
   const joinedIds = new Set([spec.self, ...spec.members].map(({ id }) => id))
   const missingServers = spec.servers.filter(({ id }) => !joinedIds.has(id)).map(({ name }) => name)

@@ -1,7 +1,7 @@
 /** Adds, promotes and removes etcd members. Each operation reads the member list first, so it is safe to retry. */
 import { errorText } from '../../../core/base/error-text.ts'
 import { K3S_DEADLINE_MS } from '../../../core/base/timing.ts'
-import type { DatastoreMember } from '../../../core/plan/orders.ts'
+import type { DatastoreMember } from '../../../core/plan/specs.ts'
 import {
   changeRefused,
   noMemberReachable,
@@ -9,7 +9,7 @@ import {
   staleMember,
   wrongCluster,
 } from '../datastore-problems.ts'
-import type { MemberOrder } from '../reconciler/backend.ts'
+import type { MemberSpec } from '../reconciler/backend.ts'
 import { type EtcdClient, EtcdError, type MemberList } from './client.ts'
 import { type EtcdObservation, hostOf, type ObservedMember } from './observe.ts'
 
@@ -97,7 +97,7 @@ export async function flushCommitIndex(etcd: Pick<EtcdClient, 'deleteAll'>, url:
   }
 }
 
-type PlannedMembers = Pick<MemberOrder, 'gone' | 'evict'> & { readonly known: readonly DatastoreMember[] }
+type PlannedMembers = Pick<MemberSpec, 'gone' | 'evict'> & { readonly known: readonly DatastoreMember[] }
 
 export interface RemovalDelays {
   /** How long to wait for k3s or k0s to delete a removed machine's etcd member before muster deletes the member. */

@@ -1,6 +1,6 @@
 /** Queries the local etcd for its own state and for the health of the other members. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { DatastoreMember } from '../../../core/plan/orders.ts'
+import type { DatastoreMember } from '../../../core/plan/specs.ts'
 import { OTHERS_ANSWER_MS, OWN_ANSWER_MS } from '../timing.ts'
 import { urlOf } from './arguments.ts'
 import { type EtcdClient, EtcdError, type EtcdMember, type MemberStatus } from './client.ts'

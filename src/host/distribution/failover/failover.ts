@@ -6,7 +6,7 @@
 
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { FailoverOrder } from '../../../core/plan/orders.ts'
+import type { FailoverSpec } from '../../../core/plan/specs.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { type LocalControlPlane, parseKubeconfig, withOwnApi } from '../control-plane.ts'
@@ -17,7 +17,7 @@ import { startFailoverCleanup } from './aftercare.ts'
 import { markAsFailed } from './mark-failed.ts'
 
 export interface Failover {
-  apply(spec: FailoverOrder): void
+  apply(spec: FailoverSpec): void
   problems(): HostProblem[]
   stop(): Promise<void>
 }
@@ -47,7 +47,7 @@ class FailoverController implements Failover {
   readonly #options: FailoverOptions
   readonly #loop: ControllerLoop
   readonly #cleanup: ControllerLoop
-  #spec: FailoverOrder | null = null
+  #spec: FailoverSpec | null = null
   #markedNames = new Set<string>()
   #failures = 0
   /** Each server's latest error since the last successful attempt, in the order tried: ready servers come first. */
@@ -61,7 +61,7 @@ class FailoverController implements Failover {
     this.#loop = new ControllerLoop({ reconcile: () => this.#reconcile() })
   }
 
-  apply = (spec: FailoverOrder): void => {
+  apply = (spec: FailoverSpec): void => {
     const lostBefore = new Set(this.#lostMachines().map(({ name }) => name))
     this.#spec = spec
     this.#markedNames = new Set(
@@ -93,7 +93,7 @@ class FailoverController implements Failover {
     await Promise.all([this.#loop.stop(), this.#cleanup.stop()])
   }
 
-  #lostMachines(): FailoverOrder['lost'] {
+  #lostMachines(): FailoverSpec['lost'] {
     return this.#spec !== null && performance.now() < this.#spec.until ? this.#spec.lost : []
   }
 

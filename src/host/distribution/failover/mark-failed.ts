@@ -8,7 +8,7 @@
  * A Service's last pods stay in the Service. No other pod could take their requests, and only the kubelet would mark
  * them ready again, which can take a minute after a network outage of 12 s.
  */
-import type { LostMachine } from '../../../core/plan/orders.ts'
+import type { LostMachine } from '../../../core/plan/specs.ts'
 import { nodePath } from '../kubernetes/api.ts'
 import { patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
 import { claimsOf, deletePod, listPods, podPath } from '../kubernetes/pods.ts'

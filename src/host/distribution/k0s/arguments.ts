@@ -11,7 +11,7 @@ import { releasesWith } from '../../../core/kubernetes/releases.ts'
 import { parseFlags, RESERVED, splitKubeletArguments } from '../../../core/kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { environmentOf } from '../../../core/old-formats/settings.ts'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { labelsAndTaintsFor } from '../kubernetes/nodes/labels.ts'
@@ -24,7 +24,7 @@ export const HEADER = fileHeader(K0S)
 
 /** Builds the ClusterConfig for k0s.yaml. It is identical on every controller, except for the name and address. */
 export function k0sClusterConfig(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   { machine, version }: Pick<StartContext, 'machine' | 'version'>,
 ): object {
   const { self, servers, settings } = spec
@@ -102,7 +102,7 @@ function loadBalancerConfig({ artefacts }: KubernetesSettings, version: string |
 export const k0sYaml = (config: object): string => `${HEADER}\n${stringify(config, { lineWidth: 0 })}`
 
 /** Builds k0s' command line. With `isNewCluster`, the join token is omitted, so that k0s creates a new cluster. */
-export function k0sArguments(spec: KubernetesOrder, paths: K0sPaths, isNewCluster: boolean): string[] {
+export function k0sArguments(spec: KubernetesSpec, paths: K0sPaths, isNewCluster: boolean): string[] {
   const { role, self, settings } = spec
   const { k0s: args, kubelet: userKubeletArgs } = splitKubeletArguments(settings[role].args)
   const { labels, taints } = labelsAndTaintsFor(settings.rules, self.name, role)
@@ -125,7 +125,7 @@ export function k0sArguments(spec: KubernetesOrder, paths: K0sPaths, isNewCluste
 }
 
 export const k0sEnvironment = (
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   searchPath: string,
 ): Readonly<Record<string, string>> => ({
   PATH: searchPath,
@@ -135,7 +135,7 @@ export const k0sEnvironment = (
 })
 
 /** Serialises the settings that require a k0s restart when they change. The list of other servers is excluded. */
-export function restartFingerprint(spec: KubernetesOrder, paths: K0sPaths, searchPath: string): string {
+export function restartFingerprint(spec: KubernetesSpec, paths: K0sPaths, searchPath: string): string {
   const { version, role, self } = spec
   const variables = Object.entries(k0sEnvironment(spec, searchPath)).sort()
   return JSON.stringify([role, version, self.address, k0sArguments(spec, paths, false), variables])
@@ -149,5 +149,5 @@ const lastFlagValue = (args: readonly string[], name: string): string | null =>
 export const hasNode = ({
   role,
   settings,
-}: { readonly role: string } & Pick<KubernetesOrder, 'settings'>): boolean =>
+}: { readonly role: string } & Pick<KubernetesSpec, 'settings'>): boolean =>
   role === 'agent' || lastFlagValue(settings.server.args, 'enable-worker') !== 'false'

@@ -2,7 +2,7 @@
 import { mkdir, readdir, readFile, rm, rmdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Digest } from '../../../core/base/ids.ts'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { makeDirectoryDurably, removeDurably, syncTree, writeDurably } from '../../base/files/durable-file.ts'
 import { runProgram } from '../../base/run-program.ts'
 import { namesIn } from '../data-directory.ts'
@@ -104,7 +104,7 @@ async function rollBack(paths: K0sPaths, recordPath: string): Promise<void> {
 
 /** Restores a backup. `k0s restore` needs empty directories, so old data is moved aside, and put back on failure. */
 export async function restoreBackup(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   backup: Digest,
   paths: K0sPaths,
   searchPath: string,

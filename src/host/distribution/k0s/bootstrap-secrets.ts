@@ -1,7 +1,7 @@
 /** Maintains the Secrets of k0s' join tokens. Servers create missing Secrets, and delete old ones after a rotation. */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { type KubernetesApi, KubernetesApiError, secretPath } from '../kubernetes/api.ts'
 import { nullOnStatus } from '../kubernetes/api-error.ts'
 import { listObjects } from '../kubernetes/objects.ts'
@@ -12,7 +12,7 @@ import { BOOTSTRAP_LABEL, bootstrapSecret, bootstrapToken } from './tokens.ts'
 const NAMESPACE = 'kube-system'
 const secretSchema = z.object({ metadata: metadataSchema, data: stringMap })
 
-export async function ensureBootstrapSecrets(spec: KubernetesOrder, api: KubernetesApi): Promise<void> {
+export async function ensureBootstrapSecrets(spec: KubernetesSpec, api: KubernetesApi): Promise<void> {
   const { secret, agentSecret, made: secretEpoch, renews } = spec
   // Do not write the join token Secrets until a running rollout has reached this server (`renews`). Before that, the
   // server may have old tokens, and would overwrite the new tokens that another server has written.

@@ -1,7 +1,7 @@
 /** Manages the Kubernetes and etcd clients for k0s, and recreates them when k0s renews its certificates. */
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { urlOf } from '../etcd/arguments.ts'
 import { connectEtcd, type EtcdClient } from '../etcd/client.ts'
 import type { EtcdObservation } from '../etcd/observe.ts'
@@ -53,7 +53,7 @@ export class K0sClients {
    * Connects with the kubelet's credentials to the first API server that accepts them. Throws if none does, because
    * null would tell a drain that this machine has no Node.
    */
-  async kubelet(spec: KubernetesOrder): Promise<KubernetesApi | null> {
+  async kubelet(spec: KubernetesSpec): Promise<KubernetesApi | null> {
     const apiCredentials = await this.#kubeletCredentials(spec)
     const addresses = spec.role === 'server' ? [LOOPBACK] : spec.members.map(({ address }) => address)
 
@@ -70,7 +70,7 @@ export class K0sClients {
     return null
   }
 
-  async observe(spec: KubernetesOrder): Promise<ClusterObservation> {
+  async observe(spec: KubernetesSpec): Promise<ClusterObservation> {
     const connections = await this.#connect(spec)
     return spec.role === 'server' ? this.#observeServer(spec, connections) : observeAgent(spec, connections)
   }
@@ -81,7 +81,7 @@ export class K0sClients {
     this.#cached = null
   }
 
-  async #observeServer(spec: KubernetesOrder, { etcd }: Connections): Promise<ClusterObservation> {
+  async #observeServer(spec: KubernetesSpec, { etcd }: Connections): Promise<ClusterObservation> {
     const { api } = this
     const [isReady, isJoinable, nodes, datastore] = await Promise.all([
       api?.isHealthy('/readyz') ?? false,
@@ -109,7 +109,7 @@ export class K0sClients {
     }
   }
 
-  #kubeletCredentials(spec: KubernetesOrder): Promise<ClientCredentials | null> {
+  #kubeletCredentials(spec: KubernetesSpec): Promise<ClientCredentials | null> {
     // The kubelet keeps its current client certificate and private key together in this file.
     const certificatePath = join(this.#paths.kubeletPki, 'kubelet-client-current.pem')
     return readCredentials(
@@ -119,7 +119,7 @@ export class K0sClients {
     )
   }
 
-  async #connect(spec: KubernetesOrder): Promise<Connections> {
+  async #connect(spec: KubernetesSpec): Promise<Connections> {
     const { role, members } = spec
     const { pki } = this.#paths
     const isServer = role === 'server'
@@ -162,7 +162,7 @@ export class K0sClients {
  * the machine that made the backup.
  */
 async function correctPeerUrl(
-  { self }: KubernetesOrder,
+  { self }: KubernetesSpec,
   etcd: EtcdClient,
   { members: [localMember, ...otherMembers], hasQuorum }: EtcdObservation,
 ): Promise<void> {
@@ -178,7 +178,7 @@ async function correctPeerUrl(
   await etcd.updatePeerUrl(urlOf(LOOPBACK, ETCD_CLIENT_PORT), localMember.id, url)
 }
 
-async function observeAgent({ self }: KubernetesOrder, { apis }: Connections): Promise<ClusterObservation> {
+async function observeAgent({ self }: KubernetesSpec, { apis }: Connections): Promise<ClusterObservation> {
   for (const api of apis.values()) {
     const node = await nullOnApiError(api.node(self.name))
     if (node !== null) return { ...NOTHING_OBSERVED, self: node, apiReady: true }

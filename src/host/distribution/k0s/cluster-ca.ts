@@ -5,7 +5,7 @@
 
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { sha256Hex } from '../../base/files/checksum.ts'
 import { writeIfChanged } from '../kubernetes/managed-files.ts'
 import { noAuthority } from '../kubernetes/problems/kubernetes-problems.ts'
@@ -29,13 +29,13 @@ export class ClusterCa {
   }
 
   /** Returns the path of a local CA certificate that matches the hash in the plan, or null. */
-  path({ clusterId }: KubernetesOrder): string | null {
+  path({ clusterId }: KubernetesSpec): string | null {
     const candidates = [join(this.#paths.pki, 'ca.crt'), this.#paths.authority]
     return candidates.find((path) => sha256Hex(readTextIfExists(path) ?? '') === clusterId) ?? null
   }
 
   /** Returns the CA certificate as PEM. If it is missing, this starts the download and throws a DatastoreError. */
-  readPem(spec: KubernetesOrder): string {
+  readPem(spec: KubernetesSpec): string {
     const path = this.path(spec)
     if (path !== null) return readFileSync(path, 'utf8')
     this.#fetch(spec)
@@ -47,7 +47,7 @@ export class ClusterCa {
     this.#download = null
   }
 
-  #fetch({ clusterId }: KubernetesOrder): void {
+  #fetch({ clusterId }: KubernetesSpec): void {
     if (clusterId === null || this.#contentStore === null || this.#download?.clusterId === clusterId) return
 
     this.stop()

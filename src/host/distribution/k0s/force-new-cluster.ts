@@ -1,7 +1,7 @@
 /** Recovers k0s from quorum loss, for which it has no command, by running its etcd with --force-new-cluster. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { urlOf } from '../etcd/arguments.ts'
 import { forceNewCluster } from '../etcd/force-new-cluster.ts'
 import type { ResetContext } from '../kubernetes/distro.ts'
@@ -12,7 +12,7 @@ import { readData } from './data.ts'
 import type { K0sPaths } from './paths.ts'
 
 export function forceNewK0sCluster(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   paths: K0sPaths,
   environment: Readonly<Record<string, string>>,
   resetContext: ResetContext,

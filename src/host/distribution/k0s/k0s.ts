@@ -12,7 +12,7 @@ import { parse } from 'yaml'
 import * as z from 'zod'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { releasesWith } from '../../../core/kubernetes/releases.ts'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { K0S_CIDRS } from '../cluster-cidrs.ts'
 import { urlOf } from '../etcd/arguments.ts'
 import { hostOf } from '../etcd/observe.ts'
@@ -58,7 +58,7 @@ import { ClusterCa } from './cluster-ca.ts'
 import { asideIn, readData, setAside, setKubeletAside } from './data.ts'
 import { forceNewK0sCluster } from './force-new-cluster.ts'
 import { JOIN_PORT, type K0sPaths, k0sPaths } from './paths.ts'
-import { checkOrder, checkPorts } from './start-checks.ts'
+import { checkK0sSpec, checkPorts } from './start-checks.ts'
 import { bootstrapToken, joinToken } from './tokens.ts'
 import { k0sWarnings } from './warnings.ts'
 
@@ -98,7 +98,7 @@ class K0sDistro implements Distro {
     return setAside(this.paths, epoch)
   }
 
-  undoRestore(spec: KubernetesOrder): Promise<boolean> {
+  undoRestore(spec: KubernetesSpec): Promise<boolean> {
     return undoRestore(this.paths, spec)
   }
 
@@ -121,15 +121,15 @@ class K0sDistro implements Distro {
 
   // --- Startup ---
 
-  async check(spec: KubernetesOrder, machine: MachineNetwork): Promise<void> {
-    checkOrder(spec, machine)
+  async check(spec: KubernetesSpec, machine: MachineNetwork): Promise<void> {
+    checkK0sSpec(spec, machine)
   }
 
-  checkPorts(spec: KubernetesOrder): Promise<void> {
+  checkPorts(spec: KubernetesSpec): Promise<void> {
     return checkPorts(spec)
   }
 
-  async writeFiles(spec: KubernetesOrder, { machine, target, version }: StartContext): Promise<void> {
+  async writeFiles(spec: KubernetesSpec, { machine, target, version }: StartContext): Promise<void> {
     const token = this.#joinTokenFor(spec, target)
     await this.#resetStaleKubelet(spec)
     if (token !== null) await writeIfChanged(this.paths.joinToken, token)
@@ -139,11 +139,11 @@ class K0sDistro implements Distro {
     await writeIfChanged(this.paths.config, k0sYaml(k0sClusterConfig(spec, { machine, version })))
   }
 
-  restartFingerprint(spec: KubernetesOrder): string {
+  restartFingerprint(spec: KubernetesSpec): string {
     return restartFingerprint(spec, this.paths, PATH)
   }
 
-  launch(spec: KubernetesOrder, { isNew, machine }: LaunchContext): Omit<Launch, 'binary'> {
+  launch(spec: KubernetesSpec, { isNew, machine }: LaunchContext): Omit<Launch, 'binary'> {
     return {
       role: spec.role,
       args: k0sArguments(spec, this.paths, isNew),
@@ -152,7 +152,7 @@ class K0sDistro implements Distro {
     }
   }
 
-  reset(spec: KubernetesOrder, _context: StartContext, resetContext: ResetContext): Promise<void> {
+  reset(spec: KubernetesSpec, _context: StartContext, resetContext: ResetContext): Promise<void> {
     if (spec.backup !== undefined) return restoreBackup(spec, spec.backup, this.paths, PATH, resetContext)
     return forceNewK0sCluster(spec, this.paths, k0sEnvironment(spec, PATH), resetContext)
   }
@@ -167,12 +167,12 @@ class K0sDistro implements Distro {
     }
   }
 
-  warnings(spec: KubernetesOrder, context: StartContext): Promise<HostProblem[]> {
+  warnings(spec: KubernetesSpec, context: StartContext): Promise<HostProblem[]> {
     return k0sWarnings(spec, this.paths, context)
   }
 
   /** Shares the CA certificate, which joining nodes need to verify a server. */
-  sharedFiles(spec: KubernetesOrder): ReturnType<Distro['sharedFiles']> {
+  sharedFiles(spec: KubernetesSpec): ReturnType<Distro['sharedFiles']> {
     const path = this.#authority.path(spec)
     return spec.clusterId === null || path === null ? [] : [{ sha256: spec.clusterId, path }]
   }
@@ -184,10 +184,10 @@ class K0sDistro implements Distro {
     return false
   }
 
-  readonly isReachable = (address: string, role: KubernetesOrder['role']): Promise<boolean> =>
+  readonly isReachable = (address: string, role: KubernetesSpec['role']): Promise<boolean> =>
     isHttpsReachable(role === 'server' ? serverUrl(address, JOIN_PORT) : serverUrl(address))
 
-  observe(spec: KubernetesOrder): Promise<ClusterObservation> {
+  observe(spec: KubernetesSpec): Promise<ClusterObservation> {
     return this.#clients.observe(spec)
   }
 
@@ -198,7 +198,7 @@ class K0sDistro implements Distro {
   }
 
   /** Rotating the token needs no restart, because nodes authenticate with certificates once they have joined. */
-  async renewToken(spec: KubernetesOrder): Promise<boolean> {
+  async renewToken(spec: KubernetesSpec): Promise<boolean> {
     // Update the join token Secrets only if the API server is ready. A healthy etcd does not imply that: the API server
     // becomes ready seconds later, or never if its settings are invalid.
     const isApiReady = spec.role === 'server' && (await this.#clients.api?.isHealthy('/readyz')) === true
@@ -207,7 +207,7 @@ class K0sDistro implements Distro {
   }
 
   async removeDepartedNodes(
-    spec: KubernetesOrder,
+    spec: KubernetesSpec,
     observed: ClusterObservation,
     now: number,
   ): Promise<RemovedNode[]> {
@@ -224,7 +224,7 @@ class K0sDistro implements Distro {
     )
   }
 
-  async syncLabels(spec: KubernetesOrder, { nodes }: ClusterObservation): Promise<string[]> {
+  async syncLabels(spec: KubernetesSpec, { nodes }: ClusterObservation): Promise<string[]> {
     const { api } = this.#clients
     return api === null ? [] : syncLabelsAndTaints(spec, nodes, api)
   }
@@ -238,7 +238,7 @@ class K0sDistro implements Distro {
     reason: ExitReason,
     exitStatus: string,
     failures: number,
-    spec: KubernetesOrder | null,
+    spec: KubernetesSpec | null,
   ): HostProblem | null {
     return kubernetesExitProblem(reason, exitStatus, failures, spec, this.paths)
   }
@@ -250,7 +250,7 @@ class K0sDistro implements Distro {
   }
 
   async save(
-    _spec: KubernetesOrder,
+    _spec: KubernetesSpec,
     binary: InstalledProgram,
     directory: string,
     searchPath: string,
@@ -265,7 +265,7 @@ class K0sDistro implements Distro {
 
   // --- API clients ---
 
-  readonly kubeletApi = (spec: KubernetesOrder): Promise<KubernetesApi | null> => this.#clients.kubelet(spec)
+  readonly kubeletApi = (spec: KubernetesSpec): Promise<KubernetesApi | null> => this.#clients.kubelet(spec)
 
   currentApi(): KubernetesApi | null {
     return this.#clients.api
@@ -281,7 +281,7 @@ class K0sDistro implements Distro {
   }
 
   /** Builds this node's join token. Returns null until the cluster exists and this node has the secret for its role. */
-  #joinTokenFor(spec: KubernetesOrder, target: string | null): string | null {
+  #joinTokenFor(spec: KubernetesSpec, target: string | null): string | null {
     const secret = spec.role === 'server' ? spec.secret : spec.agentSecret
     if (spec.clusterId === null || secret === null) return null
 
@@ -297,7 +297,7 @@ class K0sDistro implements Distro {
    * demotion. A kubelet renews its certificate only while running, and k0s ignores the join token if `kubelet.conf`
    * exists, so a node that was off for too long could otherwise never rejoin.
    */
-  async #resetStaleKubelet(spec: KubernetesOrder): Promise<void> {
+  async #resetStaleKubelet(spec: KubernetesSpec): Promise<void> {
     if (spec.clusterId === null) return
     const kubeletTarget = readKubeletCluster(this.paths.kubeletConfig)
     if (kubeletTarget === null) return

@@ -1,7 +1,7 @@
 /** Checks the settings, address ranges and ports before k0s starts. */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { namesIn } from '../data-directory.ts'
 import { checkPortFree } from '../free-port.ts'
 import { findCidrOverlap } from '../kubernetes/machine/cidr-overlap.ts'
@@ -11,7 +11,7 @@ import { noAgentSecret, rangesOverlap } from '../kubernetes/problems/kubernetes-
 import { checkReservedSettings } from '../kubernetes/start/reserved-settings.ts'
 import { JOIN_PORT, KONNECTIVITY_PORT } from './paths.ts'
 
-export function checkOrder(spec: KubernetesOrder, machine: MachineNetwork): void {
+export function checkK0sSpec(spec: KubernetesSpec, machine: MachineNetwork): void {
   const { role, agentSecret } = spec
   checkReservedSettings('k0s', spec)
   if (role === 'agent' && agentSecret === null) throw noAgentSecret('k0s')
@@ -30,7 +30,7 @@ export function checkOrder(spec: KubernetesOrder, machine: MachineNetwork): void
  * Checks that k0s' ports are free. The check is skipped if child processes of a previous k0s are still running (PID
  * files in `runDirectory`), because they hold the ports and k0s stops them when it starts.
  */
-export async function checkPorts({ role, self }: KubernetesOrder, runDirectory = '/run/k0s'): Promise<void> {
+export async function checkPorts({ role, self }: KubernetesSpec, runDirectory = '/run/k0s'): Promise<void> {
   if (role === 'agent' || hasRunningChildren(runDirectory)) return
   for (const port of [API_PORT, JOIN_PORT, KONNECTIVITY_PORT]) await checkPortFree('0.0.0.0', port)
   for (const port of [ETCD_PEER_PORT, ETCD_CLIENT_PORT]) await checkPortFree(self.address, port)

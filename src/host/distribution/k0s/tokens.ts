@@ -10,11 +10,11 @@ import { gzipSync } from 'node:zlib'
 import { hkdf } from '@noble/hashes/hkdf.js'
 import { sha256 } from '@noble/hashes/sha2.js'
 import { stringify } from 'yaml'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { serverUrl } from '../kubernetes/paths.ts'
 import { JOIN_PORT } from './paths.ts'
 
-type Role = KubernetesOrder['role']
+type Role = KubernetesSpec['role']
 
 /** A Kubernetes bootstrap token, such as `abcdef.0123456789abcdef`. The ID before the dot is public. */
 export interface BootstrapToken {

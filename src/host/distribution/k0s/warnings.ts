@@ -4,7 +4,7 @@ import { parseDocument } from 'yaml'
 import * as z from 'zod'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { type ReleaseFeature, releasesWith } from '../../../core/kubernetes/releases.ts'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { expiryWarnings } from '../kubernetes/certificates/expiry.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import { movedFileWarnings, readIfExists } from '../kubernetes/managed-files.ts'
@@ -13,7 +13,7 @@ import { HEADER, k0sClusterConfig } from './arguments.ts'
 import type { K0sPaths } from './paths.ts'
 
 export async function k0sWarnings(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   paths: K0sPaths,
   context: Pick<StartContext, 'machine' | 'version'>,
   arch: string = process.arch,
@@ -54,7 +54,7 @@ const networkSchema = z.object({ spec: z.object({ network: z.unknown() }) })
 
 /** Whether k0s.yaml has outdated network settings. This can happen because updating muster does not restart k0s. */
 async function isNetworkOutdated(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   { config }: K0sPaths,
   context: Pick<StartContext, 'machine' | 'version'>,
 ): Promise<boolean> {

@@ -12,7 +12,7 @@ import { isForKubelet } from '../../../core/kubernetes/labels.ts'
 import { releasesWith } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { environmentOf } from '../../../core/old-formats/settings.ts'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { memoize } from '../../base/memoize.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
@@ -41,7 +41,7 @@ export const configYaml = memoize(
   (configuration: K3sConfig): string => `${HEADER}\n${stringify(configuration, { lineWidth: 0 })}`,
 )
 
-export function k3sConfig(spec: KubernetesOrder, input: K3sConfigInput): K3sConfig {
+export function k3sConfig(spec: KubernetesSpec, input: K3sConfigInput): K3sConfig {
   const { role, self, settings } = spec
   const { paths, machine, target } = input
   const { args, replaceArgs } = settings[role]
@@ -71,7 +71,7 @@ export function k3sConfig(spec: KubernetesOrder, input: K3sConfigInput): K3sConf
 export const externalIpIn = (configuration: K3sConfig): string | null =>
   [configuration['node-external-ip'] ?? []].flat().map(String)[0] ?? null
 
-function serverConfig(spec: KubernetesOrder, input: K3sConfigInput): K3sConfig {
+function serverConfig(spec: KubernetesSpec, input: K3sConfigInput): K3sConfig {
   const { self, servers, settings, agentSecret, address = null } = spec
   const { paths, machine, endpoint, isRooted, version } = input
   const serverNames = [self, ...servers].flatMap(({ name, address }) => [address, name])
@@ -117,13 +117,13 @@ export const sharesImages = ({ registry }: KubernetesSettings, version: string |
   registry && releasesWith('registry', version) === null
 
 /** Builds k3s' command line. `extra` holds flags for this start only, such as `--cluster-reset`. */
-export function k3sArguments(spec: KubernetesOrder, paths: K3sPaths, extra: readonly string[]): string[] {
+export function k3sArguments(spec: KubernetesSpec, paths: K3sPaths, extra: readonly string[]): string[] {
   return [spec.role, '--config', paths.config, ...spec.settings[spec.role].args, ...extra]
 }
 
 /** Builds k3s' environment. PATH is always set, because k3s exits if kube-proxy cannot find iptables. */
 export const k3sEnvironment = (
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   searchPath: string,
 ): Readonly<Record<string, string>> => ({
   PATH: searchPath,
@@ -136,7 +136,7 @@ export const k3sEnvironment = (
 const KEYS_WITHOUT_RESTART: ReadonlySet<string> = new Set(['server', 'tls-san', 'node-external-ip'])
 
 export function restartFingerprint(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   configuration: K3sConfig,
   environment: Readonly<Record<string, string>>,
 ): string {

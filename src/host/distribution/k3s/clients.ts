@@ -1,7 +1,7 @@
 /** Manages the Kubernetes and etcd clients for k3s, and recreates them when their credentials change. */
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { connectEtcd } from '../etcd/client.ts'
 import { connectKubernetes, type KubernetesApi } from '../kubernetes/api.ts'
 import { readIfExists } from '../kubernetes/managed-files.ts'
@@ -14,13 +14,13 @@ import { agentPassword, serverPassword } from './tokens.ts'
 /** The port of an agent's local load balancer, which forwards to any available API server. */
 const AGENT_BALANCER_PORT = 6444
 
-const apiUrl = (role: KubernetesOrder['role']): string =>
+const apiUrl = (role: KubernetesSpec['role']): string =>
   role === 'server' ? serverUrl('127.0.0.1') : `https://127.0.0.1:${AGENT_BALANCER_PORT}`
 
 /** Connects to the API server with the kubelet's credentials, whose permissions cover only this Node. */
 export async function kubeletApi(
   paths: K3sPaths,
-  role: KubernetesOrder['role'],
+  role: KubernetesSpec['role'],
 ): Promise<KubernetesApi | null> {
   const credentials = await apiCredentials(paths, 'agent')
   return credentials === null ? null : connectKubernetes(apiUrl(role), credentials)
@@ -40,7 +40,7 @@ export class K3sClients {
     return this.#cached?.connections ?? null
   }
 
-  async observe(spec: KubernetesOrder): Promise<ClusterObservation> {
+  async observe(spec: KubernetesSpec): Promise<ClusterObservation> {
     const connections = await this.connect(spec)
     if (spec.role === 'agent') return observeAgent(spec, connections.api)
 
@@ -53,7 +53,7 @@ export class K3sClients {
    * Returns the password with which agents join. The password in k3s' token file is preferred, because the plan may
    * contain a new secret that k3s does not use yet.
    */
-  async #nodePassword({ agentSecret, secret, made: secretEpoch }: KubernetesOrder): Promise<string | null> {
+  async #nodePassword({ agentSecret, secret, made: secretEpoch }: KubernetesSpec): Promise<string | null> {
     const tokenFile = await readIfExists(join(this.#paths.server, 'agent-token'))
     const storedPassword = tokenFile === null ? undefined : /::node:(\S+)/.exec(tokenFile)?.[1]
     if (storedPassword !== undefined) return storedPassword
@@ -74,7 +74,7 @@ export class K3sClients {
     this.#cached = null
   }
 
-  async connect(spec: KubernetesOrder): Promise<K3sClientset> {
+  async connect(spec: KubernetesSpec): Promise<K3sClientset> {
     const { role, members } = spec
     const [apiKeys, etcdKeys] = await Promise.all([
       apiCredentials(this.#paths, role),

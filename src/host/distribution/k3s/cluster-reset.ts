@@ -5,7 +5,7 @@
  */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { syncTree } from '../../base/files/durable-file.ts'
 import { runProgram } from '../../base/run-program.ts'
 import { copyAside, copyNameBeforeRestore, restoreCopy, undoRestore } from '../data-directory.ts'
@@ -30,7 +30,7 @@ import { checkPorts } from './start-checks.ts'
 
 /** Resets k3s' etcd to one member. `config` must not set `server`, because k3s refuses to reset a joining server. */
 export async function resetDatastore(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   config: K3sConfig,
   context: StartContext,
   paths: K3sPaths,

@@ -2,7 +2,7 @@
 import { stat, utimes } from 'node:fs/promises'
 import { join } from 'node:path'
 import { parseDocument } from 'yaml'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import { moveForeignAside, writeIfChanged } from '../kubernetes/managed-files.ts'
@@ -15,7 +15,7 @@ import { passwordOfBackup } from './restored-token.ts'
 import { agentPassword, pinnedToken, serverPassword } from './tokens.ts'
 
 export async function writeFiles(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   configuration: K3sConfig,
   paths: K3sPaths,
   { machine, version }: Pick<StartContext, 'machine' | 'version'>,
@@ -52,7 +52,7 @@ async function backdatePasswd(passwdPath: string): Promise<void> {
 }
 
 /** Writes k3s' token files. A token includes the cluster CA's hash, unless the CA has not been created yet. */
-async function writeTokens(spec: KubernetesOrder, paths: K3sPaths): Promise<void> {
+async function writeTokens(spec: KubernetesSpec, paths: K3sPaths): Promise<void> {
   const { role, secret, agentSecret, made: secretEpoch, clusterId } = spec
   if (role === 'server' && secret !== null) {
     const password = passwordOfBackup(paths, spec) ?? serverPassword(secret, secretEpoch)

@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { iptablesBackEnds } from '../../base/system/kernel-modules.ts'
 import { asideOf, moveAside } from '../data-directory.ts'
 import { nothingToSave, notSaved } from '../datastore-problems.ts'
@@ -66,7 +66,7 @@ import {
   tryOtherToken,
 } from './restored-token.ts'
 import { ensureSnapshot } from './snapshot.ts'
-import { checkOrder, checkPorts, lacksEndpoint } from './start-checks.ts'
+import { checkK3sSpec, checkPorts, lacksEndpoint } from './start-checks.ts'
 import { StrandedPods } from './stranded-pods.ts'
 import { answersPing, deleteNodePassword } from './supervisor-api.ts'
 import { ensureNewToken } from './token-rotation.ts'
@@ -141,15 +141,15 @@ class K3sDistro implements Distro {
 
   // --- Startup ---
 
-  check(spec: KubernetesOrder, machine: MachineNetwork): Promise<void> {
-    return checkOrder(spec, machine, this.paths, this.#datastoreEndpoint(spec))
+  check(spec: KubernetesSpec, machine: MachineNetwork): Promise<void> {
+    return checkK3sSpec(spec, machine, this.paths, this.#datastoreEndpoint(spec))
   }
 
-  checkPorts(spec: KubernetesOrder): Promise<void> {
+  checkPorts(spec: KubernetesSpec): Promise<void> {
     return checkPorts(spec)
   }
 
-  async writeFiles(spec: KubernetesOrder, context: StartContext): Promise<void> {
+  async writeFiles(spec: KubernetesSpec, context: StartContext): Promise<void> {
     this.#config = this.#buildConfig(spec, context)
 
     // Keep the files of a running k3s, because the service manager may restart k3s with them.
@@ -157,7 +157,7 @@ class K3sDistro implements Distro {
     await writeFiles(spec, this.#config, this.paths, context)
   }
 
-  restartFingerprint(spec: KubernetesOrder, context: StartContext): string {
+  restartFingerprint(spec: KubernetesSpec, context: StartContext): string {
     return restartFingerprint(spec, this.#buildConfig(spec, context), k3sEnvironment(spec, PATH))
   }
 
@@ -166,7 +166,7 @@ class K3sDistro implements Distro {
     return createAuthorities(this.paths)
   }
 
-  launch(spec: KubernetesOrder, { isNew, machine }: LaunchContext): Omit<Launch, 'binary'> {
+  launch(spec: KubernetesSpec, { isNew, machine }: LaunchContext): Omit<Launch, 'binary'> {
     return {
       role: spec.role,
       args: k3sArguments(spec, this.paths, []),
@@ -179,15 +179,15 @@ class K3sDistro implements Distro {
     }
   }
 
-  reset(spec: KubernetesOrder, context: StartContext, resetContext: ResetContext): Promise<void> {
+  reset(spec: KubernetesSpec, context: StartContext, resetContext: ResetContext): Promise<void> {
     return resetDatastore(spec, this.#buildConfig(spec, context), context, this.paths, resetContext)
   }
 
-  podNetworkState(spec: KubernetesOrder, machine: MachineNetwork): PodNetworkState {
+  podNetworkState(spec: KubernetesSpec, machine: MachineNetwork): PodNetworkState {
     return flannelState(spec.settings, machine.interface, this.paths.data)
   }
 
-  async warnings(spec: KubernetesOrder, { version, machine }: StartContext): Promise<HostProblem[]> {
+  async warnings(spec: KubernetesSpec, { version, machine }: StartContext): Promise<HostProblem[]> {
     // Ignore flannel's configuration file if flannel is disabled, because the file survives a switch to another CNI.
     const backend = spec.settings.flannel === 'none' ? null : readFlannelBackend(this.paths.agent)
     this.#podNetwork.check(backend, machine.interface, performance.now())
@@ -220,7 +220,7 @@ class K3sDistro implements Distro {
 
   readonly isReachable = (address: string): Promise<boolean> => answersPing(serverUrl(address))
 
-  async observe(spec: KubernetesOrder): Promise<ClusterObservation> {
+  async observe(spec: KubernetesSpec): Promise<ClusterObservation> {
     const { paths } = this
     // Save the password of a k3s that an earlier release has started. After a failure, the next poll retries.
     if (!existsSync(paths.savedNodePassword)) await ensureNodePassword(paths).catch(() => undefined)
@@ -241,20 +241,20 @@ class K3sDistro implements Distro {
     return { ...observed, clusterId: null, hasQuorum: observed.hasQuorum && observed.apiReady }
   }
 
-  readonly hasNode = ({ role, settings }: KubernetesOrder): boolean =>
+  readonly hasNode = ({ role, settings }: KubernetesSpec): boolean =>
     role === 'agent' || !isFlagSet(settings.server.args, 'disable-agent')
 
-  hasFormerToken(spec: KubernetesOrder | null): boolean {
+  hasFormerToken(spec: KubernetesSpec | null): boolean {
     return spec !== null && hasFormerToken(this.paths, spec)
   }
 
-  async renewToken(spec: KubernetesOrder): Promise<boolean> {
+  async renewToken(spec: KubernetesSpec): Promise<boolean> {
     const { api } = await this.#clients.connect(spec)
     return api !== null && (await finishRestore(spec, api, this.paths)) && (await ensureNewToken(spec, api))
   }
 
   async removeDepartedNodes(
-    spec: KubernetesOrder,
+    spec: KubernetesSpec,
     observed: ClusterObservation,
     now: number,
   ): Promise<RemovedNode[]> {
@@ -271,7 +271,7 @@ class K3sDistro implements Distro {
     )
   }
 
-  async syncLabels(spec: KubernetesOrder, { nodes }: ClusterObservation): Promise<string[]> {
+  async syncLabels(spec: KubernetesSpec, { nodes }: ClusterObservation): Promise<string[]> {
     const api = this.currentApi()
     return api === null ? [] : syncLabelsAndTaints(spec, nodes, api)
   }
@@ -282,7 +282,7 @@ class K3sDistro implements Distro {
   }
 
   /** k3s rejects this server's name as a duplicate while the old learner exists, and never removes that learner. */
-  async removeStaleLearner(spec: KubernetesOrder, voterAddress: string): Promise<boolean> {
+  async removeStaleLearner(spec: KubernetesSpec, voterAddress: string): Promise<boolean> {
     const { etcd } = await this.#clients.connect(spec)
     // The etcd credentials are missing until k3s has tried to join once.
     if (etcd === null) return false
@@ -293,7 +293,7 @@ class K3sDistro implements Distro {
     reason: ExitReason,
     exitStatus: string,
     failures: number,
-    spec: KubernetesOrder | null,
+    spec: KubernetesSpec | null,
   ): HostProblem | null {
     if (spec !== null && exitStatus !== STILL_RUNS && isTokenError(reason)) tryOtherToken(this.paths, spec)
     return kubernetesExitProblem(reason, exitStatus, failures, spec, this.paths)
@@ -306,7 +306,7 @@ class K3sDistro implements Distro {
   }
 
   async save(
-    spec: KubernetesOrder,
+    spec: KubernetesSpec,
     { version }: InstalledProgram,
     directory: string,
   ): Promise<DatastoreSnapshot> {
@@ -337,7 +337,7 @@ class K3sDistro implements Distro {
 
   // --- API clients ---
 
-  readonly kubeletApi = ({ role }: KubernetesOrder): Promise<KubernetesApi | null> =>
+  readonly kubeletApi = ({ role }: KubernetesSpec): Promise<KubernetesApi | null> =>
     kubeletApi(this.paths, role)
 
   currentApi(): KubernetesApi | null {
@@ -357,17 +357,17 @@ class K3sDistro implements Distro {
    * Returns the URL of the external datastore. While the file with the URL is missing, a server that has joined keeps
    * the URL that it was started with.
    */
-  #datastoreEndpoint({ action }: KubernetesOrder): string | null {
+  #datastoreEndpoint({ action }: KubernetesSpec): string | null {
     return this.#externalDatastore() ?? (action === 'run' ? writtenEndpoint(this.paths) : null)
   }
 
-  #buildConfig(spec: KubernetesOrder, context: StartContext): K3sConfig {
+  #buildConfig(spec: KubernetesSpec, context: StartContext): K3sConfig {
     const endpoint = this.#datastoreEndpoint(spec)
     return k3sConfig(spec, { ...context, paths: this.paths, endpoint, isRooted: this.#root !== '/' })
   }
 
   async #updateExternalIp(
-    { role, settings }: KubernetesOrder,
+    { role, settings }: KubernetesSpec,
     localNode: KubernetesNode | null,
   ): Promise<void> {
     const api = this.currentApi()
@@ -378,7 +378,7 @@ class K3sDistro implements Distro {
     await setExternalIp(localNode, externalIpIn(this.#config), api).catch(() => false)
   }
 
-  async #correctInternalIp({ self }: KubernetesOrder, localNode: KubernetesNode | null): Promise<void> {
+  async #correctInternalIp({ self }: KubernetesSpec, localNode: KubernetesNode | null): Promise<void> {
     const api = this.currentApi()
     if (api === null || localNode === null) return
     await setInternalIp(localNode, self.address, api).catch(() => false)

@@ -1,7 +1,7 @@
 /** Polls the local k3s for the state of its etcd, API server and Nodes. */
 import { get } from 'node:http'
 import { join } from 'node:path'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import type { EtcdClient } from '../etcd/client.ts'
 import { ETCD_UNOBSERVED, type EtcdObservation } from '../etcd/observe.ts'
 import { type ClientCredentials, type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
@@ -50,7 +50,7 @@ const etcdCheckStatus = (check: string): Promise<number | null> =>
 /** Reads the administrator's credentials on a server, or the kubelet's on an agent. Null until k3s has created them. */
 export function apiCredentials(
   paths: K3sPaths,
-  role: KubernetesOrder['role'],
+  role: KubernetesSpec['role'],
 ): Promise<ClientCredentials | null> {
   const tlsDirectory = join(paths.server, 'tls')
   return role === 'server'
@@ -74,7 +74,7 @@ export interface K3sClientset {
 }
 
 export async function observeServer(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   { anonymous, api, etcd }: K3sClientset,
   password: string | null,
   isStarting: boolean,
@@ -127,7 +127,7 @@ async function isSupervisorReady(api: KubernetesApi, password: string): Promise<
 }
 
 export async function observeAgent(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   api: KubernetesApi | null,
 ): Promise<ClusterObservation> {
   const self = api === null ? null : await nullOnApiError(api.node(spec.self.name))

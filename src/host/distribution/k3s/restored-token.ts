@@ -10,7 +10,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { releasesWith } from '../../../core/kubernetes/releases.ts'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { writeDurably, writeDurablySync } from '../../base/files/durable-file.ts'
 import { readJsonFile } from '../../base/files/json.ts'
 import { type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
@@ -39,7 +39,7 @@ type RestoreRecord = z.infer<typeof restoreRecordSchema>
 const recordPath = ({ state }: K3sPaths): string => join(state, 'former-token.json')
 const serializeRecord = (record: RestoreRecord): string => `${JSON.stringify(record)}\n`
 
-type WithEpoch = Pick<KubernetesOrder, 'epoch'>
+type WithEpoch = Pick<KubernetesSpec, 'epoch'>
 
 function readRestoreRecord(paths: K3sPaths, { epoch }: WithEpoch): RestoreRecord | null {
   const record = readJsonFile(recordPath(paths), restoreRecordSchema)
@@ -85,7 +85,7 @@ export function tryOtherToken(paths: K3sPaths, spec: WithEpoch): void {
 }
 
 export async function finishRestore(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   api: KubernetesApi,
   paths: K3sPaths,
 ): Promise<boolean> {

@@ -1,5 +1,5 @@
 /** Checks the settings, address ranges and ports before k3s starts. */
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { flagOf } from '../cluster-cidrs.ts'
 import { checkPortFree } from '../free-port.ts'
 import { findCidrOverlap } from '../kubernetes/machine/cidr-overlap.ts'
@@ -11,11 +11,11 @@ import { checkDropIns } from './drop-ins.ts'
 import type { K3sPaths } from './paths.ts'
 
 /** Whether a server lacks the URL of its external datastore. k3s would then start on an empty SQLite database. */
-export const lacksEndpoint = ({ role, settings }: KubernetesOrder, endpoint: string | null): boolean =>
+export const lacksEndpoint = ({ role, settings }: KubernetesSpec, endpoint: string | null): boolean =>
   role === 'server' && settings.external && endpoint === null
 
-export async function checkOrder(
-  spec: KubernetesOrder,
+export async function checkK3sSpec(
+  spec: KubernetesSpec,
   machine: MachineNetwork,
   paths: K3sPaths,
   endpoint: string | null,
@@ -36,7 +36,7 @@ export async function checkOrder(
   }
 }
 
-export async function checkPorts({ role, self, settings }: KubernetesOrder): Promise<void> {
+export async function checkPorts({ role, self, settings }: KubernetesSpec): Promise<void> {
   if (role === 'agent') return
   await checkPortFree('0.0.0.0', API_PORT)
   if (settings.external) return

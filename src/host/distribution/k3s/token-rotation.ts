@@ -1,5 +1,5 @@
 /** Rotates k3s' server token through k3s' API, because `k3s token rotate` would expose the tokens in `ps`. */
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
 import { tokenNotRotated } from '../kubernetes/problems/kubernetes-problems.ts'
 import { rotateToken } from './supervisor-api.ts'
@@ -7,7 +7,7 @@ import { serverPassword } from './tokens.ts'
 
 /** Rotates the server token if needed. Returns false if k3s must restart to use the new token. */
 export async function ensureNewToken(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   api: Pick<KubernetesApi, 'request'>,
 ): Promise<boolean> {
   const { secret, otherSecret, made: secretEpoch, renews } = spec

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { releasesWith } from '../../../core/kubernetes/releases.ts'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { expiryWarnings } from '../kubernetes/certificates/expiry.ts'
 import { movedFileWarnings } from '../kubernetes/managed-files.ts'
 import { tooOld } from '../kubernetes/problems/warnings.ts'
@@ -11,7 +11,7 @@ import { mirrorsMissing } from './registry-mirrors.ts'
 import { flagValues } from './user-flags.ts'
 
 export async function k3sWarnings(
-  { role, settings }: KubernetesOrder,
+  { role, settings }: KubernetesSpec,
   paths: K3sPaths,
   version: string | null,
 ): Promise<HostProblem[]> {

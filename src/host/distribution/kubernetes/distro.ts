@@ -1,6 +1,6 @@
 /** Defines the interface for everything that differs between k3s and k0s. */
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import type { DataState } from '../marker.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
 import type { ReconcilerHandle } from '../reconciler/backend.ts'
@@ -47,7 +47,7 @@ export interface Distro {
   // --- Data directory ---
   readData(): KubernetesData
   quarantineData(epoch: number): Promise<string>
-  undoRestore(spec: KubernetesOrder): Promise<boolean>
+  undoRestore(spec: KubernetesSpec): Promise<boolean>
   quarantinedPaths(): string[]
   /**
    * Discards files that a power cut has corrupted, and enables durable writes, before each start. Returns the discarded
@@ -59,19 +59,19 @@ export interface Distro {
 
   // --- Startup ---
   /** Validates the settings before a start, and before the running process is stopped for a restart. */
-  check(spec: KubernetesOrder, machine: MachineNetwork): Promise<void>
-  checkPorts(spec: KubernetesOrder): Promise<void>
+  check(spec: KubernetesSpec, machine: MachineNetwork): Promise<void>
+  checkPorts(spec: KubernetesSpec): Promise<void>
   /** Writes the configuration files. It is also called while k3s or k0s runs, to prepare the next start. */
-  writeFiles(spec: KubernetesOrder, context: StartContext): Promise<void>
+  writeFiles(spec: KubernetesSpec, context: StartContext): Promise<void>
   /** Serialises the settings that require a restart of k3s or k0s when they change. */
-  restartFingerprint(spec: KubernetesOrder, context: StartContext): string
+  restartFingerprint(spec: KubernetesSpec, context: StartContext): string
   /** Creates the certificate authorities of a new cluster, before its first start. */
   createAuthorities?(): Promise<void>
-  launch(spec: KubernetesOrder, start: LaunchContext): Omit<Launch, 'binary'>
-  reset(spec: KubernetesOrder, context: StartContext, resetContext: ResetContext): Promise<void>
-  podNetworkState(spec: KubernetesOrder, machine: MachineNetwork): PodNetworkState
-  warnings(spec: KubernetesOrder, context: StartContext): Promise<HostProblem[]>
-  sharedFiles(spec: KubernetesOrder): readonly { readonly sha256: string; readonly path: string }[]
+  launch(spec: KubernetesSpec, start: LaunchContext): Omit<Launch, 'binary'>
+  reset(spec: KubernetesSpec, context: StartContext, resetContext: ResetContext): Promise<void>
+  podNetworkState(spec: KubernetesSpec, machine: MachineNetwork): PodNetworkState
+  warnings(spec: KubernetesSpec, context: StartContext): Promise<HostProblem[]>
+  sharedFiles(spec: KubernetesSpec): readonly { readonly sha256: string; readonly path: string }[]
 
   // --- Monitoring and membership ---
   /** Whether the last check found that local pods cannot reach pods on other machines. Restarting k3s repairs that. */
@@ -79,28 +79,24 @@ export interface Distro {
   /** Restarts the pods whose addresses are outside of the Node's pod range, and returns their number. */
   restartStrandedPods?(): Promise<number>
   /** Whether a server responds at the address. This does not check which cluster the server belongs to. */
-  isReachable(address: string, role: KubernetesOrder['role']): Promise<boolean>
+  isReachable(address: string, role: KubernetesSpec['role']): Promise<boolean>
   /** Polls the cluster's state. On a k0s server it also creates the Secrets that other nodes need to join. */
-  observe(spec: KubernetesOrder): Promise<ClusterObservation>
+  observe(spec: KubernetesSpec): Promise<ClusterObservation>
   /** Whether this machine runs a kubelet, and therefore has a Node. */
-  hasNode(spec: KubernetesOrder): boolean
+  hasNode(spec: KubernetesSpec): boolean
   /** Whether k3s was restored from a backup and still expects the join token from the time of that backup. */
-  hasFormerToken(spec: KubernetesOrder | null): boolean
+  hasFormerToken(spec: KubernetesSpec | null): boolean
   /** Rotates the datastore to the plan's current token. Returns false if k3s or k0s must restart to use it. */
-  renewToken(spec: KubernetesOrder): Promise<boolean>
+  renewToken(spec: KubernetesSpec): Promise<boolean>
   /** Asks the voting etcd member at `voterAddress` to promote the local learner. */
   promote(observed: ClusterObservation, voterAddress: string): Promise<boolean>
   /** Asks the etcd member at `voterAddress` to remove the learner of this server's interrupted join, if any. */
-  removeStaleLearner?(spec: KubernetesOrder, voterAddress: string): Promise<boolean>
-  removeDepartedNodes(
-    spec: KubernetesOrder,
-    observed: ClusterObservation,
-    now: number,
-  ): Promise<RemovedNode[]>
-  syncLabels(spec: KubernetesOrder, observed: ClusterObservation): Promise<string[]>
+  removeStaleLearner?(spec: KubernetesSpec, voterAddress: string): Promise<boolean>
+  removeDepartedNodes(spec: KubernetesSpec, observed: ClusterObservation, now: number): Promise<RemovedNode[]>
+  syncLabels(spec: KubernetesSpec, observed: ClusterObservation): Promise<string[]>
   ensureSnapshot(name: string, binary: InstalledProgram, path: string): Promise<void>
   save(
-    spec: KubernetesOrder,
+    spec: KubernetesSpec,
     binary: InstalledProgram,
     directory: string,
     path: string,
@@ -110,10 +106,10 @@ export interface Distro {
     reason: ExitReason,
     exitStatus: string,
     failures: number,
-    spec: KubernetesOrder | null,
+    spec: KubernetesSpec | null,
   ): HostProblem | null
   /** Connects with the kubelet's credentials, or returns null without a kubelet. The caller must close the client. */
-  kubeletApi(spec: KubernetesOrder): Promise<KubernetesApi | null>
+  kubeletApi(spec: KubernetesSpec): Promise<KubernetesApi | null>
   /** Returns the client with which `observe` polls the local API server. The caller must not close it. */
   currentApi(): KubernetesApi | null
   adminCredentials(): Promise<ClientCredentials | null>

@@ -1,7 +1,7 @@
 /** Generates the administrator's kubeconfig for a chosen server address. */
 import { isIP } from 'node:net'
 import { stringify } from 'yaml'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { memoize } from '../../base/memoize.ts'
 import type { ClientCredentials } from './api.ts'
 import type { MachineNetwork } from './machine/machine-network.ts'
@@ -10,7 +10,7 @@ import { noSuchAddress, notAServer, notServingYet } from './problems/kubernetes-
 
 export function kubeconfig(
   address: string,
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   machine: MachineNetwork,
   credentials: ClientCredentials | null,
   cluster: string,
@@ -54,7 +54,7 @@ export function kubeconfig(
 
 const toYaml = memoize((document: object): string => stringify(document, { lineWidth: 0 }))
 
-function hostFor(address: string, spec: KubernetesOrder, machine: MachineNetwork): string {
+function hostFor(address: string, spec: KubernetesSpec, machine: MachineNetwork): string {
   switch (address) {
     case 'lan':
       // Prefer the servers' virtual IP, then the LAN address. Without a mesh, the node's address is the LAN address.

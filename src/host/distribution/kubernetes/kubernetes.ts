@@ -6,7 +6,7 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import type { SkewContext } from '../../../core/kubernetes/version-skew.ts'
-import type { DistributionFacts, KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { DistributionFacts, KubernetesSpec } from '../../../core/plan/specs.ts'
 import { sha256Hex } from '../../base/files/checksum.ts'
 import { makeDirectoryDurably } from '../../base/files/durable-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
@@ -102,11 +102,11 @@ interface DesiredBinaryStart extends DesiredStart {
   readonly isSubstitute: boolean
 }
 
-export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, DesiredBinaryStart> {
+export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, DesiredBinaryStart> {
   readonly kind: KubernetesKind
   readonly service: Service
   readonly drainer: NodeDrainer
-  readonly data: DatastoreBackend<KubernetesOrder, DesiredBinaryStart>['data']
+  readonly data: DatastoreBackend<KubernetesSpec, DesiredBinaryStart>['data']
   readonly #options: KubernetesOptions
   readonly #distro: Distro
   readonly #reconciler: ReconcilerHandle
@@ -202,7 +202,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     })
   }
 
-  #currentSpec(): KubernetesOrder | null {
+  #currentSpec(): KubernetesSpec | null {
     const { spec } = this.#reconciler.loop
     return spec?.kind === this.kind ? spec : null
   }
@@ -233,15 +233,15 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return this.#distro.readData()
   }
 
-  isExternal({ settings }: KubernetesOrder): boolean {
+  isExternal({ settings }: KubernetesSpec): boolean {
     return settings.external
   }
 
-  isBootstrapBroken(spec: KubernetesOrder): boolean {
+  isBootstrapBroken(spec: KubernetesSpec): boolean {
     return isBootstrapBroken(spec, this.service.failure)
   }
 
-  isUnfinished({ action }: KubernetesOrder): boolean {
+  isUnfinished({ action }: KubernetesSpec): boolean {
     if (action === 'initialise') return isBootstrapUnfinished(this.#paths)
     // A join is unfinished if etcd created its database but not yet its write-ahead log. k0s would assume that it has
     // joined, and etcd would create a new cluster. Such data can safely be moved aside, because the member never voted.
@@ -257,7 +257,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return findExistingCluster(this.#paths, this.#distro.readData(), this.#options.root)
   }
 
-  undoRestore(spec: KubernetesOrder): Promise<boolean> {
+  undoRestore(spec: KubernetesSpec): Promise<boolean> {
     return this.#distro.undoRestore(spec)
   }
 
@@ -271,7 +271,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return this.#distro.quarantinedPaths()
   }
 
-  async reset(spec: KubernetesOrder): Promise<void> {
+  async reset(spec: KubernetesSpec): Promise<void> {
     const program = this.#binaryFor(spec)
     if (program === null) return
 
@@ -285,7 +285,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   // --- Startup ---
 
-  prepare(spec: KubernetesOrder): boolean {
+  prepare(spec: KubernetesSpec): boolean {
     const [current, upcoming] = this.#preparationsFor(spec)
     this.#preparedRevision = upcoming?.program != null ? spec.prepare.revision : null
 
@@ -294,7 +294,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return current?.program != null
   }
 
-  async desired(spec: KubernetesOrder): Promise<DesiredBinaryStart> {
+  async desired(spec: KubernetesSpec): Promise<DesiredBinaryStart> {
     const { role, revision, self } = spec
     await this.#stalePods.adopt(spec)
 
@@ -339,7 +339,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     }
   }
 
-  async restartReason(spec: KubernetesOrder, desired: DesiredBinaryStart): Promise<string | null> {
+  async restartReason(spec: KubernetesSpec, desired: DesiredBinaryStart): Promise<string | null> {
     const { program, machine } = desired
     const previousStart = lastStart(this.#paths.state)
     const now = performance.now()
@@ -361,7 +361,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return reason
   }
 
-  async start(spec: KubernetesOrder, desired: DesiredBinaryStart): Promise<Launch | null> {
+  async start(spec: KubernetesSpec, desired: DesiredBinaryStart): Promise<Launch | null> {
     const { machine, target, version, started, program } = desired
     const { state } = this.#paths
     const { loop } = this.#reconciler
@@ -430,7 +430,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   // --- Monitoring and membership ---
 
-  async observe(spec: KubernetesOrder): Promise<ClusterObservation> {
+  async observe(spec: KubernetesSpec): Promise<ClusterObservation> {
     const restartedPods = (await this.#distro.restartStrandedPods?.()) ?? 0
     if (restartedPods > 0) this.#reconciler.logEvent('pods.readdressed', { pods: restartedPods })
 
@@ -450,7 +450,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return isAnnotated ? observed : { ...observed, clusterId: null }
   }
 
-  async #withUnreadyPart(spec: KubernetesOrder, observed: ClusterObservation): Promise<ClusterObservation> {
+  async #withUnreadyPart(spec: KubernetesSpec, observed: ClusterObservation): Promise<ClusterObservation> {
     const hasNode = this.#distro.hasNode(spec)
     if (isReady(spec, observed, hasNode)) {
       await this.#wasReady.set()
@@ -466,12 +466,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return isDeleted ? { ...unready, restartToRegister: restartToRegister(spec) } : unready
   }
 
-  wrongCluster(spec: KubernetesOrder, reportedId: string, recordedId: string): DatastoreError {
+  wrongCluster(spec: KubernetesSpec, reportedId: string, recordedId: string): DatastoreError {
     return wrongCa(spec, reportedId, recordedId)
   }
 
   async promote(
-    _spec: KubernetesOrder,
+    _spec: KubernetesSpec,
     { target }: DesiredBinaryStart,
     observed: ClusterObservation,
   ): Promise<boolean> {
@@ -479,7 +479,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   async stopReason(
-    spec: KubernetesOrder,
+    spec: KubernetesSpec,
     desired: DesiredBinaryStart,
     observed: ClusterObservation,
   ): Promise<string | null> {
@@ -519,7 +519,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   /** Returns a reason to stop the running k3s or k0s if the error in its log requires that, and null otherwise. */
   #stopReasonFromLog(
-    spec: KubernetesOrder,
+    spec: KubernetesSpec,
     observed: ClusterObservation,
     reason: ExitReason | null,
   ): string | null {
@@ -543,7 +543,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   /** Reports why a running k3s or k0s is not ready: the error in its log, or else the reason for its last exit. */
-  #reportUnready(spec: KubernetesOrder, observed: ClusterObservation, reason: ExitReason | null): void {
+  #reportUnready(spec: KubernetesSpec, observed: ClusterObservation, reason: ExitReason | null): void {
     const problem = reason && this.#distro.exitProblem(reason, STILL_RUNS, FAILURES_SHOWN, spec)
     const { loop } = this.#reconciler
 
@@ -559,12 +559,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     if (!isJoinProgressing) loop.addProblem(this.service.failure)
   }
 
-  isJoined(spec: KubernetesOrder, observed: ClusterObservation): boolean {
+  isJoined(spec: KubernetesSpec, observed: ClusterObservation): boolean {
     return spec.role === 'agent' ? this.isReady(spec, observed) : isHealthy(spec, observed)
   }
 
   async maintain(
-    spec: KubernetesOrder,
+    spec: KubernetesSpec,
     desired: DesiredBinaryStart,
     observed: ClusterObservation,
   ): Promise<boolean> {
@@ -595,11 +595,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   // --- Status reporting ---
 
-  isHealthy(spec: KubernetesOrder, observed: ClusterObservation): boolean {
+  isHealthy(spec: KubernetesSpec, observed: ClusterObservation): boolean {
     return isHealthy(spec, observed)
   }
 
-  isReady(spec: KubernetesOrder, observed: ClusterObservation): boolean {
+  isReady(spec: KubernetesSpec, observed: ClusterObservation): boolean {
     return (
       this.#usesCurrentToken && !awaitsRebuild(spec) && isReady(spec, observed, this.#distro.hasNode(spec))
     )
@@ -619,7 +619,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   readinessProblems(
-    spec: KubernetesOrder,
+    spec: KubernetesSpec,
     observed: ClusterObservation,
     displayedProblems: readonly HostProblem[],
   ): HostProblem[] {
@@ -636,7 +636,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   // --- API requests ---
 
-  async kubeconfig(spec: KubernetesOrder | null, address: string): Promise<string> {
+  async kubeconfig(spec: KubernetesSpec | null, address: string): Promise<string> {
     if (spec === null) throw notServingYet(this.kind)
     const machine = readMachineNetwork(spec.self.address, this.#options.memberAddresses?.())
     return kubeconfig(
@@ -648,7 +648,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     )
   }
 
-  async save(spec: KubernetesOrder, directory: string): Promise<DatastoreSnapshot> {
+  async save(spec: KubernetesSpec, directory: string): Promise<DatastoreSnapshot> {
     const program = spec.settings.external ? null : this.#binaryFor(spec)
     if (program === null) throw nothingToSave()
     return this.#distro.save(spec, program, directory, PATH)
@@ -659,7 +659,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   async offerBinary(
-    spec: KubernetesOrder | null,
+    spec: KubernetesSpec | null,
     { kind, arch, version }: ProgramRequest,
   ): Promise<ProgramOffer | null> {
     if (spec?.role !== 'server' || spec.kind !== kind || arch !== ownArchitecture()) return null
@@ -690,7 +690,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   /** Starts the downloads, and returns the binaries for the current and the upcoming settings, in that order. */
-  #preparationsFor(spec: KubernetesOrder): PreparedProgram[] {
+  #preparationsFor(spec: KubernetesSpec): PreparedProgram[] {
     const { kind, settings, prepare } = spec
     const previousStart = readStarted(this.#paths.state)
     if (this.#supply?.mustChooseAgain(spec) === true) this.#preparations.reset()
@@ -730,11 +730,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     )
   }
 
-  #binaryFor(spec: KubernetesOrder): InstalledProgram | null {
+  #binaryFor(spec: KubernetesSpec): InstalledProgram | null {
     return this.#preparationsFor(spec)[0]?.program ?? null
   }
 
-  #checksumsToKeep(spec: KubernetesOrder): string[] {
+  #checksumsToKeep(spec: KubernetesSpec): string[] {
     const sharedChecksums = this.#distro.sharedFiles(spec).map(({ sha256 }) => sha256)
     const offeredChecksums = this.#offeredSha256 === null ? [] : [this.#offeredSha256]
     const configuredChecksums = keptArtefacts(
@@ -749,7 +749,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     ]
   }
 
-  async #repairAndInstall(spec: KubernetesOrder, program: InstalledProgram): Promise<string> {
+  async #repairAndInstall(spec: KubernetesSpec, program: InstalledProgram): Promise<string> {
     const repairedPaths = await this.#distro.repair(program.version)
     const discardedPaths = [...repairedPaths, ...(await removeBlankCniState(this.#options.root))]
     if (discardedPaths.length > 0) {
@@ -758,7 +758,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return this.#install(spec, program)
   }
 
-  async #stopPods(spec: KubernetesOrder, { machine }: StartContext): Promise<void> {
+  async #stopPods(spec: KubernetesSpec, { machine }: StartContext): Promise<void> {
     // Tests run muster with a root directory other than `/`. Do nothing in that case, so that a test never stops the
     // host's real containers or deletes its network interfaces.
     if (this.#options.root !== '/' || !this.#distro.hasNode(spec)) return
@@ -769,12 +769,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#reconciler.logEvent('pods.stopped', { pods: stoppedPods, epoch: spec.epoch })
   }
 
-  #install(spec: KubernetesOrder, program: InstalledProgram): Promise<string> {
+  #install(spec: KubernetesSpec, program: InstalledProgram): Promise<string> {
     return install(program, this.#paths, new Set(this.#checksumsToKeep(spec)))
   }
 
   /** Keeps the configuration files current while k3s or k0s runs, because the service manager may restart it. */
-  async #updateFiles(spec: KubernetesOrder, desired: DesiredStart, program: InstalledProgram): Promise<void> {
+  async #updateFiles(spec: KubernetesSpec, desired: DesiredStart, program: InstalledProgram): Promise<void> {
     await this.#writeFiles(spec, desired)
 
     const previousStart = readStarted(this.#paths.state)
@@ -789,7 +789,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     await writeStarted(this.#paths.state, { ...previousStart, revision: desired.started.revision })
   }
 
-  async #writeFiles(spec: KubernetesOrder, desired: DesiredStart): Promise<void> {
+  async #writeFiles(spec: KubernetesSpec, desired: DesiredStart): Promise<void> {
     await this.#distro.writeFiles(this.#tokens.specWithToken(spec), desired)
   }
 
@@ -802,17 +802,13 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   /** Builds the command with which the service starts k3s or k0s after a reboot. It never creates a new cluster. */
-  async #nextLaunch(
-    spec: KubernetesOrder,
-    desired: DesiredStart,
-    program: InstalledProgram,
-  ): Promise<Launch> {
+  async #nextLaunch(spec: KubernetesSpec, desired: DesiredStart, program: InstalledProgram): Promise<Launch> {
     const binary = await this.#install(spec, program)
     return { ...this.#distro.launch(spec, { ...desired, isNew: false }), binary, extra: [] }
   }
 
   async #maintainCluster(
-    spec: KubernetesOrder,
+    spec: KubernetesSpec,
     observed: ClusterObservation,
     program: InstalledProgram | null,
   ): Promise<void> {

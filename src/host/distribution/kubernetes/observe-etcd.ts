@@ -1,5 +1,5 @@
 /** Reads client certificates and polls the embedded etcd, for both k3s and k0s. */
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { urlOf } from '../etcd/arguments.ts'
 import type { EtcdClient, EtcdMember } from '../etcd/client.ts'
 import { ETCD_UNOBSERVED, type EtcdObservation, nodeOfMember, observeMembers } from '../etcd/observe.ts'
@@ -16,7 +16,7 @@ export async function readCredentials(
 }
 
 export async function observeEtcd(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   etcd: EtcdClient | null,
   nodeOf: (member: string) => string,
   readEarlyRole?: () => Promise<'voter' | 'learner' | null>,

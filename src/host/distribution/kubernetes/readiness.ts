@@ -1,6 +1,6 @@
 /** Decides whether k3s or k0s is healthy and ready, and explains why if it is not. */
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import type { UnreadyPart } from '../../../core/plan/vocabulary.ts'
 import { noQuorum, spaceAlarm } from '../datastore-problems.ts'
 import type { ClusterObservation } from '../reconciler/observation.ts'
@@ -19,7 +19,7 @@ interface Observations {
  * Whether this server is a voting etcd member and has a quorum. The server that bootstraps the cluster also needs a
  * ready API server, because the other machines join through it.
  */
-export function isHealthy(spec: KubernetesOrder, observed: ClusterObservation): boolean {
+export function isHealthy(spec: KubernetesSpec, observed: ClusterObservation): boolean {
   const { memberState, hasQuorum, clusterId, apiReady } = observed
   const isExpectedCluster = spec.clusterId === null || spec.clusterId === clusterId
   const isJoinable = spec.action !== 'initialise' || (apiReady && clusterId !== null)
@@ -28,7 +28,7 @@ export function isHealthy(spec: KubernetesOrder, observed: ClusterObservation): 
 }
 
 /** Whether the node is fully ready. Voter status comes from etcd, as k3s' EtcdIsVoter condition lags by up to 15 s. */
-export function isReady(spec: KubernetesOrder, observed: ClusterObservation, hasNode: boolean): boolean {
+export function isReady(spec: KubernetesSpec, observed: ClusterObservation, hasNode: boolean): boolean {
   const { self, apiReady } = observed
   // The Node of a demoted server can outlast the demotion by about a minute. Pods that start on it would be lost.
   if (spec.role === 'agent') return self?.ready === true && !self.isTerminating
@@ -37,7 +37,7 @@ export function isReady(spec: KubernetesOrder, observed: ClusterObservation, has
 }
 
 /** Returns the part that keeps a node from being ready. Call it only if {@link isReady} is false. */
-export function unreadyPart(spec: KubernetesOrder, observed: ClusterObservation): UnreadyPart {
+export function unreadyPart(spec: KubernetesSpec, observed: ClusterObservation): UnreadyPart {
   const { apiReady, nodes, self } = observed
   if (!apiReady) return 'api'
   if (spec.role === 'server' && !isHealthy(spec, observed)) {
@@ -47,7 +47,7 @@ export function unreadyPart(spec: KubernetesOrder, observed: ClusterObservation)
   return self === null && nodes.length === 0 ? 'api' : 'node'
 }
 
-export function readinessProblems(spec: KubernetesOrder, observations: Observations): HostProblem[] {
+export function readinessProblems(spec: KubernetesSpec, observations: Observations): HostProblem[] {
   if (spec.action === 'stop') return []
   // Check the quota alarm separately: a full datastore still serves reads, so the API server reports itself as ready.
   const quotaProblems = observations.observed.isFull ? [spaceAlarm(spec.kind)] : []
@@ -58,7 +58,7 @@ export function readinessProblems(spec: KubernetesOrder, observations: Observati
 }
 
 function notReadyProblems(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   { observed, isRunning, unreachable, told: reportedProblems, hasNode }: Observations,
 ): HostProblem[] {
   const isMember = spec.role === 'server' && spec.action === 'run' && !spec.settings.external
@@ -85,7 +85,7 @@ function notReadyProblems(
   return [notReady(kind, spec.self.name, notReadyReason(spec, observed))]
 }
 
-function notReadyReason(spec: KubernetesOrder, observed: ClusterObservation): string {
+function notReadyReason(spec: KubernetesSpec, observed: ClusterObservation): string {
   const { self } = observed
   if (spec.role === 'agent') {
     return self === null ? 'the cluster has no Node for this machine yet' : 'its Node is not ready'

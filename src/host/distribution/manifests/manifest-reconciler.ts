@@ -9,7 +9,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../../core/base/settings.ts'
 import type { Manifest } from '../../../core/kubernetes/settings.ts'
-import type { ManifestsOrder } from '../../../core/plan/orders.ts'
+import type { ManifestsSpec } from '../../../core/plan/specs.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import { encryptionOf } from '../../base/files/encrypted-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
@@ -56,7 +56,7 @@ export class ManifestReconciler {
     reconcile: () => this.#reconcile().then(() => POLL_BLOCKED_MS),
     isCoalesced: true,
   })
-  #spec: ManifestsOrder | null
+  #spec: ManifestsSpec | null
   #guard: ManifestGuard | null = null
   #failure: HostProblem | null = null
 
@@ -66,7 +66,7 @@ export class ManifestReconciler {
     this.#spec = isKubernetes(kind) ? noManifests(kind) : null
   }
 
-  apply(spec: ManifestsOrder): void {
+  apply(spec: ManifestsSpec): void {
     if (this.#loop.stopped.aborted) return
 
     const previousSpec = this.#spec
@@ -118,7 +118,7 @@ export class ManifestReconciler {
     )
   }
 
-  async #applySpec(spec: ManifestsOrder, directory: ManifestDirectory): Promise<void> {
+  async #applySpec(spec: ManifestsSpec, directory: ManifestDirectory): Promise<void> {
     const desiredManifests = spec.shouldFetch ? spec.planned : []
     const upToDateNames = new Set<string>()
 
@@ -163,7 +163,7 @@ export class ManifestReconciler {
   }
 
   /** Whether this server may still apply these manifests: no newer list has arrived, and its lease is valid. */
-  #hasLease(spec: ManifestsOrder): boolean {
+  #hasLease(spec: ManifestsSpec): boolean {
     return spec === this.#spec && spec.until !== null && performance.now() < spec.until
   }
 
@@ -218,7 +218,7 @@ const encryptedProblem = (name: string, encryptionTool: string): HostProblem => 
 
 const downloadKey = ({ sha256, url }: Manifest): string => `${sha256} ${url}`
 
-const noManifests = (kind: KubernetesKind): ManifestsOrder => ({
+const noManifests = (kind: KubernetesKind): ManifestsSpec => ({
   kind,
   planned: [],
   shouldFetch: false,

@@ -7,7 +7,7 @@
  */
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
-import type { MeshName } from '../../../core/mesh-order.ts'
+import type { MeshName } from '../../../core/mesh-spec.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { type LocalControlPlane, leadsControlPlane, runsControlPlane, withOwnApi } from '../control-plane.ts'

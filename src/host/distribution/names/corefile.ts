@@ -2,7 +2,7 @@
  * Generates the Corefile server block that resolves machine names. The block lists the names inline, so it needs no
  * upstream server. Unknown names get SERVFAIL, because there is no authoritative zone to return NXDOMAIN.
  */
-import type { MeshName } from '../../../core/mesh-order.ts'
+import type { MeshName } from '../../../core/mesh-spec.ts'
 
 const BEGIN_MARKER = '# Begin of the names of machines. muster writes them anew.\n'
 const END_MARKER = '# End of the names of machines.\n'

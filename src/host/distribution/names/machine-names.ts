@@ -1,7 +1,7 @@
 /** Keeps the machine names in /etc/hosts, and restores them when a program such as cloud-init rewrites the file. */
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { MeshName } from '../../../core/mesh-order.ts'
+import type { MeshName } from '../../../core/mesh-spec.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { fileFingerprint, HOSTS_FILE, writeHostNames } from '../../net/hosts-file.ts'

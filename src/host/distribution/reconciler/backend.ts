@@ -2,7 +2,7 @@
 
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { LogFields } from '../../../core/events.ts'
-import type { DistributionFacts, DistributionOrder } from '../../../core/plan/orders.ts'
+import type { DistributionFacts, DistributionSpec } from '../../../core/plan/specs.ts'
 import type { DatastoreError } from '../datastore-problems.ts'
 import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
 import type { VersionQuery, VersionReport } from '../kubernetes/program/version-query.ts'
@@ -14,7 +14,7 @@ import type { ClusterObservation } from './observation.ts'
 import type { ReconcileLoop } from './reconcile-loop.ts'
 
 /** The desired state of etcd, k3s or k0s on this machine, which may be a server or an agent. */
-export type MemberOrder = Exclude<DistributionOrder, { readonly kind: 'none' }>
+export type MemberSpec = Exclude<DistributionSpec, { readonly kind: 'none' }>
 
 export interface ReconcilerHandle {
   readonly loop: Pick<ReconcileLoop, 'spec' | 'throwIfSuperseded' | 'addProblem' | 'wake' | 'stopped'>
@@ -29,7 +29,7 @@ export interface ReconcilerHandle {
  * local configuration that each pass derives from the desired state (`Spec`). Only k3s and k0s implement the optional
  * methods.
  */
-export interface DatastoreBackend<Spec extends MemberOrder, Desired> {
+export interface DatastoreBackend<Spec extends MemberSpec, Desired> {
   readonly kind: Spec['kind']
   readonly service: Service
   readonly drainer: NodeDrainer

@@ -3,7 +3,7 @@
  * is no data. This prevents starting a datastore on another cluster's data, and losing data (rules 4 and 8 of
  * docs/protocol.md).
  */
-import type { DistributionOrder } from '../../../core/plan/orders.ts'
+import type { DistributionSpec } from '../../../core/plan/specs.ts'
 import {
   type DatastoreError,
   foreignData,
@@ -26,7 +26,7 @@ export interface OwnedData {
 }
 
 type DatastoreSpec = ServerAndPeers &
-  Pick<Extract<DistributionOrder, { genesis: unknown }>, 'action' | 'genesis' | 'epoch'>
+  Pick<Extract<DistributionSpec, { genesis: unknown }>, 'action' | 'genesis' | 'epoch'>
 
 /**
  * Throws if the datastore's data is unexpectedly missing or belongs to another cluster, and moves obsolete data aside.

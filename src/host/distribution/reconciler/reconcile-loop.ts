@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { DistributionOrder } from '../../../core/plan/orders.ts'
+import type { DistributionSpec } from '../../../core/plan/specs.ts'
 import { type Controller, ControllerLoop } from '../../base/controller-loop.ts'
 import { problemOf } from '../datastore-problems.ts'
 import { FAST_PHASE_MS, POLL_BLOCKED_MS, POLL_UNHEALTHY_MS } from '../timing.ts'
@@ -15,8 +15,8 @@ export interface ReconcileSteps {
   readonly pollFastMs: number
   begin(): Promise<unknown>
   /** Runs one pass, and returns the milliseconds until the next. An exception is reported as a problem and retried. */
-  reconcile(spec: DistributionOrder | null): Promise<number>
-  report(spec: DistributionOrder | null): void
+  reconcile(spec: DistributionSpec | null): Promise<number>
+  report(spec: DistributionSpec | null): void
 }
 
 class SupersededError extends Error {}
@@ -24,7 +24,7 @@ class SupersededError extends Error {}
 export class ReconcileLoop {
   readonly #steps: ReconcileSteps
   readonly #loop: ControllerLoop
-  #spec: DistributionOrder | null = null
+  #spec: DistributionSpec | null = null
   #problems: readonly HostProblem[] = []
   /** When the process last started or the desired state last changed, in monotonic milliseconds. */
   #changedAt = 0
@@ -34,7 +34,7 @@ export class ReconcileLoop {
     this.#loop = new ControllerLoop(this.#begin())
   }
 
-  get spec(): DistributionOrder | null {
+  get spec(): DistributionSpec | null {
     return this.#spec
   }
 
@@ -47,7 +47,7 @@ export class ReconcileLoop {
     this.#problems = [...this.#problems, problem]
   }
 
-  apply(spec: DistributionOrder): boolean {
+  apply(spec: DistributionSpec): boolean {
     if (isDeepStrictEqual(spec, this.#spec)) return false
 
     this.#spec = spec
@@ -79,7 +79,7 @@ export class ReconcileLoop {
    * Aborts the reconcile pass if the desired state has changed or the loop has stopped. Call this before every
    * irreversible step.
    */
-  throwIfSuperseded(spec: DistributionOrder): void {
+  throwIfSuperseded(spec: DistributionSpec): void {
     if (this.#spec !== spec || this.stopped.aborted) throw new SupersededError()
   }
 

@@ -13,7 +13,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { isKubernetes } from '../../../core/base/settings.ts'
 import type { LogFields } from '../../../core/events.ts'
 import { DATA_DAMAGED } from '../../../core/plan/datastore-alarms.ts'
-import type { DistributionFacts, DistributionOrder } from '../../../core/plan/orders.ts'
+import type { DistributionFacts, DistributionSpec } from '../../../core/plan/specs.ts'
 import type { OnBug } from '../../../core/status/guard.ts'
 import type { LogLevel, WriteLog } from '../../base/log/log.ts'
 import { nothingToSave } from '../datastore-problems.ts'
@@ -34,7 +34,7 @@ import {
   POLL_HEALTHY_MS,
   POLL_IDLE_MS,
 } from '../timing.ts'
-import type { DatastoreBackend, MemberOrder, ReconcilerHandle } from './backend.ts'
+import type { DatastoreBackend, MemberSpec, ReconcilerHandle } from './backend.ts'
 import { ensureOwnData } from './data-ownership.ts'
 import { type ClusterObservation, NOTHING_OBSERVED } from './observation.ts'
 import { ReconcileLoop } from './reconcile-loop.ts'
@@ -50,7 +50,7 @@ export interface ReconcilerOptions {
   readonly onBug?: OnBug | undefined
 }
 
-export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements Distribution {
+export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Distribution {
   readonly #options: ReconcilerOptions
   readonly #backend: DatastoreBackend<Spec, Desired>
   readonly #reported: ReportedFacts
@@ -91,7 +91,7 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
     return this.#backend.drainer
   }
 
-  apply(spec: DistributionOrder): void {
+  apply(spec: DistributionSpec): void {
     const previousSpec = this.#loop.spec
     if (!this.#loop.apply(spec)) return
     // If this node's own desired state has changed, reset the restart backoff to try the new settings at once.
@@ -136,7 +136,7 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
     else await this.#stopService('the daemon stops')
   }
 
-  async #reconcile(spec: DistributionOrder | null): Promise<number> {
+  async #reconcile(spec: DistributionSpec | null): Promise<number> {
     this.#observed = NOTHING_OBSERVED
     if (await this.#backend.service.checkExit(performance.now())) this.#backend.onExit()
 
@@ -275,7 +275,7 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
     this.#backend.close()
   }
 
-  #isForBackend(spec: DistributionOrder): spec is Spec {
+  #isForBackend(spec: DistributionSpec): spec is Spec {
     return spec.kind === this.#backend.kind
   }
 
@@ -284,7 +284,7 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
     return spec !== null && this.#isForBackend(spec) ? spec : null
   }
 
-  #report(spec: DistributionOrder | null): void {
+  #report(spec: DistributionSpec | null): void {
     const previousState = this.facts()
     const backendSpec = spec !== null && this.#isForBackend(spec) ? spec : null
     const observedState = this.#reported.update(
@@ -313,9 +313,9 @@ export class DatastoreReconciler<Spec extends MemberOrder, Desired> implements D
   }
 }
 
-const isMember = (spec: MemberOrder): boolean => spec.kind === 'etcd' || spec.role === 'server'
+const isMember = (spec: MemberSpec): boolean => spec.kind === 'etcd' || spec.role === 'server'
 
-function localPart(spec: DistributionOrder): unknown {
+function localPart(spec: DistributionSpec): unknown {
   if (spec.kind === 'none') return spec
   const { kind, action, epoch, genesis, self } = spec
   const kubernetesFields = spec.kind === 'etcd' ? [] : [spec.role, spec.revision, spec.clusterId]
@@ -324,7 +324,7 @@ function localPart(spec: DistributionOrder): unknown {
 
 /** Reconciles the local k3s, k0s or etcd with the latest desired state in the background. */
 export interface Distribution {
-  apply(spec: DistributionOrder): void
+  apply(spec: DistributionSpec): void
   /** Returns the observed state of k3s, k0s or etcd. Before the first poll, only the data on disk is known. */
   facts(): DistributionFacts
   /** Returns the administrator's kubeconfig. `address` is `lan`, `mesh`, `vip`, or a server's host name or IP. */

@@ -1,16 +1,16 @@
 /** Builds the reported status of etcd, k3s or k0s from each reconcile pass, and detects when that status changes. */
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { DistributionFacts } from '../../../core/plan/orders.ts'
+import type { DistributionFacts } from '../../../core/plan/specs.ts'
 import { guarded, rethrow } from '../../../core/status/guard.ts'
 import { movedAside } from '../datastore-problems.ts'
-import type { DatastoreBackend, MemberOrder } from './backend.ts'
+import type { DatastoreBackend, MemberSpec } from './backend.ts'
 import type { ClusterObservation } from './observation.ts'
 import { TransientProblems } from './transient-problems.ts'
 
 type StateWithoutProblems = Omit<DistributionFacts, 'problems'>
-type DiskReader = Pick<DatastoreBackend<MemberOrder, unknown>, 'readData' | 'recorded'>
-type StateReporter<Spec extends MemberOrder> = DiskReader &
+type DiskReader = Pick<DatastoreBackend<MemberSpec, unknown>, 'readData' | 'recorded'>
+type StateReporter<Spec extends MemberSpec> = DiskReader &
   Pick<DatastoreBackend<Spec, unknown>, 'service' | 'version' | 'isHealthy' | 'isReady' | 'readinessProblems'>
 
 export function factsFromDisk(backend: DiskReader): StateWithoutProblems {
@@ -36,7 +36,7 @@ export function factsFromDisk(backend: DiskReader): StateWithoutProblems {
   }
 }
 
-export function factsOf<Spec extends MemberOrder>(
+export function factsOf<Spec extends MemberSpec>(
   backend: StateReporter<Spec>,
   spec: Spec | null,
   observed: ClusterObservation,

@@ -3,7 +3,7 @@
  * wall clock, which may jump, so a handshake's age is tracked on the monotonic clock once it has been seen.
  */
 
-import type { PathKind } from '../../../core/plan/orders.ts'
+import type { PathKind } from '../../../core/plan/specs.ts'
 import { CANDIDATE_MS, CANDIDATE_UNHEARD_MS, HANDSHAKE_FRESH_MS } from './mesh-timing.ts'
 import type { WireguardPeer } from './wg.ts'
 

@@ -14,7 +14,7 @@ import { isIPv4 } from 'node:net'
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import { prefixLength } from '../../../core/plan/mesh-addresses.ts'
-import type { MeshOrder } from '../../../core/plan/orders.ts'
+import type { MeshSpec } from '../../../core/plan/specs.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { ProgramOutcome } from '../../base/run-program.ts'
 import { problemOf } from './mesh-problems.ts'
@@ -52,7 +52,7 @@ export class KernelRoutes {
   /**
    * Restores the kernel routes to the mesh and Service ranges if they are missing. A failed repair is retried later.
    */
-  async reconcile(spec: MeshOrder, isNew: boolean): Promise<void> {
+  async reconcile(spec: MeshSpec, isNew: boolean): Promise<void> {
     const now = performance.now()
     const isDue = isNew || now >= this.#nextRepairAt
     if (!isDue && (this.#failedRepairs >= FAILED_REPAIRS_MAX || (await this.#routesExist(spec)))) return
@@ -63,13 +63,13 @@ export class KernelRoutes {
     this.#failedRepairs = (await this.#routesExist(spec)) ? 0 : this.#failedRepairs + 1
   }
 
-  async #routesExist({ address }: MeshOrder): Promise<boolean> {
+  async #routesExist({ address }: MeshSpec): Promise<boolean> {
     const serviceIps = this.#options.services().flatMap((range) => range.split('/')[0] ?? [])
     const serviceSources = await Promise.all(serviceIps.filter((host) => isIPv4(host)).map(sourceAddressTo))
     return (await sourceAddressTo(neighbourOf(address))) === address && !serviceSources.includes(null)
   }
 
-  async #repair({ cidr, address }: MeshOrder): Promise<void> {
+  async #repair({ cidr, address }: MeshSpec): Promise<void> {
     const { interfaceName, services, podsBypassMesh, log } = this.#options
     // Re-add the routes to the mesh and Service CIDRs, which another program may have deleted. Then use `route get` to
     // verify that mesh traffic leaves through the mesh interface.

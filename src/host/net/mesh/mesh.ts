@@ -1,5 +1,5 @@
 /**
- * Reconciles this machine's WireGuard interface with the desired state (MeshOrder) using `ip` and `wg`, and reports the
+ * Reconciles this machine's WireGuard interface with the desired state (MeshSpec) using `ip` and `wg`, and reports the
  * observed state (MeshFacts). A single loop makes one change at a time and retries failures.
  */
 import { networkInterfaces } from 'node:os'
@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { backOffMs } from '../../../core/base/back-off.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { MeshFacts, MeshOrder } from '../../../core/plan/orders.ts'
+import type { MeshFacts, MeshSpec } from '../../../core/plan/specs.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { ProgramOutcome } from '../../base/run-program.ts'
@@ -42,7 +42,7 @@ import { type Lan, lanOf, readLans } from './preferred-path/lans.ts'
 import type { Move } from './preferred-path/preferred-path.ts'
 import { freeMeshRange } from './range-conflict.ts'
 import { addressesOutsideMesh, Roaming } from './roaming.ts'
-import { hostOfEndpoint, interfaceOrderKey, trafficOf, usablePeers } from './usable-peers.ts'
+import { hostOfEndpoint, interfaceSpecKey, trafficOf, usablePeers } from './usable-peers.ts'
 import {
   beaconArguments,
   endpointArguments,
@@ -61,7 +61,7 @@ import {
 } from './wireguard-interface.ts'
 
 export interface Mesh {
-  apply(spec: MeshOrder): void
+  apply(spec: MeshSpec): void
   observedState(): MeshFacts
   /** Gives the mesh access to libp2p, over which it tunnels WireGuard traffic to peers that direct UDP cannot reach. */
   join(network: TunnelNetwork, natOf: NatTypeOf): Promise<void>
@@ -117,8 +117,8 @@ class MeshReconciler implements Mesh {
   readonly #interfaceName: string
   readonly #localPublicKey: string
   readonly #loop: ControllerLoop
-  #desiredSpec: MeshOrder | null = null
-  #appliedSpec: MeshOrder | null = null
+  #desiredSpec: MeshSpec | null = null
+  #appliedSpec: MeshSpec | null = null
   readonly #paths: PeerPaths
   readonly #queue = new SerialQueue()
   readonly routes = () => this.#paths.changes
@@ -174,12 +174,12 @@ class MeshReconciler implements Mesh {
     this.#loop = new ControllerLoop({ isCoalesced: true, reconcile: () => this.#reconcileOnce() })
   }
 
-  apply(spec: MeshOrder): void {
+  apply(spec: MeshSpec): void {
     for (const { id, session } of spec.peers) {
       this.#paths.pathTo(id)?.updateSession(session, this.#address !== null)
     }
 
-    if (this.#desiredSpec !== null && interfaceOrderKey(spec) === interfaceOrderKey(this.#desiredSpec)) return
+    if (this.#desiredSpec !== null && interfaceSpecKey(spec) === interfaceSpecKey(this.#desiredSpec)) return
     this.#desiredSpec = spec
     this.#retryAt = 0
     this.#loop.wake()
@@ -272,7 +272,7 @@ class MeshReconciler implements Mesh {
     )
   }
 
-  async #reconcile(spec: MeshOrder): Promise<void> {
+  async #reconcile(spec: MeshSpec): Promise<void> {
     const now = performance.now()
     const isDisabled = spec.mode === 'none'
     try {
@@ -324,7 +324,7 @@ class MeshReconciler implements Mesh {
     )
   }
 
-  #refreshRoutes({ cidr }: MeshOrder): boolean {
+  #refreshRoutes({ cidr }: MeshSpec): boolean {
     const routes = readKernelRoutes()
     if (routes === this.#routeTable) return false
     this.#routeTable = routes
@@ -351,7 +351,7 @@ class MeshReconciler implements Mesh {
   }
 
   /** If the mesh is disabled, removes the interface that an earlier configuration or daemon run left behind. */
-  async #tearDown(spec: MeshOrder): Promise<void> {
+  async #tearDown(spec: MeshSpec): Promise<void> {
     // Skip the teardown if the mesh was already disabled. Otherwise it would be repeated on every membership change.
     if (this.#appliedSpec?.mode === 'none') return
     this.#paths.allowTunnels(false)
@@ -359,7 +359,7 @@ class MeshReconciler implements Mesh {
     await removeInterfaceIfThere(this.#interfaceName)
   }
 
-  async #bringUp(spec: MeshOrder): Promise<void> {
+  async #bringUp(spec: MeshSpec): Promise<void> {
     const networkScan = await freeMeshRange(spec, this.#interfaceName, this.#localPublicKey)
     const existingLink = linkNamed(networkScan, this.#interfaceName)
     this.#admitPeers(spec)
@@ -390,7 +390,7 @@ class MeshReconciler implements Mesh {
     return fresh
   }
 
-  #admitPeers(spec: MeshOrder): void {
+  #admitPeers(spec: MeshSpec): void {
     const { peers, refused } = usablePeers(spec, this.#localPublicKey, this.#options.isClusterInternal)
     this.#paths.setPeers(peers, spec)
     for (const { id, reason } of refused) {
@@ -543,7 +543,7 @@ class MeshReconciler implements Mesh {
     this.#problem = null
   }
 
-  #pathProblems({ peers }: MeshOrder): HostProblem[] {
+  #pathProblems({ peers }: MeshSpec): HostProblem[] {
     const paths = peers.flatMap(({ id, name }) => {
       const endpoint = this.#paths.pathTo(id)?.preferred.degradedEndpoint ?? null
       if (endpoint === null) return []
@@ -552,7 +552,7 @@ class MeshReconciler implements Mesh {
     return paths.length === 0 ? [] : [lesserPaths(paths)]
   }
 
-  #reportState(spec: MeshOrder): void {
+  #reportState(spec: MeshSpec): void {
     const isDisabled = spec.mode === 'none'
     const hasAddress = this.#appliedSpec?.address === spec.address
     const address = hasAddress && !isDisabled ? spec.address : null

@@ -4,7 +4,7 @@
  */
 
 import { backOffMs } from '../../../core/base/back-off.ts'
-import type { PathKind } from '../../../core/plan/orders.ts'
+import type { PathKind } from '../../../core/plan/specs.ts'
 import { POLL_BUSY_MS, PUNCH_MAX_MS, PUNCH_MIN_MS } from './mesh-timing.ts'
 import type { WireguardPeer } from './wg.ts'
 

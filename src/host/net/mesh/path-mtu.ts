@@ -3,7 +3,7 @@
  * pings pass but transfers stall. In that case the peer gets a route with a lower MTU.
  */
 
-import type { RelayFacts } from '../../../core/plan/orders.ts'
+import type { RelayFacts } from '../../../core/plan/specs.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { isUdpRefused } from '../reachability.ts'
 import { toolFailed } from './mesh-problems.ts'

@@ -8,7 +8,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
-import { type MeshFacts, type PathKind, RENDEZVOUS, type RelayFacts } from '../../../core/plan/orders.ts'
+import { type MeshFacts, type PathKind, RENDEZVOUS, type RelayFacts } from '../../../core/plan/specs.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { addressesOn, isVirtualOrTunnel } from '../p2p/addresses/interfaces.ts'
 import type { RoundTrips } from '../p2p/latency/round-trips.ts'

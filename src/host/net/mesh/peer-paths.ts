@@ -1,7 +1,7 @@
 /** Holds the mesh paths to all peers and the state that those paths share. */
 import type { Stream } from '@libp2p/interface'
 import type { NodeId } from '../../../core/base/ids.ts'
-import type { MeshFacts, MeshOrder, PathKind } from '../../../core/plan/orders.ts'
+import type { MeshFacts, MeshSpec, PathKind } from '../../../core/plan/specs.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 import { RoundTrips } from '../p2p/latency/round-trips.ts'
 import { answersTcp } from '../reachability.ts'
@@ -101,7 +101,7 @@ export class PeerPaths implements SharedPathState {
   }
 
   /** Replaces the set of peers. A peer whose key or address has changed is treated as a new machine. */
-  setPeers(peers: readonly UsablePeer[], spec: MeshOrder): void {
+  setPeers(peers: readonly UsablePeer[], spec: MeshSpec): void {
     const sessions = new Map(spec.peers.map(({ id, session }) => [id, session]))
     const previousPaths = this.#paths
     this.#paths = new Map(

@@ -2,7 +2,7 @@
  * Checks that no other interface uses the mesh range. An interface that muster created before `vpn.interface` was
  * changed is removed. Any other conflict is reported as an error.
  */
-import type { MeshOrder } from '../../../core/plan/orders.ts'
+import type { MeshSpec } from '../../../core/plan/specs.ts'
 import { HOSTS_FILE, writeHostNames } from '../hosts-file.ts'
 import { findConflicts } from '../ranges/conflicts.ts'
 import { localNetworks } from '../ranges/local-networks.ts'
@@ -11,7 +11,7 @@ import { hasAddress, linkNamed, type NetworkSurvey, surveyNetwork } from './netw
 import { readDump, removeInterface } from './wireguard-interface.ts'
 
 export async function freeMeshRange(
-  spec: MeshOrder,
+  spec: MeshSpec,
   interfaceName: string,
   localPublicKey: string,
 ): Promise<NetworkSurvey> {

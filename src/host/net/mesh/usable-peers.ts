@@ -1,7 +1,7 @@
 /** Validates the desired mesh peers, and drops peers and endpoints that WireGuard would reject or misinterpret. */
 import ipaddr from 'ipaddr.js'
 import type { NodeId } from '../../../core/base/ids.ts'
-import type { MeshOrder } from '../../../core/plan/orders.ts'
+import type { MeshSpec } from '../../../core/plan/specs.ts'
 import { keyText } from '../../state/identity/wireguard-keys.ts'
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 import { type PeerTraffic, parseEndpoint, type WireguardDump } from './wg.ts'
@@ -19,7 +19,7 @@ export interface UsablePeers {
 }
 
 export function usablePeers(
-  spec: MeshOrder,
+  spec: MeshSpec,
   localPublicKey: string,
   isClusterInternal: IsClusterInternal,
 ): UsablePeers {
@@ -70,7 +70,7 @@ export const hostOfEndpoint = (endpoint: string): string =>
   endpoint.slice(0, endpoint.lastIndexOf(':')).replace(/^\[|\]$/g, '')
 
 /** Serialises the desired WireGuard configuration, so that comparing two strings shows whether it has changed. */
-export function interfaceOrderKey({ mode, address, cidr, peers }: MeshOrder): string {
+export function interfaceSpecKey({ mode, address, cidr, peers }: MeshSpec): string {
   return JSON.stringify([
     mode,
     address,

@@ -9,7 +9,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { NEVER } from '../../../core/base/step.ts'
-import type { AddressFacts, AddressOrder } from '../../../core/plan/orders.ts'
+import type { AddressFacts, AddressSpec } from '../../../core/plan/specs.ts'
 import { type Controller, ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
@@ -40,7 +40,7 @@ interface SharedAddressOptions {
 }
 
 export interface SharedAddress {
-  apply(spec: AddressOrder): void
+  apply(spec: AddressSpec): void
   /** Requests a handover of the virtual IP, and waits for another server to take the address. */
   handOver(requestHandover: () => void): Promise<void>
   /** Stops managing the virtual IP. With `keepAddress`, the address stays assigned until its lease expires. */
@@ -62,7 +62,7 @@ class AddressController implements SharedAddress {
   readonly #conflicts = new AddressConflicts()
   readonly #loop: ControllerLoop
   readonly #stopDuplicateChecks = pollEvery(DUPLICATE_CHECK_INTERVAL_MS, () => this.#checkDuplicate())
-  #spec: AddressOrder | null = null
+  #spec: AddressSpec | null = null
   #lastReported: AddressFacts | null = null
   #location: AddressPlace = { kind: 'none' }
   #problems: readonly HostProblem[] = []
@@ -82,7 +82,7 @@ class AddressController implements SharedAddress {
     this.#loop = new ControllerLoop(this.#initialize())
   }
 
-  apply(spec: AddressOrder): void {
+  apply(spec: AddressSpec): void {
     this.#spec = spec
     this.#loop.wake()
   }
@@ -152,12 +152,7 @@ class AddressController implements SharedAddress {
     }
   }
 
-  async #reconcile({
-    address,
-    hold: desiredHold,
-    isNew,
-    number: requestNumber,
-  }: AddressOrder): Promise<void> {
+  async #reconcile({ address, hold: desiredHold, isNew, number: requestNumber }: AddressSpec): Promise<void> {
     const { assigned } = this.#heldAddress
     if (assigned !== null && assigned.address !== address) await this.#remove()
     if (address === null) {

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
 import { errorText } from '../../../core/base/error-text.ts'
-import { type GuardedCommandOrder, shownCommand } from '../../../core/plan/command-rollout.ts'
+import { type GuardedCommandSpec, shownCommand } from '../../../core/plan/command-rollout.ts'
 import type { CommandAnswer } from '../../../core/plan/commands.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import { OutputLog } from '../../base/log/output-log.ts'
@@ -18,7 +18,7 @@ import { type GatedProcess, startGatedProcess } from './gated-process.ts'
 import { isShuttingDown } from './watch.ts'
 
 export interface GuardedCommandRunner {
-  apply(spec: GuardedCommandOrder | null): void
+  apply(spec: GuardedCommandSpec | null): void
   /** Stops handling `muster run --all`. A command that is waiting to start is cancelled, but a running one is not. */
   stop(): void
 }
@@ -79,7 +79,7 @@ class DetachedCommandRunner implements GuardedCommandRunner {
     this.#isShuttingDown = options.isGoingDown ?? isShuttingDown
   }
 
-  readonly apply = (spec: GuardedCommandOrder | null): void => {
+  readonly apply = (spec: GuardedCommandSpec | null): void => {
     if (spec !== null && spec.attempt === this.#currentStep?.lockId) return
 
     this.#currentStep?.controller.abort()
@@ -100,14 +100,14 @@ class DetachedCommandRunner implements GuardedCommandRunner {
   readonly stop = (): void => this.#stopController.abort()
 
   /** Starts the command, unless the spec says that it was started before, and reports its result. */
-  async #run(spec: GuardedCommandOrder, signal: AbortSignal): Promise<void> {
+  async #run(spec: GuardedCommandSpec, signal: AbortSignal): Promise<void> {
     const process = spec.process ?? (await this.#startCommand(spec, signal))
     if (process !== null) await this.#reportResult(spec, process)
   }
 
   /** Starts the command once the core permits it. Returns the process's identity, or null if nothing was started. */
   async #startCommand(
-    { attempt: lockId, words: argv, reboots, drains }: GuardedCommandOrder,
+    { attempt: lockId, words: argv, reboots, drains }: GuardedCommandSpec,
     signal: AbortSignal,
   ): Promise<string | null> {
     const options = this.#options
@@ -161,7 +161,7 @@ class DetachedCommandRunner implements GuardedCommandRunner {
   }
 
   /** Waits until the command has ended, runs the health checks if it succeeded, and reports the result. */
-  async #reportResult(spec: GuardedCommandOrder, process: string): Promise<void> {
+  async #reportResult(spec: GuardedCommandSpec, process: string): Promise<void> {
     const { attempt: lockId } = spec
     const log = new OutputLog(this.#pathOf(lockId, 'log'))
 
@@ -199,7 +199,7 @@ class DetachedCommandRunner implements GuardedCommandRunner {
 
   /** Describes why the command failed, with the end of its output. Returns null if it counts as successful. */
   #commandFailure(
-    { hasBooted, reboots }: GuardedCommandOrder,
+    { hasBooted, reboots }: GuardedCommandSpec,
     exitCode: number | null,
     log: OutputLog,
   ): string | null {

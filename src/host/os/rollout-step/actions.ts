@@ -4,7 +4,7 @@
  * is done.
  */
 
-import { isImageOf, type OsOrder, type OsRelease } from '../../../core/plan/os.ts'
+import { isImageOf, type OsRelease, type OsSpec } from '../../../core/plan/os.ts'
 import { DrainError, type NodeDrainer, PodsRemainError } from '../../distribution/node-drainer.ts'
 import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '../slot-engine.ts'
 import type { BootedImage } from './booted-image.ts'
@@ -60,7 +60,7 @@ export class RolloutStepActions {
   }
 
   /** Performs the action that the spec requests. Actions are idempotent, because the request is repeated. */
-  async perform({ number: rolloutNumber, target, step }: OsOrder, context: StepContext): Promise<void> {
+  async perform({ number: rolloutNumber, target, step }: OsSpec, context: StepContext): Promise<void> {
     if (step.kind === 'wait') return
 
     const { engine, log } = this.#options

@@ -13,11 +13,7 @@ import { execa } from 'execa'
 import { processesMatching } from '../../../../lab/machines/registry.ts'
 import { until } from '../../../../lab/machines/until.ts'
 import { digest, nodeId } from '../../../../src/core/base/ids.ts'
-import type {
-  DatastoreMember,
-  DistributionFacts,
-  DistributionOrder,
-} from '../../../../src/core/plan/orders.ts'
+import type { DatastoreMember, DistributionFacts, DistributionSpec } from '../../../../src/core/plan/specs.ts'
 import { readTextOrNull } from '../../../../src/host/base/files/read.ts'
 import { startDistribution } from '../../../../src/host/distribution/distribution.ts'
 import { connectEtcd, type EtcdClient } from '../../../../src/host/distribution/etcd/client.ts'
@@ -31,7 +27,7 @@ export const ETCD = '/usr/bin/etcd'
 /** A generous timeout for each wait. It is not a performance requirement. */
 const WAIT_MS = 180_000
 
-export type EtcdOrder = Extract<DistributionOrder, { kind: 'etcd' }>
+export type EtcdOrder = Extract<DistributionSpec, { kind: 'etcd' }>
 
 export const GENESIS = digest('a1'.repeat(32))
 export const SECRET = new Uint8Array(32).fill(7)

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
-import type { DatastoreMember } from '../../../../src/core/plan/orders.ts'
+import type { DatastoreMember } from '../../../../src/core/plan/specs.ts'
 import { type EtcdClient, EtcdError, type EtcdMember } from '../../../../src/host/distribution/etcd/client.ts'
 import {
   addAsLearner,

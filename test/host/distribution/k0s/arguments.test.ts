@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { reservedFlag } from '../../../../src/core/kubernetes/reserved-flags.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
-import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import {
   hasNode,
   k0sArguments,
@@ -30,12 +30,12 @@ const paths = k0sPaths({
   binDirectory: null,
 })
 
-const orderOf = (more: Partial<KubernetesOrder<'k0s'>> = {}): KubernetesOrder<'k0s'> => ({
+const orderOf = (more: Partial<KubernetesSpec<'k0s'>> = {}): KubernetesSpec<'k0s'> => ({
   ...k3sOrder(),
   kind: 'k0s',
   ...more,
 })
-const withArgs = (...args: string[]): KubernetesOrder<'k0s'> => {
+const withArgs = (...args: string[]): KubernetesSpec<'k0s'> => {
   const plain = plainKubernetes()
   return orderOf({ settings: { ...plain, server: { ...plain.server, args } } })
 }
@@ -64,7 +64,7 @@ describe('muster’s handling of k0s arguments', () => {
   })
 
   it('does not trigger a k0s restart if only the join tokens or the list of servers change', () => {
-    const text = (order: KubernetesOrder): string => restartFingerprint(order, paths, '/bin')
+    const text = (order: KubernetesSpec): string => restartFingerprint(order, paths, '/bin')
     const more = { secret: new Uint8Array(32).fill(8), servers: [member('bob', '10.86.0.2')] }
     expect(text(orderOf(more))).toBe(text(orderOf()))
     expect(text(withArgs('--enable-metrics-scraper'))).not.toBe(text(orderOf()))

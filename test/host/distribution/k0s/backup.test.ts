@@ -4,7 +4,7 @@ import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { digest } from '../../../../src/core/base/ids.ts'
-import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { keptClusterIdWarning } from '../../../../src/host/distribution/etcd/kept-cluster-id.ts'
 import { ensureBackup, restoreBackup, undoRestore } from '../../../../src/host/distribution/k0s/backup.ts'
 import { asideIn, readData } from '../../../../src/host/distribution/k0s/data.ts'
@@ -24,7 +24,7 @@ import { directoriesIn, k3sOrder, member } from '../k3s/fixtures.ts'
 const root = useEmptyDirectory()
 const paths = k0sPaths(directoriesIn(root))
 const binary = join(root, 'k0s')
-const order: KubernetesOrder = { ...k3sOrder({ action: 'reset', epoch: 2 }), kind: 'k0s' }
+const order: KubernetesSpec = { ...k3sOrder({ action: 'reset', epoch: 2 }), kind: 'k0s' }
 const { genesis } = order
 
 describe('a k0s restore', () => {

@@ -12,7 +12,7 @@ import {
 import { dirname, join } from 'node:path'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createAuthority, sign } from '../../../../lab/kubernetes/pki.ts'
-import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { ClusterCa } from '../../../../src/host/distribution/k0s/cluster-ca.ts'
 import { asideIn, readData, setAside, setKubeletAside } from '../../../../src/host/distribution/k0s/data.ts'
 import { k0sDistro } from '../../../../src/host/distribution/k0s/k0s.ts'
@@ -34,7 +34,7 @@ beforeEach(() => {
 })
 
 const put = (path: string, text = 'precious'): string => putFile(path, text)
-const orderOf = (more: Partial<KubernetesOrder<'k0s'>> = {}): KubernetesOrder<'k0s'> => ({
+const orderOf = (more: Partial<KubernetesSpec<'k0s'>> = {}): KubernetesSpec<'k0s'> => ({
   ...k3sOrder(),
   kind: 'k0s',
   ...more,

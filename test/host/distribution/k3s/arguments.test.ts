@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { createAuthority, sign } from '../../../../lab/kubernetes/pki.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
-import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import {
   configYaml,
   type K3sConfigInput,
@@ -31,7 +31,7 @@ const paths = k3sPaths({
   binDirectory: null,
 })
 
-const orderOf = (more: Partial<KubernetesOrder<'k3s'>> = {}): KubernetesOrder<'k3s'> =>
+const orderOf = (more: Partial<KubernetesSpec<'k3s'>> = {}): KubernetesSpec<'k3s'> =>
   k3sOrder({
     self: node(1),
     members: [node(2), node(3)],
@@ -57,7 +57,7 @@ const runOptions: K3sConfigInput = {
   isRooted: false,
 }
 const configFor = (
-  more: Partial<KubernetesOrder<'k3s'>> = {},
+  more: Partial<KubernetesSpec<'k3s'>> = {},
   overrides: Partial<K3sConfigInput> = {},
 ): Record<string, unknown> => parse(configYaml(k3sConfig(orderOf(more), { ...runOptions, ...overrides })))
 
@@ -133,7 +133,7 @@ describe('the k3s config.yaml', () => {
 
 describe('k3s', () => {
   const text = (
-    more: Partial<KubernetesOrder<'k3s'>> = {},
+    more: Partial<KubernetesSpec<'k3s'>> = {},
     overrides: Partial<K3sConfigInput> = {},
   ): string => {
     const order = orderOf(more)

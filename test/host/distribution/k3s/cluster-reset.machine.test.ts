@@ -3,7 +3,7 @@ import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, expect, it, vi } from 'vitest'
 import { digest } from '../../../../src/core/base/ids.ts'
-import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import { passwordOf, serverPassword } from '../../../../src/host/distribution/k3s/tokens.ts'
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
@@ -30,7 +30,7 @@ const FAILS = `${WRITES}; echo 'level=fatal msg="snapshot is damaged"' >&2`
 const SUCCEEDS = `${WRITES}; echo 'restart without --cluster-reset flag now' >&2`
 
 function reset(
-  order: KubernetesOrder,
+  order: KubernetesSpec,
   script: string,
   throwIfSuperseded = (): void => undefined,
 ): Promise<void> {

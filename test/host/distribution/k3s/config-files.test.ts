@@ -13,7 +13,7 @@ import {
 import { writeFiles } from '../../../../src/host/distribution/k3s/config-files.ts'
 import { readData } from '../../../../src/host/distribution/k3s/data.ts'
 import type { K3sPaths } from '../../../../src/host/distribution/k3s/paths.ts'
-import { checkOrder } from '../../../../src/host/distribution/k3s/start-checks.ts'
+import { checkK3sSpec } from '../../../../src/host/distribution/k3s/start-checks.ts'
 import { agentPassword, serverPassword } from '../../../../src/host/distribution/k3s/tokens.ts'
 import { movedFileWarnings } from '../../../../src/host/distribution/kubernetes/managed-files.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
@@ -181,7 +181,7 @@ describe('the k3s configuration and token files that muster writes', () => {
 
 describe('the configuration check before k3s starts', () => {
   const check = (order = k3sOrder(), endpoint: string | null = null): Promise<void> =>
-    checkOrder(order, MACHINE, paths, endpoint)
+    checkK3sSpec(order, MACHINE, paths, endpoint)
   const plain = plainKubernetes()
   const code = (name: string): object => ({ problem: { code: `k3s.${name}` } })
 

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { until } from '../../../../lab/machines/until.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
-import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import type { Distro } from '../../../../src/host/distribution/kubernetes/distro.ts'
 import { KubernetesBackend } from '../../../../src/host/distribution/kubernetes/kubernetes.ts'
@@ -86,7 +86,7 @@ function interruptedMachine(
   }
 }
 
-const order = (more: Partial<KubernetesOrder<'k3s'>>): KubernetesOrder<'k3s'> => {
+const order = (more: Partial<KubernetesSpec<'k3s'>>): KubernetesSpec<'k3s'> => {
   const self = member('ada', '127.0.0.1')
   return k3sOrder({ self, servers: [self], ...more })
 }

@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import { agentPassword, passwordOf, serverPassword } from '../../../../src/host/distribution/k3s/tokens.ts'
 import { HUNG_MS } from '../../../../src/host/distribution/kubernetes/hang-watch.ts'
@@ -24,7 +24,7 @@ const paths = pathsIn(root)
 const [OLD, NEW] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)]
 const error = (message: string): string => `time="x" level=error msg="${message}"\n`
 
-function runningK3s(order: KubernetesOrder, output = '') {
+function runningK3s(order: KubernetesSpec, output = '') {
   putFile(paths.log, output)
   const now = vi.spyOn(performance, 'now').mockReturnValue(0)
   const reconciler = reconcilerFor(order)

@@ -6,7 +6,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { objectsIn } from '../../../../lab/kubernetes/deploy.ts'
 import { millis } from '../../../../src/core/base/ids.ts'
 import type { KubernetesKind } from '../../../../src/core/base/settings.ts'
-import type { ManifestsOrder } from '../../../../src/core/plan/orders.ts'
+import type { ManifestsSpec } from '../../../../src/core/plan/specs.ts'
 import {
   clearManifests,
   manifestDirectory,
@@ -60,7 +60,7 @@ async function server(
     await reconciler.stop()
     await content.stop()
   })
-  const order = async (texts: Readonly<Record<string, string>>, more: Partial<ManifestsOrder> = {}) => {
+  const order = async (texts: Readonly<Record<string, string>>, more: Partial<ManifestsSpec> = {}) => {
     const planned = await Promise.all(
       Object.entries(texts).map(([name, text]) => content.adoptText(name, text)),
     )
@@ -99,7 +99,7 @@ describe('the manifest reconciler', () => {
       content,
     })
     onTestFinished(() => reconciler.stop())
-    const order = (planned: ManifestsOrder['planned'], due = planned.map(({ name }) => name)): void =>
+    const order = (planned: ManifestsSpec['planned'], due = planned.map(({ name }) => name)): void =>
       reconciler.apply({
         kind: 'k0s',
         planned,

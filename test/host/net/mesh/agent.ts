@@ -1,7 +1,7 @@
 /** Runs a mesh in a separate process on a lab host. Commands, facts and events are JSON lines. */
 import { createInterface } from 'node:readline'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
-import type { MeshOrder } from '../../../../src/core/plan/orders.ts'
+import type { MeshSpec } from '../../../../src/core/plan/specs.ts'
 import { type Mesh, startMesh } from '../../../../src/host/net/mesh/mesh.ts'
 import { PROBE } from '../../../../src/host/net/mesh/preferred-path/endpoint-probes.ts'
 import { startNetwork } from '../../../../src/host/net/p2p/network.ts'
@@ -16,7 +16,7 @@ export type MeshCommand =
     }
   /** `peers` holds the addresses of other nodes. `key` is the libp2p private key in base64. */
   | { readonly kind: 'join'; readonly key: string; readonly peers: readonly string[] }
-  | { readonly kind: 'apply'; readonly order: MeshOrder }
+  | { readonly kind: 'apply'; readonly order: MeshSpec }
   | { readonly kind: 'submit-probe-key'; readonly to: NodeId; readonly hexKey: string }
   | { readonly kind: 'read-traffic' }
   | { readonly kind: 'stop'; readonly keep: boolean }

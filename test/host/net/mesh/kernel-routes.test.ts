@@ -1,5 +1,5 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import type { MeshOrder } from '../../../../src/core/plan/orders.ts'
+import type { MeshSpec } from '../../../../src/core/plan/specs.ts'
 import { KernelRoutes, routedDevice } from '../../../../src/host/net/mesh/kernel-routes.ts'
 import { toolFailed, toolMissing } from '../../../../src/host/net/mesh/mesh-problems.ts'
 import { permissionError } from '../../../../src/host/net/mesh/network-tools.ts'
@@ -22,7 +22,7 @@ it('muster attributes a failed `ip` route lookup to a `prohibit` route only if t
 
 describe('the route into the mesh', () => {
   /** The kernel never chooses this source address, so the route always looks broken. */
-  const order = { address: '127.9.0.1', cidr: '127.9.0.0/16' } as MeshOrder
+  const order = { address: '127.9.0.1', cidr: '127.9.0.0/16' } as MeshSpec
   const RULE = 'ip rule add to 127.9.0.0/16 lookup main priority 5100'
   const isRepair = (call: string): boolean => call.includes('-batch')
 

@@ -9,7 +9,7 @@ import { createInterface } from 'node:readline'
 import { promisify } from 'node:util'
 import { processesMatching } from '../../../../lab/machines/registry.ts'
 import { type NodeId, nodeId } from '../../../../src/core/base/ids.ts'
-import type { MeshFacts, MeshOrder, MeshPeer } from '../../../../src/core/plan/orders.ts'
+import type { MeshFacts, MeshPeer, MeshSpec } from '../../../../src/core/plan/specs.ts'
 import { readTextOrNull } from '../../../../src/host/base/files/read.ts'
 import { keyText, wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
 import { encodeMeshCommand, type MeshCommand } from './agent.ts'
@@ -55,7 +55,7 @@ export interface MeshHost {
   start(options?: AgentOptions): void
   /** Connects to the other hosts through libp2p, by default over IPv4. The host needs an identity. */
   join(others: readonly MeshHost[], by?: 'lan' | 'lan6'): void
-  apply(peers: readonly MeshPeer[], changes?: Partial<MeshOrder>): void
+  apply(peers: readonly MeshPeer[], changes?: Partial<MeshSpec>): void
   /** Submits this host's real WireGuard key as a probe key. The event `probe-key.accepted` reports success. */
   submitOwnKeyAsProbeKey(to: MeshHost): void
   /** Reads WireGuard's counters. The event `traffic of N peers` reports the result. */

@@ -9,7 +9,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { nodeId } from '../../../../src/core/base/ids.ts'
-import type { MeshFacts, MeshOrder } from '../../../../src/core/plan/orders.ts'
+import type { MeshFacts, MeshSpec } from '../../../../src/core/plan/specs.ts'
 import { type Mesh, startMesh } from '../../../../src/host/net/mesh/mesh.ts'
 import { keyText, wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
 import {
@@ -18,7 +18,7 @@ import {
 } from '../../../../src/tools/rendezvous-server/port-observer.ts'
 
 const run = (command: string): string => execFileSync('sh', ['-ec', command], { encoding: 'utf8' })
-const orderOf = (peers: number): MeshOrder => ({
+const orderOf = (peers: number): MeshSpec => ({
   mode: 'wireguard',
   address: '10.86.0.1',
   cidr: '10.86.0.0/16',

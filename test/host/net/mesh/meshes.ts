@@ -5,7 +5,7 @@ import { generateKeyPair, privateKeyToProtobuf } from '@libp2p/crypto/keys'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { expect, test, vi } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
-import type { MeshPeer } from '../../../../src/core/plan/orders.ts'
+import type { MeshPeer } from '../../../../src/core/plan/specs.ts'
 import { defined } from '../../../defined.ts'
 import {
   type AgentOptions,

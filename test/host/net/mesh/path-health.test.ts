@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import type { PathKind } from '../../../../src/core/plan/orders.ts'
+import type { PathKind } from '../../../../src/core/plan/specs.ts'
 import { PUNCH_MAX_MS, PUNCH_MIN_MS } from '../../../../src/host/net/mesh/mesh-timing.ts'
 import {
   afterPunching,

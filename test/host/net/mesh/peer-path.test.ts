@@ -2,7 +2,7 @@
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
-import type { MeshOrder } from '../../../../src/core/plan/orders.ts'
+import type { MeshSpec } from '../../../../src/core/plan/specs.ts'
 import type { TunnelNetwork } from '../../../../src/host/net/mesh/nat-traversal/peer-tunnel.ts'
 import type { DatagramRoute } from '../../../../src/host/net/mesh/path-mtu.ts'
 import { PeerPath, type PeerPathOptions } from '../../../../src/host/net/mesh/peer-path.ts'
@@ -140,7 +140,7 @@ function startPaths(count: number, options: Partial<PeerPathOptions> = {}) {
     address: '127.0.0.1',
     candidates: [],
   }))
-  paths.setPeers(peers, { peers: [] } as unknown as MeshOrder)
+  paths.setPeers(peers, { peers: [] } as unknown as MeshSpec)
   return { paths, dial }
 }
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
-import type { MeshOrder, MeshPeer } from '../../../../src/core/plan/orders.ts'
+import type { MeshPeer, MeshSpec } from '../../../../src/core/plan/specs.ts'
 import { usablePeers } from '../../../../src/host/net/mesh/usable-peers.ts'
 import { keyText } from '../../../../src/host/state/identity/wireguard-keys.ts'
 
@@ -14,7 +14,7 @@ const peer = (number: number, changes: Partial<MeshPeer> = {}): MeshPeer => ({
   session: null,
   ...changes,
 })
-const order = (...peers: MeshPeer[]): MeshOrder => ({
+const order = (...peers: MeshPeer[]): MeshSpec => ({
   mode: 'wireguard',
   address: '10.86.0.1',
   cidr: '10.86.0.0/16',

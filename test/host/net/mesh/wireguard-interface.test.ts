@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
-import type { MeshOrder } from '../../../../src/core/plan/orders.ts'
+import type { MeshSpec } from '../../../../src/core/plan/specs.ts'
 import { startMesh } from '../../../../src/host/net/mesh/mesh.ts'
 import { freeMeshRange } from '../../../../src/host/net/mesh/range-conflict.ts'
 import {
@@ -12,7 +12,7 @@ import { eventually } from '../../../eventually.ts'
 import { fakePrograms } from '../fake-programs.ts'
 
 const NAME = 'fake0'
-const ORDER: MeshOrder = {
+const ORDER: MeshSpec = {
   mode: 'wireguard',
   address: '198.18.0.1',
   cidr: '198.18.0.0/24',

@@ -4,7 +4,7 @@
  */
 import { createInterface } from 'node:readline'
 import { millis } from '../../../../src/core/base/ids.ts'
-import type { AddressOrder } from '../../../../src/core/plan/orders.ts'
+import type { AddressSpec } from '../../../../src/core/plan/specs.ts'
 import { startSharedAddress } from '../../../../src/host/net/shared-address/shared-address.ts'
 
 const [, , stateDirectory = '', address = '', isNew = ''] = process.argv
@@ -19,7 +19,7 @@ const shared = startSharedAddress({
   onObservedState: (facts) => console.log(JSON.stringify(facts)),
 })
 let number = 0
-let overrides: Partial<AddressOrder> = {}
+let overrides: Partial<AddressSpec> = {}
 const renew = (): void => {
   number += 1
   shared.apply({

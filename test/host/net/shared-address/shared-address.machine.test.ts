@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it, onTestFinished } from 'vitest'
 import { NEVER } from '../../../../src/core/base/step.ts'
-import type { AddressFacts, AddressOrder } from '../../../../src/core/plan/orders.ts'
+import type { AddressFacts, AddressSpec } from '../../../../src/core/plan/specs.ts'
 import { testDirectory } from '../../../directories.ts'
 import { withoutFileDescriptors } from '../file-descriptors.ts'
 
@@ -58,7 +58,7 @@ function startServer({
     },
     directory,
     pid: server.pid,
-    order: (overrides: Partial<AddressOrder>) => server.stdin.write(`${JSON.stringify(overrides)}\n`),
+    order: (overrides: Partial<AddressSpec>) => server.stdin.write(`${JSON.stringify(overrides)}\n`),
     run,
     ip: (...args: readonly string[]) => run('ip', ...args),
     /** Captures the next ARP requests whose sender is 192.0.2.9. */

@@ -1,7 +1,7 @@
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import type { GuardedCommandOrder } from '../../../../src/core/plan/command-rollout.ts'
+import type { GuardedCommandSpec } from '../../../../src/core/plan/command-rollout.ts'
 import type { CommandAnswer } from '../../../../src/core/plan/commands.ts'
 import {
   type GuardedCommandRunner,
@@ -27,7 +27,7 @@ afterEach(() => {
 })
 
 const note = (name = 'note'): string => join(directory, name)
-const order = (text: string, changes: Partial<GuardedCommandOrder> = {}): GuardedCommandOrder => ({
+const order = (text: string, changes: Partial<GuardedCommandSpec> = {}): GuardedCommandSpec => ({
   attempt: 7,
   words: ['/bin/sh', '-c', text],
   reboots: false,

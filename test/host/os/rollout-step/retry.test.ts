@@ -2,7 +2,7 @@
 /** Tests repeated rollout steps on file-based Kairos slots. */
 import { writeFileSync } from 'node:fs'
 import { afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest'
-import type { OsFacts, OsOrder } from '../../../../src/core/plan/os.ts'
+import type { OsFacts, OsSpec } from '../../../../src/core/plan/os.ts'
 import { SlotController } from '../../../../src/host/os/slot-controller.ts'
 import type { PreparedImage } from '../../../../src/host/os/slot-engine.ts'
 import { imageBuilder, KairosTestMachine } from '../engines/kairos/machines.ts'
@@ -43,7 +43,7 @@ function start(): void {
   })
 }
 
-async function order(step: OsOrder['step'], wanted: Partial<OsFacts>): Promise<void> {
+async function order(step: OsSpec['step'], wanted: Partial<OsFacts>): Promise<void> {
   const images = [{ digest: v2.digest, arch: null, size: v2.size, source: null, signature: null }]
   slots.apply({ number: 1, target: { version: 'v2', images }, window: null, step })
   await until(() => expect(facts).toMatchObject({ problem: null, ...wanted }))

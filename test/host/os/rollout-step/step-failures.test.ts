@@ -2,7 +2,7 @@
 import { existsSync, mkdirSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test, vi } from 'vitest'
-import type { OsOrder } from '../../../../src/core/plan/os.ts'
+import type { OsSpec } from '../../../../src/core/plan/os.ts'
 import { afterFailedStart, noteStarted } from '../../../../src/host/os/rollout-step/failed-start.ts'
 import { NO_TRAITS, SlotError } from '../../../../src/host/os/slot-engine.ts'
 import { testDirectory } from '../../../directories.ts'
@@ -12,7 +12,7 @@ import { NEW } from '../two-slots.ts'
 
 useSlotMachine()
 
-const rollbackOrder = (step: OsOrder['step']): OsOrder => ({ ...order(step), target: null })
+const rollbackOrder = (step: OsSpec['step']): OsSpec => ({ ...order(step), target: null })
 
 test('an upgrade is staged although the first attempt to prepare the boot loader fails, and that attempt is repeated', async () => {
   const begin = vi.fn(async () => undefined).mockRejectedValueOnce(new Error('the partition is busy'))

@@ -3,7 +3,7 @@ import { X509Certificate } from 'node:crypto'
 import { join } from 'node:path'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
 import { readIfExists } from '../managed-files.ts'
 import type { KubernetesPaths } from '../paths.ts'
@@ -62,7 +62,7 @@ export function isOutsideValidity(pem: string, now: number): boolean {
 
 /** Warns if the certificate at `path`, which a restart would renew, has expired or will expire soon. */
 export async function expiryWarnings(
-  role: KubernetesOrder['role'],
+  role: KubernetesSpec['role'],
   { program }: Pick<KubernetesPaths, 'program'>,
   path: string,
   now = Date.now(),

@@ -7,7 +7,7 @@
 import { X509Certificate } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
-import type { DistributionOrder } from '../../../../core/plan/orders.ts'
+import type { DistributionSpec } from '../../../../core/plan/specs.ts'
 import type { WriteLog } from '../../../base/log/log.ts'
 import { ownCommandLine } from '../../../base/own-command-line.ts'
 import { runProgram } from '../../../base/run-program.ts'
@@ -31,7 +31,7 @@ const BINARIES = { k3s: K3S, k0s: K0S } as const
 export interface RenewalOptions {
   readonly manager: ServiceManager
   readonly socketPath: string
-  spec(): DistributionOrder | null
+  spec(): DistributionSpec | null
   dataDirectoryOf(kind: KubernetesKind): string
   readonly log: WriteLog
   readonly run?: (command: readonly string[]) => Promise<boolean>

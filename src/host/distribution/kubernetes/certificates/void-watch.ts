@@ -4,7 +4,7 @@
  *
  * The restart does not take the disruption lock: no client can connect to the server, so it already counts as down.
  */
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { isOutsideValidity, readCertificate } from './expiry.ts'
 
 /**
@@ -13,7 +13,7 @@ import { isOutsideValidity, readCertificate } from './expiry.ts'
  */
 const RESTART_MIN_INTERVAL_MS = 10 * 60_000
 
-type KindAndRole = Pick<KubernetesOrder, 'kind' | 'role'>
+type KindAndRole = Pick<KubernetesSpec, 'kind' | 'role'>
 
 export class InvalidCertificateWatch {
   readonly #dataDirectory: string

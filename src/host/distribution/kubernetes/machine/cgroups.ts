@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { k3sVersion } from '../../../../core/kubernetes/settings.ts'
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { namesIn } from '../../data-directory.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
 import type { Distro } from '../distro.ts'
@@ -20,7 +20,7 @@ const REFUSED_SINCE_MINOR = 35
 const ALLOWS_CGROUP_V1 = /fail-?cgroupv1\W+false/i
 
 export async function checkCgroups(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   previousStart: Pick<LastStart, 'k3s'> | null,
   nextBinary: Pick<InstalledProgram, 'version'> | null,
   { paths, hasNode }: Pick<Distro, 'paths' | 'hasNode'>,

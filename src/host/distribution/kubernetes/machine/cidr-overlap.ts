@@ -1,12 +1,12 @@
 /** Detects local networks that overlap the pod or service CIDRs and would lose packets. k3s and k0s do not check. */
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { type AddressUse, asCidr, findConflicts, type RangeConflict } from '../../../net/ranges/conflicts.ts'
 import { kubernetesRanges } from '../../cluster-cidrs.ts'
 import type { MachineNetwork } from './machine-network.ts'
 
 /** Returns the first conflict of the pod or service CIDRs with a local network or a server's address. */
 export function findCidrOverlap(
-  { kind, settings, self, servers, clusterId }: KubernetesOrder,
+  { kind, settings, self, servers, clusterId }: KubernetesSpec,
   { ranges }: MachineNetwork,
 ): RangeConflict | null {
   const addressUses: AddressUse[] = []

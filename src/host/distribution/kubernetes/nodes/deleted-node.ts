@@ -1,5 +1,5 @@
 /** Detects that this machine's Node was deleted. A kubelet registers its Node only once after each start. */
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import type { ClusterObservation } from '../../reconciler/observation.ts'
 import type { KubernetesApi } from '../api.ts'
 import { nullOnApiError } from '../observe-etcd.ts'
@@ -7,7 +7,7 @@ import { awaitsRebuild } from '../restore/stale-pods.ts'
 
 /** Whether the API server confirms that the Node, which has been ready since the last start, no longer exists. */
 export async function isNodeDeleted(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   { self, unready }: ClusterObservation,
   api: KubernetesApi | null,
 ): Promise<boolean> {
@@ -22,7 +22,7 @@ export async function isNodeDeleted(
  * reboot, because its pods would keep their old addresses.
  */
 export function restartToRegister(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
 ): NonNullable<ClusterObservation['restartToRegister']> {
   if (spec.kind !== 'k3s') return 'by-operator'
   if (spec.role === 'agent' || spec.servers.length === 1) return 'at-once'

@@ -4,7 +4,7 @@
  * this cleanup.
  */
 
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import type { EtcdClient } from '../../etcd/client.ts'
 import { OrphanedMembers, type RemovalDelays, type RemovedMember } from '../../etcd/membership.ts'
 import { withdrawPods } from '../../failover/mark-failed.ts'
@@ -61,7 +61,7 @@ export class DepartedNodes {
   }
 
   async cleanUp(
-    spec: KubernetesOrder,
+    spec: KubernetesSpec,
     observed: ClusterObservation,
     clients: ClusterClients,
     now: number,

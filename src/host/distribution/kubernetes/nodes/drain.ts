@@ -7,7 +7,7 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { DistributionOrder, KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { DistributionSpec, KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { DrainError, type DrainGuard, type NodeDrainer } from '../../node-drainer.ts'
 import { type KubernetesApi, KubernetesApiError, type KubernetesNode, versionPrecondition } from '../api.ts'
 import type { Distro } from '../distro.ts'
@@ -35,14 +35,14 @@ const API_MIN_TIMEOUT_MS = 60_000
 
 export function localDrainer(
   { kubeletApi, hasNode }: Pick<Distro, 'kubeletApi' | 'hasNode'>,
-  { order: currentSpec, isAlone }: { order(): DistributionOrder | null; isAlone(): boolean },
+  { order: currentSpec, isAlone }: { order(): DistributionSpec | null; isAlone(): boolean },
   {
     drainTimeoutMs,
     drainGuard,
     log,
   }: { readonly drainTimeoutMs: number; readonly drainGuard?: DrainGuard; log: DrainOptions['log'] },
 ): NodeDrainer {
-  const specIfHasNode = (): KubernetesOrder | null => {
+  const specIfHasNode = (): KubernetesSpec | null => {
     const spec = currentSpec()
     if (spec === null) {
       throw new KubernetesApiError(

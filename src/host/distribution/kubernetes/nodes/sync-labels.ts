@@ -4,7 +4,7 @@
  */
 
 import * as z from 'zod'
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { jsonOrNull } from '../../../base/files/json.ts'
 import { type KubernetesApi, type KubernetesNode, versionPrecondition } from '../api.ts'
 import { nullOnStatus } from '../api-error.ts'
@@ -20,7 +20,7 @@ type Taint = KubernetesNode['taints'][number]
 const managedRecordSchema = z.object({ labels: z.array(z.string()), taints: z.array(z.string()) })
 
 export async function syncLabelsAndTaints(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   nodes: readonly KubernetesNode[],
   api: Pick<KubernetesApi, 'patchNode'>,
 ): Promise<string[]> {

@@ -1,7 +1,7 @@
 /** Maps the reason for an exit of k3s or k0s to the problem that `muster status` shows. */
 import { assertNever } from '../../../../core/base/ids.ts'
 import type { HostProblem } from '../../../../core/base/problem.ts'
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { damagedData, noSpace, unwritable } from '../../datastore-problems.ts'
 import { type ExitReason, flagIn } from '../../service/exit-reason.ts'
 import { FAILURES_SHOWN } from '../../timing.ts'
@@ -33,7 +33,7 @@ export function kubernetesExitProblem(
   reason: ExitReason,
   exitStatus: string,
   failures: number,
-  spec: KubernetesOrder | null,
+  spec: KubernetesSpec | null,
   paths: KubernetesPaths,
 ): HostProblem | null {
   const { cause, text } = reason

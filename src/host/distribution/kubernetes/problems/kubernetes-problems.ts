@@ -2,7 +2,7 @@
 
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { UNREADY_REASONS, type UnreadyPart } from '../../../../core/plan/vocabulary.ts'
 import { SHARED_TEXT_MAX } from '../../../../core/status/shared-problems.ts'
 import { installHint } from '../../../base/system/packages.ts'
@@ -244,7 +244,7 @@ export const serverUnreachable = (
     'muster keeps trying; check those servers with `muster status`',
   ).problem
 
-export const noAnswer = ({ kind, members }: KubernetesOrder): DatastoreError => {
+export const noAnswer = ({ kind, members }: KubernetesSpec): DatastoreError => {
   const addresses = members.map(({ address }) => address)
   return new DatastoreError(
     serverUnreachable(kind, addresses, 'this server will join as soon as a server responds'),
@@ -258,7 +258,7 @@ export const caMismatch = (kind: KubernetesKind, output: string): HostProblem =>
     `either another ${kind} cluster answers at that address, or somebody replaced the CA; this machine does not join that server`,
   ).problem
 
-export const wrongCa = (spec: KubernetesOrder, actual: string, expected: string): DatastoreError =>
+export const wrongCa = (spec: KubernetesSpec, actual: string, expected: string): DatastoreError =>
   failure(
     `${spec.kind}.ca-mismatch`,
     `${spec.kind} on this machine has the certificate authority (CA) ${actual.slice(0, 16)}…, but the plan records ${expected.slice(0, 16)}…`,
@@ -373,7 +373,7 @@ export function bootstrapDataMissing(
   kind: KubernetesKind,
   { text, first }: ExitReason,
   cluster: ServerAndPeers,
-  action: KubernetesOrder['action'],
+  action: KubernetesSpec['action'],
 ): HostProblem {
   const firstExitText = first === undefined ? '' : `${kind} first exited with: ${first}; now `
   const fix =
@@ -388,7 +388,7 @@ export function bootstrapDataMissing(
   ).problem
 }
 
-export const isBootstrapBroken = ({ action }: KubernetesOrder, exitProblem: HostProblem | null): boolean =>
+export const isBootstrapBroken = ({ action }: KubernetesSpec, exitProblem: HostProblem | null): boolean =>
   action === 'initialise' && exitProblem?.code === 'k3s.never-began'
 
 export const newerFiles = (kind: KubernetesKind, output: string, cluster: ServerAndPeers): HostProblem => {

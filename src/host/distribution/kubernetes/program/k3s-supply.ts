@@ -11,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { ReleaseSource } from '../../../../core/kubernetes/k3s-release.ts'
 import { type KubernetesSettings, k3sVersion } from '../../../../core/kubernetes/settings.ts'
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import type { ReleaseFile } from '../../../downloads/k3s-release.ts'
 import type { OriginOptions } from '../../../downloads/origin.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
@@ -65,7 +65,7 @@ interface VersionSearch {
 export class K3sSupply {
   readonly #options: SupplyOptions
   readonly #sources: ProgramSources & { readonly store: ArtefactStore }
-  readonly #currentSpec: () => KubernetesOrder | null
+  readonly #currentSpec: () => KubernetesSpec | null
   readonly #downloads: ReleaseDownloads
   readonly #searches = new Map<PinnedVersion, VersionSearch>()
   readonly #obtained = new Map<PinnedVersion, { readonly version: string; readonly sha256: string }>()
@@ -75,7 +75,7 @@ export class K3sSupply {
   constructor(
     options: SupplyOptions,
     sources: ProgramSources & { readonly store: ArtefactStore },
-    currentSpec: () => KubernetesOrder | null,
+    currentSpec: () => KubernetesSpec | null,
   ) {
     this.#options = options
     this.#sources = sources
@@ -128,7 +128,7 @@ export class K3sSupply {
    * Returns true once, when the cluster has formed, if this machine picked its k3s version before then. The caller must
    * pick again, so that the version matches what the servers actually run.
    */
-  mustChooseAgain({ clusterId }: KubernetesOrder): boolean {
+  mustChooseAgain({ clusterId }: KubernetesSpec): boolean {
     if (!this.#choseBeforeBootstrap || clusterId === null) return false
     this.#choseBeforeBootstrap = false
     return true
@@ -140,7 +140,7 @@ export class K3sSupply {
   }
 
   /** Returns the checksums of the k3s binaries that must be kept in the content store. */
-  checksumsToKeep({ settings, prepare }: KubernetesOrder): string[] {
+  checksumsToKeep({ settings, prepare }: KubernetesSpec): string[] {
     const obtainedChecksums = [settings, prepare.settings].flatMap(
       (revisionSettings) => this.checksumFor(revisionSettings) ?? [],
     )
@@ -185,7 +185,7 @@ export class K3sSupply {
 
   /** Chooses the k3s version if the settings specify none. Returns null while it cannot be determined yet. */
   async #defaultVersion(
-    spec: KubernetesOrder,
+    spec: KubernetesSpec,
     arch: Architecture,
     search: VersionSearch,
     signal: AbortSignal,
@@ -240,7 +240,7 @@ export class K3sSupply {
   }
 
   /** Returns the k3s version that this machine runs, or would run, if the settings specify no version. */
-  #unpinnedVersion(spec: KubernetesOrder | null, localVersion: string | null): string | null {
+  #unpinnedVersion(spec: KubernetesSpec | null, localVersion: string | null): string | null {
     const { state } = this.#sources.paths
     const lastRunVersion = readStarted(state)?.k3s ?? null
     // Report the k3s version that is running rather than the version on disk. They differ if the binary was replaced

@@ -4,7 +4,7 @@
  * annotation lets this work survive a power cut or a change of leader, and excludes Nodes that register after the
  * restore. Volumes and claims are not changed.
  */
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { type KubernetesApi, type KubernetesNode, nodePath } from '../api.ts'
 import { nullOnStatus } from '../api-error.ts'
 import { CORDONED } from '../nodes/drain.ts'
@@ -29,15 +29,15 @@ const SPREAD_TIMEOUT_MS = 180_000
 const ANNOTATE_TIMEOUT_MS = 30_000
 const STARTUP_TAINT = /^node\.(?:cloudprovider\.)?kubernetes\.io\/(?:not-ready|unreachable|uninitialized)$/
 
-export const isRestoring = ({ action, backup, source }: KubernetesOrder): boolean =>
+export const isRestoring = ({ action, backup, source }: KubernetesSpec): boolean =>
   action === 'reset' && (backup !== undefined || source !== null)
 
 export class RestoredNodes {
-  readonly #hasNode: (spec: KubernetesOrder) => boolean
+  readonly #hasNode: (spec: KubernetesSpec) => boolean
   #annotating: { readonly epoch: number; readonly since: number } | null = null
   #waiting: { readonly epoch: number; readonly since: number } | null = null
 
-  constructor(hasNode: (spec: KubernetesOrder) => boolean) {
+  constructor(hasNode: (spec: KubernetesSpec) => boolean) {
     this.#hasNode = hasNode
   }
 
@@ -45,7 +45,7 @@ export class RestoredNodes {
    * Annotates all Nodes as restored from a backup, and uncordons those that muster had cordoned when the backup was
    * taken. Returns true once this has succeeded or timed out.
    */
-  async annotate({ epoch }: KubernetesOrder, api: KubernetesApi, now: number): Promise<boolean> {
+  async annotate({ epoch }: KubernetesSpec, api: KubernetesApi, now: number): Promise<boolean> {
     if (this.#annotating?.epoch !== epoch) this.#annotating = { epoch, since: now }
     return (
       (await nullOnApiError(annotateAll(api))) !== null || now - this.#annotating.since >= ANNOTATE_TIMEOUT_MS
@@ -57,7 +57,7 @@ export class RestoredNodes {
    * has passed. Returns the names of those Nodes, which the caller then deletes.
    */
   async release(
-    spec: KubernetesOrder,
+    spec: KubernetesSpec,
     nodes: readonly KubernetesNode[],
     api: KubernetesApi,
     now: number,
@@ -116,7 +116,7 @@ async function setAnnotation(
 
 /** Whether the cluster is complete again after a restore: all servers have joined, and all kubelets can accept pods. */
 function areAllReady(
-  { machines = [], servers, members }: KubernetesOrder,
+  { machines = [], servers, members }: KubernetesSpec,
   nodes: readonly KubernetesNode[],
   serversHaveNodes: boolean,
 ): boolean {

@@ -4,7 +4,7 @@
  * watches can also miss changes, because k3s and k0s restore etcd with the backup's older revision number.
  */
 import { join } from 'node:path'
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { readMarker, sameDatastore, writeMarker } from '../../marker.ts'
 import { readStarted } from '../start/last-start.ts'
 
@@ -12,7 +12,7 @@ import { readStarted } from '../start/last-start.ts'
  * Whether this machine is an agent whose servers are still restoring or rebuilding etcd. The agent must restart its
  * pods after a restore, but waits for the restore to succeed first.
  */
-export const awaitsRebuild = ({ role, members, epoch, made: bootstrapEpoch }: KubernetesOrder): boolean =>
+export const awaitsRebuild = ({ role, members, epoch, made: bootstrapEpoch }: KubernetesSpec): boolean =>
   role === 'agent' && epoch > bootstrapEpoch && members.length === 0
 
 export class StalePods {
@@ -29,7 +29,7 @@ export class StalePods {
    * Records in pods.json that the running pods started after the last etcd restore. Older muster releases did not write
    * this file, so without this step an update of muster would needlessly restart the pods.
    */
-  async adopt(spec: KubernetesOrder): Promise<void> {
+  async adopt(spec: KubernetesSpec): Promise<void> {
     const { role, action, genesis, epoch, made: bootstrapEpoch } = spec
     if (action !== 'run') return
 
@@ -40,7 +40,7 @@ export class StalePods {
     await writeMarker(this.#path, { genesis, epoch: awaitsRebuild(spec) ? bootstrapEpoch : epoch })
   }
 
-  exist(spec: KubernetesOrder): boolean {
+  exist(spec: KubernetesSpec): boolean {
     return spec.epoch > spec.made && !awaitsRebuild(spec) && !sameDatastore(readMarker(this.#path), spec)
   }
 
@@ -48,7 +48,7 @@ export class StalePods {
    * Calls `stop` if this machine's pods were started before the last datastore restore or rebuild. Completion is saved
    * to disk only afterwards, so that `stop` runs again after a crash.
    */
-  async clear(spec: KubernetesOrder, stop: () => Promise<void>): Promise<void> {
+  async clear(spec: KubernetesSpec, stop: () => Promise<void>): Promise<void> {
     if (!this.exist(spec)) return
     if (readStarted(this.#stateDirectory) !== null) await stop()
     await writeMarker(this.#path, { genesis: spec.genesis, epoch: spec.epoch })

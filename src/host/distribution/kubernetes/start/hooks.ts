@@ -5,7 +5,7 @@
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { anonymousFile, readTail } from '../../../base/files/anonymous-file.ts'
 import { writeDurably } from '../../../base/files/durable-file.ts'
 import { readJsonFile } from '../../../base/files/json.ts'
@@ -29,7 +29,7 @@ const completedHooksSchema = z.strictObject({ version: z.literal(1), ran: z.arra
 export async function runHooks(
   phase: HookPhase,
   hooks: Hooks,
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   stateDirectory: string,
 ): Promise<void> {
   const commands = hooks[phase]

@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs'
 import { readdir, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import * as z from 'zod'
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { syncFiles, writeDurably } from '../../../base/files/durable-file.ts'
 import { readJsonFile } from '../../../base/files/json.ts'
 
@@ -57,7 +57,7 @@ export const lastStart = (
 
 export async function noteStart(
   stateDirectory: string,
-  { role, clusterId }: Pick<KubernetesOrder, 'role' | 'clusterId'>,
+  { role, clusterId }: Pick<KubernetesSpec, 'role' | 'clusterId'>,
   started: LastStart,
 ): Promise<void> {
   const text = `${JSON.stringify({ version: 1, clusterId })}\n`

@@ -1,7 +1,7 @@
 /** Adds the cluster's machines to NO_PROXY, so that k3s and k0s do not send traffic between nodes to an HTTP proxy. */
 import { isIPv4 } from 'node:net'
 import ipaddr from 'ipaddr.js'
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import type { MachineNetwork } from '../machine/machine-network.ts'
 
 type Environment = Readonly<Record<string, string>>
@@ -11,7 +11,7 @@ type Environment = Readonly<Record<string, string>>
  * text, because k3s runs Helm again for every chart when its controllers move to a server with another NO_PROXY.
  */
 export function nodeNetworks(
-  { servers }: KubernetesOrder,
+  { servers }: KubernetesSpec,
   { interface: nodeInterface, ranges }: MachineNetwork,
 ): string[] {
   const [ip, prefixLength] = ranges.find((range) => range.interface === nodeInterface)?.cidr.split('/') ?? []
@@ -27,7 +27,7 @@ export function nodeNetworks(
 
 export function withNoProxy(
   environment: Environment,
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   machine: MachineNetwork,
 ): Environment {
   const networks = nodeNetworks(spec, machine)

@@ -1,11 +1,11 @@
 /** Rejects user-supplied flags and environment variables of k3s or k0s that only muster may set. */
 import { reservedFlag, reservedVariable } from '../../../../core/kubernetes/reserved-flags.ts'
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { reservedArgument } from '../problems/kubernetes-problems.ts'
 
 export function checkReservedSettings(
-  kind: KubernetesOrder['kind'],
-  { role, settings }: KubernetesOrder,
+  kind: KubernetesSpec['kind'],
+  { role, settings }: KubernetesSpec,
 ): void {
   const { args, env } = settings[role]
   const configKey = role === 'server' ? 'muster.distribution' : 'muster.distribution.agent'

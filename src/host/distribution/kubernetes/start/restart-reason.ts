@@ -1,5 +1,5 @@
 /** Decides whether a running k3s or k0s must be restarted, and returns the reason. */
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { OWN_FAILOVER_MS } from '../../timing.ts'
 import type { StartContext } from '../distro.ts'
 import type { InstalledProgram } from '../program/program.ts'
@@ -26,7 +26,7 @@ interface RunningState {
 }
 
 export function restartReason(
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   { started: desired, target, equivalentDigests }: DesiredStart,
   binary: InstalledProgram | null,
   { started, authority, hasLog, sinceReadyMs, isCutOff, hasStalePods, answers }: RunningState,

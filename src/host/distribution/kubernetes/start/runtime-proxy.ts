@@ -6,7 +6,7 @@
 import { hash } from 'node:crypto'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import { environmentOf } from '../../../../core/old-formats/settings.ts'
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { goVariables } from '../../../base/outbound/proxies.ts'
 import { CA_FILE_VARIABLES, type Variables } from '../../../base/outbound/settings.ts'
 import { clusterCidrs } from '../../cluster-cidrs.ts'
@@ -15,7 +15,7 @@ import { nodeNetworks } from './no-proxy.ts'
 
 export function runtimeVariables(
   env: Variables,
-  spec: KubernetesOrder,
+  spec: KubernetesSpec,
   machine: MachineNetwork,
 ): Record<string, string> {
   const variables = applicableVariables(env, spec)
@@ -36,7 +36,7 @@ export function runtimeVariables(
 }
 
 /** Identifies the proxy settings that containerd gets from this machine. Returns undefined if it gets no proxy. */
-export function runtimeProxyDigest(env: Variables, spec: KubernetesOrder): string | undefined {
+export function runtimeProxyDigest(env: Variables, spec: KubernetesSpec): string | undefined {
   // The bundle's path never changes, so the digest covers the first CA file that the settings name, as in 0.5.0.
   const firstCaFile = CA_FILE_VARIABLES.map((name) => env[name]).find(Boolean)
   const variables = applicableVariables({ ...env, ORIGIN_CA_BUNDLE: firstCaFile }, spec)
@@ -55,7 +55,7 @@ const hasProxy = (variables: Variables): boolean =>
   Object.keys(variables).some((name) => /^https?_proxy$/i.test(name))
 
 /** Returns the machine's settings that `distribution.env` does not override. Exemptions from both places apply. */
-function applicableVariables(env: Variables, { settings, role }: KubernetesOrder): Record<string, string> {
+function applicableVariables(env: Variables, { settings, role }: KubernetesSpec): Record<string, string> {
   if (settings[role].replaceEnv) return {}
 
   const configuredVariables: Variables = Object.fromEntries(

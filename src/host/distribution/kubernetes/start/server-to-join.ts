@@ -1,13 +1,13 @@
 /** Chooses the server that this node joins or connects through, and switches if it is removed or stops responding. */
 
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { TARGET_MS } from '../../timing.ts'
 import { noAnswer, noTarget } from '../problems/kubernetes-problems.ts'
 
 /** How often a node that is not ready checks which servers it can reach, while at least one server is unreachable. */
 const FAST_PROBE_INTERVAL_MS = 5_000
 
-export type ServerProbe = (address: string, role: KubernetesOrder['role']) => Promise<boolean>
+export type ServerProbe = (address: string, role: KubernetesSpec['role']) => Promise<boolean>
 
 export class ServerToJoin {
   readonly #probe: ServerProbe
@@ -29,7 +29,7 @@ export class ServerToJoin {
     return this.#reachableAddresses.has(address)
   }
 
-  check(spec: KubernetesOrder, target: string | null, hasLog: boolean): void {
+  check(spec: KubernetesSpec, target: string | null, hasLog: boolean): void {
     const isJoining = spec.action === 'join'
     if (target === null) {
       if (spec.role === 'agent' || isJoining) throw noTarget(spec.kind)
@@ -54,7 +54,7 @@ export class ServerToJoin {
    * The servers are probed less often while this node is ready.
    */
   async choose(
-    spec: KubernetesOrder,
+    spec: KubernetesSpec,
     previousAddress: string | null,
     isReady: boolean,
     now: number,

@@ -2,13 +2,13 @@
  * Alternates between the old and the new join token when a server rejects this node's token. During a token rotation
  * either token may be the valid one, because the servers switch one at a time.
  */
-import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 
 export class TokenChoice {
   #usesOtherToken = false
   #tokenPair = ''
 
-  specWithToken(spec: KubernetesOrder): KubernetesOrder {
+  specWithToken(spec: KubernetesSpec): KubernetesSpec {
     const { role, secret, otherSecret, agentSecret, otherAgentSecret } = spec
     const tokenPair = [role, secret, otherSecret, agentSecret, otherAgentSecret].map(String).join(' ')
     if (tokenPair !== this.#tokenPair) {

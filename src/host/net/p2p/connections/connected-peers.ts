@@ -1,7 +1,7 @@
 /** Reports to the daemon which peers are connected, and whether directly or through a relay. */
 import type { Connection } from '@libp2p/interface'
 import { nodeId } from '../../../../core/base/ids.ts'
-import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
+import { RENDEZVOUS } from '../../../../core/plan/specs.ts'
 import { ipOf, isOnLocalNetwork, withoutPeerId } from '../addresses/addresses.ts'
 import type { RoundTrips } from '../latency/round-trips.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'

@@ -1,6 +1,6 @@
 /** Keeps one connection per peer, because libp2p keeps both connections when two machines dial each other at once. */
 import type { Connection, Libp2p } from '@libp2p/interface'
-import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
+import { RENDEZVOUS } from '../../../../core/plan/specs.ts'
 import { asError } from '../../../base/as-error.ts'
 import { relayOf } from '../relay/relayed-connection.ts'
 import { DEAD_MS } from './liveness.ts'

@@ -4,7 +4,7 @@
  */
 import type { Connection } from '@libp2p/interface'
 import { nextBackOffMs } from '../../../../core/base/back-off.ts'
-import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
+import { RENDEZVOUS } from '../../../../core/plan/specs.ts'
 import { coalescedSleep } from '../../../base/shared-timer.ts'
 import { shuffled } from '../../../base/shuffled.ts'
 import { RelayComparison, type RelayRoute } from './better-relay.ts'

@@ -8,7 +8,7 @@
 import type { Connection, Stream, Upgrader } from '@libp2p/interface'
 import { peerIdFromString } from '@libp2p/peer-id'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
+import { RENDEZVOUS } from '../../../../core/plan/specs.ts'
 import { asError } from '../../../base/as-error.ts'
 import { UdpRelay } from '../../mesh/nat-traversal/udp-relay.ts'
 import { openUdpRelaySockets, type UdpRelaySockets } from '../../mesh/nat-traversal/udp-relay-sockets.ts'

@@ -2,7 +2,7 @@
 import type { AbortOptions, Stream } from '@libp2p/interface'
 import { AbstractMultiaddrConnection, type SendResult } from '@libp2p/utils'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
-import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
+import { RENDEZVOUS } from '../../../../core/plan/specs.ts'
 
 /** Builds a relayed connection's address. It omits the relay's IP, which would be mistaken for the peer's. */
 export const relayedAddress = (relay: string, peer: string): Multiaddr =>

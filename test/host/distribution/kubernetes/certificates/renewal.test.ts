@@ -2,7 +2,7 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createAuthority, sign } from '../../../../../lab/kubernetes/pki.ts'
-import type { DistributionOrder } from '../../../../../src/core/plan/orders.ts'
+import type { DistributionSpec } from '../../../../../src/core/plan/specs.ts'
 import { CertificateRenewal } from '../../../../../src/host/distribution/kubernetes/certificates/renewal.ts'
 import { InvalidCertificateWatch } from '../../../../../src/host/distribution/kubernetes/certificates/void-watch.ts'
 import type { ServiceManager } from '../../../../../src/host/distribution/service/service.ts'
@@ -26,7 +26,7 @@ async function start(file = 'server/tls/client-admin.crt'): Promise<void> {
   putFile(join(data, file), crt)
 }
 
-function renewalOf(order: DistributionOrder | null, manager: ServiceManager = 'systemd') {
+function renewalOf(order: DistributionSpec | null, manager: ServiceManager = 'systemd') {
   const renewal = new CertificateRenewal({
     manager,
     socketPath: '/run/muster.sock',

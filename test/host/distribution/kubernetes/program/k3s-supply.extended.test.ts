@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { HostProblem } from '../../../../../src/core/base/problem.ts'
 import { K3S_FILES } from '../../../../../src/core/kubernetes/k3s-release.ts'
-import type { KubernetesOrder } from '../../../../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../../src/core/plan/specs.ts'
 import { problemOf } from '../../../../../src/host/distribution/datastore-problems.ts'
 import {
   type Architecture,
@@ -89,7 +89,7 @@ interface Machine {
   readonly supply: K3sSupply
   readonly sources: ProgramSources
   readonly bundled: ReturnType<SupplyOptions['bundled']>[number][]
-  order: KubernetesOrder
+  order: KubernetesSpec
   isUnreachable: boolean
   program: InstalledProgram | null
 }

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { beforeEach, expect, it } from 'vitest'
-import type { KubernetesOrder } from '../../../../../src/core/plan/orders.ts'
+import type { KubernetesSpec } from '../../../../../src/core/plan/specs.ts'
 import { StalePods } from '../../../../../src/host/distribution/kubernetes/restore/stale-pods.ts'
 import { writeStarted } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { CA_HASH, k3sOrder, member } from '../../k3s/fixtures.ts'
@@ -27,7 +27,7 @@ const agent = (epoch: number, members = [member('bob', '10.86.0.2')]) =>
   k3sOrder({ role: 'agent', epoch, members })
 
 /** Returns for each desired state whether a newly started daemon stops the pods. */
-async function stops(...orders: KubernetesOrder[]): Promise<boolean[]> {
+async function stops(...orders: KubernetesSpec[]): Promise<boolean[]> {
   const results = orders.map(() => false)
   for (const [index, order] of orders.entries()) {
     const pods = new StalePods(state)

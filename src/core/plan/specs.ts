@@ -17,7 +17,7 @@ export interface MeshPeer {
   readonly session: string | null
 }
 
-export interface MeshOrder {
+export interface MeshSpec {
   readonly mode: VpnMode
   /** This node's mesh address, or its LAN address if the VPN mode is `none`. */
   readonly address: string
@@ -65,7 +65,7 @@ export interface DatastoreMember {
   readonly address: string
 }
 
-export type DistributionOrder =
+export type DistributionSpec =
   | { readonly kind: 'none' }
   | {
       readonly kind: 'etcd'
@@ -98,10 +98,10 @@ export type DistributionOrder =
        */
       readonly heartbeatMs?: number
     }
-  | KubernetesOrder<'k3s'>
-  | KubernetesOrder<'k0s'>
+  | KubernetesSpec<'k3s'>
+  | KubernetesSpec<'k0s'>
 
-export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
+export interface KubernetesSpec<Kind extends KubernetesKind = KubernetesKind> {
   readonly kind: Kind
   readonly role: 'server' | 'agent'
   /** Whether this machine creates, joins, runs, rebuilds or stops the datastore. Agents get only `run` or `stop`. */
@@ -195,7 +195,7 @@ export interface DistributionFacts {
 }
 
 /** Tells the host layer which manifests k3s or k0s may apply on this machine (core/datastore/manifest-lease.ts). */
-export interface ManifestsOrder {
+export interface ManifestsSpec {
   readonly kind: KubernetesKind
   readonly planned: readonly Manifest[]
   /** Whether this machine must fetch the manifests. Only servers do. */
@@ -210,7 +210,7 @@ export interface ManifestsOrder {
 }
 
 /** Tells the host layer whether to hold the cluster's virtual IP (core/shared-address/lease.ts). */
-export interface AddressOrder {
+export interface AddressSpec {
   /** The sequence number of the request, which the host layer reports back once it has removed the virtual IP. */
   readonly number: number
   readonly address: string | null
@@ -240,7 +240,7 @@ export interface AddressFacts {
 }
 
 /** Tells the host layer which machines to mark as failed in Kubernetes (core/failover/lost-machines.ts). */
-export interface FailoverOrder {
+export interface FailoverSpec {
   readonly lost: readonly LostMachine[]
   /** The addresses of the reachable servers, in the order in which to try their Kubernetes APIs. */
   readonly servers: readonly string[]

@@ -11,8 +11,8 @@ import { ownLock } from '../locks/permits.ts'
 import { bootsWantedImage, osRolloutStepOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import { laggingLayers, revisionOf, revisionsInUse, runsNewest } from '../plan/revisions.ts'
-import { isSameOrder } from '../serving/state.ts'
-import type { ServingOrder } from '../serving/types.ts'
+import { isSameServingSpec } from '../serving/state.ts'
+import type { ServingSpec } from '../serving/types.ts'
 import type { NodeState } from '../state.ts'
 
 /**
@@ -27,7 +27,7 @@ const DEFAULT_CHECK_OPTIONS = {
 }
 const IMAGE_BASELINE_TIMEOUT_MS = 120_000
 
-export function tickServingOrder({ state, effects }: Step): void {
+export function tickServingSpec({ state, effects }: Step): void {
   const { serving } = state
   const plan = planOf(state)
   if (!serving.isEnabled || plan === null) return
@@ -35,7 +35,7 @@ export function tickServingOrder({ state, effects }: Step): void {
   let spec = specForImage(state, plan)
   // Without Kubernetes, only a new image is checked, because no annotation could accept a deliberate change.
   if (plan.settings.k3s != null) spec ??= specForCommand(state, plan) ?? specForSettings(state, plan)
-  if (isSameOrder(spec, serving.order)) return
+  if (isSameServingSpec(spec, serving.order)) return
 
   serving.order = spec
   serving.drainNote = null
@@ -47,7 +47,7 @@ export function tickServingOrder({ state, effects }: Step): void {
  * Schedules the checks that this machine can run pods, before and after an OS upgrade. For an OS rollback, the checks
  * run only beforehand, to detect whether the machine is already broken.
  */
-function specForImage({ id, os: { facts: observed } }: NodeState, plan: Plan): ServingOrder | null {
+function specForImage({ id, os: { facts: observed } }: NodeState, plan: Plan): ServingSpec | null {
   const { os } = plan
   const stepId = observed?.trial ?? osRolloutStepOf(plan, id)?.attempt
   if (os === null || observed === null || stepId === undefined) return null
@@ -68,7 +68,7 @@ function specForImage({ id, os: { facts: observed } }: NodeState, plan: Plan): S
  * Schedules the pod and network checks before and after a `muster run` command. A retry in a rollout reuses the
  * original "before" results, so that damage from the first attempt is not accepted as normal.
  */
-function specForCommand(state: NodeState, plan: Plan): ServingOrder | null {
+function specForCommand(state: NodeState, plan: Plan): ServingSpec | null {
   const lock = ownLock(state)
   // A machine without a Node cannot run the checks' pods.
   if (lock?.kind !== 'run' || isRestartLock(plan)) return null
@@ -87,7 +87,7 @@ function specForCommand(state: NodeState, plan: Plan): ServingOrder | null {
   }
 }
 
-function specForSettings(state: NodeState, plan: Plan): ServingOrder | null {
+function specForSettings(state: NodeState, plan: Plan): ServingSpec | null {
   const lock = ownLock(state)
   const hasLock = lock?.kind === 'upgrade'
   if (!hasLock && plan.rollout?.under.includes(state.id) !== true) return null

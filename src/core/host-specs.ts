@@ -3,20 +3,20 @@
 import { asText, sameItems } from './base/codec.ts'
 import type { Step } from './base/step.ts'
 import { isRecalling } from './consensus/recall.ts'
-import { certifiedOf, isLeader, isOldCopy, mayGiveHostOrders } from './consensus/voters.ts'
-import { distributionOrder } from './datastore/distribution.ts'
-import { guardedCommandOrder } from './guarded-commands/guarded-command.ts'
+import { certifiedOf, isLeader, isOldCopy, mayConfigureHost } from './consensus/voters.ts'
+import { buildDistributionSpec } from './datastore/distribution.ts'
+import { buildGuardedCommandSpec } from './guarded-commands/guarded-command.ts'
 import { isRestartPermitted } from './guarded-commands/phase.ts'
 import { isPermitted, ownLock } from './locks/permits.ts'
 import { disconnectRevoked } from './membership/departure.ts'
 import { passNetworkSecret } from './membership/secrets.ts'
 import { removalUnderWay } from './membership/server-replacement.ts'
-import { meshOrder, meshOrderText } from './mesh-order.ts'
-import { osOrder } from './os/os-rollout-step.ts'
+import { buildMeshSpec, meshSpecText } from './mesh-spec.ts'
+import { buildOsSpec } from './os/os-rollout-step.ts'
 import type { CertifiedPlan } from './plan/plan.ts'
 import { awaitsBaseline } from './serving/state.ts'
 
-export function giveHostOrders(step: Step): void {
+export function emitHostSpecs(step: Step): void {
   emitMeshAndDistributionSpecs(step)
   emitOsSpec(step)
   emitGuardedCommandSpec(step)
@@ -28,7 +28,7 @@ export function giveHostOrders(step: Step): void {
 function emitMeshAndDistributionSpecs(step: Step): void {
   const { state } = step
   const committed = certifiedOf(state)
-  if (committed === null || !mayGiveHostOrders(state)) return
+  if (committed === null || !mayConfigureHost(state)) return
 
   emitMeshSpec(step, committed)
   emitDistributionSpec(step, committed)
@@ -41,9 +41,9 @@ function emitMeshSpec(step: Step, { plan, term, index }: CertifiedPlan): void {
   if (sameItems(lastSent.meshBasis, inputs)) return
   lastSent.meshBasis = inputs
 
-  const spec = meshOrder(state)
+  const spec = buildMeshSpec(state)
   if (spec === null) return
-  const specText = meshOrderText(spec)
+  const specText = meshSpecText(spec)
   if (specText === lastSent.mesh) return
 
   lastSent.mesh = specText
@@ -74,7 +74,7 @@ function emitDistributionSpec(step: Step, { plan, term, index }: CertifiedPlan):
   if (sameItems(lastSent.distributionBasis, inputs)) return
   lastSent.distributionBasis = inputs
 
-  const spec = distributionOrder(step, mayRestart)
+  const spec = buildDistributionSpec(step, mayRestart)
   if (ownLock(state)?.kind !== 'upgrade') {
     lastSent.permittedRevision = null
   } else if (isPermitted(state) && spec !== null && 'revision' in spec) {
@@ -91,7 +91,7 @@ function emitDistributionSpec(step: Step, { plan, term, index }: CertifiedPlan):
 /** Sends the desired state of the A/B OS slots to the host layer, if that state has changed. */
 function emitOsSpec(step: Step): void {
   const { lastSpecs: lastSent } = step.state
-  const spec = osOrder(step)
+  const spec = buildOsSpec(step)
   const specText = spec === null ? '' : JSON.stringify(spec)
   if (specText === lastSent.os) return
 
@@ -103,7 +103,7 @@ function emitGuardedCommandSpec(step: Step): void {
   const { state } = step
   if (state.blocked !== null || isRecalling(state)) return
 
-  const spec = guardedCommandOrder(state)
+  const spec = buildGuardedCommandSpec(state)
   const specText = spec === null ? '' : JSON.stringify(spec)
   if (specText === state.lastSpecs.guardedCommand) return
 

@@ -36,7 +36,7 @@ export const warningsSchema = z.object({ apps: warningSchema, backup: warningSch
 
 export const timeoutSchema = z.number().int().min(SHUTDOWN_MIN_MS).max(SHUTDOWN_MAX_MS)
 
-export const shutdownOrderSchema = z.object({
+export const shutdownRequestMessageSchema = z.object({
   ids: z.array(z.string().max(36)).max(REQUEST_IDS_MAX).readonly(),
   who: z.string().max(64),
   why: z.string().max(256).nullable(),
@@ -46,9 +46,9 @@ export const shutdownOrderSchema = z.object({
   stage: stageSchema,
   remarks: warningsSchema,
 })
-export type ShutdownOrder = Inferred<typeof shutdownOrderSchema>
+export type ShutdownRequestMessage = Inferred<typeof shutdownRequestMessageSchema>
 
-export const shutdownRecordSchema = shutdownOrderSchema.extend({
+export const shutdownRecordSchema = shutdownRequestMessageSchema.extend({
   /**
    * The phase of a cluster shutdown on this machine. `going`: the machine is preparing to power off. `returning`: it is
    * running again, and waits for the other machines up to the deadline `until`. `over`: normal operation has resumed.
@@ -76,9 +76,9 @@ export interface Uptime {
 }
 
 /** Merges a received shutdown request into this machine's shutdown state. `aliveIds` lists the running members. */
-export function takeOrder(
+export function mergeShutdownRequest(
   record: ShutdownRecord | null,
-  request: ShutdownOrder,
+  request: ShutdownRequestMessage,
   { boot, now }: Uptime,
   aliveIds: readonly string[],
 ): ShutdownRecord | null {

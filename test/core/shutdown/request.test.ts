@@ -1,18 +1,18 @@
 import { describe, expect, test } from 'vitest'
 import {
   holdOf,
+  mergeShutdownRequest,
   OVERDUE_MS,
   RETURN_MS,
   recordAt,
-  type ShutdownOrder,
   type ShutdownRecord,
-  takeOrder,
-} from '../../../src/core/shutdown/order.ts'
+  type ShutdownRequestMessage,
+} from '../../../src/core/shutdown/request.ts'
 import { ORDER, SHUTTING_DOWN, TIMEOUT_MS } from './fixtures.ts'
 
 const at = (now: number, boot = ORDER.boot) => ({ boot, now })
-const take = (record: ShutdownRecord | null, changes: Partial<ShutdownOrder> = {}, uptime = at(0)) =>
-  takeOrder(record, { ...ORDER, ...changes }, uptime, ['a'])
+const take = (record: ShutdownRecord | null, changes: Partial<ShutdownRequestMessage> = {}, uptime = at(0)) =>
+  mergeShutdownRequest(record, { ...ORDER, ...changes }, uptime, ['a'])
 
 describe('a cluster shutdown request to a machine', () => {
   test('is ignored if the machine has rebooted since the request was issued, or if the request’s deadline has passed', () => {

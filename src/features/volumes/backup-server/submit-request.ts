@@ -15,7 +15,7 @@ import {
   isCancellable,
   type LocalVolume,
   machineCalled,
-  type Order,
+  type StoredVolumeRequest,
   type VolumeRecord,
 } from '../core/record.ts'
 import { alternativesTo, chooseSnapshot, hasShrunk, type Snapshot } from '../core/snapshots.ts'
@@ -30,7 +30,7 @@ import { findBackups } from './find-backups.ts'
  * Plans a volume backup, restore or move, and stores the request for a server to execute.
  * @param isAutomatic true if no user is watching; doubts about which backup to restore are then errors, not warnings
  */
-export async function placeOrder(
+export async function submitVolumeRequest(
   server: BackupServer,
   request: VolumeRequest,
   signal: AbortSignal,
@@ -74,7 +74,7 @@ export async function placeOrder(
     await server.call(peer, 'wake', null, signal)
   }
 
-  const order: Order = {
+  const order: StoredVolumeRequest = {
     id: planned.id,
     kind,
     step: 'ordered',
@@ -159,7 +159,7 @@ async function storeRequest(
   server: BackupServer,
   volume: LocalVolume,
   request: VolumeRequest,
-  order: Order,
+  order: StoredVolumeRequest,
   view: ClusterView,
 ): Promise<void> {
   const { claim } = request
@@ -220,7 +220,11 @@ async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean
  * Throws if another operation is running on the volume. A restore, however, may preempt a backup, a move that can still
  * be cancelled, or an operation that is stuck because its target machine is unreachable.
  */
-function requireIdle({ kind, claim }: VolumeRequest, order: Order | null, view: ClusterView): void {
+function requireIdle(
+  { kind, claim }: VolumeRequest,
+  order: StoredVolumeRequest | null,
+  view: ClusterView,
+): void {
   if (order === null) return
 
   const isReplaceable =

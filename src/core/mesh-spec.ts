@@ -3,11 +3,11 @@
 import { compareText } from './base/ids.ts'
 import { departureOf, planOf } from './consensus/voters.ts'
 import { recordOf } from './gossip/gossip.ts'
-import type { MeshOrder } from './plan/orders.ts'
 import { memberOf } from './plan/plan.ts'
+import type { MeshSpec } from './plan/specs.ts'
 import type { NodeState } from './state.ts'
 
-export function meshOrder(state: NodeState): MeshOrder | null {
+export function buildMeshSpec(state: NodeState): MeshSpec | null {
   const plan = planOf(state)
   const departure = departureOf(state)
   const self = plan === null ? undefined : (memberOf(plan, state.id) ?? departure)
@@ -29,7 +29,7 @@ export function meshOrder(state: NodeState): MeshOrder | null {
 }
 
 /** Serialises the mesh configuration to detect changes. WireGuard keys are omitted, because they never change. */
-export const meshOrderText = ({ mode, address, cidr, name, peers }: MeshOrder): string =>
+export const meshSpecText = ({ mode, address, cidr, name, peers }: MeshSpec): string =>
   [
     ...[mode, address, cidr, name],
     ...peers.map(
@@ -47,7 +47,7 @@ export interface MeshName {
 const MESH_TOP_LEVEL_DOMAIN = 'muster'
 
 /** Returns the members' mesh host names. Without a mesh there are none, because the LAN provides the names. */
-export function meshNames({ mode, network, name, address, peers }: MeshOrder): readonly MeshName[] {
+export function meshNames({ mode, network, name, address, peers }: MeshSpec): readonly MeshName[] {
   if (mode === 'none' || name === null) return []
   return [{ name, address }, ...peers]
     .map((member) => ({

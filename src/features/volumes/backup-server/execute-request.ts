@@ -10,8 +10,8 @@ import {
   isAlive,
   type LocalVolume,
   machineCalled,
-  type Order,
   type Reason,
+  type StoredVolumeRequest,
   type VolumeRecord,
 } from '../core/record.ts'
 import type { Found } from '../core/snapshots.ts'
@@ -39,16 +39,16 @@ const POD_POLL_INTERVAL_MS = 500
 /** How long pods may take to terminate. Their default grace period is 30 s. */
 const POD_TERMINATION_TIMEOUT_MS = 10 * 60_000
 
-export class OrderRun {
+export class VolumeOperation {
   readonly #server: BackupServer
   readonly #volume: LocalVolume
   readonly #leaseLost = new AbortController()
   readonly #jobContext: Work
-  #request: Order
+  #request: StoredVolumeRequest
   #progress: string
   #caveat = ''
 
-  constructor(server: BackupServer, volume: LocalVolume, order: Order, signal: AbortSignal) {
+  constructor(server: BackupServer, volume: LocalVolume, order: StoredVolumeRequest, signal: AbortSignal) {
     this.#server = server
     this.#volume = volume
     this.#request = order
@@ -385,14 +385,14 @@ export class OrderRun {
 
   readonly #confirmLease = (): Promise<void> => this.#updateRequest({})
 
-  #updateRequest(fields: Partial<Order>): Promise<void> {
+  #updateRequest(fields: Partial<StoredVolumeRequest>): Promise<void> {
     return this.#changeIfLeaseHeld((_, order) => ({
       order: { ...order, ...fields, at: this.#server.clock.now(), progress: this.#progress },
     }))
   }
 
   async #changeIfLeaseHeld(
-    change: (record: VolumeRecord, order: Order) => Partial<VolumeRecord>,
+    change: (record: VolumeRecord, order: StoredVolumeRequest) => Partial<VolumeRecord>,
   ): Promise<void> {
     await changeRecord(this.#server, this.#volume, (record) => {
       if (record.order?.id === this.#request.id && record.order.by === this.#request.by) {
