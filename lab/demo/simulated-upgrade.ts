@@ -2,7 +2,7 @@
 import { scheduleOf } from '../../sim/engine/scenario.ts'
 import { createTrace, type Trace } from '../../sim/engine/trace.ts'
 import { runSchedule, type World } from '../../sim/engine/world.ts'
-import { DEFAULT_POLICY, type OsFacts } from '../../src/core/plan/os.ts'
+import { DEFAULT_POLICY, type ObservedOsState } from '../../src/core/plan/os.ts'
 import { type Check, check } from './checks.ts'
 import type { Narrator } from './narrator.ts'
 
@@ -54,7 +54,7 @@ function progressTrace(narrator: Narrator): Trace {
   }
 }
 
-function stepOf({ booted, staged, drained, trial }: OsFacts): string | null {
+function stepOf({ booted, staged, drained, trial }: ObservedOsState): string | null {
   if (trial !== null) return 'has booted v2 on trial, and would fall back to v1 if it were unhealthy'
   if (booted.digest === NEW_IMAGE) return 'is healthy, and keeps v2'
   if (drained !== null) return 'reboots, while the others keep serving'

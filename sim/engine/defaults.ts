@@ -1,7 +1,7 @@
 /** The simulation's default cluster settings, and the state of a host without a datastore. */
 
 import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/base/settings.ts'
-import type { DistributionFacts } from '../../src/core/plan/specs.ts'
+import type { ObservedDistributionState } from '../../src/core/plan/specs.ts'
 
 export const CLUSTER: ClusterSettings = {
   servers: 'auto',
@@ -14,7 +14,7 @@ export const CLUSTER: ClusterSettings = {
   ...MEMBERSHIP_DEFAULTS,
 }
 
-export const NO_DATASTORE: DistributionFacts = {
+export const NO_DATASTORE: ObservedDistributionState = {
   version: null,
   dataPresent: false,
   dataBegun: false,

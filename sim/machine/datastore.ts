@@ -6,7 +6,7 @@
 import type { Digest, NodeId } from '../../src/core/base/ids.ts'
 import type { HostProblem } from '../../src/core/base/problem.ts'
 import type { Effect } from '../../src/core/events.ts'
-import type { DistributionFacts, DistributionSpec } from '../../src/core/plan/specs.ts'
+import type { DistributionSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import type { World } from '../engine/world.ts'
 import { KEEPS_FAILING, MEMBER_REMOVED, NO_DATA, NO_SNAPSHOT, STALE_MEMBER } from './datastore-problems.ts'
 import { quorumsOf } from './datastore-quorums.ts'
@@ -46,7 +46,7 @@ export type DatastoreCopy = { readonly data: Data | null; readonly k3s: K3sCopy 
 
 export interface DatastorePart extends Part {
   order(effect: Extract<Effect, { kind: 'distribution' }>): void
-  factsAtStart(): DistributionFacts
+  factsAtStart(): ObservedDistributionState
   /** Whether this machine is a responsive voter of the datastore with this ID. */
   serves(id: string | null): boolean
   copy(): DatastoreCopy
@@ -99,13 +99,13 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
 
   const { answers, hasQuorum, hasLeader, isSteady } = quorumsOf(world)
 
-  const facts = (): DistributionFacts => {
+  const facts = (): ObservedDistributionState => {
     const base = datastoreFacts()
     if (order?.kind === 'k3s') return k3s.facts(order, base)
     return order === null && k3s.disk.revision !== null ? k3s.facts(null, base) : base
   }
 
-  const datastoreFacts = (): DistributionFacts => {
+  const datastoreFacts = (): ObservedDistributionState => {
     const store = data?.store ?? null
     const member = data?.member ?? null
     const running = member !== null && answers(member)

@@ -5,7 +5,7 @@
 
 import type { HostProblem } from '../../src/core/base/problem.ts'
 import { k3sVersion } from '../../src/core/kubernetes/settings.ts'
-import type { DistributionFacts, KubernetesSpec } from '../../src/core/plan/specs.ts'
+import type { KubernetesSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import { memoize } from '../engine/memoize.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
@@ -46,7 +46,7 @@ export interface DatastoreControl {
 export interface K3s {
   /** Reconciles k3s, and returns whether the datastore member, if any, may run now. */
   reconcile(order: K3sOrder, control: DatastoreControl): boolean
-  facts(order: K3sOrder | null, base: DistributionFacts): DistributionFacts
+  facts(order: K3sOrder | null, base: ObservedDistributionState): ObservedDistributionState
   datastoreCreated(store: Datastore, order: K3sOrder): void
   datastoreContinued(store: Datastore, before: Datastore): void
   stopped(): void
@@ -372,7 +372,7 @@ const textOf = (secret: Uint8Array | null): string => (secret === null ? '' : jo
 const isBad = ({ artefacts }: K3sOrder['settings']): boolean =>
   artefacts.some(({ sha256 }) => sha256 === BAD_CHECKSUM)
 
-function nodesOf(world: World, order: K3sOrder): DistributionFacts['nodes'] {
+function nodesOf(world: World, order: K3sOrder): ObservedDistributionState['nodes'] {
   const store = world.datastores.find(({ id }) => id === order.clusterId)
   const nodes = store === undefined ? undefined : apis.get(store)?.nodes
   return [...(nodes ?? [])]
@@ -395,5 +395,5 @@ export const k3sSummary = ({
   snapshot,
   version,
   nodes,
-}: DistributionFacts): string =>
+}: ObservedDistributionState): string =>
   `${ready} ${revision} ${prepared} ${snapshot} ${version} ${nodes.map((node) => `${node.name}${node.ready}${node.version}`).join()}`

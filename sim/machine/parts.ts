@@ -2,7 +2,7 @@
 
 import type { HostProblem } from '../../src/core/base/problem.ts'
 import type { Effect } from '../../src/core/events.ts'
-import type { MeshFacts, MeshSpec } from '../../src/core/plan/specs.ts'
+import type { MeshSpec, ObservedMeshState } from '../../src/core/plan/specs.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from './machine.ts'
 
@@ -57,7 +57,7 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
   let fails = false
   let mute = false
   let isPolling = false
-  let lastReport: MeshFacts | null = null
+  let lastReport: ObservedMeshState | null = null
   /** These tables are indexed by machine, and rebuilt when the configuration or a machine's address changes. */
   let indexedAt = -1
   let known: Known[] = []

@@ -6,10 +6,10 @@
  * `alone` blocks both directions, `deaf` incoming traffic, and `mute` outgoing traffic. `router` isolates all agents
  * and a minority of the servers, and `shut` blocks everything except the mesh.
  */
-import type { OsFacts, OsRollout, OsSpec } from '../../src/core/plan/os.ts'
+import type { ObservedOsState, OsRollout, OsSpec } from '../../src/core/plan/os.ts'
 import { majorityOf } from '../../src/core/plan/quorum.ts'
 import type { ServingSpec } from '../../src/core/serving/types.ts'
-import { recordedImageOf } from '../../src/host/os/rollout-step/facts.ts'
+import { recordedImageOf } from '../../src/host/os/rollout-step/observed-state.ts'
 import { REBOOT_MS } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
 import { CURRENT_CORE } from '../engine/releases.ts'
@@ -68,7 +68,7 @@ interface Disk {
   readonly former: string | null
   readonly staged: { readonly number: number; readonly digest: string } | null
   readonly armed: { readonly attempt: number; readonly digest: string; readonly isTried: boolean } | null
-  readonly fallback: OsFacts['fallback']
+  readonly fallback: ObservedOsState['fallback']
   /** The last image whose trial boot was retried. */
   readonly again: { readonly digest: string; readonly attempt: number } | null
   /** The attempt of the last reboot, so that each attempt reboots only once. */
@@ -208,7 +208,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
 
   const stagedImage = (): Disk['staged'] => recordedImageOf(order?.target ?? null, disk.staged)
 
-  const facts = (): OsFacts => {
+  const facts = (): ObservedOsState => {
     const number = stagedImage()?.number ?? null
     const wanted = order?.target?.images[0]?.digest ?? ''
     const digest = booted === FIRST_IMAGE && !isFirstNamed ? null : booted

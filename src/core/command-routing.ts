@@ -8,7 +8,7 @@ import { redactedText } from './base/redact.ts'
 import { after, type Deadline, log, refuse, type Step, send } from './base/step.ts'
 import { COMMAND_RETRY_MS, COMMAND_WAIT_MS } from './base/timing.ts'
 import { commandTargets, resolveHostNames } from './command-targets.ts'
-import { factsOf, isAlive, isReporting } from './consensus/heartbeats.ts'
+import { isAlive, isReporting, reportedStatusOf } from './consensus/heartbeats.ts'
 import { isProposed, propose } from './consensus/replication.ts'
 import { certifiedOf, connectedServer, isGenerationFull, isLeader, planOf } from './consensus/voters.ts'
 import type { Event } from './events.ts'
@@ -371,7 +371,7 @@ function absentMembers({ state, now }: Step, plan: Plan): Pick<CommandCause, 'ab
   if (!has(plan, 'cause.command.absent')) return {}
 
   const isPresent = (id: NodeId): boolean =>
-    id === state.id || (isAlive(state, id, now) && factsOf(state, id) !== undefined)
+    id === state.id || (isAlive(state, id, now) && reportedStatusOf(state, id) !== undefined)
 
   return { absent: plan.members.map(({ id }) => id).filter((id) => !isPresent(id)) }
 }
@@ -457,7 +457,7 @@ function sendAnswer(step: Step, replyTo: NodeId, id: Digest, commandAnswer: Comm
 /** Whether a command must wait because checking it needs status reports that this new leader has not received yet. */
 const isTooEarly = ({ state, now }: Step, plan: Plan, { verb }: Command): boolean =>
   (verb === 'config' || verb === 'upgrade' || verb === 'rollout' || verb === 'run-all' || verb === 'raise') &&
-  plan.members.some(({ id }) => isReporting(state, id, now) && factsOf(state, id) === undefined)
+  plan.members.some(({ id }) => isReporting(state, id, now) && reportedStatusOf(state, id) === undefined)
 
 // --- checks against the live cluster state -----------------------------------------------------------------
 
@@ -526,7 +526,7 @@ function upgradeErrorNow(
   const mismatch = imageArchitectureError(state, plan, target)
   if (mismatch !== null) return no(mismatch.message, mismatch.hint)
 
-  if (plan.members.some(({ id }) => factsOf(state, id)?.os != null)) return null
+  if (plan.members.some(({ id }) => reportedStatusOf(state, id)?.os != null)) return null
   return no(
     'no machine in this cluster has A/B slots to upgrade',
     'set `os.slots` in each machine’s configuration; if it is set already, the machine’s log shows why muster cannot read the slots',
@@ -622,7 +622,7 @@ function promotionErrorNow({ state, now }: Step, plan: Plan, id: NodeId): Comman
 
 function rotationError({ state }: Step, plan: Plan): CommandAnswer | null {
   for (const { id, name } of plan.members.filter(({ role }) => role === 'server')) {
-    const version = factsOf(state, id)?.distribution?.version ?? null
+    const version = reportedStatusOf(state, id)?.distribution?.version ?? null
     const releases = releasesWith('token-rotation', version)
     if (releases !== null) {
       return no(

@@ -18,16 +18,16 @@ import type { ReachedMembers } from './os/state.ts'
 import type { Basis } from './plan/basis.ts'
 import type { GuardedCommandSpec } from './plan/command-rollout.ts'
 import type { Command, CommandAnswer, IdempotencyKey, SignedCommand } from './plan/commands.ts'
-import type { OsFacts, OsSpec } from './plan/os.ts'
+import type { ObservedOsState, OsSpec } from './plan/os.ts'
 import type {
-  AddressFacts,
   AddressSpec,
-  DistributionFacts,
   DistributionSpec,
   FailoverSpec,
   ManifestsSpec,
-  MeshFacts,
   MeshSpec,
+  ObservedAddressState,
+  ObservedDistributionState,
+  ObservedMeshState,
 } from './plan/specs.ts'
 import type { Message } from './protocol.ts'
 import type { Lacking } from './rollouts/state.ts'
@@ -66,7 +66,7 @@ export interface NodeStart {
   readonly entropy: Uint8Array
   readonly wallMs: number
   readonly durable: Durable | null
-  readonly distribution: DistributionFacts
+  readonly distribution: ObservedDistributionState
   /** The problem codes from preflight checks. They are passed at startup so that bootstrap need not wait. */
   readonly preflight?: readonly string[]
   /** Whether this daemon can check, before and after an upgrade, that the machine runs and exposes pods. */
@@ -97,9 +97,9 @@ export type Event =
       readonly kind: 'latencies'
       readonly peers: readonly { readonly id: NodeId; readonly ms: number | null }[]
     }
-  | { readonly kind: 'mesh'; readonly facts: MeshFacts }
-  | { readonly kind: 'distribution'; readonly facts: DistributionFacts }
-  | { readonly kind: 'address'; readonly facts: AddressFacts }
+  | { readonly kind: 'mesh'; readonly facts: ObservedMeshState }
+  | { readonly kind: 'distribution'; readonly facts: ObservedDistributionState }
+  | { readonly kind: 'address'; readonly facts: ObservedAddressState }
   /** The daemon is stopping, so another server should take over the cluster's virtual IP. */
   | { readonly kind: 'address.leave' }
   /** This machine is being drained for its departure, or has returned to service (departure-drain.ts). */
@@ -109,7 +109,7 @@ export type Event =
   /** The result of an `ask-apps` effect, which lists the apps that lack replicas. */
   | { readonly kind: 'apps'; readonly at: Millis; readonly lacking: Observation<Lacking> }
   /** The state of the OS slots. `facts` is null if this machine has no A/B slots. */
-  | { readonly kind: 'os'; readonly facts: OsFacts | null }
+  | { readonly kind: 'os'; readonly facts: ObservedOsState | null }
   /** The codes of the problems that the preflight checks found on this machine. */
   | { readonly kind: 'preflight'; readonly codes: readonly string[] }
   /** Leader records found in the DHT. Their signatures have not been verified yet. */

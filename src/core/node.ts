@@ -29,8 +29,8 @@ import { handleLeaderRecords } from './consensus/dht.ts'
 import { beginReplication, leaderDisconnected } from './consensus/election.ts'
 import {
   heartbeatDeadlines,
+  type LocalStatusBuilder,
   nodeDisconnected,
-  type OwnFacts,
   tickHeartbeats,
   voterConnected,
 } from './consensus/heartbeats.ts'
@@ -42,7 +42,7 @@ import { blockIfRemoved } from './consensus/removed.ts'
 import { replicationDeadlines, tickReplication } from './consensus/replication.ts'
 import { becomeLeaderless } from './consensus/roles.ts'
 import { certifiedOf, isMember, planOf } from './consensus/voters.ts'
-import { ownRole, rolloutFacts } from './datastore/distribution.ts'
+import { distributionStatus, ownRole } from './datastore/distribution.ts'
 import { manifestDeadlines, startManifests, tickManifests } from './datastore/manifest-lease.ts'
 import type { Effect, Event, NodeStart } from './events.ts'
 import { failoverDeadlines, noteDirectPaths, startFailover, tickFailover } from './failover/lost-machines.ts'
@@ -92,13 +92,13 @@ import { membershipDeadlines, startMembership, tickMembership } from './membersh
 import { fromOldMessage, toOldMessage } from './old-formats/messages.ts'
 import { startOs } from './os/os-phase.ts'
 import { osReport, reportedProgress } from './os/os-report.ts'
-import { osDeadlines, takeOsFacts, tickOsRolloutStep } from './os/os-rollout-step.ts'
+import { handleObservedOsState, osDeadlines, tickOsRolloutStep } from './os/os-rollout-step.ts'
 import { tickOwnRestart } from './own-restart.ts'
 import { signedResult } from './plan/causes.ts'
 import { hasDamage } from './plan/datastore-alarms.ts'
 import { genesisIdOf } from './plan/genesis.ts'
 import { genesisRoot } from './plan/plan.ts'
-import type { NodeFacts } from './protocol.ts'
+import type { NodeStatusReport } from './protocol.ts'
 import { handleMessage, noteAlive } from './receive.ts'
 import { appsWaitDeadlines, takeApps, tickAppsWait } from './rollouts/apps-wait.ts'
 import { declineDeadlines, tickDecline } from './rollouts/decline.ts'
@@ -300,7 +300,7 @@ function handleEvent(step: Step, event: Event): void {
       state.address.isDraining = event.isDraining
       return
     case 'os':
-      takeOsFacts(step, event.facts)
+      handleObservedOsState(step, event.facts)
       return
     case 'serving.baseline':
     case 'serving.drain':
@@ -512,7 +512,7 @@ function isMeshedNow(step: Step): boolean {
   return now >= state.meshUpAt + MESH_WAIT_MS || !isAnyUnreachable(state, now)
 }
 
-function buildLocalStatus(step: Step): NodeFacts {
+function buildLocalStatus(step: Step): NodeStatusReport {
   const { state, now } = step
   const { outcome, decline, landing, ran } = lockResultReport(state)
   const farServerLatencies = farServers(state)
@@ -526,7 +526,7 @@ function buildLocalStatus(step: Step): NodeFacts {
     mesh: state.mesh.up,
     ...(state.architecture !== null && { architecture: state.architecture }),
     datastore: ownRole(state) === 'server' ? localDatastoreStatus(state) : null,
-    distribution: rolloutFacts(state),
+    distribution: distributionStatus(state),
     outcome,
     decline,
     os: osStatus && { ...osStatus, fetched: reportedProgress(osStatus, planOf(state)), landing },
@@ -538,13 +538,13 @@ function buildLocalStatus(step: Step): NodeFacts {
   }
 }
 
-function localDatastoreStatus({ distribution }: NodeState): NodeFacts['datastore'] {
+function localDatastoreStatus({ distribution }: NodeState): NodeStatusReport['datastore'] {
   const { running, version, healthy, members, problems } = distribution
   if (!healthy && hasDamage(problems)) return { version: null, healthy, members: [], damaged: true }
   return running ? { version, healthy, members: members.slice(0, 16).map((member) => ({ ...member })) } : null
 }
 
-const LOCAL_STATUS: OwnFacts = {
+const LOCAL_STATUS: LocalStatusBuilder = {
   buildFull: buildLocalStatus,
   buildUrgent: (step) => {
     const { result } = step.state.locks

@@ -27,7 +27,7 @@ import { basisSchema } from './plan/basis.ts'
 import { causeSchema, declineSchema, outcomeSchema, ranSchema } from './plan/causes.ts'
 import { commandRequestSchema } from './plan/commands.ts'
 import { acceptanceSchema, certifiedGenesisSchema, genesisSchema, ROUNDS_MAX } from './plan/genesis.ts'
-import { osFactsSchema } from './plan/os.ts'
+import { osReportSchema } from './plan/os.ts'
 import { planPatchSchema } from './plan/patch.ts'
 import { certifiedPlanSchema, ownLockKindSchema, planSignatureSchema } from './plan/plan.ts'
 import { stageSchema, unreadySchema } from './plan/vocabulary.ts'
@@ -79,7 +79,7 @@ const BOOTSTRAP_REFUSAL_REASONS = [
 const generationTagSchema = z.string().length(8)
 
 /** The part of a node's OS status that the leader passes on to all members. */
-const osSummarySchema = osFactsSchema.pick({
+const osSummarySchema = osReportSchema.pick({
   slot: true,
   version: true,
   digest: true,
@@ -134,7 +134,7 @@ const nodeReportSchema = z.object({
   /** The signed result of the node's work under the disruption lock. It is resent until the plan records it. */
   outcome: outcomeSchema.nullable(),
   decline: declineSchema.nullable(),
-  os: osFactsSchema.nullable(),
+  os: osReportSchema.nullable(),
   /** Whether the node lacks A/B slots. OS image rollouts do not wait for such a node. */
   slotless: z.boolean(),
   /** The signed result of the node's `muster run` command. */
@@ -151,7 +151,7 @@ const nodeReportSchema = z.object({
     .max(8)
     .optional(),
 })
-export type NodeFacts = z.infer<typeof nodeReportSchema>
+export type NodeStatusReport = z.infer<typeof nodeReportSchema>
 
 /** The leader's view of the cluster, either complete or as the changes since the receiver's version. */
 const leaderViewSchema = z.object({

@@ -36,7 +36,7 @@ import { handleDigest, handleInventory, handleRecords, handleSummary } from './g
 import { handlePermit, handlePermitAsk } from './locks/permits.ts'
 import { handleJoin, handleJoinAnswer } from './membership/admission.ts'
 import { handleSecret, handleSecretAsk } from './membership/secrets.ts'
-import type { Message, MessageOf, NodeFacts } from './protocol.ts'
+import type { Message, MessageOf, NodeStatusReport } from './protocol.ts'
 import { handleAddressAnswer, handleAddressAsk, handleAddressRelease } from './shared-address/lease.ts'
 import { handleSharedProblem } from './status/shared-problems.ts'
 
@@ -58,7 +58,7 @@ export function handleMessage(
   step: Step,
   from: NodeId,
   message: Message,
-  buildLocalStatus: (step: Step) => NodeFacts,
+  buildLocalStatus: (step: Step) => NodeStatusReport,
 ): void {
   if (!checkTerm(step, from, message)) return
 

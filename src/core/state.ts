@@ -36,7 +36,12 @@ import type { CommandRequest } from './plan/commands.ts'
 import { certifiedGenesisSchema } from './plan/genesis.ts'
 import { type CertifiedPlan, certifiedPlanSchema, type GenerationRoot } from './plan/plan.ts'
 import type { RolloutKind } from './plan/rollout.ts'
-import type { AddressFacts, AddressSpec, DistributionFacts, MeshFacts } from './plan/specs.ts'
+import type {
+  AddressSpec,
+  ObservedAddressState,
+  ObservedDistributionState,
+  ObservedMeshState,
+} from './plan/specs.ts'
 import { type MessageOf, proposalSchema } from './protocol.ts'
 import type { AppsWait, RolloutStepTimes } from './rollouts/state.ts'
 import type { ServingState } from './serving/types.ts'
@@ -243,8 +248,8 @@ export interface NodeState extends StateOfGeneration {
   readonly failover: FailoverState
   probing: Probing | null
   readonly appsWaits: Map<RolloutKind, AppsWait>
-  mesh: MeshFacts
-  distribution: DistributionFacts
+  mesh: ObservedMeshState
+  distribution: ObservedDistributionState
   meshUpAt: Millis | null
   /** Whether the initial mesh setup has finished. After that, an unreachable peer is reported as a problem. */
   meshed: boolean
@@ -330,7 +335,7 @@ interface AddressPromise {
 }
 
 export interface AddressState {
-  observed: AddressFacts | null
+  observed: ObservedAddressState | null
   promise: AddressPromise | null
   voters: readonly string[]
   votersSince: Millis

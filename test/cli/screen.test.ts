@@ -2,7 +2,7 @@ import { stripVTControlCharacters } from 'node:util'
 import { describe, expect, it } from 'vitest'
 import type { Link } from '../../src/cli/network-interfaces.ts'
 import { complaintIn, lastRunIn } from '../../src/cli/screen/screen.ts'
-import { type ScreenFacts, screenText } from '../../src/cli/screen/screen-text.ts'
+import { type ScreenInfo, screenText } from '../../src/cli/screen/screen-text.ts'
 import type { StatusProblem } from '../../src/core/status/status.ts'
 import { TOKEN } from '../config/config-files.ts'
 import { formingStatus, readyStatus } from '../host/api/fixtures.ts'
@@ -12,16 +12,16 @@ const nic = (name: string, ips: readonly string[], more: Partial<Link> = {}): Li
   ...{ name, address: '52:54:00:00:00:01', kind: null, isConnected: true, ips },
   ...more,
 })
-const FACTS: ScreenFacts = {
+const FACTS: ScreenInfo = {
   name: 'rack-1',
   links: [nic('enp3s0', ['192.0.2.11/24'])],
   muster: { kind: 'running', status: formingStatus() },
   cloudConfig: null,
 }
-const shown = (more: Partial<ScreenFacts>): string =>
+const shown = (more: Partial<ScreenInfo>): string =>
   stripVTControlCharacters(screenText({ ...FACTS, ...more }, NOW))
 
-function withProblems(...given: readonly Partial<StatusProblem>[]): Partial<ScreenFacts> {
+function withProblems(...given: readonly Partial<StatusProblem>[]): Partial<ScreenInfo> {
   const usual = { code: 'network.no-interface', severity: 'error', message: '', hint: '' } as const
   const problems = given.map((each) => ({ ...usual, since: NOW.toISOString(), ...each }))
   return { muster: { kind: 'running', status: { ...readyStatus(), problems } } }

@@ -16,7 +16,7 @@ import type { SavedDowntime } from '../../src/core/membership/state.ts'
 import { start } from '../../src/core/node.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
-import type { DistributionFacts, DistributionSpec } from '../../src/core/plan/specs.ts'
+import type { DistributionSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import type { Message, MessageOf } from '../../src/core/protocol.ts'
 import type { Durable, NodeState, StandIn } from '../../src/core/state.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
@@ -78,7 +78,7 @@ export interface WorldOptions {
   readonly ephemeral?: (index: number) => string | null
   /** Reports whether the machine booted its passive slot or recovery system. It is called at every start. */
   readonly standIn?: (index: number) => StandIn | null
-  readonly distribution?: (index: number) => DistributionFacts
+  readonly distribution?: (index: number) => ObservedDistributionState
   /** Returns the boot ID for the n-th power-on. By default, the boot ID is unknown. */
   readonly boot?: (index: number, boots: number) => string
   readonly core?: (index: number) => Core

@@ -2,7 +2,7 @@
 import { NO_DATASTORE } from '../../sim/engine/defaults.ts'
 import type { KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import type { DistributionFacts, KubernetesSpec } from '../../src/core/plan/specs.ts'
+import type { KubernetesSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import { type Actor, formed, planIn, sendCommand, type TestWorld, type WorldOptions } from './harness.ts'
 
 export type K3sOrder = KubernetesSpec
@@ -19,8 +19,8 @@ export const orderOf = (actor: Actor): K3sOrder => {
 export function factsOf(
   world: TestWorld,
   actor: Actor,
-  changes: Partial<DistributionFacts> = {},
-): DistributionFacts {
+  changes: Partial<ObservedDistributionState> = {},
+): ObservedDistributionState {
   const order = orderOf(actor)
   const { plan } = planIn(actor)
   const runs = order.action !== 'stop'
@@ -58,7 +58,7 @@ export function factsOf(
 /** Applies every node's latest desired state. `except` overrides the observed state. */
 export function reconcile(
   world: TestWorld,
-  except: (actor: Actor) => Partial<DistributionFacts> | null = () => ({}),
+  except: (actor: Actor) => Partial<ObservedDistributionState> | null = () => ({}),
 ): void {
   for (const actor of world.actors) {
     if (!actor.isOn || (actor.order?.kind !== 'k3s' && actor.order?.kind !== 'k0s')) continue

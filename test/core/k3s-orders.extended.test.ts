@@ -3,7 +3,7 @@ import type { HostProblem } from '../../src/core/base/problem.ts'
 import { K3S_DEADLINE_MS, UPGRADE_ERROR_MS } from '../../src/core/base/timing.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
-import type { DistributionFacts } from '../../src/core/plan/specs.ts'
+import type { ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import { atLeast, defined } from '../defined.ts'
 import { type Actor, formed, leaderOf, logged, planIn, sent, statusIn } from './harness.ts'
 import {
@@ -49,10 +49,10 @@ describe('k3s servers', () => {
   describe('that keep failing to join the datastore', () => {
     const ERROR: HostProblem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' }
     /** The first server is healthy, and a second server cannot join. */
-    const stuck = async (others: (actor: Actor, holder: Actor) => Partial<DistributionFacts>) => {
+    const stuck = async (others: (actor: Actor, holder: Actor) => Partial<ObservedDistributionState>) => {
       const world = await formed({ count: 3, cluster: K3S })
       let holder: Actor | undefined
-      const except = (actor: Actor): Partial<DistributionFacts> => {
+      const except = (actor: Actor): Partial<ObservedDistributionState> => {
         const { act } = planIn(world.actor(0)).plan
         if (act?.kind === 'join') holder ??= world.actors.find(({ id }) => id === act.node)
         if (holder === undefined || actor === holder)
@@ -144,7 +144,7 @@ describe('k3s servers', () => {
 
   test('do not report the datastore as lost while they are joining etcd and cannot see its other members yet', async () => {
     const world = await formed({ count: 3, cluster: K3S })
-    const late = (actor: Actor): Partial<DistributionFacts> => {
+    const late = (actor: Actor): Partial<ObservedDistributionState> => {
       const { members } = planIn(world.actor(0)).plan
       const unseen = members.map(({ name }) => ({ name, voter: true, healthy: false }))
       return action(actor) === 'join' ? { healthy: false, members: unseen } : {}

@@ -6,7 +6,7 @@ import { type SteeringCommand, steer } from '../../src/core/plan/changes/steer.t
 import type { Command, CommandAnswer } from '../../src/core/plan/commands.ts'
 import {
   DEFAULT_POLICY,
-  type OsFacts,
+  type ObservedOsState,
   type OsRelease,
   type OsRollout,
   type OsSpec,
@@ -33,12 +33,12 @@ export const target = (digest: string): OsRelease => ({
 })
 
 interface Slots {
-  facts: OsFacts
+  facts: ObservedOsState
   armed: { readonly attempt: number; readonly digest: string } | null
   /** The image that boots if no trial boot is armed. */
-  next: OsFacts['booted']
+  next: ObservedOsState['booted']
   /** The default image before the last confirmation. */
-  former: OsFacts['booted']
+  former: ObservedOsState['booted']
   done: string
 }
 
@@ -58,7 +58,7 @@ export interface SlotWorld extends TestWorld {
   readonly boots: Actor[]
 }
 
-const FACTS: OsFacts = {
+const FACTS: ObservedOsState = {
   engine: 'test',
   booted: { slot: 'active', digest: OLD, version: OLD },
   staged: null,
@@ -99,7 +99,7 @@ export async function slotCluster(options: WorldOptions, first: string | null = 
   const failing = new Map<Actor, string>()
   const boots: Actor[] = []
 
-  const tell = (actor: Actor, changes: Partial<OsFacts>): void => {
+  const tell = (actor: Actor, changes: Partial<ObservedOsState>): void => {
     const slot = slots.get(actor)
     if (slot === undefined) throw new RangeError(`${actor.name} has no slots`)
     slot.facts = { ...slot.facts, ...changes }
@@ -296,7 +296,7 @@ export function rolloutAfter(
 }
 
 /** Changes what a machine's host reports about its slots. */
-export function reportSlots(world: SlotWorld, actor: Actor, changes: Partial<OsFacts>): void {
+export function reportSlots(world: SlotWorld, actor: Actor, changes: Partial<ObservedOsState>): void {
   const slot = defined(world.slots.get(actor))
   slot.facts = { ...slot.facts, ...changes }
   world.dispatch(actor, { kind: 'os', facts: slot.facts })

@@ -8,7 +8,7 @@ import { until } from '../../lab/machines/until.ts'
 import { digest, nodeId } from '../../src/core/base/ids.ts'
 import type { KubernetesKind } from '../../src/core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import type { DatastoreMember, DistributionFacts, KubernetesSpec } from '../../src/core/plan/specs.ts'
+import type { DatastoreMember, KubernetesSpec, ObservedDistributionState } from '../../src/core/plan/specs.ts'
 import type { ServiceManager } from '../../src/host/distribution/service/service.ts'
 import { k3sOrder } from '../host/distribution/k3s/fixtures.ts'
 import { K3S, type K3sMachine, scriptPids, TIMEOUT_MS } from './machines.ts'
@@ -89,7 +89,7 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
   readonly self: DatastoreMember
   /** The log events of the most recently started daemon. */
   events: string[] = []
-  facts: DistributionFacts | null = null
+  facts: ObservedDistributionState | null = null
   /** The output of all daemon runs, which tests search for secrets. */
   output = ''
   #daemon: ChildProcess | null = null
@@ -141,7 +141,7 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
     createInterface({ input: daemon.stdout }).on('line', (line) => {
       this.output += `${line}\n`
       const reported = JSON.parse(line) as {
-        facts?: DistributionFacts
+        facts?: ObservedDistributionState
         event?: string
         workload?: WorkloadResult
         kubeconfig?: string
@@ -203,7 +203,10 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
     return promise
   }
 
-  async until(what: string, predicate: (facts: DistributionFacts) => boolean): Promise<DistributionFacts> {
+  async until(
+    what: string,
+    predicate: (facts: ObservedDistributionState) => boolean,
+  ): Promise<ObservedDistributionState> {
     return until(
       `${this.self.name}: ${what}`,
       () => (this.facts !== null && predicate(this.facts) ? this.facts : null),
@@ -217,11 +220,11 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
   }
 
   /** Waits until the daemon reports a healthy datastore. */
-  untilHealthy(): Promise<DistributionFacts> {
+  untilHealthy(): Promise<ObservedDistributionState> {
     return this.until('healthy', ({ healthy }) => healthy)
   }
 
-  untilReady(): Promise<DistributionFacts> {
+  untilReady(): Promise<ObservedDistributionState> {
     return this.until('ready', ({ ready }) => ready)
   }
 

@@ -11,7 +11,7 @@ import { timeText } from '../status/watch.ts'
 import { plain } from '../terminal/plain.ts'
 import { type Terminal, terminalOf, truncated, wrapped } from '../terminal/terminal.ts'
 
-export interface ScreenFacts {
+export interface ScreenInfo {
   readonly name: string
   readonly links: readonly Link[]
   readonly muster:
@@ -34,7 +34,7 @@ const DISPLAYED_LINK_KINDS = [null, 'bond', 'vlan', 'bridge']
 const KUBERNETES_INTERFACE_PATTERN = /^(cni|kube|docker)/
 
 /** Renders the text in the format of /etc/issue. Backslashes are escaped, because agetty interprets them. */
-export function screenText(rawInfo: ScreenFacts, now: Date): string {
+export function screenText(rawInfo: ScreenInfo, now: Date): string {
   const info = mapTexts(rawInfo, (text) => forConsole(redactOwnSentence(plain(text))))
   const terminal = terminalOf({ isTTY: true, columns: CONSOLE_WIDTH, write: () => undefined }, {})
   const { name, links, muster, cloudConfig } = info
@@ -79,7 +79,7 @@ function linkLines(links: readonly Link[], { warn }: Terminal): string[] {
   })
 }
 
-function musterLines(muster: ScreenFacts['muster'], now: Date, terminal: Terminal): string[] {
+function musterLines(muster: ScreenInfo['muster'], now: Date, terminal: Terminal): string[] {
   if (muster.kind === 'starting') return ['muster is starting']
   if (muster.kind !== 'running') {
     const label = muster.kind === 'away' ? 'muster is not running:' : 'muster does not answer:'

@@ -15,7 +15,7 @@ import { runProgram } from '../../host/base/run-program.ts'
 import { type Context, type SocketOption, withSocket } from '../framework/context.ts'
 import { failureOf } from '../framework/failure.ts'
 import { readLinks } from '../network-interfaces.ts'
-import { type ScreenFacts, screenText } from './screen-text.ts'
+import { type ScreenInfo, screenText } from './screen-text.ts'
 
 /** The refresh interval. Each refresh queries the daemon and runs `ip`. */
 const REFRESH_INTERVAL_MS = 10_000
@@ -54,10 +54,7 @@ async function updateLoop(file: string, client: DaemonClient, { io }: Context): 
   }
 }
 
-async function readDaemonState(
-  client: DaemonClient,
-  stopSignal: AbortSignal,
-): Promise<ScreenFacts['muster']> {
+async function readDaemonState(client: DaemonClient, stopSignal: AbortSignal): Promise<ScreenInfo['muster']> {
   try {
     return { kind: 'running', status: await client.status(stopSignal) }
   } catch (error) {
@@ -67,7 +64,7 @@ async function readDaemonState(
   }
 }
 
-async function readServiceState(): Promise<ScreenFacts['muster']> {
+async function readServiceState(): Promise<ScreenInfo['muster']> {
   const properties = '--property=ActiveState,Result,NRestarts,Job'
   const { stdout } = await runProgram('systemctl', ['show', properties, 'muster'], COMMAND_OPTIONS)
   const hasProperty = (line: RegExp): boolean => line.test(stdout)

@@ -23,9 +23,9 @@ import {
   bySeverity,
   datastoreHealth,
   durationText,
-  factsOf,
   pathText,
   stageText,
+  statusFigures,
   waitingText,
 } from '../../host/api/status-text.ts'
 import { table } from '../terminal/table.ts'
@@ -47,7 +47,7 @@ export function statusText(
   const blocks = [
     wrapped('', `${clusterWords(status, terminal)}; ${selfWords(status, terminal, isRemote)}`, width),
     nodesTable(status, terminal, isRemote),
-    factLines(status, now, terminal, healthLines(status, health, now, terminal)),
+    detailLines(status, now, terminal, healthLines(status, health, now, terminal)),
     [...status.problems, ...problemsElsewhere(status, health)]
       .sort(bySeverity)
       .flatMap((problem) => problemLines(problem, now, terminal)),
@@ -216,7 +216,9 @@ export function healthLines(
     oomKills = [],
     interruptedJobs = [],
   } = health.remarks ?? {}
-  const healthSummary = factsOf(status, health, now, true).filter(([label]) => label !== 'machines alive')
+  const healthSummary = statusFigures(status, health, now, true).filter(
+    ([label]) => label !== 'machines alive',
+  )
 
   return [
     ...unknownAppsLines,
@@ -246,7 +248,7 @@ export function healthLines(
 
 const LISTED_APPS_MAX = 20
 
-export function factLines(
+export function detailLines(
   status: StatusDocument,
   now: Date,
   terminal: Terminal,

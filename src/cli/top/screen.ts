@@ -10,7 +10,7 @@ import {
 import { bySeverity, durationText, pathText, stageText } from '../../host/api/status-text.ts'
 import {
   clusterWords,
-  factLines,
+  detailLines,
   healthLines,
   isFormed,
   nodeMarks,
@@ -123,7 +123,7 @@ function activityLines({ status, health }: TopData, { now, terminal }: ScreenSiz
     ...healthLines(status, health, now, terminal),
     ...rollouts.flatMap(progressItems(terminal)),
   ]
-  return factLines(status, now, terminal, extraItems)
+  return detailLines(status, now, terminal, extraItems)
 }
 
 const PROGRESS_BAR_WIDTH = 30

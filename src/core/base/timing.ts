@@ -223,7 +223,7 @@ export const IDLE_MEMBER_HEARTBEAT_MS = 4_000
 /** In clusters with more members than this, each member sends heartbeats less often (heartbeat-timing.ts). */
 export const FULL_RATE_HEARTBEATS_MAX = 128
 /** How often a node resends its unchanged status, because a stream reset can lose data unnoticed. */
-export const FACTS_REPEAT_MS = 10_000
+export const STATUS_RESEND_INTERVAL_MS = 10_000
 /** A disconnected node counts as unreachable this long after its last message. */
 export const UNREACHABLE_AFTER_MS = 3_000
 /** A connected node counts as unreachable this long after its last message. This exceeds heartbeat intervals. */

@@ -2,12 +2,12 @@
 import type { NodeId } from '../base/ids.ts'
 import {
   CONNECTED_TIMEOUT_MS,
-  FACTS_REPEAT_MS,
   FULL_RATE_HEARTBEATS_MAX,
   IDLE_MEMBER_HEARTBEAT_MS,
   LARGE_CLUSTER_TIMEOUT_MS,
   LEADER_QUORUM_MS,
   MEMBER_HEARTBEAT_MS,
+  STATUS_RESEND_INTERVAL_MS,
   UNREACHABLE_AFTER_MS,
 } from '../base/timing.ts'
 import type { NodeState } from '../state.ts'
@@ -42,8 +42,8 @@ export function peerTimeoutMs(state: NodeState, id: NodeId): number {
 }
 
 /** Returns how long the leader trusts a node's last status report without a new heartbeat. */
-export const factsStaleAfterMs = (state: NodeState): number =>
-  Math.max(FACTS_REPEAT_MS, 2 * memberHeartbeatMs(state))
+export const statusStaleAfterMs = (state: NodeState): number =>
+  Math.max(STATUS_RESEND_INTERVAL_MS, 2 * memberHeartbeatMs(state))
 
 /**
  * Returns how long this node waits without a message before it considers the leader lost. Agents in large clusters wait

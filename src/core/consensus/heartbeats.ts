@@ -7,19 +7,19 @@ import { asText, sortedBy } from '../base/codec.ts'
 import { generationTag, type Millis, millis, type NodeId, type Term, term } from '../base/ids.ts'
 import { after, type Deadline, type Step, send } from '../base/step.ts'
 import {
-  FACTS_REPEAT_MS,
   LEADER_HEARTBEAT_MS,
   MEMBER_HEARTBEAT_MS,
   RECONNECT_MS,
   SHARED_PROBLEM_GONE_MS,
+  STATUS_RESEND_INTERVAL_MS,
 } from '../base/timing.ts'
 import type { OsReport } from '../plan/os.ts'
 import { memberOf } from '../plan/plan.ts'
-import type { DatastoreView, LeaderView, MessageOf, NodeFacts, OsSeen } from '../protocol.ts'
+import type { DatastoreView, LeaderView, MessageOf, NodeStatusReport, OsSeen } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import type { NodeStage } from '../status/status.ts'
 import { followLeader, voterAnswered } from './election.ts'
-import { agentHeartbeatMs, factsStaleAfterMs, peerTimeoutMs } from './heartbeat-timing.ts'
+import { agentHeartbeatMs, peerTimeoutMs, statusStaleAfterMs } from './heartbeat-timing.ts'
 import { sharePlan } from './plan-sync.ts'
 import type { HeartbeatState, VersionedNodeView } from './state.ts'
 import { certifiedOf, connectedServer, isLeader, planOf, votersOf } from './voters.ts'
@@ -90,7 +90,7 @@ function hasStaleStatus(state: NodeState, id: NodeId): boolean {
   const { leadership } = replication
   if (leadership === null) return false
   const lastHeartbeatAt = Math.max(heartbeats.heartbeatsAt.get(id) ?? 0, leadership.since)
-  return (lastSeen.get(id) ?? 0) - lastHeartbeatAt >= factsStaleAfterMs(state)
+  return (lastSeen.get(id) ?? 0) - lastHeartbeatAt >= statusStaleAfterMs(state)
 }
 
 /**
@@ -103,7 +103,7 @@ function reportedStage(state: NodeState, id: NodeId): NodeStage {
   if (!hasStaleStatus(state, id)) return status.stage
 
   const connectedMs = (state.lastSeen.get(id) ?? 0) - (state.links.get(id) ?? 0)
-  return connectedMs >= factsStaleAfterMs(state) ? 'blocked' : 'discovering'
+  return connectedMs >= statusStaleAfterMs(state) ? 'blocked' : 'discovering'
 }
 
 /** Whether a node is alive and still sends its status. */
@@ -130,12 +130,12 @@ export function nodeDisconnected(step: Step, id: NodeId): void {
  * The functions that build this node's status for the leader: either the full status, or only the fields whose changes
  * must be sent at once, without waiting for the next heartbeat.
  */
-export interface OwnFacts {
-  readonly buildFull: (step: Step) => NodeFacts
+export interface LocalStatusBuilder {
+  readonly buildFull: (step: Step) => NodeStatusReport
   readonly buildUrgent: (step: Step) => string
 }
 
-export function tickHeartbeats(step: Step, localStatus: OwnFacts): void {
+export function tickHeartbeats(step: Step, localStatus: LocalStatusBuilder): void {
   const { state, now } = step
   if (certifiedOf(state) === null || state.blocked !== null) return
 
@@ -166,7 +166,7 @@ export function tickHeartbeats(step: Step, localStatus: OwnFacts): void {
 }
 
 /** Leader only: updates the view of all members, and raises its version if anything has changed. */
-function refreshView(step: Step, localStatus: NodeFacts): void {
+function refreshView(step: Step, localStatus: NodeStatusReport): void {
   const { state, now } = step
   const { heartbeats, replication } = state
   if (heartbeats.view.term !== replication.leaderTerm) resetView(state)
@@ -364,7 +364,7 @@ export function setAddressHolder({ heartbeats: { view } }: NodeState, holder: No
 }
 
 /** Sends an agent's periodic heartbeat. If no leader is known, asks the servers round-robin who the leader is. */
-function sendDueHeartbeat(step: Step, status: NodeFacts): void {
+function sendDueHeartbeat(step: Step, status: NodeStatusReport): void {
   const { state } = step
   const committed = certifiedOf(state)
   const { leader, role } = state.replication
@@ -383,7 +383,7 @@ function sendDueHeartbeat(step: Step, status: NodeFacts): void {
   if (server !== undefined) sendMemberHeartbeat(step, server, status)
 }
 
-function isLeaderUpToDate({ state, now }: Step, leader: NodeId, status: NodeFacts): boolean {
+function isLeaderUpToDate({ state, now }: Step, leader: NodeId, status: NodeStatusReport): boolean {
   const { lastSent } = state.heartbeats
   if (
     now >= lastSent.at + agentHeartbeatMs(state) - MEMBER_HEARTBEAT_MS / 2 ||
@@ -394,10 +394,10 @@ function isLeaderUpToDate({ state, now }: Step, leader: NodeId, status: NodeFact
   return lastSent.statuses === serialiseStatus(state, leader, status)
 }
 
-const serialiseStatus = ({ replication }: NodeState, to: NodeId, status: NodeFacts): string =>
+const serialiseStatus = ({ replication }: NodeState, to: NodeId, status: NodeStatusReport): string =>
   `${to} ${replication.leaderTerm} ${asText(status)}`
 
-function sendMemberHeartbeat(step: Step, to: NodeId, status: NodeFacts): void {
+function sendMemberHeartbeat(step: Step, to: NodeId, status: NodeStatusReport): void {
   const { state } = step
   const committed = certifiedOf(state)
   if (committed === null) return
@@ -406,7 +406,8 @@ function sendMemberHeartbeat(step: Step, to: NodeId, status: NodeFacts): void {
   const serialisedStatus = serialiseStatus(state, to, status)
   const isSameLeader = heartbeats.view.term === replication.leaderTerm
   const isAlreadySent =
-    serialisedStatus === heartbeats.sentStatus && step.now < heartbeats.sentStatusAt + FACTS_REPEAT_MS
+    serialisedStatus === heartbeats.sentStatus &&
+    step.now < heartbeats.sentStatusAt + STATUS_RESEND_INTERVAL_MS
 
   send(step, to, {
     kind: 'beat',
@@ -431,7 +432,7 @@ export function handleLeaderHeartbeat(
   step: Step,
   from: NodeId,
   message: MessageOf<'lead'>,
-  status: NodeFacts,
+  status: NodeStatusReport,
 ): void {
   if (!followLeader(step, from, message.term)) return
 
@@ -537,7 +538,7 @@ function applyView(state: NodeState, fromTerm: Term, leaderView: LeaderView | nu
 }
 
 /** Returns the status that a node last reported to this leader, or undefined if it is missing or stale. */
-export const factsOf = (state: NodeState, id: NodeId): NodeFacts | undefined =>
+export const reportedStatusOf = (state: NodeState, id: NodeId): NodeStatusReport | undefined =>
   hasStaleStatus(state, id) ? undefined : state.heartbeats.statuses.get(id)
 
 export function heartbeatDeadlines(state: NodeState): Deadline[] {

@@ -1,9 +1,9 @@
 /** Reads round-trip times between nodes, in milliseconds. Nearby nodes are omitted, so a LAN has no entries. */
 import type { NodeId } from '../base/ids.ts'
 import { LATENCY_MEASURED_MS } from '../base/timing.ts'
-import type { NodeFacts } from '../protocol.ts'
+import type { NodeStatusReport } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { factsOf } from './heartbeats.ts'
+import { reportedStatusOf } from './heartbeats.ts'
 import { isLeader, planOf } from './voters.ts'
 
 export interface LatencyBetween {
@@ -21,7 +21,7 @@ export const latencyKnownAt = ({ latencies, links }: NodeState): number =>
   )
 
 /** Returns the servers to which this node has a high latency, for its status report. */
-export function farServers(state: NodeState): NonNullable<NodeFacts['far']> {
+export function farServers(state: NodeState): NonNullable<NodeStatusReport['far']> {
   const plan = planOf(state)
   if (plan === null || state.latencies.size === 0) return []
   return plan.voters.flatMap((id) => {
@@ -56,7 +56,7 @@ export const isAnyNodeFar = (state: NodeState): boolean =>
 
 /** Returns the latency that a node reported, or 0. Only the current leader has up-to-date reports. */
 const reportedLatency = (state: NodeState, from: NodeId, to: NodeId): number =>
-  (isLeader(state) ? factsOf(state, from)?.far?.find(({ id }) => id === to)?.ms : null) ?? 0
+  (isLeader(state) ? reportedStatusOf(state, from)?.far?.find(({ id }) => id === to)?.ms : null) ?? 0
 
 export const longestLatency = (latencies: readonly LatencyBetween[]): LatencyBetween | null =>
   latencies.reduce<LatencyBetween | null>(

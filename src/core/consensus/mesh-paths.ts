@@ -1,7 +1,7 @@
 /** Looks up how this node reaches each peer through the WireGuard mesh. */
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { Plan } from '../plan/plan.ts'
-import type { MeshFacts, PathKind, RelayFacts } from '../plan/specs.ts'
+import type { ObservedMeshState, ObservedRelayState, PathKind } from '../plan/specs.ts'
 import type { NodeState } from '../state.ts'
 import { isAlive } from './heartbeats.ts'
 import { planOf } from './voters.ts'
@@ -16,22 +16,22 @@ export const isAnyUnreachable = (state: NodeState, now: Millis): boolean =>
 export const isUnreachable = (state: NodeState, id: NodeId, now: Millis): boolean =>
   id !== state.id && pathTo(state.mesh, id) === 'none' && isAlive(state, id, now)
 
-export const pathTo = (observedMesh: MeshFacts, id: NodeId): PathKind =>
+export const pathTo = (observedMesh: ObservedMeshState, id: NodeId): PathKind =>
   pathsOf(observedMesh).get(id)?.path ?? 'none'
 
 /** Returns the round-trip time to a mesh peer in milliseconds, or null if it has not been measured. */
-export const rttTo = (observedMesh: MeshFacts, id: NodeId): number | null =>
+export const rttTo = (observedMesh: ObservedMeshState, id: NodeId): number | null =>
   pathsOf(observedMesh).get(id)?.rttMs ?? null
 
-export const relayTo = (observedMesh: MeshFacts, id: NodeId): RelayFacts | null =>
+export const relayTo = (observedMesh: ObservedMeshState, id: NodeId): ObservedRelayState | null =>
   pathsOf(observedMesh).get(id)?.relay ?? null
 
-type Path = MeshFacts['peers'][number]
+type Path = ObservedMeshState['peers'][number]
 
-const pathCache = new WeakMap<MeshFacts, ReadonlyMap<NodeId, Path>>()
+const pathCache = new WeakMap<ObservedMeshState, ReadonlyMap<NodeId, Path>>()
 
 /** Indexes a mesh report by peer. The result is cached, because reports are immutable. */
-function pathsOf(observedMesh: MeshFacts): ReadonlyMap<NodeId, Path> {
+function pathsOf(observedMesh: ObservedMeshState): ReadonlyMap<NodeId, Path> {
   const cached = pathCache.get(observedMesh)
   if (cached !== undefined) return cached
 

@@ -12,7 +12,7 @@ import {
 import { type Cause, causeSchema } from '../plan/causes.ts'
 import type { JointConfig } from '../plan/joint-config.ts'
 import { type PlanSignature, planSchema, type VoterChange } from '../plan/plan.ts'
-import type { DatastoreView, LeaderView, MessageOf, NodeFacts, NodeView } from '../protocol.ts'
+import type { DatastoreView, LeaderView, MessageOf, NodeStatusReport, NodeView } from '../protocol.ts'
 
 export type PlanEntry = NonNullable<Voting['accepted']>
 
@@ -53,7 +53,7 @@ export interface HeartbeatState {
     holder: NodeId | null
   }
   /** Leader only: the status that each node last reported. */
-  readonly statuses: Map<NodeId, NodeFacts>
+  readonly statuses: Map<NodeId, NodeStatusReport>
   /** Leader only: when each node last sent a heartbeat. */
   readonly heartbeatsAt: Map<NodeId, Millis>
   /** Leader only: until when each disconnected node still counts as alive. */

@@ -2,7 +2,7 @@
 
 import { compareText, type NodeId } from '../base/ids.ts'
 import type { Step } from '../base/step.ts'
-import { factsOf, isAlive } from '../consensus/heartbeats.ts'
+import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import type { Member } from '../plan/genesis.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -69,10 +69,10 @@ function serversReady(step: Step, plan: Plan): Member[] {
     if (member.role !== 'server' || !isAlive(state, member.id, now)) return false
     if (isLeftBehind(plan, member.id)) return false
 
-    const stage = factsOf(state, member.id)?.stage
+    const stage = reportedStatusOf(state, member.id)?.stage
     if (stage !== 'distributing' && stage !== 'ready') return false
 
     const target = newestSettings(plan)
-    return target === null || factsOf(state, member.id)?.distribution?.prepared === target.revision
+    return target === null || reportedStatusOf(state, member.id)?.distribution?.prepared === target.revision
   })
 }

@@ -12,7 +12,7 @@ import { backupToTake } from '../plan/backup.ts'
 import { type DisruptionLock, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import { isMajorityOf, majorityOf } from '../plan/quorum.ts'
 import { asksForDowntime, revisionFor } from '../plan/revisions.ts'
-import type { DistributionFacts } from '../plan/specs.ts'
+import type { ObservedDistributionState } from '../plan/specs.ts'
 import type { NodeState } from '../state.ts'
 import { awaitedName, isDistributed } from './distribution.ts'
 
@@ -77,7 +77,7 @@ function datastoreLostProblems(
   ]
 }
 
-type DatastoreHealth = Pick<DistributionFacts, 'healthy' | 'members'>
+type DatastoreHealth = Pick<ObservedDistributionState, 'healthy' | 'members'>
 
 /**
  * Returns the datastore's health, as seen by the local etcd member if one has joined and runs, or else by the leader.

@@ -26,7 +26,7 @@ import { isDistributionHeldBack, snapshotToTake } from '../plan/rollback-restore
 import type { Revision } from '../plan/settings-rollout.ts'
 import { type JoinSettings, joinSettingsOf } from '../plan/settings-to-join.ts'
 import type { DatastoreMember, DistributionSpec } from '../plan/specs.ts'
-import type { NodeFacts } from '../protocol.ts'
+import type { NodeStatusReport } from '../protocol.ts'
 import { awaitsBaseline, overdueServingFailure, servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
@@ -310,7 +310,7 @@ export function isDistributionReady(state: NodeState): boolean {
 }
 
 /** Builds the k3s or k0s part of this node's status report, which the leader uses for settings rollouts. */
-export function rolloutFacts(state: NodeState): NodeFacts['distribution'] {
+export function distributionStatus(state: NodeState): NodeStatusReport['distribution'] {
   const plan = planOf(state)
   if (plan === null || !isKubernetes(plan.settings.distribution)) return null
 

@@ -2,7 +2,7 @@
 
 import { log, type Step } from '../base/step.ts'
 import { HEARTBEAT_FASTER_AFTER_MS, HEARTBEAT_SLOWER_AFTER_MS } from '../base/timing.ts'
-import { factsOf, isAlive } from '../consensus/heartbeats.ts'
+import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { latenciesFrom, longestLatency } from '../consensus/latencies.ts'
 import { propose } from '../consensus/replication.ts'
 import { heartbeatFor, heartbeatIn } from '../kubernetes/etcd-heartbeat.ts'
@@ -49,7 +49,7 @@ function desiredHeartbeatMs(step: Step, plan: Plan, currentMs: number): number |
   const heartbeatMs = heartbeatFor(plan.settings.distribution, longestLatency(latencies)?.ms ?? 0, currentMs)
 
   const hasReported = (id: Plan['voters'][number]): boolean =>
-    id === state.id || (isAlive(state, id, now) && factsOf(state, id) !== undefined)
+    id === state.id || (isAlive(state, id, now) && reportedStatusOf(state, id) !== undefined)
 
   return heartbeatMs > currentMs || plan.voters.every(hasReported) ? heartbeatMs : null
 }
@@ -73,4 +73,4 @@ function canChangeHeartbeat(
 
 /** Whether the server's k3s release has `--etcd-arg`, which muster needs to change etcd's heartbeat interval. */
 const acceptsEtcdArguments = (state: NodeState, id: Plan['voters'][number]): boolean =>
-  releasesWith('etcd-arguments', factsOf(state, id)?.distribution?.version ?? null) === null
+  releasesWith('etcd-arguments', reportedStatusOf(state, id)?.distribution?.version ?? null) === null

@@ -30,7 +30,7 @@ import { settingsOf } from '../old-formats/plan.ts'
 import type { Member } from '../plan/genesis.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import type { Plan } from '../plan/plan.ts'
-import type { MeshFacts } from '../plan/specs.ts'
+import type { ObservedMeshState } from '../plan/specs.ts'
 import type { MessageOf } from '../protocol.ts'
 import { isReady } from '../rollouts/node-reports.ts'
 import type { NodeState } from '../state.ts'
@@ -142,7 +142,7 @@ function suspectAt(state: NodeState, id: NodeId, now: Millis): number {
 }
 
 /** Records when each peer lost its direct WireGuard connection. Call this before `state.mesh` is updated. */
-export function noteDirectPaths({ state, now }: Step, observedMesh: MeshFacts): void {
+export function noteDirectPaths({ state, now }: Step, observedMesh: ObservedMeshState): void {
   const { directUntil } = state.failover
   const paths = new Map(observedMesh.peers.map(({ id, path }) => [id, path]))
   for (const { id, path } of state.mesh.peers) {

@@ -7,7 +7,7 @@ import type { Millis, NodeId } from '../base/ids.ts'
 import { log, type Step } from '../base/step.ts'
 import { GUARDED_COMMAND_FRESH_MS } from '../base/timing.ts'
 import { transferLeadership } from '../consensus/election.ts'
-import { factsOf, isAlive } from '../consensus/heartbeats.ts'
+import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isProposed, propose } from '../consensus/replication.ts'
 import { hasUncountedVoter, whyNotSpared } from '../locks/reboot-preview.ts'
 import { serversChange, successorOf } from '../membership/server-replacement.ts'
@@ -146,7 +146,7 @@ export function watchReboots(step: Step, plan: Plan): void {
     if (role !== 'server') continue
 
     const localRebootIndex = state.durable.boot?.unguarded ?? null
-    const rebootIndex = id === state.id ? localRebootIndex : (factsOf(state, id)?.unguarded ?? null)
+    const rebootIndex = id === state.id ? localRebootIndex : (reportedStatusOf(state, id)?.unguarded ?? null)
     if (rebootIndex === null || isRebootRecorded(plan, id, rebootIndex)) continue
     if (isProposed(state, ({ kind }) => kind === 'unguarded')) return
 

@@ -9,17 +9,17 @@
 
 import type { NodeId } from '../base/ids.ts'
 import { log, type Step } from '../base/step.ts'
-import { factsOf } from '../consensus/heartbeats.ts'
+import { reportedStatusOf } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { isValidResult, type LockResult } from '../plan/causes.ts'
 import type { RebootResult } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
-import type { NodeFacts } from '../protocol.ts'
+import type { NodeStatusReport } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
 /** Returns this node's signed lock result as fields of its status report. At most one field is set. */
 export function lockResultReport({ locks: { result } }: NodeState): Pick<
-  NodeFacts,
+  NodeStatusReport,
   'outcome' | 'decline' | 'ran'
 > & {
   readonly landing: RebootResult | null
@@ -57,7 +57,7 @@ export function takeLockResult(step: Step, plan: Plan): boolean {
 function lockResultsOf(state: NodeState, node: NodeId): LockResult[] {
   const { result } = state.locks
   if (node === state.id) return result === null ? [] : [result]
-  const { outcome = null, decline = null, ran = null, os = null } = factsOf(state, node) ?? {}
+  const { outcome = null, decline = null, ran = null, os = null } = reportedStatusOf(state, node) ?? {}
   const landing = os?.landing ?? null
 
   return [

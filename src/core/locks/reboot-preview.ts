@@ -6,12 +6,12 @@
 import type { NodeId } from '../base/ids.ts'
 import type { StateAt } from '../base/step.ts'
 import { livingVoters } from '../consensus/election.ts'
-import { factsOf, isAlive } from '../consensus/heartbeats.ts'
+import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isLeader } from '../consensus/voters.ts'
 import { isDatastoreInternal, nameOf, type Plan, quorumMembersOf } from '../plan/plan.ts'
 import { type QuorumLack, quorumLackWithout } from '../plan/quorum.ts'
 import { needsHealthyDatastore } from '../plan/rollback-restore.ts'
-import type { NodeFacts } from '../protocol.ts'
+import type { NodeStatusReport } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
 /** Returns what the quorum would be missing if the server went down, or null if the server can be spared. */
@@ -35,8 +35,8 @@ export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLac
 /**
  * Returns a server's datastore health. The leader uses that server's report, and other nodes use the leader's summary.
  */
-export function datastoreSeen({ state }: StateAt, plan: Plan, id: NodeId): NodeFacts['datastore'] {
-  if (isLeader(state)) return factsOf(state, id)?.datastore ?? null
+export function datastoreSeen({ state }: StateAt, plan: Plan, id: NodeId): NodeStatusReport['datastore'] {
+  if (isLeader(state)) return reportedStatusOf(state, id)?.datastore ?? null
 
   const { datastore } = state.heartbeats.view
   if (datastore === null || !hasReported(state, id)) return null

@@ -5,7 +5,7 @@
 import { joinNames } from '../base/join-names.ts'
 import { levelOf } from '../base/levels.ts'
 import type { Step } from '../base/step.ts'
-import { factsOf, isReporting } from '../consensus/heartbeats.ts'
+import { isReporting, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import { type CommandAnswer, no } from '../plan/commands.ts'
 import type { Member } from '../plan/genesis.ts'
@@ -37,7 +37,7 @@ export function raiseError({ state, now }: Step, plan: Plan, level: number): Com
   const unknownMembers = plan.members.filter(
     ({ id }) =>
       recordOf(state, id) === undefined ||
-      (id !== state.id && (!isReporting(state, id, now) || factsOf(state, id) === undefined)),
+      (id !== state.id && (!isReporting(state, id, now) || reportedStatusOf(state, id) === undefined)),
   )
   if (unknownMembers.length === 0) {
     return olderMembersError(state, plan, level) ?? stagedImageError(state, plan)
@@ -58,7 +58,7 @@ function stagedImageError(state: NodeState, { os, members }: Plan): CommandAnswe
   if (os === null || os.isBack || os.state === 'aborted') return null
 
   const stagedMembers = members.filter(
-    ({ id }) => !os.moved.includes(id) && factsOf(state, id)?.os?.staged === os.number,
+    ({ id }) => !os.moved.includes(id) && reportedStatusOf(state, id)?.os?.staged === os.number,
   )
   if (stagedMembers.length === 0) return null
 
@@ -77,7 +77,7 @@ export function olderSlotsError(state: NodeState, plan: Plan): CommandAnswer | n
   if (os === null || raisedFrom === undefined) return null
 
   const olderMembers = plan.members.filter(({ id }) => {
-    const slots = factsOf(state, id)?.os
+    const slots = reportedStatusOf(state, id)?.os
     if (slots === undefined) return os.moved.includes(id)
     return (
       slots !== null && isImageOf(os.target, slots.digest) && (slots.levels?.fallback ?? 0) < levelOf(plan)

@@ -7,16 +7,16 @@ import { compareText, type Millis, type NodeId, term } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { after, type Deadline, log, type Step } from '../base/step.ts'
 import {
-  FACTS_REPEAT_MS,
   MEMBERSHIP_MS,
   NEXT_PROMOTION_MS,
   REMOVAL_UNSAFE_MS,
   REPLACE_BACKOFF_FACTOR,
   REPLACE_BACKOFF_MAX_MS,
+  STATUS_RESEND_INTERVAL_MS,
 } from '../base/timing.ts'
 import { lackOfVoters, livingVoters, transferLeadership } from '../consensus/election.ts'
 import { memberHeartbeatMs } from '../consensus/heartbeat-timing.ts'
-import { factsOf, isAlive } from '../consensus/heartbeats.ts'
+import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isProposed, propose } from '../consensus/replication.ts'
 import { certifiedOf, isGenerationFull, isLeader, planOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
@@ -108,7 +108,7 @@ function handOverIfOutsideDatastore(step: Step, plan: Plan): boolean {
 function trackDamagedServers({ state, now }: Step, plan: Plan): void {
   const { damagedSince } = state.membership
   const damagedIds = new Set(
-    serversOf(plan).flatMap(({ id }) => (factsOf(state, id)?.datastore?.damaged ? [id] : [])),
+    serversOf(plan).flatMap(({ id }) => (reportedStatusOf(state, id)?.datastore?.damaged ? [id] : [])),
   )
   for (const id of damagedSince.keys()) if (!damagedIds.has(id)) damagedSince.delete(id)
   for (const id of damagedIds) if (!damagedSince.has(id)) damagedSince.set(id, now)
@@ -126,7 +126,11 @@ function trackDroppedServers({ state, now }: Step, plan: Plan): void {
 
   for (const { id, name } of plan.members) {
     const isConsistent = !hasMemberList || !plan.datastore.members.includes(id) || isListedInEtcd(state, name)
-    if (isConsistent || !isAlive(state, id, now) || factsOf(state, id)?.datastore?.healthy === true) {
+    if (
+      isConsistent ||
+      !isAlive(state, id, now) ||
+      reportedStatusOf(state, id)?.datastore?.healthy === true
+    ) {
       droppedSince.delete(id)
     } else if (!droppedSince.has(id)) {
       droppedSince.set(id, now)
@@ -208,7 +212,8 @@ function nextDropped(state: NodeState, plan: Plan, now: Millis): NextChange | nu
   const [firstEntry] = state.membership.droppedSince
   if (firstEntry === undefined) return null
   const [node, since] = firstEntry
-  if (now - since < 2 * FACTS_REPEAT_MS || !plan.datastore.members.includes(node)) return { kind: 'wait' }
+  if (now - since < 2 * STATUS_RESEND_INTERVAL_MS || !plan.datastore.members.includes(node))
+    return { kind: 'wait' }
   return { kind: 'datastore-left', node, attempt: plan.acts }
 }
 
@@ -273,7 +278,7 @@ export function deadServers(state: NodeState, plan: Plan, now: Millis): Member[]
   const replaceAfterMs = replaceDelayMs(plan)
   // A new leader waits for fresh status reports before it declares a server dead, because its own data may be outdated.
   const leadershipMs = now - (state.replication.leadership?.since ?? now)
-  if (replaceAfterMs === 0 || leadershipMs < FACTS_REPEAT_MS) return []
+  if (replaceAfterMs === 0 || leadershipMs < STATUS_RESEND_INTERVAL_MS) return []
 
   const healthyNames = new Set(
     state.heartbeats.view.datastore?.members.filter((member) => member.healthy).map(({ name }) => name),
@@ -318,7 +323,7 @@ export function isCaughtUp(state: NodeState, id: NodeId, now: Millis): boolean {
 }
 
 const isReady = (state: NodeState, id: NodeId, now: Millis): boolean =>
-  isAlive(state, id, now) && factsOf(state, id)?.stage === 'ready'
+  isAlive(state, id, now) && reportedStatusOf(state, id)?.stage === 'ready'
 
 // --- quorum checks ---------------------------------------------------------------------------------------
 
@@ -385,7 +390,7 @@ export function removalObstacle(
   if (datastoreShortfall === null) return null
 
   const reportsHealthy = (server: NodeId): boolean =>
-    isAlive(state, server, now) && factsOf(state, server)?.datastore?.healthy === true
+    isAlive(state, server, now) && reportedStatusOf(state, server)?.datastore?.healthy === true
 
   const selfReportedMembers = quorumMembersOf(plan, plan.datastore.members, reportsHealthy)
   return {
@@ -446,7 +451,7 @@ function driveRemoval(step: Step, plan: Plan, lock: RemoveLock): void {
   if (handOverStalledRemoval(step, plan, lock, removal)) return
   // Confirm that etcd has removed the server. Its absence from etcd's member list proves that only if an earlier list
   // included it, or if the list has had time to refresh. An old list may predate the server's join.
-  const isListCurrent = removal.wasListed || now - removal.since >= 2 * FACTS_REPEAT_MS
+  const isListCurrent = removal.wasListed || now - removal.since >= 2 * STATUS_RESEND_INTERVAL_MS
   const isGone =
     state.heartbeats.view.datastore?.healthy === true && !isListedInEtcd(state, nameOf(plan, lock.node))
   if (isListCurrent && isGone) {
@@ -461,7 +466,7 @@ function driveRemoval(step: Step, plan: Plan, lock: RemoveLock): void {
  */
 function handOverStalledRemoval(step: Step, plan: Plan, lock: RemoveLock, removal: Removal): boolean {
   const { state, now } = step
-  const isOverdue = removal.unsafeSince === null && now - removal.since >= 2 * FACTS_REPEAT_MS
+  const isOverdue = removal.unsafeSince === null && now - removal.since >= 2 * STATUS_RESEND_INTERVAL_MS
   if (!isOverdue || !isListedInEtcd(state, nameOf(plan, lock.node)) || isServing(state, plan, state.id)) {
     return false
   }
@@ -505,7 +510,11 @@ function shouldCancel(
 function isServing(state: NodeState, plan: Plan, id: NodeId): boolean {
   const name = nameOf(plan, id)
   const etcdMember = state.heartbeats.view.datastore?.members.find((member) => member.name === name)
-  return factsOf(state, id)?.datastore?.healthy === true && etcdMember?.voter === true && etcdMember.healthy
+  return (
+    reportedStatusOf(state, id)?.datastore?.healthy === true &&
+    etcdMember?.voter === true &&
+    etcdMember.healthy
+  )
 }
 
 /**

@@ -23,7 +23,13 @@ import { LEADER_QUORUM_MS, OS_STEADY_MS, REBOOT_PERMIT_MS } from '../base/timing
 import { isLeader } from '../consensus/voters.ts'
 import { hasDeclined } from '../locks/permits.ts'
 import type { LockStep } from '../locks/state.ts'
-import { bootsWantedImage, isImageOf, type OsFacts, type OsRollout, osRolloutStepOf } from '../plan/os.ts'
+import {
+  bootsWantedImage,
+  isImageOf,
+  type ObservedOsState,
+  type OsRollout,
+  osRolloutStepOf,
+} from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import { isDistributionHeldBack } from '../plan/rollback-restore.ts'
 import { servingFailure } from '../serving/state.ts'
@@ -123,7 +129,7 @@ const isSnapshotTaken = ({ distribution }: NodeState, { os }: Plan): boolean =>
   os.snapshot.node !== null ||
   distribution.snapshot === os.snapshot.name
 
-export const isStaged = (os: OsRollout, observed: OsFacts): boolean =>
+export const isStaged = (os: OsRollout, observed: ObservedOsState): boolean =>
   os.isBack ? observed.isReversible || observed.trial !== null : observed.staged === os.number
 
 export const isSteady = (state: NodeState, now: Millis): boolean =>
@@ -145,7 +151,7 @@ const hasPassedServingCheck = (state: NodeState): boolean =>
 function isStepCancelled(
   { os: { rebootRequest: goesDown } }: NodeState,
   { policy, state }: OsRollout,
-  { isOpen }: OsFacts,
+  { isOpen }: ObservedOsState,
   stepId: number,
   now: Millis,
 ): boolean {
@@ -159,7 +165,7 @@ function isStepCancelled(
 
 // --- trial boots -------------------------------------------------------------------------------------------
 
-function trialPhase(state: NodeState, plan: Plan, observed: OsFacts, now: Millis): OsPhase {
+function trialPhase(state: NodeState, plan: Plan, observed: ObservedOsState, now: Millis): OsPhase {
   const isAbortedImage = isAbortedImageBootedUnplanned(observed, plan)
   if (isSteady(state, now) && reachesMajority(state) && !observed.isLeaving && !isAbortedImage) {
     return isImageRolledBack(state, plan, observed) ? 'trial' : 'proven'
@@ -219,12 +225,12 @@ export const isLeftover = (
 ): boolean => trial !== stepId && (isBack || !isImageOf(target, digest))
 
 /** Whether an unplanned reboot, such as a power cut, started the OS image of an aborted rollout. */
-const isAbortedImageBootedUnplanned = ({ isOrdered }: OsFacts, { os }: Plan): boolean =>
+const isAbortedImageBootedUnplanned = ({ isOrdered }: ObservedOsState, { os }: Plan): boolean =>
   os?.state === 'aborted' && !isOrdered
 
 /**
  * Whether this node still runs an OS image that the plan lists as rolled back on this node. That image must not become
  * the boot default, or the node could not return to its previous image.
  */
-const isImageRolledBack = ({ id }: NodeState, { os }: Plan, { booted }: OsFacts): boolean =>
+const isImageRolledBack = ({ id }: NodeState, { os }: Plan, { booted }: ObservedOsState): boolean =>
   os?.isBack === true && os.moved.includes(id) && isImageOf(os.target, booted.digest)

@@ -1,7 +1,7 @@
 /** Builds the report on this machine's OS slots and upgrade progress that is sent to the leader. */
 import type { Millis } from '../base/ids.ts'
 import { isLargeCluster, planOf } from '../consensus/voters.ts'
-import { bootsWantedImage, type OsFacts, type OsReport } from '../plan/os.ts'
+import { bootsWantedImage, type ObservedOsState, type OsReport } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 import { isStaged, isSteady } from './os-phase.ts'
@@ -34,7 +34,10 @@ export function osReport(state: NodeState, now: Millis): Omit<OsReport, 'landing
 }
 
 /** Returns the number of the OS rollout whose image is ready to boot (`staged`), and any error in staging it. */
-export function osReadiness({ os }: Plan, observed: OsFacts): Pick<OsFacts, 'staged' | 'problem'> {
+export function osReadiness(
+  { os }: Plan,
+  observed: ObservedOsState,
+): Pick<ObservedOsState, 'staged' | 'problem'> {
   const { problem } = observed
   if (os === null || !os.isBack) return { staged: observed.staged, problem }
   if (isStaged(os, observed)) return { staged: os.number, problem }

@@ -9,7 +9,7 @@ import { ownLock } from '../locks/permits.ts'
 import type { LockStep } from '../locks/state.ts'
 import { signRebootResult } from '../plan/causes.ts'
 import {
-  type OsFacts,
+  type ObservedOsState,
   type OsRollout,
   type OsSpec,
   originIn,
@@ -24,7 +24,7 @@ import { osPhase, ROLLOUT_ABORTED_REASON, stepToPermit, trialError } from './os-
 import { buildOsSpecWithoutRollout, trialEnd } from './os-unplanned.ts'
 import { saveReachedMembers } from './reached-members.ts'
 
-export function takeOsFacts({ state, now }: Step, observed: OsFacts | null): void {
+export function handleObservedOsState({ state, now }: Step, observed: ObservedOsState | null): void {
   const { os } = state
   const plan = planOf(state)
 
@@ -76,7 +76,7 @@ function desiredSlotAction(
   { state, now }: Step,
   plan: Plan,
   os: OsRollout,
-  observed: OsFacts,
+  observed: ObservedOsState,
 ): OsSpec['step'] {
   if (memberOf(plan, state.id) === undefined) return { kind: 'rest' }
 
@@ -134,7 +134,7 @@ const REPOSITORIES_CHANGED_REASON =
 function hasDifferentImage(
   { heartbeats }: NodeState,
   { target, moved }: OsRollout,
-  { armedVersion }: OsFacts,
+  { armedVersion }: ObservedOsState,
 ): boolean {
   const localOrigin = originIn(target, armedVersion)
   if (localOrigin === null) return false

@@ -11,14 +11,14 @@
 import type { Millis } from '../base/ids.ts'
 import type { Step } from '../base/step.ts'
 import { mayConfigureHost, planOf } from '../consensus/voters.ts'
-import { DEFAULT_POLICY, type OsFacts, type OsSpec } from '../plan/os.ts'
+import { DEFAULT_POLICY, type ObservedOsState, type OsSpec } from '../plan/os.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import { osPhase } from './os-phase.ts'
 
 /** The problems that are detected at startup, and that disable a node until a reboot or a manual fix. */
 const STARTUP_PROBLEMS: ReadonlySet<Blocked['code']> = new Set(['state.other-machine', 'state.ephemeral'])
 
-export function buildOsSpecWithoutRollout({ state, now }: Step, observed: OsFacts): OsSpec | null {
+export function buildOsSpecWithoutRollout({ state, now }: Step, observed: ObservedOsState): OsSpec | null {
   const plan = planOf(state)
   const { blocked } = state
 

@@ -19,7 +19,7 @@ import { isDatastoreUnaffected, watchDatastoreLeader } from '../locks/isolated.t
 import type { OsSpec } from '../plan/os.ts'
 import { isServer } from '../plan/plan.ts'
 import { osPhase } from './os-phase.ts'
-import { takeOsFacts } from './os-rollout-step.ts'
+import { handleObservedOsState } from './os-rollout-step.ts'
 
 /**
  * Decides whether to roll back a new OS image because the disk is full. Returns the spec for the rollback, or null.
@@ -38,7 +38,7 @@ export function rollbackWhileDiskFull(
   const osEvent = queuedEvents.findLast((event) => event.kind === 'os')
   const distributionEvent = queuedEvents.findLast((event) => event.kind === 'distribution')
   const meshEvent = queuedEvents.findLast((event) => event.kind === 'mesh')
-  if (osEvent?.kind === 'os') takeOsFacts(step, osEvent.facts)
+  if (osEvent?.kind === 'os') handleObservedOsState(step, osEvent.facts)
   if (distributionEvent?.kind === 'distribution') state.distribution = distributionEvent.facts
   if (meshEvent?.kind === 'mesh') state.mesh = meshEvent.facts
 

@@ -3,7 +3,7 @@ import * as z from 'zod'
 import type { Millis } from '../base/ids.ts'
 import { countSchema, digestSchema, nodeIdSchema } from '../base/record.ts'
 import type { LastingCondition } from '../locks/state.ts'
-import type { OsFacts } from '../plan/os.ts'
+import type { ObservedOsState } from '../plan/os.ts'
 
 /** The members that an only server reached before the reboot of one rollout step (reached-members.ts). */
 export const reachedMembersSchema = z.object({
@@ -17,7 +17,7 @@ export type ReachedMembers = z.infer<typeof reachedMembersSchema>
 
 export interface OsState {
   /** The state of this machine's A/B OS slots. Null if it has none, or if they have not been read yet. */
-  facts: OsFacts | null
+  facts: ObservedOsState | null
   /** True once the host layer has confirmed that the machine has no A/B slots. */
   hasNoSlots: boolean
   trialSince: Millis | null

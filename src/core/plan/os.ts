@@ -76,7 +76,7 @@ export function originIn({ version }: OsRelease, reportedVersion: string | null)
  */
 export function bootsWantedImage(
   { target, isBack }: Pick<OsRollout, 'target' | 'isBack'>,
-  { slot, digest }: Pick<OsFacts['booted'], 'slot' | 'digest'>,
+  { slot, digest }: Pick<ObservedOsState['booted'], 'slot' | 'digest'>,
 ): boolean {
   const isTargetImage = isImageOf(target, digest)
   return isBack ? slot !== null && !isTargetImage : isTargetImage
@@ -129,7 +129,7 @@ export const slotLevelsSchema = z.object({
 })
 export type SlotLevels = z.infer<typeof slotLevelsSchema>
 
-export interface OsFacts {
+export interface ObservedOsState {
   /** The name of the update engine, such as `kairos`, `rauc` or `exec`. */
   readonly engine: string
   readonly booted: {
@@ -180,8 +180,8 @@ export const rebootResultSchema = z.strictObject({
 })
 export type RebootResult = z.infer<typeof rebootResultSchema>
 
-/** The form in which a node reports its {@link OsFacts} to the leader. */
-export const osFactsSchema = z.object({
+/** The form in which a node reports its {@link ObservedOsState} to the leader. */
+export const osReportSchema = z.object({
   slot: z.string().max(64).nullable(),
   digest: imageIdSchema.nullable(),
   version: z.string().max(VERSION_MAX).nullable(),
@@ -199,7 +199,7 @@ export const osFactsSchema = z.object({
   landing: rebootResultSchema.nullable(),
   levels: slotLevelsSchema.optional(),
 })
-export type OsReport = z.infer<typeof osFactsSchema>
+export type OsReport = z.infer<typeof osReportSchema>
 
 export interface OsSpec {
   readonly number: number

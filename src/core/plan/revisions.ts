@@ -4,7 +4,7 @@ import { type KubernetesSettings, k3sVersion, sameKubernetes } from '../kubernet
 import { isServer, type Plan } from './plan.ts'
 import { tooFewServers } from './quorum.ts'
 import { LEFT_MAX, type Revision, type SettingsRollout } from './settings-rollout.ts'
-import type { DistributionFacts } from './specs.ts'
+import type { ObservedDistributionState } from './specs.ts'
 
 export const revisionOf = ({ rollout }: Plan): number => rollout?.number ?? 0
 
@@ -17,7 +17,7 @@ export const settingsUnderWay = ({
 }: Plan): (SettingsRollout & { readonly before: Revision }) | null =>
   rollout === null || rollout.before === null ? null : { ...rollout, before: rollout.before }
 
-export function runsNewest(plan: Plan, observed: DistributionFacts): boolean {
+export function runsNewest(plan: Plan, observed: ObservedDistributionState): boolean {
   const target = newestSettings(plan)
   if (target === null) return true
 

@@ -32,7 +32,7 @@ export type PathKind = 'direct' | 'relayed' | 'none'
 
 export const RENDEZVOUS = 'rendezvous'
 
-export interface RelayFacts {
+export interface ObservedRelayState {
   /** The relay, or null if the two machines have a direct TCP connection. */
   readonly via: NodeId | typeof RENDEZVOUS | null
   readonly udp?: boolean
@@ -45,7 +45,7 @@ export interface RelayFacts {
   readonly obstacle: 'blocked' | 'ip-version' | 'routers' | 'rendezvous' | 'one-way' | 'symmetric-nat' | null
 }
 
-export interface MeshFacts {
+export interface ObservedMeshState {
   /** Whether the mesh interface is up. Always true if the VPN mode is `none`. */
   readonly up: boolean
   readonly peers: readonly {
@@ -53,7 +53,7 @@ export interface MeshFacts {
     readonly path: PathKind
     /** The round-trip time to the peer, at least 1 ms. */
     readonly rttMs?: number | null
-    readonly relay?: RelayFacts
+    readonly relay?: ObservedRelayState
   }[]
   readonly problems: readonly HostProblem[]
 }
@@ -154,7 +154,7 @@ export interface KubernetesSpec<Kind extends KubernetesKind = KubernetesKind> {
   readonly backup?: Digest
 }
 
-export interface DistributionFacts {
+export interface ObservedDistributionState {
   readonly version: string | null
   readonly dataPresent: boolean
   /** The data on disk is complete enough for the datastore to start from it. */
@@ -225,7 +225,7 @@ export interface AddressSpec {
   readonly isNew: boolean
 }
 
-export interface AddressFacts {
+export interface ObservedAddressState {
   readonly address: string | null
   /**
    * Whether this machine can take the cluster's virtual IP: it is in the same subnet, and no other host uses the IP.

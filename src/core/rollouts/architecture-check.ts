@@ -3,7 +3,7 @@
 import { encode, sameBytes } from '../base/codec.ts'
 import type { NodeId } from '../base/ids.ts'
 import type { Explanation } from '../base/problem.ts'
-import { factsOf } from '../consensus/heartbeats.ts'
+import { reportedStatusOf } from '../consensus/heartbeats.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
 import type { OsRelease } from '../plan/os.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
@@ -17,7 +17,7 @@ import type { NodeState } from '../state.ts'
 function architectureOf(state: NodeState, plan: Plan, id: NodeId): string | null {
   const name = nameOf(plan, id)
   const reportedByKubernetes = () => state.distribution.nodes.find((node) => node.name === name)?.architecture
-  return factsOf(state, id)?.architecture ?? reportedByKubernetes() ?? null
+  return reportedStatusOf(state, id)?.architecture ?? reportedByKubernetes() ?? null
 }
 
 /** Groups the names of the members by architecture. Members of unknown architecture are left out. */
@@ -77,7 +77,7 @@ export function imageArchitectureError(
   plan: Plan,
   { images }: OsRelease,
 ): Explanation | null {
-  const membersWithSlots = plan.members.filter(({ id }) => factsOf(state, id)?.os != null)
+  const membersWithSlots = plan.members.filter(({ id }) => reportedStatusOf(state, id)?.os != null)
   const names = namesByArchitecture(state, plan, membersWithSlots)
   const architectures = [...names.keys()].sort()
 

@@ -2,7 +2,7 @@
 
 import type { Explanation } from '../base/problem.ts'
 import type { StateAt } from '../base/step.ts'
-import { factsOf, isAlive } from '../consensus/heartbeats.ts'
+import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
 import { downgradeIn } from '../kubernetes/version-change.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -17,7 +17,7 @@ export function downgradeError(
   if (current === null || plan.datastore.clusterId === null) return null
 
   const reportedVersions = plan.members.flatMap(({ id }) =>
-    isAlive(state, id, now) ? (factsOf(state, id)?.distribution?.version ?? []) : [],
+    isAlive(state, id, now) ? (reportedStatusOf(state, id)?.distribution?.version ?? []) : [],
   )
 
   // Collect the configured Kubernetes versions that machines may be running. Skip the newest if no machine has started

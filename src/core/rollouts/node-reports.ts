@@ -5,24 +5,24 @@
 
 import type { NodeId } from '../base/ids.ts'
 import type { StateAt } from '../base/step.ts'
-import { factsOf, isAlive, isReporting } from '../consensus/heartbeats.ts'
+import { isAlive, isReporting, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isLeader } from '../consensus/voters.ts'
 import { datastoreSeen, hasReported } from '../locks/reboot-preview.ts'
 import { osReport } from '../os/os-report.ts'
 import type { OsReport } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import { stageWord } from '../plan/vocabulary.ts'
-import type { NodeFacts } from '../protocol.ts'
+import type { NodeStatusReport } from '../protocol.ts'
 import { stageOf } from './node-stage.ts'
 
-export interface NodeReport extends Pick<NodeFacts, 'stage' | 'unready' | 'datastore'> {
+export interface NodeReport extends Pick<NodeStatusReport, 'stage' | 'unready' | 'datastore'> {
   readonly os: Omit<OsReport, 'landing' | 'reversible'> | null
 }
 
 /** Returns a node's latest report, or undefined if it is stale or the node has not reported to this leader. */
 export function nodeReport(view: StateAt, plan: Plan, id: NodeId): NodeReport | undefined {
   const { state, now } = view
-  if (isLeader(state)) return factsOf(state, id)
+  if (isLeader(state)) return reportedStatusOf(state, id)
 
   const datastore = datastoreSeen(view, plan, id)
   if (id === state.id) {

@@ -5,7 +5,7 @@
 
 import type { Explanation } from '../base/problem.ts'
 import type { StateAt } from '../base/step.ts'
-import { factsOf, isAlive } from '../consensus/heartbeats.ts'
+import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { savedText } from '../os/os-problems.ts'
 import { isImageOf, type OsRollout } from '../plan/os.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
@@ -15,7 +15,7 @@ import { stepError } from '../plan/revisions.ts'
 export function servingVersions({ state, now }: StateAt, { settings, datastore }: Plan): string[] {
   if (settings.k3s === null || settings.k3s.version !== null) return []
   const reachableServers = datastore.members.filter((id) => isAlive(state, id, now))
-  return reachableServers.flatMap((id) => factsOf(state, id)?.distribution?.version ?? [])
+  return reachableServers.flatMap((id) => reportedStatusOf(state, id)?.distribution?.version ?? [])
 }
 
 export function rollbackError(view: StateAt, plan: Plan): Explanation | null {
@@ -63,7 +63,7 @@ export function restoreErrorNow({ state, now }: StateAt, plan: Plan): Explanatio
   })
 
   for (const { id, name } of servers) {
-    const report = factsOf(state, id)?.os ?? null
+    const report = reportedStatusOf(state, id)?.os ?? null
     if (report === null) return refusal(name, 'has no A/B slots that muster knows')
 
     const runsTarget = plan.os !== null && isImageOf(plan.os.target, report.digest)

@@ -3,7 +3,7 @@
 import type { Explanation } from '../base/problem.ts'
 import { isKubernetes } from '../base/settings.ts'
 import type { StateAt } from '../base/step.ts'
-import { factsOf, isAlive } from '../consensus/heartbeats.ts'
+import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { alignmentCommand, serverVersions } from '../datastore/member-versions.ts'
 import { BOOTSTRAP_FLAGS, type BootstrapFlag, bootstrapValue } from '../kubernetes/bootstrap-flags.ts'
 import { refusedKubeletArguments } from '../kubernetes/kubelet-arguments.ts'
@@ -60,7 +60,7 @@ function preinstalledVersion(
 
   const versions = plan.members.flatMap(({ id }) => {
     const assigned = revisionFor(plan, id)
-    const report = factsOf(state, id)?.distribution
+    const report = reportedStatusOf(state, id)?.distribution
     const usesPreinstalled = assigned?.settings.version === null && assigned.settings.artefacts.length === 0
     return usesPreinstalled && report?.revision === assigned.revision ? (report.version ?? []) : []
   })
@@ -78,7 +78,7 @@ function versionError(view: StateAt, plan: Plan, desiredVersion: string): Explan
     if (isServersMinor && !isServer(plan, id)) continue
 
     const isReachable = isAlive(state, id, now)
-    const version = isReachable ? (factsOf(state, id)?.distribution?.version ?? null) : null
+    const version = isReachable ? (reportedStatusOf(state, id)?.distribution?.version ?? null) : null
     const versionStepError = version === null ? null : stepError(version, desiredVersion)
     if (version !== null && versionStepError !== null) {
       return { message: `${name}: ${versionStepError}`, hint: stepHint(view, plan, version, desiredVersion) }
@@ -110,7 +110,7 @@ function stepHint(view: StateAt, plan: Plan, version: string, desiredVersion: st
  */
 function bootstrapError({ state }: StateAt, plan: Plan, { server }: KubernetesSettings): Explanation | null {
   const areServersReady = plan.datastore.members.every(
-    (id) => factsOf(state, id)?.distribution?.ready === true,
+    (id) => reportedStatusOf(state, id)?.distribution?.ready === true,
   )
   const initialSettings = state.durable.genesis?.genesis.settings.k3s ?? null
   const allowedSettings = revisionsInUse(plan).map(({ settings }) => settings)

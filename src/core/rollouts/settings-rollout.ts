@@ -7,7 +7,7 @@ import type { NodeId } from '../base/ids.ts'
 import { has } from '../base/levels.ts'
 import { log, type StateAt, type Step } from '../base/step.ts'
 import { UPGRADE_DEADLINE_MS } from '../base/timing.ts'
-import { factsOf, isAlive } from '../consensus/heartbeats.ts'
+import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { isLeader } from '../consensus/voters.ts'
 import { isOsUnderWay, osRolloutStepOf } from '../plan/os.ts'
@@ -55,7 +55,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
   const servers = serversLeft(plan)
   const agents = remainingNodes.filter((id) => !servers.includes(id) && !nodesInStep.includes(id))
 
-  const reportOf = (id: NodeId) => factsOf(state, id)?.distribution
+  const reportOf = (id: NodeId) => reportedStatusOf(state, id)?.distribution
   const isHealthy = (id: NodeId): boolean => reportOf(id)?.ready === true
   const isUpdating = (id: NodeId): boolean => id === holder || nodesInStep.includes(id)
 
@@ -96,7 +96,7 @@ const isResumedAfterHalt = (plan: Plan, agent: NodeId): boolean =>
     'halt'
 
 function isUpdated({ state, now }: StateAt, node: NodeId, { revision, settings }: Revision): boolean {
-  const report = factsOf(state, node)?.distribution
+  const report = reportedStatusOf(state, node)?.distribution
   if (report == null || !isAlive(state, node, now)) return false
   return (
     report.ready && report.revision === revision && (settings.version ?? report.version) === report.version
@@ -109,7 +109,7 @@ function isUpdated({ state, now }: StateAt, node: NodeId, { revision, settings }
  */
 export function watchJoiner(step: Step, plan: Plan, { node }: DisruptionLock): string | null {
   const { state, now } = step
-  const report = factsOf(state, node)?.distribution
+  const report = reportedStatusOf(state, node)?.distribution
   const error = lastingError(step, state.rollouts.settings, node, report?.problem ?? null)
 
   const rollout = rolloutOf(plan, 'settings')

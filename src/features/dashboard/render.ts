@@ -34,8 +34,8 @@ import {
   bySeverity,
   datastoreHealth,
   durationText,
-  factsOf,
   pathText,
+  statusFigures,
   waitingText,
 } from '../../host/api/status-text.ts'
 import type { Listing } from '../volumes/core/listing.ts'
@@ -135,7 +135,7 @@ function renderHeader(
 <h1 class="name">${cluster.network} <span class="state ${CLUSTER_STATE_TONES[cluster.state]}">${cluster.state}</span></h1>
 <p class="verdict ${tone}" role="status">${text.split(' ').map(noWrap)}</p>
 ${problemCount === 0 ? '' : html`<p><a href="#problems">See ${problemCount === 1 ? '1 problem' : `${problemCount} problems`}</a></p>`}
-<ul class="facts">${factsOf(status, health, now).map(([label, fact]) => html`<li><strong>${fact}</strong> ${label}</li>`)}</ul>
+<ul class="facts">${statusFigures(status, health, now).map(([label, fact]) => html`<li><strong>${fact}</strong> ${label}</li>`)}</ul>
 <p><small>${leader === undefined ? html`<strong class="bad">No leader is reachable.</strong>` : `${leader.name} is the leader.`}
 Reported by ${self.name}, which is ${stageWord(self.stage, self.unready)}.</small></p>
 ${actions.forCluster(status)}</header>`

@@ -108,7 +108,7 @@ export async function checkDisk({ device, run: runDirectory }: DiskPlaces, signa
 }
 
 /** Returns the information that the console shows while the disk is locked. */
-export async function waitingFacts({ device }: DiskPlaces) {
+export async function lockedDiskInfo({ device }: DiskPlaces) {
   const { bindings, recovery } = await new Luks(device).read()
   return {
     keepers: [...new Set(bindings.map(({ keeper: unlockServer }) => unlockServer.name))],

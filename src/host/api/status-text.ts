@@ -25,7 +25,7 @@ export const agoText = (ms: number): string =>
   ms < -60_000 ? `${durationText(-ms)} in the future (check the clocks)` : `${durationText(ms)} ago`
 
 /** Returns the key figures at the top of the status, such as the number of live machines, as labels with values. */
-export function factsOf(
+export function statusFigures(
   { nodes, distribution }: StatusDocument,
   health: ClusterHealth | null,
   now: Date,

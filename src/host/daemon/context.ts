@@ -16,8 +16,8 @@ import { clusterInternalNow, type IsClusterInternal } from '../net/p2p/addresses
 import { TokenHistory } from '../net/p2p/admission/token-history.ts'
 import { NetworkHandle } from '../net/p2p/network-handle.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
-import { FactRedactor } from '../observe/journal/fact-redactor.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
+import { StatusRedactor } from '../observe/journal/status-redactor.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
 import { rememberStateDisks, waitForDisks } from '../observe/preflight/state-disks.ts'
 import { readStandIn } from '../os/boots/stand-in.ts'
@@ -54,7 +54,7 @@ export interface DaemonContext extends DaemonOptions {
   readonly token: TokenHistory
   /** The network token as written in the configuration files. It is outdated if the cluster has rotated its token. */
   readonly configuredToken: Token
-  readonly redactor: FactRedactor
+  readonly redactor: StatusRedactor
   readonly bugs: Bugs
   /** A handle for the core state machine, which components can hold before it has started. */
   readonly core: CoreHandle
@@ -122,7 +122,7 @@ export async function openContext(options: DaemonOptions): Promise<DaemonContext
     const token = new TokenHistory(config.token, config.settings.networkId, stateDirectory)
     const network = new NetworkHandle()
     network.onOpen((openedNetwork) => token.join(openedNetwork))
-    const redactor = new FactRedactor(ownSecrets(identity, [config.token], config))
+    const redactor = new StatusRedactor(ownSecrets(identity, [config.token], config))
 
     return {
       ...options,

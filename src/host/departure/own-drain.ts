@@ -10,7 +10,7 @@ import { ADDRESS_PROMISE_MS, APPS_OVERDUE_MS } from '../../core/base/timing.ts'
 import { staysDrained } from '../../core/departure-drain.ts'
 import type { Member } from '../../core/plan/genesis.ts'
 import { isServer, memberOf } from '../../core/plan/plan.ts'
-import type { DistributionFacts } from '../../core/plan/specs.ts'
+import type { ObservedDistributionState } from '../../core/plan/specs.ts'
 import { machinesInMaintenance } from '../../core/status/cluster-events.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import type { NodeDrainer } from '../distribution/node-drainer.ts'
@@ -27,7 +27,7 @@ export interface OwnDrainOptions {
   readonly drainTimeoutMs: number
   /** The path of a marker file that tells a restarted daemon to uncordon the Node. */
   readonly mark: string
-  kubernetes(): Pick<DistributionFacts, 'running' | 'ready'>
+  kubernetes(): Pick<ObservedDistributionState, 'running' | 'ready'>
   readonly log: WriteLog
 }
 

@@ -5,7 +5,7 @@
 import { resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../core/base/settings.ts'
-import type { DistributionFacts, DistributionSpec } from '../../core/plan/specs.ts'
+import type { DistributionSpec, ObservedDistributionState } from '../../core/plan/specs.ts'
 import type { OnBug } from '../../core/status/guard.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import { meshOnlyCluster } from './datastore-problems.ts'
@@ -52,7 +52,7 @@ export interface DistributionOptions {
     readonly externalDatastore: () => string | null
   }
   /** Called when the observed state changes, but never synchronously from `apply`. */
-  onFacts(observed: DistributionFacts): void
+  onFacts(observed: ObservedDistributionState): void
   readonly log: WriteLog
   count(counter: string): void
   readonly onBug?: OnBug
@@ -129,7 +129,7 @@ class SwitchingDistribution implements Distribution {
     return kind === 'etcd' || (kind === 'none' && this.#kind === 'etcd' && this.#options.expected === 'none')
   }
 
-  facts(): DistributionFacts {
+  facts(): ObservedDistributionState {
     return this.#reconciler.facts()
   }
 
@@ -194,7 +194,7 @@ class SwitchingDistribution implements Distribution {
     const { kubernetes, onFacts, log, count, onBug } = this.#options
     const runDirectory = resolve(this.#options.runDirectory)
     const callbacks = {
-      onFacts: (observed: DistributionFacts) => {
+      onFacts: (observed: ObservedDistributionState) => {
         if (this.#kind === kind && this.#pendingSwitch === null) onFacts(observed)
       },
       log,

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Artefact } from '../../core/file-sources.ts'
 import { type Conversion, conversionSchema } from '../../core/os/conversions.ts'
-import type { OsFacts, OsSpec } from '../../core/plan/os.ts'
+import type { ObservedOsState, OsSpec } from '../../core/plan/os.ts'
 import { makeDirectoryDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
 import type { WriteLog } from '../base/log/log.ts'
@@ -65,7 +65,7 @@ export interface OsUpdaterOptions {
   readonly peers: ImagePeers
   readonly bundled?: OfferOptions['bundled']
   /** Receives the OS status, or null if this machine has no supported A/B update mechanism. */
-  onObserved(facts: OsFacts | null): void
+  onObserved(facts: ObservedOsState | null): void
   /** Whether this is the first time that muster runs on this machine. */
   readonly isNew?: boolean
   /** Returns the cluster's format level, which the muster version in a new image must support. */

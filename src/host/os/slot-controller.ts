@@ -4,15 +4,27 @@ import { uptime } from 'node:os'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
-import { isImageOf, type OsFacts, type OsRelease, type OsSpec, type SlotLevels } from '../../core/plan/os.ts'
+import {
+  isImageOf,
+  type ObservedOsState,
+  type OsRelease,
+  type OsSpec,
+  type SlotLevels,
+} from '../../core/plan/os.ts'
 import { type Controller, ControllerLoop } from '../base/controller-loop.ts'
 import { errorIn, unreadable } from './engines/find-engine.ts'
 import { RolloutStepActions, type RolloutStepActionsOptions } from './rollout-step/actions.ts'
 import { BootedImage } from './rollout-step/booted-image.ts'
 import { DiskReserve, RESERVE_BYTES } from './rollout-step/disk-reserve.ts'
-import { armedIn, armedVersionIn, drainedFor, recordedImageOf, stagedIn } from './rollout-step/facts.ts'
 import type { HealthChecks } from './rollout-step/health-checks.ts'
-import { windowFacts } from './rollout-step/maintenance-window.ts'
+import { observeMaintenanceWindow } from './rollout-step/maintenance-window.ts'
+import {
+  armedIn,
+  armedVersionIn,
+  drainedFor,
+  recordedImageOf,
+  stagedIn,
+} from './rollout-step/observed-state.ts'
 import { RolloutStepRecord } from './rollout-step/rollout-step.ts'
 import type { SlotStatus, StageTarget } from './slot-engine.ts'
 
@@ -34,7 +46,7 @@ export interface SlotControllerOptions extends RolloutStepActionsOptions {
   ): Promise<StageTarget>
   readonly health: HealthChecks
   levelsOf?(status: SlotStatus): Promise<SlotLevels>
-  onObserved(observed: OsFacts): void
+  onObserved(observed: ObservedOsState): void
   readonly pollMs?: number
   readonly uptimeMs?: () => number
   readonly reserveBytes?: number
@@ -52,7 +64,7 @@ export class SlotController {
   #spec: OsSpec | null = null
   #problem: string | null = null
   #hasBegun = false
-  #lastObserved: OsFacts | null = null
+  #lastObserved: ObservedOsState | null = null
   readonly #diskReserve: DiskReserve
   readonly #bootedImage: BootedImage
 
@@ -110,7 +122,7 @@ export class SlotController {
       const unreadableState = unreadable(this.#options.name, errorIn(error))
       this.#publish({
         ...(this.#lastObserved ?? unreadableState),
-        ...(await windowFacts(spec)),
+        ...(await observeMaintenanceWindow(spec)),
         problem: unreadableState.problem,
       })
     }
@@ -167,7 +179,7 @@ export class SlotController {
       isReversible: status.reversible !== null,
       ...(levelsOf && { levels: await levelsOf(status) }),
       fetched: null,
-      ...(await windowFacts(spec)),
+      ...(await observeMaintenanceWindow(spec)),
       drained: drainedFor(state, status, declares),
       armed: armedIn(state, status, declares),
       armedVersion: armedVersionIn(status),
@@ -185,7 +197,7 @@ export class SlotController {
   }
 
   /** Reports the observed state if it has changed. The running duration of a trial boot does not count as a change. */
-  #publish(observed: OsFacts): void {
+  #publish(observed: ObservedOsState): void {
     const { trialForMs: _, ...comparableState } = observed
     const { trialForMs: __, ...previousState } = this.#lastObserved ?? observed
     if (this.#lastObserved !== null && isDeepStrictEqual(comparableState, previousState)) return

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { generationTag, nodeId, term } from '../../../src/core/base/ids.ts'
 import { CONNECTED_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
-import { factsOf } from '../../../src/core/consensus/heartbeats.ts'
+import { reportedStatusOf } from '../../../src/core/consensus/heartbeats.ts'
 import { step } from '../../../src/core/node.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
 import { atLeast, defined } from '../../defined.ts'
@@ -71,8 +71,8 @@ test('the leader discards a blocked node’s last health report, so the status s
     world.receive(leader, blocked.id, { kind: 'genesis.pull' })
   }
   world.pass(2_000)
-  expect(factsOf(leader.state, blocked.id)).toBeUndefined()
-  expect(factsOf(leader.state, other.id)?.stage).toBe('ready')
+  expect(reportedStatusOf(leader.state, blocked.id)).toBeUndefined()
+  expect(reportedStatusOf(leader.state, other.id)?.stage).toBe('ready')
   const shown = statusIn(world, other).nodes.find(({ id }) => id === blocked.id)
   expect(shown).toMatchObject({ alive: true, stage: 'blocked' })
 })
@@ -216,7 +216,7 @@ test('the status keeps showing a powered-off agent as unreachable after the agen
   world.dispatch(leader, { kind: 'connected', peer: agent.id })
   world.pass(2_000)
   expect(shown()).toMatchObject({ alive: true, stage: 'discovering' })
-  expect(factsOf(leader.state, agent.id)).toBeUndefined()
+  expect(reportedStatusOf(leader.state, agent.id)).toBeUndefined()
   world.drop = () => false
   world.until(() => shown()?.stage === 'ready')
 })

@@ -4,7 +4,7 @@ import { millis, type NodeId } from '../../../src/core/base/ids.ts'
 import { INITIALISE_DEADLINE_MS, JOIN_DEADLINE_MS, RECALL_MS } from '../../../src/core/base/timing.ts'
 import { buildDistributionSpec } from '../../../src/core/datastore/distribution.ts'
 import type { DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
-import type { DistributionFacts } from '../../../src/core/plan/specs.ts'
+import type { ObservedDistributionState } from '../../../src/core/plan/specs.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, formed, leaderOf, logged, patchPlan, planIn, type TestWorld } from '../harness.ts'
 
@@ -19,7 +19,7 @@ function reportHealthy(
   world: TestWorld,
   actor: Actor,
   clusterId = 'ds-1',
-  changes: Partial<DistributionFacts> = {},
+  changes: Partial<ObservedDistributionState> = {},
 ): void {
   const { plan } = planIn(actor)
   world.dispatch(actor, {

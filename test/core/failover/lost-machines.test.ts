@@ -14,7 +14,7 @@ import {
   tickFailover,
 } from '../../../src/core/failover/lost-machines.ts'
 import { handleProbe, takeProbed } from '../../../src/core/failover/witness.ts'
-import type { MeshFacts } from '../../../src/core/plan/specs.ts'
+import type { ObservedMeshState } from '../../../src/core/plan/specs.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
 import { type Actor, patchPlan, planIn } from '../harness.ts'
 import { agent, agents, alone, leader, second, third } from './harness.ts'
@@ -54,7 +54,7 @@ function leaderWithout(...dead: Actor[]) {
       }
       return orders().at(-1)?.lost.length ?? 0
     },
-    path(path: MeshFacts['peers'][number]['path'] | null): void {
+    path(path: ObservedMeshState['peers'][number]['path'] | null): void {
       const others = state.mesh.peers.filter(({ id }) => id !== agent.id)
       const facts = { ...state.mesh, peers: path === null ? others : [...others, { id: agent.id, path }] }
       noteDirectPaths(step(), facts)

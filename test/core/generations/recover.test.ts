@@ -5,7 +5,7 @@ import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { GENERATIONS_MAX } from '../../../src/core/generations/generation.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import type { DistributionFacts } from '../../../src/core/plan/specs.ts'
+import type { ObservedDistributionState } from '../../../src/core/plan/specs.ts'
 import { type Actor, patchPlan, planIn, sent, type TestWorld } from '../harness.ts'
 import {
   answerTo,
@@ -40,7 +40,11 @@ async function etcdWithoutQuorum() {
 const EXTERNAL = { distribution: 'k3s', k3s: { ...plainKubernetes(), external: true } } as const
 
 /** Reports datastore data on this server's disk. The datastore is healthy by default. */
-function reportDatastore(world: TestWorld, actor: Actor, changes: Partial<DistributionFacts> = {}): void {
+function reportDatastore(
+  world: TestWorld,
+  actor: Actor,
+  changes: Partial<ObservedDistributionState> = {},
+): void {
   const data = { dataPresent: true, dataBegun: true, dataEpoch: 1, dataGenesis: actor.state.genesisId }
   const members = [{ name: 'host-0', voter: true, healthy: true }]
   const works = { running: true, healthy: true, members, logIndex: 5 }
@@ -181,7 +185,7 @@ describe('in a quorum recovery, the datastore', () => {
   test('is rebuilt unless it is healthy and all its members are surviving servers', async () => {
     const { world, left, datastore } = await etcdWithoutQuorum()
     const alone = { members: [left.id] }
-    const source = (facts: Partial<DistributionFacts>, changes: Partial<Plan['datastore']>) => {
+    const source = (facts: Partial<ObservedDistributionState>, changes: Partial<Plan['datastore']>) => {
       datastore(changes)
       reportDatastore(world, left, facts)
       return proposed(survey(world, left)).source

@@ -7,7 +7,7 @@ import {
   RECALL_MS,
 } from '../../../src/core/base/timing.ts'
 import { nameOf } from '../../../src/core/plan/plan.ts'
-import type { DistributionFacts } from '../../../src/core/plan/specs.ts'
+import type { ObservedDistributionState } from '../../../src/core/plan/specs.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, patchPlan, planIn, sent, statusIn } from '../harness.ts'
 import { inTrialBoot, osOrderOf, type SlotWorld } from '../os-harness.ts'
@@ -17,7 +17,7 @@ const DEADLINE_MS = 60_000
 /** The machine's view of the mesh and the datastore. */
 interface Observation {
   readonly path?: 'direct' | 'none'
-  readonly datastore?: Partial<DistributionFacts>
+  readonly datastore?: Partial<ObservedDistributionState>
   /** The number of other datastore members that are healthy. */
   readonly others?: number
 }
@@ -123,7 +123,10 @@ describe('a server that loses contact with the leader during a trial boot', () =
   })
 
   test('restarts its countdown to falling back to the previous image if its datastore does not respond for over 30 seconds', async () => {
-    const withMeshUp = (datastore: Partial<DistributionFacts>): Observation => ({ path: 'direct', datastore })
+    const withMeshUp = (datastore: Partial<ObservedDistributionState>): Observation => ({
+      path: 'direct',
+      datastore,
+    })
     const leaderless = withMeshUp({ healthy: false, leaderless: true })
     const unreachable = withMeshUp({ healthy: false })
     const { world, server } = await cutOff(leaderless)

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { millis } from '../../../src/core/base/ids.ts'
 import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../../../src/core/base/timing.ts'
-import type { DistributionFacts } from '../../../src/core/plan/specs.ts'
+import type { ObservedDistributionState } from '../../../src/core/plan/specs.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, createWorld, logged, patchPlan, planIn, sent, type TestWorld } from '../harness.ts'
@@ -203,7 +203,7 @@ describe('a server that is asked to permit a disruptive operation', () => {
       world.receive(voter, node, { kind: 'permit.ask', era, act: 'run', attempt: 90, nonce: 'n' })
       return sent(voter, 'permit').length > before
     }
-    const observe = (changes: Partial<DistributionFacts>): void =>
+    const observe = (changes: Partial<ObservedDistributionState>): void =>
       world.dispatch(voter, { kind: 'distribution', facts: factsOf(world, voter, changes) })
     const members = [holder, voter, third].map(({ claim: { name } }) => ({
       name,

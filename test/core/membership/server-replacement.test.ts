@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { term } from '../../../src/core/base/ids.ts'
-import { FACTS_REPEAT_MS } from '../../../src/core/base/timing.ts'
+import { STATUS_RESEND_INTERVAL_MS } from '../../../src/core/base/timing.ts'
 import { isProposed } from '../../../src/core/consensus/replication.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { tickMembership } from '../../../src/core/membership/server-replacement.ts'
@@ -320,7 +320,7 @@ describe('a cluster', () => {
         healthy: id !== missed.id,
       }))
       reconcile(world, (actor) => ({ members, healthy: actor !== missed || healthy }))
-      world.pass(2 * FACTS_REPEAT_MS)
+      world.pass(2 * STATUS_RESEND_INTERVAL_MS)
       expect(runOnLeader(world, { verb: 'remove', node: removed.id })).toMatchObject({
         message: expect.stringContaining('only 1 of 2 members of the datastore are healthy'),
         later: healthy,

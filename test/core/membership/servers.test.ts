@@ -1,7 +1,7 @@
 /** These tests fabricate the leader's plan and view. server-replacement.test.ts covers complete replacements. */
 import { describe, expect, test } from 'vitest'
 import { millis, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
-import { FACTS_REPEAT_MS, REMOVAL_UNSAFE_MS } from '../../../src/core/base/timing.ts'
+import { REMOVAL_UNSAFE_MS, STATUS_RESEND_INTERVAL_MS } from '../../../src/core/base/timing.ts'
 import {
   deadServers,
   promotionError,
@@ -18,7 +18,7 @@ import { DEPARTED } from '../plan/full-plan.ts'
 /** Returns three servers that their leader sees as healthy. */
 async function setUp() {
   const world = await formed({ count: 3 })
-  world.pass(FACTS_REPEAT_MS)
+  world.pass(STATUS_RESEND_INTERVAL_MS)
   const leader = leaderOf(world)
   const [server, other] = atLeast(2, followersOf(world))
   const { plan: bare } = planIn(leader)
@@ -116,7 +116,7 @@ describe('the leader', () => {
   test('plans to rejoin a server to etcd if that server has disappeared from etcd’s member list', async () => {
     const { world, leader, state, server, plan, nameOf } = await setUp()
     const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
-    state.membership.droppedSince.set(server.id, millis(world.now - 2 * FACTS_REPEAT_MS))
+    state.membership.droppedSince.set(server.id, millis(world.now - 2 * STATUS_RESEND_INTERVAL_MS))
     expect(serversChange(step, plan)).toBe(`${nameOf(server.id)} to join the datastore again`)
     const members = plan.datastore.members.filter((id) => id !== server.id)
     const known = { ...plan, datastore: { ...plan.datastore, members } }

@@ -3,14 +3,14 @@ import { expect, test } from 'vitest'
 import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { wantsGuardedCommandPermit } from '../../../src/core/guarded-commands/phase.ts'
 import { buildOsSpec } from '../../../src/core/os/os-rollout-step.ts'
-import type { OsFacts } from '../../../src/core/plan/os.ts'
+import type { ObservedOsState } from '../../../src/core/plan/os.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, leaderOf, patchPlan, planIn } from '../harness.ts'
 import { command, osOrderOf, type SlotWorld, slotCluster, upgrade, upgrading } from '../os-harness.ts'
 
 const slotOf = (world: SlotWorld, actor: Actor) => defined(world.slots.get(actor))
 
-const factsOf = (world: SlotWorld, actor: Actor): OsFacts => slotOf(world, actor).facts
+const factsOf = (world: SlotWorld, actor: Actor): ObservedOsState => slotOf(world, actor).facts
 
 /** One of three servers is drained and has armed the trial boot, but gets no permits to reboot. */
 async function armed(): Promise<{ world: SlotWorld; server: Actor }> {

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { ISOLATED_MS } from '../../../src/core/base/timing.ts'
 import { rollbackWhileDiskFull } from '../../../src/core/os/rollback-while-disk-full.ts'
-import type { DistributionFacts } from '../../../src/core/plan/specs.ts'
+import type { ObservedDistributionState } from '../../../src/core/plan/specs.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, patchPlan, planIn } from '../harness.ts'
 import type { SlotWorld } from '../os-harness.ts'
@@ -21,7 +21,7 @@ async function onTrial(): Promise<{ world: SlotWorld; server: Actor }> {
 }
 
 /** Returns the state of a responsive datastore in which the `lost` members are down. */
-function seenBy(server: Actor, ...lost: readonly string[]): Partial<DistributionFacts> {
+function seenBy(server: Actor, ...lost: readonly string[]): Partial<ObservedDistributionState> {
   const { members } = planIn(server).plan
   return {
     healthy: true,
@@ -33,7 +33,7 @@ function seenBy(server: Actor, ...lost: readonly string[]): Partial<Distribution
 function orderedAfter(
   { world, server }: { world: SlotWorld; server: Actor },
   ms: number,
-  fields: Partial<DistributionFacts> = seenBy(server),
+  fields: Partial<ObservedDistributionState> = seenBy(server),
 ) {
   const { state, keys } = server
   const since = world.now

@@ -4,7 +4,7 @@ import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { nameOf, type Plan } from '../../../src/core/plan/plan.ts'
 import { ROLLOUT_KINDS, rolloutOf } from '../../../src/core/plan/rollout.ts'
-import type { DistributionFacts } from '../../../src/core/plan/specs.ts'
+import type { ObservedDistributionState } from '../../../src/core/plan/specs.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, leaderOf, planIn, runCommand, statusIn } from '../harness.ts'
@@ -28,7 +28,7 @@ export interface Site {
   /** The commands that fail on every machine. */
   readonly failing: Set<string>
   /** The machines whose k3s reports something other than success. */
-  readonly k3sFacts: Map<Actor, Partial<DistributionFacts>>
+  readonly k3sFacts: Map<Actor, Partial<ObservedDistributionState>>
   plan(): Plan
   status(): StatusDocument
   send(command: Command): CommandAnswer
@@ -48,7 +48,7 @@ export function siteOf(world: SlotWorld): Site {
   const absent = defined(agentsIn(world)[0])
   const ran = new Map(world.actors.map((actor): [Actor, string[]] => [actor, []]))
   const failing = new Set<string>()
-  const k3sFacts = new Map<Actor, Partial<DistributionFacts>>()
+  const k3sFacts = new Map<Actor, Partial<ObservedDistributionState>>()
   const runHost = commandHost(
     world,
     (actor, { words }) => ran.get(actor)?.push(words.join(' ')),

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
-import { rolloutFacts } from '../../../src/core/datastore/distribution.ts'
+import { distributionStatus } from '../../../src/core/datastore/distribution.ts'
 import { spaceAlarm } from '../../../src/host/distribution/datastore-problems.ts'
 import { type Actor, planIn, statusIn } from '../harness.ts'
 import { agentsOf, configure, factsOf, reconcileUntil, running } from '../k3s-harness.ts'
@@ -29,7 +29,7 @@ test('a machine reports k3s problems of severity "error" as a reason to halt a r
   const reasonFor = (severity: 'warning' | 'error'): string | null => {
     const problems = [{ code: 'k3s.not-ready' as const, severity, message: 'something is odd', hint: 'look' }]
     world.dispatch(server, { kind: 'distribution', facts: factsOf(world, server, { problems }) })
-    return rolloutFacts(server.state)?.problem ?? null
+    return distributionStatus(server.state)?.problem ?? null
   }
   expect([reasonFor('warning'), reasonFor('error')]).toEqual([null, 'something is odd'])
 })

@@ -17,7 +17,7 @@ import {
   type KubernetesApi,
 } from '../../../src/host/distribution/kubernetes/api.ts'
 import type { ReconcilerHandle } from '../../../src/host/distribution/reconciler/backend.ts'
-import { factsFromDisk } from '../../../src/host/distribution/reconciler/reported-facts.ts'
+import { observedStateFromDisk } from '../../../src/host/distribution/reconciler/reported-state.ts'
 import { putFile } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
 
@@ -129,7 +129,7 @@ export function reconcilerFor(order: ReconcilerHandle['loop']['spec']) {
     wake: () => undefined,
     stopped: new AbortController().signal,
   }
-  const facts = factsFromDisk({ readData: () => ({ isPresent: false, hasLog: false, marker: null }) })
+  const facts = observedStateFromDisk({ readData: () => ({ isPresent: false, hasLog: false, marker: null }) })
   const reconciler: ReconcilerHandle = {
     loop,
     owner: { onExit: () => undefined, note: () => undefined },

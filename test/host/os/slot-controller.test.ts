@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { beforeEach, describe, expect, test } from 'vitest'
-import type { OsFacts, OsSpec } from '../../../src/core/plan/os.ts'
+import type { ObservedOsState, OsSpec } from '../../../src/core/plan/os.ts'
 import { DrainError, PodsRemainError } from '../../../src/host/distribution/node-drainer.ts'
 import { NO_TRAITS, SlotError } from '../../../src/host/os/slot-engine.ts'
 import { eventually } from '../../eventually.ts'
@@ -22,7 +22,7 @@ useSlotMachine()
 
 describe('an OS image download', () => {
   test('reports its progress in steps of 5%, and reports a problem if the image’s source does not answer', async () => {
-    const seen: OsFacts['fetched'][] = []
+    const seen: ObservedOsState['fetched'][] = []
     const problems = new Set<string | null>()
     const downloadFinished = Promise.withResolvers<void>()
     const slots = start({

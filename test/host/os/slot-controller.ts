@@ -1,6 +1,6 @@
 /** A slot controller on a fake machine with two slots. The exported variables belong to the running test. */
 import { afterEach, beforeEach, expect } from 'vitest'
-import type { OsFacts, OsRelease, OsSpec } from '../../../src/core/plan/os.ts'
+import type { ObservedOsState, OsRelease, OsSpec } from '../../../src/core/plan/os.ts'
 import { SlotController, type SlotControllerOptions } from '../../../src/host/os/slot-controller.ts'
 import { testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
@@ -19,7 +19,7 @@ export const order = (step: OsSpec['step'], digest = NEW): OsSpec => ({
 
 export let directory: string
 export let machine: TwoSlotMachine
-let facts: OsFacts | null
+let facts: ObservedOsState | null
 export let running: SlotController | null
 
 export const start = (changes: Partial<SlotControllerOptions> = {}): SlotController => {
@@ -57,7 +57,8 @@ export const restart = async (changes: Partial<SlotControllerOptions> = {}): Pro
   return start(changes)
 }
 
-export const expectFacts = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
+export const expectFacts = (wanted: Partial<ObservedOsState>) =>
+  eventually(() => expect(facts).toMatchObject(wanted))
 
 export function useSlotMachine(): void {
   beforeEach(() => {

@@ -18,7 +18,7 @@ import {
   isEncrypted,
   MAPPED_NAME,
 } from '../../../host/os/encrypted-layout/paths.ts'
-import { checkDisk, formatDisk, openByRecoveryKey, unlockWithServers, waitingFacts } from '../unlock.ts'
+import { checkDisk, formatDisk, lockedDiskInfo, openByRecoveryKey, unlockWithServers } from '../unlock.ts'
 
 const MAPPED_DEVICE = `/dev/mapper/${MAPPED_NAME}`
 const POLL_INTERVAL_MS = 200
@@ -121,7 +121,7 @@ async function open(
 async function waitUntilUnlocked(seconds: number, { print }: Context): Promise<void> {
   const paths = localDiskPaths()
   if (existsSync(paths.isNew) && existsSync(paths.shut)) await formatDisk(paths)
-  const { keepers: unlockServers, recoveryKey, addresses } = await waitingFacts(paths)
+  const { keepers: unlockServers, recoveryKey, addresses } = await lockedDiskInfo(paths)
   const ended = new AbortController()
 
   const showPrompt = async (): Promise<void> => {

@@ -6,7 +6,7 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import type { SkewContext } from '../../../core/kubernetes/version-skew.ts'
-import type { DistributionFacts, KubernetesSpec } from '../../../core/plan/specs.ts'
+import type { KubernetesSpec, ObservedDistributionState } from '../../../core/plan/specs.ts'
 import { sha256Hex } from '../../base/files/checksum.ts'
 import { makeDirectoryDurably } from '../../base/files/durable-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
@@ -609,7 +609,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     return readStarted(this.#paths.state)?.k3s ?? null
   }
 
-  recorded(): Pick<DistributionFacts, 'revision' | 'prepared' | 'snapshot'> {
+  recorded(): Pick<ObservedDistributionState, 'revision' | 'prepared' | 'snapshot'> {
     const { state } = this.#paths
     return {
       revision: readStarted(state)?.revision ?? null,

@@ -2,7 +2,7 @@
 
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { LogFields } from '../../../core/events.ts'
-import type { DistributionFacts, DistributionSpec } from '../../../core/plan/specs.ts'
+import type { DistributionSpec, ObservedDistributionState } from '../../../core/plan/specs.ts'
 import type { DatastoreError } from '../datastore-problems.ts'
 import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
 import type { VersionQuery, VersionReport } from '../kubernetes/program/version-query.ts'
@@ -19,7 +19,7 @@ export type MemberSpec = Exclude<DistributionSpec, { readonly kind: 'none' }>
 export interface ReconcilerHandle {
   readonly loop: Pick<ReconcileLoop, 'spec' | 'throwIfSuperseded' | 'addProblem' | 'wake' | 'stopped'>
   readonly owner: Pick<ServiceOwner, 'onExit' | 'note'>
-  facts(): DistributionFacts
+  facts(): ObservedDistributionState
   logEvent(event: string, fields: LogFields): void
   stopService(reason: string): Promise<void>
 }
@@ -96,7 +96,7 @@ export interface DatastoreBackend<Spec extends MemberSpec, Desired> {
   isHealthy(spec: Spec, observed: ClusterObservation): boolean
   isReady(spec: Spec, observed: ClusterObservation): boolean
   version(): string | null
-  recorded?(): Pick<DistributionFacts, 'revision' | 'prepared' | 'snapshot'>
+  recorded?(): Pick<ObservedDistributionState, 'revision' | 'prepared' | 'snapshot'>
   readinessProblems(
     spec: Spec,
     observed: ClusterObservation,

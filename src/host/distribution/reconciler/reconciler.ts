@@ -13,7 +13,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { isKubernetes } from '../../../core/base/settings.ts'
 import type { LogFields } from '../../../core/events.ts'
 import { DATA_DAMAGED } from '../../../core/plan/datastore-alarms.ts'
-import type { DistributionFacts, DistributionSpec } from '../../../core/plan/specs.ts'
+import type { DistributionSpec, ObservedDistributionState } from '../../../core/plan/specs.ts'
 import type { OnBug } from '../../../core/status/guard.ts'
 import type { LogLevel, WriteLog } from '../../base/log/log.ts'
 import { nothingToSave } from '../datastore-problems.ts'
@@ -38,13 +38,13 @@ import type { DatastoreBackend, MemberSpec, ReconcilerHandle } from './backend.t
 import { ensureOwnData } from './data-ownership.ts'
 import { type ClusterObservation, NOTHING_OBSERVED } from './observation.ts'
 import { ReconcileLoop } from './reconcile-loop.ts'
-import { factsFromDisk, factsOf, ReportedFacts } from './reported-facts.ts'
+import { buildObservedState, observedStateFromDisk, ReportedState } from './reported-state.ts'
 
 export interface ReconcilerOptions {
   /** The directory in which muster keeps its own state about etcd, k3s or k0s. */
   readonly directory: string
   readonly pollFastMs: number
-  onFacts(observedState: DistributionFacts): void
+  onFacts(observedState: ObservedDistributionState): void
   readonly log: WriteLog
   count(counter: string): void
   readonly onBug?: OnBug | undefined
@@ -53,7 +53,7 @@ export interface ReconcilerOptions {
 export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Distribution {
   readonly #options: ReconcilerOptions
   readonly #backend: DatastoreBackend<Spec, Desired>
-  readonly #reported: ReportedFacts
+  readonly #reported: ReportedState
   readonly #loop: ReconcileLoop
   #observed: ClusterObservation = NOTHING_OBSERVED
   #hasStarted = false
@@ -84,7 +84,9 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
       stopService: (reason) => this.#stopService(reason),
     })
 
-    this.#reported = new ReportedFacts(factsFromDisk(this.#backend), () => this.#backend.quarantinedPaths())
+    this.#reported = new ReportedState(observedStateFromDisk(this.#backend), () =>
+      this.#backend.quarantinedPaths(),
+    )
   }
 
   get drainer(): NodeDrainer {
@@ -100,7 +102,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
     }
   }
 
-  facts(): DistributionFacts {
+  facts(): ObservedDistributionState {
     return this.#reported.current
   }
 
@@ -288,7 +290,13 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
     const previousState = this.facts()
     const backendSpec = spec !== null && this.#isForBackend(spec) ? spec : null
     const observedState = this.#reported.update(
-      ...factsOf(this.#backend, backendSpec, this.#observed, this.#loop.problems, this.#options.onBug),
+      ...buildObservedState(
+        this.#backend,
+        backendSpec,
+        this.#observed,
+        this.#loop.problems,
+        this.#options.onBug,
+      ),
     )
     if (observedState === null) return
 
@@ -326,7 +334,7 @@ function localPart(spec: DistributionSpec): unknown {
 export interface Distribution {
   apply(spec: DistributionSpec): void
   /** Returns the observed state of k3s, k0s or etcd. Before the first poll, only the data on disk is known. */
-  facts(): DistributionFacts
+  facts(): ObservedDistributionState
   /** Returns the administrator's kubeconfig. `address` is `lan`, `mesh`, `vip`, or a server's host name or IP. */
   kubeconfig(address: string): Promise<string>
   save(directory: string): Promise<DatastoreSnapshot>

@@ -1,13 +1,13 @@
 /**
  * Reconciles this machine's WireGuard interface with the desired state (MeshSpec) using `ip` and `wg`, and reports the
- * observed state (MeshFacts). A single loop makes one change at a time and retries failures.
+ * observed state (ObservedMeshState). A single loop makes one change at a time and retries failures.
  */
 import { networkInterfaces } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { backOffMs } from '../../../core/base/back-off.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { MeshFacts, MeshSpec } from '../../../core/plan/specs.ts'
+import type { MeshSpec, ObservedMeshState } from '../../../core/plan/specs.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { ProgramOutcome } from '../../base/run-program.ts'
@@ -62,7 +62,7 @@ import {
 
 export interface Mesh {
   apply(spec: MeshSpec): void
-  observedState(): MeshFacts
+  observedState(): ObservedMeshState
   /** Gives the mesh access to libp2p, over which it tunnels WireGuard traffic to peers that direct UDP cannot reach. */
   join(network: TunnelNetwork, natOf: NatTypeOf): Promise<void>
   /** Calls the listener with the mesh address now and on each change, or with null while it is not assigned. */
@@ -96,12 +96,12 @@ export interface MeshOptions {
   services(): readonly string[]
   /** Whether pod traffic to other machines is routed outside the WireGuard interface, as it can be with k0s. */
   podsBypassMesh(): boolean
-  onObservedState(observedState: MeshFacts): void
+  onObservedState(observedState: ObservedMeshState): void
   readonly log: WriteLog
   count(counter: string): void
 }
 
-/** Starts the mesh reconciler. Only invalid options throw; other failures are reported in `MeshFacts.problems`. */
+/** Starts the mesh reconciler. Only invalid options throw; other failures are reported in `ObservedMeshState.problems`. */
 export function startMesh(options: MeshOptions): Mesh {
   if (!/^[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}$/.test(options.interfaceName)) {
     throw new RangeError(`${JSON.stringify(options.interfaceName)} is not a valid name for an interface`)
@@ -131,7 +131,7 @@ class MeshReconciler implements Mesh {
   #lans: readonly Lan[] = []
   #podRoutes: PodRoutes = new Map()
   #problem: HostProblem | null = null
-  #observedState: MeshFacts = { up: false, peers: [], problems: [] }
+  #observedState: ObservedMeshState = { up: false, peers: [], problems: [] }
   #address: string | null = null
   #onAddress: AddressListener = () => undefined
   /** The `wg show` call in progress. Concurrent callers share its result. */
@@ -185,7 +185,7 @@ class MeshReconciler implements Mesh {
     this.#loop.wake()
   }
 
-  observedState(): MeshFacts {
+  observedState(): ObservedMeshState {
     return this.#observedState
   }
 
@@ -561,7 +561,7 @@ class MeshReconciler implements Mesh {
       this.#onAddress(address)
     }
 
-    const observedState: MeshFacts = {
+    const observedState: ObservedMeshState = {
       up: isDisabled || hasAddress,
       peers: spec.peers.map(({ id }) => {
         if (isDisabled) return this.#paths.observedWithoutMesh(id)

@@ -3,7 +3,7 @@
  * pings pass but transfers stall. In that case the peer gets a route with a lower MTU.
  */
 
-import type { RelayFacts } from '../../../core/plan/specs.ts'
+import type { ObservedRelayState } from '../../../core/plan/specs.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { isUdpRefused } from '../reachability.ts'
 import { toolFailed } from './mesh-problems.ts'
@@ -191,8 +191,8 @@ export interface DatagramRoute {
   readonly by: 'none' | 'direct' | 'relay' | 'tcp'
   /** WireGuard's endpoint for the peer: either the peer's address or the loopback address of a tunnel. */
   readonly endpoint: string | null
-  readonly via: RelayFacts['via']
+  readonly via: ObservedRelayState['via']
   readonly why: string
   /** Why WireGuard cannot reach the peer directly, such as blocked UDP. Null if no cause is known. */
-  readonly obstacle: RelayFacts['obstacle']
+  readonly obstacle: ObservedRelayState['obstacle']
 }

@@ -8,7 +8,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
-import { type MeshFacts, type PathKind, RENDEZVOUS, type RelayFacts } from '../../../core/plan/specs.ts'
+import {
+  type ObservedMeshState,
+  type ObservedRelayState,
+  type PathKind,
+  RENDEZVOUS,
+} from '../../../core/plan/specs.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { addressesOn, isVirtualOrTunnel } from '../p2p/addresses/interfaces.ts'
 import type { RoundTrips } from '../p2p/latency/round-trips.ts'
@@ -95,7 +100,7 @@ export class PeerPath {
   #candidates: readonly string[] = []
   #tunnel: PeerTunnel | null = null
   #punching: HolePunching | null = null
-  #relayReason: RelayFacts['obstacle'] = null
+  #relayReason: ObservedRelayState['obstacle'] = null
   /**
    * The cache key for this peer's round-trip times, compared by object identity. Replacing the object discards the old
    * measurements, for example when the connection changes from relayed to direct.
@@ -201,7 +206,7 @@ export class PeerPath {
     if (this.#changes.length > ROUTE_HISTORY_MAX) this.#changes.shift()
   }
 
-  get observedState(): MeshFacts['peers'][number] {
+  get observedState(): ObservedMeshState['peers'][number] {
     const { id } = this.peer
     const { kind } = this
     if (kind === null || kind === 'none') return { id, path: 'none' }
@@ -392,7 +397,10 @@ export class PeerPath {
  * blocked, so their NAT routers are the cause. Otherwise a firewall blocks UDP, either at the rendezvous server or at
  * one of the machines.
  */
-function diagnoseObstacle(via: RelayFacts['via'], isUdpWorking: boolean): RelayFacts['obstacle'] {
+function diagnoseObstacle(
+  via: ObservedRelayState['via'],
+  isUdpWorking: boolean,
+): ObservedRelayState['obstacle'] {
   if (isUdpWorking) return 'routers'
   return via === RENDEZVOUS ? 'rendezvous' : 'blocked'
 }

@@ -1,7 +1,7 @@
 /** Holds the mesh paths to all peers and the state that those paths share. */
 import type { Stream } from '@libp2p/interface'
 import type { NodeId } from '../../../core/base/ids.ts'
-import type { MeshFacts, MeshSpec, PathKind } from '../../../core/plan/specs.ts'
+import type { MeshSpec, ObservedMeshState, PathKind } from '../../../core/plan/specs.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 import { RoundTrips } from '../p2p/latency/round-trips.ts'
 import { answersTcp } from '../reachability.ts'
@@ -79,7 +79,7 @@ export class PeerPaths implements SharedPathState {
   }
 
   /** Reports a peer's path when the mesh is disabled, using the round-trip time of the libp2p connection. */
-  observedWithoutMesh(id: NodeId): MeshFacts['peers'][number] {
+  observedWithoutMesh(id: NodeId): ObservedMeshState['peers'][number] {
     const { via, rttMs } = this.network?.routeTo(id) ?? { via: null, rttMs: null }
     return { id, path: 'direct', rttMs: via === null ? rttMs : null }
   }

@@ -3,7 +3,7 @@ import type { Stream } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { MeshFacts, RENDEZVOUS } from '../../../core/plan/specs.ts'
+import type { ObservedMeshState, RENDEZVOUS } from '../../../core/plan/specs.ts'
 import type { RelayTicket } from '../mesh/nat-traversal/udp-relay-tickets.ts'
 import type { IsClusterInternal } from './addresses/cluster-internal.ts'
 import type { KnownPeer } from './dialling/peer-store.ts'
@@ -44,7 +44,7 @@ export interface NetworkOptions extends NetworkCallbacks {
   isSitePublicIp?(ip: string): boolean
   /** Reports the high-latency peers. A new peer is listed with unknown latency before `onConnected` is called. */
   onFarPeers?(farPeers: readonly FarPeer[]): void
-  pathTo?(peer: NodeId): Pick<MeshFacts['peers'][number], 'rttMs' | 'relay'> | null
+  pathTo?(peer: NodeId): Pick<ObservedMeshState['peers'][number], 'rttMs' | 'relay'> | null
   /** Called when a clone is detected: another machine that has this machine's private key. */
   onCloneDetected?(ip: string): void
 }

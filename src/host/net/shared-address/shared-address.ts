@@ -9,7 +9,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { NEVER } from '../../../core/base/step.ts'
-import type { AddressFacts, AddressSpec } from '../../../core/plan/specs.ts'
+import type { AddressSpec, ObservedAddressState } from '../../../core/plan/specs.ts'
 import { type Controller, ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
@@ -36,7 +36,7 @@ interface SharedAddressOptions {
   /** The cluster's virtual IP according to the plan stored on disk, or null if there is none. */
   readonly expected: string | null
   readonly log: WriteLog
-  readonly onObservedState: (observed: AddressFacts) => void
+  readonly onObservedState: (observed: ObservedAddressState) => void
 }
 
 export interface SharedAddress {
@@ -63,7 +63,7 @@ class AddressController implements SharedAddress {
   readonly #loop: ControllerLoop
   readonly #stopDuplicateChecks = pollEvery(DUPLICATE_CHECK_INTERVAL_MS, () => this.#checkDuplicate())
   #spec: AddressSpec | null = null
-  #lastReported: AddressFacts | null = null
+  #lastReported: ObservedAddressState | null = null
   #location: AddressPlace = { kind: 'none' }
   #problems: readonly HostProblem[] = []
   #checkedAt = Number.NEGATIVE_INFINITY
@@ -252,7 +252,7 @@ class AddressController implements SharedAddress {
       .catch(() => undefined)
   }
 
-  #report(observed: AddressFacts): void {
+  #report(observed: ObservedAddressState): void {
     if (isDeepStrictEqual(observed, this.#lastReported)) return
     this.#lastReported = observed
     this.#options.onObservedState(observed)

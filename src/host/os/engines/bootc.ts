@@ -13,7 +13,7 @@ import { withLayout } from './oci-layout.ts'
 import { deploymentOf } from './ostree.ts'
 import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
 import { deploymentFailure, GREENBOOT } from './rpm-ostree.ts'
-import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
+import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
 export const OSTREE_BOOTED = '/run/ostree-booted'
@@ -51,7 +51,7 @@ export class BootcTool implements SlotTool {
     return new BootcTool(shell, await shell.has(GREENBOOT))
   }
 
-  async observe(): Promise<ToolFacts> {
+  async observe(): Promise<ObservedToolState> {
     const { staged, booted, rollback, rollbackQueued } = await this.#status()
 
     // A staged image comes first in the boot order, even if a rollback was queued earlier.

@@ -10,7 +10,7 @@ import {
   unexpectedOutput,
 } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
-import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
+import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 
 const shortText = z.string().min(1).max(256)
 
@@ -72,7 +72,7 @@ export class ExecTool implements SlotTool {
     return new ExecTool(program, shell, { ...NO_TRAITS, ...withoutUndefined(declares) })
   }
 
-  async observe(): Promise<ToolFacts> {
+  async observe(): Promise<ObservedToolState> {
     const { booted, next, slots } = await this.#call('status', {}, statusSchema, QUESTION_MS)
     return { booted: booted.slot, next, slots }
   }

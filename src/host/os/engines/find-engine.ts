@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../../core/base/error-text.ts'
-import type { OsFacts } from '../../../core/plan/os.ts'
+import type { ObservedOsState } from '../../../core/plan/os.ts'
 import { type SlotEngine, SlotError } from '../slot-engine.ts'
 import type { SlotKind, SlotsSettings } from '../slot-settings.ts'
 import { detectSlots, type EngineContext, engineOf } from './detect.ts'
@@ -49,7 +49,7 @@ export function errorIn(error: unknown): SlotError {
 }
 
 /** Builds the observed OS state that a machine reports while its slots cannot be read. */
-export const unreadable = (engine: string, { message, hint }: SlotError): OsFacts => ({
+export const unreadable = (engine: string, { message, hint }: SlotError): ObservedOsState => ({
   engine,
   booted: { slot: null, digest: null, version: null },
   staged: null,

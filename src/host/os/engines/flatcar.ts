@@ -21,7 +21,7 @@ import {
   UPDATE_ENGINE,
 } from './flatcar-settings.ts'
 import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
-import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts, ToolSlot } from './tool.ts'
+import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool, ToolSlot } from './tool.ts'
 
 const PARTITION_LABELS = ['USR-A', 'USR-B'] as const
 const RELEASE_NUMBER = /^\d+\.\d+\.\d+$/
@@ -59,7 +59,7 @@ export class FlatcarTool implements SlotTool {
     this.#savedStatePath = join(stateDirectory, 'flatcar-before.json')
   }
 
-  async observe(): Promise<ToolFacts> {
+  async observe(): Promise<ObservedToolState> {
     const { booted, partitions } = await this.#readPartitions()
     const version =
       /^VERSION=["']?([^"'\n]+)/m.exec((await this.#shell.read('/etc/os-release')) ?? '')?.[1] ?? null

@@ -9,7 +9,7 @@ import { removeDurably, writeDurably } from '../../base/files/durable-file.ts'
 import { readJsonFile } from '../../base/files/json.ts'
 import { runOrThrow, type Shell, STAGE_MS, toolError } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
-import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
+import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 
 const SYSTEM_DIRECTORY = '/k3os/system'
 const RELEASE_REPOSITORY = 'docker.io/rancher/k3os'
@@ -37,7 +37,7 @@ export class K3osTool implements SlotTool {
     this.#savedComponentsPath = join(stateDirectory, 'k3os-before.json')
   }
 
-  async observe(): Promise<ToolFacts> {
+  async observe(): Promise<ObservedToolState> {
     const runningRelease = await this.#runningRelease()
     const nextRelease = await this.#readLink('k3os/current')
     const links = [runningRelease, nextRelease, await this.#readLink('k3os/previous')]

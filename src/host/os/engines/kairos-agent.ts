@@ -9,7 +9,7 @@
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { KAIROS_PATHS, layoutOf } from './kairos/layout.ts'
-import type { FallbackCause, SlotTool, ToolFacts } from './tool.ts'
+import type { FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 
 const SLOTS_BY_BOOT_MODE: Readonly<Record<string, string>> = {
   active_boot: 'active',
@@ -39,7 +39,7 @@ export class KairosAgentTool implements SlotTool {
     return new KairosAgentTool(shell, isUki((await shell.read('/proc/cmdline')) ?? ''))
   }
 
-  async observe(): Promise<ToolFacts> {
+  async observe(): Promise<ObservedToolState> {
     const reportedSlot = SLOTS_BY_BOOT_MODE[(await this.#runAgent('state', 'get', 'boot')).trim()] ?? null
     const version = (await this.#runAgent('state', 'get', 'kairos.version')).trim() || null
     const stagedSource = await this.#shell.readMarker(STAGED_MARKER)

@@ -6,7 +6,7 @@
 
 import { runOrThrow, type Shell, STAGE_MS, unexpectedOutput } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
-import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts, ToolSlot } from './tool.ts'
+import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool, ToolSlot } from './tool.ts'
 
 /** Matches a deployment in `ostree admin status`, such as `* os 0123….0 (pending)`. The default is listed first. */
 const DEPLOYMENT_LINE = /^([ *]) (\S+) ([0-9a-f]{64})\.(\d+)(?: \((.+)\))?$/
@@ -26,7 +26,7 @@ export class OstreeTool implements SlotTool {
     this.#deployOptions = deployOptions
   }
 
-  async observe(): Promise<ToolFacts> {
+  async observe(): Promise<ObservedToolState> {
     const lines = (await this.#runAdmin('status')).split('\n')
     const slots: ToolSlot[] = []
     let booted: string | null = null

@@ -5,7 +5,7 @@
 import * as z from 'zod'
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
-import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
+import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
 const slotSchema = z.object({
@@ -52,7 +52,7 @@ export class RaucTool implements SlotTool {
     return new RaucTool(shell, { ...NO_TRAITS, stageArms }, options)
   }
 
-  async observe(): Promise<ToolFacts> {
+  async observe(): Promise<ObservedToolState> {
     const { primary, slots } = await this.#status()
     const booted = slots.find(({ details }) => details.state === 'booted')
     return {

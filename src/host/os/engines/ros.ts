@@ -7,7 +7,7 @@
 import { runOrThrow, type Shell, STAGE_MS, toolError } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { taggedImage } from './tagged-image.ts'
-import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
+import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 
 const STAGED_MARKER = 'ros-staged'
 /** The installer's first line of output. It is missing if the container did not start. */
@@ -26,7 +26,7 @@ export class RosTool implements SlotTool {
     this.#shell = shell
   }
 
-  async observe(): Promise<ToolFacts> {
+  async observe(): Promise<ObservedToolState> {
     const runningVersion = await this.#runningVersion()
     const stagedVersion = await this.#shell.readMarker(STAGED_MARKER)
 

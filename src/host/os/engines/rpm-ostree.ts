@@ -9,7 +9,7 @@ import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../sl
 import { layoutPath, withLayout } from './oci-layout.ts'
 import { deploymentOf } from './ostree.ts'
 import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
-import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
+import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
 const deploymentSchema = z.object({
@@ -52,7 +52,7 @@ export class RpmOstreeTool implements SlotTool {
     return new RpmOstreeTool(shell, command, await shell.has(GREENBOOT))
   }
 
-  async observe(): Promise<ToolFacts> {
+  async observe(): Promise<ObservedToolState> {
     const deployments = await this.#deployments()
     return {
       booted: deployments.find(({ booted }) => booted)?.checksum ?? null,
@@ -193,7 +193,7 @@ function isDeploymentOf(target: StageTarget, deployment: Deployment): boolean {
 export async function deploymentFailure(
   shell: Shell,
   slot: string,
-  { slots }: ToolFacts,
+  { slots }: ObservedToolState,
 ): Promise<FallbackCause | null> {
   const stamp = await shell.read(FINALIZE_FAILURE_STAMP)
   if (stamp !== null) {

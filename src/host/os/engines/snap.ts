@@ -9,7 +9,7 @@
 
 import { runOrThrow, type Shell, STAGE_MS, toolError, unexpectedOutput } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
-import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
+import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 
 const SNAP_REFERENCE = /^([a-z0-9-]+)=(\d+)$/
 const KERNEL_LINK_DIRECTORY = '/boot/grub'
@@ -31,7 +31,7 @@ export class SnapTool implements SlotTool {
     this.#shell = shell
   }
 
-  async observe(): Promise<ToolFacts> {
+  async observe(): Promise<ObservedToolState> {
     const rows = parseSnapList(await runOrThrow(this.#shell, 'snap', ['list', '--all']))
     const kernels = rows.filter(({ notes }) => notes.includes('kernel'))
 

@@ -10,7 +10,7 @@ import { sha256Hex } from '../../base/files/checksum.ts'
 import { runOrThrow, type Shell, STAGE_MS, toolError } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
-import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
+import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
 const listSchema = z.record(
@@ -70,7 +70,7 @@ export class SnapperTool implements SlotTool {
     return new SnapperTool(shell, await shell.has(HEALTH_CHECKER), arch)
   }
 
-  async observe(): Promise<ToolFacts> {
+  async observe(): Promise<ObservedToolState> {
     // To report the used space, snapper would rescan the btrfs quotas at every call.
     const text = await runOrThrow(this.#shell, 'snapper', ['--jsonout', 'list', '--disable-used-space'])
     const { root = [] } = parseToolOutput('snapper', text, listSchema)

@@ -7,7 +7,7 @@ import * as z from 'zod'
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { type TaggedImage, taggedImage } from './tagged-image.ts'
-import type { FallbackCause, SlotTool, ToolFacts } from './tool.ts'
+import type { FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
 const versionSchema = z.object({ version: z.object({ tag: z.string().min(1) }) })
@@ -36,7 +36,7 @@ export class TalosTool implements SlotTool {
     return new TalosTool(shell, node, major !== undefined && Number(major) * 1_000 + Number(minor) < 1_013)
   }
 
-  async observe(): Promise<ToolFacts> {
+  async observe(): Promise<ObservedToolState> {
     const tag = await readTalosVersion(this.#shell, this.#node)
     const stagedVersion = await this.#shell.readMarker(STAGED_MARKER)
 

@@ -19,7 +19,7 @@ import {
   type TrialBoot,
 } from '../slot-engine.ts'
 import { parseSlotRecord } from './parse-slot-record.ts'
-import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts, ToolSlot } from './tool.ts'
+import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool, ToolSlot } from './tool.ts'
 import { refuseOnTrial, toConfirm, toRollBack } from './trial-checks.ts'
 
 const nameSchema = z.string().max(256)
@@ -100,7 +100,7 @@ export interface ToolEngineOptions {
   bootId(): Promise<string>
 }
 
-interface EngineState extends ToolFacts {
+interface EngineState extends ObservedToolState {
   readonly record: ToolRecord
   readonly bootId: string
   readonly running: ToolSlot | null
@@ -455,7 +455,7 @@ function isPending(state: EngineState): boolean {
 
 /** Returns whether the system's update tool still reports the expected image digest for the slot. */
 const isStillInSlot = (
-  { slots }: ToolFacts,
+  { slots }: ObservedToolState,
   { slot, own: toolDigest }: { readonly slot: string; readonly own: string | null },
 ): boolean => slots.some((toolSlot) => toolSlot.slot === slot && toolSlot.digest === toolDigest)
 

@@ -5,7 +5,7 @@ import type { EngineTraits, Fallback, SlotStatus, StageTarget } from '../slot-en
 /** A bootable OS version as the update tool reports it: a partition, deployment, snapshot or revision. */
 export type ToolSlot = Readonly<SlotStatus['slots'][number]>
 
-export interface ToolFacts {
+export interface ObservedToolState {
   readonly booted: string | null
   readonly next: { readonly slot: string | null; readonly once: boolean }
   readonly slots: readonly ToolSlot[]
@@ -25,7 +25,7 @@ export interface SlotTool {
   readonly name: string
   readonly traits: EngineTraits
   /** Reads the slots and the boot order from the update tool. */
-  observe(): Promise<ToolFacts>
+  observe(): Promise<ObservedToolState>
   /** Downloads the image or checks preconditions before this machine's rollout step, without changing a slot. */
   prefetch?(target: StageTarget): Promise<void>
   /**

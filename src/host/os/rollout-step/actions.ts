@@ -8,7 +8,7 @@ import { isImageOf, type OsRelease, type OsSpec } from '../../../core/plan/os.ts
 import { DrainError, type NodeDrainer, PodsRemainError } from '../../distribution/node-drainer.ts'
 import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '../slot-engine.ts'
 import type { BootedImage } from './booted-image.ts'
-import { armedIn, drainedFor, inSlot, isLeftArmed, recordedImageOf, stagedIn } from './facts.ts'
+import { armedIn, drainedFor, inSlot, isLeftArmed, recordedImageOf, stagedIn } from './observed-state.ts'
 import { type RebootOptions, RebootRequest } from './reboot.ts'
 import type { RolloutStepState } from './record-file.ts'
 import { Renewal } from './renewal.ts'

@@ -1,6 +1,6 @@
 /** Matches the maintenance window in which a machine may reboot, in local time. `22:30-05:00` spans midnight. */
 import { statSync } from 'node:fs'
-import type { OsFacts, OsSpec } from '../../../core/plan/os.ts'
+import type { ObservedOsState, OsSpec } from '../../../core/plan/os.ts'
 import { runProgram } from '../../base/run-program.ts'
 
 const WINDOW_PATTERN = /^((?:[01]\d|2[0-3]):[0-5]\d)-((?:[01]\d|2[0-3]):[0-5]\d)$/
@@ -15,7 +15,9 @@ export function isWindowOpen(window: string, time: string): boolean {
 }
 
 /** Returns whether the machine may reboot now. While the window keeps a rollout waiting, it adds the local time. */
-export async function windowFacts(spec: OsSpec | null): Promise<Pick<OsFacts, 'isOpen' | 'localTime'>> {
+export async function observeMaintenanceWindow(
+  spec: OsSpec | null,
+): Promise<Pick<ObservedOsState, 'isOpen' | 'localTime'>> {
   if (spec === null) return { isOpen: false }
   if (spec.window === null) return { isOpen: true }
 

@@ -13,7 +13,11 @@ import { execa } from 'execa'
 import { processesMatching } from '../../../../lab/machines/registry.ts'
 import { until } from '../../../../lab/machines/until.ts'
 import { digest, nodeId } from '../../../../src/core/base/ids.ts'
-import type { DatastoreMember, DistributionFacts, DistributionSpec } from '../../../../src/core/plan/specs.ts'
+import type {
+  DatastoreMember,
+  DistributionSpec,
+  ObservedDistributionState,
+} from '../../../../src/core/plan/specs.ts'
 import { readTextOrNull } from '../../../../src/host/base/files/read.ts'
 import { startDistribution } from '../../../../src/host/distribution/distribution.ts'
 import { connectEtcd, type EtcdClient } from '../../../../src/host/distribution/etcd/client.ts'
@@ -59,7 +63,7 @@ export class EtcdLabMember {
     return this.#distribution
   }
 
-  get facts(): DistributionFacts {
+  get facts(): ObservedDistributionState {
     return this.distribution.facts()
   }
 
@@ -107,7 +111,7 @@ export class EtcdLabMember {
     this.distribution.apply(this.order(action, more))
   }
 
-  async until(what: string, condition: (facts: DistributionFacts) => boolean): Promise<void> {
+  async until(what: string, condition: (facts: ObservedDistributionState) => boolean): Promise<void> {
     await until(`${this.self.name}: ${what}`, () => condition(this.facts), {
       timeoutMs: WAIT_MS,
       everyMs: 25,

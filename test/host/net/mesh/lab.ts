@@ -9,7 +9,7 @@ import { createInterface } from 'node:readline'
 import { promisify } from 'node:util'
 import { processesMatching } from '../../../../lab/machines/registry.ts'
 import { type NodeId, nodeId } from '../../../../src/core/base/ids.ts'
-import type { MeshFacts, MeshPeer, MeshSpec } from '../../../../src/core/plan/specs.ts'
+import type { MeshPeer, MeshSpec, ObservedMeshState } from '../../../../src/core/plan/specs.ts'
 import { readTextOrNull } from '../../../../src/host/base/files/read.ts'
 import { keyText, wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
 import { encodeMeshCommand, type MeshCommand } from './agent.ts'
@@ -60,7 +60,7 @@ export interface MeshHost {
   submitOwnKeyAsProbeKey(to: MeshHost): void
   /** Reads WireGuard's counters. The event `traffic of N peers` reports the result. */
   readTraffic(): void
-  facts(): MeshFacts
+  facts(): ObservedMeshState
   /** The logged events, oldest first. */
   events(): readonly string[]
   output(): string
@@ -116,7 +116,7 @@ function makeHost(
   const lan = `192.168.77.${number}`
   const lan6 = `fd77::${number}`
   const mesh = `10.86.0.${number}`
-  const none: MeshFacts = { up: false, peers: [], problems: [] }
+  const none: ObservedMeshState = { up: false, peers: [], problems: [] }
   let agent: ReturnType<typeof launch> | null = null
   let starts = 0
 
@@ -207,7 +207,7 @@ function launch(namespace: string, { wrap = [], path = process.env.PATH ?? '' }:
   const child = spawn('ip', args, { stdio: ['pipe', 'pipe', 'inherit'] })
   const lines: string[] = []
   const events: string[] = []
-  let facts: MeshFacts = { up: false, peers: [], problems: [] }
+  let facts: ObservedMeshState = { up: false, peers: [], problems: [] }
   createInterface({ input: child.stdout }).on('line', (line) => {
     lines.push(line)
     const message = JSON.parse(line)

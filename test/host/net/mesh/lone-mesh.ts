@@ -9,7 +9,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { nodeId } from '../../../../src/core/base/ids.ts'
-import type { MeshFacts, MeshSpec } from '../../../../src/core/plan/specs.ts'
+import type { MeshSpec, ObservedMeshState } from '../../../../src/core/plan/specs.ts'
 import { type Mesh, startMesh } from '../../../../src/host/net/mesh/mesh.ts'
 import { keyText, wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
 import {
@@ -58,7 +58,7 @@ if (process.argv[1] === import.meta.filename) {
       count: () => undefined,
     })
   let mesh = begin(name)
-  const facts = (test: (facts: MeshFacts) => boolean): Promise<void> =>
+  const facts = (test: (facts: ObservedMeshState) => boolean): Promise<void> =>
     new Promise((resolve) => {
       const poll = (): void => {
         if (test(mesh.observedState()) && waiting.delete(poll)) resolve()

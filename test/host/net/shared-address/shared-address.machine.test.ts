@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it, onTestFinished } from 'vitest'
 import { NEVER } from '../../../../src/core/base/step.ts'
-import type { AddressFacts, AddressSpec } from '../../../../src/core/plan/specs.ts'
+import type { AddressSpec, ObservedAddressState } from '../../../../src/core/plan/specs.ts'
 import { testDirectory } from '../../../directories.ts'
 import { withoutFileDescriptors } from '../file-descriptors.ts'
 
@@ -49,7 +49,7 @@ function startServer({
   const run = (...command: readonly string[]) =>
     execa('nsenter', ['--target', String(server.pid), '--net', '--', ...command])
   return {
-    until: async (holds: (facts: AddressFacts) => boolean) => {
+    until: async (holds: (facts: ObservedAddressState) => boolean) => {
       for (;;) {
         const { value, done } = await lines.next()
         if (done === true) throw new Error('the server has ended')
@@ -84,7 +84,7 @@ it('a server becomes ineligible for the shared address when its own IP address i
 
 it('a server reports a conflict if another host already uses the IPv6 shared address', async () => {
   const server = startServer({ address: '2001:db8::9', since: 'moved', before: CONFLICTING_HOST })
-  const isTaken = ({ isSet, canHold, problems }: AddressFacts): boolean =>
+  const isTaken = ({ isSet, canHold, problems }: ObservedAddressState): boolean =>
     !isSet && !canHold && problems.some(({ code }) => code === 'address.taken')
   await expect(server.until(isTaken)).resolves.toBe(true)
 }, 40_000)
@@ -132,7 +132,7 @@ it.each([
 
 const hasProblem =
   (code: string) =>
-  ({ problems }: AddressFacts): boolean =>
+  ({ problems }: ObservedAddressState): boolean =>
     problems.some((problem) => problem.code === code)
 
 /** A script for `ip` whose matching commands fail while the file `ip.broken` exists. */

@@ -1,7 +1,7 @@
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
-import type { OsFacts } from '../../../../src/core/plan/os.ts'
+import type { ObservedOsState } from '../../../../src/core/plan/os.ts'
 import { type OsUpdater, startOsUpdater } from '../../../../src/host/os/os-updater.ts'
 import type { SlotsSettings } from '../../../../src/host/os/slot-settings.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
@@ -10,7 +10,7 @@ import { NO_PEERS } from '../sources/no-peers.ts'
 
 let directory: string
 let updater: OsUpdater
-let facts: (OsFacts | null)[]
+let facts: (ObservedOsState | null)[]
 let logged: string[]
 
 beforeEach(() => {

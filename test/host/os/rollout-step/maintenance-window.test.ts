@@ -1,5 +1,8 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { isWindowOpen, windowFacts } from '../../../../src/host/os/rollout-step/maintenance-window.ts'
+import {
+  isWindowOpen,
+  observeMaintenanceWindow,
+} from '../../../../src/host/os/rollout-step/maintenance-window.ts'
 
 test.for([
   ['02:00-05:00', 'open', '02:00', true],
@@ -34,14 +37,14 @@ function windowAroundNow(): string {
 }
 
 test('maintenance is always allowed if no window is configured', async () => {
-  expect(await windowFacts(orderWith(null))).toEqual({ isOpen: true })
+  expect(await observeMaintenanceWindow(orderWith(null))).toEqual({ isOpen: true })
 })
 
 test('the window closes when the time zone changes, and the machine reports its local time and zone', async () => {
   useEnvironment('TZ', 'UTC0')
-  expect(await windowFacts(orderWith(windowAroundNow()))).toEqual({ isOpen: true })
+  expect(await observeMaintenanceWindow(orderWith(windowAroundNow()))).toEqual({ isOpen: true })
   useEnvironment('TZ', 'JST-9')
-  expect(await windowFacts(orderWith(windowAroundNow()))).toEqual({
+  expect(await observeMaintenanceWindow(orderWith(windowAroundNow()))).toEqual({
     isOpen: false,
     localTime: expect.stringMatching(/^\d\d:\d\d JST \(UTC\+09:00\)$/),
   })
@@ -49,13 +52,13 @@ test('the window closes when the time zone changes, and the machine reports its 
 
 test('a machine that the rollout does not wait for reports no local time', async () => {
   useEnvironment('TZ', 'JST-9')
-  expect(await windowFacts(orderWith(windowAroundNow(), 'rest'))).toEqual({ isOpen: false })
+  expect(await observeMaintenanceWindow(orderWith(windowAroundNow(), 'rest'))).toEqual({ isOpen: false })
 })
 
 test('the window stays closed if the local time is unknown', async () => {
   useEnvironment('TZ', 'GMT0')
   useEnvironment('PATH', '/nonexistent')
-  expect(await windowFacts(orderWith(windowAroundNow()))).toEqual({
+  expect(await observeMaintenanceWindow(orderWith(windowAroundNow()))).toEqual({
     isOpen: false,
     localTime: 'unknown, because `date` fails',
   })

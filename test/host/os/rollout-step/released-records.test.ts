@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import type { OsFacts } from '../../../../src/core/plan/os.ts'
+import type { ObservedOsState } from '../../../../src/core/plan/os.ts'
 import { SlotController } from '../../../../src/host/os/slot-controller.ts'
 import type { EngineTraits, SlotStatus } from '../../../../src/host/os/slot-engine.ts'
 import { useEmptyDirectory } from '../../../directories.ts'
@@ -18,7 +18,7 @@ interface Recorded {
   /** The files as that release wrote them. */
   readonly files: Readonly<Record<string, object>>
   /** The facts that the release reported to the core after a restart. */
-  readonly told: Partial<OsFacts>
+  readonly told: Partial<ObservedOsState>
 }
 
 const recorded = readdirSync(FIXTURES)
@@ -49,8 +49,8 @@ const WHEN: Readonly<Record<string, string>> = {
 const directory = useEmptyDirectory()
 
 /** Starts the current slot controller on the recorded files, and returns its first report. */
-async function firstReport({ declares, status }: Recorded): Promise<OsFacts | null> {
-  let facts: OsFacts | null = null
+async function firstReport({ declares, status }: Recorded): Promise<ObservedOsState | null> {
+  let facts: ObservedOsState | null = null
   const engine = Object.assign(new TwoSlotMachine(), { traits: declares, status: async () => status })
   const slots = new SlotController({
     ...{ ...NO_CHECKS, engine, name: 'kairos', directory },

@@ -2,7 +2,7 @@
 /** Tests repeated rollout steps on file-based Kairos slots. */
 import { writeFileSync } from 'node:fs'
 import { afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest'
-import type { OsFacts, OsSpec } from '../../../../src/core/plan/os.ts'
+import type { ObservedOsState, OsSpec } from '../../../../src/core/plan/os.ts'
 import { SlotController } from '../../../../src/host/os/slot-controller.ts'
 import type { PreparedImage } from '../../../../src/host/os/slot-engine.ts'
 import { imageBuilder, KairosTestMachine } from '../engines/kairos/machines.ts'
@@ -20,7 +20,7 @@ beforeAll(async () => {
 const until = (assertion: () => void): Promise<void> => vi.waitFor(assertion, { timeout: 120_000 })
 
 let machine: KairosTestMachine
-let facts: OsFacts | null
+let facts: ObservedOsState | null
 let slots: SlotController
 let restore: () => Promise<void>
 
@@ -43,7 +43,7 @@ function start(): void {
   })
 }
 
-async function order(step: OsSpec['step'], wanted: Partial<OsFacts>): Promise<void> {
+async function order(step: OsSpec['step'], wanted: Partial<ObservedOsState>): Promise<void> {
   const images = [{ digest: v2.digest, arch: null, size: v2.size, source: null, signature: null }]
   slots.apply({ number: 1, target: { version: 'v2', images }, window: null, step })
   await until(() => expect(facts).toMatchObject({ problem: null, ...wanted }))

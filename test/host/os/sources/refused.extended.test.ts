@@ -4,7 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
-import type { OsFacts, OsRelease } from '../../../../src/core/plan/os.ts'
+import type { ObservedOsState, OsRelease } from '../../../../src/core/plan/os.ts'
 import type { MinisignKey } from '../../../../src/host/os/images/minisign.ts'
 import { SlotController } from '../../../../src/host/os/slot-controller.ts'
 import { fetchImage } from '../../../../src/host/os/sources/fetch-image.ts'
@@ -26,7 +26,7 @@ let good: Buffer
 let withoutKernel: Buffer
 let origin: TestOrigin
 let slots: SlotController | null = null
-let facts: OsFacts | null
+let facts: ObservedOsState | null
 
 beforeAll(async () => {
   nodes = makeNodes()
@@ -97,7 +97,7 @@ async function stage(
   slots.apply({ number: 1, target, window: null, step: { kind: 'stage' } })
 }
 
-const expectFacts = (wanted: Partial<OsFacts>) =>
+const expectFacts = (wanted: Partial<ObservedOsState>) =>
   vi.waitFor(() => expect(facts).toMatchObject(wanted), { timeout: 120_000, interval: 50 })
 
 describe('staging an OS image', () => {

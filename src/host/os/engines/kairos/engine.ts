@@ -27,7 +27,7 @@ import {
 import { refuseOnTrial, toConfirm, toRollBack } from '../trial-checks.ts'
 import * as assessment from './boot-counting.ts'
 import type { BootedSlot } from './booted-slot.ts'
-import { type BootFacts, fallbackOf } from './fallback.ts'
+import { type BootState, fallbackOf } from './fallback.ts'
 import { GrubConfigUpdate } from './grub-config-update.ts'
 import { changeEnvBlock, formatEnvBlock, type GrubEnv, parseEnvBlock } from './grub-env.ts'
 import { type KairosLayout, type KairosSlot, LABELS } from './layout.ts'
@@ -53,7 +53,7 @@ const FREE_SPACE_MARGIN_BYTES = 4 * 1024 * 1024
 /** During an upgrade, the state partition holds the running image, its copy, and the new image. */
 const IMAGES_IN_UPGRADE = 3
 
-interface SlotState extends BootFacts {
+interface SlotState extends BootState {
   readonly uuids: Readonly<Record<'active' | 'passive', string | null>>
 }
 

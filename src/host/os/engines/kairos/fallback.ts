@@ -5,7 +5,7 @@ import type { BootedSlot } from './booted-slot.ts'
 import type { GrubEnv } from './grub-env.ts'
 import type { SlotRecord } from './record.ts'
 
-export interface BootFacts {
+export interface BootState {
   readonly record: SlotRecord
   readonly booted: BootedSlot
   readonly bootedUuid: string | null
@@ -22,7 +22,7 @@ export function fallbackOf({
   activeUuid,
   assessment,
   grubenv,
-}: BootFacts): Fallback | null {
+}: BootState): Fallback | null {
   const { armed, ended } = record
   if (armed === null) {
     if (ended?.how !== 'rolled-back') return null

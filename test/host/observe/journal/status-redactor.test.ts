@@ -1,11 +1,11 @@
 import { expect, it } from 'vitest'
 import type { HostProblem } from '../../../../src/core/base/problem.ts'
-import type { OsFacts } from '../../../../src/core/plan/os.ts'
-import { FactRedactor } from '../../../../src/host/observe/journal/fact-redactor.ts'
+import type { ObservedOsState } from '../../../../src/core/plan/os.ts'
 import { encodingsOfText } from '../../../../src/host/observe/journal/known-secrets.ts'
+import { StatusRedactor } from '../../../../src/host/observe/journal/status-redactor.ts'
 
 const SECRET = 'correct-horse-battery'
-const redactor = new FactRedactor(encodingsOfText(SECRET))
+const redactor = new StatusRedactor(encodingsOfText(SECRET))
 
 it('secrets are redacted from program output in problem messages', () => {
   const problem: HostProblem = {
@@ -27,7 +27,7 @@ it('secrets are redacted from program output in problem messages', () => {
 })
 
 it('secrets are redacted from health check output and rollback reasons', () => {
-  const facts: OsFacts = {
+  const facts: ObservedOsState = {
     engine: 'exec',
     booted: { slot: 'a', digest: null, version: '2.0' },
     staged: null,

@@ -1,19 +1,19 @@
 /** Builds the reported status of etcd, k3s or k0s from each reconcile pass, and detects when that status changes. */
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import type { DistributionFacts } from '../../../core/plan/specs.ts'
+import type { ObservedDistributionState } from '../../../core/plan/specs.ts'
 import { guarded, rethrow } from '../../../core/status/guard.ts'
 import { movedAside } from '../datastore-problems.ts'
 import type { DatastoreBackend, MemberSpec } from './backend.ts'
 import type { ClusterObservation } from './observation.ts'
 import { TransientProblems } from './transient-problems.ts'
 
-type StateWithoutProblems = Omit<DistributionFacts, 'problems'>
+type StateWithoutProblems = Omit<ObservedDistributionState, 'problems'>
 type DiskReader = Pick<DatastoreBackend<MemberSpec, unknown>, 'readData' | 'recorded'>
 type StateReporter<Spec extends MemberSpec> = DiskReader &
   Pick<DatastoreBackend<Spec, unknown>, 'service' | 'version' | 'isHealthy' | 'isReady' | 'readinessProblems'>
 
-export function factsFromDisk(backend: DiskReader): StateWithoutProblems {
+export function observedStateFromDisk(backend: DiskReader): StateWithoutProblems {
   const { isPresent, hasLog, marker } = backend.readData()
   return {
     version: null,
@@ -36,7 +36,7 @@ export function factsFromDisk(backend: DiskReader): StateWithoutProblems {
   }
 }
 
-export function factsOf<Spec extends MemberSpec>(
+export function buildObservedState<Spec extends MemberSpec>(
   backend: StateReporter<Spec>,
   spec: Spec | null,
   observed: ClusterObservation,
@@ -47,7 +47,7 @@ export function factsOf<Spec extends MemberSpec>(
   const { isRunning } = backend.service
 
   const state = {
-    ...factsFromDisk(backend),
+    ...observedStateFromDisk(backend),
     running: isRunning,
     voter: memberState === 'voter',
     ...(!isRunning || isLeaderless ? { leaderless: true as const } : {}),
@@ -76,21 +76,21 @@ export function factsOf<Spec extends MemberSpec>(
   return [state, [...passProblems, ...guarded(onBug, 'status.problems.readiness', readinessProblems, [])]]
 }
 
-export class ReportedFacts {
+export class ReportedState {
   readonly #listQuarantined: () => string[]
   readonly #transientProblems = new TransientProblems()
-  #current: DistributionFacts
+  #current: ObservedDistributionState
 
   constructor(state: StateWithoutProblems, listQuarantined: () => string[]) {
     this.#listQuarantined = listQuarantined
     this.#current = { ...state, problems: this.#quarantineProblems() }
   }
 
-  get current(): DistributionFacts {
+  get current(): ObservedDistributionState {
     return this.#current
   }
 
-  update(newState: StateWithoutProblems, problems: readonly HostProblem[]): DistributionFacts | null {
+  update(newState: StateWithoutProblems, problems: readonly HostProblem[]): ObservedDistributionState | null {
     const state = {
       ...newState,
       problems: this.#transientProblems.filterPersistent([...problems, ...this.#quarantineProblems()]),

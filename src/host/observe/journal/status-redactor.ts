@@ -1,10 +1,10 @@
 /** Redacts secrets in status reports, which quote program output and reach the plan, the dashboard and webhooks. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { redactOwnSentence } from '../../../core/base/redact.ts'
-import type { OsFacts } from '../../../core/plan/os.ts'
+import type { ObservedOsState } from '../../../core/plan/os.ts'
 import { Redactor } from './redactor.ts'
 
-export class FactRedactor {
+export class StatusRedactor {
   #redactor = new Redactor([])
 
   constructor(secrets: readonly string[]) {
@@ -31,7 +31,7 @@ export class FactRedactor {
     return { ...observed, problems: this.problems(observed.problems) }
   }
 
-  observedOsState(observed: OsFacts): OsFacts {
+  observedOsState(observed: ObservedOsState): ObservedOsState {
     const { failedCheck, fallback, problem } = observed
     return {
       ...observed,
