@@ -8,7 +8,7 @@
 import { millis, type NodeId, term as termOf } from '../../src/core/base/ids.ts'
 import type { Leadership } from '../../src/core/consensus/state.ts'
 import { votersOf } from '../../src/core/consensus/voters.ts'
-import type { Cause } from '../../src/core/plan/causes.ts'
+import type { PlanChange } from '../../src/core/plan/change-schema.ts'
 import { isLeaving, type Plan } from '../../src/core/plan/plan.ts'
 import type { Durable, NodeState } from '../../src/core/state.ts'
 import { contentOf } from '../oracles/contents.ts'
@@ -42,7 +42,7 @@ export interface ReplicationSetup {
   readonly disks: readonly Durable[]
   readonly messages: readonly SentMessage[]
   /** Returns at most two changes that a leader may propose. */
-  readonly wanted: (plan: Plan) => readonly Cause['what'][]
+  readonly wanted: (plan: Plan) => readonly PlanChange['what'][]
 }
 
 export function replicationModel({

@@ -152,7 +152,7 @@ export const osMutants: readonly Mutant[] = [
   {
     seedKind: 'slots',
     name: 'os: an upgrade counts as successful without checking the booted digest',
-    file: 'plan/causes.ts',
+    file: 'plan/change-schema.ts',
     from: '    (result.fault !== null || isImageOf(os.target, result.digest) !== os.isBack) &&\n',
     to: '',
     also: {

@@ -21,7 +21,7 @@ import { rotatedSecrets, sealServerSecret } from './membership/secrets.ts'
 import { isCaughtUp, promotionError, removalObstacle } from './membership/server-replacement.ts'
 import { listsSettingsInOldReason } from './old-formats/sentences.ts'
 import { type Basis, basisError } from './plan/basis.ts'
-import type { CommandCause } from './plan/causes.ts'
+import type { CommandChange } from './plan/change-schema.ts'
 import { firstIndexForCommand } from './plan/changes/commands.ts'
 import { levelRefusal } from './plan/changes/level.ts'
 import { isCounted, pendingName } from './plan/changes/membership.ts'
@@ -330,10 +330,10 @@ function buildCommandChange(
   step: Step,
   plan: Plan,
   ordered: CommandRequest,
-  resolved: Pick<CommandCause, 'targets' | 'records'>,
-): CommandCause {
+  resolved: Pick<CommandChange, 'targets' | 'records'>,
+): CommandChange {
   const { verb } = ordered.command
-  const baseChange: CommandCause = {
+  const baseChange: CommandChange = {
     kind: 'command',
     ordered,
     ...resolved,
@@ -357,7 +357,7 @@ function buildCommandChange(
 }
 
 /** Makes an abort apply to the rollout that the status displays, unless that rollout is the deferred command. */
-function displayedRollout(step: Step, plan: Plan, command: Command): Pick<CommandCause, 'shown'> {
+function displayedRollout(step: Step, plan: Plan, command: Command): Pick<CommandChange, 'shown'> {
   const isBareAbort = command.verb === 'rollout' && command.to === 'abort' && command.kind === undefined
   if (!isBareAbort || !isDeferred(plan, 'command')) return {}
 
@@ -367,7 +367,7 @@ function displayedRollout(step: Step, plan: Plan, command: Command): Pick<Comman
 }
 
 /** Lists the members that would miss a token rotation. A member counts as present only once it has reported. */
-function absentMembers({ state, now }: Step, plan: Plan): Pick<CommandCause, 'absent'> {
+function absentMembers({ state, now }: Step, plan: Plan): Pick<CommandChange, 'absent'> {
   if (!has(plan, 'cause.command.absent')) return {}
 
   const isPresent = (id: NodeId): boolean =>
@@ -384,7 +384,7 @@ function dryRunAnswer(step: Step, plan: Plan, command: Command): CommandAnswer |
 }
 
 /** Applies the command to the committed plan on trial. Returns the refusal, or null if the command would succeed. */
-function trialRefusal(step: Step, committed: CertifiedPlan, planChange: CommandCause): CommandAnswer | null {
+function trialRefusal(step: Step, committed: CertifiedPlan, planChange: CommandChange): CommandAnswer | null {
   const { state, crypto } = step
   const { plan } = committed
   const index = Math.max(committed.index + 1, firstIndexForCommand(plan))

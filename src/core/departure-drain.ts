@@ -12,7 +12,7 @@ import { commandTargets, resolveHostNames } from './command-targets.ts'
 import { isAlive } from './consensus/heartbeats.ts'
 import { certifiedOf, planOf } from './consensus/voters.ts'
 import { type Basis, basisError } from './plan/basis.ts'
-import type { CommandCause } from './plan/causes.ts'
+import type { CommandChange } from './plan/change-schema.ts'
 import { firstIndexForCommand } from './plan/changes/commands.ts'
 import { pendingName } from './plan/changes/membership.ts'
 import { isRefusal } from './plan/changes/refusal.ts'
@@ -71,7 +71,7 @@ export function previewDeparture(step: Step, request: DepartureCommand): Departu
     operator === null ? statement('preview') : commandStatement(plan.era, command, index),
   )
   const ordered = { id, command, origin, index, who: '', why: null, operator }
-  const planChange: CommandCause = {
+  const planChange: CommandChange = {
     kind: 'command',
     ordered,
     ...resolved,

@@ -21,10 +21,16 @@ import {
   signedRecordSchema,
   termSchema,
 } from './base/record.ts'
-import { CAUSES_MAX, PROBED_MAX, RECORD_BUCKETS, RECORDS_MAX, RECORDS_PER_MESSAGE } from './base/timing.ts'
+import {
+  CHANGES_PER_ENTRY_MAX,
+  PROBED_MAX,
+  RECORD_BUCKETS,
+  RECORDS_MAX,
+  RECORDS_PER_MESSAGE,
+} from './base/timing.ts'
 import { generationSchema } from './generations/generation.ts'
 import { basisSchema } from './plan/basis.ts'
-import { causeSchema, declineSchema, outcomeSchema, ranSchema } from './plan/causes.ts'
+import { declineSchema, outcomeSchema, planChangeSchema, ranSchema } from './plan/change-schema.ts'
 import { commandRequestSchema } from './plan/commands.ts'
 import { acceptanceSchema, certifiedGenesisSchema, genesisSchema, ROUNDS_MAX } from './plan/genesis.ts'
 import { osReportSchema } from './plan/os.ts'
@@ -261,7 +267,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     plan: digestSchema,
     base: digestSchema,
     baseIndex: countSchema,
-    causes: z.array(causeSchema).max(CAUSES_MAX),
+    causes: z.array(planChangeSchema).max(CHANGES_PER_ENTRY_MAX),
   }),
   /** A voter's signature over an offered entry. */
   z.object({

@@ -31,7 +31,7 @@ import { type HardwareIds, hardwareIdsSchema } from './membership/hardware-ids.t
 import type { AdmissionState, DowntimeState, MembershipState, SecretsState } from './membership/state.ts'
 import type { OsState } from './os/state.ts'
 import type { Basis } from './plan/basis.ts'
-import type { CommandCause } from './plan/causes.ts'
+import type { CommandChange } from './plan/change-schema.ts'
 import type { CommandRequest } from './plan/commands.ts'
 import { certifiedGenesisSchema } from './plan/genesis.ts'
 import { type CertifiedPlan, certifiedPlanSchema, type GenerationRoot } from './plan/plan.ts'
@@ -295,7 +295,7 @@ export interface CommandState {
 export type Proposals = Map<
   Digest,
   {
-    readonly what: CommandCause
+    readonly what: CommandChange
     /** The part of the plan that the operator saw when issuing the command, which must not have changed since. */
     readonly basis: Basis | undefined
     /** The message with which the command is answered once it is committed. */

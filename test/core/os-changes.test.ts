@@ -1,9 +1,14 @@
 import { describe, expect, test } from 'vitest'
 import { statement } from '../../src/core/base/codec.ts'
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { type Cause, type Decline, signDecline, signRebootResult } from '../../src/core/plan/causes.ts'
+import {
+  type Decline,
+  type PlanChange,
+  signDecline,
+  signRebootResult,
+} from '../../src/core/plan/change-schema.ts'
 import { beginOs, upgradeError } from '../../src/core/plan/changes/os.ts'
-import { applyCause } from '../../src/core/plan/changes.ts'
+import { applyChange } from '../../src/core/plan/changes.ts'
 import { DEFAULT_POLICY, type RolloutPolicy } from '../../src/core/plan/os.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import { withoutNode } from '../../src/core/plan/rollout.ts'
@@ -19,8 +24,8 @@ async function setUp(policy: Partial<RolloutPolicy> = {}) {
   const given = { target: target('good-1'), policy: { ...DEFAULT_POLICY, ...policy } }
   const started: Plan = { ...plan, os: beginOs(plan, given, null) }
   const leader = leaderOf(world)
-  const apply = (to: Plan, what: Cause['what'], by = leader.id): Plan | null =>
-    applyCause(crypto, to, { what, by, term: 1, index: 90, at: 3 })
+  const apply = (to: Plan, what: PlanChange['what'], by = leader.id): Plan | null =>
+    applyChange(crypto, to, { what, by, term: 1, index: 90, at: 3 })
   const isServer = ({ id }: { id: NodeId }): boolean => plan.voters.includes(id)
   const servers = world.actors.filter((actor) => isServer(actor) && actor !== leader)
   const [first, second] = atLeast(2, servers)

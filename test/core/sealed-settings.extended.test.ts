@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { CURRENT_CORE, coreOf } from '../../sim/engine/releases.ts'
 import { digest, nodeId } from '../../src/core/base/ids.ts'
 import { LEVEL } from '../../src/core/base/levels.ts'
-import { applyCause } from '../../src/core/plan/changes.ts'
+import { applyChange } from '../../src/core/plan/changes.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import { HISTORY_MAX } from '../../src/core/plan/plan.ts'
 import { sealedContext, sealedIdOf } from '../../src/core/plan/sealed-settings.ts'
@@ -88,7 +88,7 @@ describe('the cluster’s bucket', () => {
         sealed: new Uint8Array(),
         copies: { bucket: { id, sealed: new Uint8Array() } },
       }
-      return applyCause(keys.crypto, plan, { what: { kind: 'promote', sealed }, by, term, index, at: 0 })
+      return applyChange(keys.crypto, plan, { what: { kind: 'promote', sealed }, by, term, index, at: 0 })
     }
     expect(promoteWith(digest('0'.repeat(64)))).toBeNull()
     expect(promoteWith(sealedIdOf(plan, 'bucket') ?? expect.fail())?.voters).toContain(agent.id)

@@ -142,7 +142,7 @@ export const SURVEY_MS = 3_000
 export const VOTER_CHANGES_MAX = 250
 
 /** The maximum number of plan changes in one Raft log entry. */
-export const CAUSES_MAX = 64
+export const CHANGES_PER_ENTRY_MAX = 64
 
 /**
  * How often the server that holds the virtual IP renews its lease. If that server loses power, another takes over after

@@ -7,7 +7,7 @@ import type { NodeId } from '../base/ids.ts'
 import { log, persist, refuse, type Step, send } from '../base/step.ts'
 import { GOSSIP_FANOUT, IDLE_MEMBER_HEARTBEAT_MS, PLANS_REMEMBERED } from '../base/timing.ts'
 import { announce } from '../gossip/gossip.ts'
-import { applyCause } from '../plan/changes.ts'
+import { applyChange } from '../plan/changes.ts'
 import { keepPatch, patched, patchTo } from '../plan/patch.ts'
 import { type CertifiedPlan, memberOf, type Plan, planHashOf, verifyCertifiedPlan } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
@@ -197,7 +197,7 @@ function rebaseEntry(
       return { ...accepted, base: committedHash, causes: accepted.causes.slice(i) }
     }
     const planChange = accepted.causes[i]
-    if (planChange !== undefined) plan = applyCause(crypto, plan, planChange)
+    if (planChange !== undefined) plan = applyChange(crypto, plan, planChange)
   }
   return 'lost'
 }

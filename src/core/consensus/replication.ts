@@ -25,15 +25,15 @@ import {
 } from '../base/step.ts'
 import {
   ADMIT_PAUSE_MS,
-  CAUSES_MAX,
+  CHANGES_PER_ENTRY_MAX,
   PUSH_MAX,
   REPLICATION_RETRY_MS,
   SECOND_VOTER_MS,
 } from '../base/timing.ts'
 import { basisError } from '../plan/basis.ts'
-import type { Cause } from '../plan/causes.ts'
+import type { PlanChange } from '../plan/change-schema.ts'
 import { firstIndexForCommand } from '../plan/changes/commands.ts'
-import { applyCause, applyCauses } from '../plan/changes.ts'
+import { applyChange, applyChanges } from '../plan/changes.ts'
 import { everyVoter, type JointConfig, voteOutcome } from '../plan/joint-config.ts'
 import {
   type CertifiedPlan,
@@ -97,7 +97,7 @@ export function tickReplication(step: Step): void {
 }
 
 /** Queues a plan change for replication. Does nothing unless this node is the leader. */
-export function propose(step: Step, change: Cause['what']): void {
+export function propose(step: Step, change: PlanChange['what']): void {
   const { leadership } = step.state.replication
   if (leadership === null) return
   leadership.queue.push(change)
@@ -105,7 +105,7 @@ export function propose(step: Step, change: Cause['what']): void {
 }
 
 /** Whether a matching change is queued or is in the pending entry. */
-export const isProposed = (state: NodeState, predicate: (change: Cause['what']) => boolean): boolean => {
+export const isProposed = (state: NodeState, predicate: (change: PlanChange['what']) => boolean): boolean => {
   const { leadership } = state.replication
   if (leadership === null) return false
   return (
@@ -115,7 +115,7 @@ export const isProposed = (state: NodeState, predicate: (change: Cause['what']) 
 }
 
 export const isQueueFull = (state: NodeState): boolean =>
-  (state.replication.leadership?.queue.length ?? 0) >= CAUSES_MAX
+  (state.replication.leadership?.queue.length ?? 0) >= CHANGES_PER_ENTRY_MAX
 
 /** Offers the next log entry to the voters, unless an entry is still pending or there is nothing to commit. */
 function appendNext(step: Step): void {
@@ -140,16 +140,16 @@ function buildEntry(step: Step, leadership: Leadership, committed: CertifiedPlan
   const { voting } = state.durable
 
   const unusedIndex = Math.max(committed.index, voting.accepted?.index ?? 0, leadership.withdrawnIndex) + 1
-  const loggedChanges: Cause[] = [...(voting.accepted?.causes ?? [])]
+  const loggedChanges: PlanChange[] = [...(voting.accepted?.causes ?? [])]
   let plan = voting.accepted?.plan ?? committed.plan
   const index = Math.max(unusedIndex, firstIndexForCommand(plan))
   const wallTime = wallNow(step)
 
-  while (loggedChanges.length < CAUSES_MAX) {
+  while (loggedChanges.length < CHANGES_PER_ENTRY_MAX) {
     const change = leadership.queue[0]
     if (change === undefined) break
 
-    const loggedChange: Cause = { what: change, by: state.id, term: voting.term, index, at: wallTime }
+    const loggedChange: PlanChange = { what: change, by: state.id, term: voting.term, index, at: wallTime }
     const nextPlan = tryChange(step, plan, loggedChange, loggedChanges.length === 0)
     if (nextPlan === 'later') break
 
@@ -176,7 +176,7 @@ function buildEntry(step: Step, leadership: Leadership, committed: CertifiedPlan
 function tryChange(
   { state, crypto }: Step,
   plan: Plan,
-  cause: Cause,
+  cause: PlanChange,
   isFirstInEntry: boolean,
 ): Plan | 'later' | null {
   const { what: change, index } = cause
@@ -188,7 +188,7 @@ function tryChange(
     if (basisError(plan, basis) !== null) return null
   }
 
-  const nextPlan = applyCause(crypto, plan, cause)
+  const nextPlan = applyChange(crypto, plan, cause)
   // Give each change of the voters its own log entry, because two such changes in one entry are unsafe.
   if (nextPlan !== null && changesVoters(plan, nextPlan) && !isFirstInEntry) return 'later'
   return nextPlan
@@ -201,7 +201,7 @@ function exceedsVoterChanges(
   committed: CertifiedPlan,
   plan: Plan,
   nextPlan: Plan,
-  change: Cause['what'],
+  change: PlanChange['what'],
 ): boolean {
   if (!isChainFull(committed) || change.kind === 'left') return false
   return changesVoters(plan, nextPlan) || leavingNode(plan, nextPlan) !== null
@@ -256,11 +256,15 @@ function withdrawUnsigned(step: Step, leadership: Leadership): void {
 }
 
 /** Whether a log entry changes the set of voters more than once, which is unsafe (see docs/protocol.md). */
-function changesVotersTwice(step: Step, committed: CertifiedPlan, loggedChanges: readonly Cause[]): boolean {
+function changesVotersTwice(
+  step: Step,
+  committed: CertifiedPlan,
+  loggedChanges: readonly PlanChange[],
+): boolean {
   let { plan } = committed
   let voterChangeCount = 0
   for (const loggedChange of loggedChanges) {
-    const nextPlan = applyCause(step.crypto, plan, loggedChange)
+    const nextPlan = applyChange(step.crypto, plan, loggedChange)
     if (nextPlan === null) return true
     if (changesVoters(plan, nextPlan)) voterChangeCount += 1
     plan = nextPlan
@@ -339,7 +343,7 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
     return
   }
 
-  const plan = signedEntry?.plan ?? applyCauses(crypto, committed.plan, message.causes)
+  const plan = signedEntry?.plan ?? applyChanges(crypto, committed.plan, message.causes)
   if (plan === null || planHashOf(crypto, plan) !== message.plan || message.index <= committed.index) {
     refuse(step, from, 'offer', 'its plan does not follow from its base and causes')
     return

@@ -9,7 +9,7 @@ import {
   nodeIdSchema,
   termSchema,
 } from '../base/record.ts'
-import { type Cause, causeSchema } from '../plan/causes.ts'
+import { type PlanChange, planChangeSchema } from '../plan/change-schema.ts'
 import type { JointConfig } from '../plan/joint-config.ts'
 import { type PlanSignature, planSchema, type VoterChange } from '../plan/plan.ts'
 import type { DatastoreView, LeaderView, MessageOf, NodeStatusReport, NodeView } from '../protocol.ts'
@@ -27,7 +27,7 @@ export const votingSchema = z.strictObject({
       base: digestSchema,
       plan: planSchema,
       /** The plan changes that lead from `base` to `plan`. */
-      causes: z.array(causeSchema),
+      causes: z.array(planChangeSchema),
     })
     .nullable(),
 })
@@ -115,7 +115,7 @@ export interface PendingEntry {
 export interface Leadership {
   readonly since: Millis
   readonly votes: readonly PlanSignature[]
-  queue: Cause['what'][]
+  queue: PlanChange['what'][]
   pending: PendingEntry | null
   /**
    * The index of the last Raft log entry that this leader cancelled. The index is never reused, because a peer may

@@ -1,6 +1,6 @@
 /** The part of a node's state that belongs to the disruption lock. */
 import type { Millis, NodeId } from '../base/ids.ts'
-import type { LockResult } from '../plan/causes.ts'
+import type { LockResult } from '../plan/change-schema.ts'
 
 /** The operation that the servers are asked to approve. For example, an approved drain does not allow a reboot. */
 export type LockStep = 'begin' | 'drain' | 'reboot' | 'rollback'

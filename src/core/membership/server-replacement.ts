@@ -20,7 +20,7 @@ import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isProposed, propose } from '../consensus/replication.ts'
 import { certifiedOf, isGenerationFull, isLeader, planOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
-import type { Cause } from '../plan/causes.ts'
+import type { PlanChange } from '../plan/change-schema.ts'
 import { inheritsName, isCounted, pendingName, SERVERS_MAX } from '../plan/changes/membership.ts'
 import type { Member } from '../plan/genesis.ts'
 import { osRolloutStepOf } from '../plan/os.ts'
@@ -158,7 +158,7 @@ function reconcileServers(step: Step, plan: Plan): void {
 }
 
 type NextChange =
-  | Extract<Cause['what'], { kind: 'remove' | 'rename' | 'datastore-left' }>
+  | Extract<PlanChange['what'], { kind: 'remove' | 'rename' | 'datastore-left' }>
   | { readonly kind: 'promote'; readonly spare: Member }
   | { readonly kind: 'wait' }
 

@@ -7,7 +7,7 @@ import { mayConfigureHost, planOf } from '../consensus/voters.ts'
 import { isIsolated, isolatedDeadlines, tickIsolated } from '../locks/isolated.ts'
 import { ownLock } from '../locks/permits.ts'
 import type { LockStep } from '../locks/state.ts'
-import { signRebootResult } from '../plan/causes.ts'
+import { signRebootResult } from '../plan/change-schema.ts'
 import {
   type ObservedOsState,
   type OsRollout,

@@ -4,7 +4,7 @@ import type { Crypto } from '../base/crypto.ts'
 import { assertNever } from '../base/ids.ts'
 import { has, levelNeeded, levelOf } from '../base/levels.ts'
 import { manifestsOf, sameManifests } from '../kubernetes/settings.ts'
-import { type Cause, isValidResult, type LockResult } from './causes.ts'
+import { isValidResult, type LockResult, type PlanChange } from './change-schema.ts'
 import { admit } from './changes/admission.ts'
 import {
   commandOfRolloutStep,
@@ -34,13 +34,13 @@ import type { CommandRequest } from './commands.ts'
 import { HISTORY_MAX, type NextPlan, type Plan } from './plan.ts'
 
 /** Returns the next plan, or null if the change is invalid, in which case no honest voter signs it. */
-export function applyCause(crypto: Crypto, plan: Plan, planChange: Cause): Plan | null {
+export function applyChange(crypto: Crypto, plan: Plan, planChange: PlanChange): Plan | null {
   const result = change(crypto, plan, planChange)
   return result === null || isRefusal(result) ? null : result
 }
 
-/** Like {@link applyCause}, but returns the reason if an operator's command is refused. */
-export function change(crypto: Crypto, plan: Plan, planChange: Cause): Plan | CommandRefusal | null {
+/** Like {@link applyChange}, but returns the reason if an operator's command is refused. */
+export function change(crypto: Crypto, plan: Plan, planChange: PlanChange): Plan | CommandRefusal | null {
   const { what: details } = planChange
   if (levelNeeded(`cause.${details.kind}`, details) > levelOf(plan)) return null
 
@@ -123,7 +123,7 @@ export function change(crypto: Crypto, plan: Plan, planChange: Cause): Plan | Co
 }
 
 /** Returns the function with which a change's handler builds the next plan, including the change's history entry. */
-function nextPlanBuilder(plan: Plan, { what: details, index, term, at }: Cause): NextPlan {
+function nextPlanBuilder(plan: Plan, { what: details, index, term, at }: PlanChange): NextPlan {
   return (changes, node, historyName = details.kind) => {
     const { errand: commandRollout, ...changedPlan } = { ...plan, ...changes }
     const historyEntry = {
@@ -156,7 +156,7 @@ function historyVersionField(plan: Plan, { settings }: Plan): { readonly version
 function historyAppFields(
   plan: Plan,
   changedPlan: Plan,
-  details: Cause['what'],
+  details: PlanChange['what'],
 ): Pick<Plan['history'][number], 'app' | 'changesApps'> {
   if (details.kind !== 'command' || !has(plan, 'plan.history.app')) return {}
 
@@ -182,7 +182,7 @@ function applyLockResult(plan: Plan, result: LockResult, buildNextPlan: NextPlan
   }
 }
 
-const historyAuthorField = (details: Cause['what']): Plan['history'][number]['by'] =>
+const historyAuthorField = (details: PlanChange['what']): Plan['history'][number]['by'] =>
   details.kind === 'command'
     ? { who: authorOf(details.ordered), where: details.ordered.origin, why: details.ordered.why }
     : null
@@ -192,10 +192,10 @@ const authorOf = ({ who: userName, operator }: CommandRequest): string =>
   operator === null ? userName : `operator …${operator.operator.slice(-8)}`
 
 /** Applies the changes in order. Returns null if any of them is invalid. */
-export function applyCauses(crypto: Crypto, plan: Plan, planChanges: readonly Cause[]): Plan | null {
+export function applyChanges(crypto: Crypto, plan: Plan, planChanges: readonly PlanChange[]): Plan | null {
   let result: Plan | null = plan
   for (const planChange of planChanges) {
-    result = applyCause(crypto, result, planChange)
+    result = applyChange(crypto, result, planChange)
     if (result === null) return null
   }
   return result

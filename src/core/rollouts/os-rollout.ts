@@ -11,7 +11,7 @@ import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { whyNotSpared } from '../locks/reboot-preview.ts'
 import { imageRolloutCommandText } from '../os/os-problems.ts'
-import type { Cause } from '../plan/causes.ts'
+import type { PlanChange } from '../plan/change-schema.ts'
 import { downtimeError } from '../plan/changes/os.ts'
 import {
   bootsWantedImage,
@@ -220,7 +220,7 @@ const pendingJoinerName = ({ state, now }: StateAt, plan: Plan): string | undefi
 
 // --- detecting finished machines ---------------------------------------------------------------------------
 
-function stepEndChange(view: StateAt, plan: Plan, os: OsRollout, node: NodeId): Cause['what'] | null {
+function stepEndChange(view: StateAt, plan: Plan, os: OsRollout, node: NodeId): PlanChange['what'] | null {
   if (isUpdated(view, plan, os, node)) return { kind: 'os-moved', node, number: os.number }
 
   const stepId = osRolloutStepOf(plan, node)?.attempt

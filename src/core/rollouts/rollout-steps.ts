@@ -11,7 +11,7 @@ import { isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
 import { hasUncountedVoter, whyNotSpared } from '../locks/reboot-preview.ts'
-import type { Cause } from '../plan/causes.ts'
+import type { PlanChange } from '../plan/change-schema.ts'
 import { GUARDED_COMMAND_ERROR_MAX } from '../plan/command-rollout.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import type { Rollout } from '../plan/rollout.ts'
@@ -36,7 +36,7 @@ export interface RolloutStrategy {
   readonly stepTimeoutMs: number
   readonly errorOf: (id: NodeId) => string | null
   /** Returns the plan change that ends an agent's rollout step, or null while the step is in progress. */
-  readonly stepEndOf: (id: NodeId) => Cause['what'] | null
+  readonly stepEndOf: (id: NodeId) => PlanChange['what'] | null
 }
 
 // --- choosing the next machine -----------------------------------------------------------------------------

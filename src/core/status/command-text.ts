@@ -2,7 +2,7 @@
 import { assertNever } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import { changedManifests } from '../plan/backup.ts'
-import type { CommandCause } from '../plan/causes.ts'
+import type { CommandChange } from '../plan/change-schema.ts'
 import { isCounted } from '../plan/changes/membership.ts'
 import { shownCommand } from '../plan/command-rollout.ts'
 import type { Command } from '../plan/commands.ts'
@@ -36,7 +36,7 @@ function cancelledRestoreText({ act: lock, datastore, settings }: Plan, lockId: 
 export function doneText(
   plan: Plan,
   command: Command,
-  { targets, records, shown: displayedKind }: Pick<CommandCause, 'targets' | 'records' | 'shown'>,
+  { targets, records, shown: displayedKind }: Pick<CommandChange, 'targets' | 'records' | 'shown'>,
 ): string {
   const [nodeName, successorName] = targets.map(
     (target) =>

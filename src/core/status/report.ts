@@ -462,7 +462,7 @@ const HISTORY_TEXTS: Readonly<Record<string, string>> = {
   resumed: 'resumed the rollout',
 }
 
-export const causeText = (cause: string): string => HISTORY_TEXTS[cause] ?? cause
+export const historyEntryText = (cause: string): string => HISTORY_TEXTS[cause] ?? cause
 
 const authorText = ({ who, why: reason }: NonNullable<Plan['history'][number]['by']>): string =>
   `, by ${who}${reason === null ? '' : `: ${reason}`}`
@@ -496,7 +496,7 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
     const by = author === null ? null : redactedAuthor(author)
     if (cause === 'configured' || cause === 'rotated') version = entry.version ?? null
 
-    const baseText = causeText(cause)
+    const baseText = historyEntryText(cause)
     const text =
       version === null
         ? baseText

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { RECALL_MS } from '../../../src/core/base/timing.ts'
-import type { Cause } from '../../../src/core/plan/causes.ts'
+import type { PlanChange } from '../../../src/core/plan/change-schema.ts'
 import { type CertifiedPlan, planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
 import { type Actor, formed, logged, planIn, sent, statusIn, type TestWorld } from '../harness.ts'
 
@@ -142,7 +142,7 @@ describe('a server that has signed a Raft log entry', () => {
   test('is blocked with the problem plan.conflict if it receives a majority-signed plan that contradicts that entry', async () => {
     const { world, agent, server } = await withAgent()
     const base = planIn(server)
-    const cause: Cause = { what: { kind: 'lead' }, by: server.id, term: base.term, index: 1, at: 0 }
+    const cause: PlanChange = { what: { kind: 'lead' }, by: server.id, term: base.term, index: 1, at: 0 }
     server.state.durable = {
       ...server.state.durable,
       voting: {

@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest'
 import { term } from '../../../src/core/base/ids.ts'
-import { CAUSES_MAX } from '../../../src/core/base/timing.ts'
+import { CHANGES_PER_ENTRY_MAX } from '../../../src/core/base/timing.ts'
 import { propose } from '../../../src/core/consensus/replication.ts'
-import type { Cause } from '../../../src/core/plan/causes.ts'
-import { applyCauses } from '../../../src/core/plan/changes.ts'
+import type { PlanChange } from '../../../src/core/plan/change-schema.ts'
+import { applyChanges } from '../../../src/core/plan/changes.ts'
 import { simpleConfig } from '../../../src/core/plan/joint-config.ts'
 import { planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
@@ -25,7 +25,7 @@ import {
 const proposeInitialise = (world: TestWorld, leader: Actor, node: Actor): void =>
   proposeChange(world, leader, { kind: 'initialise', node: node.id })
 
-function proposeChange(world: TestWorld, leader: Actor, what: Cause['what']): void {
+function proposeChange(world: TestWorld, leader: Actor, what: PlanChange['what']): void {
   const step = stepOf(world, leader)
   propose(step, what)
   leader.disk = leader.state.durable
@@ -37,13 +37,17 @@ function proposeChange(world: TestWorld, leader: Actor, what: Cause['what']): vo
 const offerOf = (leader: Actor): MessageOf<'offer'> => defined(sent(leader, 'offer').at(-1))
 
 /** Builds an AppendEntries message with these causes and the resulting plan. */
-function offerWith(leader: Actor, descriptions: readonly Cause['what'][], ahead = 1): MessageOf<'offer'> {
+function offerWith(
+  leader: Actor,
+  descriptions: readonly PlanChange['what'][],
+  ahead = 1,
+): MessageOf<'offer'> {
   const { index: baseIndex, plan: before } = planIn(leader)
   const { crypto } = leader.keys
   const { term } = leader.state.durable.voting
   const index = baseIndex + ahead
   const causes = descriptions.map((what) => ({ what, by: leader.id, term, index, at: 3 }))
-  const plan = defined(applyCauses(crypto, before, causes))
+  const plan = defined(applyChanges(crypto, before, causes))
   const base = planHashOf(crypto, before)
   return {
     kind: 'offer',
@@ -58,7 +62,7 @@ function offerWith(leader: Actor, descriptions: readonly Cause['what'][], ahead 
 }
 
 /** Returns the plan changes that start and complete a server's removal. */
-const removal = ({ id: node }: Actor, attempt: number): Cause['what'][] => [
+const removal = ({ id: node }: Actor, attempt: number): PlanChange['what'][] => [
   { kind: 'remove', node, why: 'dead' },
   { kind: 'left', node, attempt },
 ]
@@ -318,7 +322,7 @@ describe('changing the set of Raft voters', () => {
 describe('when processing queued plan changes, the leader', () => {
   test('discards obsolete changes, and discards a server removal that would break the quorum', async () => {
     const { world, leader, voter, other } = await threeServers()
-    const proposed = (what: Cause['what']): boolean => {
+    const proposed = (what: PlanChange['what']): boolean => {
       const before = sent(leader, 'offer').length
       proposeChange(world, leader, what)
       expect(leader.state.replication.leadership?.queue).toEqual([])
@@ -339,14 +343,14 @@ describe('when processing queued plan changes, the leader', () => {
     const { world, leader } = await threeServers()
     const { leadership } = leader.state.replication
     const before = sent(leader, 'offer').length
-    for (let i = 0; i <= CAUSES_MAX; i++) leadership?.queue.push({ kind: 'lead' })
+    for (let i = 0; i <= CHANGES_PER_ENTRY_MAX; i++) leadership?.queue.push({ kind: 'lead' })
     world.dispatch(leader, { kind: 'timer' })
     const sizes = new Set(
       sent(leader, 'offer')
         .slice(before)
         .map(({ causes }) => causes.length),
     )
-    expect([...sizes]).toEqual([CAUSES_MAX, 1])
+    expect([...sizes]).toEqual([CHANGES_PER_ENTRY_MAX, 1])
   })
 })
 

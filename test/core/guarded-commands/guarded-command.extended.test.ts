@@ -9,8 +9,8 @@ import {
 import type { Effect, Event } from '../../../src/core/events.ts'
 import { guardedCommandDecision, isOver } from '../../../src/core/guarded-commands/phase.ts'
 import { commandLockError } from '../../../src/core/guarded-commands/queue.ts'
-import { type Cause, signGuardedCommandResult } from '../../../src/core/plan/causes.ts'
-import { applyCause } from '../../../src/core/plan/changes.ts'
+import { type PlanChange, signGuardedCommandResult } from '../../../src/core/plan/change-schema.ts'
+import { applyChange } from '../../../src/core/plan/changes.ts'
 import { type Command, commandStatement } from '../../../src/core/plan/commands.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { durableSchema } from '../../../src/core/state.ts'
@@ -460,8 +460,8 @@ describe('the reported result of a guarded command', () => {
     const { world, a, b } = await running()
     const { plan, index } = planIn(a)
     const attempt = plan.act?.attempt ?? 0
-    const apply = (what: Cause['what']): Plan | null =>
-      applyCause(a.keys.crypto, plan, { what, by: b.id, term: 1, index: index + 1, at: 0 })
+    const apply = (what: PlanChange['what']): Plan | null =>
+      applyChange(a.keys.crypto, plan, { what, by: b.id, term: 1, index: index + 1, at: 0 })
     const result = { node: a.id, attempt, began: true }
     const planAfter = (changes: Partial<typeof result>, by: Actor = a): Plan | null =>
       apply({

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { signRecord } from '../../../src/core/base/record.ts'
-import { CAUSES_MAX } from '../../../src/core/base/timing.ts'
+import { CHANGES_PER_ENTRY_MAX } from '../../../src/core/base/timing.ts'
 import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
@@ -184,9 +184,10 @@ describe('a leader whose queue of pending plan changes is full', () => {
     }
     join(world.actor(3))
     expect(leadership.pending).not.toBeNull()
-    while (leadership.queue.length < CAUSES_MAX) leadership.queue.push({ kind: 'rename', node: leader.id })
+    while (leadership.queue.length < CHANGES_PER_ENTRY_MAX)
+      leadership.queue.push({ kind: 'rename', node: leader.id })
     join(world.actor(4))
-    expect(leadership.queue).toHaveLength(CAUSES_MAX)
+    expect(leadership.queue).toHaveLength(CHANGES_PER_ENTRY_MAX)
     expect(sent(leader, 'join.answer').at(-1)?.state).toBe('queued')
   })
 })

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import type { SignedRecord } from '../../../src/core/base/record.ts'
-import type { CommandCause } from '../../../src/core/plan/causes.ts'
+import type { CommandChange } from '../../../src/core/plan/change-schema.ts'
 import { change } from '../../../src/core/plan/changes.ts'
 import { COMMAND_WINDOW, type Command } from '../../../src/core/plan/commands.ts'
 import { memberOf, type Plan, planSchema } from '../../../src/core/plan/plan.ts'
@@ -28,7 +28,7 @@ async function setUp() {
     targets: readonly NodeId[],
     records: readonly SignedRecord[] = [],
     index = INDEX,
-  ): CommandCause => {
+  ): CommandChange => {
     commandCount += 1
     const ordered = {
       id: digest(`command ${commandCount}`),
@@ -48,9 +48,9 @@ async function setUp() {
       rotated: [],
     }
   }
-  const result = (to: Plan, what: CommandCause, index = INDEX) =>
+  const result = (to: Plan, what: CommandChange, index = INDEX) =>
     change(crypto, to, { what, by: leaderOf(world).id, term: 1, index, at: 3 })
-  const executed = (to: Plan, what: CommandCause, index = INDEX): Plan => {
+  const executed = (to: Plan, what: CommandChange, index = INDEX): Plan => {
     const next = result(to, what, index)
     if (next === null || 'refused' in next) throw new Error(next?.refused ?? 'it does not follow')
     return next

@@ -2,9 +2,9 @@
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import type { SignedRecord } from '../../../src/core/base/record.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import type { Cause } from '../../../src/core/plan/causes.ts'
+import type { PlanChange } from '../../../src/core/plan/change-schema.ts'
 import { beginOs } from '../../../src/core/plan/changes/os.ts'
-import { applyCause } from '../../../src/core/plan/changes.ts'
+import { applyChange } from '../../../src/core/plan/changes.ts'
 import { DEFAULT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
 import type { DepartedMember, DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
 import type { SettingsRollout } from '../../../src/core/plan/settings-rollout.ts'
@@ -12,7 +12,7 @@ import { atLeast, defined } from '../../defined.ts'
 import { type Actor, formed, leaderOf, planIn } from '../harness.ts'
 import { target } from '../os-harness.ts'
 
-export type Case = readonly [Plan, Cause['what']]
+export type Case = readonly [Plan, PlanChange['what']]
 
 /** Three servers, including the leader, and two agents. k3s is healthy on all of them. */
 export interface PlanFixture {
@@ -74,7 +74,7 @@ export async function planFixture(): Promise<PlanFixture> {
       const known = defined(leaderOf(world).state.gossip.records.get(id))
       return known.signed
     },
-    apply: ([on, what]) => applyCause(keys.crypto, on, { what, by: leader, term: 1, index: 90, at: 3 }),
+    apply: ([on, what]) => applyChange(keys.crypto, on, { what, by: leader, term: 1, index: 90, at: 3 }),
     datastore: (changes) => ({ ...healthy, datastore: { ...healthy.datastore, ...changes } }),
     settings: (changes) => ({ ...healthy, rollout: { ...rollout, ...changes } }),
     image: (changes) => ({ ...healthy, os: { ...os, ...changes } }),

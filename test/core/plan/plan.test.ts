@@ -3,8 +3,8 @@ import { encode } from '../../../src/core/base/codec.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import { LEVEL } from '../../../src/core/base/levels.ts'
 import { type NodeRecord, signRecord } from '../../../src/core/base/record.ts'
-import { type Cause, type LockOutcome, outcomeStatement } from '../../../src/core/plan/causes.ts'
-import { applyCause, applyCauses } from '../../../src/core/plan/changes.ts'
+import { type LockOutcome, outcomeStatement, type PlanChange } from '../../../src/core/plan/change-schema.ts'
+import { applyChange, applyChanges } from '../../../src/core/plan/changes.ts'
 import { type Plan, planHashOf } from '../../../src/core/plan/plan.ts'
 import { type Actor, formed, planIn, type TestWorld } from '../harness.ts'
 
@@ -24,9 +24,9 @@ async function setUp() {
   const [server, second] = servers
   if (agent === undefined || server === undefined || second === undefined) throw new Error('no agent')
   const { crypto } = server.keys
-  const apply = (to: Plan, what: Cause['what'], by = server): Plan | null =>
-    applyCause(crypto, to, { what, by: by.id, term: 1, index: 2, at: 3 })
-  const mustApply = (to: Plan, what: Cause['what']): Plan => {
+  const apply = (to: Plan, what: PlanChange['what'], by = server): Plan | null =>
+    applyChange(crypto, to, { what, by: by.id, term: 1, index: 2, at: 3 })
+  const mustApply = (to: Plan, what: PlanChange['what']): Plan => {
     const next = apply(to, what)
     if (next === null) throw new Error(`${what.kind} does not follow`)
     return next
@@ -67,7 +67,7 @@ function recordOf(world: TestWorld, actor: Actor, changes: Partial<NodeRecord> =
   return signRecord(actor.keys.crypto, record)
 }
 
-function outcomeOf(actor: Actor, plan: Plan, changes: Partial<LockOutcome> = {}): Cause['what'] {
+function outcomeOf(actor: Actor, plan: Plan, changes: Partial<LockOutcome> = {}): PlanChange['what'] {
   const content = {
     act: plan.act?.kind === 'initialise' ? ('initialise' as const) : ('join' as const),
     node: actor.id,
@@ -85,12 +85,12 @@ describe('a plan change', () => {
   test('gives the same result on different nodes, and leaves the original plan object unmodified', async () => {
     const { plan, crypto, server, newcomer, world, agent } = await setUp()
     const before = encode(plan)
-    const causes: Cause[] = [
+    const causes: PlanChange[] = [
       { what: { kind: 'admit', record: recordOf(world, newcomer) }, by: server.id, term: 1, index: 2, at: 3 },
       { what: { kind: 'initialise', node: server.id }, by: server.id, term: 1, index: 2, at: 3 },
     ]
-    const one = applyCauses(crypto, plan, causes)
-    const other = applyCauses(agent.keys.crypto, plan, causes)
+    const one = applyChanges(crypto, plan, causes)
+    const other = applyChanges(agent.keys.crypto, plan, causes)
     expect(one).not.toBeNull()
     expect(one).toEqual(other)
     expect(encode(plan)).toEqual(before)
@@ -99,10 +99,16 @@ describe('a plan change', () => {
 
   test('is rejected entirely if one of its operations is invalid', async () => {
     const { plan, crypto, server, agent } = await setUp()
-    const cause = (what: Cause['what']): Cause => ({ what, by: server.id, term: 1, index: 2, at: 3 })
+    const cause = (what: PlanChange['what']): PlanChange => ({
+      what,
+      by: server.id,
+      term: 1,
+      index: 2,
+      at: 3,
+    })
     const good = cause({ kind: 'initialise', node: server.id })
-    expect(applyCauses(crypto, plan, [good])).not.toBeNull()
-    expect(applyCauses(crypto, plan, [good, cause({ kind: 'initialise', node: agent.id })])).toBeNull()
+    expect(applyChanges(crypto, plan, [good])).not.toBeNull()
+    expect(applyChanges(crypto, plan, [good, cause({ kind: 'initialise', node: agent.id })])).toBeNull()
   })
 
   test('trims the cluster history in the plan to the newest 64 entries', async () => {
@@ -218,7 +224,7 @@ describe('the disruption lock for initialising or joining the datastore', () => 
   test('is released when the lock holder’s join is aborted', async () => {
     const { plan, apply, must: mustApply, server, second } = await setUp()
     const first = mustApply(plan, { kind: 'initialise', node: server.id })
-    const abort = (node: NodeId, attempt: number): Cause['what'] => ({ kind: 'abort', node, attempt })
+    const abort = (node: NodeId, attempt: number): PlanChange['what'] => ({ kind: 'abort', node, attempt })
     expect(apply(first, abort(server.id, first.acts))).toBeNull()
     const done = mustApply(first, outcomeOf(server, first))
     const joining = mustApply(done, { kind: 'join', node: second.id })

@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest'
 import { UPGRADE_DEADLINE_MS, UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import { type Cause, type LockOutcome, outcomeStatement } from '../../../src/core/plan/causes.ts'
+import { type LockOutcome, outcomeStatement, type PlanChange } from '../../../src/core/plan/change-schema.ts'
 import { haltedWithoutLock } from '../../../src/core/plan/changes/rollout.ts'
 import { changeKubernetes } from '../../../src/core/plan/changes/settings-rollout.ts'
-import { applyCause } from '../../../src/core/plan/changes.ts'
+import { applyChange } from '../../../src/core/plan/changes.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { asksForDowntime, kubernetesChangeError, revisionFor } from '../../../src/core/plan/revisions.ts'
@@ -32,9 +32,9 @@ async function setUp(count = 5) {
   const world = await running({ count })
   const { plan } = planIn(world.actor(0))
   const { crypto } = world.actor(0).keys
-  const apply = (to: Plan, what: Cause['what'], by = leaderOf(world).id): Plan | null =>
-    applyCause(crypto, to, { what, by, term: 1, index: 90, at: 3 })
-  const mustApply = (to: Plan, what: Cause['what'], by = leaderOf(world).id): Plan => {
+  const apply = (to: Plan, what: PlanChange['what'], by = leaderOf(world).id): Plan | null =>
+    applyChange(crypto, to, { what, by, term: 1, index: 90, at: 3 })
+  const mustApply = (to: Plan, what: PlanChange['what'], by = leaderOf(world).id): Plan => {
     const next = apply(to, what, by)
     if (next === null) throw new Error(`${what.kind} does not follow`)
     return next
@@ -49,7 +49,7 @@ async function setUp(count = 5) {
     if (typeof next === 'string') throw new Error(next)
     return next
   }
-  const done = (to: Plan, actor: Actor, changes: Partial<LockOutcome> = {}): Cause['what'] => {
+  const done = (to: Plan, actor: Actor, changes: Partial<LockOutcome> = {}): PlanChange['what'] => {
     const content = {
       act: 'upgrade' as const,
       node: actor.id,

@@ -2,7 +2,7 @@
 import { beforeAll, describe, expect, test } from 'vitest'
 import { type Digest, digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import type { CommandCause } from '../../../src/core/plan/causes.ts'
+import type { CommandChange } from '../../../src/core/plan/change-schema.ts'
 import { SERVERS_MAX } from '../../../src/core/plan/changes/membership.ts'
 import { isRefusal } from '../../../src/core/plan/changes/refusal.ts'
 import { change } from '../../../src/core/plan/changes.ts'
@@ -26,8 +26,10 @@ beforeAll(async () => {
 function causeOf(
   command: Command,
   targets: readonly NodeId[] = [],
-  more: Partial<Omit<CommandCause, 'ordered'>> & { readonly ordered?: Partial<CommandCause['ordered']> } = {},
-): CommandCause {
+  more: Partial<Omit<CommandChange, 'ordered'>> & {
+    readonly ordered?: Partial<CommandChange['ordered']>
+  } = {},
+): CommandChange {
   const ordered = {
     id: COMMAND_ID,
     command,
@@ -46,15 +48,15 @@ function causeOf(
     rotated: [],
     ...more,
     ordered: { ...ordered, ...more.ordered },
-  } as CommandCause
+  } as CommandChange
 }
 
-function execute(plan: Plan, what: CommandCause): Plan | string {
+function execute(plan: Plan, what: CommandChange): Plan | string {
   const done = change(fixture.keys.crypto, plan, { what, by: fixture.leader, term: 1, index: AT, at: 3 })
   if (done === null) throw new Error('it was not even refused')
   return isRefusal(done) ? done.refused : done
 }
-const executed = (plan: Plan, what: CommandCause): Plan => {
+const executed = (plan: Plan, what: CommandChange): Plan => {
   const done = execute(plan, what)
   if (typeof done === 'string') throw new Error(done)
   return done

@@ -1,6 +1,6 @@
 /** Applies `muster run --all` to the plan. The machines take the disruption lock one at a time. */
 import type { NodeId } from '../../base/ids.ts'
-import type { GuardedCommandResult } from '../causes.ts'
+import type { GuardedCommandResult } from '../change-schema.ts'
 import {
   type CommandRollout,
   commandText,

@@ -23,7 +23,7 @@ import {
   settingsAfterCancelledRestore,
   withoutBackup,
 } from '../backup.ts'
-import type { Cause, CommandCause } from '../causes.ts'
+import type { CommandChange, PlanChange } from '../change-schema.ts'
 import { authorityError } from '../command-authority.ts'
 import { type CommandRollout, shownCommand } from '../command-rollout.ts'
 import { COMMAND_WINDOW, type Command, changedSettings, levelOfCommand } from '../commands.ts'
@@ -85,8 +85,8 @@ type CommandOutcome = CommandEffect | CommandRefusal
 export function applyCommand(
   crypto: Crypto,
   plan: Plan,
-  commandChange: CommandCause,
-  proposed: Pick<Cause, 'by' | 'index'>,
+  commandChange: CommandChange,
+  proposed: Pick<PlanChange, 'by' | 'index'>,
   buildNextPlan: NextPlan,
 ): Plan | CommandRefusal {
   // Determine the current plan version, by which operator commands expire. Do not rely only on the version that the
@@ -122,7 +122,7 @@ export function firstIndexForCommand({ commands }: Plan): number {
 
 function replayOrExpiryError(
   plan: Plan,
-  { ordered: request }: CommandCause,
+  { ordered: request }: CommandChange,
   currentIndex: number,
 ): CommandRefusal | null {
   if (plan.commands.some(({ id }) => id === request.id)) {
@@ -149,8 +149,8 @@ function replayOrExpiryError(
 function executeCommand(
   crypto: Crypto,
   plan: Plan,
-  commandChange: CommandCause,
-  { by: leader, index }: Pick<Cause, 'by' | 'index'>,
+  commandChange: CommandChange,
+  { by: leader, index }: Pick<PlanChange, 'by' | 'index'>,
 ): CommandOutcome {
   const { command } = commandChange.ordered
   switch (command.verb) {
@@ -202,7 +202,7 @@ function executeCommand(
 function executeOnNode(
   crypto: Crypto,
   plan: Plan,
-  commandChange: CommandCause,
+  commandChange: CommandChange,
   command: Extract<Command, { node: string }>,
   leader: NodeId,
 ): CommandOutcome {
@@ -238,13 +238,13 @@ function executeOnNode(
   }
 }
 
-const findRecord = ({ records }: CommandCause, id: NodeId): SignedRecord | undefined =>
+const findRecord = ({ records }: CommandChange, id: NodeId): SignedRecord | undefined =>
   records.find(({ record }) => record.id === id)
 
 /** Returns the node that the leader chose for a name or ID prefix in the command, or null if it does not match. */
 function resolveTarget(
   plan: Plan,
-  commandChange: CommandCause,
+  commandChange: CommandChange,
   nameOrIdPrefix: string,
   position: number,
 ): NodeId | null {
@@ -266,7 +266,7 @@ function runOnAll(plan: Plan, command: Extract<Command, { verb: 'run-all' }>, in
 
 function beginUpgrade(
   plan: Plan,
-  { before: kubernetesVersionBefore }: CommandCause,
+  { before: kubernetesVersionBefore }: CommandChange,
   command: Extract<Command, { verb: 'upgrade' }>,
 ): CommandOutcome {
   const error = upgradeError(plan, command)
@@ -541,7 +541,7 @@ const IMMUTABLE_SETTINGS = PLAIN_SETTINGS.filter((name) => SETTINGS[name].isFixe
 
 function changeSettings(
   plan: Plan,
-  { manifestsAtOnce, ordered: request }: CommandCause,
+  { manifestsAtOnce, ordered: request }: CommandChange,
   providedCommand: ConfigCommand,
 ): CommandOutcome {
   const command =
@@ -658,7 +658,7 @@ const commandRolloutRefusal = (plan: Plan, { words: args }: CommandRollout): Com
 /** Rotates the cluster's secrets. Each server gets the new secret encrypted, and k3s adopts it in a rolling restart. */
 function rotateSecrets(
   plan: Plan,
-  { rotated, absent = [] }: CommandCause,
+  { rotated, absent = [] }: CommandChange,
   acceptDowntime: boolean,
 ): CommandOutcome {
   const rotationsError = missedRotationsError(plan, absent)

@@ -5,7 +5,7 @@
 
 import { assertNever, type NodeId } from '../../base/ids.ts'
 import { withoutBackup } from '../backup.ts'
-import type { Decline, LockOutcome } from '../causes.ts'
+import type { Decline, LockOutcome } from '../change-schema.ts'
 import { isOsUnderWay } from '../os.ts'
 import { ABORTED_MAX, isServer, type NextPlan, type Plan } from '../plan.ts'
 import { snapshotToTake } from '../rollback-restore.ts'

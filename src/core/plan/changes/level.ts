@@ -3,7 +3,7 @@
 import { has, LEVEL, levelNeeded, levelOf } from '../../base/levels.ts'
 import { labelsInHistory } from '../../old-formats/key-labels.ts'
 import { fromOldPlan } from '../../old-formats/plan.ts'
-import type { Cause } from '../causes.ts'
+import type { PlanChange } from '../change-schema.ts'
 import { labelsOfKeys } from '../key-labels.ts'
 import { isOsUnderWay, osBreakText, osLeft } from '../os.ts'
 import type { Plan } from '../plan.ts'
@@ -54,7 +54,7 @@ function withLabelsOfHistory(plan: Plan): Plan {
  */
 export function beginAtLevel(
   plan: Plan,
-  { level, settings }: Extract<Cause['what'], { kind: 'level' }>,
+  { level, settings }: Extract<PlanChange['what'], { kind: 'level' }>,
 ): Plan | null {
   const isSupportedLevel =
     level > levelOf(plan) && level <= LEVEL && levelNeeded('settings', settings) <= level

@@ -9,7 +9,7 @@ import {
   type ClusterHealth,
   isKubernetesOwn,
 } from '../../../core/status/health.ts'
-import { causeText } from '../../../core/status/report.ts'
+import { historyEntryText } from '../../../core/status/report.ts'
 import type {
   HistoryEntry,
   StatusDocument,
@@ -130,7 +130,7 @@ function publicHistoryEntry(entry: HistoryEntry): HistoryEntry {
   const { name = 'the cluster', cause, by } = entry
   return {
     ...pick(entry, ['index', 'term', 'at', 'cause', 'node', 'name']),
-    text: `${name} ${causeText(cause)}${by === null ? '' : `, by ${by.who}`}`,
+    text: `${name} ${historyEntryText(cause)}${by === null ? '' : `, by ${by.who}`}`,
     by: by && { who: by.who, where: by.where, why: null },
   }
 }

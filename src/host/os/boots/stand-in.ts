@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { StandIn } from '../../../core/state.ts'
 import { MAPPED_NAME } from '../encrypted-layout/paths.ts'
 import { fallbackTriggerOf } from '../engines/kairos/boot-counting.ts'
-import { bootedSlot, type FallbackTrigger, fallCause } from '../engines/kairos/booted-slot.ts'
+import { bootedSlot, type FallbackTrigger, parseFallbackTrigger } from '../engines/kairos/booted-slot.ts'
 import { parseEnvBlock } from '../engines/kairos/grub-env.ts'
 import { KAIROS_PATHS, layoutOf } from '../engines/kairos/layout.ts'
 
@@ -38,7 +38,7 @@ export function readStandIn(root: string): StandIn | null {
 
   const { assessment, bootError } = layoutOf(KAIROS_PATHS)
   const trigger = fallbackTriggerOf(
-    { slot, fallbackTrigger: fallCause(commandLine) },
+    { slot, fallbackTrigger: parseFallbackTrigger(commandLine) },
     parseEnvBlock(readOrEmpty(assessment)),
   )
   const detail = toPrintable(

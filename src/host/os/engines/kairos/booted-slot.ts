@@ -19,7 +19,7 @@ export const CONFIG_TRIAL_ARGUMENT = 'muster.config=trial'
 /** Why GRUB skipped an already confirmed system: three boots in a row failed, or GRUB cannot load its image. */
 export type FallbackTrigger = 'boots' | 'unreadable'
 
-export function fallCause(commandLine: string): FallbackTrigger | undefined {
+export function parseFallbackTrigger(commandLine: string): FallbackTrigger | undefined {
   const args = commandLine.trim().split(/\s+/)
   return (['boots', 'unreadable'] as const).find((trigger) => args.includes(`muster.fell=${trigger}`))
 }
@@ -46,7 +46,7 @@ export async function readBooted(root: string): Promise<BootedSlot> {
 
   return {
     slot: bootedSlot(commandLine),
-    fallbackTrigger: fallCause(commandLine),
+    fallbackTrigger: parseFallbackTrigger(commandLine),
     isAfterFailure: args.includes('upgrade_failure'),
     isConfigTrial: args.includes(CONFIG_TRIAL_ARGUMENT),
     bootId: bootId.trim(),

@@ -11,7 +11,7 @@ import {
   type BootedSlot,
   bootedSlot,
   CONFIG_TRIAL_ARGUMENT,
-  fallCause,
+  parseFallbackTrigger,
 } from '../../../../../src/host/os/engines/kairos/booted-slot.ts'
 import type { KairosEngine } from '../../../../../src/host/os/engines/kairos/engine.ts'
 import { GRUB_CONFIG } from '../../../../../src/host/os/engines/kairos/grub-config.ts'
@@ -92,7 +92,7 @@ export class GrubMachine implements AsyncDisposable {
   engine(grubConfig = GRUB_CONFIG): KairosEngine {
     const booted: BootedSlot = {
       slot: bootedSlot(this.commandLine),
-      fallbackTrigger: fallCause(this.commandLine),
+      fallbackTrigger: parseFallbackTrigger(this.commandLine),
       isAfterFailure: this.commandLine.includes('upgrade_failure'),
       isConfigTrial: this.commandLine.includes(CONFIG_TRIAL_ARGUMENT),
       bootId: `grub-${this.#boots}`,

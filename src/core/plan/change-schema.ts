@@ -155,17 +155,17 @@ const changeSchemas = [
 ] as const
 
 /** A requested plan change. `index` is the plan index of its first proposal, and `at` is the leader's wall time. */
-export const causeSchema = z.strictObject({
+export const planChangeSchema = z.strictObject({
   what: z.discriminatedUnion('kind', changeSchemas),
   by: nodeIdSchema,
   term: countSchema,
   index: countSchema,
   at: countSchema,
 })
-export type Cause = z.infer<typeof causeSchema>
-export type CommandCause = Extract<Cause['what'], { kind: 'command' }>
+export type PlanChange = z.infer<typeof planChangeSchema>
+export type CommandChange = Extract<PlanChange['what'], { kind: 'command' }>
 
-export type LockResult = Extract<Cause['what'], { kind: 'outcome' | 'declined' | 'landed' | 'ran' }>
+export type LockResult = Extract<PlanChange['what'], { kind: 'outcome' | 'declined' | 'landed' | 'ran' }>
 
 export function signedResult(
   result: LockResult,
