@@ -18,14 +18,14 @@ import {
   term,
 } from '../../src/core/base/ids.ts'
 import { type NodeRecord, signRecord } from '../../src/core/base/record.ts'
-import type { CertifiedPlan } from '../../src/core/plan/plan.ts'
+import type { CommittedPlan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 
 export interface ObservedCluster {
   readonly peers: Set<NodeId>
   era: Digest | null
   term: Term | 0
-  plan: CertifiedPlan | null
+  plan: CommittedPlan | null
   readonly networkId: Digest
   readonly expect: number
 }

@@ -4,7 +4,7 @@
  */
 import { type Digest, digest, MAX_TERM, type NodeId, term } from '../../src/core/base/ids.ts'
 import { type NodeRecord, signRecord } from '../../src/core/base/record.ts'
-import type { CertifiedPlan } from '../../src/core/plan/plan.ts'
+import type { CommittedPlan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Keys } from '../engine/crypto.ts'
 import { randomBytes } from '../engine/crypto.ts'
@@ -37,7 +37,7 @@ export function createByzantineNode(world: World, index: number, plan: Byzantine
   const received: { readonly from: NodeId; readonly message: Message }[] = []
   const peers = new Set<NodeId>()
   let era: Digest | null = null
-  let knownPlan: CertifiedPlan | null = null
+  let knownPlan: CommittedPlan | null = null
   let lastTerm = 0
   const { counters } = world
 

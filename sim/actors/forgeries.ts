@@ -5,7 +5,7 @@ import { compareText, type Digest, digest, type NodeId, type Term, term } from '
 import { LEVEL } from '../../src/core/base/levels.ts'
 import type { NodeRecord } from '../../src/core/base/record.ts'
 import { type Genesis, genesisIdOf, genesisWithoutSecrets } from '../../src/core/plan/genesis.ts'
-import type { CertifiedPlan } from '../../src/core/plan/plan.ts'
+import type { CommittedPlan } from '../../src/core/plan/plan.ts'
 import type { Proposal } from '../../src/core/protocol.ts'
 import type { Keys } from '../engine/crypto.ts'
 import { randomBytes } from '../engine/crypto.ts'
@@ -88,8 +88,8 @@ export function inventPlan(
   peers: readonly NodeId[],
   era: Digest,
   record: NodeRecord,
-  known: CertifiedPlan | null,
-): CertifiedPlan {
+  known: CommittedPlan | null,
+): CommittedPlan {
   if (known !== null && random.perMille(600)) return falsify(known, keys, random)
   const { genesis, layers } = inventProposal(keys, random, peers, record, term(1))
   const signature = layers[0]?.signature ?? new Uint8Array()
@@ -128,9 +128,9 @@ export function inventPlan(
   }
 }
 
-function falsify(known: CertifiedPlan, keys: Keys, random: Random): CertifiedPlan {
+function falsify(known: CommittedPlan, keys: Keys, random: Random): CommittedPlan {
   const { plan } = known
-  const forgeries: readonly (() => CertifiedPlan)[] = [
+  const forgeries: readonly (() => CommittedPlan)[] = [
     () => ({ ...known, index: known.index + 1 }),
     () => ({ ...known, term: term(known.term + 1), index: known.index + 1 }),
     () => ({

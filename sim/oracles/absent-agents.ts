@@ -3,7 +3,7 @@ import type { NodeId } from '../../src/core/base/ids.ts'
 import { has } from '../../src/core/base/levels.ts'
 import { runAllError } from '../../src/core/plan/changes/command-rollout.ts'
 import { type CommandRollout, UNFINISHED_COMMANDS_MAX } from '../../src/core/plan/command-rollout.ts'
-import type { CertifiedPlan, Plan } from '../../src/core/plan/plan.ts'
+import type { CommittedPlan, Plan } from '../../src/core/plan/plan.ts'
 import type { World } from '../engine/world.ts'
 import { minorsBetween } from '../machine/k3s.ts'
 import type { Copies } from './copies.ts'
@@ -17,7 +17,7 @@ const commandsIn = ({ errand }: Plan): CommandRollout[] =>
 
 export function createAbsentAgentOracle(violate: Violate, world: () => World, copies: Copies): Oracle {
   /** A machine stops owing a command only if it ran it or left, or if an operator aborted or repeated the command. */
-  const checkOwed = (before: CertifiedPlan, { plan }: CertifiedPlan): void => {
+  const checkOwed = (before: CommittedPlan, { plan }: CommittedPlan): void => {
     const lines = plan.history.filter(({ index }) => index > before.index)
     if (lines.length === plan.history.length || lines.some(({ cause }) => cause === 'aborted')) return
     const hasRun = (id: NodeId): boolean => lines.some(({ cause, node }) => cause === 'ran' && node === id)

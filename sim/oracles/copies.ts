@@ -4,7 +4,7 @@
  * something older than what it has forgotten.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { type CertifiedPlan, type Plan, planHashOf } from '../../src/core/plan/plan.ts'
+import { type CommittedPlan, type Plan, planHashOf } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { Counters } from '../engine/counters.ts'
@@ -60,7 +60,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
   /** The log position in each vote request, by candidate and term. */
   const polls = new Map<string, LogPosition>()
   /** The newest plan that a single voter has certified, by cluster generation. */
-  const newestAlone = new Map<string, CertifiedPlan>()
+  const newestAlone = new Map<string, CommittedPlan>()
   /** The recent plans on each node's disk, newest last. */
   const held = new Map<NodeId, { readonly at: number; readonly certified: Durable['certified'] }[]>()
   const hold = (id: NodeId, certified: Durable['certified']): void => {

@@ -1,6 +1,6 @@
 /** Decides which machines must become ready after the last fault (rule 11). An exemption covers only the impossible. */
 import type { NodeId } from '../../src/core/base/ids.ts'
-import type { CertifiedPlan, Plan } from '../../src/core/plan/plan.ts'
+import type { CommittedPlan, Plan } from '../../src/core/plan/plan.ts'
 import type { World } from '../engine/world.ts'
 import type { Datastore } from '../machine/datastore.ts'
 import type { Machine } from '../machine/machine.ts'
@@ -31,7 +31,7 @@ export function expectedReady(world: World): {
   if (expects.size > 1) return { machines: [], exemption: 'machines expect different numbers' }
   const plan = on
     .flatMap(({ disk }) => disk.durable?.certified ?? [])
-    .reduce<CertifiedPlan | null>((a, b) => (a === null || b.index > a.index ? b : a), null)?.plan
+    .reduce<CommittedPlan | null>((a, b) => (a === null || b.index > a.index ? b : a), null)?.plan
   if (plan === undefined) {
     const enough = alive.size >= quorumOf(on[0]?.settings.expect ?? 1)
     return { machines: enough ? able : [], exemption: enough ? null : 'too few machines to form a cluster' }

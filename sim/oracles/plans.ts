@@ -5,7 +5,7 @@
 
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Genesis } from '../../src/core/plan/genesis.ts'
-import type { CertifiedPlan, Plan } from '../../src/core/plan/plan.ts'
+import type { CommittedPlan, Plan } from '../../src/core/plan/plan.ts'
 import { isOnlyVoter } from '../engine/voters.ts'
 import { contentOf, short } from './contents.ts'
 import type { Copies } from './copies.ts'
@@ -17,7 +17,7 @@ import type { Oracle, Violate } from './watch.ts'
 
 interface ClusterGeneration {
   readonly genesis: Genesis
-  readonly plans: Map<number, CertifiedPlan>
+  readonly plans: Map<number, CommittedPlan>
   readonly indexes: number[]
   readonly addresses: Map<string, NodeId>
   readonly owners: Map<NodeId, string>
@@ -33,7 +33,7 @@ export interface PlanOracle extends Oracle {
   wereServers(): ReadonlySet<NodeId>
   /** Counts how often a machine has become a member again after it had left. */
   returns(): number
-  newest(): CertifiedPlan | null
+  newest(): CommittedPlan | null
   /** Returns the term of the plan on which this cluster generation builds. */
   beganInTerm(era: string): number | null
   ownerOf(era: string, address: string): NodeId | undefined
@@ -58,9 +58,9 @@ export function createPlanOracle(
   const absent = new Set<NodeId>()
   let returns = 0
   let highest = 0
-  let newest: CertifiedPlan | null = null
+  let newest: CommittedPlan | null = null
 
-  const generationOf = (certified: CertifiedPlan, genesis: Genesis): ClusterGeneration => {
+  const generationOf = (certified: CommittedPlan, genesis: Genesis): ClusterGeneration => {
     const { era } = certified.plan
     let entry = eras.get(era)
     if (entry === undefined) {
@@ -81,7 +81,7 @@ export function createPlanOracle(
     return entry
   }
 
-  const checkContent = (era: ClusterGeneration, { plan, index }: CertifiedPlan): void => {
+  const checkContent = (era: ClusterGeneration, { plan, index }: CommittedPlan): void => {
     commands.checkHistory(plan.history, (at) => era.plans.get(era.indexes.findLast((i) => i < at) ?? 0)?.plan)
     const names = new Set<string>()
     for (const member of plan.members) {
@@ -142,7 +142,7 @@ export function createPlanOracle(
   }
 
   /** Checks two consecutive plans. One entry must not make a change that requires two. */
-  const checkStep = (lower: CertifiedPlan, higher: CertifiedPlan, where: string, by: NodeId): void => {
+  const checkStep = (lower: CommittedPlan, higher: CommittedPlan, where: string, by: NodeId): void => {
     const wrong = unexplained(lower.plan, higher.plan)
     if (wrong !== null) violate(3, `${wrong} between ${where}`)
     const [before, after] = [lower.plan.voters, higher.plan.voters]
@@ -184,7 +184,7 @@ export function createPlanOracle(
     commands.approvedAsServers.has(id) ||
     plan.settings.promote === 'any'
 
-  const checkOrder = (lower: CertifiedPlan, higher: CertifiedPlan, by: NodeId): void => {
+  const checkOrder = (lower: CommittedPlan, higher: CommittedPlan, by: NodeId): void => {
     const where = `${lower.term}.${lower.index} and ${higher.term}.${higher.index}`
     if (higher.term < lower.term) violate(3, `terms go back between the certified plans ${where}`)
     const last = lower.plan.history.at(-1)
@@ -211,7 +211,7 @@ export function createPlanOracle(
   }
 
   /** Whether the later plan's generation descends from the earlier plan's, directly or indirectly. */
-  const follows = (later: CertifiedPlan, earlier: CertifiedPlan): boolean => {
+  const follows = (later: CommittedPlan, earlier: CommittedPlan): boolean => {
     let era = beginnings.originOf(later.plan.era)?.before
     while (era !== undefined && era !== earlier.plan.era) era = beginnings.originOf(era)?.before
     return era !== undefined
@@ -219,7 +219,7 @@ export function createPlanOracle(
 
   /** A generation's first plan has no certificate, but the plan on which it builds must have one. */
   const checkBeginning = (
-    { plan }: CertifiedPlan,
+    { plan }: CommittedPlan,
     { before, index, base }: NonNullable<ReturnType<GenerationOracle['originOf']>>,
   ): void => {
     const known = eras.get(before)?.plans.get(index)
@@ -236,14 +236,14 @@ export function createPlanOracle(
       )
   }
 
-  const advance = (certified: CertifiedPlan): void => {
+  const advance = (certified: CommittedPlan): void => {
     const members = new Set(certified.plan.members.map(({ id }) => id))
     for (const id of members) if (absent.delete(id)) returns += 1
     for (const { id } of newest?.plan.members ?? []) if (!members.has(id)) absent.add(id)
     newest = certified
   }
 
-  const note = (id: NodeId, certified: CertifiedPlan, founders: Genesis): void => {
+  const note = (id: NodeId, certified: CommittedPlan, founders: Genesis): void => {
     const content = contentOf(certified.plan)
     const key = `${certified.plan.era} ${certified.term}.${certified.index} ${content}`
     if (seen.has(key)) return

@@ -10,7 +10,7 @@ import { COMMAND_RETRY_MS, COMMAND_WAIT_MS } from './base/timing.ts'
 import { commandTargets, resolveHostNames } from './command-targets.ts'
 import { isAlive, isReporting, reportedStatusOf } from './consensus/heartbeats.ts'
 import { isProposed, propose } from './consensus/replication.ts'
-import { certifiedOf, connectedServer, isGenerationFull, isLeader, planOf } from './consensus/voters.ts'
+import { committedOf, connectedServer, isGenerationFull, isLeader, planOf } from './consensus/voters.ts'
 import type { Event } from './events.ts'
 import { GENERATION_FULL } from './generations/generation-problems.ts'
 import { recordOf } from './gossip/gossip.ts'
@@ -41,7 +41,7 @@ import {
   yes,
 } from './plan/commands.ts'
 import { isDeferred } from './plan/deferral.ts'
-import { type CertifiedPlan, COMMANDS_MAX, isServer, memberOf, nameOf, type Plan } from './plan/plan.ts'
+import { COMMANDS_MAX, type CommittedPlan, isServer, memberOf, nameOf, type Plan } from './plan/plan.ts'
 import type { MessageOf } from './protocol.ts'
 import { imageArchitectureError } from './rollouts/architecture-check.ts'
 import { downgradeError } from './rollouts/downgrade-check.ts'
@@ -73,7 +73,7 @@ function queueCommand(step: Step, event: CommandEvent): CommandAnswer | null {
   const { state } = step
   const { commands } = state
   const { request, operator, basis } = event
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
 
   if (committed === null) {
     return no('this node is not in a cluster yet', '`muster status` shows what the node is waiting for')
@@ -243,7 +243,7 @@ export function handleCommand(step: Step, from: NodeId, message: MessageOf<'comm
 /** Handles the leave request of an agent that is being reset, like an operator's `muster node remove`. */
 export function handleLeave(step: Step, from: NodeId, message: MessageOf<'leave'>): void {
   const { state, crypto } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null || message.era !== committed.plan.era || !isLeader(state)) return
 
   const member = memberOf(committed.plan, from)
@@ -267,7 +267,7 @@ export function handleLeave(step: Step, from: NodeId, message: MessageOf<'leave'
 function executeCommand(step: Step, replyTo: NodeId, ordered: CommandRequest, basis?: Basis): void {
   const { state } = step
   const { proposals } = state
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null) return
 
   const { plan } = committed
@@ -384,7 +384,7 @@ function dryRunAnswer(step: Step, plan: Plan, command: Command): CommandAnswer |
 }
 
 /** Applies the command to the committed plan on trial. Returns the refusal, or null if the command would succeed. */
-function trialRefusal(step: Step, committed: CertifiedPlan, planChange: CommandChange): CommandAnswer | null {
+function trialRefusal(step: Step, committed: CommittedPlan, planChange: CommandChange): CommandAnswer | null {
   const { state, crypto } = step
   const { plan } = committed
   const index = Math.max(committed.index + 1, firstIndexForCommand(plan))
@@ -411,7 +411,7 @@ function trialRefusal(step: Step, committed: CertifiedPlan, planChange: CommandC
  */
 function answerProposals(step: Step): void {
   const { state } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null) return
 
   for (const [id, { what: planChange, basis, done: successText, to: replyTo, term }] of state.proposals) {

@@ -10,7 +10,7 @@ import { DISCOVERY_MS } from './base/timing.ts'
 import { removalErrorNow } from './command-routing.ts'
 import { commandTargets, resolveHostNames } from './command-targets.ts'
 import { isAlive } from './consensus/heartbeats.ts'
-import { certifiedOf, planOf } from './consensus/voters.ts'
+import { committedOf, planOf } from './consensus/voters.ts'
 import { type Basis, basisError } from './plan/basis.ts'
 import type { CommandChange } from './plan/change-schema.ts'
 import { firstIndexForCommand } from './plan/changes/commands.ts'
@@ -53,7 +53,7 @@ const NO_DRAIN: DeparturePreview = { machines: [], busy: null }
 /** Runs the leader's checks on this node's copy of the plan, so that a command that will be refused drains nothing. */
 export function previewDeparture(step: Step, request: DepartureCommand): DeparturePreview {
   const { state, crypto, now } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null || state.blocked !== null || !drainsFirst(request.command)) return NO_DRAIN
 
   const { plan } = committed

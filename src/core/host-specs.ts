@@ -3,7 +3,7 @@
 import { asText, sameItems } from './base/codec.ts'
 import type { Step } from './base/step.ts'
 import { isRecalling } from './consensus/recall.ts'
-import { certifiedOf, isLeader, isOldCopy, mayConfigureHost } from './consensus/voters.ts'
+import { committedOf, isLeader, isOldCopy, mayConfigureHost } from './consensus/voters.ts'
 import { buildDistributionSpec } from './datastore/distribution.ts'
 import { buildGuardedCommandSpec } from './guarded-commands/guarded-command.ts'
 import { isRestartPermitted } from './guarded-commands/phase.ts'
@@ -13,7 +13,7 @@ import { passNetworkSecret } from './membership/secrets.ts'
 import { removalUnderWay } from './membership/server-replacement.ts'
 import { buildMeshSpec, meshSpecText } from './mesh-spec.ts'
 import { buildOsSpec } from './os/os-rollout-step.ts'
-import type { CertifiedPlan } from './plan/plan.ts'
+import type { CommittedPlan } from './plan/plan.ts'
 import { awaitsBaseline } from './serving/state.ts'
 
 export function emitHostSpecs(step: Step): void {
@@ -27,14 +27,14 @@ export function emitHostSpecs(step: Step): void {
 /** Updates the desired state of the VPN and of Kubernetes. Each is recomputed only if its inputs changed. */
 function emitMeshAndDistributionSpecs(step: Step): void {
   const { state } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null || !mayConfigureHost(state)) return
 
   emitMeshSpec(step, committed)
   emitDistributionSpec(step, committed)
 }
 
-function emitMeshSpec(step: Step, { plan, term, index }: CertifiedPlan): void {
+function emitMeshSpec(step: Step, { plan, term, index }: CommittedPlan): void {
   const { state } = step
   const lastSent = state.lastSpecs
   const inputs = [plan.era, term, index, isOldCopy(state), isRecalling(state), state.gossip.endpointChanges]
@@ -50,7 +50,7 @@ function emitMeshSpec(step: Step, { plan, term, index }: CertifiedPlan): void {
   step.effects.push({ kind: 'mesh', order: spec })
 }
 
-function emitDistributionSpec(step: Step, { plan, term, index }: CertifiedPlan): void {
+function emitDistributionSpec(step: Step, { plan, term, index }: CommittedPlan): void {
   const { state } = step
   const lastSent = state.lastSpecs
   const { dataEpoch, revision, voter } = state.distribution

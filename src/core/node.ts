@@ -41,7 +41,7 @@ import { beginRecall, keepSignatures, recallDeadlines, recallFrom, tickRecall } 
 import { blockIfRemoved } from './consensus/removed.ts'
 import { replicationDeadlines, tickReplication } from './consensus/replication.ts'
 import { becomeLeaderless } from './consensus/roles.ts'
-import { certifiedOf, isMember, planOf } from './consensus/voters.ts'
+import { committedOf, isMember, planOf } from './consensus/voters.ts'
 import { distributionStatus, ownRole } from './datastore/distribution.ts'
 import { manifestDeadlines, startManifests, tickManifests } from './datastore/manifest-lease.ts'
 import type { Effect, Event, NodeStart } from './events.ts'
@@ -377,7 +377,7 @@ function finishStep(step: Step): Effect[] {
   tickReplication(step)
   tickLockHolder(step)
 
-  if (certifiedOf(step.state) !== null) tickHeartbeats(step, LOCAL_STATUS)
+  if (committedOf(step.state) !== null) tickHeartbeats(step, LOCAL_STATUS)
   proposeChanges(step)
   requestMissing(step)
 

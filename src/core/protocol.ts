@@ -32,10 +32,10 @@ import { generationSchema } from './generations/generation.ts'
 import { basisSchema } from './plan/basis.ts'
 import { declineSchema, outcomeSchema, planChangeSchema, ranSchema } from './plan/change-schema.ts'
 import { commandRequestSchema } from './plan/commands.ts'
-import { acceptanceSchema, certifiedGenesisSchema, genesisSchema, ROUNDS_MAX } from './plan/genesis.ts'
+import { acceptanceSchema, committedGenesisSchema, genesisSchema, ROUNDS_MAX } from './plan/genesis.ts'
 import { osReportSchema } from './plan/os.ts'
 import { planPatchSchema } from './plan/patch.ts'
-import { certifiedPlanSchema, ownLockKindSchema, planSignatureSchema } from './plan/plan.ts'
+import { committedPlanSchema, ownLockKindSchema, planSignatureSchema } from './plan/plan.ts'
 import { stageSchema, unreadySchema } from './plan/vocabulary.ts'
 import { excusedAppsSchema } from './rollouts/excused-apps.ts'
 import { servingReportSchema } from './serving/types.ts'
@@ -238,7 +238,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     acceptance: acceptanceSchema,
   }),
   z.object({ kind: z.literal('genesis.pull') }),
-  z.object({ kind: z.literal('genesis.share'), certified: certifiedGenesisSchema }),
+  z.object({ kind: z.literal('genesis.share'), certified: committedGenesisSchema }),
   // Raft elections and replication (election.ts, replication.ts)
   /** Requests a vote, or a pre-vote if `pre` is set (Raft's RequestVote). */
   z.object({
@@ -295,10 +295,10 @@ export const messageSchema = z.discriminatedUnion('kind', [
     successor: nodeIdSchema.nullable(),
   }),
   z.object({ kind: z.literal('plan.pull'), era: digestSchema, index: countSchema }),
-  z.object({ kind: z.literal('plan.share'), certified: certifiedPlanSchema }),
+  z.object({ kind: z.literal('plan.share'), certified: committedPlanSchema }),
   z.object({
     kind: z.literal('plan.patch'),
-    certified: certifiedPlanSchema.omit({ plan: true }),
+    certified: committedPlanSchema.omit({ plan: true }),
     patch: planPatchSchema,
   }),
   // Exchange of cluster generations (generations.ts)

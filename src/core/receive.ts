@@ -26,7 +26,7 @@ import { handlePlanPatch, handlePlanPull, handlePlanShare, pullNewer } from './c
 import { handleRecall, handleRecalled } from './consensus/recall.ts'
 import { handleAppend, handleAppended, handleCommit } from './consensus/replication.ts'
 import { checkTerm } from './consensus/terms.ts'
-import { certifiedOf, generationOf } from './consensus/voters.ts'
+import { committedOf, generationOf } from './consensus/voters.ts'
 import { handleProbeAnswer } from './failover/lost-machines.ts'
 import { handleProbe } from './failover/witness.ts'
 import { handleGenerationShare } from './generations/enter-generation.ts'
@@ -205,7 +205,7 @@ export function handleMessage(
 }
 
 const isOfAnotherGeneration = ({ state }: Step, { certified: committed }: MessageOf<'plan.share'>): boolean =>
-  certifiedOf(state) !== null && committed.plan.era !== generationOf(state)
+  committedOf(state) !== null && committed.plan.era !== generationOf(state)
 
 function compareGeneration(
   step: Step,
@@ -213,7 +213,7 @@ function compareGeneration(
   { genesis, era: generationId, plan }: MessageOf<'digest'>,
 ): void {
   const { genesisId } = step.state
-  const committed = certifiedOf(step.state)
+  const committed = committedOf(step.state)
   if (committed === null || genesis === null || genesis !== genesisId) return
 
   const peerGenerationId = generationId ?? genesis

@@ -33,8 +33,8 @@ import type { OsState } from './os/state.ts'
 import type { Basis } from './plan/basis.ts'
 import type { CommandChange } from './plan/change-schema.ts'
 import type { CommandRequest } from './plan/commands.ts'
-import { certifiedGenesisSchema } from './plan/genesis.ts'
-import { type CertifiedPlan, certifiedPlanSchema, type GenerationRoot } from './plan/plan.ts'
+import { committedGenesisSchema } from './plan/genesis.ts'
+import { type CommittedPlan, committedPlanSchema, type GenerationRoot } from './plan/plan.ts'
 import type { RolloutKind } from './plan/rollout.ts'
 import type {
   AddressSpec,
@@ -70,7 +70,7 @@ export const durableSchema = z.strictObject({
     candidate: nodeIdSchema.nullable(),
     accepted: proposalSchema.nullable(),
   }),
-  genesis: certifiedGenesisSchema.nullable(),
+  genesis: committedGenesisSchema.nullable(),
   /** The cluster generations created by `muster recover`, from the oldest to the current one. */
   eras: z.array(generationSchema).max(GENERATIONS_MAX),
   /**
@@ -82,7 +82,7 @@ export const durableSchema = z.strictObject({
   restored: z.boolean(),
   voting: votingSchema,
   /** The latest committed plan, with the signatures that prove it. */
-  certified: certifiedPlanSchema.nullable(),
+  certified: committedPlanSchema.nullable(),
   /** The agent secret received from a server, encrypted to this node's key. */
   agentSecret: z
     .strictObject({ era: digestSchema, generation: countSchema, sealed: bytesSchema(512) })
@@ -172,7 +172,7 @@ export interface StateOfGeneration {
   /** The ID and first plan of the current cluster generation, or null if the node has no cluster yet. */
   root: GenerationRoot | null
   /** Recent versions of the cluster state, oldest first, from which diffs for lagging peers are computed. */
-  formerPlans: readonly CertifiedPlan[]
+  formerPlans: readonly CommittedPlan[]
   replication: ReplicationState
   heartbeats: HeartbeatState
   readonly staleDiskCheck: RecallState

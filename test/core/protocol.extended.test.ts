@@ -5,7 +5,7 @@ import { type Digest, digest, MAX_TERM, nodeId, term } from '../../src/core/base
 import type { SignedRecord } from '../../src/core/base/record.ts'
 import { RECORD_BYTES_MAX } from '../../src/core/base/record.ts'
 import { RECORDS_MAX, RECORDS_PER_MESSAGE } from '../../src/core/base/timing.ts'
-import type { CertifiedPlan } from '../../src/core/plan/plan.ts'
+import type { CommittedPlan } from '../../src/core/plan/plan.ts'
 import {
   decodeMessage,
   encodeMessage,
@@ -18,7 +18,7 @@ import { defined } from '../defined.ts'
 import { formed, planIn } from './harness.ts'
 
 let messages: Message[] = []
-let plan: CertifiedPlan
+let plan: CommittedPlan
 let record: SignedRecord
 
 /** Collects the messages of a bootstrap, a leader crash and a join. */
@@ -165,7 +165,7 @@ describe('the size limits for peer messages', () => {
       name: `${'n'.repeat(55)}-${i.toString().padStart(4, '0')}`,
       address: '10.255.255.255',
     }))
-    const certified: CertifiedPlan = { ...plan, plan: { ...plan.plan, members } }
+    const certified: CommittedPlan = { ...plan, plan: { ...plan.plan, members } }
     const bytes = encodeMessage({ kind: 'plan.share', certified })
     expect(bytes.length).toBeLessThan(MESSAGE_BYTES_MAX)
     expect(read(bytes)).not.toBeNull()

@@ -5,7 +5,7 @@ import type { World } from '../../sim/engine/world.ts'
 import type { Machine } from '../../sim/machine/machine.ts'
 import { createOracles, type Oracles } from '../../sim/oracles/all.ts'
 import type { NodeId } from '../../src/core/base/ids.ts'
-import type { CertifiedPlan, Plan } from '../../src/core/plan/plan.ts'
+import type { CommittedPlan, Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
 import { type Actor, formed, planIn, type TestWorld } from '../core/harness.ts'
@@ -100,10 +100,10 @@ export async function observedCluster(count = 3): Promise<TestWorld> {
 /** Builds a certified plan, and records its signatures on the voters' disks. */
 export function certify(
   cluster: TestWorld,
-  changes: Partial<CertifiedPlan> & { readonly plan: Plan },
-): CertifiedPlan {
+  changes: Partial<CommittedPlan> & { readonly plan: Plan },
+): CommittedPlan {
   const base = planIn(cluster.actor(0))
-  const certified: CertifiedPlan = { ...base, ...changes }
+  const certified: CommittedPlan = { ...base, ...changes }
   for (const actor of cluster.actors) {
     const { index, base: hash, plan } = certified
     recordWrite(actor, {

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { Machine } from '../../sim/machine/machine.ts'
 import { term } from '../../src/core/base/ids.ts'
 import type { HostProblem } from '../../src/core/base/problem.ts'
-import type { CertifiedPlan } from '../../src/core/plan/plan.ts'
+import type { CommittedPlan } from '../../src/core/plan/plan.ts'
 import { type Actor, followersOf, formed, leaderOf } from '../core/harness.ts'
 import { clearViolations, diskOf, machineOf, oracles, resetOracles, violations } from './oracle-harness.ts'
 
@@ -39,12 +39,12 @@ async function scenario(
   return { actor, read }
 }
 
-const certifiedOf = (actor: Actor): CertifiedPlan => {
+const certifiedOf = (actor: Actor): CommittedPlan => {
   const { certified } = diskOf(actor)
   if (certified === null) throw new Error('no plan')
   return certified
 }
-const setPlanInMemory = ({ state }: Actor, certified: CertifiedPlan): void => {
+const setPlanInMemory = ({ state }: Actor, certified: CommittedPlan): void => {
   state.durable = { ...state.durable, certified }
 }
 

@@ -9,7 +9,7 @@ import type { NodeRecord } from '../base/record.ts'
 import { after, log, persist, refuse, type Step, send } from '../base/step.ts'
 import { GENESIS_ASK_MS, GENESIS_PROOF_MS, GENESIS_REFUSED_MS, ORPHAN_DATA_MS } from '../base/timing.ts'
 import { isPresent } from '../gossip/gossip.ts'
-import { type CertifiedGenesis, genesisIdOf, verifyCertifiedGenesis } from '../plan/genesis.ts'
+import { type CommittedGenesis, genesisIdOf, verifyCommittedGenesis } from '../plan/genesis.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import type { JoiningState } from './state.ts'
@@ -112,7 +112,7 @@ export function handleGenesisShare(
   // join that cluster or a peer has advertised it.
   if (!mayJoin && !joining.claimed.has(advertisedId)) return
 
-  const id = verifyCertifiedGenesis(crypto, state.settings.networkId, certified)
+  const id = verifyCommittedGenesis(crypto, state.settings.networkId, certified)
   if (id === null) {
     refuse(step, from, 'genesis', 'its certificate does not prove it')
     return
@@ -133,7 +133,7 @@ export function handleGenesisShare(
   log(step, 'warn', 'genesis.not-joined', { genesis: id, why: reason })
 }
 
-function joinRefusal(step: Step, id: Digest, { genesis }: CertifiedGenesis): string | null {
+function joinRefusal(step: Step, id: Digest, { genesis }: CommittedGenesis): string | null {
   const { state, now } = step
   const { pin, expect } = state.settings
 

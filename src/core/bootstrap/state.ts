@@ -1,6 +1,6 @@
 /** The part of a node's state that belongs to bootstrap and joining. */
 import type { Digest, Millis, NodeId, Term } from '../base/ids.ts'
-import type { CertifiedGenesis } from '../plan/genesis.ts'
+import type { CommittedGenesis } from '../plan/genesis.ts'
 import type { BootstrapPromise, Proposal } from '../protocol.ts'
 
 export interface CandidacyCount {
@@ -54,7 +54,7 @@ export interface JoiningState {
   /** Why this node last refused to join a cluster. It is kept so that the same reason is logged only once. */
   lastRefusal: string
   /** The verified initial states (geneses) of other clusters with this token, which this node passes on to peers. */
-  readonly proven: Map<Digest, CertifiedGenesis>
+  readonly proven: Map<Digest, CommittedGenesis>
   /** Maps the ID of each unverified cluster that a peer advertises to the time when bootstrap stops waiting for it. */
   readonly claimed: Map<Digest, Millis>
   trustedClaimCount: number

@@ -5,11 +5,11 @@ import { PUBLISH_MS } from '../base/timing.ts'
 import { type LeaderRecord, leaderRecordKey, verifyLeaderRecord } from './leader-record.ts'
 import { checkForgottenVote } from './recall.ts'
 import type { Leadership } from './state.ts'
-import { certifiedOf } from './voters.ts'
+import { committedOf } from './voters.ts'
 
 export function publishLeaderRecord(step: Step, leadership: Leadership): void {
   const { state } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   leadership.publishAt = after(step, PUBLISH_MS)
   if (committed === null) return
 

@@ -44,7 +44,7 @@ import {
   enterTerm,
   stepDown,
 } from './roles.ts'
-import { certifiedOf, generationOf, isAfter, isVoter, jointConfigOf, lastEntry, votersOf } from './voters.ts'
+import { committedOf, generationOf, isAfter, isVoter, jointConfigOf, lastEntry, votersOf } from './voters.ts'
 
 // --- asking for votes ------------------------------------------------------------------------------------
 
@@ -131,7 +131,7 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
 function requestVotes(step: Step, isPreVote: boolean): void {
   const { state } = step
   const { replication, durable } = state
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   const generationId = generationOf(state)
   if (committed === null || generationId === null) return
 
@@ -162,7 +162,7 @@ function requestVotes(step: Step, isPreVote: boolean): void {
 function countVotes(step: Step): void {
   const { state } = step
   const { replication } = state
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null || voteOutcome(jointConfigOf(state), replication.votes) !== 'won') return
 
   if (replication.role === 'pre-candidate') requestVotes(step, false)

@@ -22,7 +22,7 @@ import { followLeader, voterAnswered } from './election.ts'
 import { agentHeartbeatMs, peerTimeoutMs, statusStaleAfterMs } from './heartbeat-timing.ts'
 import { sharePlan } from './plan-sync.ts'
 import type { HeartbeatState, VersionedNodeView } from './state.ts'
-import { certifiedOf, connectedServer, isLeader, planOf, votersOf } from './voters.ts'
+import { committedOf, connectedServer, isLeader, planOf, votersOf } from './voters.ts'
 
 export const startHeartbeats = (now: Millis): HeartbeatState => ({
   view: {
@@ -137,7 +137,7 @@ export interface LocalStatusBuilder {
 
 export function tickHeartbeats(step: Step, localStatus: LocalStatusBuilder): void {
   const { state, now } = step
-  if (certifiedOf(state) === null || state.blocked !== null) return
+  if (committedOf(state) === null || state.blocked !== null) return
 
   const { leadership } = state.replication
   if (leadership !== null) {
@@ -292,7 +292,7 @@ function bestDatastoreReport(state: NodeState, now: Millis): DatastoreView | nul
 
 function sendLeaderHeartbeats(step: Step): void {
   const { state } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null) return
 
   const indexOfAll = committed.plan.settings.k3s?.manifests === undefined ? -1 : indexOfAllVoters(state)
@@ -310,7 +310,7 @@ function sendLeaderHeartbeats(step: Step): void {
 
 /** Leader only: returns the highest plan index that all voters have reached, or -1 if one has not reported. */
 export function indexOfAllVoters(state: NodeState): number {
-  const localIndex = certifiedOf(state)?.index ?? -1
+  const localIndex = committedOf(state)?.index ?? -1
   const otherVoters = votersOf(state).filter((id) => id !== state.id)
   return Math.min(localIndex, ...otherVoters.map((id) => state.heartbeats.planIndexes.get(id) ?? -1))
 }
@@ -366,7 +366,7 @@ export function setAddressHolder({ heartbeats: { view } }: NodeState, holder: No
 /** Sends an agent's periodic heartbeat. If no leader is known, asks the servers round-robin who the leader is. */
 function sendDueHeartbeat(step: Step, status: NodeStatusReport): void {
   const { state } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   const { leader, role } = state.replication
   if (committed === null) return
 
@@ -387,7 +387,7 @@ function isLeaderUpToDate({ state, now }: Step, leader: NodeId, status: NodeStat
   const { lastSent } = state.heartbeats
   if (
     now >= lastSent.at + agentHeartbeatMs(state) - MEMBER_HEARTBEAT_MS / 2 ||
-    lastSent.planIndex !== certifiedOf(state)?.index
+    lastSent.planIndex !== committedOf(state)?.index
   ) {
     return false
   }
@@ -399,7 +399,7 @@ const serialiseStatus = ({ replication }: NodeState, to: NodeId, status: NodeSta
 
 function sendMemberHeartbeat(step: Step, to: NodeId, status: NodeStatusReport): void {
   const { state } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null) return
 
   const { heartbeats, replication } = state
@@ -459,7 +459,7 @@ export function handleMemberHeartbeat(step: Step, from: NodeId, message: Message
   state.heartbeats.seenViewVersions.set(from, isCurrentTerm ? message.seen : 0)
   if (message.facts !== null) state.heartbeats.statuses.set(from, message.facts)
 
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed !== null && message.planIndex < committed.index) {
     sharePlan(step, from, message.planIndex)
   }
@@ -469,7 +469,7 @@ export function handleMemberHeartbeat(step: Step, from: NodeId, message: Message
 
 function answerHeartbeat(step: Step, to: NodeId, seenVersion: number): void {
   const { state } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null) return
   send(step, to, {
     kind: 'beat.answer',
@@ -501,7 +501,7 @@ export function handleHeartbeatAnswer(step: Step, from: NodeId, message: Message
 }
 
 function contactReportedLeader(step: Step, leader: NodeId): void {
-  const committed = certifiedOf(step.state)
+  const committed = committedOf(step.state)
   if (committed === null || !committed.plan.voters.includes(leader) || leader === step.state.id) return
   send(step, leader, {
     kind: 'beat',
@@ -542,6 +542,6 @@ export const reportedStatusOf = (state: NodeState, id: NodeId): NodeStatusReport
   hasStaleStatus(state, id) ? undefined : state.heartbeats.statuses.get(id)
 
 export function heartbeatDeadlines(state: NodeState): Deadline[] {
-  if (certifiedOf(state) === null || state.blocked !== null || isLeader(state)) return []
+  if (committedOf(state) === null || state.blocked !== null || isLeader(state)) return []
   return [{ at: millis(state.heartbeats.nextAt), why: 'beat' }]
 }

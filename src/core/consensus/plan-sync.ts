@@ -9,7 +9,7 @@ import { GOSSIP_FANOUT, IDLE_MEMBER_HEARTBEAT_MS, PLANS_REMEMBERED } from '../ba
 import { announce } from '../gossip/gossip.ts'
 import { applyChange } from '../plan/changes.ts'
 import { keepPatch, patched, patchTo } from '../plan/patch.ts'
-import { type CertifiedPlan, memberOf, type Plan, planHashOf, verifyCertifiedPlan } from '../plan/plan.ts'
+import { type CommittedPlan, memberOf, type Plan, planHashOf, verifyCommittedPlan } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import { leaveTermBehind } from './election.ts'
 import { memberHeartbeatMs } from './heartbeat-timing.ts'
@@ -17,10 +17,10 @@ import { beginRecall, checkForgottenEntry, keepSignatures } from './recall.ts'
 import { blockIfRemoved } from './removed.ts'
 import { becomeIdle, enterTerm } from './roles.ts'
 import type { PlanEntry } from './state.ts'
-import { certifiedOf, generationOf, isAfter, isLargeCluster, isMember, isOldCopy, isVoter } from './voters.ts'
+import { committedOf, generationOf, isAfter, isLargeCluster, isMember, isOldCopy, isVoter } from './voters.ts'
 
 export function handlePlanPull(step: Step, from: NodeId, message: MessageOf<'plan.pull'>): void {
-  const committed = certifiedOf(step.state)
+  const committed = committedOf(step.state)
   if (committed === null || message.era !== generationOf(step.state) || committed.index <= message.index) {
     return
   }
@@ -29,7 +29,7 @@ export function handlePlanPull(step: Step, from: NodeId, message: MessageOf<'pla
 
 /** Requests the peer's plan if it is newer than the local plan. Returns whether a request was sent. */
 export function pullNewer(step: Step, from: NodeId, index: number): boolean {
-  const committed = certifiedOf(step.state)
+  const committed = committedOf(step.state)
   if (committed === null || index <= committed.index) return false
   send(step, from, { kind: 'plan.pull', era: committed.plan.era, index: committed.index })
   return true
@@ -38,7 +38,7 @@ export function pullNewer(step: Step, from: NodeId, index: number): boolean {
 /** Sends the plan to a peer. In large clusters, an agent gets only a diff against its version (`peerIndex`). */
 export function sharePlan(step: Step, to: NodeId, peerIndex: number): void {
   const { state, crypto } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null) return
 
   const { plan, ...proof } = committed
@@ -51,7 +51,7 @@ export function sharePlan(step: Step, to: NodeId, peerIndex: number): void {
 }
 
 export function handlePlanPatch(step: Step, from: NodeId, message: MessageOf<'plan.patch'>): void {
-  const localPlan = certifiedOf(step.state)
+  const localPlan = committedOf(step.state)
   const { certified: committed, patch } = message
   const { era } = patch.rest
   if (localPlan === null || era !== generationOf(step.state) || committed.index <= localPlan.index) return
@@ -74,17 +74,17 @@ export function handlePlanShare(step: Step, from: NodeId, message: MessageOf<'pl
 }
 
 /** Verifies and adopts a received plan. The sender need not be trusted, because the plan carries signatures. */
-function verifyAndAdopt(step: Step, from: NodeId, committed: CertifiedPlan): void {
+function verifyAndAdopt(step: Step, from: NodeId, committed: CommittedPlan): void {
   const { state, crypto } = step
   const { root } = state
-  const localPlan = certifiedOf(state)
+  const localPlan = committedOf(state)
   if (root === null || localPlan === null) return
 
   if (committed.index < localPlan.index) return
   const isSamePlan = planHashOf(crypto, committed.plan) === planHashOf(crypto, localPlan.plan)
   if (committed.index === localPlan.index && isSamePlan) return
 
-  if (!verifyCertifiedPlan(crypto, root, committed)) {
+  if (!verifyCommittedPlan(crypto, root, committed)) {
     refuse(step, from, 'plan', 'its signatures and chain do not prove it')
     return
   }
@@ -105,7 +105,7 @@ function verifyAndAdopt(step: Step, from: NodeId, committed: CertifiedPlan): voi
     return
   }
 
-  adoptCertified(step, committed)
+  adoptCommittedPlan(step, committed)
 
   // Tell a few peers about the new plan, in case they do not hear of it from the leader soon. That is likely if this
   // node did not get it from the leader either, or if the cluster is so large that heartbeats are infrequent.
@@ -126,7 +126,7 @@ function enterConflict(step: Step, message: string): void {
 }
 
 /** Persists a verified, committed plan, and updates this node's term and role to match it. */
-export function adoptCertified(step: Step, committed: CertifiedPlan): void {
+export function adoptCommittedPlan(step: Step, committed: CommittedPlan): void {
   const { state } = step
   const { durable, replication } = state
   const { voting } = durable
@@ -182,8 +182,8 @@ export function adoptCertified(step: Step, committed: CertifiedPlan): void {
 function rebaseEntry(
   step: Step,
   accepted: PlanEntry | null,
-  previous: CertifiedPlan | null,
-  committed: CertifiedPlan,
+  previous: CommittedPlan | null,
+  committed: CommittedPlan,
 ): PlanEntry | null | 'lost' {
   if (accepted === null || previous === null || !isAfter(accepted, committed)) return null
 

@@ -11,7 +11,7 @@ import type { Millis, NodeId } from '../base/ids.ts'
 import { after, type Deadline, log, persist, type Step, send } from '../base/step.ts'
 import { RECALL_MS, RECALL_RETRY_MS } from '../base/timing.ts'
 import { cloneDeadlines, seeksClone } from '../gossip/clones.ts'
-import { type CertifiedPlan, planHashOf, planStatement, votersBefore } from '../plan/plan.ts'
+import { type CommittedPlan, planHashOf, planStatement, votersBefore } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { Blocked, Durable, NodeState } from '../state.ts'
 import { type LeaderRecord, voteStatement } from './leader-record.ts'
@@ -146,7 +146,7 @@ export function handleRecall(step: Step, from: NodeId, message: MessageOf<'recal
 /** Remembers who signed a committed entry, so that each signer can later check whether its own disk has lost data. */
 export function keepSignatures(
   step: Step,
-  { plan, base, term, index, signatures, chain }: CertifiedPlan,
+  { plan, base, term, index, signatures, chain }: CommittedPlan,
 ): void {
   const { root } = step.state
   if (root === null) return
@@ -184,7 +184,7 @@ export function keepVote({ staleDiskCheck: diskCheck }: NodeState, node: NodeId,
 // --- detecting an outdated disk from this node's own signatures ----------------------------------------
 
 /** Marks the disk as stale if the committed plan has a signature of this node that the disk knows nothing of. */
-export function checkForgottenEntry(step: Step, committed: CertifiedPlan): void {
+export function checkForgottenEntry(step: Step, committed: CommittedPlan): void {
   const { state, crypto } = step
   const { root } = state
   const localSignature = committed.signatures.find(({ node }) => node === state.id)

@@ -36,7 +36,7 @@ import { firstIndexForCommand } from '../plan/changes/commands.ts'
 import { applyChange, applyChanges } from '../plan/changes.ts'
 import { everyVoter, type JointConfig, voteOutcome } from '../plan/joint-config.ts'
 import {
-  type CertifiedPlan,
+  type CommittedPlan,
   certifies,
   type Plan,
   type PlanSignature,
@@ -56,14 +56,14 @@ import {
   voterAnswered,
 } from './election.ts'
 import { chooseInitialLevel } from './level.ts'
-import { adoptCertified, pullNewer, sharePlan } from './plan-sync.ts'
+import { adoptCommittedPlan, pullNewer, sharePlan } from './plan-sync.ts'
 import { isRecalling, keepEntry, noteSigned } from './recall.ts'
 import { becomeIdle } from './roles.ts'
 import type { Leadership, PlanEntry } from './state.ts'
 import { catchUpTerm } from './terms.ts'
 import {
-  certifiedOf,
   chainAfter,
+  committedOf,
   generationOf,
   isAfter,
   isChainFull,
@@ -121,7 +121,7 @@ export const isQueueFull = (state: NodeState): boolean =>
 function appendNext(step: Step): void {
   const { state } = step
   const { leadership } = state.replication
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (leadership === null || leadership.pending !== null || committed === null) return
 
   const { voting } = state.durable
@@ -135,7 +135,7 @@ function appendNext(step: Step): void {
 }
 
 /** Builds an entry from the uncommitted changes that this node has signed, and as many queued changes as may follow. */
-function buildEntry(step: Step, leadership: Leadership, committed: CertifiedPlan): PlanEntry {
+function buildEntry(step: Step, leadership: Leadership, committed: CommittedPlan): PlanEntry {
   const { state, crypto } = step
   const { voting } = state.durable
 
@@ -198,7 +198,7 @@ const changesVoters = (plan: Plan, nextPlan: Plan): boolean => !sameItems(nextPl
 
 /** The set of servers may change only VOTER_CHANGES_MAX times. After that, only a removal in progress may finish. */
 function exceedsVoterChanges(
-  committed: CertifiedPlan,
+  committed: CommittedPlan,
   plan: Plan,
   nextPlan: Plan,
   change: PlanChange['what'],
@@ -213,7 +213,7 @@ function losesQuorum({ state, now }: Step, plan: Plan, nextPlan: Plan): boolean 
   return leaving !== null && lackOfVoters(state, plan, leaving, now) !== null
 }
 
-function offerEntry(step: Step, leadership: Leadership, committed: CertifiedPlan, entry: PlanEntry): void {
+function offerEntry(step: Step, leadership: Leadership, committed: CommittedPlan, entry: PlanEntry): void {
   const { state, now } = step
   const addsSecondVoter = mustNewVoterSignFirst(committed, entry)
   leadership.pending = {
@@ -239,7 +239,7 @@ function leavingNode({ act: lock, voters }: Plan, nextPlan: Plan): NodeId | null
  * Whether the entry grows the cluster from one voter to two. The new voter must then sign before the leader does. Once
  * the leader has signed, every commit needs both voters, so a failed new voter would block the cluster.
  */
-const mustNewVoterSignFirst = (committed: CertifiedPlan, { plan }: PlanEntry): boolean =>
+const mustNewVoterSignFirst = (committed: CommittedPlan, { plan }: PlanEntry): boolean =>
   committed.plan.voters.length === 1 && plan.voters.length === 2
 
 /**
@@ -258,7 +258,7 @@ function withdrawUnsigned(step: Step, leadership: Leadership): void {
 /** Whether a log entry changes the set of voters more than once, which is unsafe (see docs/protocol.md). */
 function changesVotersTwice(
   step: Step,
-  committed: CertifiedPlan,
+  committed: CommittedPlan,
   loggedChanges: readonly PlanChange[],
 ): boolean {
   let { plan } = committed
@@ -296,7 +296,7 @@ function entryStatement(step: Step, entry: PlanEntry): Statement {
 }
 
 const jointConfigFor = (state: NodeState, { plan }: PlanEntry): JointConfig => ({
-  outgoing: certifiedOf(state)?.plan.voters ?? [],
+  outgoing: committedOf(state)?.plan.voters ?? [],
   incoming: plan.voters,
 })
 
@@ -314,7 +314,7 @@ function sendAppend(step: Step, pending: NonNullable<Leadership['pending']>): vo
       index: entry.index,
       plan: planHashOf(crypto, entry.plan),
       base: entry.base,
-      baseIndex: certifiedOf(state)?.index ?? 0,
+      baseIndex: committedOf(state)?.index ?? 0,
       causes: entry.causes,
     })
   }
@@ -325,7 +325,7 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
   const { state, crypto } = step
   if (isRecalling(state) || !followLeader(step, from, message.term)) return
 
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null || pullNewer(step, from, message.baseIndex)) return
   if (message.base !== planHashOf(crypto, committed.plan)) {
     send(step, from, { kind: 'plan.share', certified: committed })
@@ -427,7 +427,7 @@ function countSignatures(step: Step): void {
     leadership.admitAt = after(step, ADMIT_PAUSE_MS)
   }
   const voters = everyVoter(pending.config)
-  const previous = certifiedOf(state)
+  const previous = committedOf(state)
   const committed = commitEntry(step, entry, signatures)
 
   const { term: inTerm, index } = entry
@@ -450,19 +450,19 @@ function countSignatures(step: Step): void {
   appendNext(step)
 }
 
-function commitEntry(step: Step, entry: PlanEntry, signatures: readonly PlanSignature[]): CertifiedPlan {
+function commitEntry(step: Step, entry: PlanEntry, signatures: readonly PlanSignature[]): CommittedPlan {
   const { state } = step
-  const previous = certifiedOf(state)
+  const previous = committedOf(state)
   const chain = previous === null ? [] : chainAfter(step, previous)
   const { plan, base, index } = entry
-  const committed: CertifiedPlan = { term: entry.term, index, base, plan, signatures: [...signatures], chain }
-  adoptCertified(step, committed)
+  const committed: CommittedPlan = { term: entry.term, index, base, plan, signatures: [...signatures], chain }
+  adoptCommittedPlan(step, committed)
   return committed
 }
 
 export function handleCommit(step: Step, from: NodeId, message: MessageOf<'certify'>): void {
   const { state, crypto } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (message.era !== generationOf(state) || committed === null || message.index <= committed.index) return
 
   const { accepted } = state.durable.voting

@@ -18,7 +18,7 @@ import {
   LEADERLESS_ELECTION_JITTER_MS,
   LEADERLESS_ELECTION_MIN_MS,
 } from '../base/timing.ts'
-import type { CertifiedPlan } from '../plan/plan.ts'
+import type { CommittedPlan } from '../plan/plan.ts'
 import { voteStatement } from './leader-record.ts'
 import { noteSigned } from './recall.ts'
 import type { Leadership, ReplicationState, RoleState } from './state.ts'
@@ -105,7 +105,7 @@ export function becomeCandidate(step: Step, generationId: Digest, electionTerm: 
   log(step, 'info', 'election.candidate', { term: electionTerm })
 }
 
-export function becomeLeader(step: Step, committed: CertifiedPlan): void {
+export function becomeLeader(step: Step, committed: CommittedPlan): void {
   const { state, now } = step
   const { replication } = state
   const leaderTerm = state.durable.voting.term

@@ -5,7 +5,7 @@ import type { Step } from '../base/step.ts'
 import { LARGE_CLUSTER_FROM, VOTER_CHANGES_MAX } from '../base/timing.ts'
 import { everyVoter, type JointConfig } from '../plan/joint-config.ts'
 import {
-  type CertifiedPlan,
+  type CommittedPlan,
   type DepartedMember,
   departedOf,
   memberOf,
@@ -17,7 +17,7 @@ import {
 import type { NodeState } from '../state.ts'
 import type { EntryPosition } from './state.ts'
 
-export const certifiedOf = (state: NodeState): CertifiedPlan | null => state.durable.certified
+export const committedOf = (state: NodeState): CommittedPlan | null => state.durable.certified
 /** Returns the ID of the current cluster generation, or null if the node has no cluster yet. */
 export const generationOf = ({ root }: NodeState): Digest | null => root?.id ?? null
 
@@ -73,15 +73,15 @@ export function lastEntry(state: NodeState): { readonly term: Term; readonly ind
 }
 
 /** Whether the limit on voter changes is reached. Servers then cannot change until `muster recover` is run. */
-export const isChainFull = ({ chain }: CertifiedPlan): boolean => chain.length >= VOTER_CHANGES_MAX
+export const isChainFull = ({ chain }: CommittedPlan): boolean => chain.length >= VOTER_CHANGES_MAX
 
 export function isGenerationFull(state: NodeState): boolean {
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   return committed !== null && isChainFull(committed)
 }
 
 /** Returns the signed history of voter changes up to and including this plan. */
-export function chainAfter(step: Step, committed: CertifiedPlan): CertifiedPlan['chain'] {
+export function chainAfter(step: Step, committed: CommittedPlan): CommittedPlan['chain'] {
   const { state, crypto } = step
   const { root } = state
   if (root === null) return committed.chain

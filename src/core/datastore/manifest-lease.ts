@@ -15,9 +15,9 @@ import type { Deadline, Step } from '../base/step.ts'
 import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS, MANIFEST_STEADY_MS } from '../base/timing.ts'
 import { indexOfAllVoters } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
-import { certifiedOf, isLeader, isOldCopy } from '../consensus/voters.ts'
+import { committedOf, isLeader, isOldCopy } from '../consensus/voters.ts'
 import { manifestsOf } from '../kubernetes/settings.ts'
-import { type CertifiedPlan, isServer, type Plan } from '../plan/plan.ts'
+import { type CommittedPlan, isServer, type Plan } from '../plan/plan.ts'
 import { isDistributionHeldBack } from '../plan/rollback-restore.ts'
 import type { Lease, ManifestState, NodeState } from '../state.ts'
 
@@ -35,7 +35,7 @@ const RENEWAL_MIN_INTERVAL_MS = 1_000
 
 export function tickManifests(step: Step): void {
   const { state } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null) return
   const { distribution: kind, k3s } = committed.plan.settings
   if (!isKubernetes(kind)) return
@@ -72,7 +72,7 @@ export function tickManifests(step: Step): void {
 const leaseExpiry = ({ renewedAt }: Lease): Millis => millis(renewedAt + MANIFEST_LEASE_MS)
 
 /** Starts or renews the lease if the leader has confirmed this node's plan, and tracks the plan's manifests in it. */
-function renewLease({ state, now }: Step, committed: CertifiedPlan): Lease | null {
+function renewLease({ state, now }: Step, committed: CommittedPlan): Lease | null {
   const { plan, index } = committed
   if (!mayApply(state, plan)) return null
 
@@ -115,7 +115,7 @@ const mayApply = (state: NodeState, plan: Plan): boolean =>
  * Returns when the leader last confirmed that this node has the latest plan, or null. As in Raft, a new leader can
  * confirm that only after its first commit.
  */
-function confirmedAt(state: NodeState, { term, index }: CertifiedPlan, now: Millis): Millis | null {
+function confirmedAt(state: NodeState, { term, index }: CommittedPlan, now: Millis): Millis | null {
   if (isLeader(state)) return term === state.replication.leaderTerm ? now : null
   const { lastLeaderHeartbeat: lastLead } = state.heartbeats
   return lastLead !== null && lastLead.term === term && lastLead.planIndex <= index ? lastLead.at : null

@@ -1,6 +1,6 @@
 /** Chooses the servers from whose data `muster recover` can rebuild the datastore. */
 import { compareText, type NodeId } from '../base/ids.ts'
-import { type CertifiedPlan, madeIn, type Plan } from '../plan/plan.ts'
+import { type CommittedPlan, madeIn, type Plan } from '../plan/plan.ts'
 import { hasDatastore } from './generation.ts'
 import type { SurveyAnswer } from './state.ts'
 
@@ -9,7 +9,7 @@ export function sourcesOf(
   plan: Plan,
   survivors: readonly NodeId[],
   answers: ReadonlyMap<NodeId, SurveyAnswer>,
-  committed: CertifiedPlan,
+  committed: CommittedPlan,
 ): NodeId[] {
   const { distribution, k3s } = plan.settings
   if (distribution === 'none' || k3s?.external === true) return []

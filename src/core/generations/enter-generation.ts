@@ -17,7 +17,7 @@ import { beginReplication } from '../consensus/election.ts'
 import { beginRecall } from '../consensus/recall.ts'
 import { blockIfRemoved } from '../consensus/removed.ts'
 import { becomeIdle, becomeLeaderless } from '../consensus/roles.ts'
-import { certifiedOf, generationOf, isChainFull, isMember } from '../consensus/voters.ts'
+import { committedOf, generationOf, isChainFull, isMember } from '../consensus/voters.ts'
 import { announce, renewRecord } from '../gossip/gossip.ts'
 import type { GenerationRoot } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
@@ -96,7 +96,7 @@ function entersUnattended(state: NodeState, { generation, proof }: NextGeneratio
 
   const { base } = generation.start
   const hasLeader = replication.leader !== null && !isChainFull(base)
-  if (hasLeader || (certifiedOf(state)?.index ?? 0) > base.index) return false
+  if (hasLeader || (committedOf(state)?.index ?? 0) > base.index) return false
   return proof === 'operator' || (!isMember(state) && state.generations.announced.size === 0)
 }
 

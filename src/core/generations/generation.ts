@@ -23,8 +23,8 @@ import { haltedWithoutLock } from '../plan/changes/rollout.ts'
 import { addressCapacity } from '../plan/mesh-addresses.ts'
 import { withoutRestore } from '../plan/os.ts'
 import {
-  type CertifiedPlan,
-  certifiedPlanSchema,
+  type CommittedPlan,
+  committedPlanSchema,
   type GenerationRoot,
   HISTORY_MAX,
   isLeaving,
@@ -36,7 +36,7 @@ import {
   planHashOf,
   planSignatureSchema,
   signersOf,
-  verifyCertifiedPlan,
+  verifyCommittedPlan,
 } from '../plan/plan.ts'
 import { isMajority } from '../plan/quorum.ts'
 
@@ -44,7 +44,7 @@ import { isMajority } from '../plan/quorum.ts'
 export const GENERATIONS_MAX = 16
 
 export const generationStartSchema = z.strictObject({
-  base: certifiedPlanSchema,
+  base: committedPlanSchema,
   /** The surviving servers, sorted by ID. */
   survivors: z.array(nodeIdSchema).min(1).max(7),
   /** The servers that can rebuild the datastore, best first. Empty if no rebuild is needed. */
@@ -103,7 +103,7 @@ export function rootOf(crypto: Crypto, start: GenerationStart): GenerationRoot |
 
   const { base } = start
   const id = digest(crypto.hash(statement('era plan', plan)))
-  const firstPlan: CertifiedPlan = {
+  const firstPlan: CommittedPlan = {
     term: term(base.term),
     index: base.index + 1,
     base: planHashOf(crypto, base.plan),
@@ -249,7 +249,7 @@ export function follows(
   previousRoot: GenerationRoot,
   { start }: ClusterGeneration,
 ): GenerationRoot | null {
-  return verifyCertifiedPlan(crypto, previousRoot, start.base) ? rootOf(crypto, start) : null
+  return verifyCommittedPlan(crypto, previousRoot, start.base) ? rootOf(crypto, start) : null
 }
 
 /** Merges two copies of a generation, keeping one valid confirmation per survivor. */

@@ -12,12 +12,12 @@ import { after, type Deadline, log, type Step, send, wallNow } from '../base/ste
 import { SURVEY_MS } from '../base/timing.ts'
 import { otherTokenProblem, startOverHint } from '../bootstrap/starting-over.ts'
 import { isRecalling } from '../consensus/recall.ts'
-import { certifiedOf, generationOf, isAfter, isChainFull, jointConfigOf } from '../consensus/voters.ts'
+import { committedOf, generationOf, isAfter, isChainFull, jointConfigOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
 import { type CommandAnswer, no, yes } from '../plan/commands.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import {
-  type CertifiedPlan,
+  type CommittedPlan,
   type GenerationRoot,
   isDatastoreInternal,
   isThereDatastore,
@@ -71,12 +71,12 @@ export function takeSurvey(
 
 export function handleSurvey(step: Step, from: NodeId, message: MessageOf<'survey'>): void {
   const { state } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null || message.era !== committed.plan.era) return
   send(step, from, { kind: 'survey.word', era: message.era, ...localAnswer(state, committed) })
 }
 
-function localAnswer(state: NodeState, { plan, term, index }: CertifiedPlan): SurveyAnswer {
+function localAnswer(state: NodeState, { plan, term, index }: CommittedPlan): SurveyAnswer {
   const { accepted } = state.durable.voting
   const { distribution: observed, replication, blocked } = state
   const hasClusterData = observed.dataBegun && observed.dataGenesis === state.genesisId
@@ -103,7 +103,7 @@ function localAnswer(state: NodeState, { plan, term, index }: CertifiedPlan): Su
 
 export function handleSurveyAnswer(step: Step, from: NodeId, message: MessageOf<'survey.word'>): void {
   const { state } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null || message.era !== committed.plan.era || state.recover.pendingScans.length === 0)
     return
 
@@ -143,7 +143,7 @@ function hasAllAnswers({ links, recover, durable }: NodeState): boolean {
 
 function buildScanReport(step: Step, { from, by }: SurveyRequest): RecoverySurvey {
   const { state } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null) {
     const refusal = {
       message: 'this node is not in a cluster yet',
@@ -186,7 +186,7 @@ const scannedNode = (
  * authorised proposals are preferred.
  */
 function existingProposal(state: NodeState): GenerationProposal | null {
-  const localIndex = certifiedOf(state)?.index ?? 0
+  const localIndex = committedOf(state)?.index ?? 0
   // Skip a proposed disaster recovery that starts from an outdated plan, unless it is already fully authorised.
   const candidates = [...state.generations.announced.values()].filter(
     ({ generation, proof }) => proof !== 'proposed' || generation.start.base.index >= localIndex,
@@ -203,7 +203,7 @@ function existingProposal(state: NodeState): GenerationProposal | null {
 
 function proposeRecovery(
   step: Step,
-  committed: CertifiedPlan,
+  committed: CommittedPlan,
   replies: ReadonlyMap<NodeId, SurveyAnswer>,
   from: string | null,
   by: GenerationStart['by'],
@@ -266,7 +266,7 @@ function proposeRecovery(
  * operator aborts a rebuild, the next server in the list takes over. The list is empty if no rebuild is needed.
  */
 function chooseSources(
-  committed: CertifiedPlan,
+  committed: CommittedPlan,
   survivors: readonly NodeId[],
   replies: ReadonlyMap<NodeId, SurveyAnswer>,
   from: string | null,
@@ -337,7 +337,7 @@ function isDatastoreLost(plan: Plan, replies: ReadonlyMap<NodeId, SurveyAnswer>)
 /** Returns the reason why this node must not propose a recovery now, or null. */
 function recoverError(
   { state, now }: Step,
-  { plan, term, index }: CertifiedPlan,
+  { plan, term, index }: CommittedPlan,
   replies: ReadonlyMap<NodeId, SurveyAnswer>,
   requiresNoLeader: boolean,
 ): Explanation | null {
@@ -408,7 +408,7 @@ function recoverError(
  */
 function uncommittedWarnings(
   plan: Plan,
-  committed: CertifiedPlan,
+  committed: CommittedPlan,
   replies: ReadonlyMap<NodeId, SurveyAnswer>,
 ): string[] {
   const signers = [...replies].filter(
@@ -504,7 +504,7 @@ function applyRecovery(
     )
   }
 
-  const localIndex = certifiedOf(state)?.index ?? 0
+  const localIndex = committedOf(state)?.index ?? 0
   if (localIndex > target.generation.start.base.index && !isBegun) {
     return no(
       `the recovery proposal is outdated, because the cluster state has changed (it is now at revision ${localIndex})`,

@@ -9,7 +9,7 @@ import { after, type Deadline, log, refuse, type Step, send } from '../base/step
 import { JOIN_RETRY_MS, RETURN_RETRY_MS, SHARED_WORK_FROM } from '../base/timing.ts'
 import { sharePlan } from '../consensus/plan-sync.ts'
 import { isProposed, isQueueFull, propose } from '../consensus/replication.ts'
-import { certifiedOf, connectedServer, isLeader, isMember, planOf } from '../consensus/voters.ts'
+import { committedOf, connectedServer, isLeader, isMember, planOf } from '../consensus/voters.ts'
 import { recordOf, workShare } from '../gossip/gossip.ts'
 import { mayComeBack } from '../plan/changes/admission.ts'
 import { departedOf, memberOf, nameOf, type Plan } from '../plan/plan.ts'
@@ -37,7 +37,7 @@ const LOOKUP_INTERVAL_MS = 5_000
 
 export function tickAdmission(step: Step): void {
   const { state, now } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null || !mayRequestJoin(state)) return
 
   lookForServers(step)
@@ -64,7 +64,7 @@ const mayRequestJoin = ({ blocked, admission, clones }: NodeState): boolean =>
 /** Dials the servers and starts a DHT lookup if this node is connected to none of them. */
 function lookForServers(step: Step): void {
   const { state, now } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (committed === null || now < state.admission.lookupAt) return
 
   const voters = committed.plan.voters.filter((id) => id !== state.id)
@@ -94,7 +94,7 @@ export function handleJoin(step: Step, from: NodeId, message: MessageOf<'join'>)
     })
 
   if (memberOf(plan, from) !== undefined) {
-    const committed = certifiedOf(state)
+    const committed = committedOf(state)
     if (committed !== null) sharePlan(step, from, committed.index - 1)
     return
   }
@@ -162,7 +162,7 @@ function dialByRecord(step: Step, peer: NodeId): void {
 }
 
 export function admissionDeadlines(state: NodeState): Deadline[] {
-  if (certifiedOf(state) === null || !mayRequestJoin(state)) return []
+  if (committedOf(state) === null || !mayRequestJoin(state)) return []
 
   const lookupDeadline = { at: state.admission.lookupAt, why: 'looking for servers' }
   const joinDeadlines = isMember(state) ? [] : [{ at: state.admission.nextRequestAt, why: 'asking to join' }]

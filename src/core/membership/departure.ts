@@ -6,7 +6,7 @@
 import type { Millis, NodeId } from '../base/ids.ts'
 import { after, type Step, send } from '../base/step.ts'
 import { DISCOVERY_MS, REMOVED_NOTIFY_MS } from '../base/timing.ts'
-import { certifiedOf, generationOf, planOf } from '../consensus/voters.ts'
+import { committedOf, generationOf, planOf } from '../consensus/voters.ts'
 import { mayComeBack } from '../plan/changes/admission.ts'
 import { departedOf, memberOf } from '../plan/plan.ts'
 import type { Message } from '../protocol.ts'
@@ -42,7 +42,7 @@ const asksForGeneration = (state: NodeState, message: Message): boolean =>
 
 export function notifyRemoved(step: Step, to: NodeId): void {
   const { state, now } = step
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   const { nextRemovalNotificationAt: nextNotificationAt } = state.admission
   if (committed === null || !hasDeparted(state, to) || now < (nextNotificationAt.get(to) ?? now)) return
 
@@ -68,7 +68,7 @@ export function disconnectRevoked(step: Step, connectedPeer: NodeId | null = nul
 
   state.lastSpecs.shunned = revokedText
   // Send the plan before disconnecting, so that the node learns that it was revoked.
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   for (const id of connectedPeer === null ? revokedIds : []) {
     if (committed !== null && state.links.has(id)) {
       send(step, id, { kind: 'plan.share', certified: committed })

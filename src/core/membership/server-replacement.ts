@@ -18,7 +18,7 @@ import { lackOfVoters, livingVoters, transferLeadership } from '../consensus/ele
 import { memberHeartbeatMs } from '../consensus/heartbeat-timing.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isProposed, propose } from '../consensus/replication.ts'
-import { certifiedOf, isGenerationFull, isLeader, planOf } from '../consensus/voters.ts'
+import { committedOf, isGenerationFull, isLeader, planOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import type { PlanChange } from '../plan/change-schema.ts'
 import { inheritsName, isCounted, pendingName, SERVERS_MAX } from '../plan/changes/membership.ts'
@@ -52,7 +52,7 @@ export const startMembership = (now: Millis): MembershipState => ({
 export function tickMembership(step: Step): void {
   const { state, now } = step
   const { membership } = state
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   if (!isLeader(state)) membership.removal = null
   if (committed === null) return
 
@@ -319,7 +319,7 @@ export function eligibleSpares(state: NodeState, plan: Plan, now: Millis): Membe
 
 /** Whether an agent is ready and has the newest cluster state, which it needs before promotion, like a Raft learner. */
 export function isCaughtUp(state: NodeState, id: NodeId, now: Millis): boolean {
-  return isReady(state, id, now) && state.heartbeats.planIndexes.get(id) === certifiedOf(state)?.index
+  return isReady(state, id, now) && state.heartbeats.planIndexes.get(id) === committedOf(state)?.index
 }
 
 const isReady = (state: NodeState, id: NodeId, now: Millis): boolean =>
@@ -531,7 +531,7 @@ export function successorOf(
   now: Millis,
   isSuitable: (id: NodeId) => boolean,
 ): NodeId | null {
-  const index = certifiedOf(state)?.index
+  const index = committedOf(state)?.index
   const candidates = livingVoters(state, plan, now).filter(
     (id) => id !== state.id && isServer(plan, id) && !isLeaving(plan, id) && isSuitable(id),
   )

@@ -59,11 +59,11 @@ const genesisCertificateSchema = z.strictObject({
   acceptances: z.array(acceptanceSchema).min(1).max(FOUNDERS_MAX),
 })
 
-export const certifiedGenesisSchema = z.strictObject({
+export const committedGenesisSchema = z.strictObject({
   genesis: genesisSchema,
   certificate: genesisCertificateSchema,
 })
-export type CertifiedGenesis = z.infer<typeof certifiedGenesisSchema>
+export type CommittedGenesis = z.infer<typeof committedGenesisSchema>
 
 /**
  * `expect` is the configured initial number of machines. Returns how many additional machines may boot with the same
@@ -152,10 +152,10 @@ export function genesisWithoutSecrets(
 }
 
 /** Returns the cluster ID if a bootstrap quorum has signed the genesis, and otherwise null. */
-export function verifyCertifiedGenesis(
+export function verifyCommittedGenesis(
   crypto: Crypto,
   networkId: Digest,
-  committed: CertifiedGenesis,
+  committed: CommittedGenesis,
 ): Digest | null {
   const { genesis, certificate } = committed
   if (genesis.networkId !== networkId) return null

@@ -213,7 +213,7 @@ export const voterChangeSchema = z.strictObject({
 })
 export type VoterChange = z.infer<typeof voterChangeSchema>
 
-export const certifiedPlanSchema = z.strictObject({
+export const committedPlanSchema = z.strictObject({
   term: termSchema,
   index: countSchema,
   base: digestSchema,
@@ -222,7 +222,7 @@ export const certifiedPlanSchema = z.strictObject({
   /** The signed history of changes to the set of voting servers, which proves who may sign the current state. */
   chain: z.array(voterChangeSchema).max(256),
 })
-export type CertifiedPlan = z.infer<typeof certifiedPlanSchema>
+export type CommittedPlan = z.infer<typeof committedPlanSchema>
 
 const planHashes = new WeakMap<Plan, Digest>()
 
@@ -259,7 +259,7 @@ export function planStatement(
   )
 }
 
-export function firstPlan(crypto: Crypto, genesis: Genesis, generation: Digest): CertifiedPlan {
+export function firstPlan(crypto: Crypto, genesis: Genesis, generation: Digest): CommittedPlan {
   const plan: Plan = {
     rules: 1,
     era: generation,
@@ -370,7 +370,7 @@ export function signersOf(
 /** The trusted starting point for verifying cluster state: the first state after bootstrap or a recovery. */
 export interface GenerationRoot {
   readonly id: Digest
-  readonly first: CertifiedPlan
+  readonly first: CommittedPlan
 }
 
 export const genesisRoot = (crypto: Crypto, genesis: Genesis, id: Digest): GenerationRoot => ({
@@ -406,8 +406,8 @@ export function provenVoters(
  */
 export function withoutDetours(
   { first: initialPlan }: GenerationRoot,
-  chain: CertifiedPlan['chain'],
-): CertifiedPlan['chain'] {
+  chain: CommittedPlan['chain'],
+): CommittedPlan['chain'] {
   const lastIndexByVoters = new Map(chain.map(({ voters }, index) => [voters.join(), index]))
 
   const nextChangeAfter = (voters: readonly NodeId[]): VoterChange | undefined =>
@@ -427,7 +427,7 @@ export function withoutDetours(
 /**
  * Verifies a plan's signatures, starting from the first plan of its cluster generation (rule 9 of docs/protocol.md).
  */
-export function verifyCertifiedPlan(crypto: Crypto, root: GenerationRoot, committed: CertifiedPlan): boolean {
+export function verifyCommittedPlan(crypto: Crypto, root: GenerationRoot, committed: CommittedPlan): boolean {
   const { id: generation, first: initialPlan } = root
   if (committed.plan.era !== generation || committed.index < initialPlan.index) return false
   if (committed.index === initialPlan.index) {

@@ -6,7 +6,7 @@ import type { HostProblem, ProblemCode } from '../base/problem.ts'
 import { redactedAuthor } from '../base/redact.ts'
 import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
 import { pathTo as meshPathTo, relayTo as meshRelayTo, rttTo } from '../consensus/mesh-paths.ts'
-import { certifiedOf, planOf } from '../consensus/voters.ts'
+import { committedOf, planOf } from '../consensus/voters.ts'
 import { distributionVersionOf } from '../datastore/member-versions.ts'
 import { presentRecords, recordOf } from '../gossip/gossip.ts'
 import { lockLine, lockSince, rolloutStepAgeMs } from '../membership/membership-problems.ts'
@@ -57,7 +57,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
     guarded(host.onBug, `status.${name}`, compute, fallback)
 
   const plan = planOf(state)
-  const committed = certifiedOf(state)
+  const committed = committedOf(state)
   const member = plan === null ? undefined : memberOf(plan, state.id)
   const problems = withKnownCauses([...problemsOf(state, now, host.onBug), ...host.problems]).map((problem) =>
     shownProblem(state, problem, now, host.onBug),

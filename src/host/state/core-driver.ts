@@ -18,7 +18,7 @@ import {
   leaderRecordKey,
 } from '../../core/consensus/leader-record.ts'
 import type { BootstrapLevels } from '../../core/consensus/state.ts'
-import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
+import { committedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
 import { skewContext } from '../../core/datastore/member-versions.ts'
 import {
   type DepartureCommand,
@@ -364,7 +364,7 @@ class RunningCoreDriver implements CoreDriver {
   }
 
   readonly settings: CoreDriver['settings'] = () => {
-    const committed = certifiedOf(this.#state)
+    const committed = committedOf(this.#state)
     if (committed === null) return null
 
     const { index } = committed

@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest'
 import { RECALL_MS } from '../../../src/core/base/timing.ts'
 import type { PlanChange } from '../../../src/core/plan/change-schema.ts'
-import { type CertifiedPlan, planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
+import { type CommittedPlan, planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
 import { type Actor, formed, logged, planIn, sent, statusIn, type TestWorld } from '../harness.ts'
 
 /** Builds a validly certified plan by signing it with the servers' keys. */
-function certify(world: TestWorld, base: CertifiedPlan, changes: Partial<CertifiedPlan>): CertifiedPlan {
+function certify(world: TestWorld, base: CommittedPlan, changes: Partial<CommittedPlan>): CommittedPlan {
   const next = { ...base, ...changes }
   const { voters } = base.plan
   const signatures = world.actors
@@ -102,7 +102,7 @@ describe('synchronising the plan:', () => {
     const base = planIn(server)
     const next = certify(world, base, {
       index: base.index + 1,
-      term: (base.term + 3) as CertifiedPlan['term'],
+      term: (base.term + 3) as CommittedPlan['term'],
       plan: { ...base.plan, acts: 1 },
     })
     // Omit the server's own signature, which would indicate a stale disk.
@@ -148,7 +148,7 @@ describe('a server that has signed a Raft log entry', () => {
       voting: {
         ...server.state.durable.voting,
         accepted: {
-          term: (base.term + 9) as CertifiedPlan['term'],
+          term: (base.term + 9) as CommittedPlan['term'],
           index: base.index + 9,
           base: planHashOf(server.keys.crypto, base.plan),
           plan: base.plan,

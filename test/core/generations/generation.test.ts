@@ -14,7 +14,7 @@ import {
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { beginOs } from '../../../src/core/plan/changes/os.ts'
 import { DEFAULT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
-import type { CertifiedPlan, Plan } from '../../../src/core/plan/plan.ts'
+import type { CommittedPlan, Plan } from '../../../src/core/plan/plan.ts'
 import { decodeMessage, encodeMessage } from '../../../src/core/protocol.ts'
 import { atLeast } from '../../defined.ts'
 import { formed, leaderOf, planIn, sendCommand, sent, statusIn } from '../harness.ts'
@@ -134,7 +134,7 @@ describe('the first plan after a quorum recovery', () => {
     const { world, left, gone } = await lostQuorum({ cluster: { distribution: 'etcd' } })
     const [b] = gone
     const base = planIn(left)
-    const formedPlan = (members: NodeId[]): CertifiedPlan => ({
+    const formedPlan = (members: NodeId[]): CommittedPlan => ({
       ...base,
       plan: {
         ...base.plan,

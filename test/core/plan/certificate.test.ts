@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest'
 import {
-  type CertifiedPlan,
+  type CommittedPlan,
   certifies,
   genesisRoot,
   type Plan,
   planStatement,
-  verifyCertifiedPlan,
+  verifyCommittedPlan,
 } from '../../../src/core/plan/plan.ts'
 import { atLeast } from '../../defined.ts'
 import { type Actor, formed, genesisIn, planIn } from '../harness.ts'
@@ -13,7 +13,7 @@ import { type Actor, formed, genesisIn, planIn } from '../harness.ts'
 describe('the set of server signatures on a plan', () => {
   async function setUp(): Promise<{
     actor: Actor
-    certified: CertifiedPlan
+    certified: CommittedPlan
     era: ReturnType<typeof genesisIn>
   }> {
     const world = await formed({ count: 3 })
@@ -23,9 +23,9 @@ describe('the set of server signatures on a plan', () => {
   }
   const isValid = (
     { actor, era }: { actor: Actor; era: ReturnType<typeof genesisIn> },
-    certified: CertifiedPlan,
+    certified: CommittedPlan,
   ): boolean =>
-    verifyCertifiedPlan(actor.keys.crypto, genesisRoot(actor.keys.crypto, era.genesis, era.id), certified)
+    verifyCommittedPlan(actor.keys.crypto, genesisRoot(actor.keys.crypto, era.genesis, era.id), certified)
 
   test('can be verified by a node that knows only the genesis', async () => {
     const fixture = await setUp()
@@ -52,7 +52,7 @@ describe('the set of server signatures on a plan', () => {
     const plan: Plan = { ...certified.plan, nextAddress: certified.plan.nextAddress + 1 }
     expect(isValid(fixture, { ...certified, plan })).toBe(false)
     expect(isValid(fixture, { ...certified, index: certified.index + 1 })).toBe(false)
-    expect(isValid(fixture, { ...certified, term: (certified.term + 1) as CertifiedPlan['term'] })).toBe(
+    expect(isValid(fixture, { ...certified, term: (certified.term + 1) as CommittedPlan['term'] })).toBe(
       false,
     )
     expect(isValid(fixture, { ...certified, base: fixture.era.id })).toBe(false)

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { genesisIdOf, verifyCertifiedGenesis } from '../../../src/core/plan/genesis.ts'
+import { genesisIdOf, verifyCommittedGenesis } from '../../../src/core/plan/genesis.ts'
 import { createWorld, formed, genesisIn, planIn } from '../harness.ts'
 
 async function setUp(count = 5) {
@@ -8,7 +8,7 @@ async function setUp(count = 5) {
   const { genesis, certificate, id } = genesisIn(actor)
   const { networkId } = actor.settings
   const verify = (certified: { genesis: typeof genesis; certificate: typeof certificate }) =>
-    verifyCertifiedGenesis(actor.keys.crypto, networkId, certified)
+    verifyCommittedGenesis(actor.keys.crypto, networkId, certified)
   return { world, actor, genesis, certificate, id, holds: verify }
 }
 

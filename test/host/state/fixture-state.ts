@@ -2,7 +2,7 @@
 import { cpSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from 'vitest'
-import { genesisRoot, verifyCertifiedPlan } from '../../../src/core/plan/plan.ts'
+import { genesisRoot, verifyCommittedPlan } from '../../../src/core/plan/plan.ts'
 import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { STATE_FORMAT } from '../../../src/host/state/state-format.ts'
@@ -26,6 +26,6 @@ export async function openFixtureState(fixture: string, identityFile?: string) {
   if (certified === null || genesis === null) throw new Error('the state has no plan')
   const { plan } = certified
   const crypto = createCrypto(identity)
-  expect(verifyCertifiedPlan(crypto, genesisRoot(crypto, genesis.genesis, plan.era), certified)).toBe(true)
+  expect(verifyCommittedPlan(crypto, genesisRoot(crypto, genesis.genesis, plan.era), certified)).toBe(true)
   return { plan, context: { self: identity.id, crypto, driver: { plan: () => plan } } }
 }

@@ -11,7 +11,7 @@ import { digest, millis } from '../../../src/core/base/ids.ts'
 import { parseToken } from '../../../src/core/base/token.ts'
 import { start } from '../../../src/core/node.ts'
 import { settingsOf } from '../../../src/core/old-formats/plan.ts'
-import { genesisRoot, verifyCertifiedPlan } from '../../../src/core/plan/plan.ts'
+import { genesisRoot, verifyCommittedPlan } from '../../../src/core/plan/plan.ts'
 import { baselineSchema } from '../../../src/core/serving/verdict.ts'
 import { openClusterEventOutbox } from '../../../src/features/alerts/outbox.ts'
 import { readHistory, readVersion } from '../../../src/features/apps/history/store.ts'
@@ -137,7 +137,7 @@ describe.each([
     expect(certified.plan.members.find((member) => member.id === id)).toMatchObject({ name, role })
     expect(certified.plan.history.at(-1)?.cause).toBe(last)
     expect(
-      verifyCertifiedPlan(crypto, genesisRoot(crypto, genesis.genesis, certified.plan.era), certified),
+      verifyCommittedPlan(crypto, genesisRoot(crypto, genesis.genesis, certified.plan.era), certified),
     ).toBe(true)
   })
 
