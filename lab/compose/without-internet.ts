@@ -7,7 +7,7 @@ import { constants, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { stringify } from 'yaml'
 import { OFFICIAL_K3S } from '../../src/core/kubernetes/k3s-release.ts'
-import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { fillMirror, registriesYaml } from '../k3s/image-mirror.ts'
 import { installK3s } from '../k3s/install.ts'
 import { k3sVersion } from '../k3s/release.ts'
@@ -60,7 +60,7 @@ export async function prepareOffline(
     depends_on: Object.keys(mirrors),
     environment: {
       MUSTER_K3S_MIRROR: 'http://mirror',
-      MUSTER_K3S_TESTED: `${version} ${ownArchitecture()}=${hash('sha256', readFileSync(k3s))}`,
+      MUSTER_K3S_TESTED: `${version} ${hostArchitecture()}=${hash('sha256', readFileSync(k3s))}`,
     },
     command: ['sh', '-c', real === null ? WITH_SHOP : WITH_REGISTRY],
   }

@@ -4,7 +4,7 @@ import { ConfigError, type ConfigIssue } from '../../src/config/config-error.ts'
 import { readReleaseSource } from '../../src/config/local/k3s-release.ts'
 import { errorText } from '../../src/core/base/error-text.ts'
 import { outboundVariables } from '../../src/host/base/outbound/settings.ts'
-import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { replaceFile } from '../../src/host/distribution/kubernetes/program/program.ts'
 import { startContent } from '../../src/host/downloads/content.ts'
 import { releaseArtefact, releaseChecksum } from '../../src/host/downloads/k3s-release.ts'
@@ -31,7 +31,7 @@ async function download(say: (line: string) => void): Promise<string> {
   const errors: ConfigIssue[] = []
   const source = readReleaseSource(process.env, errors)
   if (errors.length > 0) throw new ConfigError(errors)
-  const arch = ownArchitecture()
+  const arch = hostArchitecture()
   if (arch === null) throw new Error(`there is none for ${process.arch}`)
   const file = { version: source.tested.version, arch }
   const origin = { caFile: null, env: outboundVariables(process.env) }

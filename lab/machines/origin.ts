@@ -4,7 +4,7 @@ import { createReadStream } from 'node:fs'
 import { copyFile, mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { K3S_FILES } from '../../src/core/kubernetes/k3s-release.ts'
-import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import type { LabHost } from './host.ts'
 import type { Lab } from './lab.ts'
 import { SHARED_PATH } from './lab-machine.ts'
@@ -49,7 +49,7 @@ export class OriginServer {
    * muster's default release, downloaded from this server.
    */
   async publishK3s(path: string, version: string): Promise<Record<string, string>> {
-    const arch = ownArchitecture() ?? 'amd64'
+    const arch = hostArchitecture() ?? 'amd64'
     const directory = join(this.#lab.directory, 'shared', DIRECTORY, version)
     await mkdir(directory)
     const { checksum } = await this.publish(path, `${version}/${K3S_FILES[arch]}`)

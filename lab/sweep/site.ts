@@ -2,7 +2,7 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { installK3s } from '../k3s/install.ts'
 import { pauseImage } from '../k3s/pause.ts'
 import { k3sVersion } from '../k3s/release.ts'
@@ -80,7 +80,7 @@ export class Site {
     const path =
       this.real?.[which] ?? (await installK3s(join(this.lab.directory, which), { version: FAKES[which] }))
     const version = await k3sVersion(path)
-    return { version, download: { [ownArchitecture() ?? 'amd64']: await this.#origin.publish(path, which) } }
+    return { version, download: { [hostArchitecture() ?? 'amd64']: await this.#origin.publish(path, which) } }
   }
 
   /** Publishes another image, whose container succeeds only if its files are intact. Returns `distribution.images`. */

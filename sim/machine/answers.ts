@@ -1,5 +1,5 @@
 /** Checks that a machine answers each request exactly once and in time, unless it goes off or freezes. */
-import { OWN_RESTART } from '../../src/core/guarded-commands/phase.ts'
+import { SELF_RESTART_REQUEST } from '../../src/core/guarded-commands/phase.ts'
 import type { World } from '../engine/world.ts'
 
 export interface Answers {
@@ -20,7 +20,7 @@ export function createAnswers(world: World, name: string): Answers {
       })
     },
     answered: (request, message) => {
-      if (request === OWN_RESTART.request) return
+      if (request === SELF_RESTART_REQUEST.request) return
       if (message.startsWith('too many commands:'))
         world.oracles.violate(11, `${request} is refused because of commands that have already finished`)
       if (!awaited.delete(request)) world.oracles.violate(11, `${request} is answered twice`)

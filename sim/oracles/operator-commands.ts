@@ -1,7 +1,7 @@
 /** Records operators' commands for rules 6, 9, 10 and 27. The cluster may carry out only these commands. */
 
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { OWN_RESTART } from '../../src/core/guarded-commands/phase.ts'
+import { SELF_RESTART_REQUEST } from '../../src/core/guarded-commands/phase.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { SealedChange } from '../../src/core/plan/sealed-settings.ts'
@@ -94,7 +94,7 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
         const verbs = COMMANDS[line.cause]
         if (line.by === null) continue
         const { who, where } = line.by
-        if (who === OWN_RESTART.who && line.cause === 'run' && deletedNodes.has(where)) continue
+        if (who === SELF_RESTART_REQUEST.who && line.cause === 'run' && deletedNodes.has(where)) continue
         const how = who === OPERATOR ? 'unsigned' : who.startsWith('operator …') ? 'signed' : 'attacker'
         const key = `${how} ${line.cause}`
         const known = lines.get(key) ?? new Set()

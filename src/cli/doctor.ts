@@ -22,7 +22,7 @@ import {
 } from '../host/observe/preflight/environment.ts'
 import { checkFirewalls } from '../host/observe/preflight/firewall/firewall.ts'
 import { checkKubernetesProgram } from '../host/observe/preflight/kubernetes-program.ts'
-import { checkOwnAddresses, checkRoutes } from '../host/observe/preflight/lan.ts'
+import { checkDuplicateAddresses, checkRoutes } from '../host/observe/preflight/lan.ts'
 import { checkListenAddresses } from '../host/observe/preflight/listen-addresses.ts'
 import { meshTrafficProblems } from '../host/observe/preflight/mesh-traffic.ts'
 import { missingDiskProblem } from '../host/observe/preflight/state-disks.ts'
@@ -190,7 +190,7 @@ async function machineChecks(config: NodeConfig, isRunning: boolean): Promise<Ch
   }
 
   return checks.concat(
-    await checkOwnAddresses(config.listen),
+    await checkDuplicateAddresses(config.listen),
     await checkRoutes(config.listen),
     await checkFirewalls(machine),
     // A running daemon already reports whether the configured peers are reachable.

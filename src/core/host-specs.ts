@@ -7,7 +7,7 @@ import { committedOf, isLeader, isOldCopy, mayConfigureHost } from './consensus/
 import { buildDistributionSpec } from './datastore/distribution.ts'
 import { buildGuardedCommandSpec } from './guarded-commands/guarded-command.ts'
 import { isRestartPermitted } from './guarded-commands/phase.ts'
-import { isPermitted, ownLock } from './locks/permits.ts'
+import { isPermitted, localLock } from './locks/permits.ts'
 import { disconnectRevoked } from './membership/departure.ts'
 import { passNetworkSecret } from './membership/secrets.ts'
 import { removalUnderWay } from './membership/server-replacement.ts'
@@ -75,7 +75,7 @@ function emitDistributionSpec(step: Step, { plan, term, index }: CommittedPlan):
   lastSent.distributionBasis = inputs
 
   const spec = buildDistributionSpec(step, mayRestart)
-  if (ownLock(state)?.kind !== 'upgrade') {
+  if (localLock(state)?.kind !== 'upgrade') {
     lastSent.permittedRevision = null
   } else if (isPermitted(state) && spec !== null && 'revision' in spec) {
     lastSent.permittedRevision = spec.revision

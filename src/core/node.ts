@@ -42,7 +42,7 @@ import { blockIfRemoved } from './consensus/removed.ts'
 import { replicationDeadlines, tickReplication } from './consensus/replication.ts'
 import { becomeLeaderless } from './consensus/roles.ts'
 import { committedOf, isMember, planOf } from './consensus/voters.ts'
-import { distributionStatus, ownRole } from './datastore/distribution.ts'
+import { distributionStatus, localRole } from './datastore/distribution.ts'
 import { manifestDeadlines, startManifests, tickManifests } from './datastore/manifest-lease.ts'
 import type { Effect, Event, NodeStart } from './events.ts'
 import { failoverDeadlines, noteDirectPaths, startFailover, tickFailover } from './failover/lost-machines.ts'
@@ -93,7 +93,6 @@ import { fromOldMessage, toOldMessage } from './old-formats/messages.ts'
 import { startOs } from './os/os-phase.ts'
 import { osReport, reportedProgress } from './os/os-report.ts'
 import { handleObservedOsState, osDeadlines, tickOsRolloutStep } from './os/os-rollout-step.ts'
-import { tickOwnRestart } from './own-restart.ts'
 import { signedResult } from './plan/change-schema.ts'
 import { hasDamage } from './plan/datastore-alarms.ts'
 import { genesisIdOf } from './plan/genesis.ts'
@@ -107,6 +106,7 @@ import { stageOf } from './rollouts/node-stage.ts'
 import { tickPriorities } from './rollouts/priorities.ts'
 import { startRolloutStepTimes } from './rollouts/rollout-steps.ts'
 import { tickServingSpec } from './rollouts/serving-spec.ts'
+import { tickSelfRestart } from './self-restart.ts'
 import { servingReport, startServing, takeServingEvent } from './serving/state.ts'
 import { addressDeadlines, startAddress, tickAddress } from './shared-address/lease.ts'
 import { freshDurable, type NodeState } from './state.ts'
@@ -415,7 +415,7 @@ function tickParticipation(step: Step): void {
 }
 
 function tickLockHolder(step: Step): void {
-  tickOwnRestart(step)
+  tickSelfRestart(step)
   tickServingSpec(step)
   // Update the machine's health first, because the next calls use it to decide whether to release the disruption lock.
   tickOsRolloutStep(step)
@@ -525,7 +525,7 @@ function buildLocalStatus(step: Step): NodeStatusReport {
     ...(unready && { unready }),
     mesh: state.mesh.up,
     ...(state.architecture !== null && { architecture: state.architecture }),
-    datastore: ownRole(state) === 'server' ? localDatastoreStatus(state) : null,
+    datastore: localRole(state) === 'server' ? localDatastoreStatus(state) : null,
     distribution: distributionStatus(state),
     outcome,
     decline,

@@ -35,7 +35,7 @@ import { commandRequestSchema } from './plan/commands.ts'
 import { acceptanceSchema, committedGenesisSchema, genesisSchema, ROUNDS_MAX } from './plan/genesis.ts'
 import { osReportSchema } from './plan/os.ts'
 import { planPatchSchema } from './plan/patch.ts'
-import { committedPlanSchema, ownLockKindSchema, planSignatureSchema } from './plan/plan.ts'
+import { committedPlanSchema, planSignatureSchema, selfExecutedLockKindSchema } from './plan/plan.ts'
 import { stageSchema, unreadySchema } from './plan/vocabulary.ts'
 import { excusedAppsSchema } from './rollouts/excused-apps.ts'
 import { servingReportSchema } from './serving/types.ts'
@@ -479,14 +479,14 @@ export const messageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('permit.ask'),
     era: digestSchema,
-    act: ownLockKindSchema,
+    act: selfExecutedLockKindSchema,
     attempt: countSchema,
     nonce: z.string().min(1).max(64),
   }),
   z.object({
     kind: z.literal('permit'),
     era: digestSchema,
-    act: ownLockKindSchema,
+    act: selfExecutedLockKindSchema,
     attempt: countSchema,
     nonce: z.string().min(1).max(64),
     signature: signatureSchema,

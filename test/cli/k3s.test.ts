@@ -5,7 +5,7 @@ import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { no } from '../../src/core/plan/commands.ts'
 import type { StatusRollout } from '../../src/core/status/status.ts'
-import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { putFile } from '../directories.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
@@ -35,7 +35,7 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
     expect([code, stderr]).toEqual([0, expect.stringContaining('muster rollout status --watch')])
     expect(lab().daemon.receivedFiles).toEqual([path])
     const artefacts = [
-      { arch: ownArchitecture(), url: null, sha256: expect.stringMatching(/^[0-9a-f]{64}$/) },
+      { arch: hostArchitecture(), url: null, sha256: expect.stringMatching(/^[0-9a-f]{64}$/) },
     ]
     expect(lab().daemon.orders[0]?.command).toEqual({
       verb: 'config',
@@ -213,7 +213,7 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
   })
 
   it('requires a binary for every architecture in the cluster', async () => {
-    const other = ownArchitecture() === 'arm64' ? 'amd64' : 'arm64'
+    const other = hostArchitecture() === 'arm64' ? 'amd64' : 'arm64'
     const artefacts = [{ arch: other, url: null, sha256: 'ab'.repeat(32) }] as const
     const k3s = { ...plainKubernetes(), version: 'v1.35.1+k3s1', artefacts: [...artefacts] }
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }

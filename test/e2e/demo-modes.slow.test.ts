@@ -5,7 +5,7 @@ import { installK3s } from '../../lab/k3s/install.ts'
 import { getJson } from '../../lab/machines/api.ts'
 import { cleanStale } from '../../lab/machines/registry.ts'
 import { until } from '../../lab/machines/until.ts'
-import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { makeNodes, sha256 } from '../host/downloads/nodes.ts'
 import { directoryOf, MODES, runDemo, start, startWith } from './demo.ts'
 
@@ -26,7 +26,7 @@ it('`npm run demo` uses a downloaded k3s if its checksum matches, and otherwise 
   const bytes = readFileSync(await installK3s(join(await nodes.directory(), 'k3s'), { version }))
   const mirror = await nodes.origin(bytes)
   const outputWith = async (checksum: string): Promise<string> => {
-    const MUSTER_K3S_TESTED = `${version} ${ownArchitecture()}=${checksum}`
+    const MUSTER_K3S_TESTED = `${version} ${hostArchitecture()}=${checksum}`
     const demo = startWith(
       { MUSTER_K3S_MIRROR: mirror.url, MUSTER_K3S_TESTED },
       ...['--json', '--nodes', '1', '--distribution', 'k3s'],

@@ -8,7 +8,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { CONFIG_PATH, STATE_PATH } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
-import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import {
   type Cluster,
   createCluster,
@@ -19,7 +19,7 @@ import {
   untilView,
 } from './cluster.ts'
 
-const ARCH = ownArchitecture() ?? 'amd64'
+const ARCH = hostArchitecture() ?? 'amd64'
 const RELEASE = `etcd-v3.4.23-linux-${ARCH}`
 
 const scratch = mkdtempSync(join(tmpdir(), 'muster-release-'))

@@ -8,7 +8,7 @@ import { randomFrom } from '../../sim/engine/random.ts'
 import { SimulatedServer } from '../../sim/volumes/server.ts'
 import { Host, World } from '../../sim/volumes/world.ts'
 import { TOOLS } from '../../src/features/volumes/backup-server/backup-server.ts'
-import { ownRepository } from '../../src/features/volumes/backup-server/repositories.ts'
+import { ensureLocalRepository } from '../../src/features/volumes/backup-server/repositories.ts'
 import { readTemplate } from '../../src/features/volumes/backup-server/repository-template.ts'
 import { bucketStore, directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
 import { recordSchema } from '../../src/features/volumes/core/record.ts'
@@ -41,7 +41,7 @@ it.each([
     const record = recordSchema.parse({ volume: 'pvc-1', claim, cluster: 'ours', since: 0 })
     for (const serial of [1_000, 2_000]) {
       const own = directoryStore('server', testDirectory(), () => 'server')
-      const from = await ownRepository(
+      const from = await ensureLocalRepository(
         { ...server, localStore: own, offSiteStores: source === 'folder' ? [folder] : [] },
         { claim, record },
         {

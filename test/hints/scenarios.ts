@@ -20,7 +20,7 @@ import { etcdVersion } from '../../src/host/distribution/etcd/process.ts'
 import { checkDropIns } from '../../src/host/distribution/k3s/drop-ins.ts'
 import { k3sPaths } from '../../src/host/distribution/k3s/paths.ts'
 import { mirrorsMissing } from '../../src/host/distribution/k3s/registry-mirrors.ts'
-import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { ChecksumCache } from '../../src/host/distribution/kubernetes/program/fetch.ts'
 import { findProgram } from '../../src/host/distribution/kubernetes/program/program.ts'
 import { runHooks } from '../../src/host/distribution/kubernetes/start/hooks.ts'
@@ -112,7 +112,7 @@ const wrongProgram =
     if (text !== null) put(root, 'usr/local/bin/k3s', text)
     const options = { directory: join(root, 'state'), runDirectory: join(root, 'run'), binDirectory: null }
     const paths = k3sPaths({ ...options, root, dataDirectory: join(root, 'data') })
-    const arch = ownArchitecture() ?? 'amd64'
+    const arch = hostArchitecture() ?? 'amd64'
     const artefacts = checksum === null ? [] : [{ arch, url: null, sha256: checksum }]
     const sources = {
       paths,

@@ -2,7 +2,7 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { placeMuster } from '../../../src/tools/system/own-muster.ts'
+import { placeMuster } from '../../../src/tools/system/install-muster.ts'
 import { cached } from '../../compose/cache.ts'
 import { release } from '../../machines/released.ts'
 import { SOURCES } from '../built-disk.ts'

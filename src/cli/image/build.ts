@@ -13,7 +13,7 @@ import { DiskError } from '../../tools/disk-images/errors.ts'
 import { needDiskTools } from '../../tools/disk-images/make.ts'
 import { refuseAllButDisk, workBeside } from '../../tools/disk-images/output.ts'
 import type { UnpackedSystem } from '../../tools/disk-images/system-source.ts'
-import { CPU_ARCHITECTURES, ownDebianArchitecture } from '../../tools/system/architectures.ts'
+import { CPU_ARCHITECTURES, hostDebianArchitecture } from '../../tools/system/architectures.ts'
 import { buildTools, missingEmulator, missingKeyring, withSystem } from '../../tools/system/build.ts'
 import { type CompleteOptions, completeSystem } from '../../tools/system/complete.ts'
 import { EXPORTED_NAME, writeOciArchive } from '../../tools/system/oci-archive.ts'
@@ -103,7 +103,7 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
   const run = new DiskRun(disk, options, context)
   for (const warning of recipe.warnings) run.warn(errorLine(warning))
   const archive = options.oci === undefined ? null : await checkArchivePath(options.oci, recipe, run.output)
-  const arch = run.arch ?? recipe.arch ?? ownDebianArchitecture()
+  const arch = run.arch ?? recipe.arch ?? hostDebianArchitecture()
 
   // Check all prerequisites first, because the build takes minutes.
   await checkPrerequisites(recipe, arch, run.output, context)

@@ -2,7 +2,7 @@
  * Renders the status text above the console's login prompt. The text is visible without a login, so it has no secrets.
  */
 import type { Explanation } from '../../core/base/problem.ts'
-import { mapTexts, redactOwnSentence } from '../../core/base/redact.ts'
+import { mapTexts, redactMusterMessage } from '../../core/base/redact.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { bySeverity, waitingText } from '../../host/api/status-text.ts'
 import type { Link } from '../network-interfaces.ts'
@@ -35,7 +35,7 @@ const KUBERNETES_INTERFACE_PATTERN = /^(cni|kube|docker)/
 
 /** Renders the text in the format of /etc/issue. Backslashes are escaped, because agetty interprets them. */
 export function screenText(rawInfo: ScreenInfo, now: Date): string {
-  const info = mapTexts(rawInfo, (text) => forConsole(redactOwnSentence(plain(text))))
+  const info = mapTexts(rawInfo, (text) => forConsole(redactMusterMessage(plain(text))))
   const terminal = terminalOf({ isTTY: true, columns: CONSOLE_WIDTH, write: () => undefined }, {})
   const { name, links, muster, cloudConfig } = info
 

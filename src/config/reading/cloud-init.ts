@@ -2,7 +2,7 @@
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type ConfigIssue, locationText } from '../config-error.ts'
 import type { ConfigDocument } from './document.ts'
-import { OWN_FILE } from './user-data-forms.ts'
+import { SEPARATE_FILE_HINT } from './user-data-forms.ts'
 
 export function templateWarnings(document: ConfigDocument): HostProblem[] {
   if (!document.isTemplate) return []
@@ -10,7 +10,7 @@ export function templateWarnings(document: ConfigDocument): HostProblem[] {
     code: 'config.template',
     severity: 'warning',
     message: `${locationText(document.locationOf(path))}: this value contains a Jinja template placeholder, which muster does not render`,
-    hint: `use a literal value, or ${OWN_FILE}`,
+    hint: `use a literal value, or ${SEPARATE_FILE_HINT}`,
   }))
 }
 

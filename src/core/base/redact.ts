@@ -41,7 +41,7 @@ const PROSE_AFTER_COLON = /^: `?[a-z]{1,12},? /
  * Like {@link redactSecrets}, but preserves prose such as “… prints the token: write it into …”. Never use this
  * function for program output, where a password may look like an ordinary word.
  */
-export const redactOwnSentence = (text: string): string =>
+export const redactMusterMessage = (text: string): string =>
   redactPatterns(text).replace(NAMED_SECRET, (match, name: string, offset: number, fullText: string) =>
     PROSE_AFTER_COLON.test(fullText.slice(offset + name.length - 2)) ? match : `${name}${REDACTED}`,
   )

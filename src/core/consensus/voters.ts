@@ -21,7 +21,7 @@ export const committedOf = (state: NodeState): CommittedPlan | null => state.dur
 /** Returns the ID of the current cluster generation, or null if the node has no cluster yet. */
 export const generationOf = ({ root }: NodeState): Digest | null => root?.id ?? null
 
-export const isOwnOrEarlierGeneration = ({ root, durable }: NodeState, generationId: Digest): boolean =>
+export const isCurrentOrEarlierGeneration = ({ root, durable }: NodeState, generationId: Digest): boolean =>
   root?.id === generationId || durable.eras.some(({ start }) => start.base.plan.era === generationId)
 
 export const planOf = (state: NodeState): Plan | null => state.durable.certified?.plan ?? null

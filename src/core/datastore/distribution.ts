@@ -11,7 +11,7 @@ import { isAlive } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { isLeader, isOldCopy, planOf } from '../consensus/voters.ts'
 import { manifestsOf, withManifests } from '../kubernetes/settings.ts'
-import { isPermitted, ownLock } from '../locks/permits.ts'
+import { isPermitted, localLock } from '../locks/permits.ts'
 import { agentSecretsOf, serverSecretsOf } from '../membership/secrets.ts'
 import { removalUnderWay } from '../membership/server-replacement.ts'
 import { settingsOf } from '../old-formats/plan.ts'
@@ -169,7 +169,7 @@ function activeSecretFirst(
 /** Returns the settings revision to run: the newest once the rollout reaches this node, else the one on disk. */
 function localRevision(state: NodeState, plan: Plan): Revision | null {
   if (hasMoved(plan, state.id) && !awaitsBaseline(state)) return newestSettings(plan)
-  const isUpgrading = ownLock(state)?.kind === 'upgrade'
+  const isUpgrading = localLock(state)?.kind === 'upgrade'
   if (isUpgrading && isPermitted(state)) return newestSettings(plan)
 
   // New settings cancel the permit. The permitted revision may already run, although the host has not reported it yet.
@@ -208,7 +208,7 @@ function localJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | nul
 
 /** Returns the name of the datastore snapshot that this lock holder must take before its upgrade, or null. */
 function desiredSnapshot(state: NodeState, plan: Plan): string | null {
-  const kind = ownLock(state)?.kind
+  const kind = localLock(state)?.kind
   if (kind === undefined) return null
   switch (kind) {
     case 'reboot':
@@ -230,7 +230,7 @@ function datastoreAction(state: NodeState, plan: Plan): 'initialise' | 'join' | 
   if (isDistributionHeldBack(state, plan)) return 'stop'
   if (datastore.members.includes(state.id)) return 'run'
 
-  const lock = ownLock(state)
+  const lock = localLock(state)
   if (lock === null || !isPermitted(state)) return 'stop'
 
   switch (lock.kind) {
@@ -322,7 +322,7 @@ export function distributionStatus(state: NodeState): NodeStatusReport['distribu
   return { version, revision, prepared, ready: ready && servingFailure(state) === null, problem }
 }
 
-export const ownRole = (state: NodeState): Member['role'] | null => {
+export const localRole = (state: NodeState): Member['role'] | null => {
   const plan = planOf(state)
   return plan === null ? null : (memberOf(plan, state.id)?.role ?? null)
 }

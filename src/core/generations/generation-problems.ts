@@ -4,9 +4,9 @@ import type { HostProblem } from '../base/problem.ts'
 import { GENERATION_BEHIND_MS } from '../base/timing.ts'
 import {
   generationOf,
+  isCurrentOrEarlierGeneration,
   isDroppedByRecovery,
   isGenerationFull,
-  isOwnOrEarlierGeneration,
   planOf,
 } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
@@ -34,7 +34,7 @@ function conflictProblems(state: NodeState, now: Millis): HostProblem[] {
   const divergedPeers = [...state.generations.divergedPeers].filter(
     ([id, { era: generationId, since }]) =>
       (memberOf(plan, id) ?? departedOf(plan, id)) !== undefined &&
-      (!isOwnOrEarlierGeneration(state, generationId) || now - since >= GENERATION_BEHIND_MS),
+      (!isCurrentOrEarlierGeneration(state, generationId) || now - since >= GENERATION_BEHIND_MS),
   )
   const otherGenerationIds = new Set([
     ...(newerGeneration === undefined ? [] : [newerGeneration.id]),
@@ -50,7 +50,7 @@ function conflictProblems(state: NodeState, now: Millis): HostProblem[] {
     .join(', ')
   const generationLabels = [...otherGenerationIds].map(
     (generationId) =>
-      `${generationId.slice(0, 12)}${isOwnOrEarlierGeneration(state, generationId) ? ' (the one before)' : ''}`,
+      `${generationId.slice(0, 12)}${isCurrentOrEarlierGeneration(state, generationId) ? ' (the one before)' : ''}`,
   )
 
   return [

@@ -7,7 +7,7 @@ import type { Crypto } from '../base/crypto.ts'
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import { after, type Step, send } from '../base/step.ts'
 import { GENERATION_RETRY_MS } from '../base/timing.ts'
-import { generationOf, isOwnOrEarlierGeneration } from '../consensus/voters.ts'
+import { generationOf, isCurrentOrEarlierGeneration } from '../consensus/voters.ts'
 import { genesisIdOf } from '../plan/genesis.ts'
 import { type GenerationRoot, genesisRoot } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
@@ -45,7 +45,7 @@ export function seeGeneration(step: Step, from: NodeId, peerGenerationId: Digest
     return
   }
 
-  const isBehind = isOwnOrEarlierGeneration(state, peerGenerationId)
+  const isBehind = isCurrentOrEarlierGeneration(state, peerGenerationId)
   divergedPeers.set(from, { era: peerGenerationId, since: divergedPeers.get(from)?.since ?? now, at: now })
   if (now < (nextContactAt.get(from) ?? now) || state.generations.announced.has(peerGenerationId)) return
 

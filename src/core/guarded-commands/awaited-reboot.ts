@@ -5,7 +5,7 @@
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { SHARED_PROBLEM_GONE_MS } from '../base/timing.ts'
-import { ownLock } from '../locks/permits.ts'
+import { localLock } from '../locks/permits.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
@@ -16,7 +16,7 @@ export const REBOOT_PATIENCE_MS = 20_000
 
 export function awaitedReboot(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { exitBeforeReboot: ended } = state.guardedCommand
-  if (ended === null || ended.attempt !== ownLock(state)?.attempt) return []
+  if (ended === null || ended.attempt !== localLock(state)?.attempt) return []
   if (state.guardedCommand.endedLockId === ended.attempt || now - ended.at < REBOOT_PATIENCE_MS) return []
 
   const name = nameOf(plan, state.id)

@@ -16,7 +16,7 @@ import {
 import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
-import { ownLock } from '../locks/permits.ts'
+import { localLock } from '../locks/permits.ts'
 import { isMachineHealthy, isSystemHealthy } from '../os/machine-health.ts'
 import { signGuardedCommandResult } from '../plan/change-schema.ts'
 import { isRebootRecorded } from '../plan/changes/guarded-command.ts'
@@ -40,7 +40,7 @@ export function beginGuardedCommand(
   startRequest: Extract<Event, { kind: 'errand.begin' }>,
 ): void {
   const { state } = step
-  const lock = ownLock(state)
+  const lock = localLock(state)
   const plan = planOf(state)
   const { guardedCommand: commandState } = state
 
@@ -128,7 +128,7 @@ export function tickGuardedCommand(step: Step): void {
   clearRecordedReboot(step)
   const { guardedCommand: commandState } = state
   const plan = planOf(state)
-  const lock = ownLock(state)
+  const lock = localLock(state)
 
   const holdsLock = lock?.kind === 'run' && plan !== null && state.blocked === null && !isRecalling(state)
   if (commandState.pendingStart !== null && !holdsLock) {
@@ -287,7 +287,7 @@ function signResult(step: Step, plan: Plan, { attempt: lockId, began }: GuardedC
 
 export function buildGuardedCommandSpec(state: NodeState): GuardedCommandSpec | null {
   const plan = planOf(state)
-  const lock = ownLock(state)
+  const lock = localLock(state)
   if (plan?.errand === undefined || lock === null || commandRolloutStep(plan) !== lock) return null
 
   const decision = guardedCommandDecision(state, plan, lock.attempt)
@@ -361,7 +361,7 @@ export function resumeGuardedCommand({ state, effects }: Step): void {
 export function guardedCommandDeadlines(state: NodeState): Deadline[] {
   const { pendingStart, lastUse, healthySince } = state.guardedCommand
   const plan = planOf(state)
-  const lock = ownLock(state)
+  const lock = localLock(state)
   if (lock?.kind !== 'run' || plan === null || state.blocked !== null || isRecalling(state)) return []
   if (state.locks.result !== null) return []
 

@@ -1,8 +1,8 @@
 /** Tracks the progress of a guarded command (`muster run`) on this node. */
 
 import { assertNever } from '../base/ids.ts'
-import { isPermitted, ownLock } from '../locks/permits.ts'
-import type { OwnLock, Plan } from '../plan/plan.ts'
+import { isPermitted, localLock } from '../locks/permits.ts'
+import type { Plan, SelfExecutedLock } from '../plan/plan.ts'
 import type { Durable, NodeState } from '../state.ts'
 import type { GuardedCommandState } from './state.ts'
 
@@ -35,11 +35,11 @@ export function guardedCommandDecision(
  */
 export const wantsGuardedCommandPermit = (
   { guardedCommand: commandState, os }: NodeState,
-  { attempt: lockId }: OwnLock,
+  { attempt: lockId }: SelfExecutedLock,
 ): boolean => commandState.pendingStart?.attempt === lockId && (os.facts?.armed ?? null) === null
 
 /** Returns the disruption lock if it was taken for a rollout step of `muster run --all`, or else null. */
-export const commandRolloutStep = ({ act: lock, errand: commandRollout }: Plan): OwnLock | null =>
+export const commandRolloutStep = ({ act: lock, errand: commandRollout }: Plan): SelfExecutedLock | null =>
   lock?.kind === 'run' && commandRollout?.attempt === lock.attempt ? lock : null
 
 export function isOver(
@@ -50,22 +50,23 @@ export function isOver(
   return isAnotherBoot || commandState.endedLockId === decision.attempt
 }
 
-/** Identifies the daemon's own requests for the disruption lock (core/own-restart.ts). */
-export const OWN_RESTART = {
+/** Identifies the daemon's own requests for the disruption lock (core/self-restart.ts). */
+export const SELF_RESTART_REQUEST = {
   request: 'own-restart',
   who: 'muster daemon',
   why: 'restart k3s to register its deleted Node',
 } as const
 
 export const isRestartLock = ({ act: lock, history }: Plan): boolean =>
-  lock?.kind === 'run' && history.findLast(({ cause }) => cause === 'run')?.by?.who === OWN_RESTART.who
+  lock?.kind === 'run' &&
+  history.findLast(({ cause }) => cause === 'run')?.by?.who === SELF_RESTART_REQUEST.who
 
 /**
  * Whether a server that awaits a restart may go down now. Any permitted use of the lock counts, because the server
  * releases no lock while its Node is missing.
  */
 export function isRestartPermitted(state: NodeState, plan: Plan): boolean {
-  const lock = ownLock(state)
+  const lock = localLock(state)
   if (state.distribution.awaitsRestart !== true || lock === null || state.locks.result !== null) return false
 
   switch (lock.kind) {

@@ -19,7 +19,7 @@ export interface GuardedCommandState {
   exitBeforeReboot: { readonly attempt: number; readonly at: Millis } | null
   /** Since when the machine has been continuously healthy after its command. */
   healthySince: Millis | null
-  /** This daemon's requests for the disruption lock, if it must restart k3s (core/own-restart.ts). */
+  /** This daemon's requests for the disruption lock, if it must restart k3s (core/self-restart.ts). */
   restart: { readonly leader: NodeId; tries: number; askAt: Millis } | null
   /** The result of a `muster run --all` command. `fault` is the error, or null on success. */
   verdict: { readonly attempt: number; readonly fault: string | null } | null

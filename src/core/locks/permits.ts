@@ -13,7 +13,7 @@ import { isRecalling } from '../consensus/recall.ts'
 import { generationOf, planOf } from '../consensus/voters.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
 import { restartsHolder } from '../plan/lock-kinds.ts'
-import { isDatastoreInternal, isServer, nameOf, type OwnLock, type Plan } from '../plan/plan.ts'
+import { isDatastoreInternal, isServer, nameOf, type Plan, type SelfExecutedLock } from '../plan/plan.ts'
 import { quorumLackWithout } from '../plan/quorum.ts'
 import { needsHealthyDatastore } from '../plan/rollback-restore.ts'
 import type { MessageOf } from '../protocol.ts'
@@ -34,14 +34,14 @@ export const startLocks = (now: Millis): LockState => ({
 })
 
 /** Returns the disruption lock if this node holds it. Returns null if the lock was taken to remove this node. */
-export function ownLock(state: NodeState): OwnLock | null {
+export function localLock(state: NodeState): SelfExecutedLock | null {
   const lock = planOf(state)?.act ?? null
   return lock !== null && lock.kind !== 'remove' && lock.node === state.id ? lock : null
 }
 
 /** Whether this node holds the disruption lock, and a majority of the servers has approved its operation. */
 export const isPermitted = (state: NodeState): boolean => {
-  const lock = ownLock(state)
+  const lock = localLock(state)
   return lock !== null && state.locks.permittedLockId === lock.attempt
 }
 
@@ -51,13 +51,18 @@ export const hasDeclined = (
   lockId: number,
 ): boolean => declined?.era === generationId && declined.attempt === lockId
 
-type LockIdentity = Pick<OwnLock, 'kind' | 'node' | 'attempt'>
+type LockIdentity = Pick<SelfExecutedLock, 'kind' | 'node' | 'attempt'>
 
 const permitStatement = (generationId: Digest, lock: LockIdentity, nonce: string): Statement =>
   statement('permit', generationId, lock.kind, lock.node, lock.attempt, nonce)
 
 /** Asks the servers to approve `operation` until a majority has done so. Null withdraws the request. */
-export function askForPermits(step: Step, plan: Plan, lock: OwnLock, operation: LockStep | null): void {
+export function askForPermits(
+  step: Step,
+  plan: Plan,
+  lock: SelfExecutedLock,
+  operation: LockStep | null,
+): void {
   const { locks: lockState } = step.state
   const { now } = step
   // The servers' approval of a reboot expires, because another server may have gone down since.
@@ -96,7 +101,7 @@ export function askForPermits(step: Step, plan: Plan, lock: OwnLock, operation: 
  * Starts a new round of asking the servers for approval (permits). Only approvals from one short round count together,
  * because approvals given a minute apart do not prove that a majority agreed at any one moment.
  */
-function startPermitRound(step: Step, lock: OwnLock): NonNullable<LockState['permitRound']> {
+function startPermitRound(step: Step, lock: SelfExecutedLock): NonNullable<LockState['permitRound']> {
   const { state } = step
   state.locks.roundCount += 1
   return {
@@ -182,7 +187,7 @@ export function handlePermitAsk(step: Step, from: NodeId, message: MessageOf<'pe
 
 export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permit'>): void {
   const { state } = step
-  const lock = ownLock(state)
+  const lock = localLock(state)
   const plan = planOf(state)
   const { permitRound: round } = state.locks
   // Ignore a server's approval unless it is for the disruption lock that this node is currently asking to use.
@@ -200,7 +205,7 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
   countPermits(step, plan, lock)
 }
 
-function countPermits(step: Step, plan: Plan, lock: OwnLock): boolean {
+function countPermits(step: Step, plan: Plan, lock: SelfExecutedLock): boolean {
   const { locks: lockState } = step.state
   if (
     lockState.permitRound === null ||

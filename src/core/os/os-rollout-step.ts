@@ -5,7 +5,7 @@ import type { Deadline, Step } from '../base/step.ts'
 import { OS_STEADY_MS } from '../base/timing.ts'
 import { mayConfigureHost, planOf } from '../consensus/voters.ts'
 import { isIsolated, isolatedDeadlines, tickIsolated } from '../locks/isolated.ts'
-import { ownLock } from '../locks/permits.ts'
+import { localLock } from '../locks/permits.ts'
 import type { LockStep } from '../locks/state.ts'
 import { signRebootResult } from '../plan/change-schema.ts'
 import {
@@ -163,7 +163,7 @@ function mayRollBack(state: NodeState, plan: Plan, now: Millis): boolean {
 function isGranted(state: NodeState, step: LockStep): boolean {
   if (state.shutdown === 'going') return false
 
-  const lock = ownLock(state)
+  const lock = localLock(state)
   if (lock?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
   // A server needs the other servers' approval. A stored approval is always for the current operation (drain, reboot or
   // rollback), because it is discarded when the operation changes.
@@ -193,7 +193,7 @@ function currentRebootResult(
   now: Millis,
 ): Omit<RebootResult, 'signature'> | null {
   const { facts: observed, healthySince: wellSince } = state.os
-  const lock = ownLock(state)
+  const lock = localLock(state)
   if (observed === null || plan.os === null || lock?.kind !== 'reboot' || wellSince === null) return null
 
   const { attempt: stepId } = lock

@@ -22,13 +22,13 @@ import { DEFERRABLE_KINDS } from './deferral.ts'
 import { sealedSecretSchema } from './genesis.ts'
 import { beginsDatastore } from './lock-kinds.ts'
 import { isImageOf, type RebootResult, rebootResultSchema } from './os.ts'
-import { ownLockKindSchema, type Plan } from './plan.ts'
+import { type Plan, selfExecutedLockKindSchema } from './plan.ts'
 import { revisionOf } from './revisions.ts'
 import { serverSecretsSchema } from './sealed-settings.ts'
 
 /** A server's signed statement that it has completed the datastore operation for which it holds the lock. */
 export const outcomeSchema = z.strictObject({
-  act: ownLockKindSchema.exclude(['reboot', 'run']),
+  act: selfExecutedLockKindSchema.exclude(['reboot', 'run']),
   node: nodeIdSchema,
   attempt: countSchema,
   epoch: countSchema,
@@ -40,7 +40,7 @@ export type LockOutcome = z.infer<typeof outcomeSchema>
 
 /** A machine's signed statement that it has postponed its rollout step, and will not restart for now. */
 export const declineSchema = z.strictObject({
-  act: ownLockKindSchema.extract(['upgrade', 'reboot']),
+  act: selfExecutedLockKindSchema.extract(['upgrade', 'reboot']),
   node: nodeIdSchema,
   attempt: countSchema,
   signature: signatureSchema,

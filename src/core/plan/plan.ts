@@ -35,7 +35,7 @@ export const HISTORY_MAX = 64
 export const COMMANDS_MAX = 64
 
 /** The kinds of lock whose holder carries out the operation. The leader carries out a removal. */
-export const ownLockKindSchema = lockKindSchema.exclude(['remove'])
+export const selfExecutedLockKindSchema = lockKindSchema.exclude(['remove'])
 
 /**
  * A random ID of a factory reset. A machine is told the ID in advance, and erases its data only if its removal from the
@@ -45,7 +45,7 @@ export const resetMarkSchema = z.string().regex(/^[0-9a-f]{8}$/)
 
 const lockSchema = z.discriminatedUnion('kind', [
   z.strictObject({
-    kind: ownLockKindSchema.exclude(['run']),
+    kind: selfExecutedLockKindSchema.exclude(['run']),
     node: nodeIdSchema,
     /** The lock's number, which is unique within a cluster generation. */
     attempt: countSchema,
@@ -69,7 +69,7 @@ const lockSchema = z.discriminatedUnion('kind', [
 ])
 export type DisruptionLock = z.infer<typeof lockSchema>
 export type RemoveLock = Extract<DisruptionLock, { kind: 'remove' }>
-export type OwnLock = Exclude<DisruptionLock, RemoveLock>
+export type SelfExecutedLock = Exclude<DisruptionLock, RemoveLock>
 
 /** The maximum number of former members in the plan. */
 export const DEPARTED_MAX = 256

@@ -10,11 +10,11 @@ import { DECLINE_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isDistributed } from '../datastore/distribution.ts'
-import { hasDeclined, ownLock } from '../locks/permits.ts'
+import { hasDeclined, localLock } from '../locks/permits.ts'
 import { isBeforeReboot, osPhase } from '../os/os-phase.ts'
 import { signDecline } from '../plan/change-schema.ts'
 import { osRolloutStepOf } from '../plan/os.ts'
-import type { OwnLock, Plan } from '../plan/plan.ts'
+import type { Plan, SelfExecutedLock } from '../plan/plan.ts'
 import { revisionFor } from '../plan/revisions.ts'
 import type { NodeState } from '../state.ts'
 
@@ -22,7 +22,7 @@ export function tickDecline(step: Step): void {
   const { state, now, crypto } = step
   const { locks: lockState } = state
   const plan = planOf(state)
-  const lock = plan === null ? null : (ownLock(state) ?? agentStepAsLock(state, plan))
+  const lock = plan === null ? null : (localLock(state) ?? agentStepAsLock(state, plan))
 
   if (plan === null || lock === null || !isStepNotStarted(state, plan, lock, now)) {
     lockState.waitsSince = null
@@ -57,14 +57,19 @@ export function tickDecline(step: Step): void {
 }
 
 /** Represents an agent's rollout step as a disruption lock, so that the same code handles agents and servers. */
-function agentStepAsLock({ id }: NodeState, plan: Plan): OwnLock | null {
+function agentStepAsLock({ id }: NodeState, plan: Plan): SelfExecutedLock | null {
   const rolloutStep = osRolloutStepOf(plan, id)
   return rolloutStep === null ? null : { kind: 'reboot', node: id, attempt: rolloutStep.attempt }
 }
 
-type RestartLock = OwnLock & { readonly kind: 'upgrade' | 'reboot' }
+type RestartLock = SelfExecutedLock & { readonly kind: 'upgrade' | 'reboot' }
 
-function isStepNotStarted(state: NodeState, plan: Plan, lock: OwnLock, now: Millis): lock is RestartLock {
+function isStepNotStarted(
+  state: NodeState,
+  plan: Plan,
+  lock: SelfExecutedLock,
+  now: Millis,
+): lock is RestartLock {
   if (state.blocked !== null || isRecalling(state)) return false
 
   switch (lock.kind) {

@@ -9,20 +9,20 @@ import { type Deadline, log, type Step } from '../base/step.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { isDroppedByRecovery, planOf } from '../consensus/voters.ts'
 import { wantsGuardedCommandPermit } from '../guarded-commands/phase.ts'
-import { askForPermits, hasDeclined, ownLock } from '../locks/permits.ts'
+import { askForPermits, hasDeclined, localLock } from '../locks/permits.ts'
 import type { LockStep } from '../locks/state.ts'
 import { stepToPermit } from '../os/os-phase.ts'
 import { type LockOutcome, outcomeStatement, signedResult } from '../plan/change-schema.ts'
 import { beginsDatastore, endsWithDatastoreOutcome } from '../plan/lock-kinds.ts'
 import { osRolloutStepOf } from '../plan/os.ts'
-import type { OwnLock, Plan } from '../plan/plan.ts'
+import type { Plan, SelfExecutedLock } from '../plan/plan.ts'
 import { revisionOf, runsNewest } from '../plan/revisions.ts'
 import { awaitsBaseline, servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
 export function tickHeldLock(step: Step): void {
   const { state, now } = step
-  const lock = ownLock(state)
+  const lock = localLock(state)
   const plan = planOf(state)
   const { locks: lockState } = state
 
@@ -62,13 +62,18 @@ export function tickHeldLock(step: Step): void {
  * reaches etcd, and would take its only learner slot again after each removal. An etcd voter keeps running, because etcd
  * may need its vote to remove it. A server with a leader continues too, because any one server can claim a recovery.
  */
-const isObsoleteJoin = (state: NodeState, { kind }: OwnLock): boolean =>
+const isObsoleteJoin = (state: NodeState, { kind }: SelfExecutedLock): boolean =>
   kind === 'join' &&
   !state.distribution.voter &&
   state.replication.leader === null &&
   isDroppedByRecovery(state)
 
-function stepNeedingPermit(state: NodeState, plan: Plan, lock: OwnLock, now: Millis): LockStep | null {
+function stepNeedingPermit(
+  state: NodeState,
+  plan: Plan,
+  lock: SelfExecutedLock,
+  now: Millis,
+): LockStep | null {
   // During a cluster shutdown, do not ask the servers to approve a disruptive operation. An approved reboot could
   // restart the machine when it should power off.
   if (state.shutdown === 'going') return null
@@ -92,7 +97,7 @@ function stepNeedingPermit(state: NodeState, plan: Plan, lock: OwnLock, now: Mil
 /**
  * Whether the server has downloaded the k3s or k0s files that it needs, and has taken any required datastore snapshot.
  */
-function isPrepared(state: NodeState, plan: Plan, lock: OwnLock): boolean {
+function isPrepared(state: NodeState, plan: Plan, lock: SelfExecutedLock): boolean {
   const { prepared, snapshot } = state.distribution
   if (!isKubernetes(plan.settings.distribution)) return true
   if (prepared !== revisionOf(plan)) return false
@@ -101,7 +106,7 @@ function isPrepared(state: NodeState, plan: Plan, lock: OwnLock): boolean {
   return requiredSnapshot === null || requiredSnapshot.taken || snapshot === requiredSnapshot.name
 }
 
-function signOutcome(step: Step, plan: Plan, lock: OwnLock, kind: LockOutcome['act']): void {
+function signOutcome(step: Step, plan: Plan, lock: SelfExecutedLock, kind: LockOutcome['act']): void {
   const { state } = step
   const { distribution: observed, locks: lockState } = state
   const revision = revisionOf(plan)
@@ -129,7 +134,7 @@ function signOutcome(step: Step, plan: Plan, lock: OwnLock, kind: LockOutcome['a
 }
 
 export function heldLockDeadlines(state: NodeState, now: Millis): Deadline[] {
-  const lock = ownLock(state)
+  const lock = localLock(state)
   if (lock === null || state.blocked !== null || isRecalling(state) || isObsoleteJoin(state, lock)) return []
 
   const plan = planOf(state)

@@ -7,7 +7,7 @@ import {
   isOver,
   isRestartLock,
 } from '../guarded-commands/phase.ts'
-import { ownLock } from '../locks/permits.ts'
+import { localLock } from '../locks/permits.ts'
 import { bootsWantedImage, osRolloutStepOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import { laggingLayers, revisionOf, revisionsInUse, runsNewest } from '../plan/revisions.ts'
@@ -69,7 +69,7 @@ function specForImage({ id, os: { facts: observed } }: NodeState, plan: Plan): S
  * original "before" results, so that damage from the first attempt is not accepted as normal.
  */
 function specForCommand(state: NodeState, plan: Plan): ServingSpec | null {
-  const lock = ownLock(state)
+  const lock = localLock(state)
   // A machine without a Node cannot run the checks' pods.
   if (lock?.kind !== 'run' || isRestartLock(plan)) return null
 
@@ -88,7 +88,7 @@ function specForCommand(state: NodeState, plan: Plan): ServingSpec | null {
 }
 
 function specForSettings(state: NodeState, plan: Plan): ServingSpec | null {
-  const lock = ownLock(state)
+  const lock = localLock(state)
   const hasLock = lock?.kind === 'upgrade'
   if (!hasLock && plan.rollout?.under.includes(state.id) !== true) return null
 

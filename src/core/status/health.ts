@@ -215,7 +215,7 @@ export const isUp = (app: AppHealth): boolean => app.ready >= app.wanted && !isD
 export const isDown = ({ ready, wanted: desired, isUnreachable }: AppHealth): boolean =>
   desired > 0 && (ready === 0 || isUnreachable === true)
 
-export const isKubernetesOwn = ({ namespace }: Pick<AppHealth, 'namespace'>): boolean =>
+export const isSystemApp = ({ namespace }: Pick<AppHealth, 'namespace'>): boolean =>
   namespace === 'kube-system'
 
 /** Separates the users' apps (`people`) from those in kube-system. */
@@ -223,7 +223,7 @@ export function appsBy({
   apps,
 }: Pick<ClusterHealth, 'apps'>): Record<'people' | 'kubernetes', AppHealth[]> | null {
   if (apps === null) return null
-  return { people: apps.filter((app) => !isKubernetesOwn(app)), kubernetes: apps.filter(isKubernetesOwn) }
+  return { people: apps.filter((app) => !isSystemApp(app)), kubernetes: apps.filter(isSystemApp) }
 }
 
 export interface HealthVerdict {

@@ -4,7 +4,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import { bindRoutes, errorResponse, type RemoteClient } from '../../host/api/routing.ts'
 import { KeyedRateLimits } from '../../host/base/rate-limit.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
-import { parseKubeconfig, withOwnApi } from '../../host/distribution/control-plane.ts'
+import { parseKubeconfig, withLocalApi } from '../../host/distribution/control-plane.ts'
 import { DatastoreError } from '../../host/distribution/datastore-problems.ts'
 import { KubernetesApiError } from '../../host/distribution/kubernetes/api-error.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../../host/distribution/kubernetes/paths.ts'
@@ -47,7 +47,7 @@ export function accessFeature(context: AccessContext): Feature {
 
       // Issue the certificate even if the ClusterRoleBinding cannot be checked because the local API server is down.
       // The binding usually exists already, and the client can use another server's API.
-      const warning = await withOwnApi(context, (api) =>
+      const warning = await withLocalApi(context, (api) =>
         ensureBinding(api, role).then(
           () => null,
           (error: unknown) =>
@@ -84,7 +84,7 @@ export function accessFeature(context: AccessContext): Feature {
       const addresses =
         'machine' in target
           ? [machineAddress(context.peerClient(), target.machine, target.port)]
-          : await withOwnApi(context, (api) => serviceAddresses(api, target))
+          : await withLocalApi(context, (api) => serviceAddresses(api, target))
       return connectToFirst(targetText(target), addresses)
     }),
   })

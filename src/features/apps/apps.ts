@@ -12,7 +12,7 @@ import { artefactSchema } from '../../core/file-sources.ts'
 import { fileNameSchema } from '../../core/kubernetes/settings.ts'
 import { pollEvery } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
-import { leadsControlPlane, runsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
+import { leadsControlPlane, runsControlPlane, withLocalApi } from '../../host/distribution/control-plane.ts'
 import { KubernetesApiError } from '../../host/distribution/kubernetes/api-error.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
@@ -179,7 +179,7 @@ class AppMonitor {
 
   async release(request: ReleaseRequest): Promise<ReleaseReport> {
     if (!this.#isServer()) throw noApiHere()
-    return await withOwnApi(this.#options, (api) =>
+    return await withLocalApi(this.#options, (api) =>
       releaseReport(api, request, this.#tracker.helmErrorOf(request.name)),
     ).catch(rethrowForClient)
   }
@@ -284,7 +284,7 @@ class AppMonitor {
     if (!isKubernetes(kind) || !this.#isServer()) return { ...app, objects }
 
     const readStrays = (api: Requests): Promise<Stray[]> => this.#tracker.straysOf(app.name, kind, api)
-    const strays = await withOwnApi(this.#options, readStrays).catch(() => undefined)
+    const strays = await withLocalApi(this.#options, readStrays).catch(() => undefined)
     return { ...app, objects, strays }
   }
 
@@ -355,7 +355,7 @@ class AppMonitor {
   async #withApi<T>(use: (kind: KubernetesKind, api: Requests) => Promise<T>): Promise<T> {
     const kind = this.#options.distribution()?.kind ?? 'none'
     if (!isKubernetes(kind) || !runsControlPlane(this.#options)) throw noApiHere()
-    return await withOwnApi(this.#options, (api) => use(kind, api))
+    return await withLocalApi(this.#options, (api) => use(kind, api))
   }
 }
 

@@ -6,7 +6,7 @@ import { isKubernetes } from '../../core/base/settings.ts'
 import { fileNameSchema } from '../../core/kubernetes/settings.ts'
 import { type BoundRoute, bindRoutes, type Handlers } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
-import { withOwnApi } from '../../host/distribution/control-plane.ts'
+import { withLocalApi } from '../../host/distribution/control-plane.ts'
 import { hasNode } from '../../host/distribution/k0s/arguments.ts'
 import { isFlagSet } from '../../host/distribution/k3s/user-flags.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
@@ -70,7 +70,7 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
 
   const withApi = async <T>(use: (api: Requests) => Promise<T>): Promise<T> => {
     if (context.status().self.role !== 'server' || context.settings().k3s === null) throw noApiHere()
-    return await withOwnApi(context, use).catch(rethrowForClient)
+    return await withLocalApi(context, use).catch(rethrowForClient)
   }
 
   const diskPaths = [config.stateDirectory, dataDirectory ?? Object.values(DEFAULT_DATA_DIRECTORY)].flat()

@@ -4,7 +4,7 @@ import * as z from 'zod'
 import { type BoundRoute, bindRoutes } from '../../host/api/routing.ts'
 import { pollEvery } from '../../host/base/shared-timer.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
-import { runsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
+import { runsControlPlane, withLocalApi } from '../../host/distribution/control-plane.ts'
 import { nullOnStatus } from '../../host/distribution/kubernetes/api-error.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { podPath } from '../../host/distribution/kubernetes/pods.ts'
@@ -55,7 +55,7 @@ export function workloadRoutes(
   apps: Apps,
 ): Required<Pick<Feature, 'routes' | 'peerCalls' | 'stop'>> & { readinessHere(): Promise<Readiness[]> } {
   const withApi = <T>(use: (api: Requests) => Promise<T>): Promise<T> =>
-    withOwnApi(context, use).catch(rethrowForClient)
+    withLocalApi(context, use).catch(rethrowForClient)
 
   // A new ConfigMap or setting restarts no pod, so a change of the plan also ends an app's steady time.
   const planAgeMs = trackPlanAge(context)

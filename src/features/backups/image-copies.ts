@@ -12,7 +12,7 @@ import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import { needSpace } from '../../host/downloads/store.ts'
 import { type BackupHeader, checkBackup, isEncryptedWith, openBackup, sealBackup } from './backup-file.ts'
-import { type OwnImage, ownImagesOf } from './core/setup.ts'
+import { type UploadedImage, uploadedImagesOf } from './core/setup.ts'
 import type { BackupDestination, Subfolder } from './destination.ts'
 import type { BackupOptions } from './types.ts'
 
@@ -20,7 +20,7 @@ import type { BackupOptions } from './types.ts'
  * Returns the file name of an image archive's encrypted off-site copy. The name depends on the network token, so that
  * the archive is uploaded again with the new key after a token rotation.
  */
-export const imageName = (token: Token, { sha256 }: OwnImage): string =>
+export const imageName = (token: Token, { sha256 }: UploadedImage): string =>
   hash('sha256', backupKey(token, Buffer.from(`image ${sha256}`)).reveal()).slice(0, 12)
 
 const imageFolder = (destination: BackupDestination, cluster: string): Subfolder =>
@@ -51,7 +51,7 @@ export class ImageCopies {
         verifiedAt === null ? [] : about.name,
       )
       for (const [name, image] of new Map(
-        ownImagesOf(setup).map((uploaded) => [imageName(token, uploaded), uploaded]),
+        uploadedImagesOf(setup).map((uploaded) => [imageName(token, uploaded), uploaded]),
       )) {
         if (!images.includes(name) || stored.includes(name)) continue
 
@@ -96,7 +96,7 @@ export class ImageCopies {
    * failure.
    */
   async fetch(
-    image: OwnImage,
+    image: UploadedImage,
     cluster: string,
     token: Token,
     destinations: readonly BackupDestination[],
@@ -134,7 +134,7 @@ export class ImageCopies {
    * Returns the local path of an image archive. If this server lacks the archive, for example because it is for another
    * CPU architecture, the archive is first downloaded from another machine.
    */
-  #pathOf({ sha256 }: OwnImage): Promise<string> {
+  #pathOf({ sha256 }: UploadedImage): Promise<string> {
     const abortOnError = new AbortController()
     return this.#options.content.ensure(
       { name: 'images for a backup', sha256, size: null, url: null },

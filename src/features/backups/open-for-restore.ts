@@ -12,7 +12,7 @@ import { placeOf } from '../../host/net/shared-address/network-interface.ts'
 import { BackupError, otherToken } from './backup-errors.ts'
 import { checkBackup, isEncryptedWith, openBackup } from './backup-file.ts'
 import { type BackupPlaces, isServer } from './backup-places.ts'
-import { ownImagesOf, type Setup } from './core/setup.ts'
+import { type Setup, uploadedImagesOf } from './core/setup.ts'
 import { BackupFolder } from './destination.ts'
 import { findBackup } from './find-backup.ts'
 import { adoptManifests, imageWarnings, setupWarnings, takeoverOf, unpackManifests } from './takeover.ts'
@@ -87,7 +87,7 @@ export async function openForRestore(
       ...locations.offSite,
     ]
     const lostImages: RecoverableBackup['lostImages'][number][] = []
-    for (const image of withSetup && setup ? ownImagesOf(setup) : []) {
+    for (const image of withSetup && setup ? uploadedImagesOf(setup) : []) {
       const reason = await locations.images.fetch(image, about.cluster, token, sources)
       if (reason !== null) lostImages.push({ ...image, why: reason })
     }

@@ -9,7 +9,7 @@ import { BackupError } from './backup-errors.ts'
 import { BACKUP_NAME, type CheckedBackup, sealBackup } from './backup-file.ts'
 import type { BackupPlaces } from './backup-places.ts'
 import type { Occasion } from './core/schedule.ts'
-import { ownImagesOf } from './core/setup.ts'
+import { uploadedImagesOf } from './core/setup.ts'
 import { applyRetention } from './external-copies.ts'
 import { imageName } from './image-copies.ts'
 import { backupsOfCluster, type ListedBackup } from './list-backups.ts'
@@ -105,7 +105,7 @@ export class BackupSaver {
       // older than the data.
       const { id: clusterId, network, self, kind, setup } = this.#locations.cluster()
       const savedSettings = await settingsToSave(setup, content.find)
-      const images = ownImagesOf(setup).map((image) => imageName(token, image))
+      const images = uploadedImagesOf(setup).map((image) => imageName(token, image))
       const restoredFrom = restoredFromId(backupsOfCluster(clusterId, stored), restoredId)
       const header = {
         name,

@@ -7,7 +7,7 @@ import type { Clock } from '../../host/base/clock.ts'
 import type { BackupError } from './backup-errors.ts'
 import { type BackupPlaces, isServer } from './backup-places.ts'
 import { backupProblems, UNSCHEDULED } from './backup-problems.ts'
-import { type BackupSeen, dueSince, isOwnWindow, newestBackup, overdueMs } from './core/schedule.ts'
+import { type BackupSeen, dueSince, isLocalBackupWindow, newestBackup, overdueMs } from './core/schedule.ts'
 import { DAILY, type DefaultSchedule } from './default-schedule.ts'
 import { backupsOfCluster, type ListedBackup, scheduleView, scheduleViewOfStored } from './list-backups.ts'
 import { deleteStaleUnpacked } from './open-for-restore.ts'
@@ -122,7 +122,7 @@ export class ScheduledBackups {
     const aliveServers = cluster.servers.filter((server) => server.alive).map(({ id }) => id)
     if (
       due === null ||
-      !isOwnWindow(
+      !isLocalBackupWindow(
         schedule,
         due,
         this.#wallClockStartTime(),

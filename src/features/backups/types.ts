@@ -8,7 +8,7 @@ import type { Distribution } from '../../host/distribution/reconciler/reconciler
 import type { Content } from '../../host/downloads/content.ts'
 import type { CheckedBackup } from './backup-file.ts'
 import type { LastRestore } from './core/last-restore.ts'
-import type { OwnImage, Setup } from './core/setup.ts'
+import type { Setup, UploadedImage } from './core/setup.ts'
 import type { ListedBackup } from './list-backups.ts'
 import type { S3Target } from './s3-target.ts'
 import type { OtherSettings, VolumeIndex } from './saved-settings.ts'
@@ -67,5 +67,5 @@ export interface RecoverableBackup extends RestorableBackup {
   readonly other: OtherSettings
   readonly volumes?: VolumeIndex | undefined
   /** The container image archives of the backup that could not be copied to this machine, each with the reason. */
-  readonly lostImages: readonly (OwnImage & { readonly why: string })[]
+  readonly lostImages: readonly (UploadedImage & { readonly why: string })[]
 }

@@ -9,7 +9,7 @@ import { writeDurably } from '../../host/base/files/durable-file.ts'
 import { readJsonFile } from '../../host/base/files/json.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { EtcdArchives } from '../../host/distribution/etcd/release.ts'
-import { ownArchitecture } from '../../host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../host/distribution/kubernetes/program/elf.ts'
 import type { Content } from '../../host/downloads/content.ts'
 import type { LogAndCount } from '../../host/downloads/download-options.ts'
 import { ContentError } from '../../host/downloads/errors.ts'
@@ -175,7 +175,7 @@ class LoadedBundles implements Bundles {
       settings: settings ?? configured,
       etcd,
       isFormed: settings !== null,
-      arch: ownArchitecture(),
+      arch: hostArchitecture(),
     })
     if (incompatibility === null) return
 

@@ -14,7 +14,7 @@ import { majorityOf } from '../../core/plan/quorum.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
-import { leadsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
+import { leadsControlPlane, withLocalApi } from '../../host/distribution/control-plane.ts'
 import type { KubernetesNode } from '../../host/distribution/kubernetes/api.ts'
 import { patchObject, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { API_PORT } from '../../host/distribution/kubernetes/paths.ts'
@@ -43,7 +43,7 @@ export function startSpreading(context: FeatureContext): ControllerLoop {
     // at first still describes the machines from the time of the backup.
     if (context.status().restore !== undefined) return POLL_INTERVAL_MS
 
-    await withOwnApi(context, async (api) => {
+    await withLocalApi(context, async (api) => {
       const memberNames = new Set(context.peerClient().map(({ name }) => name))
       const nodes = (await api.nodes()).filter(({ name }) => memberNames.has(name))
       for (const spread of failoverAfterMs ? [spreadDns, spreadIngress] : []) {

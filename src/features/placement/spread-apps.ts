@@ -6,7 +6,11 @@ import { fullName, type NotSpread, WorkloadIndex } from '../../core/status/apps/
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
-import { leadsControlPlane, type OwnClient, ownClient } from '../../host/distribution/control-plane.ts'
+import {
+  getLocalApiClient,
+  type LocalApiClient,
+  leadsControlPlane,
+} from '../../host/distribution/control-plane.ts'
 import type { KubernetesApi } from '../../host/distribution/kubernetes/api.ts'
 import { podPath } from '../../host/distribution/kubernetes/pods.ts'
 import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
@@ -29,7 +33,7 @@ export function startSpreadingApps(context: FeatureContext, isEnabled: () => boo
   const mayAct = (): boolean => isEnabled() && leadsControlPlane(context) && mayRebalance(status())
 
   /** Uses watched lists only to find that there is nothing to do. Every action follows from a fresh read. */
-  const readIndex = async ({ api, watchedList }: OwnClient): Promise<WorkloadIndex> => {
+  const readIndex = async ({ api, watchedList }: LocalApiClient): Promise<WorkloadIndex> => {
     if (!isPulling && state.crowded.size === 0) {
       const index = new WorkloadIndex(await readWorkloads(api, false, watchedList), members(), clock.now())
       const now = clock.monotonic()
@@ -39,7 +43,7 @@ export function startSpreadingApps(context: FeatureContext, isEnabled: () => boo
     return new WorkloadIndex(await readWorkloads(api, false), members(), clock.now())
   }
 
-  const runPass = async (client: OwnClient): Promise<void> => {
+  const runPass = async (client: LocalApiClient): Promise<void> => {
     const { api } = client
     const index = await readIndex(client)
     // Stop tracking an image pre-pull after losing leadership. The next leader finds the pre-pull pod and deletes it.
@@ -78,7 +82,7 @@ export function startSpreadingApps(context: FeatureContext, isEnabled: () => boo
     isCoalesced: true,
     async reconcile() {
       const startedAt = clock.monotonic()
-      if (mayAct() || isPulling) await runPass(await ownClient(context))
+      if (mayAct() || isPulling) await runPass(await getLocalApiClient(context))
       else state = { ...state, crowded: new Map() }
 
       const now = clock.monotonic()

@@ -4,7 +4,7 @@ import { joinNames } from '../../core/base/join-names.ts'
 import { isUp } from '../../core/status/health.ts'
 import { hasKubernetes } from '../../core/status/status.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
-import { withOwnApi } from '../../host/distribution/control-plane.ts'
+import { withLocalApi } from '../../host/distribution/control-plane.ts'
 import { itemFrom, itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
 import { APPS_CALL } from '../../host/observe/health/health-poller.ts'
 import { CHECK_NOW_CALL } from '../../host/serving/serving.ts'
@@ -66,7 +66,7 @@ async function awaitedApps(context: FeatureContext): Promise<Missing[]> {
   try {
     // Do not trust pod readiness while the restored datastore still lists a destroyed machine's Node as Ready, because
     // the pods on that Node also still appear ready.
-    const lostNodes = (await withOwnApi(context, (api) => api.nodes())).flatMap(({ name, ready }) =>
+    const lostNodes = (await withLocalApi(context, (api) => api.nodes())).flatMap(({ name, ready }) =>
       ready && !context.peerClient().some((member) => member.name === name) ? name : [],
     )
     if (lostNodes.length > 0) throw new Error(`Kubernetes still lists ${joinNames(lostNodes)} as ready`)

@@ -3,7 +3,7 @@
 import { type BoundRoute, bindRoutes, errorResponse, jsonLines } from '../../host/api/routing.ts'
 import { machineEnvironment } from '../../host/base/environment/machine-environment.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
-import { withOwnApi } from '../../host/distribution/control-plane.ts'
+import { withLocalApi } from '../../host/distribution/control-plane.ts'
 import { keepShutdown, uptimeNow } from '../../host/state/shutdown-file.ts'
 import type { Backups } from '../backups/backups.ts'
 import { SHUTDOWN_ROUTES } from './api.ts'
@@ -23,7 +23,7 @@ export function shutdownFeature(
     plan: driver.plan,
     uptime: uptimeNow,
     call: shutdownCaller(context),
-    withApi: (use) => withOwnApi(context, use),
+    withApi: (use) => withLocalApi(context, use),
     backUp: async () => (await backups.beforeShutdown()).about.name,
     saveRecord: (record) => keepShutdown(config.stateDirectory, record),
     power: powerSwitch(machineEnvironment(process.env).service),

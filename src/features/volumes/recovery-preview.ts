@@ -4,7 +4,7 @@ import { limitConcurrency } from '../../host/base/limit-concurrency.ts'
 import {
   type LocalControlPlane,
   runsControlPlane,
-  withOwnApi,
+  withLocalApi,
 } from '../../host/distribution/control-plane.ts'
 import type { VolumeIndex } from '../backups/saved-settings.ts'
 import type { BackupServer } from './backup-server/backup-server.ts'
@@ -25,7 +25,7 @@ export interface VolumePreviewer {
 export async function readVolumeIndex(server: LocalControlPlane): Promise<VolumeIndex | undefined> {
   if (!isKubernetes(server.distribution()?.kind ?? 'none')) return undefined
   if (!runsControlPlane(server)) throw new Error('Kubernetes is not ready on this server')
-  return await withOwnApi(server, async (api) => {
+  return await withLocalApi(server, async (api) => {
     const { volumes } = await readInventory(api)
     const claims = volumes.map(({ claim, record }) => ({ claim, cluster: record?.cluster ?? null }))
     return { key: await existingKey(api), claims }

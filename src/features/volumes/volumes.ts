@@ -22,7 +22,7 @@ import type { FeatureContext } from '../../host/daemon/feature.ts'
 import {
   type LocalControlPlane,
   runsControlPlane,
-  withOwnApi,
+  withLocalApi,
 } from '../../host/distribution/control-plane.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
 import type { PeerCallHandler } from '../../host/net/rpc/call.ts'
@@ -321,7 +321,7 @@ export class Volumes {
       )
     }
 
-    return await withOwnApi(this.#options, (api) =>
+    return await withLocalApi(this.#options, (api) =>
       use({
         ...this.#stores(),
         api,

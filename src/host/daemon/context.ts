@@ -16,7 +16,7 @@ import { clusterInternalNow, type IsClusterInternal } from '../net/p2p/addresses
 import { TokenHistory } from '../net/p2p/admission/token-history.ts'
 import { NetworkHandle } from '../net/p2p/network-handle.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
-import { ownSecrets } from '../observe/journal/own-secrets.ts'
+import { daemonSecrets } from '../observe/journal/daemon-secrets.ts'
 import { StatusRedactor } from '../observe/journal/status-redactor.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
 import { rememberStateDisks, waitForDisks } from '../observe/preflight/state-disks.ts'
@@ -122,7 +122,7 @@ export async function openContext(options: DaemonOptions): Promise<DaemonContext
     const token = new TokenHistory(config.token, config.settings.networkId, stateDirectory)
     const network = new NetworkHandle()
     network.onOpen((openedNetwork) => token.join(openedNetwork))
-    const redactor = new StatusRedactor(ownSecrets(identity, [config.token], config))
+    const redactor = new StatusRedactor(daemonSecrets(identity, [config.token], config))
 
     return {
       ...options,

@@ -13,7 +13,7 @@ import { isKubeletUnreachable } from '../distribution/failover/kubelet-probe.ts'
 import type { Distribution } from '../distribution/reconciler/reconciler.ts'
 import { observe } from '../observe/health/read-workloads.ts'
 import { lackingIn } from '../observe/health/short-apps.ts'
-import { ownSecrets } from '../observe/journal/own-secrets.ts'
+import { daemonSecrets } from '../observe/journal/daemon-secrets.ts'
 import { runChecks } from '../observe/preflight/checks.ts'
 import { type Preflight, startPreflight } from '../observe/preflight/preflight.ts'
 import { platformArchitecture } from '../os/images/oci.ts'
@@ -155,7 +155,7 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
     watchGuardedCommand: commandWatch.watch,
     renewNetwork: (rotation) => {
       token.rotate(rotation)
-      if (rotation.secret !== null) redactor.setSecrets(ownSecrets(identity, token.all(), config))
+      if (rotation.secret !== null) redactor.setSecrets(daemonSecrets(identity, token.all(), config))
     },
     // Ignore errors when saving these auxiliary files. A failing disk is reported when the main state file is saved.
     saveHardwareIds: (hardwareIds) =>

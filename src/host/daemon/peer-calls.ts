@@ -15,7 +15,7 @@ import {
 } from '../../core/status/health.ts'
 import { STORE_CALL } from '../api/spread-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
-import { OwnDrain } from '../departure/own-drain.ts'
+import { SelfDrain } from '../departure/self-drain.ts'
 import { DEFAULT_DATA_DIRECTORY, IMAGE_FOLDER } from '../distribution/kubernetes/paths.ts'
 import { PROGRAM_CALL } from '../distribution/kubernetes/program/from-servers.ts'
 import { K3S_VERSION_CALL } from '../distribution/kubernetes/program/version-query.ts'
@@ -32,10 +32,10 @@ import {
 } from '../observe/diagnostic-calls.ts'
 import { APP_WARNINGS_CALL, APPS_CALL, HEALTH_CALL } from '../observe/health/health-poller.ts'
 import { localHealth } from '../observe/health/local-health.ts'
+import { daemonSecrets, passwordsInFiles } from '../observe/journal/daemon-secrets.ts'
 import { startJournal } from '../observe/journal/journal.ts'
-import { ownSystemdUnit } from '../observe/journal/journald.ts'
+import { currentSystemdUnit } from '../observe/journal/journald.ts'
 import { encodingsOfText, secretsIn } from '../observe/journal/known-secrets.ts'
-import { ownSecrets, passwordsInFiles } from '../observe/journal/own-secrets.ts'
 import { programLogOf, secretPathsOf } from '../observe/journal/program-logs.ts'
 import { Redactor } from '../observe/journal/redactor.ts'
 import { CHECKS_WHILE_RUNNING, reportCheck } from '../observe/preflight/checks.ts'
@@ -62,7 +62,7 @@ export function startPeerCalls(context: DaemonContext, parts: Parts): Peers {
   )
   context.cleanup.defer(failedImages.stop)
 
-  const selfDrain = new OwnDrain({
+  const selfDrain = new SelfDrain({
     self: context.identity.id,
     driver,
     drainer: distribution.drainer,
@@ -110,7 +110,7 @@ export const knownSecrets = async ({
   config,
   features,
 }: DaemonContext): Promise<string[]> => [
-  ...ownSecrets(identity, token.all(), config),
+  ...daemonSecrets(identity, token.all(), config),
   ...passwordsInFiles(config),
   ...features.flatMap((feature) => feature.secrets?.() ?? []).flatMap(encodingsOfText),
   ...(await secretsIn(secretPathsOf(config))),
@@ -123,7 +123,7 @@ function createDiagnosticHandlers(context: DaemonContext, parts: Parts): PeerCal
   const secrets = (): Promise<string[]> => knownSecrets(context)
   const journal = startJournal({
     log: context.log,
-    unit: ownSystemdUnit(process.env),
+    unit: currentSystemdUnit(process.env),
     program: () => core.committedSettings() && programLogOf(core.settings().distribution, config),
     secrets,
   })

@@ -3,9 +3,9 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import { fillingDiskProblems } from '../../core/status/filling-disks.ts'
 import { isNetworkSymptom } from '../../core/status/known-causes.ts'
 import { pollEvery } from '../base/shared-timer.ts'
-import { ownSecrets } from '../observe/journal/own-secrets.ts'
+import { daemonSecrets } from '../observe/journal/daemon-secrets.ts'
 import { checkFirewalls } from '../observe/preflight/firewall/firewall.ts'
-import { checkOwnAddresses, checkRoutes } from '../observe/preflight/lan.ts'
+import { checkDuplicateAddresses, checkRoutes } from '../observe/preflight/lan.ts'
 import { noexecProblems, usedDisks } from '../observe/preflight/storage.ts'
 import { stoppedDaemonProblems } from '../observe/stopped-daemons.ts'
 import type { DaemonContext } from './context.ts'
@@ -34,7 +34,7 @@ export function startWatches(context: DaemonContext): void {
     context.cleanup.defer(
       pollEvery(POLL_INTERVAL_MS, () => {
         optionalFiles.reread()
-        redactor.setSecrets(ownSecrets(identity, token.all(), config))
+        redactor.setSecrets(daemonSecrets(identity, token.all(), config))
       }),
     )
   }
@@ -42,7 +42,7 @@ export function startWatches(context: DaemonContext): void {
   const checkDisks: Check = async (previous) =>
     fillingDiskProblems(await usedDisks(machineConfig()), core.settings().distribution, previous)
 
-  const checkAddresses: Check = async () => firstProblem(await checkOwnAddresses(listen))
+  const checkAddresses: Check = async () => firstProblem(await checkDuplicateAddresses(listen))
 
   const checkFirewallRules: Check = async () => {
     const { cluster, nodes, self } = core.driver.status()

@@ -42,18 +42,20 @@ function statusIfServing({
   return self.role === 'server' && self.stage === 'ready' && isServing ? clusterStatus : null
 }
 
-export interface OwnClient {
+export interface LocalApiClient {
   readonly kubeconfig: string
   readonly api: KubernetesApi
   readonly watchedList: ListCollection
 }
-let cachedClient: OwnClient | null = null
+let cachedClient: LocalApiClient | null = null
 
 /**
  * Returns the administrator's client for the local API server. All components share its connections, so none may close
  * it. New credentials replace the client, and the old connections close once they are unused.
  */
-export async function ownClient(controlPlane: Pick<LocalControlPlane, 'kubeconfig'>): Promise<OwnClient> {
+export async function getLocalApiClient(
+  controlPlane: Pick<LocalControlPlane, 'kubeconfig'>,
+): Promise<LocalApiClient> {
   const kubeconfig = await controlPlane.kubeconfig()
   if (cachedClient?.kubeconfig === kubeconfig) return cachedClient
 
@@ -63,11 +65,11 @@ export async function ownClient(controlPlane: Pick<LocalControlPlane, 'kubeconfi
   return cachedClient
 }
 
-/** Calls `use` with the API of {@link ownClient}. Every read reaches the API server. */
-export const withOwnApi = async <T>(
+/** Calls `use` with the API of {@link getLocalApiClient}. Every read reaches the API server. */
+export const withLocalApi = async <T>(
   controlPlane: Pick<LocalControlPlane, 'kubeconfig'>,
   use: (api: KubernetesApi) => Promise<T>,
-): Promise<T> => await use((await ownClient(controlPlane)).api)
+): Promise<T> => await use((await getLocalApiClient(controlPlane)).api)
 
 const base64TextSchema = z.base64().transform((text) => Buffer.from(text, 'base64').toString('utf8'))
 const kubeconfigSchema = z.object({

@@ -16,7 +16,7 @@ import { k3sDistro } from './k3s/k3s.ts'
 import { CertificateRenewal } from './kubernetes/certificates/renewal.ts'
 import { KubernetesBackend, type KubernetesOptions } from './kubernetes/kubernetes.ts'
 import { DEFAULT_DATA_DIRECTORY } from './kubernetes/paths.ts'
-import { ownArchitecture } from './kubernetes/program/elf.ts'
+import { hostArchitecture } from './kubernetes/program/elf.ts'
 import type { ProgramOffer, ProgramRequest } from './kubernetes/program/from-servers.ts'
 import { SharedFiles } from './kubernetes/program/shared-files.ts'
 import type { VersionQuery, VersionReport } from './kubernetes/program/version-query.ts'
@@ -226,7 +226,7 @@ class SwitchingDistribution implements Distribution {
 
     const { etcd = [], etcdBinary = '/usr/bin/etcd' } = this.#options
     const directory = resolve(this.#options.directory)
-    const archive = etcd.find(({ arch }) => arch === ownArchitecture())
+    const archive = etcd.find(({ arch }) => arch === hostArchitecture())
     const contentStore = kubernetes?.content ?? null
     const release = (archive && contentStore && new EtcdRelease(directory, archive, contentStore)) ?? null
 

@@ -41,7 +41,7 @@ export const REQUEST_MS = 2_500
  * The timeout of a status request to the local etcd during its startup, when requests can hang. It is short, so that a
  * hanging request does not delay joining the cluster.
  */
-export const OWN_ANSWER_MS = 300
+export const LOCAL_STATUS_TIMEOUT_MS = 300
 export const OTHERS_ANSWER_MS = 1_000
 /** The timeout of an etcd membership change, which a quorum must write to disk. */
 export const CHANGE_MS = 6_000
@@ -77,7 +77,7 @@ export const TARGET_MS = 30_000
  * How long a node may be unready before muster restarts its k3s or k0s with another server's address. Usually a
  * node switches servers by itself, unless all the servers that it knew were replaced.
  */
-export const OWN_FAILOVER_MS = 60_000
+export const SWITCH_SERVER_AFTER_MS = 60_000
 /** How long muster waits for k3s to remove a deleted Node's etcd member, before muster removes the member itself. */
 export const MEMBER_REMOVAL_MS = 30_000
 /** The timeout of a user's hook command, which may download files over a slow connection. */

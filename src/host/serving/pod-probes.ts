@@ -2,8 +2,8 @@
 import * as z from 'zod'
 import { failed, type Outcome, type Outcomes, PASSED, skipped, unknown } from '../../core/serving/verdict.ts'
 import { jsonOrNull } from '../base/files/json.ts'
-import { ownCommandLine } from '../base/own-command-line.ts'
 import { runProgram } from '../base/run-program.ts'
+import { selfCommandLine } from '../base/self-command-line.ts'
 import { defaultGateway } from '../net/mesh/pod-routes.ts'
 import { TIMEOUT_MS } from './probes.ts'
 import type { Survey } from './survey.ts'
@@ -114,7 +114,7 @@ export async function probeFromPod(
     neighbour,
   }
 
-  const nodeCommand = ownCommandLine().slice(0, -1 - process.execArgv.length)
+  const nodeCommand = selfCommandLine().slice(0, -1 - process.execArgv.length)
   const commandLine = [...nodeCommand, '-e', PROBE_SCRIPT]
   const [nodeBinary = '', ...args] = commandLine
   const runOptions = { timeoutMs: 20_000 }

@@ -23,7 +23,7 @@ import { ControllerLoop } from '../base/controller-loop.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
 import { readTextOrNull } from '../base/files/read.ts'
-import { type LocalControlPlane, withOwnApi } from '../distribution/control-plane.ts'
+import { type LocalControlPlane, withLocalApi } from '../distribution/control-plane.ts'
 import { flagValues } from '../distribution/k3s/user-flags.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../net/rpc/call.ts'
@@ -188,7 +188,7 @@ async function watchedEntryPoint(options: ServingOptions): Promise<EntryPoint | 
   const { role, name } = options.status().self
   if (role !== 'server') return null
 
-  return await withOwnApi(options, async (api) => {
+  return await withLocalApi(options, async (api) => {
     const node = await api.node(name)
     if (node === null || isWaived(node.annotations[SKIP_ANNOTATION] ?? '', 'ingress')) return null
     const entryPoint = await findEntryPoint(api, node)
@@ -207,7 +207,7 @@ function otherServers(options: ServingOptions): StatusNode[] {
 /** Manages this Node's test pod and reads its probe targets. Agents cannot create pods, so they ask a server. */
 async function scanLocalNode(options: ServingOptions, pod: TestPodRequest): Promise<Survey | null> {
   const { role, name } = options.status().self
-  if (role === 'server') return await withOwnApi(options, (api) => surveyNode(api, name, pod))
+  if (role === 'server') return await withLocalApi(options, (api) => surveyNode(api, name, pod))
 
   const items = await itemsFromAnyServer(options, NODE_SCAN_CALL, { pod })
   if (items === null) throw new Error('no server has answered')
@@ -260,7 +260,7 @@ function createProbeHandlers(options: ServingOptions): PeerCallHandler[] {
       // A server without a kubelet has no route to pods.
       if (name === undefined || readSandboxImage(options) === null) return []
 
-      return await withOwnApi(options, async (api) => {
+      return await withLocalApi(options, async (api) => {
         const [host, node] = await Promise.all([testPodAddress(api, name), api.node(name)])
         if (host === null || node === null) return []
 
@@ -279,7 +279,7 @@ function createProbeHandlers(options: ServingOptions): PeerCallHandler[] {
 
       const isAllowed =
         pod === null || isSandboxImage(pod.image, readSandboxImage(options), options.settings().k3s)
-      const scan = await withOwnApi(options, (api) => surveyNode(api, name, isAllowed ? pod : null))
+      const scan = await withLocalApi(options, (api) => surveyNode(api, name, isAllowed ? pod : null))
       if (scan === null) return []
       return [{ ...scan, testPod: isAllowed ? scan.testPod : WRONG_IMAGE_REFUSAL, pods: [] }, ...scan.pods]
     }),

@@ -15,7 +15,7 @@ import {
   withChosenPort,
 } from '../../host/net/p2p/addresses/addresses.ts'
 import { listenError } from '../../host/net/p2p/addresses/listen-error.ts'
-import { ownAddresses } from '../../host/net/p2p/addresses/own-addresses.ts'
+import { confirmedListenAddresses } from '../../host/net/p2p/addresses/local-addresses.ts'
 import { startPublicNode } from '../../host/net/rendezvous/public-node.ts'
 import { readIfThere } from '../../host/state/store.ts'
 import { storeErrorOf } from '../../host/state/store-errors.ts'
@@ -81,12 +81,12 @@ export async function startRendezvousServer(options: {
     throw listenError(error, listen)
   })
 
-  const listeners = listen.map((listener) => withChosenPort(listener, ownAddresses(node)))
+  const listeners = listen.map((listener) => withChosenPort(listener, confirmedListenAddresses(node)))
   const closeRelayGroups = await serveRooms(node, listeners, policy)
   let closeRemoteRelay: (() => void) | undefined
 
   return {
-    addresses: () => dialableAddresses(ownAddresses(node), () => false),
+    addresses: () => dialableAddresses(confirmedListenAddresses(node), () => false),
     relayRemoteApi: async (port) => {
       closeRemoteRelay = await serveRemoteRelay(
         listen.flatMap((address) => ipOf(address) ?? []),

@@ -6,4 +6,4 @@ export const CPU_ARCHITECTURES = {
 
 export type DebianArchitecture = keyof typeof CPU_ARCHITECTURES
 
-export const ownDebianArchitecture = (): DebianArchitecture => (process.arch === 'arm64' ? 'arm64' : 'amd64')
+export const hostDebianArchitecture = (): DebianArchitecture => (process.arch === 'arm64' ? 'arm64' : 'amd64')

@@ -7,11 +7,11 @@ import { freeBytes, inMebibytes } from '../../host/base/files/free-space.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { Lack } from '../disk-images/tools.ts'
 import { newFileIn } from './add-boot-settings.ts'
-import { CPU_ARCHITECTURES, type DebianArchitecture, ownDebianArchitecture } from './architectures.ts'
+import { CPU_ARCHITECTURES, type DebianArchitecture, hostDebianArchitecture } from './architectures.ts'
+import { placeMuster, placeProgram } from './install-muster.ts'
 import { checkKubernetes, type KubernetesSource, kubernetesFor } from './kubernetes.ts'
 import { type DebianOptions, KEYRING, makeDebian } from './mmdebstrap.ts'
 import { hasNodeFor, nodeFor } from './node.ts'
-import { placeMuster, placeProgram } from './own-muster.ts'
 
 /** The temporary space for a build: the root file system, downloaded packages, and copies of muster and k3s. */
 const WORK_DIRECTORY_BYTES = 2.5 * 1024 ** 3
@@ -41,7 +41,7 @@ export function missingEmulator(arch: DebianArchitecture): Lack[] {
   const handler = `/proc/sys/fs/binfmt_misc/qemu-${qemu}`
   // With the binfmt_misc flag F, the kernel keeps the emulator open, so it need not exist in the chroot.
   const isEmulated = existsSync(handler) && /^enabled$.*^flags: \w*F/ms.test(readFileSync(handler, 'utf8'))
-  return arch === ownDebianArchitecture() || isEmulated
+  return arch === hostDebianArchitecture() || isEmulated
     ? []
     : [{ what: `an emulator for ${arch} in binfmt_misc`, package: 'qemu-user-static' }]
 }

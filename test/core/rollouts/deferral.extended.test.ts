@@ -3,7 +3,7 @@ import { coreOf } from '../../../sim/engine/releases.ts'
 import { LEVEL } from '../../../src/core/base/levels.ts'
 import type { Step } from '../../../src/core/base/step.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import { ownLock } from '../../../src/core/locks/permits.ts'
+import { localLock } from '../../../src/core/locks/permits.ts'
 import { UNFINISHED_COMMANDS_MAX } from '../../../src/core/plan/command-rollout.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import { replacedSettings } from '../../../src/core/plan/revisions.ts'
@@ -139,7 +139,7 @@ describe('an agent that misses settings changes', () => {
     const site = await siteWithAbsentAgent()
     const phaseInNextStep = (command: Command): string | undefined => {
       site.send(command)
-      const holder = () => site.world.actors.find((actor) => ownLock(actor.state)?.kind === 'upgrade')
+      const holder = () => site.world.actors.find((actor) => localLock(actor.state)?.kind === 'upgrade')
       site.until(() => holder() !== undefined)
       const { state } = defined(holder())
       const serving = { ...state.serving, isEnabled: true }

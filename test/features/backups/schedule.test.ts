@@ -5,7 +5,7 @@ import {
   BACKUP_WINDOW_MS,
   type BackupSeen,
   dueSince,
-  isOwnWindow,
+  isLocalBackupWindow,
   lastDue,
   outdatedBackups,
   overdueMs,
@@ -45,7 +45,7 @@ describe('a scheduled datastore backup', () => {
     const servers = ['c', 'a', 'b'].map(nodeId)
     const windowsOn = (due: number, since: number, afterMs: number): string[] =>
       servers.filter((self) =>
-        isOwnWindow(NIGHTLY, due, since, self, servers, Math.max(due, since) + afterMs),
+        isLocalBackupWindow(NIGHTLY, due, since, self, servers, Math.max(due, since) + afterMs),
       )
     const days = ['18T03:00', '19T03:00', '20T03:00'].map(at)
     const first = days.map((due) => windowsOn(due, 0, 0))
@@ -55,7 +55,7 @@ describe('a scheduled datastore backup', () => {
     expect(windowsOn(at('20T03:00'), 0, 2 * BACKUP_WINDOW_MS)).toHaveLength(3)
     // All servers have just started, long after the backup was due.
     expect(windowsOn(at('20T03:00'), at('20T12:00'), 0)).toEqual(first[2])
-    expect(isOwnWindow(NIGHTLY, 0, 0, nodeId('d'), servers, at('20T03:00'))).toBe(false)
+    expect(isLocalBackupWindow(NIGHTLY, 0, 0, nodeId('d'), servers, at('20T03:00'))).toBe(false)
   })
 
   it('is reported as overdue only after a grace period has passed since the scheduled time', () => {

@@ -17,7 +17,7 @@ import { stringify } from 'yaml'
 import { readConfig } from '../../../src/config.ts'
 import { type Bundles, startBundles } from '../../../src/features/bundles/loaded-bundles.ts'
 import type { BundleManifest } from '../../../src/features/bundles/manifest.ts'
-import { ownArchitecture } from '../../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../../src/host/distribution/kubernetes/program/elf.ts'
 import { type Content, startContent } from '../../../src/host/downloads/content.ts'
 import { offerImage } from '../../../src/host/os/sources/image-offer.ts'
 import { useDaemon } from '../../cli/daemon.ts'
@@ -33,7 +33,7 @@ import {
 } from '../../host/os/images/containers.ts'
 import { noConversions } from '../../host/os/sources/no-peers.ts'
 
-const ARCH = ownArchitecture() ?? 'amd64'
+const ARCH = hostArchitecture() ?? 'amd64'
 const TOKEN = 'muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK'
 const PROGRAM = Buffer.from('k3s itself'.repeat(9_000))
 const IMAGES = Buffer.from('its images'.repeat(20_000))

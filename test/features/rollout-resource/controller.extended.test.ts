@@ -14,7 +14,7 @@ import {
   ROLLOUTS_PATH,
 } from '../../../src/features/rollout-resource/resource-definition.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
-import { ownClient, parseKubeconfig } from '../../../src/host/distribution/control-plane.ts'
+import { getLocalApiClient, parseKubeconfig } from '../../../src/host/distribution/control-plane.ts'
 import { connectKubernetes } from '../../../src/host/distribution/kubernetes/api.ts'
 import type { CommandIssuer } from '../../../src/host/state/core-driver.ts'
 import { eventually } from '../../eventually.ts'
@@ -243,7 +243,10 @@ describe('muster’s watch on Kubernetes objects', () => {
     await listed(server, test)
     const item = z.unknown()
     const list = async () =>
-      (await ownClient({ kubeconfig: async () => server.kubeconfig() })).watchedList(ROLLOUTS_PATH, item)
+      (await getLocalApiClient({ kubeconfig: async () => server.kubeconfig() })).watchedList(
+        ROLLOUTS_PATH,
+        item,
+      )
     expect(await list()).toBe(await list())
     await create(server, 'second')
     await expect.poll(list).toHaveLength(2)

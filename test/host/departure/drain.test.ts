@@ -9,7 +9,7 @@ import { type CommandAnswer, no, yes } from '../../../src/core/plan/commands.ts'
 import { isServer, memberOf } from '../../../src/core/plan/plan.ts'
 import type { DrainRequest } from '../../../src/host/departure/drain-call.ts'
 import { drainFirst, type PlannedDeparture, signedRequest } from '../../../src/host/departure/drain-first.ts'
-import { OwnDrain } from '../../../src/host/departure/own-drain.ts'
+import { SelfDrain } from '../../../src/host/departure/self-drain.ts'
 import type { AskPeer } from '../../../src/host/net/rpc/peers.ts'
 import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
 import { leaderOf, planIn, statusIn } from '../../core/harness.ts'
@@ -31,7 +31,7 @@ async function departingAgent() {
   const drained = Promise.withResolvers<boolean>()
   const kubernetes = { running: true, ready: true }
   const cluster = { signedFor: [] as (typeof member)[], failure: null as Error | null, calls: 0 }
-  const own = new OwnDrain({
+  const own = new SelfDrain({
     self: agent.id,
     driver: {
       handle: () => undefined,

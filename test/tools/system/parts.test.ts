@@ -8,9 +8,9 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { readDiskConfig } from '../../../src/config/image/disk-config.ts'
 import { encodeToken, makeToken } from '../../../src/core/base/token.ts'
+import { placeMuster } from '../../../src/tools/system/install-muster.ts'
 import { kubernetesFor } from '../../../src/tools/system/kubernetes.ts'
 import { PINNED_NODE } from '../../../src/tools/system/node.ts'
-import { placeMuster } from '../../../src/tools/system/own-muster.ts'
 import { putFile, useEmptyDirectory } from '../../directories.ts'
 
 const { signal } = new AbortController()

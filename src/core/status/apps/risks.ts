@@ -1,7 +1,7 @@
 /** Warns about single points of failure: the apps that would go down if one machine failed. */
 import { compareText } from '../../base/ids.ts'
 import { joinNames } from '../../base/join-names.ts'
-import { type AppHealth, isKubernetesOwn } from '../health.ts'
+import { type AppHealth, isSystemApp } from '../health.ts'
 import { CROWDING_HINTS, crowdingOf } from './crowding.ts'
 import { missingImagesOf, movablePodOf } from './images.ts'
 import { type Entrance, ingressGroupsOf } from './ingress.ts'
@@ -109,8 +109,8 @@ function registryWarnings(apps: readonly Workload[], index: WorkloadIndex): stri
   ]
 }
 
-const isUserApp = (app: Workload): boolean => !isKubernetesOwn(app) && app.kind !== 'DaemonSet'
-const isDns = (app: Workload): boolean => isKubernetesOwn(app) && app.name === 'coredns'
+const isUserApp = (app: Workload): boolean => !isSystemApp(app) && app.kind !== 'DaemonSet'
+const isDns = (app: Workload): boolean => isSystemApp(app) && app.name === 'coredns'
 
 /** Explains why an app runs on only one machine, unless the cause is obvious, such as a single replica. */
 function notSpreadWarning(app: Workload, index: WorkloadIndex): string[] {
@@ -126,7 +126,7 @@ export function riskOf(
   ingressGroups: readonly Entrance[],
 ): Pick<AppHealth, 'risk'> {
   const isRelevant =
-    !isKubernetesOwn(app) || isDns(app) || ingressGroups.some(({ controllers }) => controllers.includes(app))
+    !isSystemApp(app) || isDns(app) || ingressGroups.some(({ controllers }) => controllers.includes(app))
   if (!isRelevant || app.kind === 'DaemonSet' || !index.hasSecondMachine || index.readyPodCount(app) === 0) {
     return {}
   }

@@ -7,7 +7,7 @@ import { CliError, EXIT } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { inTemporaryDirectory, temporaryDirectory } from '../../../host/base/files/temporary-directory.ts'
-import { ownCommandLine } from '../../../host/base/own-command-line.ts'
+import { selfCommandLine } from '../../../host/base/self-command-line.ts'
 import { startProgram } from '../../../host/base/start-program.ts'
 import { execKubeconfig } from './plugin.ts'
 import { withRemoteCluster } from './remote.ts'
@@ -45,7 +45,7 @@ async function runKubectl(args: readonly string[], context: Context): Promise<vo
     throw kubeconfigChangeError()
   }
 
-  const [musterBinary = '', ...musterArgs] = ownCommandLine()
+  const [musterBinary = '', ...musterArgs] = selfCommandLine()
   const kubeconfig = await execKubeconfig(context, null, [resolve(musterBinary), ...musterArgs])
   const { path: directory } = await temporaryDirectory('muster-kubectl-')
   try {

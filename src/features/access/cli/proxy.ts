@@ -10,7 +10,7 @@ import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { joinSockets } from '../../../host/api/tunnel.ts'
-import { ownCommandLine } from '../../../host/base/own-command-line.ts'
+import { selfCommandLine } from '../../../host/base/self-command-line.ts'
 import { startProgram } from '../../../host/base/start-program.ts'
 
 export const PROXY_PORT = 17_948
@@ -85,7 +85,7 @@ export async function ensureProxy(host: string, cluster: string): Promise<void> 
   const toolPid = process.ppid
   if ((await registerWithProxy(host, toolPid)) !== null) return
 
-  const commandLine = [...ownCommandLine(), '--cluster', cluster, 'api-proxy', host]
+  const commandLine = [...selfCommandLine(), '--cluster', cluster, 'api-proxy', host]
   const [binary = '', ...args] = commandLine
   const child = startProgram(binary, args, { detached: true, stdio: ['ignore', 'ignore', 'ignore'] })
   child.unref()

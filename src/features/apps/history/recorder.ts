@@ -14,7 +14,7 @@ import { isServer, type Plan } from '../../../core/plan/plan.ts'
 import { fullImageName } from '../../../core/status/apps/images.ts'
 import { ControllerLoop } from '../../../host/base/controller-loop.ts'
 import type { FeatureContext } from '../../../host/daemon/feature.ts'
-import { leadsControlPlane, withOwnApi } from '../../../host/distribution/control-plane.ts'
+import { leadsControlPlane, withLocalApi } from '../../../host/distribution/control-plane.ts'
 import type { Requests } from '../../../host/distribution/kubernetes/objects.ts'
 import { mapPods } from '../../../host/distribution/kubernetes/pods.ts'
 import type { Readiness } from '../api.ts'
@@ -125,14 +125,14 @@ export class HistoryRecorder {
   /** Records the current plan now. Does nothing on an agent. */
   async record(): Promise<void> {
     const plan = this.#usablePlan()
-    if (plan !== null) await withOwnApi(this.#context, (api) => this.#record(api, plan))
+    if (plan !== null) await withLocalApi(this.#context, (api) => this.#record(api, plan))
   }
 
   /** Records the current plan now, and how its apps have fared. Does nothing on an agent. */
   async recordOutcomes(): Promise<void> {
     const plan = this.#usablePlan()
     if (plan === null) return
-    await withOwnApi(this.#context, async (api) => {
+    await withLocalApi(this.#context, async (api) => {
       await this.#record(api, plan)
       await this.#recordOutcomes(api)
     })
@@ -147,7 +147,7 @@ export class HistoryRecorder {
     const plan = this.#usablePlan()
     return (
       plan &&
-      (await withOwnApi(this.#context, async (api) => {
+      (await withLocalApi(this.#context, async (api) => {
         const observed = await this.#record(api, plan)
         return neededArchives(this.#history, observed, await imagesOfPods(api))
       }))
@@ -219,7 +219,7 @@ export class HistoryRecorder {
       return
     }
 
-    await withOwnApi(this.#context, async (api) => {
+    await withLocalApi(this.#context, async (api) => {
       const observed = await this.#record(api, plan)
       const since = key === this.#lastPass.key ? this.#lastPass.since : clock.monotonic()
       if (leadsControlPlane(this.#context)) {

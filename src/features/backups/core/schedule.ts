@@ -63,7 +63,7 @@ export function dueSince(
  * different server goes first for each backup.
  * @param startedAt the time at which this daemon started
  */
-export function isOwnWindow(
+export function isLocalBackupWindow(
   { everyMs }: BackupSchedule,
   due: number,
   startedAt: number,

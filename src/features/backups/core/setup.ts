@@ -14,13 +14,13 @@ export const setupSchema = z.object({
 })
 export type Setup = z.infer<typeof setupSchema>
 
-export interface OwnImage {
+export interface UploadedImage {
   readonly name: string
   readonly sha256: string
 }
 
 /** Lists the container image archives that have no URL from which a new cluster could download them. */
-export const ownImagesOf = ({ settings, archives }: Setup): OwnImage[] => [
+export const uploadedImagesOf = ({ settings, archives }: Setup): UploadedImage[] => [
   ...archives.map(({ images, sha256 }) => ({ name: images.join(', '), sha256 })),
   ...(settings.k3s?.images.filter(({ url }) => url === null) ?? []),
 ]

@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
 import { packTar, type TarSource } from 'modern-tar/fs'
-import { ownArchitecture } from '../../../host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../../host/distribution/kubernetes/program/elf.ts'
 import { INSTALLED, prefixOf } from '../../../tools/system/installed-files.ts'
 import type { BundlePart } from './parts.ts'
 
@@ -51,7 +51,7 @@ export function musterParts({ version, architectures, folders, program: binary }
     parts.push(...packages)
     if (packages.length > 0) continue
 
-    const prefix = arch === ownArchitecture() ? prefixOf(binary) : null
+    const prefix = arch === hostArchitecture() ? prefixOf(binary) : null
     if (prefix === null) {
       warnings.push(
         `muster itself is missing for ${arch}: put ${tarball} beside the configuration file, or specify its folder with --from`,

@@ -7,7 +7,7 @@ import {
   type AppHealth,
   type AppWarnings,
   type ClusterHealth,
-  isKubernetesOwn,
+  isSystemApp,
 } from '../../../core/status/health.ts'
 import { historyEntryText } from '../../../core/status/report.ts'
 import type {
@@ -104,7 +104,7 @@ export const publicHealth = (health: ClusterHealth): ClusterHealth => ({
 /** Only the components of Kubernetes keep their names. */
 const publicApp = (app: AppHealth): AppHealth => ({
   ...pick(app, ['kind', 'ready', 'wanted', 'isUnreachable', 'isCrashing']),
-  ...(isKubernetesOwn(app) ? pick(app, ['namespace', 'name']) : { namespace: '', name: '' }),
+  ...(isSystemApp(app) ? pick(app, ['namespace', 'name']) : { namespace: '', name: '' }),
   why: null,
 })
 

@@ -19,7 +19,13 @@ import { NoDaemonError } from '../../../host/api/errors.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { HISTORY_ROUTES } from '../../apps/api.ts'
-import { type Keys, ownApps, ownSettings, sharedApps, sharedSettings } from './shared-keys.ts'
+import {
+  type Keys,
+  sharedApps,
+  sharedSettings,
+  siteSpecificApps,
+  siteSpecificSettings,
+} from './shared-keys.ts'
 import { READS_MAX } from './waves.ts'
 
 interface SiteSnapshot {
@@ -168,11 +174,11 @@ function formatFleetFile(sites: readonly SiteSnapshot[]): string {
   const apps = sharedApps(sites.map((site) => site.apps)) ?? {}
 
   const entries = sites.flatMap(({ name, network, secretSettings, ...site }) => {
-    const inline = ownSettings(site.settings, settings, defaults)
+    const inline = siteSpecificSettings(site.settings, settings, defaults)
     const entry = {
       network: network === name ? undefined : network,
       settings: secretSettings === null ? inline : [inline ?? [], secretSettings].flat(),
-      apps: ownApps(site.apps, apps),
+      apps: siteSpecificApps(site.apps, apps),
     }
     return Object.values(entry).some(Boolean) ? [[name, entry] as const] : []
   })
@@ -184,7 +190,7 @@ function formatFleetFile(sites: readonly SiteSnapshot[]): string {
   ]
 
   const document = new Document(
-    { waves, settings: ownSettings(settings, {}, defaults), apps, sites: new Map(entries) },
+    { waves, settings: siteSpecificSettings(settings, {}, defaults), apps, sites: new Map(entries) },
     { aliasDuplicateObjects: false },
   )
   // Write each wave, app and site on one line.

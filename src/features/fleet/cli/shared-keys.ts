@@ -27,10 +27,10 @@ export const sharedSettings = (sites: readonly Keys[]): Keys | undefined =>
   })
 
 /** Returns the settings that differ from the shared ones, or else from the defaults. */
-export const ownSettings = (settings: Keys, shared: Keys, defaults: Keys): Keys | undefined =>
+export const siteSpecificSettings = (settings: Keys, shared: Keys, defaults: Keys): Keys | undefined =>
   mapKeys([settings], (key) => {
     const value = settings[key]
-    if (isRecord(value)) return ownSettings(value, Object(shared[key]), Object(defaults[key]))
+    if (isRecord(value)) return siteSpecificSettings(value, Object(shared[key]), Object(defaults[key]))
     return isDeepStrictEqual(value, shared[key] ?? defaults[key]) ? undefined : value
   })
 
@@ -45,7 +45,7 @@ export const sharedApps = (sites: readonly Keys[]): Keys | undefined =>
     return hasVariants && isRecord(majorityEntry) && 'values' in majorityEntry ? undefined : majorityEntry
   })
 
-export const ownApps = (apps: Keys, shared: Keys): Keys | undefined =>
+export const siteSpecificApps = (apps: Keys, shared: Keys): Keys | undefined =>
   mapKeys([apps, shared], (name) =>
     isDeepStrictEqual(apps[name], shared[name]) ? undefined : (apps[name] ?? 'none'),
   )

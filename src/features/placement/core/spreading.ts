@@ -9,7 +9,7 @@
 import { crowdingOf } from '../../../core/status/apps/crowding.ts'
 import { type AppPod, keyOf, type WorkloadIndex } from '../../../core/status/apps/workloads.ts'
 import { machinesInMaintenance } from '../../../core/status/cluster-events.ts'
-import { isKubernetesOwn } from '../../../core/status/health.ts'
+import { isSystemApp } from '../../../core/status/health.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 
 /**
@@ -79,7 +79,7 @@ export function spreadApps(
 
   // Rebalance the app that has waited longest. On a tie, prefer system pods such as DNS, on which all apps depend.
   const [nextEviction] = dueEvictions.sort(
-    (a, b) => a.since - b.since || Number(isKubernetesOwn(b.pod)) - Number(isKubernetesOwn(a.pod)),
+    (a, b) => a.since - b.since || Number(isSystemApp(b.pod)) - Number(isSystemApp(a.pod)),
   )
   if (nextEviction !== undefined && [...moves.values()].every(({ at }) => now - at >= MOVE_TIMEOUT_MS)) {
     crowded.delete(nextEviction.key)

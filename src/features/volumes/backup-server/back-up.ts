@@ -22,7 +22,7 @@ import { type BackupServer, livingMachine, type Work, wakeServers } from './back
 import { transferMs, whileResponding, withDeadline } from './deadlines.ts'
 import { dump } from './dump.ts'
 import { findBackups } from './find-backups.ts'
-import { isCheckDue, maintain, makingRoom, ownRepository, readableOf } from './repositories.ts'
+import { ensureLocalRepository, isCheckDue, maintain, makingRoom, readableOf } from './repositories.ts'
 import type { Store } from './stores.ts'
 
 /**
@@ -202,7 +202,7 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
   const { claim, machine, path, name } = volume
   // Create the encryption key first, so that any datastore backup that mentions this volume backup also has its key.
   await server.key()
-  const repository = await ownRepository(server, volume, job)
+  const repository = await ensureLocalRepository(server, volume, job)
 
   const progressText = `saving it to ${server.localStore.locationName()}`
   job.report(progressText)

@@ -24,7 +24,7 @@ import { NoRoom } from '../room.ts'
 import { backUp, passOver, saveHere, sourceOf } from './back-up.ts'
 import { type BackupServer, livingMachine, type Work } from './backup-server.ts'
 import { findWithin, PROBE_MS, transferMs, whileResponding, withDeadline } from './deadlines.ts'
-import { ownRepository, readableOf } from './repositories.ts'
+import { ensureLocalRepository, readableOf } from './repositories.ts'
 
 const LEASE_RENEW_INTERVAL_MS = 2_000
 const NO_SIZE = { bytes: 0 }
@@ -219,7 +219,7 @@ export class VolumeOperation {
     if (kind !== 'bucket') return { repository: from, snapshot: id }
 
     jobContext.report(`getting the backup from ${location}`)
-    const repository = await ownRepository(server, this.#volume, jobContext)
+    const repository = await ensureLocalRepository(server, this.#volume, jobContext)
     await whileResponding(server, store, claim, jobContext.signal, (responding) =>
       tools.withinRoom(repository.address, 'restore', responding, (signal) =>
         tools.copySnapshots(from, repository, [id], { ...jobContext, signal }),

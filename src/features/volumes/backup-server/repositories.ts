@@ -27,7 +27,7 @@ export function readableOf(error: unknown): Snapshot[] {
  * from the server that made the previous backups, or else from the off-site repository. With different parameters,
  * restic would upload the whole volume again.
  */
-export async function ownRepository(
+export async function ensureLocalRepository(
   server: BackupServer,
   { claim, record }: Pick<LocalVolume, 'claim' | 'record'>,
   jobContext: Work,

@@ -1,7 +1,7 @@
 /** Queries the local etcd for its own state and for the health of the other members. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatastoreMember } from '../../../core/plan/specs.ts'
-import { OTHERS_ANSWER_MS, OWN_ANSWER_MS } from '../timing.ts'
+import { LOCAL_STATUS_TIMEOUT_MS, OTHERS_ANSWER_MS } from '../timing.ts'
 import { urlOf } from './arguments.ts'
 import { type EtcdClient, EtcdError, type EtcdMember, type MemberStatus } from './client.ts'
 
@@ -67,7 +67,9 @@ export async function observeMembers(
 ): Promise<EtcdObservation> {
   const pendingStatus = nullOnEtcdError(etcd.status(addresses.localUrl))
   const earlyRole = await readEarlyRole()
-  const status = await (earlyRole === null ? pendingStatus : withTimeout(OWN_ANSWER_MS, pendingStatus))
+  const status = await (earlyRole === null
+    ? pendingStatus
+    : withTimeout(LOCAL_STATUS_TIMEOUT_MS, pendingStatus))
 
   if (status !== null) return await observeServing(etcd, addresses, status)
   if (earlyRole !== null) return await observeStarting(etcd, addresses, earlyRole)

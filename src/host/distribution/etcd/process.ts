@@ -14,7 +14,7 @@ import {
   unusableEtcd,
 } from '../datastore-problems.ts'
 import { PATH } from '../kubernetes/paths.ts'
-import { ownArchitecture, readProgramFormat } from '../kubernetes/program/elf.ts'
+import { hostArchitecture, readProgramFormat } from '../kubernetes/program/elf.ts'
 import { identity } from '../service/detached.ts'
 
 /** The supported etcd versions. 3.3 lacks learners; 3.6 and later may reject our flags or migrate data irreversibly. */
@@ -48,7 +48,7 @@ export async function whyUnusable(binary: string, output: string): Promise<Datas
   const format = await readProgramFormat(binary).catch(() => null)
   if (format?.kind === 'none') return brokenEtcd(binary, 'not a program: the file is damaged')
 
-  const localArchitecture = ownArchitecture()
+  const localArchitecture = hostArchitecture()
   if (format?.kind === 'elf' && localArchitecture !== null && format.architecture !== localArchitecture) {
     return brokenEtcd(
       binary,

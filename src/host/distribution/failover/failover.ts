@@ -9,7 +9,7 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { FailoverSpec } from '../../../core/plan/specs.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { type LocalControlPlane, parseKubeconfig, withOwnApi } from '../control-plane.ts'
+import { type LocalControlPlane, parseKubeconfig, withLocalApi } from '../control-plane.ts'
 import { connectKubernetes, type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
 import { serverUrl } from '../kubernetes/paths.ts'
 import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
@@ -146,7 +146,7 @@ class FailoverController implements Failover {
   #withWorkingApi<T>(use: (api: KubernetesApi) => Promise<T>): Promise<T> {
     const server = this.#lostMachines().length > 0 ? this.#workingServer : null
     const isLocal = server === null || server === this.#options.status().self.address
-    return isLocal ? withOwnApi(this.#options, use) : this.#withApiOf(server, use)
+    return isLocal ? withLocalApi(this.#options, use) : this.#withApiOf(server, use)
   }
 
   async #withApiOf<T>(server: string, use: (api: KubernetesApi) => Promise<T>): Promise<T> {

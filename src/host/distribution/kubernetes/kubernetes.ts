@@ -42,7 +42,7 @@ import { addressMissing, isBootstrapBroken, notServingYet, wrongCa } from './pro
 import { isTokenError, OutputErrors, STILL_RUNS } from './problems/output-errors.ts'
 import { nodeDeleted } from './problems/warnings.ts'
 import { artefactsToNote, keptArtefacts } from './program/artefacts.ts'
-import { ownArchitecture } from './program/elf.ts'
+import { hostArchitecture } from './program/elf.ts'
 import { type ArtefactStore, ChecksumCache } from './program/fetch.ts'
 import type { AskServers, ProgramOffer, ProgramRequest } from './program/from-servers.ts'
 import { K3sSupply, type SupplyOptions } from './program/k3s-supply.ts'
@@ -662,7 +662,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     spec: KubernetesSpec | null,
     { kind, arch, version }: ProgramRequest,
   ): Promise<ProgramOffer | null> {
-    if (spec?.role !== 'server' || spec.kind !== kind || arch !== ownArchitecture()) return null
+    if (spec?.role !== 'server' || spec.kind !== kind || arch !== hostArchitecture()) return null
 
     const hasRequestedVersion = ({ program }: PreparedProgram): boolean =>
       program !== null && (version === null || program.version === version)

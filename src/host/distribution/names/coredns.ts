@@ -10,7 +10,12 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { MeshName } from '../../../core/mesh-spec.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { type LocalControlPlane, leadsControlPlane, runsControlPlane, withOwnApi } from '../control-plane.ts'
+import {
+  type LocalControlPlane,
+  leadsControlPlane,
+  runsControlPlane,
+  withLocalApi,
+} from '../control-plane.ts'
 import type { KubernetesApi } from '../kubernetes/api.ts'
 import { readObject } from '../kubernetes/objects.ts'
 import { corefileBlock, hasOtherBlock, withBlock, withoutBlock, writerIn } from './corefile.ts'
@@ -44,7 +49,7 @@ export function startPodNames(options: PodNamesOptions): { stop(): Promise<void>
         return POLL_INTERVAL_MS
       }
 
-      const problem = await withOwnApi(options, (api) => syncNames(api, options, names)).catch(errorText)
+      const problem = await withLocalApi(options, (api) => syncNames(api, options, names)).catch(errorText)
       if (problem !== null && problem !== lastProblem) options.log('warn', 'names.pods', { message: problem })
 
       lastProblem = problem ?? ''

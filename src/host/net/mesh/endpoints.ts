@@ -87,7 +87,7 @@ export const endpointsAt = (addresses: readonly Multiaddr[], meshPort: number): 
  * Returns this machine's `ip:port` for each local address. These endpoints must not be used for a peer, even though a
  * peer at another site may advertise the same private addresses.
  */
-export const ownEndpoints = (
+export const listLocalEndpoints = (
   meshPort: number,
   interfaces: Interfaces = networkInterfaces(),
 ): ReadonlySet<string> =>

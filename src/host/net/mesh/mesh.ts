@@ -14,7 +14,7 @@ import type { ProgramOutcome } from '../../base/run-program.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { keyText, wireguardPublicKey } from '../../state/identity/wireguard-keys.ts'
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
-import { ownEndpoints } from './endpoints.ts'
+import { listLocalEndpoints } from './endpoints.ts'
 import { InterfaceActivity } from './interface-activity.ts'
 import { KernelRoutes } from './kernel-routes.ts'
 import { lesserPaths, portTaken, problemOf, toolFailed } from './mesh-problems.ts'
@@ -409,7 +409,7 @@ class MeshReconciler implements Mesh {
     const wallMs = Date.now()
     this.#lastPolledAt = now
 
-    const localEndpoints = ownEndpoints(this.#options.listenPort)
+    const localEndpoints = listLocalEndpoints(this.#options.listenPort)
     const steps = this.#paths.all.map((path) => {
       const { publicKey } = path.peer
       const observedPeer = dump.peers.get(publicKey) ?? null

@@ -4,7 +4,7 @@ import { nodeId } from '../../../core/base/ids.ts'
 import { parseAddress, portOf, withChosenPort, withoutPeerId } from './addresses/addresses.ts'
 import { announcedAddresses } from './addresses/cluster-internal.ts'
 import { listenError } from './addresses/listen-error.ts'
-import { ownAddresses } from './addresses/own-addresses.ts'
+import { confirmedListenAddresses } from './addresses/local-addresses.ts'
 import { type AccessRevocation, startAccessRevocation } from './admission/access-revocation.ts'
 import { BLOCKED_MS } from './admission/blocked-peers.ts'
 import { createGatekeeper, type Gatekeeper } from './admission/connection-gater.ts'
@@ -57,7 +57,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
 
   // Listen for UDP traffic to relay on the same port numbers that libp2p uses for TCP, so that users have to forward
   // only one port number. Skip the port that WireGuard already uses.
-  const listeners = listen.map((listener) => withChosenPort(listener, ownAddresses(swarm)))
+  const listeners = listen.map((listener) => withChosenPort(listener, confirmedListenAddresses(swarm)))
   await relay.listen(listeners.filter((listener) => portOf(listener) !== options.meshPort))
   dialling.begin(configuredPeers, options.remembered)
 
@@ -178,7 +178,7 @@ async function startConnectionServices(
 }
 
 function advertisedAddresses(swarm: Swarm, options: NetworkOptions): Multiaddr[] {
-  return announcedAddresses(ownAddresses(swarm), options.isClusterInternal).map((address) =>
+  return announcedAddresses(confirmedListenAddresses(swarm), options.isClusterInternal).map((address) =>
     withoutPeerId(address),
   )
 }

@@ -6,7 +6,7 @@ import { type KadDHT, type KadDHTInit, kadDHT, passthroughMapper } from '@libp2p
 import { type Ping, ping } from '@libp2p/ping'
 import { tcp } from '@libp2p/tcp'
 import { createLibp2p, type Libp2pOptions } from 'libp2p'
-import type { AddressManager } from '../p2p/addresses/own-addresses.ts'
+import type { AddressManager } from '../p2p/addresses/local-addresses.ts'
 import { createYamux } from '../p2p/connections/yamux.ts'
 import { type ProxyAccess, tcpWithProxyFallback } from './proxy-transport.ts'
 

@@ -31,7 +31,7 @@ export const outside = (address: string, route: Explanation | null): HostProblem
     `connect the server to that network; if no server is in that network, ${CHOOSE_ANOTHER_HINT}`,
 })
 
-export const ownAddress = (address: string, device: string): HostProblem => ({
+export const addressIsLocalProblem = (address: string, device: string): HostProblem => ({
   code: 'address.own',
   severity: 'error',
   message: `the shared address ${address} is this machine’s own address (${device})`,

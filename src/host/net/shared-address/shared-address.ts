@@ -17,7 +17,7 @@ import type { Interfaces } from '../p2p/addresses/interfaces.ts'
 import { AddressConflicts } from './address-conflicts.ts'
 import { HeldAddress, isOn } from './held-address.ts'
 import { type AddressPlace, divertingRoute, isLeased, placeOf } from './network-interface.ts'
-import { notSet, outside, ownAddress } from './problems.ts'
+import { addressIsLocalProblem, notSet, outside } from './problems.ts'
 
 const CHECK_INTERVAL_MS = 10_000
 /** How long a stopping daemon waits for another server to take over the virtual IP. */
@@ -200,7 +200,7 @@ class AddressController implements SharedAddress {
     if (location.kind === 'none') {
       this.#problems = [outside(address, await divertingRoute(address).catch(() => null))]
     } else if (location.kind === 'own') {
-      this.#problems = [ownAddress(address, location.card)]
+      this.#problems = [addressIsLocalProblem(address, location.card)]
     } else {
       this.#problems = this.#conflicts.takenProblems
       if (location.isSet) this.#heldAddress.adopt({ address, card: location.card })

@@ -16,7 +16,11 @@ import {
 } from '../../../core/status/apps/workloads.ts'
 import type { AppHealth, AppWarnings } from '../../../core/status/health.ts'
 import { LACKING_IMAGES_MAX } from '../../../core/status/health.ts'
-import { type LocalControlPlane, type OwnClient, runsControlPlane } from '../../distribution/control-plane.ts'
+import {
+  type LocalApiClient,
+  type LocalControlPlane,
+  runsControlPlane,
+} from '../../distribution/control-plane.ts'
 import type { ReadReplicatedVolumes } from '../../distribution/kubernetes/replicated-volumes.ts'
 import { PeerCallError } from '../../net/rpc/protocol.ts'
 import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
@@ -162,7 +166,7 @@ class WorkloadReader {
 /** Reads from Kubernetes to answer a peer RPC. If the result is unknown, it throws, and the peer asks the next server. */
 export async function readForPeer<T>(
   controlPlane: LocalControlPlane,
-  read: (client: OwnClient) => Promise<T>,
+  read: (client: LocalApiClient) => Promise<T>,
 ): Promise<T> {
   if (!runsControlPlane(controlPlane)) throw noKubernetesError('the machine does not run the Kubernetes API')
   const observed = await observe(controlPlane, read)

@@ -8,7 +8,11 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { AppJob } from '../../../core/status/apps/interrupted-jobs.ts'
 import type { Volume } from '../../../core/status/apps/volumes.ts'
 import type { AppPod, Observation, Placement, Workloads } from '../../../core/status/apps/workloads.ts'
-import { type LocalControlPlane, type OwnClient, ownClient } from '../../distribution/control-plane.ts'
+import {
+  getLocalApiClient,
+  type LocalApiClient,
+  type LocalControlPlane,
+} from '../../distribution/control-plane.ts'
 import { listObjects, type Requests } from '../../distribution/kubernetes/objects.ts'
 import { mapPods, type PodListOptions } from '../../distribution/kubernetes/pods.ts'
 import { eventSchema, leaseSchema, podSchema } from '../../distribution/kubernetes/schemas.ts'
@@ -34,10 +38,10 @@ const ROOT_CAUSE_LENGTH_MAX = 240
 /** Reads from this server's Kubernetes API. After any failure, the whole result is unknown. */
 export async function observe<T>(
   controlPlane: Pick<LocalControlPlane, 'kubeconfig'>,
-  read: (client: OwnClient) => Promise<T>,
+  read: (client: LocalApiClient) => Promise<T>,
 ): Promise<Observation<T>> {
   try {
-    return { state: 'known', value: await read(await ownClient(controlPlane)) }
+    return { state: 'known', value: await read(await getLocalApiClient(controlPlane)) }
   } catch (error) {
     return { state: 'unknown', reason: errorText(error) }
   }

@@ -24,7 +24,7 @@ const eventSchema = z
   .object({ at: z.string(), level: z.enum(['debug', 'info', 'warn', 'error']), event: z.string() })
   .catchall(z.union([z.string(), z.number(), z.boolean(), z.null()]))
 
-export function ownSystemdUnit(env: Readonly<Record<string, string | undefined>>): string | null {
+export function currentSystemdUnit(env: Readonly<Record<string, string | undefined>>): string | null {
   if (env.JOURNAL_STREAM === undefined) return null
   return /\/([\w@.\\-]+\.service)$/m.exec(readTextOrNull('/proc/self/cgroup') ?? '')?.[1] ?? null
 }

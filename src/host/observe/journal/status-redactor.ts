@@ -1,6 +1,6 @@
 /** Redacts secrets in status reports, which quote program output and reach the plan, the dashboard and webhooks. */
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { redactOwnSentence } from '../../../core/base/redact.ts'
+import { redactMusterMessage } from '../../../core/base/redact.ts'
 import type { ObservedOsState } from '../../../core/plan/os.ts'
 import { Redactor } from './redactor.ts'
 
@@ -23,7 +23,7 @@ export class StatusRedactor {
     return problems.map((problem) => ({
       ...problem,
       message: this.#redactor.redact(problem.message),
-      hint: this.#redactor.redact(problem.hint, redactOwnSentence),
+      hint: this.#redactor.redact(problem.hint, redactMusterMessage),
     }))
   }
 

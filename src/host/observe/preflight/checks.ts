@@ -18,7 +18,7 @@ import { etcdVersion } from '../../distribution/etcd/process.ts'
 import { checkPortFree } from '../../distribution/free-port.ts'
 import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../../distribution/kubernetes/paths.ts'
 import { noVxlan } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
-import { ownArchitecture } from '../../distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../distribution/kubernetes/program/elf.ts'
 import { MeshError, noTun, noWireguard, portTaken, toolMissing } from '../../net/mesh/mesh-problems.ts'
 import { type CheckResult, notChecked, type PreflightConfig } from './environment.ts'
 import { lacksKernelWireguard, modulesHint } from './kernel-module.ts'
@@ -105,7 +105,7 @@ async function isInPath(binary: string): Promise<boolean> {
 }
 
 async function checkEtcdBinary({ cluster, etcd, mayServe }: PreflightConfig): Promise<HostProblem[]> {
-  if (etcd.some(({ arch }) => arch === ownArchitecture())) return []
+  if (etcd.some(({ arch }) => arch === hostArchitecture())) return []
   if (cluster.distribution === 'etcd' && mayServe) await etcdVersion('/usr/bin/etcd')
   return []
 }

@@ -38,7 +38,7 @@ export const checkRoutes = (listen: readonly string[]): Promise<CheckResult<Host
     return route === null ? [] : [{ code: 'network.policy-route', severity: 'warning', ...route }]
   })
 
-export const checkOwnAddresses = (listen: readonly string[]): Promise<CheckResult<HostProblem>[]> =>
+export const checkDuplicateAddresses = (listen: readonly string[]): Promise<CheckResult<HostProblem>[]> =>
   checkLans(listen, 'address', duplicateProblems)
 
 const parseMacAddresses = (output: string): string[] =>

@@ -3,14 +3,14 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { Token } from '../../../core/base/token.ts'
-import { startJournal } from '../journal/journal.ts'
-import { secretsIn } from '../journal/known-secrets.ts'
 import {
   passwordEncodings,
   passwordsInFiles,
   type SettingsWithPasswords,
   tokenEncodings,
-} from '../journal/own-secrets.ts'
+} from '../journal/daemon-secrets.ts'
+import { startJournal } from '../journal/journal.ts'
+import { secretsIn } from '../journal/known-secrets.ts'
 import { programLogOf, secretPathsOf } from '../journal/program-logs.ts'
 import { Redactor } from '../journal/redactor.ts'
 import type { DaemonPaths } from '../left-running.ts'

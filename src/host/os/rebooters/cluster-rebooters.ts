@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { type LocalControlPlane, leadsControlPlane, withOwnApi } from '../../distribution/control-plane.ts'
+import { type LocalControlPlane, leadsControlPlane, withLocalApi } from '../../distribution/control-plane.ts'
 import type { KubernetesApi } from '../../distribution/kubernetes/api.ts'
 
 const OPERATORS_BY_API_GROUP: Readonly<Record<string, RebootingProgram>> = {
@@ -100,7 +100,7 @@ export function watchClusterRebooters(
         nextScanAt = 0
       } else if (performance.now() >= nextScanAt) {
         nextScanAt = performance.now() + RESCAN_INTERVAL_MS
-        rebooters = await withOwnApi(options, findClusterRebooters)
+        rebooters = await withLocalApi(options, findClusterRebooters)
       }
       return POLL_INTERVAL_MS
     },

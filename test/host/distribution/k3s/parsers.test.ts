@@ -15,7 +15,7 @@ import {
 } from '../../../../src/host/distribution/k3s/user-flags.ts'
 import { kubernetesExitProblem } from '../../../../src/host/distribution/kubernetes/problems/exit-problem.ts'
 import { newerFiles } from '../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
-import { ownArchitecture, programFormat } from '../../../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture, programFormat } from '../../../../src/host/distribution/kubernetes/program/elf.ts'
 import { versionIn } from '../../../../src/host/distribution/kubernetes/program/program-info.ts'
 import { flagIn } from '../../../../src/host/distribution/service/exit-reason.ts'
 import { endedRunIn, parseShow } from '../../../../src/host/distribution/service/systemd.ts'
@@ -157,7 +157,7 @@ describe('detecting the executable format of a k3s binary', () => {
   })
 
   it('translates Node.js CPU architecture names into the names that k3s releases use, such as x64 into amd64', () => {
-    expect([ownArchitecture('x64'), ownArchitecture('arm64'), ownArchitecture('ppc64')]).toEqual([
+    expect([hostArchitecture('x64'), hostArchitecture('arm64'), hostArchitecture('ppc64')]).toEqual([
       'amd64',
       'arm64',
       null,

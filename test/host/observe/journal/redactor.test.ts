@@ -3,13 +3,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { passwordsInFiles } from '../../../../src/host/observe/journal/daemon-secrets.ts'
 import {
   encodingsOfBytes,
   encodingsOfText,
   secretsIn,
   secretWords,
 } from '../../../../src/host/observe/journal/known-secrets.ts'
-import { passwordsInFiles } from '../../../../src/host/observe/journal/own-secrets.ts'
 import { Redactor } from '../../../../src/host/observe/journal/redactor.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
 

@@ -4,7 +4,7 @@ import * as z from 'zod'
 import { CLUSTER } from '../../../../sim/engine/defaults.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { checkFirewalls } from '../../../../src/host/observe/preflight/firewall/firewall.ts'
-import { checkOwnAddresses, checkRoutes } from '../../../../src/host/observe/preflight/lan.ts'
+import { checkDuplicateAddresses, checkRoutes } from '../../../../src/host/observe/preflight/lan.ts'
 
 const listen = ['0.0.0.0']
 const firewalls = () =>
@@ -19,7 +19,7 @@ const firewalls = () =>
 for await (const message of getEachMessage()) {
   const { name, script } = z.object({ name: z.string(), script: z.string() }).parse(message)
   const { failed, stderr } = await execa('sh', ['-ec', script], { reject: false })
-  const lanCheck = name.startsWith('route') ? checkRoutes : checkOwnAddresses
+  const lanCheck = name.startsWith('route') ? checkRoutes : checkDuplicateAddresses
   const checks = await (name.includes('tables') ? firewalls() : lanCheck(listen))
   await sendMessage(JSON.stringify(failed ? { stderr } : (checks.find((check) => check.name === name) ?? {})))
 }

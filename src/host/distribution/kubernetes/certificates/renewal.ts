@@ -9,8 +9,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { DistributionSpec } from '../../../../core/plan/specs.ts'
 import type { WriteLog } from '../../../base/log/log.ts'
-import { ownCommandLine } from '../../../base/own-command-line.ts'
 import { runProgram } from '../../../base/run-program.ts'
+import { selfCommandLine } from '../../../base/self-command-line.ts'
 import { K0S } from '../../k0s/program.ts'
 import { K3S } from '../../k3s/program.ts'
 import type { ServiceManager } from '../../service/service.ts'
@@ -99,7 +99,7 @@ export class CertificateRenewal {
       'its certificates expire soon',
     ]
     return [
-      ...ownCommandLine(),
+      ...selfCommandLine(),
       'act',
       'run',
       ...options,

@@ -1,7 +1,7 @@
 /** Determines which binaries and image archives the settings refer to, and which must be kept on this machine. */
 import { type KubernetesSettings, manifestsOf } from '../../../../core/kubernetes/settings.ts'
 import type { LastStart } from '../start/last-start.ts'
-import { ownArchitecture } from './elf.ts'
+import { hostArchitecture } from './elf.ts'
 
 export interface NamedArtefacts {
   /** The expected SHA-256 of the k3s or k0s binary for this CPU architecture, or null if the settings list none. */
@@ -11,7 +11,7 @@ export interface NamedArtefacts {
 }
 
 export function artefactsOf({ artefacts, images }: KubernetesSettings): NamedArtefacts {
-  const architecture = ownArchitecture()
+  const architecture = hostArchitecture()
   return {
     localBinary: artefacts.find(({ arch }) => arch === architecture)?.sha256 ?? null,
     all: [...artefacts, ...images].map(({ sha256 }) => sha256),

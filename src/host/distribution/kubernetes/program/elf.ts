@@ -9,7 +9,7 @@ export type ProgramFormat =
   | { readonly kind: 'none' }
 
 /** Returns this machine's architecture as a GOARCH name, or null if k3s does not support it. */
-export function ownArchitecture(arch: string = process.arch): Architecture | null {
+export function hostArchitecture(arch: string = process.arch): Architecture | null {
   switch (arch) {
     case 'x64':
       return 'amd64'

@@ -9,7 +9,7 @@ import { isExecutable } from '../../../base/files/read.ts'
 import { runProgram } from '../../../base/run-program.ts'
 import { K0S } from '../../k0s/program.ts'
 import { K3S } from '../../k3s/program.ts'
-import { type Architecture, ownArchitecture, readProgramFormat } from './elf.ts'
+import { type Architecture, hostArchitecture, readProgramFormat } from './elf.ts'
 import { versionIn } from './program-info.ts'
 
 export interface ProgramFile {
@@ -25,7 +25,7 @@ const VERSION_TIMEOUT_MS = 60_000
 export async function inspectProgram(kind: KubernetesKind, path: string): Promise<ProgramFile | Explanation> {
   const releaseHint = `use an official ${kind} release binary`
   const format = await readProgramFormat(path).catch(() => null)
-  const localArchitecture = ownArchitecture()
+  const localArchitecture = hostArchitecture()
   if (format === null) return { message: `cannot read the file ${path}`, hint: releaseHint }
 
   const arch = format.kind === 'elf' ? format.architecture : localArchitecture

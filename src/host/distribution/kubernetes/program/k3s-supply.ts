@@ -18,13 +18,13 @@ import { DatastoreError } from '../../datastore-problems.ts'
 import { downloadFails, downloading, onlyAgentHas, seekingProgram } from '../problems/release-problems.ts'
 import { readStarted } from '../start/last-start.ts'
 import { readDefaultVersion, writeDefaultVersion } from './default-version.ts'
-import { type Architecture, ownArchitecture } from './elf.ts'
+import { type Architecture, hostArchitecture } from './elf.ts'
 import type { ArtefactStore, FetchOptions } from './fetch.ts'
 import {
   fetchedEarlier,
+  findLocalBinary,
   fromServers,
   type InstalledProgram,
-  ownProgram,
   type ProgramSources,
   placeProgram,
 } from './program.ts'
@@ -159,7 +159,7 @@ export class K3sSupply {
     const file = { version, arch }
     const pinnedVersions = [spec.settings.version, spec.prepare.settings.version]
     const bundledSha256 = this.#bundledChecksum(file)
-    if (arch === ownArchitecture()) {
+    if (arch === hostArchitecture()) {
       const hasVersion =
         localVersion === version ||
         pinnedVersions.some((pinnedVersion) => this.#obtained.get(pinnedVersion)?.version === version)
@@ -252,7 +252,7 @@ export class K3sSupply {
   #localVersion(): Promise<string | null> {
     const now = performance.now()
     if (this.#cachedLocalVersion === null || now - this.#cachedLocalVersion.at >= VERSION_CACHE_TTL_MS) {
-      const version = ownProgram(null, this.#sources).then(
+      const version = findLocalBinary(null, this.#sources).then(
         (binary) => binary.version,
         () => null,
       )

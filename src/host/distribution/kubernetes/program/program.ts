@@ -25,7 +25,7 @@ import {
   wrongChecksum,
   wrongVersion,
 } from '../problems/kubernetes-problems.ts'
-import { type Architecture, ownArchitecture, readProgramFormat } from './elf.ts'
+import { type Architecture, hostArchitecture, readProgramFormat } from './elf.ts'
 import { type ArtefactStore, type ChecksumCache, type FetchOptions, fetchArtefact } from './fetch.ts'
 import type { AskServers, ProgramRequest } from './from-servers.ts'
 import { versionIn } from './program-info.ts'
@@ -68,7 +68,7 @@ export async function findProgram(
   sources: ProgramSources,
   fetchOptions: FetchOptions,
 ): Promise<InstalledProgram> {
-  const architecture = ownArchitecture()
+  const architecture = hostArchitecture()
   const { kind } = sources.paths.program
   if (architecture === null) throw unsupportedArchitecture(kind, process.arch)
 
@@ -77,7 +77,7 @@ export async function findProgram(
   if (artefact === undefined) {
     const findLocal = async (): Promise<InstalledProgram> => {
       if (artefacts.length > 0) throw noArtefact(kind, architecture, version)
-      return ownProgram(version, sources)
+      return findLocalBinary(version, sources)
     }
 
     return findLocal().catch(async (error: unknown) => {
@@ -101,7 +101,7 @@ export async function findProgram(
 }
 
 /** Finds and verifies the binary that the operator or the OS image has installed on this machine. */
-export const ownProgram = async (
+export const findLocalBinary = async (
   version: string | null,
   sources: ProgramSources,
 ): Promise<InstalledProgram> => verifyBinary(await findLocalBinaryPath(sources), version, sources)
@@ -258,7 +258,7 @@ async function verifyBinary(
   version: string | null,
   sources: ProgramSources,
 ): Promise<InstalledProgram> {
-  const localArchitecture = ownArchitecture() ?? process.arch
+  const localArchitecture = hostArchitecture() ?? process.arch
   const { program: binaryInfo } = sources.paths
   const { kind } = binaryInfo
 

@@ -6,7 +6,7 @@ import { pinnedChecksum, type ReleaseSource } from '../../../../core/kubernetes/
 import { type ContentError, diskError } from '../../../downloads/errors.ts'
 import { type ReleaseFile, releaseArtefact, releaseChecksum } from '../../../downloads/k3s-release.ts'
 import type { OriginOptions } from '../../../downloads/origin.ts'
-import { ownArchitecture } from './elf.ts'
+import { hostArchitecture } from './elf.ts'
 import type { ArtefactStore } from './fetch.ts'
 
 /**
@@ -111,7 +111,7 @@ export class ReleaseDownloads {
         // A k3s binary for another CPU architecture is downloaded only to help a peer. Cancel that download on an
         // error, because concurrent downloads are limited and its retries could delay the files that this machine
         // needs.
-        if (problem !== null && file.arch !== ownArchitecture()) abort.abort(problem)
+        if (problem !== null && file.arch !== hostArchitecture()) abort.abort(problem)
       },
     })
     download.failure = null

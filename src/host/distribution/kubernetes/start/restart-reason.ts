@@ -1,6 +1,6 @@
 /** Decides whether a running k3s or k0s must be restarted, and returns the reason. */
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
-import { OWN_FAILOVER_MS } from '../../timing.ts'
+import { SWITCH_SERVER_AFTER_MS } from '../../timing.ts'
 import type { StartContext } from '../distro.ts'
 import type { InstalledProgram } from '../program/program.ts'
 import type { LastStart } from './last-start.ts'
@@ -61,7 +61,7 @@ export function restartReason(
     const hasBetterServer = target !== null && started.target !== target && answers(target)
     // A server with an external database never has an etcd log, although it has joined.
     const hasJoined = spec.settings.external ? spec.action === 'run' : hasLog
-    const isStuck = (spec.role === 'agent' || !hasJoined) && sinceReadyMs >= OWN_FAILOVER_MS
+    const isStuck = (spec.role === 'agent' || !hasJoined) && sinceReadyMs >= SWITCH_SERVER_AFTER_MS
     return hasBetterServer && isStuck ? 'it connects through another server now' : null
   }
 

@@ -6,7 +6,7 @@ import {
   artefactsToNote,
   keptArtefacts,
 } from '../../../../../src/host/distribution/kubernetes/program/artefacts.ts'
-import { ownArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
 import {
   type ArtefactStore,
   ChecksumCache,
@@ -17,7 +17,7 @@ import { putFile, testDirectory } from '../../../../directories.ts'
 import { eventually } from '../../../../eventually.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'
 
-const arch = ownArchitecture() ?? 'amd64'
+const arch = hostArchitecture() ?? 'amd64'
 const sum = (digit: string): string => digit.repeat(64)
 const settingsWith = (digit: string): KubernetesSettings => ({
   ...plainKubernetes(),

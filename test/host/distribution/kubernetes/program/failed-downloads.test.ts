@@ -8,7 +8,7 @@ import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
 import type { SkewContext } from '../../../../../src/core/kubernetes/version-skew.ts'
 import { PATH } from '../../../../../src/host/distribution/kubernetes/paths.ts'
 import { noBinary } from '../../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
-import { ownArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
 import {
   type ArtefactStore,
   ChecksumCache,
@@ -38,7 +38,7 @@ const root = useEmptyDirectory()
 const paths = pathsIn(root)
 const bin = dirname(paths.binary)
 const local = join(root, 'k3s')
-const arch = ownArchitecture() ?? 'amd64'
+const arch = hostArchitecture() ?? 'amd64'
 const version = 'v1.33.10+k3s1'
 const K3S = `#!/bin/sh\necho 'k3s version ${version}'\n`
 const sha256 = createHash('sha256').update(K3S).digest('hex')

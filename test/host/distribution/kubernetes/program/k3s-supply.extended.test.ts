@@ -8,7 +8,7 @@ import type { KubernetesSpec } from '../../../../../src/core/plan/specs.ts'
 import { problemOf } from '../../../../../src/host/distribution/datastore-problems.ts'
 import {
   type Architecture,
-  ownArchitecture,
+  hostArchitecture,
 } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
 import { ChecksumCache } from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
 import {
@@ -25,7 +25,7 @@ import { putFile } from '../../../../directories.ts'
 import { makeNodes, type Nodes, sha256, type TestOrigin } from '../../../downloads/nodes.ts'
 import { CA_HASH, k3sOrder, member, pathsIn } from '../../k3s/fixtures.ts'
 
-const ARCH = ownArchitecture() ?? 'amd64'
+const ARCH = hostArchitecture() ?? 'amd64'
 const OTHER_ARCH: Architecture = ARCH === 'arm64' ? 'amd64' : 'arm64'
 const [OLDER, TESTED, LATER] = ['v1.35.7+k3s1', 'v1.36.3+k3s1', 'v1.37.1+k3s1']
 const PORTAL = Buffer.from('<html>Please accept the terms of this hotel’s network</html>')

@@ -6,7 +6,7 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import type { HostProblem } from '../../../../../src/core/base/problem.ts'
 import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesPaths } from '../../../../../src/host/distribution/kubernetes/paths.ts'
-import { ownArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
+import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
 import {
   type ArtefactStore,
   ChecksumCache,
@@ -26,7 +26,7 @@ import { pathsIn } from '../../k3s/fixtures.ts'
 const root = useEmptyDirectory()
 let paths: KubernetesPaths
 const signal = new AbortController().signal
-const arch = ownArchitecture() ?? 'amd64'
+const arch = hostArchitecture() ?? 'amd64'
 const VERSION = 'v1.33.10+k3s1'
 
 beforeEach(() => {

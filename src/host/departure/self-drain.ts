@@ -20,7 +20,7 @@ import { type GuardedCommandDrain, startGuardedCommandDrain } from '../os/guarde
 import type { CoreDriver } from '../state/core-driver.ts'
 import { DRAIN_CALL, type DrainReport, type DrainRequest, REPORT_TEXT_MAX } from './drain-call.ts'
 
-export interface OwnDrainOptions {
+export interface SelfDrainOptions {
   readonly self: NodeId
   readonly driver: Pick<CoreDriver, 'handle' | 'plan' | 'status' | 'previewDeparture'>
   readonly drainer: NodeDrainer
@@ -53,15 +53,15 @@ interface Departure {
   readyAt: number
 }
 
-export class OwnDrain {
+export class SelfDrain {
   readonly peerCall: PeerCallHandler = handleCall(DRAIN_CALL, async (request, _signal, from) => [
     await this.answer(request, from),
   ])
-  readonly #options: OwnDrainOptions
+  readonly #options: SelfDrainOptions
   readonly #drain: GuardedCommandDrain
   #departure: Departure | null = null
 
-  constructor(options: OwnDrainOptions) {
+  constructor(options: SelfDrainOptions) {
     this.#options = options
     const { mark: markerPath, drainer } = options
     const heldLock = (): number | null => (this.#staysCordoned() ? 0 : null)

@@ -18,7 +18,9 @@ export interface AddressManager {
 }
 
 /** Returns the node's listen addresses, after marking them all as confirmed so that libp2p announces them. */
-export function ownAddresses(node: Libp2p<{ readonly ownAddresses: AddressManager }>): Multiaddr[] {
+export function confirmedListenAddresses(
+  node: Libp2p<{ readonly ownAddresses: AddressManager }>,
+): Multiaddr[] {
   const manager = node.services.ownAddresses
   for (const { multiaddr, type, verified } of manager.getAddressesWithMetadata()) {
     if (type === 'transport' && !verified) {

@@ -8,8 +8,8 @@ import { after, type Step } from './base/step.ts'
 import { takeCommand } from './command-routing.ts'
 import { planOf } from './consensus/voters.ts'
 import { beginGuardedCommand } from './guarded-commands/guarded-command.ts'
-import { guardedCommandDecision, isRestartLock, OWN_RESTART } from './guarded-commands/phase.ts'
-import { ownLock } from './locks/permits.ts'
+import { guardedCommandDecision, isRestartLock, SELF_RESTART_REQUEST } from './guarded-commands/phase.ts'
+import { localLock } from './locks/permits.ts'
 import type { Plan } from './plan/plan.ts'
 import { LEAST_SERVERS } from './plan/quorum.ts'
 
@@ -19,7 +19,7 @@ const RETRY_BACKOFF_MS = { min: 1_000, max: 30_000 } as const
 const LEADER_DELAY_MS = 5_000
 
 /** Needs no deadline of its own, because the servers' heartbeats trigger it. */
-export function tickOwnRestart(step: Step): void {
+export function tickSelfRestart(step: Step): void {
   const { state } = step
   const plan = planOf(state)
   if (plan === null || state.distribution.awaitsRestart !== true || state.shutdown !== null) return
@@ -31,12 +31,12 @@ export function tickOwnRestart(step: Step): void {
 
   state.guardedCommand.restart = null
   const { attempt: lockId } = plan.act
-  if (ownLock(state) === null || !isRestartLock(plan)) return
+  if (localLock(state) === null || !isRestartLock(plan)) return
   if (state.guardedCommand.pendingStart !== null || guardedCommandDecision(state, plan, lockId) !== null)
     return
 
   // No process has this identity, so the command ends at once, and only the server's health keeps the lock.
-  const { request } = OWN_RESTART
+  const { request } = SELF_RESTART_REQUEST
   beginGuardedCommand(step, {
     kind: 'errand.begin',
     request,
@@ -65,5 +65,5 @@ function requestLock(step: Step, plan: Plan): void {
   // One of two servers is no majority, but it suffices here: muster and the external database keep running.
   const acceptDowntime = plan.voters.length < LEAST_SERVERS
   const command = { verb: 'act-run', node: id, acceptDowntime } as const
-  takeCommand(step, { kind: 'command', ...OWN_RESTART, command, operator: null })
+  takeCommand(step, { kind: 'command', ...SELF_RESTART_REQUEST, command, operator: null })
 }

@@ -4,7 +4,7 @@
  */
 import { readFileSync } from 'node:fs'
 
-export function ownCommandLine(): string[] {
+export function selfCommandLine(): string[] {
   const [node = process.execPath, ...args] = readFileSync('/proc/self/cmdline', 'utf8')
     .split('\0')
     .slice(0, -1)

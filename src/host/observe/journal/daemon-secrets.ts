@@ -21,7 +21,7 @@ export interface SettingsWithPasswords {
   readonly events: { readonly url: Secret<string>; readonly key: FileValue<Secret<string>> | null } | null
 }
 
-export function ownSecrets(
+export function daemonSecrets(
   identity: Identity,
   tokens: readonly Token[],
   settings: SettingsWithPasswords,

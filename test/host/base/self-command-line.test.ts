@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, it } from 'vitest'
 
 /** A script that re-executes itself. The second process prints its arguments. */
 const SCRIPT = `import { execFileSync } from 'node:child_process'
-import { ownCommandLine } from ${JSON.stringify(resolve('src/host/base/own-command-line.ts'))}
+import { ownCommandLine } from ${JSON.stringify(resolve('src/host/base/self-command-line.ts'))}
 const [program, ...words] = ownCommandLine()
 const given = process.argv.slice(2)
 process.stdout.write(
