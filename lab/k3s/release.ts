@@ -1,8 +1,8 @@
 /** A k3s release for a test: the real binary if there is one, and otherwise the fake. */
 import { copyFile } from 'node:fs/promises'
 import { execa } from 'execa'
-import { K3S } from '../../src/host/distribution/k3s/program.ts'
-import { versionIn } from '../../src/host/distribution/kubernetes/program/program-info.ts'
+import { K3S } from '../../src/host/distribution/k3s/binary.ts'
+import { versionIn } from '../../src/host/distribution/kubernetes/program/binary-info.ts'
 import { installK3s } from './install.ts'
 
 export interface K3sRelease {

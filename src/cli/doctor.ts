@@ -21,7 +21,7 @@ import {
   notChecked,
 } from '../host/observe/preflight/environment.ts'
 import { checkFirewalls } from '../host/observe/preflight/firewall/firewall.ts'
-import { checkKubernetesProgram } from '../host/observe/preflight/kubernetes-program.ts'
+import { checkKubernetesBinary } from '../host/observe/preflight/kubernetes-binary.ts'
 import { checkDuplicateAddresses, checkRoutes } from '../host/observe/preflight/lan.ts'
 import { checkListenAddresses } from '../host/observe/preflight/listen-addresses.ts'
 import { meshTrafficProblems } from '../host/observe/preflight/mesh-traffic.ts'
@@ -185,7 +185,7 @@ async function machineChecks(config: NodeConfig, isRunning: boolean): Promise<Ch
   if (!isRunning) {
     // A k3s on a noexec mount would be reported as a broken binary.
     const canRun = noexecProblems(machine).every(({ severity }) => severity !== 'error')
-    if (canRun) checks.push(...(await checkKubernetesProgram(config)))
+    if (canRun) checks.push(...(await checkKubernetesBinary(config)))
     checks.push(await checkListenAddresses(config.listen), hostNameCheck())
   }
 

@@ -8,7 +8,7 @@ import type { ClusterSettings, KubernetesKind } from '../core/base/settings.ts'
 import { k3sVersion, needsRollout } from '../core/kubernetes/settings.ts'
 import { type StatusDocument, type StatusRollout, settingsRolloutOf } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
-import { inspectProgram, type ProgramFile } from '../host/distribution/kubernetes/program/inspect.ts'
+import { type BinaryFile, inspectBinaryFile } from '../host/distribution/kubernetes/program/inspect.ts'
 import {
   type ChangeOptions,
   changeSettings,
@@ -139,7 +139,7 @@ async function upgradeFromFiles(paths: readonly string[], request: UpgradeReques
 
   const artefacts = settings.k3s?.artefacts ?? []
 
-  const isConfigured = ({ arch, sha256 }: ProgramFile): boolean =>
+  const isConfigured = ({ arch, sha256 }: BinaryFile): boolean =>
     artefacts.some((artefact) => artefact.arch === arch && artefact.sha256 === sha256)
 
   const runningVersion = clusterWideVersion(settings, status)
@@ -253,8 +253,8 @@ function incompleteReleaseError(kind: KubernetesKind, arg: string): UsageError {
   )
 }
 
-async function inspectBinary(kind: KubernetesKind, arg: string): Promise<ProgramFile> {
-  const result = await inspectProgram(kind, resolve(arg))
+async function inspectBinary(kind: KubernetesKind, arg: string): Promise<BinaryFile> {
+  const result = await inspectBinaryFile(kind, resolve(arg))
   if ('sha256' in result) return result
   throw new UsageError(result.message, result.hint)
 }

@@ -2,11 +2,11 @@ import { expect, it } from 'vitest'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import {
   askServers,
-  type ProgramRequest,
+  type BinaryRequest,
 } from '../../src/host/distribution/kubernetes/program/from-servers.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
 
-const REQUEST: ProgramRequest = { kind: 'k3s', arch: 'amd64', version: 'v1.33.10+k3s1' }
+const REQUEST: BinaryRequest = { kind: 'k3s', arch: 'amd64', version: 'v1.33.10+k3s1' }
 const ANSWER = { version: 'v1.33.10+k3s1', sha256: 'ab'.repeat(32) }
 
 const node = (name: string, role: 'server' | 'agent', alive = true) =>

@@ -20,9 +20,9 @@ import { etcdVersion } from '../../src/host/distribution/etcd/process.ts'
 import { checkDropIns } from '../../src/host/distribution/k3s/drop-ins.ts'
 import { k3sPaths } from '../../src/host/distribution/k3s/paths.ts'
 import { mirrorsMissing } from '../../src/host/distribution/k3s/registry-mirrors.ts'
+import { findBinary } from '../../src/host/distribution/kubernetes/program/binary.ts'
 import { hostArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { ChecksumCache } from '../../src/host/distribution/kubernetes/program/fetch.ts'
-import { findProgram } from '../../src/host/distribution/kubernetes/program/program.ts'
 import { runHooks } from '../../src/host/distribution/kubernetes/start/hooks.ts'
 import { writeMarker } from '../../src/host/distribution/marker.ts'
 import { runCheck } from '../../src/host/observe/preflight/checks.ts'
@@ -124,7 +124,7 @@ const wrongProgram =
     const getting = { signal: new AbortController().signal, onProblem: () => undefined }
     const settings = { ...plainKubernetes(), version: VERSION, artefacts }
     return {
-      problems: () => refusal(() => findProgram(settings, sources, getting)),
+      problems: () => refusal(() => findBinary(settings, sources, getting)),
       follow: () => put(root, 'usr/local/bin/k3s', script(VERSION)),
     }
   }

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { k3sVersion } from '../../lab/k3s/release.ts'
 import { installFake } from '../../lab/kubernetes/install.ts'
 import type { OriginServer, Published } from '../../lab/machines/origin.ts'
-import { type ProgramInfo, versionIn } from '../../src/host/distribution/kubernetes/program/program-info.ts'
+import { type BinaryInfo, versionIn } from '../../src/host/distribution/kubernetes/program/binary-info.ts'
 import type { Cluster } from '../e2e/cluster.ts'
 
 export interface Release {
@@ -16,7 +16,7 @@ export const ARCHITECTURE = process.arch === 'x64' ? 'amd64' : process.arch
 
 /** Publishes the real binary `given`, or a fake of `version` if `given` is null. */
 export async function publishRelease(
-  { program, given, version }: { program: ProgramInfo; given: string | null; version: string },
+  { program, given, version }: { program: BinaryInfo; given: string | null; version: string },
   { cluster, origin, scratch }: { cluster: Cluster; origin: OriginServer; scratch: string },
 ): Promise<Release> {
   const name = `${program.kind}-${version}`

@@ -17,7 +17,7 @@ import { STORE_CALL } from '../api/spread-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
 import { SelfDrain } from '../departure/self-drain.ts'
 import { DEFAULT_DATA_DIRECTORY, IMAGE_FOLDER } from '../distribution/kubernetes/paths.ts'
-import { PROGRAM_CALL } from '../distribution/kubernetes/program/from-servers.ts'
+import { BINARY_CALL } from '../distribution/kubernetes/program/from-servers.ts'
 import { K3S_VERSION_CALL } from '../distribution/kubernetes/program/version-query.ts'
 import { FILE_CALL } from '../downloads/file-call.ts'
 import type { PeerCallHandler } from '../net/rpc/call.ts'
@@ -78,7 +78,7 @@ export function startPeerCalls(context: DaemonContext, parts: Parts): Peers {
     ...createDiagnosticHandlers(context, parts),
     ...parts.serving.peerCalls,
     // Tells a peer which k3s or k0s binary it can download from this machine.
-    handleCall(PROGRAM_CALL, async (request) => [(await distribution.offerBinary(request)) ?? []].flat()),
+    handleCall(BINARY_CALL, async (request) => [(await distribution.offerBinary(request)) ?? []].flat()),
     handleCall(K3S_VERSION_CALL, async (request) => [await distribution.versionReport(request)]),
     handleCall(STORE_CALL, async (file, signal, from) => {
       if (!isServerInPlan(from)) return []

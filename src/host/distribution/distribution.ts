@@ -17,7 +17,7 @@ import { CertificateRenewal } from './kubernetes/certificates/renewal.ts'
 import { KubernetesBackend, type KubernetesOptions } from './kubernetes/kubernetes.ts'
 import { DEFAULT_DATA_DIRECTORY } from './kubernetes/paths.ts'
 import { hostArchitecture } from './kubernetes/program/elf.ts'
-import type { ProgramOffer, ProgramRequest } from './kubernetes/program/from-servers.ts'
+import type { BinaryOffer, BinaryRequest } from './kubernetes/program/from-servers.ts'
 import { SharedFiles } from './kubernetes/program/shared-files.ts'
 import type { VersionQuery, VersionReport } from './kubernetes/program/version-query.ts'
 import type { NodeDrainer } from './node-drainer.ts'
@@ -143,7 +143,7 @@ class SwitchingDistribution implements Distribution {
     return this.#reconciler.save(directory)
   }
 
-  offerBinary(request: ProgramRequest): Promise<ProgramOffer | null> {
+  offerBinary(request: BinaryRequest): Promise<BinaryOffer | null> {
     return this.#reconciler.offerBinary(request)
   }
 

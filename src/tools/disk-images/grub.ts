@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { mkdir, mkdtemp, open, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { ARCHITECTURES, type Architecture, BIOS, type BootPrograms } from './boot-programs.ts'
+import { ARCHITECTURES, type Architecture, BIOS, type BootLoaders } from './boot-loaders.ts'
 import { GRUB_MODULES, runDiskTool } from './tools.ts'
 
 /**
@@ -41,7 +41,7 @@ export async function installGrub(
   disk: string,
   workDirectory: string,
   { core: coreSector, efi }: GrubLocations,
-  bootLoaders: BootPrograms,
+  bootLoaders: BootLoaders,
   grub: Grub,
 ): Promise<void> {
   const stagingDirectory = await mkdtemp(join(workDirectory, 'grub-'))
@@ -58,7 +58,7 @@ export async function installGrub(
   await installForBios(disk, modulesFor(BIOS, bootLoaders), coreImagePath, coreSector)
 }
 
-async function writeUefiFiles(folder: string, bootLoaders: BootPrograms, grub: Grub): Promise<void> {
+async function writeUefiFiles(folder: string, bootLoaders: BootLoaders, grub: Grub): Promise<void> {
   const { arch, signed } = bootLoaders
   const { uefi, suffix } = ARCHITECTURES[arch]
   const bootDirectory = join(folder, 'BOOT')
@@ -81,7 +81,7 @@ async function writeUefiFiles(folder: string, bootLoaders: BootPrograms, grub: G
 export async function makeGrub(
   path: string,
   format: string,
-  bootLoaders: BootPrograms,
+  bootLoaders: BootLoaders,
   grub: Grub,
 ): Promise<void> {
   const platform = format.replace(/-pxe$/, '')
@@ -107,7 +107,7 @@ export async function makeGrub(
   await rm(configPath)
 }
 
-const modulesFor = (platform: string, { modules }: BootPrograms): string =>
+const modulesFor = (platform: string, { modules }: BootLoaders): string =>
   modules.get(platform) ?? join(GRUB_MODULES, platform)
 
 /**

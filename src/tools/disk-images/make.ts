@@ -12,7 +12,7 @@ import { uuidOfDigest } from '../../host/os/engines/kairos/superblock.ts'
 import { findInode, headOf } from '../../host/os/images/debugfs.ts'
 import { checkRoom } from '../../host/os/images/file-system.ts'
 import { type PreparedImage, SlotError } from '../../host/os/slot-engine.ts'
-import { ARCHITECTURES, bootProgramsOf, NEEDS_SECURE_BOOT_OFF } from './boot-programs.ts'
+import { ARCHITECTURES, extractBootLoaders, NEEDS_SECURE_BOOT_OFF } from './boot-loaders.ts'
 import { DiskError } from './errors.ts'
 import { CARRIES_MARK } from './image-file.ts'
 import { OUTPUT_LOCATION_HINT, refuseAllButDisk, refuseExisting, unwritten, workBeside } from './output.ts'
@@ -96,7 +96,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
       headOf(image.path, (await findInode(image.path, path))?.path ?? path, bytesMax),
     )
 
-    const bootLoaders = await bootProgramsOf(image.path, workDirectory)
+    const bootLoaders = await extractBootLoaders(image.path, workDirectory)
     if (bootLoaders.signed === null) options.onWarning(NEEDS_SECURE_BOOT_OFF)
     const sizes = computePartitionSizes(image.size, options)
     // The build needs free space for three copies of the OS image. A `file:` source needs space for a fourth, because

@@ -3,7 +3,7 @@ import { mkdir, open, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { GRUB_CONFIG } from '../../host/os/engines/kairos/grub-config.ts'
 import { formatEnvBlock } from '../../host/os/engines/kairos/grub-env.ts'
-import type { BootPrograms } from './boot-programs.ts'
+import type { BootLoaders } from './boot-loaders.ts'
 import { type Grub, installGrub } from './grub.ts'
 import { runDiskTool } from './tools.ts'
 
@@ -92,7 +92,7 @@ export const diskBytes = (sizes: PartitionSizes): number =>
 interface DiskContents {
   readonly trees: PartitionTrees
   readonly sizes: PartitionSizes
-  readonly programs: BootPrograms
+  readonly programs: BootLoaders
   readonly work: string
   readonly signal?: AbortSignal
 }

@@ -6,8 +6,8 @@ import {
   type Architecture,
   BIOS,
   NEEDS_SECURE_BOOT_OFF,
-  type SignedPrograms,
-} from '../disk-images/boot-programs.ts'
+  type SignedBootLoaders,
+} from '../disk-images/boot-loaders.ts'
 import { makeGrub } from '../disk-images/grub.ts'
 import type { DiskImage } from './disk-image.ts'
 import type { BootFiles } from './dnsmasq.ts'
@@ -38,7 +38,7 @@ interface BootNetwork {
 }
 
 /** Creates the TFTP root with the boot loaders, the kernel and the initrd. */
-export async function writeBootPrograms(
+export async function writeBootLoaders(
   tftpRoot: string,
   { kernel, initrd, bootLoaders }: Installer,
   network: BootNetwork,
@@ -82,7 +82,7 @@ export async function writeBootPrograms(
 const PROXY_DHCP_MARKER = 'proxy offer'
 
 function unsignedReason(
-  signed: SignedPrograms | null,
+  signed: SignedBootLoaders | null,
   { nic, isDhcp, isUnsigned }: BootNetwork,
 ): string | null {
   if (signed === null) return NEEDS_SECURE_BOOT_OFF

@@ -9,10 +9,10 @@ import { filesInImage } from '../../host/os/images/image-files.ts'
 import { programArchitecture } from '../../host/os/images/inspect-image.ts'
 import {
   type Architecture,
-  type BootPrograms,
-  bootProgramsOf,
+  type BootLoaders,
+  extractBootLoaders,
   readOut,
-} from '../disk-images/boot-programs.ts'
+} from '../disk-images/boot-loaders.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import { uefiFileOf } from '../disk-images/grub.ts'
 import { INSTALLER_TOOLS, needTools } from '../disk-images/tools.ts'
@@ -31,7 +31,7 @@ export interface Installer {
    * skips the installer on machines that have this ID, so that --wipe does not reinstall them at every boot.
    */
   readonly mark: string
-  readonly bootLoaders: BootPrograms
+  readonly bootLoaders: BootLoaders
   /** The OS image's `console=` kernel arguments, separated by spaces. The installer prompts on the same consoles. */
   readonly consoles: string
 }
@@ -57,7 +57,7 @@ export async function makeInstaller(
   const systemImage = join(workDirectory, 'system.img')
   const statePartition = `${image.path}?offset=${image.partitionOffsets.get('state')}`
   await copyOut(statePartition, [['/cOS/active.img', systemImage]], signal)
-  const bootLoaders = await bootProgramsOf(systemImage, workDirectory)
+  const bootLoaders = await extractBootLoaders(systemImage, workDirectory)
   const busybox = await readBusybox(systemImage, bootLoaders.arch, workDirectory)
   const { kernelArguments } = await readBootSettings(filesInImage(systemImage))
   const kernel = join(workDirectory, 'vmlinuz')

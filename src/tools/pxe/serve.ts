@@ -8,7 +8,7 @@ import type { Token } from '../../core/base/token.ts'
 import { TemporaryDirectoryError } from '../../host/base/files/temporary-directory.ts'
 import { workBeside } from '../disk-images/output.ts'
 import { INSTALLER_TOOLS, needTools } from '../disk-images/tools.ts'
-import { type Offer, writeBootFiles, writeBootPrograms } from './boot-files.ts'
+import { type Offer, writeBootFiles, writeBootLoaders } from './boot-files.ts'
 import { copyCloudConfig, type DiskImage, readDiskImage } from './disk-image.ts'
 import { startDnsmasq } from './dnsmasq.ts'
 import { ServeError } from './errors.ts'
@@ -214,7 +214,7 @@ async function prepareInstaller(
   try {
     const chunks = await piecesOf(image.path, image.size, signal)
     const installer = await makeInstaller(image, chunks, workDirectory, signal)
-    const offer = await writeBootPrograms(join(directory, 'tftp'), installer, { nic, isDhcp, isUnsigned })
+    const offer = await writeBootLoaders(join(directory, 'tftp'), installer, { nic, isDhcp, isUnsigned })
     return { offer, installer, cluster: readCluster(await copyCloudConfig(image, workDirectory)) }
   } finally {
     await rm(workDirectory, { recursive: true, force: true })

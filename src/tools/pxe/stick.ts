@@ -2,7 +2,7 @@
 import { open, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
-import { NEEDS_SECURE_BOOT_OFF } from '../disk-images/boot-programs.ts'
+import { NEEDS_SECURE_BOOT_OFF } from '../disk-images/boot-loaders.ts'
 import { installGrub } from '../disk-images/grub.ts'
 import { refuseExisting, unwritten, workBeside } from '../disk-images/output.ts'
 import { runDiskTool } from '../disk-images/tools.ts'

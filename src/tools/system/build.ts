@@ -8,7 +8,7 @@ import { DiskError } from '../disk-images/errors.ts'
 import type { Lack } from '../disk-images/tools.ts'
 import { newFileIn } from './add-boot-settings.ts'
 import { CPU_ARCHITECTURES, type DebianArchitecture, hostDebianArchitecture } from './architectures.ts'
-import { placeMuster, placeProgram } from './install-muster.ts'
+import { installBinary, placeMuster } from './install-muster.ts'
 import { checkKubernetes, type KubernetesSource, kubernetesFor } from './kubernetes.ts'
 import { type DebianOptions, KEYRING, makeDebian } from './mmdebstrap.ts'
 import { hasNodeFor, nodeFor } from './node.ts'
@@ -53,10 +53,10 @@ export function withSystem<T>(options: SystemOptions, use: (root: string) => Pro
     const addedFiles = join(workDirectory, 'added')
     // Download Kubernetes before the slow Debian build, so that a failed download is reported without a long wait.
     const binary = kubernetes && (await kubernetesFor(arch, kubernetes, { ...options, work: workDirectory }))
-    if (binary) await placeProgram(binary, join(addedFiles, 'usr/bin', kubernetes.cluster.distribution))
+    if (binary) await installBinary(binary, join(addedFiles, 'usr/bin', kubernetes.cluster.distribution))
 
     onStep(hasNodeFor(arch) ? 'taking muster from this computer' : `downloading Node for ${arch}`)
-    await placeProgram(await nodeFor(arch, workDirectory, signal), join(addedFiles, 'usr/lib/muster/node'))
+    await installBinary(await nodeFor(arch, workDirectory, signal), join(addedFiles, 'usr/lib/muster/node'))
     await placeMuster(options.entryScript, join(addedFiles, 'usr'), signal)
 
     const root = join(workDirectory, 'root')
@@ -80,7 +80,7 @@ export function addKubernetes(
     const binary = await kubernetesFor(options.arch, source, { ...options, work: workDirectory })
     if (binary === null) return false
 
-    await placeProgram(binary, await newFileIn(root, `/usr/bin/${distribution}`))
+    await installBinary(binary, await newFileIn(root, `/usr/bin/${distribution}`))
     await checkKubernetes(root, distribution, options.signal)
     return true
   })

@@ -32,7 +32,7 @@ export async function placeMuster(entryScript: string, prefix: string, signal: A
   }
 }
 
-export async function placeProgram(from: string, to: string): Promise<void> {
+export async function installBinary(from: string, to: string): Promise<void> {
   await mkdir(dirname(to), { recursive: true })
   await copyFile(from, to)
   await chmod(to, 0o755)

@@ -3,8 +3,8 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { expect, it } from 'vitest'
 import { makeFileSystem } from '../../../src/host/os/images/file-system.ts'
-import { type BootPrograms, bootProgramsOf } from '../../../src/tools/disk-images/boot-programs.ts'
-import { writeBootPrograms } from '../../../src/tools/pxe/boot-files.ts'
+import { type BootLoaders, extractBootLoaders } from '../../../src/tools/disk-images/boot-loaders.ts'
+import { writeBootLoaders } from '../../../src/tools/pxe/boot-files.ts'
 import { useEmptyDirectory } from '../../directories.ts'
 
 const KERNEL = 'boot/vmlinuz'
@@ -32,14 +32,14 @@ const DEBIAN_12: Files = { ...DEBIAN_13, [NETWORK_GRUB]: program('grub') }
 
 const directory = useEmptyDirectory()
 
-async function programsOf(files: Files): Promise<BootPrograms> {
+async function programsOf(files: Files): Promise<BootLoaders> {
   const [tree, image] = [join(directory, 'tree'), join(directory, 'system.img')]
   for (const [path, bytes] of Object.entries(files)) {
     mkdirSync(dirname(join(tree, path)), { recursive: true })
     if (bytes !== null) writeFileSync(join(tree, path), bytes)
   }
   await makeFileSystem(tree, image)
-  return bootProgramsOf(image, directory)
+  return extractBootLoaders(image, directory)
 }
 
 it.each([
@@ -66,7 +66,7 @@ it.each([
 ])('the PXE install server offers %s', async (_, files, isDhcp, why) => {
   const [tftp, any] = [join(directory, 'tftp'), join(directory, 'tree', KERNEL)]
   const installer = { kernel: any, initrd: any, mark: '', consoles: '', bootLoaders: await programsOf(files) }
-  const offer = await writeBootPrograms(tftp, installer, { nic: NIC, isDhcp, isUnsigned: false })
+  const offer = await writeBootLoaders(tftp, installer, { nic: NIC, isDhcp, isUnsigned: false })
   const offered = readFileSync(join(tftp, offer.files.get(7) ?? ''))
   expect(offer.unsignedBecause).toEqual(why === null ? null : expect.stringMatching(why))
   expect(offered.equals(program('shim'))).toBe(why === null)

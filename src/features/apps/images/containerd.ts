@@ -30,7 +30,7 @@ const PINNED_LABEL = 'io.cri-containerd.pinned=pinned'
 /** The timeout of `ctr` allows for importing gigabytes onto an SD card. */
 const CTR_TIMEOUT_MS = 3_600_000
 
-export interface ProgramPlace {
+export interface DistributionPaths {
   readonly kind: KubernetesKind
   readonly dataDirectory: string
   /** The paths of the k3s or k0s binary to try before searching PATH. */
@@ -39,7 +39,7 @@ export interface ProgramPlace {
 
 /** Returns a client for this machine's containerd, or null if containerd has not started. */
 export function localContainerd(
-  { kind, dataDirectory, binaries }: ProgramPlace,
+  { kind, dataDirectory, binaries }: DistributionPaths,
   signal: AbortSignal,
 ): Containerd | null {
   if (!existsSync(SOCKETS[kind])) return null

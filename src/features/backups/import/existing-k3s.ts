@@ -24,8 +24,8 @@ import { etcdCredentials } from '../../../host/distribution/k3s/observe.ts'
 import { k3sPaths, serverPaths } from '../../../host/distribution/k3s/paths.ts'
 import { caHash } from '../../../host/distribution/k3s/tokens.ts'
 import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../../../host/distribution/kubernetes/paths.ts'
+import { findBinary, type InstalledBinary } from '../../../host/distribution/kubernetes/program/binary.ts'
 import { ChecksumCache } from '../../../host/distribution/kubernetes/program/fetch.ts'
-import { findProgram, type InstalledProgram } from '../../../host/distribution/kubernetes/program/program.ts'
 import type { DatastoreSnapshot } from '../../../host/distribution/opened-backup.ts'
 import { BackupError } from '../backup-errors.ts'
 import { copyServer } from './copy-server.ts'
@@ -134,7 +134,7 @@ function findK3sBinary({
   work: workDirectory,
   program: binary,
   path,
-}: ExistingK3s): Promise<InstalledProgram> {
+}: ExistingK3s): Promise<InstalledBinary> {
   const directories = {
     directory: workDirectory,
     runDirectory: workDirectory,
@@ -150,7 +150,7 @@ function findK3sBinary({
     searchPath: path,
   }
   const fetching = { signal: AbortSignal.timeout(FIND_BINARY_TIMEOUT_MS), onProblem: () => undefined }
-  return findProgram({ artefacts: [], version: null }, sources, fetching)
+  return findBinary({ artefacts: [], version: null }, sources, fetching)
 }
 
 /**

@@ -14,7 +14,7 @@ import {
   unusableEtcd,
 } from '../datastore-problems.ts'
 import { PATH } from '../kubernetes/paths.ts'
-import { hostArchitecture, readProgramFormat } from '../kubernetes/program/elf.ts'
+import { hostArchitecture, readBinaryFormat } from '../kubernetes/program/elf.ts'
 import { identity } from '../service/detached.ts'
 
 /** The supported etcd versions. 3.3 lacks learners; 3.6 and later may reject our flags or migrate data irreversibly. */
@@ -45,7 +45,7 @@ export async function etcdVersion(binary: string): Promise<string> {
 export async function whyUnusable(binary: string, output: string): Promise<DatastoreError> {
   if (!(await isExecutable(binary))) return notExecutable(binary)
 
-  const format = await readProgramFormat(binary).catch(() => null)
+  const format = await readBinaryFormat(binary).catch(() => null)
   if (format?.kind === 'none') return brokenEtcd(binary, 'not a program: the file is damaged')
 
   const localArchitecture = hostArchitecture()

@@ -16,9 +16,9 @@ import type { StartContext } from '../kubernetes/distro.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { labelsAndTaintsFor } from '../kubernetes/nodes/labels.ts'
 import { ETCD_CLIENT_PORT, serverUrl } from '../kubernetes/paths.ts'
-import { fileHeader } from '../kubernetes/program/program-info.ts'
+import { fileHeader } from '../kubernetes/program/binary-info.ts'
+import { K0S } from './binary.ts'
 import type { K0sPaths } from './paths.ts'
-import { K0S } from './program.ts'
 
 export const HEADER = fileHeader(K0S)
 

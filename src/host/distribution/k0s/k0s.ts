@@ -32,8 +32,8 @@ import { syncLabelsAndTaints } from '../kubernetes/nodes/sync-labels.ts'
 import { ETCD_CLIENT_PORT, PATH, type PathOptions, serverUrl } from '../kubernetes/paths.ts'
 import { syncDropIn, writeSyncDropIn } from '../kubernetes/power-cut/synced-images.ts'
 import { kubernetesExitProblem } from '../kubernetes/problems/exit-problem.ts'
+import type { InstalledBinary } from '../kubernetes/program/binary.ts'
 import type { ArtefactStore } from '../kubernetes/program/fetch.ts'
-import type { InstalledProgram } from '../kubernetes/program/program.ts'
 import { promoteLearner } from '../kubernetes/promote-learner.ts'
 import type { PodNetworkState } from '../kubernetes/restore/reset-pod-network.ts'
 import { withNoProxy } from '../kubernetes/start/no-proxy.ts'
@@ -245,13 +245,13 @@ class K0sDistro implements Distro {
 
   // --- Backups ---
 
-  ensureSnapshot(name: string, binary: InstalledProgram, searchPath: string): Promise<void> {
+  ensureSnapshot(name: string, binary: InstalledBinary, searchPath: string): Promise<void> {
     return ensureBackup(name, binary.path, this.paths, searchPath)
   }
 
   async save(
     _spec: KubernetesSpec,
-    binary: InstalledProgram,
+    binary: InstalledBinary,
     directory: string,
     searchPath: string,
   ): Promise<DatastoreSnapshot> {

@@ -1,7 +1,7 @@
 /** Defines the paths and ports that k0s uses (k0s: pkg/config/cfgvars.go). */
 import { join } from 'node:path'
 import type { KubernetesPaths, PathOptions } from '../kubernetes/paths.ts'
-import { K0S } from './program.ts'
+import { K0S } from './binary.ts'
 
 /** The port of the k0s API through which controllers join (k0s: docs/networking.md). */
 export const JOIN_PORT = 9443

@@ -28,7 +28,7 @@ import { formerTokenHere, noEndpoint } from '../kubernetes/problems/kubernetes-p
 import { isTokenError, STILL_RUNS } from '../kubernetes/problems/output-errors.ts'
 import { noTokenInBackup } from '../kubernetes/problems/restore-problems.ts'
 import { podsCutOff } from '../kubernetes/problems/warnings.ts'
-import type { InstalledProgram } from '../kubernetes/program/program.ts'
+import type { InstalledBinary } from '../kubernetes/program/binary.ts'
 import { promoteLearner } from '../kubernetes/promote-learner.ts'
 import type { PodNetworkState } from '../kubernetes/restore/reset-pod-network.ts'
 import { withNoProxy } from '../kubernetes/start/no-proxy.ts'
@@ -45,6 +45,7 @@ import {
   k3sEnvironment,
   restartFingerprint,
 } from './arguments.ts'
+import { K3S } from './binary.ts'
 import { K3sClients, kubeletApi } from './clients.ts'
 import { resetDatastore, SERVER_PASSWORD } from './cluster-reset.ts'
 import { writeFiles, writtenEndpoint } from './config-files.ts'
@@ -56,7 +57,6 @@ import { setInternalIp } from './node-address.ts'
 import { apiCredentials, etcdCredentials } from './observe.ts'
 import { type K3sPaths, k3sPaths } from './paths.ts'
 import { flannelState, PodNetwork, readFlannelBackend } from './pod-network.ts'
-import { K3S } from './program.ts'
 import { repair } from './repair.ts'
 import {
   checkTokenCanChange,
@@ -301,13 +301,13 @@ class K3sDistro implements Distro {
 
   // --- Backups ---
 
-  ensureSnapshot(name: string, binary: InstalledProgram, searchPath: string): Promise<void> {
+  ensureSnapshot(name: string, binary: InstalledBinary, searchPath: string): Promise<void> {
     return ensureSnapshot(name, binary.path, this.paths, searchPath)
   }
 
   async save(
     spec: KubernetesSpec,
-    { version }: InstalledProgram,
+    { version }: InstalledBinary,
     directory: string,
   ): Promise<DatastoreSnapshot> {
     const token = await readIfExists(this.paths.serverToken)

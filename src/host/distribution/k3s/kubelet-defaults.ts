@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { stringify } from 'yaml'
 import { writeIfChanged } from '../kubernetes/managed-files.ts'
-import { fileHeader } from '../kubernetes/program/program-info.ts'
+import { fileHeader } from '../kubernetes/program/binary-info.ts'
 import type { K3sPaths } from './paths.ts'
 
 const KUBELET_DEFAULTS = {

@@ -1,7 +1,7 @@
 /** Defines the paths of k3s' data, configuration and token files. */
 import { join } from 'node:path'
 import type { KubernetesPaths, PathOptions } from '../kubernetes/paths.ts'
-import { K3S } from './program.ts'
+import { K3S } from './binary.ts'
 
 export interface K3sPaths extends KubernetesPaths {
   readonly agent: string

@@ -11,7 +11,7 @@ import type { ClientCredentials, KubernetesApi } from './api.ts'
 import type { MachineNetwork } from './machine/machine-network.ts'
 import type { RemovedNode } from './nodes/departed-nodes.ts'
 import type { KubernetesPaths } from './paths.ts'
-import type { InstalledProgram } from './program/program.ts'
+import type { InstalledBinary } from './program/binary.ts'
 import type { PodNetworkState } from './restore/reset-pod-network.ts'
 
 /** The state of k3s' or k0s' data on disk. A server's CA keys also count as data. */
@@ -94,10 +94,10 @@ export interface Distro {
   removeStaleLearner?(spec: KubernetesSpec, voterAddress: string): Promise<boolean>
   removeDepartedNodes(spec: KubernetesSpec, observed: ClusterObservation, now: number): Promise<RemovedNode[]>
   syncLabels(spec: KubernetesSpec, observed: ClusterObservation): Promise<string[]>
-  ensureSnapshot(name: string, binary: InstalledProgram, path: string): Promise<void>
+  ensureSnapshot(name: string, binary: InstalledBinary, path: string): Promise<void>
   save(
     spec: KubernetesSpec,
-    binary: InstalledProgram,
+    binary: InstalledBinary,
     directory: string,
     path: string,
   ): Promise<DatastoreSnapshot>

@@ -42,13 +42,13 @@ import { addressMissing, isBootstrapBroken, notServingYet, wrongCa } from './pro
 import { isTokenError, OutputErrors, STILL_RUNS } from './problems/output-errors.ts'
 import { nodeDeleted } from './problems/warnings.ts'
 import { artefactsToNote, keptArtefacts } from './program/artefacts.ts'
+import { fileIdentity, type InstalledBinary, install } from './program/binary.ts'
 import { hostArchitecture } from './program/elf.ts'
 import { type ArtefactStore, ChecksumCache } from './program/fetch.ts'
-import type { AskServers, ProgramOffer, ProgramRequest } from './program/from-servers.ts'
+import type { AskServers, BinaryOffer, BinaryRequest } from './program/from-servers.ts'
 import { K3sSupply, type SupplyOptions } from './program/k3s-supply.ts'
 import { FallbackGuard, unlessOlderMinor } from './program/older-minor.ts'
-import { Preparations, type PreparedProgram } from './program/preparation.ts'
-import { fileIdentity, type InstalledProgram, install } from './program/program.ts'
+import { Preparations, type PreparedBinary } from './program/preparation.ts'
 import { SharedFiles } from './program/shared-files.ts'
 import { type Replacement, replacementFor } from './program/skew-guard.ts'
 import { EMPTY_VERSION_REPORT, type VersionQuery, type VersionReport } from './program/version-query.ts'
@@ -97,7 +97,7 @@ export interface KubernetesOptions {
 }
 
 interface DesiredBinaryStart extends DesiredStart {
-  readonly program: InstalledProgram | null
+  readonly program: InstalledBinary | null
   /** Whether `program` runs in place of the machine's own binary. */
   readonly isSubstitute: boolean
 }
@@ -660,11 +660,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
   async offerBinary(
     spec: KubernetesSpec | null,
-    { kind, arch, version }: ProgramRequest,
-  ): Promise<ProgramOffer | null> {
+    { kind, arch, version }: BinaryRequest,
+  ): Promise<BinaryOffer | null> {
     if (spec?.role !== 'server' || spec.kind !== kind || arch !== hostArchitecture()) return null
 
-    const hasRequestedVersion = ({ program }: PreparedProgram): boolean =>
+    const hasRequestedVersion = ({ program }: PreparedBinary): boolean =>
       program !== null && (version === null || program.version === version)
 
     const program = this.#preparationsFor(spec).find(hasRequestedVersion)?.program ?? null
@@ -690,7 +690,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   /** Starts the downloads, and returns the binaries for the current and the upcoming settings, in that order. */
-  #preparationsFor(spec: KubernetesSpec): PreparedProgram[] {
+  #preparationsFor(spec: KubernetesSpec): PreparedBinary[] {
     const { kind, settings, prepare } = spec
     const previousStart = readStarted(this.#paths.state)
     if (this.#supply?.mustChooseAgain(spec) === true) this.#preparations.reset()
@@ -730,7 +730,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     )
   }
 
-  #binaryFor(spec: KubernetesSpec): InstalledProgram | null {
+  #binaryFor(spec: KubernetesSpec): InstalledBinary | null {
     return this.#preparationsFor(spec)[0]?.program ?? null
   }
 
@@ -749,7 +749,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     ]
   }
 
-  async #repairAndInstall(spec: KubernetesSpec, program: InstalledProgram): Promise<string> {
+  async #repairAndInstall(spec: KubernetesSpec, program: InstalledBinary): Promise<string> {
     const repairedPaths = await this.#distro.repair(program.version)
     const discardedPaths = [...repairedPaths, ...(await removeBlankCniState(this.#options.root))]
     if (discardedPaths.length > 0) {
@@ -769,12 +769,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     this.#reconciler.logEvent('pods.stopped', { pods: stoppedPods, epoch: spec.epoch })
   }
 
-  #install(spec: KubernetesSpec, program: InstalledProgram): Promise<string> {
+  #install(spec: KubernetesSpec, program: InstalledBinary): Promise<string> {
     return install(program, this.#paths, new Set(this.#checksumsToKeep(spec)))
   }
 
   /** Keeps the configuration files current while k3s or k0s runs, because the service manager may restart it. */
-  async #updateFiles(spec: KubernetesSpec, desired: DesiredStart, program: InstalledProgram): Promise<void> {
+  async #updateFiles(spec: KubernetesSpec, desired: DesiredStart, program: InstalledBinary): Promise<void> {
     await this.#writeFiles(spec, desired)
 
     const previousStart = readStarted(this.#paths.state)
@@ -802,7 +802,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   }
 
   /** Builds the command with which the service starts k3s or k0s after a reboot. It never creates a new cluster. */
-  async #nextLaunch(spec: KubernetesSpec, desired: DesiredStart, program: InstalledProgram): Promise<Launch> {
+  async #nextLaunch(spec: KubernetesSpec, desired: DesiredStart, program: InstalledBinary): Promise<Launch> {
     const binary = await this.#install(spec, program)
     return { ...this.#distro.launch(spec, { ...desired, isNew: false }), binary, extra: [] }
   }
@@ -810,7 +810,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   async #maintainCluster(
     spec: KubernetesSpec,
     observed: ClusterObservation,
-    program: InstalledProgram | null,
+    program: InstalledBinary | null,
   ): Promise<void> {
     const { logEvent } = this.#reconciler
 

@@ -1,6 +1,6 @@
 /** Defines the ports and paths that k3s and k0s have in common. */
 import type { KubernetesKind } from '../../../core/base/settings.ts'
-import type { ProgramInfo } from './program/program-info.ts'
+import type { BinaryInfo } from './program/binary-info.ts'
 
 export const API_PORT = 6443
 export const ETCD_CLIENT_PORT = 2379
@@ -15,7 +15,7 @@ export const DEFAULT_DATA_DIRECTORY: Readonly<Record<KubernetesKind, string>> = 
 }
 
 export interface KubernetesPaths {
-  readonly program: ProgramInfo
+  readonly program: BinaryInfo
   /** muster's persistent state directory for this distribution. */
   readonly state: string
   /** muster's runtime directory for this distribution, under /run. */

@@ -4,7 +4,7 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { LogFields } from '../../../core/events.ts'
 import type { DistributionSpec, ObservedDistributionState } from '../../../core/plan/specs.ts'
 import type { DatastoreError } from '../datastore-problems.ts'
-import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
+import type { BinaryOffer, BinaryRequest } from '../kubernetes/program/from-servers.ts'
 import type { VersionQuery, VersionReport } from '../kubernetes/program/version-query.ts'
 import type { DataState } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
@@ -107,7 +107,7 @@ export interface DatastoreBackend<Spec extends MemberSpec, Desired> {
   kubeconfig(spec: Spec | null, address: string): Promise<string>
   save(spec: Spec, directory: string): Promise<DatastoreSnapshot>
   checkBackup(backup: OpenedBackup): Promise<void>
-  offerBinary?(spec: Spec | null, request: ProgramRequest): Promise<ProgramOffer | null>
+  offerBinary?(spec: Spec | null, request: BinaryRequest): Promise<BinaryOffer | null>
   versionReport?(request: VersionQuery): Promise<VersionReport>
   /** Cancels any running downloads of etcd, k3s or k0s when the backend is shut down. */
   stop(): void

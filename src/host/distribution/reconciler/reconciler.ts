@@ -18,7 +18,7 @@ import type { OnBug } from '../../../core/status/guard.ts'
 import type { LogLevel, WriteLog } from '../../base/log/log.ts'
 import { nothingToSave } from '../datastore-problems.ts'
 import { isLogBlank } from '../etcd/blank-log.ts'
-import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
+import type { BinaryOffer, BinaryRequest } from '../kubernetes/program/from-servers.ts'
 import {
   EMPTY_VERSION_REPORT,
   type VersionQuery,
@@ -116,7 +116,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
     return this.#backend.save(spec, directory)
   }
 
-  async offerBinary(request: ProgramRequest): Promise<ProgramOffer | null> {
+  async offerBinary(request: BinaryRequest): Promise<BinaryOffer | null> {
     return (await this.#backend.offerBinary?.(this.#backendSpec(), request)) ?? null
   }
 
@@ -341,7 +341,7 @@ export interface Distribution {
   /** Throws a DatastoreError if the backup cannot be restored on this machine. */
   checkBackup(backup: OpenedBackup): Promise<void>
   /** Offers the local k3s or k0s binary to another machine. Returns null if no local version matches the request. */
-  offerBinary(request: ProgramRequest): Promise<ProgramOffer | null>
+  offerBinary(request: BinaryRequest): Promise<BinaryOffer | null>
   /** Reports which k3s binary this machine has, so that a machine without k3s can choose a version. */
   versionReport(request: VersionQuery): Promise<VersionReport>
   readonly drainer: NodeDrainer

@@ -6,9 +6,9 @@ import type { DatastoreError } from '../datastore-problems.ts'
 import { adoptDetached, identity, startDetached } from './detached.ts'
 import { type ExitReason, reasonWhileRunning } from './exit-reason.ts'
 import type { Launch, Service, ServiceOwner } from './service.ts'
-import { type SupervisedProgram, Supervisor } from './supervisor.ts'
+import { type SupervisedProcess, Supervisor } from './supervisor.ts'
 
-export interface DetachedProgram {
+export interface DetachedServiceOptions {
   readonly log: string
   readonly graceMs: number
   /** Returns the PID of a running instance, even if a previous daemon started it. */
@@ -23,11 +23,11 @@ export interface DetachedService extends Service {
   readonly args: readonly string[]
 }
 
-export function detachedService(options: DetachedProgram, owner: ServiceOwner): DetachedService {
+export function detachedService(options: DetachedServiceOptions, owner: ServiceOwner): DetachedService {
   const log = new OutputLog(options.log)
   let launch: Launch | null = null
 
-  const supervisedProcess: SupervisedProgram = {
+  const supervisedProcess: SupervisedProcess = {
     onExit: owner.onExit,
     note: owner.note,
     async find(onExit) {

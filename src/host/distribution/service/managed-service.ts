@@ -6,7 +6,7 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
 import { moveForeignAside, readIfExists, writeIfChanged } from '../kubernetes/managed-files.ts'
 import { existingInstallation } from '../kubernetes/problems/kubernetes-problems.ts'
-import { fileHeader, type NodeRole, type ProgramInfo } from '../kubernetes/program/program-info.ts'
+import { type BinaryInfo, fileHeader, type NodeRole } from '../kubernetes/program/binary-info.ts'
 import { type ExitReason, reasonWhileRunning } from './exit-reason.ts'
 import type { Launch, Service, ServiceOwner } from './service.ts'
 import { environmentText, permitPath, startPath, startVariable } from './unit.ts'
@@ -25,7 +25,7 @@ export interface EndedRun {
 
 /** The operations of systemd or OpenRC. The server and agent roles have separate units, and only one may run. */
 export interface InitSystem {
-  readonly program: ProgramInfo
+  readonly program: BinaryInfo
   unitPath(role: NodeRole): string
   environmentPath(role: NodeRole): string
   unitText(launch: Launch): string
@@ -58,7 +58,7 @@ class ManagedService implements Service {
   readonly #manager: InitSystem
   readonly #runDirectory: string
   readonly #owner: ServiceOwner
-  readonly #binaryInfo: ProgramInfo
+  readonly #binaryInfo: BinaryInfo
   /** The role whose unit muster has started or adopted, or null if there is none. */
   #role: NodeRole | null = null
   #lastStatus: ServiceStatus | null = null

@@ -12,7 +12,7 @@ export interface ExitReport {
   readonly failure: HostProblem | null
 }
 
-export interface SupervisedProgram {
+export interface SupervisedProcess {
   /** Finds a process that a previous daemon left running. */
   find(onExit: OnExit): Promise<DetachedProcess | null>
   start(args: readonly string[], onExit: OnExit): Promise<DetachedProcess>
@@ -23,7 +23,7 @@ export interface SupervisedProgram {
 }
 
 export class Supervisor {
-  readonly #supervised: SupervisedProgram
+  readonly #supervised: SupervisedProcess
   readonly #graceMs: number
   #process: DetachedProcess | null = null
   #failures = 0
@@ -31,7 +31,7 @@ export class Supervisor {
   #restartAt = 0
   #wasRemoved = false
 
-  constructor(supervised: SupervisedProgram, graceMs: number) {
+  constructor(supervised: SupervisedProcess, graceMs: number) {
     this.#supervised = supervised
     this.#graceMs = graceMs
   }

@@ -5,11 +5,11 @@
 import { join } from 'node:path'
 import { shellWord } from '../../../core/base/shell-quoted.ts'
 import type { KubernetesPaths } from '../kubernetes/paths.ts'
-import { fileHeader, type NodeRole, type ProgramInfo } from '../kubernetes/program/program-info.ts'
+import { type BinaryInfo, fileHeader, type NodeRole } from '../kubernetes/program/binary-info.ts'
 import type { Launch } from './service.ts'
 
 export interface UnitSettings {
-  readonly program: ProgramInfo
+  readonly program: BinaryInfo
   readonly role: NodeRole
   readonly binary: string
   readonly args: readonly string[]
@@ -30,7 +30,7 @@ export const unitSettings = (
 export const permitPath = (runDirectory: string): string => join(runDirectory, 'may-run')
 /** Returns the path of the file that passes one-time arguments in `MUSTER_K3S_START` or `MUSTER_K0S_START`. */
 export const startPath = (runDirectory: string): string => join(runDirectory, 'start.env')
-export const startVariable = ({ kind }: ProgramInfo): string => `MUSTER_${kind.toUpperCase()}_START`
+export const startVariable = ({ kind }: BinaryInfo): string => `MUSTER_${kind.toUpperCase()}_START`
 
 /** Generates a systemd drop-in that replaces any other ExecStart of the unit with muster's command line. */
 export const systemdCommand = (settings: UnitSettings): string =>
@@ -137,10 +137,7 @@ start_pre() {
 }
 
 /** Formats an environment file. Both systemd and OpenRC accept double-quoted values with shell escapes. */
-export const environmentText = (
-  program: ProgramInfo,
-  environment: Readonly<Record<string, string>>,
-): string =>
+export const environmentText = (program: BinaryInfo, environment: Readonly<Record<string, string>>): string =>
   `${fileHeader(program)}\n${Object.entries(environment)
     .map(([name, value]) => `${name}="${value.replace(/[\\"`$]/g, '\\$&').replace(/\n/g, ' ')}"\n`)
     .join('')}`

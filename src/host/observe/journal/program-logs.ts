@@ -1,15 +1,15 @@
 /** Locates the logs and the secret files of k3s, k0s and etcd. */
 import { join } from 'node:path'
 import type { DistributionKind, KubernetesKind } from '../../../core/base/settings.ts'
-import { K0S } from '../../distribution/k0s/program.ts'
-import { K3S } from '../../distribution/k3s/program.ts'
+import { K0S } from '../../distribution/k0s/binary.ts'
+import { K3S } from '../../distribution/k3s/binary.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../../distribution/kubernetes/paths.ts'
-import type { ProgramInfo } from '../../distribution/kubernetes/program/program-info.ts'
+import type { BinaryInfo } from '../../distribution/kubernetes/program/binary-info.ts'
 import { type ServiceManager, serviceManager } from '../../distribution/service/service.ts'
 import { type DaemonPaths, distributionPaths } from '../left-running.ts'
 import type { ProgramLog } from './journal.ts'
 
-const PROGRAMS: Readonly<Record<KubernetesKind, ProgramInfo>> = { k3s: K3S, k0s: K0S }
+const PROGRAMS: Readonly<Record<KubernetesKind, BinaryInfo>> = { k3s: K3S, k0s: K0S }
 
 export function programLogOf(
   kind: DistributionKind,

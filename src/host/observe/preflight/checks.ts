@@ -22,7 +22,7 @@ import { hostArchitecture } from '../../distribution/kubernetes/program/elf.ts'
 import { MeshError, noTun, noWireguard, portTaken, toolMissing } from '../../net/mesh/mesh-problems.ts'
 import { type CheckResult, notChecked, type PreflightConfig } from './environment.ts'
 import { lacksKernelWireguard, modulesHint } from './kernel-module.ts'
-import { existingKubernetes } from './kubernetes-program.ts'
+import { existingKubernetes } from './kubernetes-binary.ts'
 import { networkFingerprint, newClusterRangeProblems } from './ranges.ts'
 
 type Check = (config: PreflightConfig) => Promise<readonly HostProblem[]>

@@ -13,12 +13,12 @@ import {
   k0sYaml,
   restartFingerprint,
 } from '../../../../src/host/distribution/k0s/arguments.ts'
+import { K0S } from '../../../../src/host/distribution/k0s/binary.ts'
 import { k0sPaths } from '../../../../src/host/distribution/k0s/paths.ts'
-import { K0S } from '../../../../src/host/distribution/k0s/program.ts'
 import { bootstrapSecret, bootstrapToken, joinToken } from '../../../../src/host/distribution/k0s/tokens.ts'
 import { k0sWarnings } from '../../../../src/host/distribution/k0s/warnings.ts'
 import type { MachineNetwork } from '../../../../src/host/distribution/kubernetes/machine/machine-network.ts'
-import { versionIn } from '../../../../src/host/distribution/kubernetes/program/program-info.ts'
+import { versionIn } from '../../../../src/host/distribution/kubernetes/program/binary-info.ts'
 import { testDirectory } from '../../../directories.ts'
 import { k3sOrder, MACHINE, member } from '../k3s/fixtures.ts'
 

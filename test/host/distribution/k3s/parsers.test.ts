@@ -5,8 +5,8 @@ import {
   reservedReason,
   reservedVariable,
 } from '../../../../src/core/kubernetes/reserved-flags.ts'
+import { K3S } from '../../../../src/host/distribution/k3s/binary.ts'
 import { k3sExitReason } from '../../../../src/host/distribution/k3s/exit-reason.ts'
-import { K3S } from '../../../../src/host/distribution/k3s/program.ts'
 import {
   flagValues,
   isFlagSet,
@@ -15,8 +15,11 @@ import {
 } from '../../../../src/host/distribution/k3s/user-flags.ts'
 import { kubernetesExitProblem } from '../../../../src/host/distribution/kubernetes/problems/exit-problem.ts'
 import { newerFiles } from '../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
-import { hostArchitecture, programFormat } from '../../../../src/host/distribution/kubernetes/program/elf.ts'
-import { versionIn } from '../../../../src/host/distribution/kubernetes/program/program-info.ts'
+import { versionIn } from '../../../../src/host/distribution/kubernetes/program/binary-info.ts'
+import {
+  hostArchitecture,
+  parseBinaryFormat,
+} from '../../../../src/host/distribution/kubernetes/program/elf.ts'
 import { flagIn } from '../../../../src/host/distribution/service/exit-reason.ts'
 import { endedRunIn, parseShow } from '../../../../src/host/distribution/service/systemd.ts'
 
@@ -141,19 +144,21 @@ describe('detecting the executable format of a k3s binary', () => {
     [40, 'arm'],
     [243, 'other'],
   ])('maps the ELF e_machine value %d to the architecture "%s"', (machine, architecture) => {
-    expect(programFormat(elf(machine, true))).toEqual({ kind: 'elf', architecture })
-    expect(programFormat(elf(machine, false))).toEqual({ kind: 'elf', architecture })
+    expect(parseBinaryFormat(elf(machine, true))).toEqual({ kind: 'elf', architecture })
+    expect(parseBinaryFormat(elf(machine, false))).toEqual({ kind: 'elf', architecture })
   })
 
   it('recognises scripts, and rejects HTML and empty files', () => {
-    expect(programFormat(Buffer.from('#!/bin/sh\n'))).toEqual({ kind: 'script' })
-    expect(programFormat(elf(62, true).subarray(0, 19))).toEqual({ kind: 'none' })
-    expect(programFormat(Buffer.from('<html>404 not found, no binary</html>'))).toEqual({ kind: 'none' })
-    expect(programFormat(new Uint8Array())).toEqual({ kind: 'none' })
+    expect(parseBinaryFormat(Buffer.from('#!/bin/sh\n'))).toEqual({ kind: 'script' })
+    expect(parseBinaryFormat(elf(62, true).subarray(0, 19))).toEqual({ kind: 'none' })
+    expect(parseBinaryFormat(Buffer.from('<html>404 not found, no binary</html>'))).toEqual({ kind: 'none' })
+    expect(parseBinaryFormat(new Uint8Array())).toEqual({ kind: 'none' })
   })
 
   it('classifies arbitrary bytes without throwing', () => {
-    fc.assert(fc.property(fc.uint8Array({ maxLength: 24 }), (bytes) => programFormat(bytes).kind.length > 0))
+    fc.assert(
+      fc.property(fc.uint8Array({ maxLength: 24 }), (bytes) => parseBinaryFormat(bytes).kind.length > 0),
+    )
   })
 
   it('translates Node.js CPU architecture names into the names that k3s releases use, such as x64 into amd64', () => {

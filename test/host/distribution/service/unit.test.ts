@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { K3S } from '../../../../src/host/distribution/k3s/program.ts'
+import { K3S } from '../../../../src/host/distribution/k3s/binary.ts'
 import {
   environmentText,
   openrcScript,

@@ -8,7 +8,7 @@ import { DatastoreError } from '../../datastore-problems.ts'
 import { readIfExists } from '../managed-files.ts'
 import type { KubernetesPaths } from '../paths.ts'
 import { certificatesExpiring } from '../problems/warnings.ts'
-import type { NodeRole } from '../program/program-info.ts'
+import type { NodeRole } from '../program/binary-info.ts'
 
 const MINUTE_MS = 60_000
 const DAY_MS = 24 * 60 * MINUTE_MS

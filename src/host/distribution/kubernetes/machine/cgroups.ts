@@ -12,7 +12,7 @@ import type { Distro } from '../distro.ts'
 import { readIfExists } from '../managed-files.ts'
 import type { KubernetesPaths } from '../paths.ts'
 import { noCgroups } from '../problems/kubernetes-problems.ts'
-import type { InstalledProgram } from '../program/program.ts'
+import type { InstalledBinary } from '../program/binary.ts'
 import type { LastStart } from '../start/last-start.ts'
 
 const REFUSED_SINCE_MINOR = 35
@@ -22,7 +22,7 @@ const ALLOWS_CGROUP_V1 = /fail-?cgroupv1\W+false/i
 export async function checkCgroups(
   spec: KubernetesSpec,
   previousStart: Pick<LastStart, 'k3s'> | null,
-  nextBinary: Pick<InstalledProgram, 'version'> | null,
+  nextBinary: Pick<InstalledBinary, 'version'> | null,
   { paths, hasNode }: Pick<Distro, 'paths' | 'hasNode'>,
   cgroupRoot = '/sys/fs/cgroup',
 ): Promise<void> {

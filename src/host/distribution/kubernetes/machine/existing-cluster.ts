@@ -5,7 +5,7 @@ import type { DatastoreError } from '../../datastore-problems.ts'
 import type { DataState } from '../../marker.ts'
 import type { KubernetesPaths } from '../paths.ts'
 import { existingInstallation } from '../problems/kubernetes-problems.ts'
-import { fileHeader, type ProgramInfo } from '../program/program-info.ts'
+import { type BinaryInfo, fileHeader } from '../program/binary-info.ts'
 
 export function findExistingCluster(
   { program, data, server }: Pick<KubernetesPaths, 'program' | 'data' | 'server'>,
@@ -25,7 +25,7 @@ const SERVICE_PATHS = [
   ['etc/init.d/NAME', 'etc/runlevels/default/NAME'],
 ] as const
 
-const isUnmanagedService = (program: ProgramInfo, name: string, root: string): boolean =>
+const isUnmanagedService = (program: BinaryInfo, name: string, root: string): boolean =>
   SERVICE_PATHS.some(([unitPath, enabledLink]) => {
     const resolvePath = (path: string): string => join(root, path.replace('NAME', name))
     if (lstatSync(resolvePath(enabledLink), { throwIfNoEntry: false }) === undefined) return false

@@ -6,7 +6,7 @@
  */
 import { join } from 'node:path'
 import { writeIfChanged } from '../managed-files.ts'
-import { fileHeader, type ProgramInfo } from '../program/program-info.ts'
+import { type BinaryInfo, fileHeader } from '../program/binary-info.ts'
 
 /** Returns the path of muster's containerd drop-in. Its name sorts first, so that the user's drop-ins override it. */
 export const syncDropIn = (directory: string): string => join(directory, '00-muster.toml')
@@ -16,7 +16,7 @@ export const syncDropIn = (directory: string): string => join(directory, '00-mus
  * containerd's main configuration file.
  */
 export async function writeSyncDropIn(
-  binaryInfo: ProgramInfo,
+  binaryInfo: BinaryInfo,
   directory: string,
   format: 2 | 3,
 ): Promise<void> {

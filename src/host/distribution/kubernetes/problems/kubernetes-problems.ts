@@ -99,7 +99,7 @@ export const wrongArchitecture = (
 const replaceHint = (kind: KubernetesKind): string =>
   `replace the file with a ${kind} release binary. If the file is part of a read-only OS image, rebuild the image with that binary, then reinstall or upgrade the machine`
 
-export const noProgram = (kind: KubernetesKind, path: string): DatastoreError =>
+export const notABinary = (kind: KubernetesKind, path: string): DatastoreError =>
   failure(`${kind}.no-program`, `${path} is not a program`, replaceHint(kind))
 
 export const unsupportedArchitecture = (kind: KubernetesKind, arch: string): DatastoreError =>

@@ -13,7 +13,7 @@ const inProgress = (message: string): DatastoreError =>
     hint: 'muster continues automatically',
   })
 
-export const seekingProgram = (): DatastoreError =>
+export const seekingBinary = (): DatastoreError =>
   inProgress('this machine needs k3s, and is asking the other machines which k3s version they have')
 
 export const downloading = (version: string): DatastoreError =>

@@ -3,7 +3,7 @@ import { readRange } from '../../../base/files/file-part.ts'
 
 export type Architecture = 'amd64' | 'arm64' | 'arm'
 
-export type ProgramFormat =
+export type BinaryFormat =
   | { readonly kind: 'elf'; readonly architecture: Architecture | 'other' }
   | { readonly kind: 'script' }
   | { readonly kind: 'none' }
@@ -22,11 +22,11 @@ export function hostArchitecture(arch: string = process.arch): Architecture | nu
   }
 }
 
-export async function readProgramFormat(path: string): Promise<ProgramFormat> {
-  return programFormat(await readRange(path, 0, 20))
+export async function readBinaryFormat(path: string): Promise<BinaryFormat> {
+  return parseBinaryFormat(await readRange(path, 0, 20))
 }
 
-export function programFormat(header: Uint8Array): ProgramFormat {
+export function parseBinaryFormat(header: Uint8Array): BinaryFormat {
   const bytes = Buffer.from(header)
   if (bytes.subarray(0, 2).toString('latin1') === '#!') return { kind: 'script' }
   if (bytes.length < 20 || bytes.subarray(0, 4).toString('latin1') !== '\x7fELF') return { kind: 'none' }

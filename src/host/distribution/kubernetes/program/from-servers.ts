@@ -9,37 +9,37 @@ import { peerCall } from '../../../net/rpc/call.ts'
 import { firstResponse, itemFrom, liveServers } from '../../../net/rpc/collect.ts'
 import type { AskPeer } from '../../../net/rpc/peers.ts'
 
-export const programRequestSchema = z.object({
+export const binaryRequestSchema = z.object({
   kind: z.enum(['k3s', 'k0s']),
   arch: z.enum(['amd64', 'arm64', 'arm']),
   version: z.string().max(64).nullable(),
 })
-export type ProgramRequest = z.infer<typeof programRequestSchema>
+export type BinaryRequest = z.infer<typeof binaryRequestSchema>
 
-export const programOfferSchema = z.object({
+export const binaryOfferSchema = z.object({
   version: z.string().max(128),
   sha256: z.string().regex(/^[0-9a-f]{64}$/),
 })
-export type ProgramOffer = z.infer<typeof programOfferSchema>
+export type BinaryOffer = z.infer<typeof binaryOfferSchema>
 
-export type AskServers = (request: ProgramRequest, signal: AbortSignal) => Promise<ProgramOffer | null>
+export type AskServers = (request: BinaryRequest, signal: AbortSignal) => Promise<BinaryOffer | null>
 
 /** How many servers are asked for a k3s or k0s binary at most. During an upgrade, only some have the new version. */
 const QUERIED_SERVERS_MAX = 7
 
 /** The peer RPC that asks a server to share its k3s or k0s binary. The response is empty if it lacks the binary. */
-export const PROGRAM_CALL = peerCall({
+export const BINARY_CALL = peerCall({
   about: 'program',
-  request: programRequestSchema,
-  item: programOfferSchema,
+  request: binaryRequestSchema,
+  item: binaryOfferSchema,
   timeoutMs: 15_000,
 })
 
 export function askServers(
   { status: { self, nodes, cluster }, ask }: { readonly status: StatusDocument; readonly ask: AskPeer },
-  request: ProgramRequest,
+  request: BinaryRequest,
   signal: AbortSignal,
-): Promise<ProgramOffer | null> {
+): Promise<BinaryOffer | null> {
   const servers = liveServers(nodes, { first: cluster.leader, except: self.id }).slice(0, QUERIED_SERVERS_MAX)
-  return firstResponse(servers, (id) => itemFrom(ask, id, PROGRAM_CALL, request, signal))
+  return firstResponse(servers, (id) => itemFrom(ask, id, BINARY_CALL, request, signal))
 }

@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
 import type { KubernetesPaths } from '../paths.ts'
 import { notHere } from '../problems/kubernetes-problems.ts'
+import { type BinarySources, placeCopy } from './binary.ts'
 import { type FetchOptions, fetchArtefact } from './fetch.ts'
-import { type ProgramSources, placeCopy } from './program.ts'
 
 /** The file extensions from which k3s detects an archive's format. They must be in lower case. */
 const KNOWN_EXTENSION = /\.(?:tar\.(?:bz2|gz|lz4|zst)|tbz|tgz|tzst|txt)$/
@@ -35,7 +35,7 @@ const withTarExtension = (name: string): string => (name.endsWith('.tar') ? name
 
 export async function placeImages(
   settings: KubernetesSettings,
-  sources: ProgramSources,
+  sources: BinarySources,
   fetchOptions: FetchOptions,
 ): Promise<void> {
   const { paths, store, checksums } = sources

@@ -7,12 +7,12 @@ import { sha256Of } from '../../../base/files/checksum.ts'
 import { noexecMountOf } from '../../../base/files/declared-disks.ts'
 import { isExecutable } from '../../../base/files/read.ts'
 import { runProgram } from '../../../base/run-program.ts'
-import { K0S } from '../../k0s/program.ts'
-import { K3S } from '../../k3s/program.ts'
-import { type Architecture, hostArchitecture, readProgramFormat } from './elf.ts'
-import { versionIn } from './program-info.ts'
+import { K0S } from '../../k0s/binary.ts'
+import { K3S } from '../../k3s/binary.ts'
+import { versionIn } from './binary-info.ts'
+import { type Architecture, hostArchitecture, readBinaryFormat } from './elf.ts'
 
-export interface ProgramFile {
+export interface BinaryFile {
   readonly path: string
   readonly arch: Architecture
   readonly sha256: string
@@ -22,9 +22,12 @@ export interface ProgramFile {
 
 const VERSION_TIMEOUT_MS = 60_000
 
-export async function inspectProgram(kind: KubernetesKind, path: string): Promise<ProgramFile | Explanation> {
+export async function inspectBinaryFile(
+  kind: KubernetesKind,
+  path: string,
+): Promise<BinaryFile | Explanation> {
   const releaseHint = `use an official ${kind} release binary`
-  const format = await readProgramFormat(path).catch(() => null)
+  const format = await readBinaryFormat(path).catch(() => null)
   const localArchitecture = hostArchitecture()
   if (format === null) return { message: `cannot read the file ${path}`, hint: releaseHint }
 

@@ -15,19 +15,19 @@ import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import type { ReleaseFile } from '../../../downloads/k3s-release.ts'
 import type { OriginOptions } from '../../../downloads/origin.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
-import { downloadFails, downloading, onlyAgentHas, seekingProgram } from '../problems/release-problems.ts'
+import { downloadFails, downloading, onlyAgentHas, seekingBinary } from '../problems/release-problems.ts'
 import { readStarted } from '../start/last-start.ts'
-import { readDefaultVersion, writeDefaultVersion } from './default-version.ts'
-import { type Architecture, hostArchitecture } from './elf.ts'
-import type { ArtefactStore, FetchOptions } from './fetch.ts'
 import {
+  type BinarySources,
   fetchedEarlier,
   findLocalBinary,
   fromServers,
-  type InstalledProgram,
-  type ProgramSources,
-  placeProgram,
-} from './program.ts'
+  type InstalledBinary,
+  installBinaryByChecksum,
+} from './binary.ts'
+import { readDefaultVersion, writeDefaultVersion } from './default-version.ts'
+import { type Architecture, hostArchitecture } from './elf.ts'
+import type { ArtefactStore, FetchOptions } from './fetch.ts'
 import { ReleaseDownloads } from './release-downloads.ts'
 import {
   EMPTY_VERSION_REPORT,
@@ -64,7 +64,7 @@ interface VersionSearch {
 
 export class K3sSupply {
   readonly #options: SupplyOptions
-  readonly #sources: ProgramSources & { readonly store: ArtefactStore }
+  readonly #sources: BinarySources & { readonly store: ArtefactStore }
   readonly #currentSpec: () => KubernetesSpec | null
   readonly #downloads: ReleaseDownloads
   readonly #searches = new Map<PinnedVersion, VersionSearch>()
@@ -74,7 +74,7 @@ export class K3sSupply {
 
   constructor(
     options: SupplyOptions,
-    sources: ProgramSources & { readonly store: ArtefactStore },
+    sources: BinarySources & { readonly store: ArtefactStore },
     currentSpec: () => KubernetesSpec | null,
   ) {
     this.#options = options
@@ -92,7 +92,7 @@ export class K3sSupply {
     arch: Architecture,
     localError: unknown,
     fetchOptions: FetchOptions,
-  ): Promise<InstalledProgram> {
+  ): Promise<InstalledBinary> {
     const spec = this.#currentSpec()
     if (spec === null || !(localError instanceof DatastoreError)) throw localError
 
@@ -102,7 +102,7 @@ export class K3sSupply {
 
     const version = pinnedVersion ?? (await this.#defaultVersion(spec, arch, search, fetchOptions.signal))
     fetchOptions.signal.throwIfAborted()
-    if (version === null) throw hasTimedOut(search) ? localError : seekingProgram()
+    if (version === null) throw hasTimedOut(search) ? localError : seekingBinary()
 
     if (search.version !== version) this.#endDownload(search, arch)
     const binary =
@@ -268,7 +268,7 @@ export class K3sSupply {
     search: VersionSearch,
     localError: DatastoreError,
     fetchOptions: FetchOptions,
-  ): Promise<InstalledProgram> {
+  ): Promise<InstalledBinary> {
     const { version, arch } = file
     const isStuck = this.#downloads.peek(file)?.failure != null
     const servers = await this.#options.queryVersions({ ...file, isStuck }, 'servers', fetchOptions.signal)
@@ -283,7 +283,7 @@ export class K3sSupply {
       throw localError
     }
     if (search.version === null && (isOnServer || !haveAllResponded(servers))) {
-      if (!hasTimedOut(search)) throw seekingProgram()
+      if (!hasTimedOut(search)) throw seekingBinary()
       if (isOnServer) throw localError
     }
 
@@ -297,7 +297,7 @@ export class K3sSupply {
 
     const { path, sha256, failure } = download
     if (path !== null && sha256 !== null) {
-      return placeProgram(sha256, async () => path, version, this.#sources)
+      return installBinaryByChecksum(sha256, async () => path, version, this.#sources)
     }
     throw failure === null ? downloading(version) : downloadFails(localError, version, arch, failure)
   }

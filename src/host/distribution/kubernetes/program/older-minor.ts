@@ -10,14 +10,14 @@ import type { Revision } from '../../../../core/plan/settings-rollout.ts'
 import { writeDurably } from '../../../base/files/durable-file.ts'
 import { failure } from '../../datastore-problems.ts'
 import type { LastStart } from '../start/last-start.ts'
-import type { PreparedProgram } from './preparation.ts'
+import type { PreparedBinary } from './preparation.ts'
 
 export function unlessOlderMinor(
   kind: KubernetesKind,
-  prepared: PreparedProgram,
+  prepared: PreparedBinary,
   { revision, settings }: Revision,
   previousStart: LastStart | null,
-): PreparedProgram {
+): PreparedBinary {
   const { program: binary } = prepared
   // Check for a Kubernetes downgrade only if the cluster settings have changed and now specify no version.
   // FallbackGuard handles the other cause of downgrades, which is booting an older OS image.
@@ -65,10 +65,10 @@ export class FallbackGuard {
    * used binary, an error if that binary is unavailable, or null if no replacement is needed.
    */
   replacementFor(
-    osBinary: PreparedProgram,
-    previousBinary: PreparedProgram | undefined,
+    osBinary: PreparedBinary,
+    previousBinary: PreparedBinary | undefined,
     previousStart: LastStart,
-  ): PreparedProgram | null {
+  ): PreparedBinary | null {
     const { program: binary } = osBinary
     if (binary === null || !isStepBack(previousStart.k3s, binary.version)) return null
 

@@ -6,27 +6,27 @@ import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts
 import { problemOf } from '../../datastore-problems.ts'
 import { POLL_BLOCKED_MS, UNPACK_AFTER_MS } from '../../timing.ts'
 import { artefactsOf } from './artefacts.ts'
+import { type BinarySources, findBinary, type InstalledBinary } from './binary.ts'
 import { imagePath, placeImages } from './images.ts'
-import { findProgram, type InstalledProgram, type ProgramSources } from './program.ts'
 import { unpackAhead } from './unpacked-versions.ts'
 
-export interface PreparedProgram {
+export interface PreparedBinary {
   /** The verified binary, or null until the binary and all images have been downloaded. */
-  readonly program: InstalledProgram | null
+  readonly program: InstalledBinary | null
   readonly problem: HostProblem | null
 }
 
-const NOT_PREPARED: PreparedProgram = { program: null, problem: null }
+const NOT_PREPARED: PreparedBinary = { program: null, problem: null }
 
 interface PreparationTask {
   readonly abort: AbortController
   /** When this attempt to download the k3s or k0s files ended, in monotonic milliseconds. Null while it is running. */
   endedAt: number | null
-  result: PreparedProgram
+  result: PreparedBinary
 }
 
 export class Preparations {
-  readonly #sources: ProgramSources
+  readonly #sources: BinarySources
   readonly #onEnd: () => void
   readonly #onNotOffered: (error: unknown) => void
   readonly #tasks = new Map<string, PreparationTask>()
@@ -35,14 +35,14 @@ export class Preparations {
    * `onEnd` is called when the k3s or k0s binary and images are downloaded, and when a download error appears or
    * clears.
    */
-  constructor(sources: ProgramSources, onEnd: () => void, onNotOffered: (error: unknown) => void) {
+  constructor(sources: BinarySources, onEnd: () => void, onNotOffered: (error: unknown) => void) {
     this.#sources = sources
     this.#onEnd = onEnd
     this.#onNotOffered = onNotOffered
   }
 
   /** Starts or retries the downloads for these settings, cancels all other downloads, and returns the results. */
-  reconcile(settingsList: readonly KubernetesSettings[], now: number): PreparedProgram[] {
+  reconcile(settingsList: readonly KubernetesSettings[], now: number): PreparedBinary[] {
     const desiredSettings = new Map(settingsList.map((settings) => [taskKey(settings), settings]))
     for (const [key, task] of this.#tasks) {
       if (desiredSettings.has(key)) continue
@@ -62,7 +62,7 @@ export class Preparations {
   }
 
   /** Returns the result so far for these settings, without starting a download. */
-  result(settings: KubernetesSettings): PreparedProgram {
+  result(settings: KubernetesSettings): PreparedBinary {
     return this.#tasks.get(taskKey(settings))?.result ?? NOT_PREPARED
   }
 
@@ -79,7 +79,7 @@ export class Preparations {
     this.reset()
   }
 
-  #startTask(key: string, settings: KubernetesSettings, previousResult: PreparedProgram): void {
+  #startTask(key: string, settings: KubernetesSettings, previousResult: PreparedBinary): void {
     // A retried download starts with the previous attempt's result, so that `muster status` keeps showing the last
     // error.
     const task: PreparationTask = { abort: new AbortController(), endedAt: null, result: previousResult }
@@ -92,15 +92,15 @@ export class Preparations {
       this.#onEnd()
     }
 
-    const prepare = async (): Promise<PreparedProgram> => {
-      const binary = await findProgram(settings, this.#sources, { signal, onProblem })
+    const prepare = async (): Promise<PreparedBinary> => {
+      const binary = await findBinary(settings, this.#sources, { signal, onProblem })
       await placeImages(settings, this.#sources, { signal, onProblem })
       return { program: binary, problem: null }
     }
 
     void prepare()
       .catch(
-        (error: unknown): PreparedProgram => ({
+        (error: unknown): PreparedBinary => ({
           program: null,
           problem: problemOf(error, this.#sources.paths.state),
         }),
@@ -120,14 +120,14 @@ export class Preparations {
       .catch(this.#onNotOffered)
   }
 
-  async #unpack({ path }: InstalledProgram, signal: AbortSignal): Promise<void> {
+  async #unpack({ path }: InstalledBinary, signal: AbortSignal): Promise<void> {
     const { program: binaryInfo, data } = this.#sources.paths
     if (binaryInfo.kind !== 'k3s') return
     const shouldUnpack = await sleep(UNPACK_AFTER_MS, true, { signal, ref: false }).catch(() => false)
     if (shouldUnpack) await unpackAhead(path, data, signal)
   }
 
-  async #offer(settings: KubernetesSettings, binary: InstalledProgram, signal: AbortSignal): Promise<void> {
+  async #offer(settings: KubernetesSettings, binary: InstalledBinary, signal: AbortSignal): Promise<void> {
     const { store, paths } = this.#sources
     if (store === null) return
 

@@ -4,12 +4,12 @@ import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts
 import { chooseVersion, type SkewContext } from '../../../../core/kubernetes/version-skew.ts'
 import { failure } from '../../datastore-problems.ts'
 import type { LastStart } from '../start/last-start.ts'
-import type { Preparations, PreparedProgram } from './preparation.ts'
+import type { Preparations, PreparedBinary } from './preparation.ts'
 
 export interface Replacement {
   /** The settings whose binary must be obtained in place of the machine's own, if any. */
   readonly substitute: KubernetesSettings | null
-  readonly prepared: PreparedProgram
+  readonly prepared: PreparedBinary
 }
 
 /** Returns what to start for these settings in place of the machine's own binary, or null if that binary may start. */

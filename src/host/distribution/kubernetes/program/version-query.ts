@@ -4,12 +4,12 @@ import * as z from 'zod'
 import { peerCall } from '../../../net/rpc/call.ts'
 import type { ClusterCaller } from '../../../net/rpc/collect.ts'
 import { itemFrom } from '../../../net/rpc/collect.ts'
-import { programOfferSchema, programRequestSchema } from './from-servers.ts'
+import { binaryOfferSchema, binaryRequestSchema } from './from-servers.ts'
 
 const versionQuerySchema = z.object({
-  arch: programRequestSchema.shape.arch,
+  arch: binaryRequestSchema.shape.arch,
   /** The k3s version that the sender is looking for, or null to ask which version the receiver runs by default. */
-  version: programRequestSchema.shape.version,
+  version: binaryRequestSchema.shape.version,
   /** Whether the sender cannot download k3s itself, and asks the receiving server to download the binary for it. */
   isStuck: z.boolean(),
 })
@@ -24,7 +24,7 @@ const versionReportSchema = z.object({
   /** The k3s release that this server has chosen for a new cluster in which no machine has k3s. */
   chose: z.string().max(128).nullable(),
   /** The checksum of the requested version's binary, if this server knows it. */
-  sha256: programOfferSchema.shape.sha256.nullable(),
+  sha256: binaryOfferSchema.shape.sha256.nullable(),
 })
 export type VersionReport = z.infer<typeof versionReportSchema>
 

@@ -2,7 +2,7 @@
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { SWITCH_SERVER_AFTER_MS } from '../../timing.ts'
 import type { StartContext } from '../distro.ts'
-import type { InstalledProgram } from '../program/program.ts'
+import type { InstalledBinary } from '../program/binary.ts'
 import type { LastStart } from './last-start.ts'
 
 export interface DesiredStart extends StartContext {
@@ -28,7 +28,7 @@ interface RunningState {
 export function restartReason(
   spec: KubernetesSpec,
   { started: desired, target, equivalentDigests }: DesiredStart,
-  binary: InstalledProgram | null,
+  binary: InstalledBinary | null,
   { started, authority, hasLog, sinceReadyMs, isCutOff, hasStalePods, answers }: RunningState,
 ): string | null {
   if (started !== null && started.role !== spec.role) return 'its role has changed'

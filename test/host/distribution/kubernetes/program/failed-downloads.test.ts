@@ -8,23 +8,23 @@ import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
 import type { SkewContext } from '../../../../../src/core/kubernetes/version-skew.ts'
 import { PATH } from '../../../../../src/host/distribution/kubernetes/paths.ts'
 import { noBinary } from '../../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
+import {
+  type BinarySources,
+  fetchedEarlier,
+  findBinary,
+  fromServers,
+  install,
+  replaceFile,
+} from '../../../../../src/host/distribution/kubernetes/program/binary.ts'
 import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
 import {
   type ArtefactStore,
   ChecksumCache,
 } from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
 import { placeImages } from '../../../../../src/host/distribution/kubernetes/program/images.ts'
-import { inspectProgram } from '../../../../../src/host/distribution/kubernetes/program/inspect.ts'
+import { inspectBinaryFile } from '../../../../../src/host/distribution/kubernetes/program/inspect.ts'
 import { K3sSupply } from '../../../../../src/host/distribution/kubernetes/program/k3s-supply.ts'
 import { Preparations } from '../../../../../src/host/distribution/kubernetes/program/preparation.ts'
-import {
-  fetchedEarlier,
-  findProgram,
-  fromServers,
-  install,
-  type ProgramSources,
-  replaceFile,
-} from '../../../../../src/host/distribution/kubernetes/program/program.ts'
 import { ReleaseDownloads } from '../../../../../src/host/distribution/kubernetes/program/release-downloads.ts'
 import { SharedFiles } from '../../../../../src/host/distribution/kubernetes/program/shared-files.ts'
 import { replacementFor } from '../../../../../src/host/distribution/kubernetes/program/skew-guard.ts'
@@ -53,7 +53,7 @@ const storeOf = (content: string, more: Partial<ArtefactStore> = {}): ArtefactSt
   ...more,
 })
 
-const sourcesOf = (store: ArtefactStore | null, more: Partial<ProgramSources> = {}): ProgramSources => ({
+const sourcesOf = (store: ArtefactStore | null, more: Partial<BinarySources> = {}): BinarySources => ({
   paths,
   configuredBinary: local,
   store,
@@ -70,9 +70,7 @@ describe('a copy with a wrong checksum', () => {
     ['a server', { ...plainKubernetes(), version }],
   ])('of a binary from %s is deleted, so that no later attempt runs it', async (_, settings) => {
     const sources = sourcesOf(damaged, { ask: async () => ({ version, sha256 }) })
-    await expect(findProgram(settings, sources, fetching)).rejects.toMatchObject(
-      problem('k3s.wrong-checksum'),
-    )
+    await expect(findBinary(settings, sources, fetching)).rejects.toMatchObject(problem('k3s.wrong-checksum'))
     expect(await fetchedEarlier(version, sources)).toBeNull()
   })
 
@@ -88,24 +86,24 @@ describe('a copy with a wrong checksum', () => {
 it('a damaged earlier download is skipped in favour of an intact one', async () => {
   putFile(join(bin, `k3s-${'0'.repeat(16)}`), '', 0o755)
   const intact = putFile(join(bin, `k3s-${'1'.repeat(16)}`), K3S, 0o755)
-  expect(await findProgram(plainKubernetes(), sourcesOf(null), fetching)).toMatchObject({ path: intact })
+  expect(await findBinary(plainKubernetes(), sourcesOf(null), fetching)).toMatchObject({ path: intact })
 })
 
 it('another machine supplies the binary if the installed one has a wrong checksum', async () => {
   putScript(local, 'exit 1')
-  expect(await findProgram(downloaded, sourcesOf(storeOf(K3S)), fetching)).toMatchObject({ version })
+  expect(await findBinary(downloaded, sourcesOf(storeOf(K3S)), fetching)).toMatchObject({ version })
 })
 
 it('a binary that hangs is reported as unusable after a minute', async () => {
   putScript(local, HANGS)
-  const found = afterTimeout(local, 60_000, () => findProgram(plainKubernetes(), sourcesOf(null), fetching))
+  const found = afterTimeout(local, 60_000, () => findBinary(plainKubernetes(), sourcesOf(null), fetching))
   await expect(found).rejects.toMatchObject(problem('k3s.unusable-binary', 'timed out'))
 })
 
 it('the inspection of a user’s binary explains a missing file and a binary that hangs', async () => {
-  expect(await inspectProgram('k3s', local)).toMatchObject({ message: `cannot read the file ${local}` })
+  expect(await inspectBinaryFile('k3s', local)).toMatchObject({ message: `cannot read the file ${local}` })
   putScript(local, HANGS)
-  expect(await afterTimeout(local, 60_000, () => inspectProgram('k3s', local))).toMatchObject({
+  expect(await afterTimeout(local, 60_000, () => inspectBinaryFile('k3s', local))).toMatchObject({
     message: expect.stringContaining('does not report a k3s version'),
   })
 })
@@ -121,7 +119,7 @@ it('a copy that cannot be moved into place leaves no temporary file', async () =
 it('the link to a download keeps a user’s binary at its path, and replaces the link of an interrupted attempt', async () => {
   putFile(paths.binary, 'of the user')
   putFile(`${paths.binary}.new`, '')
-  await install(await findProgram(downloaded, sourcesOf(storeOf(K3S)), fetching), paths, new Set())
+  await install(await findBinary(downloaded, sourcesOf(storeOf(K3S)), fetching), paths, new Set())
   expect(readFileSync(`${paths.binary}.before-muster`, 'utf8')).toBe('of the user')
   expect(readFileSync(paths.binary, 'utf8')).toBe(K3S)
 })

@@ -7,6 +7,11 @@ import { K3S_FILES } from '../../../../../src/core/kubernetes/k3s-release.ts'
 import type { KubernetesSpec } from '../../../../../src/core/plan/specs.ts'
 import { problemOf } from '../../../../../src/host/distribution/datastore-problems.ts'
 import {
+  type BinarySources,
+  findBinary,
+  type InstalledBinary,
+} from '../../../../../src/host/distribution/kubernetes/program/binary.ts'
+import {
   type Architecture,
   hostArchitecture,
 } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
@@ -15,11 +20,6 @@ import {
   K3sSupply,
   type SupplyOptions,
 } from '../../../../../src/host/distribution/kubernetes/program/k3s-supply.ts'
-import {
-  findProgram,
-  type InstalledProgram,
-  type ProgramSources,
-} from '../../../../../src/host/distribution/kubernetes/program/program.ts'
 import { writeStarted } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { putFile } from '../../../../directories.ts'
 import { makeNodes, type Nodes, sha256, type TestOrigin } from '../../../downloads/nodes.ts'
@@ -87,11 +87,11 @@ interface MachineOptions {
 interface Machine {
   readonly root: string
   readonly supply: K3sSupply
-  readonly sources: ProgramSources
+  readonly sources: BinarySources
   readonly bundled: ReturnType<SupplyOptions['bundled']>[number][]
   order: KubernetesSpec
   isUnreachable: boolean
-  program: InstalledProgram | null
+  program: InstalledBinary | null
 }
 
 const put = ({ root }: Pick<Machine, 'root'>, bytes: Buffer): string =>
@@ -118,7 +118,7 @@ async function machine(name: string, setup: MachineOptions = {}): Promise<Machin
       await provider.sources.store?.offer(offer.sha256, provider.program.path)
       return offer
     },
-  } satisfies ProgramSources
+  } satisfies BinarySources
   const options: SupplyOptions = {
     source: {
       address: new URL(isOffline ? '/blocked' : '/open', mirror.url).href,
@@ -156,7 +156,7 @@ async function machine(name: string, setup: MachineOptions = {}): Promise<Machin
 async function attempt(one: Machine, version: string | null = null): Promise<string | HostProblem> {
   const how = { signal: new AbortController().signal, onProblem: () => undefined }
   try {
-    one.program = await findProgram({ version, artefacts: [] }, one.sources, how)
+    one.program = await findBinary({ version, artefacts: [] }, one.sources, how)
     return one.program.version
   } catch (error) {
     return problemOf(error, one.root)

@@ -11,9 +11,9 @@ import { readData as readDataOfK3s } from '../../distribution/k3s/data.ts'
 import { k3sPaths as placesOfK3s } from '../../distribution/k3s/paths.ts'
 import { findExistingCluster } from '../../distribution/kubernetes/machine/existing-cluster.ts'
 import { DEFAULT_DATA_DIRECTORY, PATH } from '../../distribution/kubernetes/paths.ts'
+import { findBinary } from '../../distribution/kubernetes/program/binary.ts'
 import { ChecksumCache } from '../../distribution/kubernetes/program/fetch.ts'
 import { mayDownload } from '../../distribution/kubernetes/program/k3s-supply.ts'
-import { findProgram } from '../../distribution/kubernetes/program/program.ts'
 import { type DaemonPaths, distributionPaths } from '../left-running.ts'
 import type { CheckResult } from './environment.ts'
 
@@ -45,7 +45,7 @@ export function existingKubernetes(
  * Checks the installed k3s or k0s binary. The check is skipped if the configuration names a download, or if this
  * machine already belongs to a cluster, whose settings override the local configuration.
  */
-export async function checkKubernetesProgram(
+export async function checkKubernetesBinary(
   config: DaemonPaths & {
     readonly settings: Settings
     readonly origin: { readonly k3s: Secret<ReleaseSource> }
@@ -73,7 +73,7 @@ export async function checkKubernetesProgram(
   const findOptions = { signal: AbortSignal.timeout(60_000), onProblem: () => undefined }
 
   try {
-    const { path, version } = await findProgram(settings, sources, findOptions)
+    const { path, version } = await findBinary(settings, sources, findOptions)
     return [{ name: kind, about: `${version} at ${path}`, problems: [] }]
   } catch (error) {
     const problem = problemOf(error, paths.state)

@@ -1,8 +1,8 @@
 /** Describes the k3s binary: its service names, its version output and its release file names. */
-import type { ProgramInfo } from '../kubernetes/program/program-info.ts'
+import type { BinaryInfo } from '../kubernetes/program/binary-info.ts'
 import { k3sExitReason, WITHOUT_ETCD } from './exit-reason.ts'
 
-export const K3S: ProgramInfo = {
+export const K3S: BinaryInfo = {
   kind: 'k3s',
   description: 'Lightweight Kubernetes',
   documentation: 'https://k3s.io',

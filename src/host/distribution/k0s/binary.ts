@@ -1,5 +1,5 @@
 /** Describes the k0s binary: its service names, its version output, and the log lines that explain an exit. */
-import type { ProgramInfo } from '../kubernetes/program/program-info.ts'
+import type { BinaryInfo } from '../kubernetes/program/binary-info.ts'
 import {
   type CausePatterns,
   CONNECTION_REFUSED,
@@ -29,7 +29,7 @@ const EXIT_CAUSES: CausePatterns = [
 
 const exitReason = (output: string): ExitReason => findExitReason(EXIT_CAUSES, output)
 
-export const K0S: ProgramInfo = {
+export const K0S: BinaryInfo = {
   kind: 'k0s',
   description: 'k0s - Zero Friction Kubernetes',
   documentation: 'https://docs.k0sproject.io',

@@ -6,6 +6,12 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import type { HostProblem } from '../../../../../src/core/base/problem.ts'
 import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesPaths } from '../../../../../src/host/distribution/kubernetes/paths.ts'
+import {
+  type BinarySources,
+  findBinary,
+  type InstalledBinary,
+  install,
+} from '../../../../../src/host/distribution/kubernetes/program/binary.ts'
 import { hostArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
 import {
   type ArtefactStore,
@@ -13,12 +19,6 @@ import {
   type FetchOptions,
 } from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
 import { imagePath, placeImages } from '../../../../../src/host/distribution/kubernetes/program/images.ts'
-import {
-  findProgram,
-  type InstalledProgram,
-  install,
-  type ProgramSources,
-} from '../../../../../src/host/distribution/kubernetes/program/program.ts'
 import { ContentError } from '../../../../../src/host/downloads/errors.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'
@@ -53,16 +53,16 @@ function find(
   settings = plainKubernetes(),
   ensure: Ensure | null = null,
   options = fetchOptions,
-): Promise<InstalledProgram> {
+): Promise<InstalledBinary> {
   const store = ensure === null ? null : storeOf(ensure)
-  const sources: ProgramSources = {
+  const sources: BinarySources = {
     paths,
     configuredBinary: local,
     store,
     checksums: new ChecksumCache(),
     searchPath: `${root}/path:/bin`,
   }
-  return findProgram(settings, sources, options)
+  return findBinary(settings, sources, options)
 }
 const artefact = (text: string, url: string | null = null): ReturnType<typeof plainKubernetes> => ({
   ...plainKubernetes(),
@@ -111,9 +111,9 @@ describe('finding the k3s binary', () => {
     const file = put(join(root, 'of-the-server'), script(VERSION))
     const given = { version: VERSION, sha256: sha256(script(VERSION)) }
     const requests: unknown[] = []
-    const found = (local: string, ask: ProgramSources['ask']): Promise<InstalledProgram> => {
+    const found = (local: string, ask: BinarySources['ask']): Promise<InstalledBinary> => {
       const store = storeOf(async () => file)
-      const sources: ProgramSources = {
+      const sources: BinarySources = {
         paths,
         configuredBinary: local,
         store,
@@ -121,7 +121,7 @@ describe('finding the k3s binary', () => {
         searchPath: '/bin',
         ask,
       }
-      return findProgram({ ...plainKubernetes(), version: VERSION }, sources, fetchOptions)
+      return findBinary({ ...plainKubernetes(), version: VERSION }, sources, fetchOptions)
     }
     await expect(found(path, async () => null)).rejects.toMatchObject(code('wrong-version'))
     const asked = await found(path, async (request) => {
@@ -197,7 +197,7 @@ describe('finding the k3s binary', () => {
 })
 
 describe('installing the k3s binary', () => {
-  const fetched = (digit: string): InstalledProgram => ({
+  const fetched = (digit: string): InstalledBinary => ({
     path: put(join(dirname(paths.binary), `k3s-${digit.repeat(16)}`), script(VERSION)),
     version: VERSION,
     identity: null,

@@ -2,7 +2,7 @@
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { ExitReason } from '../../service/exit-reason.ts'
 
-export interface ProgramInfo {
+export interface BinaryInfo {
   /** The distribution's name, which is also the binary's file name. */
   readonly kind: KubernetesKind
   readonly description: string
@@ -19,10 +19,10 @@ export interface ProgramInfo {
   readonly withoutEtcd: RegExp | null
 }
 
-export const versionIn = ({ versionPattern }: ProgramInfo, output: string): string | null =>
+export const versionIn = ({ versionPattern }: BinaryInfo, output: string): string | null =>
   versionPattern.exec(output)?.[1] ?? null
 
-export const fileHeader = ({ kind }: ProgramInfo): string =>
+export const fileHeader = ({ kind }: BinaryInfo): string =>
   `# Written by muster, which writes it again: settings of ${kind} belong into muster’s own file.`
 
 export type NodeRole = 'server' | 'agent'

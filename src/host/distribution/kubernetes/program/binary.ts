@@ -16,7 +16,7 @@ import type { KubernetesPaths } from '../paths.ts'
 import {
   noArtefact,
   noBinary,
-  noProgram,
+  notABinary,
   notFromServers,
   notHere,
   unsupportedArchitecture,
@@ -25,10 +25,10 @@ import {
   wrongChecksum,
   wrongVersion,
 } from '../problems/kubernetes-problems.ts'
-import { type Architecture, hostArchitecture, readProgramFormat } from './elf.ts'
+import { versionIn } from './binary-info.ts'
+import { type Architecture, hostArchitecture, readBinaryFormat } from './elf.ts'
 import { type ArtefactStore, type ChecksumCache, type FetchOptions, fetchArtefact } from './fetch.ts'
-import type { AskServers, ProgramRequest } from './from-servers.ts'
-import { versionIn } from './program-info.ts'
+import type { AskServers, BinaryRequest } from './from-servers.ts'
 import { removeOldVersions } from './unpacked-versions.ts'
 
 const USUAL_DIRECTORIES = ['/usr/local/bin', '/usr/bin', '/opt/bin', '/usr/local/sbin', '/usr/sbin']
@@ -38,14 +38,14 @@ const USUAL_DIRECTORIES = ['/usr/local/bin', '/usr/bin', '/opt/bin', '/usr/local
  */
 const REPEAT_REQUEST_AFTER_MS = 15_000
 
-export interface InstalledProgram {
+export interface InstalledBinary {
   readonly path: string
   readonly version: string
   /** The file's device, inode, size and mtime, to detect that an OS upgrade has replaced it. */
   readonly identity: string | null
 }
 
-export interface ProgramSources {
+export interface BinarySources {
   readonly paths: KubernetesPaths
   readonly configuredBinary: string | null
   readonly store: ArtefactStore | null
@@ -59,15 +59,15 @@ export interface ProgramSources {
         arch: Architecture,
         localError: unknown,
         fetchOptions: FetchOptions,
-      ) => Promise<InstalledProgram>)
+      ) => Promise<InstalledBinary>)
     | undefined
 }
 
-export async function findProgram(
+export async function findBinary(
   settings: Pick<KubernetesSettings, 'artefacts' | 'version'>,
-  sources: ProgramSources,
+  sources: BinarySources,
   fetchOptions: FetchOptions,
-): Promise<InstalledProgram> {
+): Promise<InstalledBinary> {
   const architecture = hostArchitecture()
   const { kind } = sources.paths.program
   if (architecture === null) throw unsupportedArchitecture(kind, process.arch)
@@ -75,7 +75,7 @@ export async function findProgram(
   const { artefacts, version } = settings
   const artefact = artefacts.find(({ arch }) => arch === architecture)
   if (artefact === undefined) {
-    const findLocal = async (): Promise<InstalledProgram> => {
+    const findLocal = async (): Promise<InstalledBinary> => {
       if (artefacts.length > 0) throw noArtefact(kind, architecture, version)
       return findLocalBinary(version, sources)
     }
@@ -92,7 +92,7 @@ export async function findProgram(
     })
   }
 
-  return placeProgram(
+  return installBinaryByChecksum(
     artefact.sha256,
     () => locateOrFetchArtefact(artefact, version, sources, fetchOptions),
     version,
@@ -103,16 +103,16 @@ export async function findProgram(
 /** Finds and verifies the binary that the operator or the OS image has installed on this machine. */
 export const findLocalBinary = async (
   version: string | null,
-  sources: ProgramSources,
-): Promise<InstalledProgram> => verifyBinary(await findLocalBinaryPath(sources), version, sources)
+  sources: BinarySources,
+): Promise<InstalledBinary> => verifyBinary(await findLocalBinaryPath(sources), version, sources)
 
 /** Installs and verifies the k3s or k0s binary with this checksum. Calls `fetch` only if it is not installed yet. */
-export async function placeProgram(
+export async function installBinaryByChecksum(
   sha256: string,
   fetch: () => Promise<string>,
   version: string | null,
-  sources: ProgramSources,
-): Promise<InstalledProgram> {
+  sources: BinarySources,
+): Promise<InstalledBinary> {
   const { kind } = sources.paths.program
   const path = join(dirname(sources.paths.binary), downloadedName(kind, sha256))
   if ((await sources.checksums.sha256(path)) !== sha256) {
@@ -125,7 +125,7 @@ export async function placeProgram(
 export async function placeCopy(
   source: string,
   { path, mode, sha256 }: { readonly path: string; readonly mode: number; readonly sha256: string },
-  { paths, checksums }: ProgramSources,
+  { paths, checksums }: BinarySources,
 ): Promise<void> {
   await replaceFile(source, path, mode)
   const actualSha256 = await checksums.sha256(path)
@@ -137,8 +137,8 @@ export async function placeCopy(
 
 export async function fetchedEarlier(
   version: string | null,
-  sources: ProgramSources,
-): Promise<InstalledProgram | null> {
+  sources: BinarySources,
+): Promise<InstalledBinary | null> {
   const directory = dirname(sources.paths.binary)
   const downloadedNames = (await readdir(directory).catch(() => [])).filter((name) =>
     DOWNLOADED_NAME_PATTERN.test(name),
@@ -151,10 +151,10 @@ export async function fetchedEarlier(
 }
 
 export async function fromServers(
-  request: ProgramRequest,
-  sources: ProgramSources,
+  request: BinaryRequest,
+  sources: BinarySources,
   { signal, onProblem }: FetchOptions,
-): Promise<InstalledProgram | null> {
+): Promise<InstalledBinary | null> {
   const { paths, store, ask } = sources
   const { kind, version } = request
   const directory = dirname(paths.binary)
@@ -187,7 +187,7 @@ export async function fromServers(
 async function locateOrFetchArtefact(
   artefact: KubernetesSettings['artefacts'][number],
   version: string | null,
-  { paths, configuredBinary: local, store, checksums, searchPath }: ProgramSources,
+  { paths, configuredBinary: local, store, checksums, searchPath }: BinarySources,
   fetchOptions: FetchOptions,
 ): Promise<string> {
   const { arch, sha256, url } = artefact
@@ -239,7 +239,7 @@ async function findLocalBinaryPath({
   configuredBinary: local,
   paths,
   searchPath,
-}: ProgramSources): Promise<string> {
+}: BinarySources): Promise<string> {
   const { kind } = paths.program
   const defaultPaths = usualPaths(kind, searchPath)
   const candidates = local === null ? defaultPaths : [local]
@@ -256,14 +256,14 @@ const isManagedLink = async (path: string, paths: KubernetesPaths): Promise<bool
 async function verifyBinary(
   path: string,
   version: string | null,
-  sources: ProgramSources,
-): Promise<InstalledProgram> {
+  sources: BinarySources,
+): Promise<InstalledBinary> {
   const localArchitecture = hostArchitecture() ?? process.arch
   const { program: binaryInfo } = sources.paths
   const { kind } = binaryInfo
 
-  const format = await readProgramFormat(path)
-  if (format.kind === 'none') throw noProgram(kind, path)
+  const format = await readBinaryFormat(path)
+  if (format.kind === 'none') throw notABinary(kind, path)
   if (format.kind === 'elf' && format.architecture !== localArchitecture) {
     throw wrongArchitecture(
       kind,
@@ -316,7 +316,7 @@ export async function replaceFile(source: string, path: string, mode: number): P
  * preinstalled binary runs from its own path.
  */
 export async function install(
-  binary: InstalledProgram,
+  binary: InstalledBinary,
   paths: KubernetesPaths,
   checksumsToKeep: ReadonlySet<string>,
 ): Promise<string> {

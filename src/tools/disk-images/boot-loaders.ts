@@ -19,15 +19,15 @@ export const ARCHITECTURES = {
 export type Architecture = keyof typeof ARCHITECTURES
 export const BIOS = 'i386-pc'
 
-export interface BootPrograms {
+export interface BootLoaders {
   readonly arch: Architecture
   /** The signed shim and GRUB. If null, machines must have Secure Boot disabled. */
-  readonly signed: SignedPrograms | null
+  readonly signed: SignedBootLoaders | null
   /** The GRUB module directories extracted from the image, by platform. Other platforms use the host's modules. */
   readonly modules: ReadonlyMap<string, string>
 }
 
-export interface SignedPrograms {
+export interface SignedBootLoaders {
   readonly shim: Buffer
   /** The MokManager binary. shim needs it to boot if a previous OS left a pending key enrolment request. */
   readonly mokManager: Buffer | null
@@ -44,7 +44,7 @@ export const NEEDS_SECURE_BOOT_OFF =
  * @param workDirectory a directory for extracted files, which must exist for as long as the result is used
  * @throws DiskError if neither the image nor the build host has GRUB for the target architecture
  */
-export async function bootProgramsOf(systemImage: string, workDirectory: string): Promise<BootPrograms> {
+export async function extractBootLoaders(systemImage: string, workDirectory: string): Promise<BootLoaders> {
   const inode = await findInode(systemImage, '/boot/vmlinuz')
   const kernel = Buffer.from(inode === null ? [] : await headOf(systemImage, inode.path))
   const arch = kernelArchitecture(kernel)
@@ -89,7 +89,7 @@ async function readSignedBootLoaders(
   systemImage: string,
   arch: Architecture,
   copyDirectory: string,
-): Promise<SignedPrograms | null> {
+): Promise<SignedBootLoaders | null> {
   const { uefi, suffix } = ARCHITECTURES[arch]
 
   const readSigned = async (path: string): Promise<Buffer | null> => {
