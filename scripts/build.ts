@@ -19,7 +19,7 @@ import { dirname, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { execaSync } from 'execa'
 import packageJson from '../package.json' with { type: 'json' }
-import { LICENCES_PLACE, packageFiles } from '../src/tools/system/package-files.ts'
+import { LICENCES_PATH, packageFiles } from '../src/tools/system/package-files.ts'
 import { BUNDLE, bundle, ROOT, replaceFile } from './bundle.ts'
 import { carry, whyNoTools } from './carried.ts'
 import { debianPackage } from './debian.ts'
@@ -52,7 +52,7 @@ try {
 
 function tarball(directory: string): string {
   const files = assemble(directory, '/usr/local')
-  const carried = hasTools ? carry(directory, join(directory, LICENCES_PLACE)) : { files: [], packages: [] }
+  const carried = hasTools ? carry(directory, join(directory, LICENCES_PATH)) : { files: [], packages: [] }
   files.push(...carried.files)
   const sbom = sbomOf({ version: packageJson.version, npmDirectories, debianPackages: carried.packages })
   replaceFile(join(ROOT, `dist/${name}.cdx.json`), (file) => writeFileSync(file, sbom))

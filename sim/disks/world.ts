@@ -3,11 +3,11 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { setImmediate } from 'node:timers/promises'
 import type { DepartedMember } from '../../src/core/plan/plan.ts'
 import type { EncryptedDisk } from '../../src/features/disk-encryption/encrypted-disk.ts'
-import { diskPlaces } from '../../src/host/os/encrypted-layout/paths.ts'
+import { encryptedDiskPaths } from '../../src/host/os/encrypted-layout/paths.ts'
 import { createQueue } from '../engine/queue.ts'
 import type { Random } from '../engine/random.ts'
 
-export const DISK_PATHS = diskPlaces('/simulated')
+export const DISK_PATHS = encryptedDiskPaths('/simulated')
 export const TANG = 'http://tang.invalid'
 
 /** The part of the plan that disk encryption reads. The main simulator tests how machines agree on it. */

@@ -18,7 +18,7 @@ import {
   unlockWithServers,
 } from '../../src/features/disk-encryption/unlock.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
-import { type DiskPlaces, diskPlaces } from '../../src/host/os/encrypted-layout/paths.ts'
+import { type EncryptedDiskPaths, encryptedDiskPaths } from '../../src/host/os/encrypted-layout/paths.ts'
 import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
 import { run } from '../cli/run.ts'
 import { testDirectory } from '../directories.ts'
@@ -38,11 +38,11 @@ vi.mock(import('../../src/features/disk-encryption/tools.ts'), async (original) 
 const KEY = newRecoveryKey()
 const { signal } = new AbortController()
 let root: string
-let places: DiskPlaces
+let places: EncryptedDiskPaths
 
 beforeEach(async () => {
   root = testDirectory()
-  places = diskPlaces(root)
+  places = encryptedDiskPaths(root)
   for (const file of [places.device, places.passphrase]) mkdirSync(dirname(file), { recursive: true })
   await execa('truncate', ['--size=17M', places.device])
   await new Luks(places.device).format(recoveryPair(KEY).publicHalf, places.passphrase)

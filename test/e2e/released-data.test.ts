@@ -10,7 +10,7 @@ import { TangKeys } from '../../src/features/disk-encryption/tang-keys.ts'
 import { checkDisk, openByRecoveryKey } from '../../src/features/disk-encryption/unlock.ts'
 import { directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
 import { listSnapshots, readBack, restoreSnapshot } from '../../src/features/volumes/restic.ts'
-import { diskPlaces, UNLOCK_SERVER_PORT } from '../../src/host/os/encrypted-layout/paths.ts'
+import { encryptedDiskPaths, UNLOCK_SERVER_PORT } from '../../src/host/os/encrypted-layout/paths.ts'
 import { testDirectory } from '../directories.ts'
 
 const FIXTURE = join(import.meta.dirname, '../fixtures/ff7c959e')
@@ -66,7 +66,7 @@ it('the current release can read the metadata and restore the files of a volume 
 })
 
 it('a disk encrypted by muster 0.3.0 can still be unlocked with its recovery key or through an unlock server', async () => {
-  const places = diskPlaces(root)
+  const places = encryptedDiskPaths(root)
   cpSync(join(FIXTURE, 'disk/tang'), places.tang, { recursive: true })
   cpSync(join(FIXTURE, 'disk/header.gz'), `${places.device}.gz`)
   await execa('gunzip', [`${places.device}.gz`])

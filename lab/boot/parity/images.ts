@@ -2,7 +2,7 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { placeMuster } from '../../../src/tools/system/install-muster.ts'
+import { installMuster } from '../../../src/tools/system/install-muster.ts'
 import { cached } from '../../compose/cache.ts'
 import { release } from '../../machines/released.ts'
 import { SOURCES } from '../built-disk.ts'
@@ -77,7 +77,7 @@ export function releasedImage(version: Version): Promise<string> {
 /** Writes `v1.img` or `v2.img` with this checkout's muster into a directory. */
 export async function buildCurrentImages(directory: string, versions: readonly Version[]): Promise<void> {
   const files = join(directory, 'files')
-  await placeMuster(SOURCES[1], join(files, 'usr'), new AbortController().signal)
+  await installMuster(SOURCES[1], join(files, 'usr'), new AbortController().signal)
   for (const version of versions)
     await derive(await releasedImage(version), join(directory, `${version}.img`), files, finish(version))
 }

@@ -8,7 +8,7 @@ import { basename, dirname, join } from 'node:path'
 import { stringify } from 'yaml'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { readPart } from '../../host/base/files/file-part.ts'
-import { diskPlaces, isEncrypted } from '../../host/os/encrypted-layout/paths.ts'
+import { encryptedDiskPaths, isEncrypted } from '../../host/os/encrypted-layout/paths.ts'
 import { type ConfigIssue, NOWHERE } from '../config-error.ts'
 import { CLOUD_CONFIG, clearRecord, machineFileOf, unpackCarried } from './carried.ts'
 import { type MachineConfig, type MachinePart, readMachineFile } from './machine-config.ts'
@@ -61,7 +61,7 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
   )
   writeNetwork(machine, config)
 
-  const { run: runDirectory, shut: lockedMarker } = diskPlaces(root)
+  const { run: runDirectory, shut: lockedMarker } = encryptedDiskPaths(root)
   if (existsSync(lockedMarker)) {
     const keys = [config, ...(config.users ?? [])].flatMap((owner) => owner.ssh_authorized_keys ?? [])
     writeDurablySync(join(runDirectory, 'authorized-keys'), `${keys.join('\n')}\n`)
@@ -115,7 +115,7 @@ export const encryptionOf = (root: string) =>
 export function updateUnencryptedCopy(root: string): void {
   if (!isEncrypted(root)) return
 
-  const { clear: unencryptedDirectory } = diskPlaces(root)
+  const { clear: unencryptedDirectory } = encryptedDiskPaths(root)
   const errors: ConfigIssue[] = []
   const name = basename(CLOUD_CONFIG)
   const current = unencryptedLoginSettings(readMachineFile(join(root, CLOUD_CONFIG), errors))

@@ -12,7 +12,7 @@ import { writtenLater } from '../reading/cloud-init.ts'
 import {
   type ConfigFile,
   defaultFiles,
-  defaultPlaces,
+  describeDefaultLocations,
   readConfigFile,
   USER_DATA_COPY,
 } from '../reading/config-files.ts'
@@ -80,7 +80,7 @@ function fallBackToUserData(
   const userData = isUnconfigured ? userDataWithBlock(root, readErrors) : null
   if (userData !== null) return [ConfigDocument.parse(userData, KNOWN_BLOCKS, errors) ?? []].flat()
 
-  const message = `no configuration found in ${defaultPlaces(root)}`
+  const message = `no configuration found in ${describeDefaultLocations(root)}`
   const hint =
     overlookedErrors.length > 0
       ? 'correct the files that muster ignores'

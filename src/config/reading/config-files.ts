@@ -88,7 +88,7 @@ function sortedEntries(directory: string): Dirent[] {
   }
 }
 
-export const defaultPlaces = (root: string): string =>
+export const describeDefaultLocations = (root: string): string =>
   [CONFIG_DIRECTORY, ...CLOUD_DIRECTORIES].map((directory) => join(root, directory, '*.yaml')).join(', ')
 
 /** Whether the system has the Kairos layout, in which /etc and /var/lib are reset at each boot. */

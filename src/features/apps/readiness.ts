@@ -29,7 +29,7 @@ import {
 import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
 import { type Readiness, workloadKindSchema } from './api.ts'
 import { type AppObject, isCustomResource, objectText } from './app-report.ts'
-import { placeOf } from './charts/helm-job.ts'
+import { formatPodLocation } from './charts/helm-job.ts'
 import { CONFIG_HASH, releaseObjects, revisionsOf } from './charts/release.ts'
 import { readCronJobRuns } from './cron-jobs.ts'
 
@@ -198,7 +198,7 @@ function blockerOf(object: LiveObject, cluster: ClusterState): Blocker | null {
   const candidates = (cluster.pods.get(object.key) ?? []).filter(
     (pod) => !pod.isTerminated || !cluster.health.has(object.key),
   )
-  const podLocation = ['Job', 'Pod'].includes(object.kind) ? placeOf(candidates) : ''
+  const podLocation = ['Job', 'Pod'].includes(object.kind) ? formatPodLocation(candidates) : ''
   const [blocker = { reason: reason + podLocation }] = candidates.flatMap(podBlockers)
 
   const isFinal = conditionOf(object.status.conditions, 'Failed', 'True') !== undefined

@@ -19,7 +19,7 @@ import { ContentError } from '../../host/downloads/errors.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import { BackupAfterRestore } from './after-restore.ts'
 import { BackupError } from './backup-errors.ts'
-import { BackupPlaces } from './backup-places.ts'
+import { BackupLocations } from './backup-locations.ts'
 import { DefaultSchedule } from './default-schedule.ts'
 import type { BackupListing } from './list-backups.ts'
 import { holdOpened, openForRestore } from './open-for-restore.ts'
@@ -84,7 +84,7 @@ const STOP_GRACE_MS = 2_000
 export function startBackups(options: BackupOptions): Backups {
   const stopping = new AbortController()
   const defaultSchedule = new DefaultSchedule(options.directory, options.isNew)
-  const locations = new BackupPlaces(options, stopping.signal)
+  const locations = new BackupLocations(options, stopping.signal)
   const peers = new PeerCopies(options, locations, defaultSchedule, stopping.signal)
   const saver = new BackupSaver(options, locations, peers, (cluster, allBackups) =>
     scheduled.recordSaved(cluster, allBackups),

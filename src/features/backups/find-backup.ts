@@ -6,7 +6,7 @@ import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import { BackupError } from './backup-errors.ts'
 import { checkBackup } from './backup-file.ts'
-import type { BackupPlaces } from './backup-places.ts'
+import type { BackupLocations } from './backup-locations.ts'
 import type { S3Destination } from './s3-destination.ts'
 import type { BackupCluster } from './types.ts'
 
@@ -17,7 +17,7 @@ import type { BackupCluster } from './types.ts'
 export async function findBackup(
   from: string,
   cluster: BackupCluster,
-  locations: BackupPlaces,
+  locations: BackupLocations,
   log: WriteLog,
 ): Promise<string> {
   const { local, workDirectory } = locations

@@ -8,10 +8,10 @@ import type { Manifest } from '../../core/kubernetes/settings.ts'
 import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { openedBackupPath } from '../../host/distribution/opened-backup.ts'
 import { needSpace } from '../../host/downloads/store.ts'
-import { placeOf } from '../../host/net/shared-address/network-interface.ts'
+import { locateAddress } from '../../host/net/shared-address/network-interface.ts'
 import { BackupError, otherToken } from './backup-errors.ts'
 import { checkBackup, isEncryptedWith, openBackup } from './backup-file.ts'
-import { type BackupPlaces, isServer } from './backup-places.ts'
+import { type BackupLocations, isServer } from './backup-locations.ts'
 import { type Setup, uploadedImagesOf } from './core/setup.ts'
 import { BackupFolder } from './destination.ts'
 import { findBackup } from './find-backup.ts'
@@ -28,7 +28,7 @@ const UNPACKED_TTL_MS = 60 * 60_000
 export async function openForRestore(
   from: string,
   providedToken: Token | null,
-  locations: BackupPlaces,
+  locations: BackupLocations,
   options: BackupOptions,
   withSetup: boolean,
 ): Promise<RecoverableBackup> {
@@ -117,7 +117,7 @@ export async function openForRestore(
  */
 async function refuseKubeVip(setup: Setup | null): Promise<void> {
   const address = setup?.settings.k3s?.kubevip?.eip
-  if (address !== undefined && (await placeOf(address)).kind !== 'none') {
+  if (address !== undefined && (await locateAddress(address)).kind !== 'none') {
     throw new BackupError(
       `the backup contains kube-vip, which would take the address ${address} from the live cluster`,
       'run this test restore in a different network than the live cluster',

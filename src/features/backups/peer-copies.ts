@@ -9,7 +9,7 @@ import { needSpace } from '../../host/downloads/store.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import { asBackupError, type BackupError } from './backup-errors.ts'
 import { type CheckedBackup, checkBackup } from './backup-file.ts'
-import { type BackupPlaces, isServer } from './backup-places.ts'
+import { type BackupLocations, isServer } from './backup-locations.ts'
 import type { DefaultSchedule } from './default-schedule.ts'
 import { applyRetention } from './external-copies.ts'
 import { backupsOfCluster, beyondRetention, withListTimeout } from './list-backups.ts'
@@ -20,14 +20,14 @@ export class PeerCopies {
   /** The backups that this server could not copy, by name. */
   readonly missingBackups = new Map<string, BackupError>()
   readonly #options: BackupOptions
-  readonly #locations: BackupPlaces
+  readonly #locations: BackupLocations
   readonly #defaultSchedule: DefaultSchedule
   readonly #stopped: AbortSignal
   #caughtUpAt = Number.NEGATIVE_INFINITY
 
   constructor(
     options: BackupOptions,
-    locations: BackupPlaces,
+    locations: BackupLocations,
     defaultSchedule: DefaultSchedule,
     stopped: AbortSignal,
   ) {

@@ -7,7 +7,7 @@ import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { needSpace } from '../../host/downloads/store.ts'
 import { BackupError } from './backup-errors.ts'
 import { BACKUP_NAME, type CheckedBackup, sealBackup } from './backup-file.ts'
-import type { BackupPlaces } from './backup-places.ts'
+import type { BackupLocations } from './backup-locations.ts'
 import type { Occasion } from './core/schedule.ts'
 import { uploadedImagesOf } from './core/setup.ts'
 import { applyRetention } from './external-copies.ts'
@@ -19,14 +19,14 @@ import type { BackupCluster, BackupOptions, SavedBackup } from './types.ts'
 
 export class BackupSaver {
   readonly #options: BackupOptions
-  readonly #locations: BackupPlaces
+  readonly #locations: BackupLocations
   readonly #peers: PeerCopies
   readonly #onSaved: OnSaved
   #activeSaves = 0
   /** The last rollout for which a backup was saved. */
   #backedUpFor: string | null = null
 
-  constructor(options: BackupOptions, locations: BackupPlaces, peers: PeerCopies, onSaved: OnSaved) {
+  constructor(options: BackupOptions, locations: BackupLocations, peers: PeerCopies, onSaved: OnSaved) {
     this.#options = options
     this.#locations = locations
     this.#peers = peers

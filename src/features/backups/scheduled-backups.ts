@@ -5,7 +5,7 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import type { BackupSchedule } from '../../core/plan/backup.ts'
 import type { Clock } from '../../host/base/clock.ts'
 import type { BackupError } from './backup-errors.ts'
-import { type BackupPlaces, isServer } from './backup-places.ts'
+import { type BackupLocations, isServer } from './backup-locations.ts'
 import { backupProblems, UNSCHEDULED } from './backup-problems.ts'
 import { type BackupSeen, dueSince, isLocalBackupWindow, newestBackup, overdueMs } from './core/schedule.ts'
 import { DAILY, type DefaultSchedule } from './default-schedule.ts'
@@ -30,7 +30,7 @@ interface ScheduleState {
 
 export class ScheduledBackups {
   readonly #options: BackupOptions
-  readonly #locations: BackupPlaces
+  readonly #locations: BackupLocations
   readonly #peers: PeerCopies
   readonly #saver: BackupSaver
   readonly #defaultSchedule: DefaultSchedule
@@ -43,7 +43,7 @@ export class ScheduledBackups {
 
   constructor(
     options: BackupOptions,
-    locations: BackupPlaces,
+    locations: BackupLocations,
     peers: PeerCopies,
     saver: BackupSaver,
     defaultSchedule: DefaultSchedule,

@@ -4,7 +4,7 @@ import { readFile } from 'node:fs/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import type { Clock } from '../../host/base/clock.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
-import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
+import type { EncryptedDiskPaths } from '../../host/os/encrypted-layout/paths.ts'
 import { Clevis, type Offer } from './clevis.ts'
 import type { DiskReport } from './core/lock-out.ts'
 import {
@@ -23,7 +23,7 @@ import { Luks, newPassphrase, RECOVERY_SLOT, type StoredBinding } from './luks.t
 const FULL_TEST_INTERVAL_MS = 24 * 3_600_000
 
 export interface BinderOptions {
-  readonly paths: DiskPlaces
+  readonly paths: EncryptedDiskPaths
   clusterView(): Omit<ClusterView, 'tang'>
   /**
    * Returns the configured Tang servers, or null if the cloud-config is invalid. The disk then

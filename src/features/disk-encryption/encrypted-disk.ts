@@ -13,7 +13,7 @@ import type { FeatureContext } from '../../host/daemon/feature.ts'
 import type { DedicatedCall } from '../../host/net/rpc/call.ts'
 import { handleDedicated } from '../../host/net/rpc/call.ts'
 import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
-import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
+import type { EncryptedDiskPaths } from '../../host/os/encrypted-layout/paths.ts'
 import { Binder, type BinderOptions } from './binder.ts'
 import {
   CHECK_UNLOCK_SERVERS,
@@ -254,7 +254,7 @@ export class EncryptedDisk {
 }
 
 /** Vetoes a reboot unless a test unlock of this machine's disk succeeds now. */
-export async function rebootVeto(paths: DiskPlaces, signal: AbortSignal): Promise<Veto | null> {
+export async function rebootVeto(paths: EncryptedDiskPaths, signal: AbortSignal): Promise<Veto | null> {
   const timeout = AbortSignal.timeout(REBOOT_TEST_TIMEOUT_MS)
   if (await unlockWithServers(paths, null, AbortSignal.any([signal, timeout]))) return null
   return {

@@ -7,7 +7,7 @@ import { EXPOSURE_HINT, encryptionOf, exposureIn, updateUnencryptedCopy } from '
 import type { HostProblem } from '../../core/base/problem.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
-import { diskPlaces, isEncrypted } from '../../host/os/encrypted-layout/paths.ts'
+import { encryptedDiskPaths, isEncrypted } from '../../host/os/encrypted-layout/paths.ts'
 import { SlotError } from '../../host/os/slot-engine.ts'
 import { checkDeparture } from './departure-check.ts'
 import { EncryptedDisk, rebootVeto } from './encrypted-disk.ts'
@@ -30,7 +30,7 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
     const problems = !isEncrypted('/') && encryptionOf('/') !== null ? [NOT_ENCRYPTED_PROBLEM] : []
     return {
       veto: async ({ kind }, signal) =>
-        kind === 'reboot' && isEncrypted('/') ? rebootVeto(diskPlaces('/'), signal) : null,
+        kind === 'reboot' && isEncrypted('/') ? rebootVeto(encryptedDiskPaths('/'), signal) : null,
       checkImage,
       problems: () => problems,
       departureWarnings: (leaving) =>
@@ -40,7 +40,7 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
 
   const disk = new EncryptedDisk({
     ...context,
-    paths: diskPlaces('/'),
+    paths: encryptedDiskPaths('/'),
     plan: driver.plan,
     tang: () => encryptionOf('/')?.tang ?? null,
   })
@@ -59,7 +59,7 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
   })
   return {
     veto: ({ kind, node }, signal) =>
-      kind === 'reboot' ? rebootVeto(diskPlaces('/'), signal) : disk.departureVeto(node),
+      kind === 'reboot' ? rebootVeto(encryptedDiskPaths('/'), signal) : disk.departureVeto(node),
     checkImage,
     async stop() {
       await Promise.allSettled([copyLoop.stop(), copyNetworkSettings()])

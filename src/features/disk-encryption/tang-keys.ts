@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { removeDurably, writeDurably } from '../../host/base/files/durable-file.ts'
 import { jsonOrNull } from '../../host/base/files/json.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
-import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
+import type { EncryptedDiskPaths } from '../../host/os/encrypted-layout/paths.ts'
 import { type Offer, offerSchema } from './clevis.ts'
 import { runTool, withTempDirectory } from './tools.ts'
 
@@ -23,10 +23,10 @@ const KEY_PARTS = ['sign', 'exchange']
 const ownerOf = (file: string): string => file.replace(/\..*/, '')
 
 export class TangKeys {
-  readonly #paths: DiskPlaces
+  readonly #paths: EncryptedDiskPaths
   readonly #queue = new SerialQueue()
 
-  constructor(diskPaths: DiskPlaces) {
+  constructor(diskPaths: EncryptedDiskPaths) {
     this.#paths = diskPaths
   }
 

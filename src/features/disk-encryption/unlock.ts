@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import { EncryptionError } from '../../host/os/encrypted-layout/errors.ts'
-import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
+import type { EncryptedDiskPaths } from '../../host/os/encrypted-layout/paths.ts'
 import { recoveryName, recoveryPair } from '../../host/os/encrypted-layout/recovery-key.ts'
 import { Clevis } from './clevis.ts'
 import { isTang } from './core/unlock-servers.ts'
@@ -14,7 +14,11 @@ import { runTool } from './tools.ts'
 
 const RETRY_DELAY_MS = 2_000
 
-export const formatDisk = async ({ device, recovery, run: runDirectory }: DiskPlaces): Promise<void> =>
+export const formatDisk = async ({
+  device,
+  recovery,
+  run: runDirectory,
+}: EncryptedDiskPaths): Promise<void> =>
   new Luks(device).format(await readFile(recovery, 'utf8'), join(runDirectory, 'passphrase'))
 
 /**
@@ -22,7 +26,7 @@ export const formatDisk = async ({ device, recovery, run: runDirectory }: DiskPl
  * so that a dead server causes no delay. Returns false if the signal aborts first, or if the disk has no key to try.
  */
 export async function unlockWithServers(
-  { device, run: runDirectory }: DiskPlaces,
+  { device, run: runDirectory }: EncryptedDiskPaths,
   name: string | null,
   signal: AbortSignal,
 ): Promise<boolean> {
@@ -81,7 +85,7 @@ export async function openByRecoveryKey(
 }
 
 /** Tests each of the disk's unlock servers once, in the same way as during boot. */
-export async function checkDisk({ device, run: runDirectory }: DiskPlaces, signal: AbortSignal) {
+export async function checkDisk({ device, run: runDirectory }: EncryptedDiskPaths, signal: AbortSignal) {
   const luks = new Luks(device)
   const clevis = new Clevis(runDirectory, signal)
   const { clearKey, bindings, recovery } = await luks.read()
@@ -108,7 +112,7 @@ export async function checkDisk({ device, run: runDirectory }: DiskPlaces, signa
 }
 
 /** Returns the information that the console shows while the disk is locked. */
-export async function lockedDiskInfo({ device }: DiskPlaces) {
+export async function lockedDiskInfo({ device }: EncryptedDiskPaths) {
   const { bindings, recovery } = await new Luks(device).read()
   return {
     keepers: [...new Set(bindings.map(({ keeper: unlockServer }) => unlockServer.name))],

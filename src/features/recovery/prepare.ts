@@ -9,7 +9,7 @@ import { withoutKeys } from '../../core/plan/revoked-keys.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
-import { placeOf, resolveMacAddress } from '../../host/net/shared-address/network-interface.ts'
+import { locateAddress, resolveMacAddress } from '../../host/net/shared-address/network-interface.ts'
 import { backupDocumentOf } from '../backups/backup-answers.ts'
 import { BackupError } from '../backups/backup-errors.ts'
 import type { Backups } from '../backups/backups.ts'
@@ -196,7 +196,7 @@ async function addressObstacle({ config }: FeatureContext, address: string): Pro
   if (config.backups.isDrill) return 'a drill leaves the address to the live cluster'
   const fix = 'choose a free address with `muster config set address IP`'
 
-  const location = await placeOf(address)
+  const location = await locateAddress(address)
   if (location.kind === 'none') return `it is not in this server’s network; ${fix}`
   if (location.kind === 'own') return `it is this server’s own address; ${fix}`
   const mac = await resolveMacAddress(address, location.card)

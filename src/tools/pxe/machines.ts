@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import type { Seen } from './dnsmasq.ts'
 import type { Report } from './image-server.ts'
-import type { ClusterPlace } from './members.ts'
+import type { ClusterMembership } from './members.ts'
 
 export interface Machine {
   /** The MAC address of the interface from which the machine booted. */
@@ -192,7 +192,7 @@ export class Machines {
    * Records that the machine at this IP address runs muster. Returns null if it did not boot from this server.
    * @param membership the machine's cluster membership, or null if it has not joined yet
    */
-  recordMusterRunning(address: string, membership: ClusterPlace | null, now: number): Machine | null {
+  recordMusterRunning(address: string, membership: ClusterMembership | null, now: number): Machine | null {
     const machine = this.all.get(macAddressOf(address) ?? '')
     if (machine === undefined) return null
 

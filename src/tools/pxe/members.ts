@@ -12,11 +12,11 @@ import type { Member } from '../../core/plan/genesis.ts'
 import { decodeMessage, encodeMessage, type Message } from '../../core/protocol.ts'
 import { startNetwork } from '../../host/net/p2p/network.ts'
 
-export type ClusterPlace = Pick<Member, 'id' | 'name' | 'role' | 'address'>
+export type ClusterMembership = Pick<Member, 'id' | 'name' | 'role' | 'address'>
 
 interface MemberCallbacks {
   /** Called for each connected peer. @param membership its cluster membership, or null if it has not joined yet */
-  onMuster(ip: string, membership: ClusterPlace | null): void
+  onMuster(ip: string, membership: ClusterMembership | null): void
   onCluster(machines: number): void
 }
 

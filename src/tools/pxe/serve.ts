@@ -15,7 +15,7 @@ import { ServeError } from './errors.ts'
 import { startImageServer } from './image-server.ts'
 import { type Installer, makeInstaller } from './installer.ts'
 import { type Machine, Machines, SKIP_LIST_FILE } from './machines.ts'
-import type { ClusterPlace } from './members.ts'
+import type { ClusterMembership } from './members.ts'
 import {
   type BootInterface,
   chooseInterface,
@@ -33,7 +33,7 @@ export interface ClusterOnDisk {
 }
 
 /** A member of the cluster that this computer is connected to. */
-export interface ConnectedMember extends ClusterPlace {
+export interface ConnectedMember extends ClusterMembership {
   /** The member's IP address on the LAN. */
   readonly ip: string
   /** Whether this run of `muster image serve` installed the OS on a machine with this member's MAC address. */

@@ -18,12 +18,12 @@ import { RELAY_PROTOCOL, type RelayTarget, relayStream } from '../../host/net/p2
 import { RELAY_CODEC, textSchema } from '../../host/net/p2p/relay/relay-requests.ts'
 import { TypedStream } from '../../host/net/p2p/streams/typed-stream.ts'
 import {
+  type GroupRegistration,
+  groupRegistrationSchema,
   OTHERS_MAX,
   PORT_PROTOCOL,
   ROOM_KEEPALIVE_MS,
   ROOM_PROTOCOL,
-  type RoomPlace,
-  roomPlaceSchema,
 } from '../../host/net/rendezvous/protocol.ts'
 import { streamLimits } from '../../host/net/rpc/exchange.ts'
 import type { LimitName } from './limits.ts'
@@ -38,7 +38,7 @@ const IDLE_CHECK_INTERVAL_MS = 60_000
 const REQUESTS_BURST = 128
 const ANSWER_INTERVAL_MS = 500
 
-interface GroupMember extends RoomPlace {
+interface GroupMember extends GroupRegistration {
   readonly connection: Connection
   readonly client: string
 }
@@ -122,9 +122,9 @@ async function serveUdpRelay(
 }
 
 /** Identifies a member. In the protocol, `table` is the ID of its group, and `seat` is its ID within that group. */
-const memberKey = ({ table, seat }: RoomPlace): string => `${table} ${seat}`
+const memberKey = ({ table, seat }: GroupRegistration): string => `${table} ${seat}`
 
-const pairKey = (first: RoomPlace, second: RoomPlace): string =>
+const pairKey = (first: GroupRegistration, second: GroupRegistration): string =>
   [memberKey(first), memberKey(second)].sort().join()
 
 /** Tracks the members of all relay groups, and the streams that are relayed between them. */
@@ -160,7 +160,9 @@ class RelayGroups {
   async serveSession(stream: Stream, connection: Connection): Promise<void> {
     const channel = new TypedStream(stream, RELAY_CODEC)
     const timeout = (): AbortSignal => AbortSignal.timeout(SESSION_TIMEOUT_MS)
-    const joinRequest = roomPlaceSchema.parse(JSON.parse(await channel.receive(textSchema, timeout())))
+    const joinRequest = groupRegistrationSchema.parse(
+      JSON.parse(await channel.receive(textSchema, timeout())),
+    )
     const member: GroupMember = {
       ...joinRequest,
       connection,
@@ -239,7 +241,7 @@ class RelayGroups {
   }
 
   /** Returns the IDs of a random selection of the other members of a machine's group. */
-  #sampleOtherMembers({ table, seat }: RoomPlace): readonly string[] {
+  #sampleOtherMembers({ table, seat }: GroupRegistration): readonly string[] {
     const otherMembers = [...this.#members.values()].filter(
       (other) => other.table === table && other.seat !== seat,
     )

@@ -8,7 +8,7 @@ import { DiskError } from '../disk-images/errors.ts'
 import type { Lack } from '../disk-images/tools.ts'
 import { newFileIn } from './add-boot-settings.ts'
 import { CPU_ARCHITECTURES, type DebianArchitecture, hostDebianArchitecture } from './architectures.ts'
-import { installBinary, placeMuster } from './install-muster.ts'
+import { installBinary, installMuster } from './install-muster.ts'
 import { checkKubernetes, type KubernetesSource, kubernetesFor } from './kubernetes.ts'
 import { type DebianOptions, KEYRING, makeDebian } from './mmdebstrap.ts'
 import { hasNodeFor, nodeFor } from './node.ts'
@@ -57,7 +57,7 @@ export function withSystem<T>(options: SystemOptions, use: (root: string) => Pro
 
     onStep(hasNodeFor(arch) ? 'taking muster from this computer' : `downloading Node for ${arch}`)
     await installBinary(await nodeFor(arch, workDirectory, signal), join(addedFiles, 'usr/lib/muster/node'))
-    await placeMuster(options.entryScript, join(addedFiles, 'usr'), signal)
+    await installMuster(options.entryScript, join(addedFiles, 'usr'), signal)
 
     const root = join(workDirectory, 'root')
     await makeDebian(root, { ...options, added: addedFiles })

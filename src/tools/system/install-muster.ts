@@ -18,7 +18,7 @@ const EXCLUDED_PATHS = ['lib/muster/carried', 'lib/muster/carried/**', 'lib/must
  * @param entryScript the running muster entry script
  * @param prefix the directory that becomes /usr in the image
  */
-export async function placeMuster(entryScript: string, prefix: string, signal: AbortSignal): Promise<void> {
+export async function installMuster(entryScript: string, prefix: string, signal: AbortSignal): Promise<void> {
   const installedPrefix = prefixOf(entryScript)
   const files =
     installedPrefix === null

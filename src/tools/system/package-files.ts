@@ -42,7 +42,7 @@ const DOCUMENTATION_PATTERNS = [
   'config/debian/{Dockerfile,packages/*.txt}',
 ]
 
-export const LICENCES_PLACE = 'share/doc/muster/THIRD-PARTY-LICENCES.txt'
+export const LICENCES_PATH = 'share/doc/muster/THIRD-PARTY-LICENCES.txt'
 
 /** Lists all package files except Node.js and the man pages. @param root the directory with config, docs and dist */
 export function packageFiles(root: string): PackageFile[] {
@@ -79,6 +79,6 @@ export function packageFiles(root: string): PackageFile[] {
     copy('config/boot-check.sh', 'share/muster/boot-check.sh', 0o755),
     ...debianFiles,
     ...findFiles(DOCUMENTATION_PATTERNS).map((file) => copy(file, `share/doc/muster/${file}`)),
-    copy(`dist/${basename(LICENCES_PLACE)}`, LICENCES_PLACE),
+    copy(`dist/${basename(LICENCES_PATH)}`, LICENCES_PATH),
   ]
 }

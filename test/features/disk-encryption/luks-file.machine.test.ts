@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { expect, it, vi } from 'vitest'
 import { Luks } from '../../../src/features/disk-encryption/luks.ts'
-import { diskPlaces } from '../../../src/host/os/encrypted-layout/paths.ts'
+import { encryptedDiskPaths } from '../../../src/host/os/encrypted-layout/paths.ts'
 import { newRecoveryKey, recoveryPair } from '../../../src/host/os/encrypted-layout/recovery-key.ts'
 import { run } from '../../cli/run.ts'
 import { putFile, testDirectory } from '../../directories.ts'
@@ -24,7 +24,7 @@ vi.mock(import('../../../src/features/disk-encryption/unlock.ts'), async (origin
 
 async function encryptedDisk() {
   machine.root = testDirectory()
-  const places = diskPlaces(machine.root)
+  const places = encryptedDiskPaths(machine.root)
   const { publicHalf } = recoveryPair(newRecoveryKey())
   putFile(places.recovery, publicHalf)
   const luks = new Luks(putFile(places.device, new Uint8Array(17 * 2 ** 20)))

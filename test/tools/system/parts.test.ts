@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { readDiskConfig } from '../../../src/config/image/disk-config.ts'
 import { encodeToken, makeToken } from '../../../src/core/base/token.ts'
-import { placeMuster } from '../../../src/tools/system/install-muster.ts'
+import { installMuster } from '../../../src/tools/system/install-muster.ts'
 import { kubernetesFor } from '../../../src/tools/system/kubernetes.ts'
 import { PINNED_NODE } from '../../../src/tools/system/node.ts'
 import { putFile, useEmptyDirectory } from '../../directories.ts'
@@ -40,7 +40,7 @@ it('copying an installed muster into an OS image leaves out other programs and a
   ]
   for (const path of [...others, 'share/muster/debian/install.sh']) saved(`local/${path}`)
   const usr = join(directory, 'usr')
-  await placeMuster(program, usr, signal)
+  await installMuster(program, usr, signal)
   const placed = globSync('**', { cwd: usr }).filter((path) => statSync(join(usr, path)).isFile())
   expect(Object.fromEntries(placed.map((path) => [path, statSync(join(usr, path)).mode & 0o777]))).toEqual({
     'bin/muster': 0o755,

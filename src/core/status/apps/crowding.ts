@@ -25,7 +25,9 @@ function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding
   if (app.wanted === 1) return 'single'
   if (app.kind !== 'Deployment' || pods.some(({ isMovable }) => !isMovable)) return 'kept'
 
-  const candidates = index.workingNodes.filter((node) => node.name !== machine && hasPlace(node, app))
+  const candidates = index.workingNodes.filter(
+    (node) => node.name !== machine && nodeAllowsWorkload(node, app),
+  )
   if (candidates.length === 0) return 'no-place'
 
   // Check whether muster already evicted a pod to spread the app, and Kubernetes put it back on the same machine.
@@ -39,7 +41,7 @@ function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding
 }
 
 /** Whether the node's taints and labels allow the workload. Affinities and free resources are not checked. */
-export const hasPlace = (node: AppNode, app: Workload): boolean =>
+export const nodeAllowsWorkload = (node: AppNode, app: Workload): boolean =>
   !node.taints.some(isTemporary) && acceptsPod(node, app.tolerations) && matchesNodeSelector(node, app)
 
 const matchesNodeSelector = ({ labels }: AppNode, { nodeSelector }: Workload): boolean =>

@@ -1,7 +1,7 @@
 /** Finds machines that lack an app's container images, and so could not take over the app if the registry were down. */
 import { joinNames } from '../../base/join-names.ts'
 import { type MachineHealth, percent } from '../health.ts'
-import { hasPlace } from './crowding.ts'
+import { nodeAllowsWorkload } from './crowding.ts'
 import type { AppPod, PodImage, Workload, WorkloadIndex } from './workloads.ts'
 
 /** A kubelet lists at most this many images in its Node status, largest first. */
@@ -33,7 +33,7 @@ export function missingImagesOf(app: Workload, index: WorkloadIndex): MissingIma
   const runningMachines = index.machinesOf([app])
   const candidates = index.workingNodes
     .values()
-    .filter((node) => hasPlace(node, app))
+    .filter((node) => nodeAllowsWorkload(node, app))
     .take(PREPULL_MACHINES_MAX)
 
   return [...candidates].flatMap(({ name: machine, images }) => {

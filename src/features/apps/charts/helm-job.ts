@@ -67,7 +67,7 @@ export async function chartProgress(chart: HelmChart, check: ChartCheck): Promis
   const job = await readObject(check.api, jobPath(name), jobSchema)
 
   if (chart.isDeleted) {
-    const podLocation = job === null ? '' : placeOf(await podsOf(check.api, job))
+    const podLocation = job === null ? '' : formatPodLocation(await podsOf(check.api, job))
     return { kind: 'pending', reason: `Helm is uninstalling the release${podLocation}` }
   }
   if (job === null) return NOT_STARTED
@@ -75,7 +75,7 @@ export async function chartProgress(chart: HelmChart, check: ChartCheck): Promis
   // Ignore a Job from an earlier version of the app. The current Job mounts values files that are named after the
   // current chart digest.
   if (!JSON.stringify(job.spec.template).includes(`"${chart.digest}-`)) {
-    const podLocation = placeOf(await podsOf(check.api, job))
+    const podLocation = formatPodLocation(await podsOf(check.api, job))
     return podLocation === ''
       ? NOT_STARTED
       : { kind: 'pending', reason: `the previous Helm job has not finished${podLocation}` }
@@ -144,7 +144,7 @@ const podsOf = (api: Requests, { metadata }: Job): Promise<readonly AppPod[]> =>
   })
 
 /** Names the first unfinished pod and its machine as a suffix for a message. It is empty if there is no such pod. */
-export function placeOf(pods: readonly AppPod[]): string {
+export function formatPodLocation(pods: readonly AppPod[]): string {
   const pod = pods.find(({ isTerminated: isOver, machine }) => !isOver && machine !== null)
   return pod === undefined ? '' : ` (pod ${pod.name} on ${pod.machine})`
 }
@@ -155,7 +155,8 @@ async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promi
   for (const pod of pods) {
     if (pod.isPending) {
       const reason = pod.sandboxError ?? pod.containerError?.reason ?? pod.failure
-      if (reason) return { kind: 'pending', reason: `the Helm job cannot start${placeOf(pods)}: ${reason}` }
+      if (reason)
+        return { kind: 'pending', reason: `the Helm job cannot start${formatPodLocation(pods)}: ${reason}` }
       continue
     }
 
@@ -178,5 +179,5 @@ async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promi
 
   // The container of a pod on a dead machine keeps the state "running".
   const isRunning = isDeploying && pods.some(({ container, isReady }) => container !== null && isReady)
-  return { kind: 'pending', reason: `the Helm job has not finished${placeOf(pods)}`, isRunning }
+  return { kind: 'pending', reason: `the Helm job has not finished${formatPodLocation(pods)}`, isRunning }
 }

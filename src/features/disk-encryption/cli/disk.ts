@@ -13,8 +13,8 @@ import { readLine } from '../../../cli/terminal/stdin.ts'
 import { SCREEN_COLUMNS, wrapped } from '../../../cli/terminal/terminal.ts'
 import { EncryptionError } from '../../../host/os/encrypted-layout/errors.ts'
 import {
-  type DiskPlaces,
-  diskPlaces,
+  type EncryptedDiskPaths,
+  encryptedDiskPaths,
   isEncrypted,
   MAPPED_NAME,
 } from '../../../host/os/encrypted-layout/paths.ts'
@@ -74,9 +74,9 @@ export function addDisk(program: Command, context: Context): void {
     )
 }
 
-function localDiskPaths(): DiskPlaces {
-  if (isEncrypted('/')) return diskPlaces('/')
-  throw existsSync(diskPlaces('/').run)
+function localDiskPaths(): EncryptedDiskPaths {
+  if (isEncrypted('/')) return encryptedDiskPaths('/')
+  throw existsSync(encryptedDiskPaths('/').run)
     ? new EncryptionError('only root can use the disk encryption keys', 'run the command with `sudo`')
     : new EncryptionError(
         'this machine’s disk is not encrypted',

@@ -7,9 +7,9 @@ import {
   isAlive,
   isCancellable,
   type LocalVolume,
+  locationsWithNewestBackup,
   type Machine,
   machineCalled,
-  placesOf,
   type Reason,
   type StoredVolumeRequest,
 } from './record.ts'
@@ -51,7 +51,7 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
     return view.isLeader && sinceLastAttemptMs >= RECOVERY_RETRY_DELAY_MS ? 'recover' : null
 
   const isResponsible = backupServerOf(volume, view)?.id === view.self
-  const locations = placesOf(record)
+  const locations = locationsWithNewestBackup(record)
   const source = machineCalled(view, locations[0] ?? '')
   const needsCopy = policy.method !== null && view.external.some((location) => !locations.includes(location))
 

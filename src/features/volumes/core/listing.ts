@@ -12,8 +12,8 @@ import {
   damageOf,
   isAlive,
   type LocalVolume,
+  locationsWithNewestBackup,
   outcomeSchema,
-  placesOf,
   reasonSchema,
   recordSchema,
 } from './record.ts'
@@ -116,7 +116,7 @@ export function listed(volume: LocalVolume, view: ClusterView): ListedVolume {
     path,
     isScheduled: policy.method !== null && Boolean(view.everyMs),
     backup: record?.backup ?? null,
-    places: isAwaitingRestore ? [] : placesOf(record),
+    places: isAwaitingRestore ? [] : locationsWithNewestBackup(record),
     damage: damageOf(record),
     otherServer: otherServerOf(volume, view),
     offSite: offSiteOf(volume, view),

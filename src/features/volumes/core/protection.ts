@@ -3,8 +3,8 @@ import {
   awaitsRecovery,
   type ClusterView,
   type LocalVolume,
+  locationsWithNewestBackup,
   machineCalled,
-  placesOf,
   type VolumeRecord,
 } from './record.ts'
 
@@ -13,7 +13,7 @@ export function copiedTimes(record: VolumeRecord): Record<string, number> {
   const { backup, copiedAt, copies } = record
   const times = { ...copiedAt }
   if (backup !== null && backup.kind !== 'unfit' && !backup.isShrunk) {
-    for (const location of placesOf(record).slice(1)) times[location] = backup.at
+    for (const location of locationsWithNewestBackup(record).slice(1)) times[location] = backup.at
   }
   for (const { place: location, damage } of copies) if (damage !== null) delete times[location]
   return times

@@ -184,7 +184,7 @@ export const awaitsRecovery = ({ record }: LocalVolume, { cluster }: ClusterView
   record !== null && record.cluster !== cluster
 
 /** Returns the backup locations that have the newest backup. */
-export const placesOf = (record: VolumeRecord | null): string[] =>
+export const locationsWithNewestBackup = (record: VolumeRecord | null): string[] =>
   record?.copies.flatMap(({ place: location, fault: error }) => (error === null ? location : [])) ?? []
 
 /** Whether a location has the newest backup, and no check has found its repository damaged. */

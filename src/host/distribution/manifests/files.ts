@@ -57,7 +57,7 @@ export async function manifestNames({ kind, path }: ManifestDirectory): Promise<
   return kind === 'k0s' ? names : names.flatMap((name) => (name.endsWith('.yaml') ? name.slice(0, -5) : []))
 }
 
-export async function placeManifest(
+export async function installManifest(
   directory: ManifestDirectory,
   name: string,
   source: string,

@@ -18,11 +18,11 @@ import { problemOf } from '../datastore-problems.ts'
 import { ChecksumCache, fetchArtefact } from '../kubernetes/program/fetch.ts'
 import { POLL_BLOCKED_MS } from '../timing.ts'
 import {
+  installManifest,
   type ManifestDirectory,
   manifestDirectory,
   manifestNames,
   manifestPath,
-  placeManifest,
   removeManifest,
   withdrawManifest,
 } from './files.ts'
@@ -155,7 +155,7 @@ export class ManifestReconciler {
       if (encryptionTool !== null || !this.#isDue(manifest)) continue
 
       this.#ensureGuard(directory)
-      await placeManifest(directory, name, source)
+      await installManifest(directory, name, source)
       this.#options.log('info', 'manifest.placed', { name, sha256 })
     }
 

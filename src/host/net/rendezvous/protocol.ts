@@ -15,8 +15,8 @@ export const ROOM_PROTOCOL = '/muster/seat/1'
  */
 const idSchema = z.string().regex(/^[0-9a-f]{32}$/)
 
-export const roomPlaceSchema = z.object({ table: idSchema, seat: idSchema })
-export type RoomPlace = z.infer<typeof roomPlaceSchema>
+export const groupRegistrationSchema = z.object({ table: idSchema, seat: idSchema })
+export type GroupRegistration = z.infer<typeof groupRegistrationSchema>
 
 /** The maximum number of machines that a rendezvous server lists for a client. Clients connect to fewer than this. */
 export const OTHERS_MAX = 32

@@ -31,11 +31,11 @@ import { TypedStream } from '../p2p/streams/typed-stream.ts'
 import type { Network } from '../p2p/types.ts'
 import { requestObservedPort } from './observed-port.ts'
 import {
+  type GroupRegistration,
   OTHERS_BYTES_MAX,
   othersSchema,
   ROOM_KEEPALIVE_MS,
   ROOM_PROTOCOL,
-  type RoomPlace,
 } from './protocol.ts'
 import type { ProxyAccess } from './proxy-transport.ts'
 import { publicParts } from './public-node.ts'
@@ -265,7 +265,7 @@ interface OpenSession {
 class ServerSession {
   readonly #node: Promise<Libp2p>
   readonly #addresses: readonly Multiaddr[]
-  readonly #registration: RoomPlace
+  readonly #registration: GroupRegistration
   #sessionLimit: string | null = null
   #refusal: { readonly limit: string; readonly until: number } | null = null
   #current: OpenSession | null = null
@@ -274,7 +274,7 @@ class ServerSession {
   constructor(
     node: Promise<Libp2p>,
     addresses: readonly Multiaddr[],
-    registration: RoomPlace,
+    registration: GroupRegistration,
     stopSignal: AbortSignal,
   ) {
     this.#node = node

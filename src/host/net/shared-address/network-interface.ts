@@ -56,14 +56,14 @@ async function queryIp<T>(schema: z.ZodType<T>, ...args: string[]): Promise<T | 
 
 const asHostCidr = (address: string): string => `${address}/${isIPv6(address) ? 128 : 32}`
 
-export type AddressPlace =
+export type AddressLocation =
   /** `card` names the network interface for the virtual IP. `isSet` is true if muster has already assigned it there. */
   | { readonly kind: 'card'; readonly card: string; readonly isSet: boolean }
   /** The address is one of this machine's own addresses, so it cannot be the virtual IP. */
   | { readonly kind: 'own'; readonly card: string }
   | { readonly kind: 'none' }
 
-export async function placeOf(address: string): Promise<AddressPlace> {
+export async function locateAddress(address: string): Promise<AddressLocation> {
   const links = (await queryIp(addressesSchema, 'address', 'show', 'to', asHostCidr(address))) ?? []
   for (const { ifname, addr_info } of links) {
     const entry = addr_info.find(({ local }) => local === address)

@@ -16,7 +16,7 @@ import { pollEvery } from '../../base/shared-timer.ts'
 import type { Interfaces } from '../p2p/addresses/interfaces.ts'
 import { AddressConflicts } from './address-conflicts.ts'
 import { HeldAddress, isOn } from './held-address.ts'
-import { type AddressPlace, divertingRoute, isLeased, placeOf } from './network-interface.ts'
+import { type AddressLocation, divertingRoute, isLeased, locateAddress } from './network-interface.ts'
 import { addressIsLocalProblem, notSet, outside } from './problems.ts'
 
 const CHECK_INTERVAL_MS = 10_000
@@ -64,7 +64,7 @@ class AddressController implements SharedAddress {
   readonly #stopDuplicateChecks = pollEvery(DUPLICATE_CHECK_INTERVAL_MS, () => this.#checkDuplicate())
   #spec: AddressSpec | null = null
   #lastReported: ObservedAddressState | null = null
-  #location: AddressPlace = { kind: 'none' }
+  #location: AddressLocation = { kind: 'none' }
   #problems: readonly HostProblem[] = []
   #checkedAt = Number.NEGATIVE_INFINITY
   #checkedAddress: string | null = null
@@ -183,7 +183,7 @@ class AddressController implements SharedAddress {
   async #findInterface(address: string): Promise<void> {
     if (this.#checkedAddress !== address) this.#conflicts.clearTaken()
     const previousLocation = this.#location
-    const location = await placeOf(address)
+    const location = await locateAddress(address)
 
     // Record the check only now. After a failed lookup, `#location` may still describe the previous address.
     this.#checkedAddress = address

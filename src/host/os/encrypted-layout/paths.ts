@@ -9,7 +9,7 @@ export const MAPPED_NAME = 'muster-data'
 /** The port of the unlock server: TCP for tang requests, and UDP for discovery. */
 export const UNLOCK_SERVER_PORT = 7945
 
-export function diskPlaces(root: string) {
+export function encryptedDiskPaths(root: string) {
   const run = join(root, 'run/muster-disk')
   const clear = join(run, 'clear')
   return {
@@ -32,9 +32,9 @@ export function diskPlaces(root: string) {
   }
 }
 
-export type DiskPlaces = ReturnType<typeof diskPlaces>
+export type EncryptedDiskPaths = ReturnType<typeof encryptedDiskPaths>
 
-export const isEncrypted = (root: string): boolean => existsSync(diskPlaces(root).device)
+export const isEncrypted = (root: string): boolean => existsSync(encryptedDiskPaths(root).device)
 
 /** Returns the files (path on COS_OEM, content) that enable encryption in a disk image. */
 export const encryptionFiles = (publicKey: string): [string, string][] => [

@@ -116,13 +116,13 @@ export async function installBinaryByChecksum(
   const { kind } = sources.paths.program
   const path = join(dirname(sources.paths.binary), downloadedName(kind, sha256))
   if ((await sources.checksums.sha256(path)) !== sha256) {
-    await placeCopy(await fetch(), { path, mode: 0o755, sha256 }, sources)
+    await installVerifiedCopy(await fetch(), { path, mode: 0o755, sha256 }, sources)
   }
   return verifyBinary(path, version, sources)
 }
 
 /** Copies a file into place. A copy with a wrong checksum is deleted, because it would later be run or imported. */
-export async function placeCopy(
+export async function installVerifiedCopy(
   source: string,
   { path, mode, sha256 }: { readonly path: string; readonly mode: number; readonly sha256: string },
   { paths, checksums }: BinarySources,
@@ -180,7 +180,7 @@ export async function fromServers(
   const storedPath = await store
     .ensure(artefact, { signal, progress })
     .finally(() => clearInterval(repeatTimer))
-  await placeCopy(storedPath, { path, mode: 0o755, sha256 }, sources)
+  await installVerifiedCopy(storedPath, { path, mode: 0o755, sha256 }, sources)
   return verifyBinary(path, version, sources)
 }
 

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
 import type { KubernetesPaths } from '../paths.ts'
 import { notHere } from '../problems/kubernetes-problems.ts'
-import { type BinarySources, placeCopy } from './binary.ts'
+import { type BinarySources, installVerifiedCopy } from './binary.ts'
 import { type FetchOptions, fetchArtefact } from './fetch.ts'
 
 /** The file extensions from which k3s detects an archive's format. They must be in lower case. */
@@ -33,7 +33,7 @@ export function imagePath({ images, program }: KubernetesPaths, name: string): s
 
 const withTarExtension = (name: string): string => (name.endsWith('.tar') ? name : `${name}.tar`)
 
-export async function placeImages(
+export async function installImages(
   settings: KubernetesSettings,
   sources: BinarySources,
   fetchOptions: FetchOptions,
@@ -46,7 +46,7 @@ export async function placeImages(
       if (store === null) throw notHere(kind, image.name, image.sha256, path)
       const key = `muster.distribution.images.${index}`
       const source = await fetchArtefact(kind, store, { ...image, size: null }, key, fetchOptions)
-      await placeCopy(source, { path, mode: 0o600, sha256: image.sha256 }, sources)
+      await installVerifiedCopy(source, { path, mode: 0o600, sha256: image.sha256 }, sources)
     }
 
     if (kind === 'k3s' && !KNOWN_EXTENSION.test(image.name)) {

@@ -7,7 +7,7 @@ import { problemOf } from '../../datastore-problems.ts'
 import { POLL_BLOCKED_MS, UNPACK_AFTER_MS } from '../../timing.ts'
 import { artefactsOf } from './artefacts.ts'
 import { type BinarySources, findBinary, type InstalledBinary } from './binary.ts'
-import { imagePath, placeImages } from './images.ts'
+import { imagePath, installImages } from './images.ts'
 import { unpackAhead } from './unpacked-versions.ts'
 
 export interface PreparedBinary {
@@ -94,7 +94,7 @@ export class Preparations {
 
     const prepare = async (): Promise<PreparedBinary> => {
       const binary = await findBinary(settings, this.#sources, { signal, onProblem })
-      await placeImages(settings, this.#sources, { signal, onProblem })
+      await installImages(settings, this.#sources, { signal, onProblem })
       return { program: binary, problem: null }
     }
 

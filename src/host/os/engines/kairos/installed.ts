@@ -6,7 +6,7 @@
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { SerialQueue } from '../../../base/serial-queue.ts'
-import { diskPlaces, isEncrypted } from '../../encrypted-layout/paths.ts'
+import { encryptedDiskPaths, isEncrypted } from '../../encrypted-layout/paths.ts'
 import { BOOT_ARGS, BOOT_ARGS_HEADER } from '../../images/boot-settings.ts'
 import { filesInImage } from '../../images/image-files.ts'
 import { SlotError } from '../../slot-engine.ts'
@@ -21,7 +21,7 @@ const STATE_IN_RECOVERY = '/run/cos/state'
 export async function installedSlots(root: string): Promise<KairosEngineOptions> {
   const state = join(root, KAIROS_PATHS.state)
   const grubEnvMountPoint = isEncryptedMount(root, KAIROS_PATHS.oem) ? state : join(root, KAIROS_PATHS.oem)
-  const oem = isEncrypted(root) ? diskPlaces(root).clear : grubEnvMountPoint
+  const oem = isEncrypted(root) ? encryptedDiskPaths(root).clear : grubEnvMountPoint
   const recovery = join(root, KAIROS_PATHS.recovery)
 
   const booted: KairosEngineOptions['booted'] = () => readBooted(root)

@@ -18,7 +18,7 @@ import {
   ChecksumCache,
   type FetchOptions,
 } from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
-import { imagePath, placeImages } from '../../../../../src/host/distribution/kubernetes/program/images.ts'
+import { imagePath, installImages } from '../../../../../src/host/distribution/kubernetes/program/images.ts'
 import { ContentError } from '../../../../../src/host/downloads/errors.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'
@@ -230,7 +230,7 @@ describe('container image archives for offline use', () => {
   }
   const place = (ensure: Ensure | null): Promise<void> => {
     const store = ensure === null ? null : storeOf(ensure)
-    return placeImages(
+    return installImages(
       settings,
       { paths, configuredBinary: null, store, checksums: new ChecksumCache(), searchPath: '' },
       fetchOptions,
@@ -255,7 +255,7 @@ describe('container image archives for offline use', () => {
     const bytes = gzipSync('images')
     const images = [{ name, url: null, sha256: createHash('sha256').update(bytes).digest('hex') }]
     const place = (store: ArtefactStore | null): Promise<void> =>
-      placeImages(
+      installImages(
         { ...plainKubernetes(), images },
         { paths, configuredBinary: null, store, checksums: new ChecksumCache(), searchPath: '' },
         fetchOptions,
@@ -277,7 +277,7 @@ describe('container image archives for offline use', () => {
       checksums: new ChecksumCache(),
       searchPath: '',
     }
-    await placeImages({ ...plainKubernetes(), images }, sources, fetchOptions)
+    await installImages({ ...plainKubernetes(), images }, sources, fetchOptions)
     expect(readdirSync(paths.images)).toEqual(['airgap.tar.gz'])
   })
 })

@@ -21,7 +21,7 @@ import {
   type ArtefactStore,
   ChecksumCache,
 } from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
-import { placeImages } from '../../../../../src/host/distribution/kubernetes/program/images.ts'
+import { installImages } from '../../../../../src/host/distribution/kubernetes/program/images.ts'
 import { inspectBinaryFile } from '../../../../../src/host/distribution/kubernetes/program/inspect.ts'
 import { K3sSupply } from '../../../../../src/host/distribution/kubernetes/program/k3s-supply.ts'
 import { Preparations } from '../../../../../src/host/distribution/kubernetes/program/preparation.ts'
@@ -76,7 +76,7 @@ describe('a copy with a wrong checksum', () => {
 
   it('of an image archive is deleted, so that k3s does not import it', async () => {
     const settings = { ...plainKubernetes(), images: [{ name: 'shop.tar', url: null, sha256 }] }
-    await expect(placeImages(settings, sourcesOf(damaged), fetching)).rejects.toMatchObject(
+    await expect(installImages(settings, sourcesOf(damaged), fetching)).rejects.toMatchObject(
       problem('k3s.wrong-checksum'),
     )
     expect(readdirSync(paths.images)).toEqual([])

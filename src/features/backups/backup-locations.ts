@@ -13,14 +13,14 @@ import { S3Destination } from './s3-destination.ts'
 import { perTarget } from './s3-target.ts'
 import type { BackupCluster, BackupOptions } from './types.ts'
 
-export class BackupPlaces {
+export class BackupLocations {
   /** The backups on this machine's disk. */
   readonly local: BackupFolder
   /** A temporary directory, for one job at a time. */
   readonly workDirectory: string
   readonly images: ImageCopies
   readonly #options: BackupOptions
-  readonly #currentDestinations: () => Pick<BackupPlaces, 's3' | 'offSite' | 'external'>
+  readonly #currentDestinations: () => Pick<BackupLocations, 's3' | 'offSite' | 'external'>
   #streams: Streams | null = null
   /** Runs backup jobs one at a time, because they share one temporary directory. */
   readonly jobs = new SerialQueue()
