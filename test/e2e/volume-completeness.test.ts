@@ -1,7 +1,7 @@
 /** Checks with the real restic that a backup is complete, or reports what it lacks. */
 import { expect, it } from 'vitest'
 import { createRig, PACE } from '../../lab/volumes/rig.ts'
-import { whyNoDump } from '../../src/features/volumes/machine/check-dump.ts'
+import { missingDumpReason } from '../../src/features/volumes/machine/check-dump.ts'
 import { requireDisks } from '../../src/features/volumes/machine/mounted-disks.ts'
 import {
   copySnapshots,
@@ -71,9 +71,11 @@ it('a volume backup reports an error if the database dump is empty, or if a rest
   const second = await rig.save({ ...method, file: 'dump.sql', printedBytes: 1e6 })
   expect(second.kind).toBe('dump')
   for (const file of ['empty.sql', 'missing.sql', '../../disk.img'])
-    expect(await whyNoDump(path, { ...method, file }, 1e6, PACE)).toContain(`nothing to ${file}`)
-  expect(await whyNoDump(path, method, Date.now() + 2_000, PACE)).toContain('wrote nothing')
-  expect(await whyNoDump(path, { ...method, printedBytes: 1e6 }, 1e6, PACE)).toContain('print the dump')
+    expect(await missingDumpReason(path, { ...method, file }, 1e6, PACE)).toContain(`nothing to ${file}`)
+  expect(await missingDumpReason(path, method, Date.now() + 2_000, PACE)).toContain('wrote nothing')
+  expect(await missingDumpReason(path, { ...method, printedBytes: 1e6 }, 1e6, PACE)).toContain(
+    'print the dump',
+  )
 
   const other = { ...repository, address: `${rig.scratch}/other` }
   await expect(readBack(other, 5, PACE)).rejects.toMatchObject({ name: 'ToolError' })

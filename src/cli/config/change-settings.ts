@@ -14,11 +14,11 @@ import { isStepBack } from '../../core/plan/revisions.ts'
 import {
   confirmAndSend,
   levelLines,
+  REASON_LENGTH_MAX,
   raiseFor,
   reasonAndKeyOf,
   requireAccepted,
   requireCurrent,
-  WHY_MAX,
   withCommandOptions,
   withYesOption,
 } from '../framework/cluster-command.ts'
@@ -282,10 +282,10 @@ function buildHistoryReason(
   if (keyChanges !== undefined) keys.add('operators')
 
   const changeSummary = `changed: ${[...keys].join(', ')}`
-  if (why === undefined) return { why: changeSummary.slice(0, WHY_MAX), listsSettings: true }
+  if (why === undefined) return { why: changeSummary.slice(0, REASON_LENGTH_MAX), listsSettings: true }
 
   const combinedReason = `${changeSummary}; ${why}`
-  return combinedReason.length > WHY_MAX
+  return combinedReason.length > REASON_LENGTH_MAX
     ? { why, listsSettings: false }
     : { why: combinedReason, listsSettings: true }
 }

@@ -40,7 +40,7 @@ export interface CommandOptions extends JsonOption, KeyOption, SocketOption {
 }
 
 /** The maximum length of --why, which is the limit for a reason in the cluster history. */
-export const WHY_MAX = 256
+export const REASON_LENGTH_MAX = 256
 const REQUESTER_LENGTH_MAX = 64
 
 export const COMMAND_HELP = `
@@ -300,7 +300,7 @@ export function withMachines(command: Command, idFor: (machineArg: string) => st
 }
 
 /** Throws a usage error if the text of --why is blank or too long. */
-export function validateReason(reason: string, maxLength = WHY_MAX): void {
+export function validateReason(reason: string, maxLength = REASON_LENGTH_MAX): void {
   if (reason.trim() === '') {
     throw new UsageError('the reason given with --why is blank', 'specify a reason, or omit --why')
   }

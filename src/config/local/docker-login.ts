@@ -34,7 +34,7 @@ export function dockerPasswords(text: string, { registry, username }: Login): Re
   return passwords
 }
 
-export function whyNoPassword(text: string, { registry, username }: Login): string {
+export function missingPasswordReason(text: string, { registry, username }: Login): string {
   if (jsonOrNull(text) === null) return 'is not valid JSON'
 
   const noPasswordReason = `contains no password for the user ${username} at ${registry}`

@@ -7,7 +7,7 @@ import type { ConfigLocation } from '../config-error.ts'
 import { readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
-import { dockerPasswords, isDockerConfig, type Login, whyNoPassword } from './docker-login.ts'
+import { dockerPasswords, isDockerConfig, type Login, missingPasswordReason } from './docker-login.ts'
 import type { FileFindings } from './optional-files.ts'
 
 const PASSWORD_FILE_BYTES_MAX = 64 * 1024
@@ -43,7 +43,7 @@ export function readPasswords(
   if (isDockerConfig(source.text)) {
     passwords = dockerPasswords(source.text, login)
     if (passwords.size === 0) {
-      warn(`is Docker’s config.json, but ${whyNoPassword(source.text, login)}`)
+      warn(`is Docker’s config.json, but ${missingPasswordReason(source.text, login)}`)
       return null
     }
   } else {

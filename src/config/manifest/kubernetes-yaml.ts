@@ -5,7 +5,7 @@ import type { Explanation } from '../../core/base/problem.ts'
 import { isRecord, jsonOrNull } from '../../host/base/files/json.ts'
 import { shown } from '../config-error.ts'
 import { lookalike, stray } from '../reading/pasted-text.ts'
-import { whyInvalid } from '../reading/yaml-errors.ts'
+import { yamlErrorDetail } from '../reading/yaml-errors.ts'
 import { respell } from './yaml-respelling.ts'
 import { type OverriddenKey, ValueError, ValueReader } from './yaml-values.ts'
 
@@ -227,7 +227,7 @@ function syntaxError(error: YAMLError, file: string, line: number, source: strin
       }
     default:
       return {
-        message: `${invalidPrefix}${whyInvalid(error)}`,
+        message: `${invalidPrefix}${yamlErrorDetail(error)}`,
         hint: lookalike(source) ?? stray(source) ?? 'check indentation, quotes and brackets at this line',
       }
   }

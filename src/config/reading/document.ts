@@ -14,7 +14,7 @@ import {
 import { type ConfigIssue, type ConfigLocation, keyText } from '../config-error.ts'
 import { type ConfigFile, otherEncoding, readConfigFile } from './config-files.ts'
 import { isTemplate, otherForm } from './user-data-forms.ts'
-import { whyInvalid } from './yaml-errors.ts'
+import { yamlErrorDetail } from './yaml-errors.ts'
 
 /** Matches the `#cloud-config` header and its Kairos variants at the start of a file, even with text after it. */
 const CLOUD_HEADER = /^#(cloud|kairos|node)-config\b/
@@ -115,7 +115,7 @@ export class ConfigDocument {
       }
       return refuse(
         line,
-        `is not valid YAML here${whyInvalid(error)}`,
+        `is not valid YAML here${yamlErrorDetail(error)}`,
         'check indentation, quotes and brackets at this line',
       )
     }

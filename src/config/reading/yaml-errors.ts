@@ -11,5 +11,5 @@ const QUOTABLE_ERROR_CODES: ReadonlySet<string> = new Set([
   'TAB_AS_INDENT',
 ])
 
-export const whyInvalid = ({ code, message }: YAMLError): string =>
+export const yamlErrorDetail = ({ code, message }: YAMLError): string =>
   QUOTABLE_ERROR_CODES.has(code) ? ` (${message})` : ''

@@ -16,7 +16,7 @@ import {
 import { ConfigError } from '../config-error.ts'
 import { ODD_SPACE, plainYaml } from '../reading/document.ts'
 import { otherForm } from '../reading/user-data-forms.ts'
-import { whyInvalid } from '../reading/yaml-errors.ts'
+import { yamlErrorDetail } from '../reading/yaml-errors.ts'
 import { hasPlaceholder, masked, PLACEHOLDER, STATEMENT_LINE, VALUE_LINE } from './placeholders.ts'
 
 export interface CloudConfig {
@@ -76,7 +76,7 @@ export function parseCloudConfig(file: string, text: string): CloudConfig {
     input,
     offset,
     null,
-    ...(unsupportedFormat ?? ([`is not valid YAML here${whyInvalid(error)}`, hint] as const)),
+    ...(unsupportedFormat ?? ([`is not valid YAML here${yamlErrorDetail(error)}`, hint] as const)),
   )
 }
 

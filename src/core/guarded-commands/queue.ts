@@ -9,7 +9,7 @@ import { GUARDED_COMMAND_FRESH_MS } from '../base/timing.ts'
 import { transferLeadership } from '../consensus/election.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isProposed, propose } from '../consensus/replication.ts'
-import { hasUncountedVoter, whyNotSpared } from '../locks/reboot-preview.ts'
+import { hasUncountedVoter, quorumShortfallIfDown } from '../locks/reboot-preview.ts'
 import { serversChange, successorOf } from '../membership/server-replacement.ts'
 import {
   type GuardedCommandError,
@@ -84,7 +84,7 @@ function startError(
   }
 
   if (hasUncountedVoter(step, plan)) return waitError('another server is joining the datastore')
-  const shortfall = acceptDowntime ? null : whyNotSpared(step, plan, node)
+  const shortfall = acceptDowntime ? null : quorumShortfallIfDown(step, plan, node)
   return shortfall === null
     ? null
     : waitError(

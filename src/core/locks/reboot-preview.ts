@@ -15,7 +15,7 @@ import type { NodeStatusReport } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
 /** Returns what the quorum would be missing if the server went down, or null if the server can be spared. */
-export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {
+export function quorumShortfallIfDown(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {
   const { state, now } = view
   const respondingVoters = isLeader(state) ? livingVoters(state, plan, now) : plan.voters
   const liveVoters = respondingVoters.filter((id) => isAlive(state, id, now))

@@ -4,7 +4,7 @@ import type { HostProblem } from '../base/problem.ts'
 import { ISOLATED_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isPermitted } from '../locks/permits.ts'
-import { whyNotSpared } from '../locks/reboot-preview.ts'
+import { quorumShortfallIfDown } from '../locks/reboot-preview.ts'
 import type { SteeringCommand } from '../plan/changes/steer.ts'
 import { bootsWantedImage, isOsUnderWay, type OsRollout, osBreakText, osRolloutStepOf } from '../plan/os.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
@@ -161,7 +161,7 @@ function blockedRollbackProblems(state: NodeState, plan: Plan, os: OsRollout, no
   if (!isServer(plan, state.id) || selfRollbackAt !== null || isPermitted(state)) return []
   if (stepToPermit(state, plan, now) !== 'rollback') return []
 
-  const unhealthyServers = whyNotSpared({ state, now }, plan, state.id)?.unhealthyNames ?? []
+  const unhealthyServers = quorumShortfallIfDown({ state, now }, plan, state.id)?.unhealthyNames ?? []
   const awaitedServers = unhealthyServers.length === 0 ? 'enough other servers' : unhealthyServers.join(', ')
   return [
     {

@@ -9,7 +9,7 @@ import { OS_ROLLOUT_STEP_MS } from '../base/timing.ts'
 import { livingVoters, transferLeadership } from '../consensus/election.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
-import { whyNotSpared } from '../locks/reboot-preview.ts'
+import { quorumShortfallIfDown } from '../locks/reboot-preview.ts'
 import { imageRolloutCommandText } from '../os/os-problems.ts'
 import type { PlanChange } from '../plan/change-schema.ts'
 import { downtimeError } from '../plan/changes/os.ts'
@@ -80,7 +80,7 @@ export function osOutlook(view: StateAt, plan: Plan, { acceptDowntime }: Rollout
     notes.push(`the upgrade first waits for ${nameOf(plan, lock.node)} (${lockWord(lock.kind)})`)
   } else if (
     !acceptDowntime &&
-    !voters.some((id) => isHealthy(id) && whyNotSpared(view, plan, id) === null)
+    !voters.some((id) => isHealthy(id) && quorumShortfallIfDown(view, plan, id) === null)
   ) {
     const unhealthyNames = voters.filter((id) => !isHealthy(id)).map((id) => nameOf(plan, id))
     notes.push(

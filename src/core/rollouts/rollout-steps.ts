@@ -10,7 +10,7 @@ import { UPGRADE_ERROR_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
-import { hasUncountedVoter, whyNotSpared } from '../locks/reboot-preview.ts'
+import { hasUncountedVoter, quorumShortfallIfDown } from '../locks/reboot-preview.ts'
 import type { PlanChange } from '../plan/change-schema.ts'
 import { GUARDED_COMMAND_ERROR_MAX } from '../plan/command-rollout.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
@@ -57,7 +57,7 @@ export function waitsFor(view: StateAt, plan: Plan, strategy: RolloutStrategy, i
   if (!isServerStep) return null
 
   if (hasUncountedVoter(view, plan)) return 'waits for another server to join the datastore'
-  const shortfall = strategy.rollout.acceptDowntime ? null : whyNotSpared(view, plan, id)
+  const shortfall = strategy.rollout.acceptDowntime ? null : quorumShortfallIfDown(view, plan, id)
   if (shortfall !== null)
     return `waits for ${shortfall.unhealthyNames.join(', ') || 'more servers'} to be healthy`
 

@@ -6,7 +6,13 @@ import type { RouteTable } from '../../host/api/route.ts'
 import { boundedText, COMMAND_MS, get, post, queryFlag } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 import { claimStateSchema } from './core/claims.ts'
-import { backupsSchema, listingSchema, namedWhySchema, plannedSchema, requestSchema } from './core/listing.ts'
+import {
+  backupsSchema,
+  listingSchema,
+  namedReasonSchema,
+  plannedSchema,
+  requestSchema,
+} from './core/listing.ts'
 import { claimSchema } from './core/record.ts'
 import { foundSchema } from './core/snapshots.ts'
 
@@ -23,7 +29,7 @@ export type FileLine = Inferred<typeof fileLineSchema>
 export const copyRequestSchema = z.object({ machine: boundedText(253), path: boundedText(2_048) })
 export const setAsideSchema = copyRequestSchema.extend({ bytes: z.number() })
 /** The machines and backup locations that could not be listed, each with the reason. */
-const unreachableSchema = z.array(namedWhySchema)
+const unreachableSchema = z.array(namedReasonSchema)
 
 export const VOLUME_ROUTES = {
   /** Lists the local volumes with their newest backups. `brief` skips the search for hostPath volumes in pods. */

@@ -9,7 +9,7 @@ import { handleCall, type PeerCall, type PeerCallHandler, peerCall } from '../..
 import type { AskPeer } from '../../host/net/rpc/peers.ts'
 import { copyRequestSchema, setAsideSchema } from './api.ts'
 import type { BackupServer } from './backup-server/backup-server.ts'
-import { type NamedWhy, namedWhySchema } from './core/listing.ts'
+import { type NamedReason, namedReasonSchema } from './core/listing.ts'
 import { claimSchema, type Machine } from './core/record.ts'
 import { errorOf, forwardError, VolumeError } from './errors.ts'
 import { readInventory } from './kubernetes/inventory.ts'
@@ -26,7 +26,7 @@ const LISTING_OPTIONS = { request: z.object({}), isForServers: true } as const
 const LIST_CLAIMS_CALL = peerCall({
   ...LISTING_OPTIONS,
   about: 'volume-claims',
-  item: claimSchema.or(namedWhySchema),
+  item: claimSchema.or(namedReasonSchema),
 })
 const LIST_COPIES_CALL = peerCall({
   ...LISTING_OPTIONS,
@@ -56,7 +56,7 @@ async function listLocalClaims({
   localStore,
   offSiteStores: external,
   key,
-}: BackupServer): Promise<(string | NamedWhy)[]> {
+}: BackupServer): Promise<(string | NamedReason)[]> {
   const lists = [localStore, ...external].map(async (store) =>
     store.claims(await key()).then(
       (names) => names.filter((name) => claimSchema.safeParse(name).success),
@@ -74,7 +74,7 @@ async function callAllMachines<Item>(
 ) {
   const signal = AbortSignal.timeout(LIST_TIMEOUT_MS)
   const items: { machine: string; item: Item }[] = []
-  const silent: NamedWhy[] = []
+  const silent: NamedReason[] = []
 
   const collect = async ({ id, name, alive }: Machine): Promise<void> => {
     if (!alive) throw new Error('it is unreachable')

@@ -15,7 +15,7 @@ import {
 } from '../observe/diagnostic-calls.ts'
 import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
 import { logStream } from './log-stream.ts'
-import { FILES_OF_MACHINE, type RemoteCaller, whyRemoteDenied } from './remote-access.ts'
+import { FILES_OF_MACHINE, type RemoteCaller, remoteAccessDenial } from './remote-access.ts'
 import type { ErrorDocument, Route } from './route.ts'
 import { COMMAND_ROUTES, ROUTES } from './routes.ts'
 import {
@@ -71,7 +71,7 @@ export function allRoutes({ view, onFailure }: RouteOptions, caller: RemoteCalle
   const routes = newRoutes(onFailure, async ({ req: { method, path } }, next) => {
     const route = boundRoutes.find((candidate) => candidate.method === method && candidate.path === path)
     if (caller !== null && route === undefined) return errorResponse(403, NOT_FOUND)
-    const denial = caller && route && whyRemoteDenied(caller, route)
+    const denial = caller && route && remoteAccessDenial(caller, route)
     return denial ? errorResponse(403, denial) : await next()
   })
 

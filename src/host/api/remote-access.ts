@@ -115,7 +115,7 @@ export interface AccessDenied extends Explanation {
 }
 
 /** Returns why a remote client may not use a route, or null if it may. */
-export function whyRemoteDenied(
+export function remoteAccessDenial(
   caller: RemoteCaller,
   route: { readonly permission: PermissionName },
 ): AccessDenied | null {

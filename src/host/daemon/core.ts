@@ -24,7 +24,7 @@ import {
   REACHED_MEMBERS_FILE,
 } from '../state/auxiliary-files.ts'
 import { type CoreDriver, type CoreHost, startCoreDriver, startReadOnlyDriver } from '../state/core-driver.ts'
-import { whyEphemeral } from '../state/ephemeral.ts'
+import { ephemeralReason } from '../state/ephemeral.ts'
 import { machineClaim } from '../state/identity/claim.ts'
 import { bootId, machineFingerprint, machineHardwareIds } from '../state/identity/fingerprint.ts'
 import type { DaemonContext } from './context.ts'
@@ -84,7 +84,7 @@ export function startCore(
     reachedMembers: REACHED_MEMBERS_FILE.read(stateDirectory),
     boot: bootId(),
     shutdown: holdOf(context.shutdown),
-    ephemeral: whyEphemeral(stateDirectory),
+    ephemeral: ephemeralReason(stateDirectory),
     standIn: context.standIn,
     damaged: context.damaged,
     entropy: randomBytes(32),

@@ -25,7 +25,7 @@ const VOLATILE_FILE_SYSTEMS: ReadonlySet<string> = new Set([
 const LIVE_BOOT = /(^|\s)(boot=(live|casper)|rd\.live\.image|rd\.live\.dir=\S+|root=live:\S+)(\s|$)/
 
 /** Returns why a reboot would erase the directory, or null if it is on persistent storage. */
-export function whyEphemeral(directory: string, root = '/'): string | null {
+export function ephemeralReason(directory: string, root = '/'): string | null {
   for (const [file, reason] of EPHEMERAL_BOOT_MODES) if (existsSync(join(root, file))) return reason
 
   const mounts = parseMountInfo(readTextOrNull(join(root, 'proc/self/mountinfo')) ?? '')

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Step } from '../../../src/core/base/step.ts'
-import { whyNotSpared } from '../../../src/core/locks/reboot-preview.ts'
+import { quorumShortfallIfDown } from '../../../src/core/locks/reboot-preview.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { type RolloutStrategy, waitsFor } from '../../../src/core/rollouts/rollout-steps.ts'
 import { followersOf, leaderOf, planIn } from '../harness.ts'
@@ -25,12 +25,12 @@ async function leading(isLastHealthy: boolean) {
 
 test('the quorum check allows a server to reboot if the other servers are reachable and have a healthy datastore', async () => {
   const { step, plan, goes } = await leading(true)
-  expect(whyNotSpared(step, plan, goes)).toBeNull()
+  expect(quorumShortfallIfDown(step, plan, goes)).toBeNull()
 })
 
 test('the quorum check refuses to let one of three servers reboot if another server’s datastore is unhealthy', async () => {
   const { step, plan, goes } = await leading(false)
-  expect(whyNotSpared(step, plan, goes)).toEqual({
+  expect(quorumShortfallIfDown(step, plan, goes)).toEqual({
     group: 'servers',
     healthyCount: 1,
     totalCount: 3,
@@ -43,7 +43,7 @@ test('the quorum check refuses to let one of three servers reboot if another ser
   const { k3s: settings } = plan.settings
   if (settings === null) throw new Error('no settings of k3s')
   const external: Plan = { ...plan, settings: { ...plan.settings, k3s: { ...settings, external: true } } }
-  expect(whyNotSpared(step, external, goes)).toMatchObject({ group: 'servers', healthyCount: 1 })
+  expect(quorumShortfallIfDown(step, external, goes)).toMatchObject({ group: 'servers', healthyCount: 1 })
 })
 
 test('a rollout waits before updating a server if etcd has a voting member that the plan does not list yet', async () => {

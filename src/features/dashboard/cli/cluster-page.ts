@@ -12,7 +12,11 @@ import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Hono } from 'hono'
 import { html } from 'hono/html'
-import { type CommandOptions, machinesNamed, WHY_MAX } from '../../../cli/framework/cluster-command.ts'
+import {
+  type CommandOptions,
+  machinesNamed,
+  REASON_LENGTH_MAX,
+} from '../../../cli/framework/cluster-command.ts'
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import type { Context, SocketOption } from '../../../cli/framework/context.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
@@ -270,7 +274,7 @@ ${question.length === 0 ? '' : html`<pre id="question">${question.join('\n')}</p
 ${editableFields.map((field) => renderInput(field, formValues.get(field.name)))}
 ${fixedFields.flatMap(({ name }) => (formValues.get(name) ? [html`<input type="hidden" name="${name}" value="${formValues.get(name)}">`] : []))}
 ${Object.entries(flags).map(([flag, label]) => renderCheckbox(flag, label, formValues.has(flag)))}
-${takesReason ? html`<label>reason <small>optional; recorded in the cluster’s history</small><input name="why" maxlength="${WHY_MAX}" autocomplete="off"></label>` : ''}
+${takesReason ? html`<label>reason <small>optional; recorded in the cluster’s history</small><input name="why" maxlength="${REASON_LENGTH_MAX}" autocomplete="off"></label>` : ''}
 <button>Continue</button></form></section>`
 }
 

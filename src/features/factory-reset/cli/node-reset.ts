@@ -7,8 +7,8 @@ import {
   type CommandOptions,
   confirmAndSend,
   machinesNamed,
+  REASON_LENGTH_MAX,
   reasonAndKeyOf,
-  WHY_MAX,
   withCommandOptions,
   withYesOption,
 } from '../../../cli/framework/cluster-command.ts'
@@ -98,7 +98,7 @@ async function reset(nodeArg: string, options: CommandOptions, context: Context)
   const reason = [supportsResetField ? 'factory reset' : oldResetReason(resetId), userReason ?? []]
     .flat()
     .join(': ')
-    .slice(0, WHY_MAX)
+    .slice(0, REASON_LENGTH_MAX)
   const command = { verb: 'remove', node: id, ...(supportsResetField && { reset: resetId }) } as const
   const removal = await confirmAndSend(command, null, { ...options, why: reason }, context)
   context.printNote(plain(removal))

@@ -13,7 +13,7 @@ import { sizeText } from '../../../cli/terminal/size.ts'
 import { table } from '../../../cli/terminal/table.ts'
 import { agoText, durationText } from '../../../host/api/status-text.ts'
 import { VOLUME_ROUTES } from '../api.ts'
-import type { FoundBackups, ListedVolume, Listing, NamedWhy } from '../core/listing.ts'
+import type { FoundBackups, ListedVolume, Listing, NamedReason } from '../core/listing.ts'
 import { hasShrunk, newestFirst } from '../core/snapshots.ts'
 import { accepted } from './follow.ts'
 import { CLAIM_HELP, KIND_TEXT, parseClaim, timeText } from './text.ts'
@@ -84,7 +84,7 @@ async function list(claimArg: string | undefined, options: Options, context: Con
   )
 }
 
-const incompleteListWarning = ({ name, why: reason }: NamedWhy): string =>
+const incompleteListWarning = ({ name, why: reason }: NamedReason): string =>
   `warning: the list from ${name} is incomplete: ${reason}`
 
 /** Formats the age of the off-site backup. The text is empty if an older daemon does not report that backup. */

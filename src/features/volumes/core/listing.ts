@@ -45,12 +45,12 @@ const listedSchema = z.object({
 })
 export type ListedVolume = Inferred<typeof listedSchema>
 
-export const namedWhySchema = z.object({ name: z.string(), why: z.string() })
-export type NamedWhy = Inferred<typeof namedWhySchema>
+export const namedReasonSchema = z.object({ name: z.string(), why: z.string() })
+export type NamedReason = Inferred<typeof namedReasonSchema>
 
 export const listingSchema = z.object({
   volumes: z.array(listedSchema),
-  unsaved: z.array(namedWhySchema),
+  unsaved: z.array(namedReasonSchema),
   /** The deleted claims whose last backup is missing from an off-site location. Absent up to muster 0.5.0. */
   notCopied: z.array(z.object({ claim: z.string(), message: z.string(), hint: z.string() })).optional(),
 })
@@ -59,7 +59,7 @@ export type Listing = Inferred<typeof listingSchema>
 export const backupsSchema = z.object({
   backups: z.array(foundSchema),
   /** The backup locations that could not be listed in full. `isMissing` marks a directory that does not exist. */
-  silent: z.array(namedWhySchema.extend({ isMissing: z.boolean().optional() })),
+  silent: z.array(namedReasonSchema.extend({ isMissing: z.boolean().optional() })),
 })
 export type FoundBackups = Inferred<typeof backupsSchema>
 

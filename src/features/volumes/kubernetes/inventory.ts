@@ -5,14 +5,14 @@ import { listObjects, type Requests } from '../../../host/distribution/kubernete
 import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
 import type { DeletedVolume } from '../core/deleted-volumes.ts'
-import type { NamedWhy } from '../core/listing.ts'
+import type { NamedReason } from '../core/listing.ts'
 import { policyOf } from '../core/policy.ts'
 import { type LocalVolume, wholeObjectSchema } from '../core/record.ts'
 import { readRecords, recordName } from './records.ts'
 
 export interface Inventory {
   readonly volumes: readonly LocalVolume[]
-  readonly unsaved: readonly NamedWhy[]
+  readonly unsaved: readonly NamedReason[]
   readonly deleted: readonly DeletedVolume[]
 }
 
@@ -47,7 +47,7 @@ export async function readInventory(api: Requests): Promise<Inventory> {
   )
 
   const volumes: LocalVolume[] = []
-  const unsaved: NamedWhy[] = []
+  const unsaved: NamedReason[] = []
   for (const [name, object] of objects) {
     const { claim, machine, path } = persistentVolumeSchema.parse(object)
     const record = records.get(name)

@@ -2,7 +2,7 @@
 import type { Requests } from '../../../host/distribution/kubernetes/objects.ts'
 import { claimsOf, deletePod, mapPods } from '../../../host/distribution/kubernetes/pods.ts'
 import type { Pod } from '../../../host/distribution/kubernetes/schemas.ts'
-import type { NamedWhy } from '../core/listing.ts'
+import type { NamedReason } from '../core/listing.ts'
 
 const writerOf = ({ containers }: Pod['spec'], volume: string, containerName?: string): string | undefined =>
   containers.find(
@@ -58,7 +58,7 @@ export const placedPodNames = (pods: readonly { name: string; machine: string | 
   pods.flatMap(({ name, machine }) => (machine === null ? [] : `${name} on ${machine}`))
 
 /** Lists the hostPaths that pods outside kube-system can write to, except for devices and sockets. */
-export async function hostPaths(api: Requests): Promise<NamedWhy[]> {
+export async function hostPaths(api: Requests): Promise<NamedReason[]> {
   const names = await mapPods(api, {}, ({ metadata: { namespace }, spec }) =>
     spec.volumes.flatMap(({ name, hostPath }) =>
       namespace === 'kube-system' ||

@@ -12,7 +12,7 @@ const TIMESTAMP_RESOLUTION_MS = 1_000
  * Checks that an app's dump command, such as pg_dump, has written `file`, or any file in the volume if none is named.
  * Returns an error message, or null if the dump was written.
  */
-export async function whyNoDump(
+export async function missingDumpReason(
   volume: string,
   { file, printedBytes = 0 }: Extract<Method, { kind: 'dump' }>,
   startedAt: number,

@@ -25,7 +25,7 @@ import { InconsistentCopy, VolumeError } from '../errors.ts'
 import { requireRestic, restoreSnapshot, saveDirectory } from '../restic.ts'
 import { hasRoom, NoRoom, requireRoom, withinRoom } from '../room.ts'
 import { type Pace, removeTree, runTool, sizeOf } from '../tools.ts'
-import { whyNoDump } from './check-dump.ts'
+import { missingDumpReason } from './check-dump.ts'
 import { copyConsistently } from './consistent-copy.ts'
 import { requireDisks, requireNoMounts } from './mounted-disks.ts'
 import { readPaths } from './path-list.ts'
@@ -185,7 +185,12 @@ export class VolumeMachine {
 
     const inconsistency =
       method.kind === 'dump'
-        ? await whyNoDump(path, method, this.#lastCheckedAt.get(path) ?? this.#clock.now(), jobOptions)
+        ? await missingDumpReason(
+            path,
+            method,
+            this.#lastCheckedAt.get(path) ?? this.#clock.now(),
+            jobOptions,
+          )
         : null
     const { source, ...saved } =
       method.kind === 'paused'

@@ -44,7 +44,7 @@ import {
   promote,
 } from './membership.ts'
 import { nodeOfMember, observeMembers } from './observe.ts'
-import { ETCD_ENVIRONMENT, etcdVersion, findEtcd, whyUnusable } from './process.ts'
+import { diagnoseUnusableEtcd, ETCD_ENVIRONMENT, etcdVersion, findEtcd } from './process.ts'
 import type { EtcdRelease } from './release.ts'
 import { saveSnapshot } from './snapshot.ts'
 
@@ -95,7 +95,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
         find: () => findEtcd(etcdBinary, etcdDirectory(directory)),
         exitReason,
         withoutEtcd: null,
-        unusable: whyUnusable,
+        unusable: diagnoseUnusableEtcd,
       },
       {
         ...reconciler.owner,

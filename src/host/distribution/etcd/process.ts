@@ -34,7 +34,7 @@ export async function etcdVersion(binary: string): Promise<string> {
 
   const version = /^etcd Version: (\S{1,32})/m.exec(result.stdout)?.[1]
   if (!result.ok || version === undefined) {
-    throw await whyUnusable(binary, result.stderr || result.stdout || result.why)
+    throw await diagnoseUnusableEtcd(binary, result.stderr || result.stdout || result.why)
   }
 
   const series = version.split('.').slice(0, 2).join('.')
@@ -42,7 +42,7 @@ export async function etcdVersion(binary: string): Promise<string> {
   return version
 }
 
-export async function whyUnusable(binary: string, output: string): Promise<DatastoreError> {
+export async function diagnoseUnusableEtcd(binary: string, output: string): Promise<DatastoreError> {
   if (!(await isExecutable(binary))) return notExecutable(binary)
 
   const format = await readBinaryFormat(binary).catch(() => null)

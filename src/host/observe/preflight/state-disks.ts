@@ -23,7 +23,7 @@ import type { WriteLog } from '../../base/log/log.ts'
 import { serverPaths } from '../../distribution/k3s/paths.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../../distribution/kubernetes/paths.ts'
 import { readStandIn } from '../../os/boots/stand-in.ts'
-import { whyEphemeral } from '../../state/ephemeral.ts'
+import { ephemeralReason } from '../../state/ephemeral.ts'
 import { StoreError } from '../../state/store-errors.ts'
 
 /** Lists mount points, one per line. It is stored next to the configuration, which is readable without those disks. */
@@ -102,7 +102,7 @@ export async function rememberStateDisks(config: DiskConfig, log: WriteLog, root
   for (const path of dataPaths(config)) {
     const point = mountOf(mounts, withoutLinks(path))?.point ?? '/'
     const file = recordFiles(config).find((recordFile) => !isWithin(recordFile, point))
-    if (file === undefined || knownMountPoints.has(point) || whyEphemeral(path, root) !== null) continue
+    if (file === undefined || knownMountPoints.has(point) || ephemeralReason(path, root) !== null) continue
 
     knownMountPoints.add(point)
     // The configuration may be read-only, as in a container.

@@ -9,7 +9,7 @@ import type { GrubEnv } from './grub-env.ts'
 const ENABLE = 'enable_boot_assessment'
 const TENTATIVE = 'boot_assessment_tentative'
 const TRIES = 'muster_tries'
-export const WHY = 'muster_why'
+export const FALLBACK_REASON = 'muster_why'
 export const SAVED_ENTRY = 'saved_entry'
 export const NEXT_ENTRY = 'next_entry'
 export const ENTRY_ACTIVE = 'cos'
@@ -24,7 +24,7 @@ export const armed = (): Record<string, string | null> => ({
   [ENABLE]: 'yes',
   [TENTATIVE]: null,
   [TRIES]: String(TRIES_MAX),
-  [WHY]: null,
+  [FALLBACK_REASON]: null,
 })
 
 /** Returns the changes that remove the GRUB variables of a trial boot. */
@@ -32,7 +32,7 @@ export const settled = (): Record<string, string | null> => ({
   [ENABLE]: null,
   [TENTATIVE]: null,
   [TRIES]: null,
-  [WHY]: null,
+  [FALLBACK_REASON]: null,
 })
 
 /**
@@ -113,6 +113,7 @@ export function fallbackTriggerOf(
   { slot, fallbackTrigger: trigger }: Pick<BootedSlot, 'slot' | 'fallbackTrigger'>,
   env: GrubEnv,
 ): FallbackTrigger | undefined {
-  const isInGrubVariable = slot === 'passive' && env.get(WHY) === 'unreadable' && env.get(ENABLE) !== 'yes'
+  const isInGrubVariable =
+    slot === 'passive' && env.get(FALLBACK_REASON) === 'unreadable' && env.get(ENABLE) !== 'yes'
   return trigger ?? (isInGrubVariable ? 'unreadable' : undefined)
 }

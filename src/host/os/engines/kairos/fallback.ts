@@ -1,6 +1,6 @@
 /** Diagnoses why a new OS image failed its trial boot, from slots.json and GRUB's variables. */
 import type { Fallback } from '../../slot-engine.ts'
-import { ENTRY_ACTIVE, SAVED_ENTRY, triesLeft, WHY } from './boot-counting.ts'
+import { ENTRY_ACTIVE, FALLBACK_REASON, SAVED_ENTRY, triesLeft } from './boot-counting.ts'
 import type { BootedSlot } from './booted-slot.ts'
 import type { GrubEnv } from './grub-env.ts'
 import type { SlotRecord } from './record.ts'
@@ -54,7 +54,7 @@ export function fallbackOf({
     )
   }
 
-  const grubReason = assessment.get(WHY)
+  const grubReason = assessment.get(FALLBACK_REASON)
   const tries = triesLeft(assessment)
   if (grubReason === 'unreadable') {
     return buildFallback('unreadable', 'GRUB could not load kernel or initrd of the active slot')
