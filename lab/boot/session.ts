@@ -1,7 +1,7 @@
 /** An interactive command whose output a test reads and answers. */
 import { stripVTControlCharacters } from 'node:util'
 import { execa } from 'execa'
-import { shellWord } from '../../src/core/base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../../src/core/base/shell-quoted.ts'
 import { until } from '../machines/until.ts'
 
 export interface Session extends AsyncDisposable {
@@ -26,7 +26,7 @@ const COLUMNS = 400
 
 /** Starts a command, either with pipes or on a pseudo-terminal from script(1). */
 export function startSession(argv: readonly string[], where: 'terminal' | 'pipe'): Session {
-  const line = `stty cols ${COLUMNS} rows 50 && exec ${argv.map(shellWord).join(' ')}`
+  const line = `stty cols ${COLUMNS} rows 50 && exec ${argv.map(shellQuotedIfNeeded).join(' ')}`
   const [program = '', ...args] = where === 'pipe' ? argv : ['script', '-qefc', line, '/dev/null']
   const child = execa(program, args, { reject: false, all: true, env: { SHELL: '/bin/sh', TERM: 'xterm' } })
   let written = ''

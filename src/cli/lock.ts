@@ -2,7 +2,7 @@
 
 import type { Command as CliCommand } from 'commander'
 import type { Command } from '../core/plan/commands.ts'
-import { lockWord } from '../core/plan/vocabulary.ts'
+import { lockLabel } from '../core/plan/vocabulary.ts'
 import type { StatusDocument, StatusLock } from '../core/status/status.ts'
 import { durationText } from '../host/api/status-text.ts'
 import {
@@ -84,7 +84,7 @@ function formatLock(
   const holder = nodes.find(({ name }) => name === node)
   const unreachable =
     holder?.alive === false ? ` (unreachable for ${durationText(holder.lastSeenMs ?? ageMs)})` : ''
-  return `${lockId}: ${lockWord(kind)} on ${node}${unreachable}, for ${durationText(ageMs)}${requesterText}`
+  return `${lockId}: ${lockLabel(kind)} on ${node}${unreachable}, for ${durationText(ageMs)}${requesterText}`
 }
 
 async function breakLock(
@@ -125,6 +125,6 @@ export function lockBreakCommand(
 
   const lockId = lockNumber === undefined ? firstLock.attempt : Number(lockNumber)
   const lock = locks.find((candidate) => candidate.attempt === lockId) ?? firstLock
-  const question = `${lock.node} has held lock ${lock.attempt} (${lockWord(lock.kind)}) for ${durationText(lock.ageMs)}. This releases the lock, and another disruptive operation may start immediately.`
+  const question = `${lock.node} has held lock ${lock.attempt} (${lockLabel(lock.kind)}) for ${durationText(lock.ageMs)}. This releases the lock, and another disruptive operation may start immediately.`
   return { command: { verb: 'act-break', attempt: lockId }, question }
 }

@@ -15,7 +15,7 @@ import { EXAMPLE_APP, supplyBuild, TILL_APP, WITHOUT_METRICS } from '../../lab/k
 import { fileIn } from '../../lab/machines/real-program.ts'
 import { until } from '../../lab/machines/until.ts'
 import { fillPlaceholders } from '../../lab/manual/pages.ts'
-import { shellWord } from '../../src/core/base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../../src/core/base/shell-quoted.ts'
 import { useSharedDirectory } from '../directories.ts'
 import { leaveOut } from '../left-out.ts'
 import { SCENARIO } from './end-to-end-script.ts'
@@ -64,7 +64,7 @@ function runScenario(program: string, archives: string): void {
     )
   /** Runs a command with the guest's slowed clock, so that it does not time out early. */
   const typeSlowly = (line: string): Promise<string> =>
-    until(line, () => laptop.type(`${time.inside([]).map(shellWord).join(' ')} ${line}`), LONG_WAIT)
+    until(line, () => laptop.type(`${time.inside([]).map(shellQuotedIfNeeded).join(' ')} ${line}`), LONG_WAIT)
 
   step('`image build` produces an OS image that contains k3s and an app', async () => {
     const shown = await laptop.type(fillPlaceholders(SCENARIO.newToken.text, { '--expect 3': '--expect 1' }))

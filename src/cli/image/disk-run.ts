@@ -7,7 +7,7 @@ import type { readDiskConfig } from '../../config/image/disk-config.ts'
 import { SYSTEM_ARCHITECTURES, type SystemArchitecture } from '../../config/image/system-recipe.ts'
 import { MANIFEST_BYTES_MAX } from '../../config/manifest/read-manifest.ts'
 import type { NodeConfig } from '../../config.ts'
-import { shellWord } from '../../core/base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
 import { encryptionFiles } from '../../host/os/encrypted-layout/paths.ts'
 import { type MadeDisk, makeDisk } from '../../tools/disk-images/make.ts'
 import type { SourceOptions } from '../../tools/disk-images/system-source.ts'
@@ -202,7 +202,7 @@ export class DiskRun {
   #printNextSteps(): void {
     const { print } = this.#context
     const { network } = this.#disk.config.settings
-    const file = plain(shellWord(shortenPath(this.output)))
+    const file = plain(shellQuotedIfNeeded(shortenPath(this.output)))
     const nextSteps = [
       [`sudo muster image serve ${file}`, 'installs machines over the network'],
       [`sudo muster image stick ${file} /dev/sdX`, 'creates a USB installer'],

@@ -11,7 +11,7 @@ import { dirname, join, resolve } from 'node:path'
 import type { NodeConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
-import { shellWord } from '../../core/base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
 import { deriveKeys } from '../../core/base/token.ts'
 import { memberAddressText } from '../../host/api/remote/https-client.ts'
 import { siteIdOf } from '../../host/api/remote/site-key.ts'
@@ -125,8 +125,10 @@ export class FirstContext {
         this.#cluster.token.network,
         ...members.flatMap(({ ip }) => this.#apiAddressesOf(ip)),
       ],
-      ...this.#cluster.rendezvous.map((rendezvousAddress) => `--rendezvous ${shellWord(rendezvousAddress)}`),
-      ...['--key', shellWord(key ?? 'YOUR-KEY.pem'), ...members.map(({ id }) => `--member ${id}`)],
+      ...this.#cluster.rendezvous.map(
+        (rendezvousAddress) => `--rendezvous ${shellQuotedIfNeeded(rendezvousAddress)}`,
+      ),
+      ...['--key', shellQuotedIfNeeded(key ?? 'YOUR-KEY.pem'), ...members.map(({ id }) => `--member ${id}`)],
       ...(shouldReplace ? ['--replace'] : []),
     ]
     return ['If the machines’ screens show these IDs, type this without sudo:', commandArgs.join(' ')]

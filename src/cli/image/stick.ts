@@ -2,7 +2,7 @@
 
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
-import { shellWord } from '../../core/base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
 import { makeStick } from '../../tools/pxe/stick.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { EXIT } from '../framework/errors.ts'
@@ -77,7 +77,9 @@ async function createUsbInstaller(
     context.print(plain(`${output} is ready: machines that boot from it are installed`))
   } else {
     context.print(plain(`${output}: for USB sticks of ${sizeText(bytes)} or more`))
-    context.print(`  dd if=${plain(shellWord(output))} of=/dev/sdX bs=4M conv=fsync status=progress`)
+    context.print(
+      `  dd if=${plain(shellQuotedIfNeeded(output))} of=/dev/sdX bs=4M conv=fsync status=progress`,
+    )
   }
 
   printNote(

@@ -1,7 +1,7 @@
 /** Implements `muster node list`. */
 
 import type { Command as CliCommand } from 'commander'
-import { stageWord } from '../../core/plan/vocabulary.ts'
+import { stageLabel } from '../../core/plan/vocabulary.ts'
 import type { StatusNode } from '../../core/status/status.ts'
 import {
   type Context,
@@ -45,7 +45,7 @@ async function listNodes(options: JsonOption & SocketOption, context: Context): 
 const nodeRow = ({ name, role, stage, unready, address, alive, id }: StatusNode): string[] => [
   name,
   role,
-  stage === null ? '-' : stageWord(stage, unready),
+  stage === null ? '-' : stageLabel(stage, unready),
   address ?? '-',
   alive ? 'yes' : 'no',
   id,

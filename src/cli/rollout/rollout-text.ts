@@ -2,7 +2,7 @@
 
 import { joinNames } from '../../core/base/join-names.ts'
 import { checkInRolloutReason } from '../../core/plan/rollout-reason.ts'
-import { lockWord } from '../../core/plan/vocabulary.ts'
+import { lockLabel } from '../../core/plan/vocabulary.ts'
 import { CHECKS, SKIP_ANNOTATION } from '../../core/serving/verdict.ts'
 import {
   countDone,
@@ -35,7 +35,7 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
   )
 
   const lockLines =
-    lock === null ? [] : [`under way  ${lock.node}: ${lockWord(lock.kind)}, for ${durationText(lock.ageMs)}`]
+    lock === null ? [] : [`under way  ${lock.node}: ${lockLabel(lock.kind)}, for ${durationText(lock.ageMs)}`]
   const mixedImages = problems
     .filter(({ code }) => code === 'os.images-differ')
     .flatMap(({ message, hint }) => wrapped('note: ', `${message}. To fix this, ${hint}`, terminal.width))

@@ -1,7 +1,7 @@
 /** Uploads an image file to a member, with progress output and resumption after interruptions. */
 
 import { errorText } from '../../core/base/error-text.ts'
-import { shellWord } from '../../core/base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
 import { isOldSignatureHint } from '../../core/old-formats/sentences.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
@@ -87,7 +87,7 @@ function acknowledgedBytes(answer: UploadAnswer, file: ImageFile): number {
     answer.code === undefined ? isOldSignatureHint(answer.hint) : answer.code === 'MUSTER_E_SLOT_SIGNATURE'
   const needsExtraction = isInDisk && isUnsigned
   const extractHint = needsExtraction
-    ? `extract the OS image with \`muster image extract ${shellWord(name)} FILE${'config' in file ? ' --with-config' : ''}\`, then `
+    ? `extract the OS image with \`muster image extract ${shellQuotedIfNeeded(name)} FILE${'config' in file ? ' --with-config' : ''}\`, then `
     : ''
   throw new CliError('MUSTER_E_REFUSED', `${name}: ${answer.message}`, `${extractHint}${answer.hint}`)
 }

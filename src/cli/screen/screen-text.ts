@@ -6,7 +6,7 @@ import { mapTexts, redactMusterMessage } from '../../core/base/redact.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { bySeverity, waitingText } from '../../host/api/status-text.ts'
 import type { Link } from '../network-interfaces.ts'
-import { clusterWords, problemLines, selfWords } from '../status/status-text.ts'
+import { formatClusterSummary, formatLocalNode, problemLines } from '../status/status-text.ts'
 import { timeText } from '../status/watch.ts'
 import { plain } from '../terminal/plain.ts'
 import { type Terminal, terminalOf, truncated, wrapped } from '../terminal/terminal.ts'
@@ -91,8 +91,8 @@ function musterLines(muster: ScreenInfo['muster'], now: Date, terminal: Terminal
   const [waiting] = status.waitingFor
   const moreProblemsText = `and ${otherProblems.length} more: \`muster status\` shows all`
   return [
-    ...limitLines(wrapped('', clusterWords(status, terminal), CONSOLE_WIDTH)),
-    ...limitLines(wrapped('', selfWords(status, terminal, false), CONSOLE_WIDTH)),
+    ...limitLines(wrapped('', formatClusterSummary(status, terminal), CONSOLE_WIDTH)),
+    ...limitLines(wrapped('', formatLocalNode(status, terminal, false), CONSOLE_WIDTH)),
     `its ID is ${status.self.id}`,
     ...(waiting === undefined
       ? []

@@ -5,7 +5,7 @@
 
 import { existsSync } from 'node:fs'
 import type { Command } from 'commander'
-import { shellWord } from '../../core/base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
 import { pathOf } from '../framework/command-path.ts'
 import type { Context, SocketOption } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
@@ -109,12 +109,15 @@ function requireTrustedMembers(name: string, site: ClusterContext): void {
   const addCommand = [
     'muster context add',
     name,
-    ...site.addresses.map(shellWord),
+    ...site.addresses.map(shellQuotedIfNeeded),
     '--key',
-    shellWord(site.key),
+    shellQuotedIfNeeded(site.key),
   ]
   if (site.rendezvous?.length) {
-    addCommand.push(...site.rendezvous.map((address) => `--rendezvous ${shellWord(address)}`), '--member ID')
+    addCommand.push(
+      ...site.rendezvous.map((address) => `--rendezvous ${shellQuotedIfNeeded(address)}`),
+      '--member ID',
+    )
   }
 
   throw new CliError(

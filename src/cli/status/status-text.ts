@@ -1,6 +1,6 @@
 /** Renders the output of `muster status`. Callers must sanitize the status document first. */
 
-import { lockWord, UNREADY_REASONS } from '../../core/plan/vocabulary.ts'
+import { lockLabel, UNREADY_REASONS } from '../../core/plan/vocabulary.ts'
 import {
   type ClusterHealth,
   heavyPodLines,
@@ -45,7 +45,11 @@ export function statusText(
 ): string {
   const { width } = terminal
   const blocks = [
-    wrapped('', `${clusterWords(status, terminal)}; ${selfWords(status, terminal, isRemote)}`, width),
+    wrapped(
+      '',
+      `${formatClusterSummary(status, terminal)}; ${formatLocalNode(status, terminal, isRemote)}`,
+      width,
+    ),
     nodesTable(status, terminal, isRemote),
     detailLines(status, now, terminal, healthLines(status, health, now, terminal)),
     [...status.problems, ...problemsElsewhere(status, health)]
@@ -58,7 +62,7 @@ export function statusText(
     .join('\n\n')
 }
 
-export function clusterWords(status: StatusDocument, terminal: Terminal): string {
+export function formatClusterSummary(status: StatusDocument, terminal: Terminal): string {
   const { cluster, nodes } = status
   const network = terminal.strong(cluster.network)
   const state = formatClusterState(status, terminal)
@@ -116,7 +120,7 @@ function nameOf({ nodes }: StatusDocument, id: string): string {
 
 const shortId = (id: string): string => `…${id.slice(-8)}`
 
-export function selfWords(status: StatusDocument, terminal: Terminal, isRemote: boolean): string {
+export function formatLocalNode(status: StatusDocument, terminal: Terminal, isRemote: boolean): string {
   const { self } = status
   const roleAndAddress =
     self.role === 'pending' ? '' : ` (${[self.role, self.address ?? []].flat().join(', ')})`
@@ -170,7 +174,7 @@ function nodesTable(status: StatusDocument, terminal: Terminal, isRemote: boolea
     node.address ?? '',
     isFormed(status) ? node.role : '',
     stageText(node),
-    seenWords(node, terminal),
+    formatLastSeen(node, terminal),
     pathText(node),
     musterVersion(node),
     kubernetesVersion(node),
@@ -182,7 +186,7 @@ function nodesTable(status: StatusDocument, terminal: Terminal, isRemote: boolea
   return [terminal.faint(headerLine), ...rowLines]
 }
 
-export function seenWords({ alive, lastSeenMs }: StatusNode, terminal: Terminal): string {
+export function formatLastSeen({ alive, lastSeenMs }: StatusNode, terminal: Terminal): string {
   if (alive) return 'alive'
   return terminal.bad(lastSeenMs === null ? 'not yet' : `${durationText(lastSeenMs)} ago`)
 }
@@ -266,7 +270,7 @@ export function detailLines(
     items.push(['address', `${address}, ${holder === null ? terminal.warn('not assigned') : `at ${holder}`}`])
   }
   if (lock !== null) {
-    items.push(['under way', `${lock.node}: ${lockWord(lock.kind)}, for ${durationText(lock.ageMs)}`])
+    items.push(['under way', `${lock.node}: ${lockLabel(lock.kind)}, for ${durationText(lock.ageMs)}`])
   }
   if (rollout !== null && rollout.state !== 'done') items.push(['rollout', formatRollout(rollout, terminal)])
   if (beside?.state === 'halted' || beside?.state === 'paused') {

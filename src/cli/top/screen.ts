@@ -9,14 +9,14 @@ import {
 } from '../../core/status/status.ts'
 import { bySeverity, durationText, pathText, stageText } from '../../host/api/status-text.ts'
 import {
-  clusterWords,
   detailLines,
+  formatClusterSummary,
+  formatLastSeen,
+  formatLocalNode,
   healthLines,
   isFormed,
   nodeMarks,
   problemLines,
-  seenWords,
-  selfWords,
 } from '../status/status-text.ts'
 import { timeText } from '../status/watch.ts'
 import { sizeText } from '../terminal/size.ts'
@@ -75,14 +75,14 @@ function clusterLines(data: TopData, state: TopState, size: ScreenSize): string[
   const totalRows = size.rows - 1
   const summary = wrapped(
     '',
-    `${clusterWords(status, terminal)}; ${selfWords(status, terminal, data.isRemote)}`,
+    `${formatClusterSummary(status, terminal)}; ${formatLocalNode(status, terminal, data.isRemote)}`,
     terminal.width,
   )
   const machines = machineLines(data, state, terminal)
 
   if (size.rows < FULL_LAYOUT_ROWS_MIN) {
     return [
-      clusterWords(status, terminal),
+      formatClusterSummary(status, terminal),
       ...linesAroundSelection(machines, totalRows - 1, data, state, terminal),
     ]
   }
@@ -177,7 +177,7 @@ function machineCells(
     node.name,
     isFormed(status) ? node.role : '',
     stageText(node),
-    seenWords(node, terminal),
+    formatLastSeen(node, terminal),
     pathText(node),
     node.address ?? '',
     rateText(rate?.received),
@@ -315,7 +315,7 @@ function machineDetails(data: TopData, state: TopState, now: Date, terminal: Ter
     ['id', node.id],
     ['role', [node.role, nodeMarks(status, node, data.isRemote)].filter((word) => word !== '').join(', ')],
     ['stage', stageText(node)],
-    ['seen', seenWords(node, terminal)],
+    ['seen', formatLastSeen(node, terminal)],
     ['path', pathText(node)],
     ['address', node.address],
     ['received', counters === undefined ? null : sizeText(counters.receivedBytes)],

@@ -9,7 +9,7 @@ import { refusedKubeletArguments } from '../../core/kubernetes/kubelet-arguments
 import {
   parseFlags,
   RESERVED,
-  type ReservedWord,
+  type ReservedName,
   reservedFlag,
   reservedOfKubelet,
   reservedReason,
@@ -134,7 +134,7 @@ function findReservedFlag(
   kind: KubernetesKind,
   argument: string,
   nextArgument: string | undefined,
-): ReservedWord | null {
+): ReservedName | null {
   const flagArgs = argument === '--kubelet-extra-args' ? [argument, nextArgument ?? ''] : [argument]
   const [flag] = parseFlags([argument], RESERVED[kind].shortFlags)
 

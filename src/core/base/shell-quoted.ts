@@ -2,4 +2,5 @@
 export const shellQuoted = (text: string): string => `'${text.replaceAll("'", `'\\''`)}'`
 
 /** Quotes text for a POSIX shell only if it contains special characters. */
-export const shellWord = (text: string): string => (/^[\w./:=@%+,-]+$/.test(text) ? text : shellQuoted(text))
+export const shellQuotedIfNeeded = (text: string): string =>
+  /^[\w./:=@%+,-]+$/.test(text) ? text : shellQuoted(text)

@@ -21,7 +21,7 @@ import {
 import type { Command } from '../plan/commands.ts'
 import { type DisruptionLock, isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { isRestoreDue } from '../plan/rollback-restore.ts'
-import { lockWord } from '../plan/vocabulary.ts'
+import { lockLabel } from '../plan/vocabulary.ts'
 import type { NodeState } from '../state.ts'
 
 type LockRequest = Extract<Command, { verb: 'act-run' }>
@@ -95,7 +95,7 @@ function startError(
 /** Describes who holds the disruption lock. Keep "act N " in the text, because released clients parse it. */
 function holderText(state: NodeState, plan: Plan, lock: DisruptionLock, now: Millis): string {
   const suffix = isAlive(state, lock.node, now) ? '' : ', and is unreachable'
-  return `${nameOf(plan, lock.node)} holds the disruption lock: act ${lock.attempt} (${lockWord(lock.kind)})${suffix}`
+  return `${nameOf(plan, lock.node)} holds the disruption lock: act ${lock.attempt} (${lockLabel(lock.kind)})${suffix}`
 }
 
 function queueError({ lockQueue }: NodeState, plan: Plan, node: NodeId): GuardedCommandError | null {

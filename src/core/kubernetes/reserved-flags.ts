@@ -152,7 +152,7 @@ export function splitKubeletArguments(args: readonly string[]): SplitArguments {
   return { k0s: k0sArgs, kubelet: kubeletArgs.filter((text) => text !== '') }
 }
 
-export interface ReservedWord {
+export interface ReservedName {
   readonly name: string
   readonly why: string
 }
@@ -163,7 +163,7 @@ const withValues = ({ name, value }: Flag): { readonly name: string }[] => [
   ...(value?.split(',') ?? []).map((listItem) => ({ name: `${name}=${listItem}` })),
 ]
 
-export function reservedFlag(kind: KubernetesKind, args: readonly string[]): ReservedWord | null {
+export function reservedFlag(kind: KubernetesKind, args: readonly string[]): ReservedName | null {
   const { shortFlags: letters, flags } = RESERVED[kind]
   const { k0s: distributionArgs, kubelet: kubeletArgs } =
     kind === 'k0s' ? splitKubeletArguments(args) : { k0s: args, kubelet: [] }
@@ -176,13 +176,13 @@ export function reservedFlag(kind: KubernetesKind, args: readonly string[]): Res
 }
 
 /** Checks whether a kubelet argument such as `node-ip=…` is reserved. Leading dashes are optional. */
-export const reservedOfKubelet = (argument: string): ReservedWord | null =>
+export const reservedOfKubelet = (argument: string): ReservedName | null =>
   findReserved(parseFlags([`--${argument.replace(/^-+/, '')}`], {}), RESERVED_KUBELET_FLAGS)
 
 export const reservedVariable = (
   kind: KubernetesKind,
   env: Readonly<Record<string, unknown>>,
-): ReservedWord | null =>
+): ReservedName | null =>
   findReserved(
     Object.keys(env).map((name) => ({ name })),
     RESERVED[kind].variables,
@@ -197,7 +197,7 @@ export function reservedReason(kind: KubernetesKind, flag: string): string | nul
 function findReserved(
   candidates: readonly { readonly name: string }[],
   reasons: Reasons,
-): ReservedWord | null {
+): ReservedName | null {
   for (const { name } of candidates) {
     const reason = Object.hasOwn(reasons, name) ? reasons[name] : undefined
     if (reason !== undefined) return { name, why: reason }

@@ -15,7 +15,7 @@ import {
   revokedWithSecrets,
 } from '../plan/plan.ts'
 import { serverTarget } from '../plan/server-choice.ts'
-import { lockWord } from '../plan/vocabulary.ts'
+import { lockLabel } from '../plan/vocabulary.ts'
 import type { NodeState } from '../state.ts'
 import { replaceDelayMs } from './server-replacement.ts'
 
@@ -166,7 +166,7 @@ function longLockProblems(state: NodeState, plan: Plan, now: Millis): HostProble
   return [
     warningProblem(
       'act.long',
-      `disruption lock ${lock.attempt} (${lockWord(lock.kind)} of ${nameOf(plan, lock.node)}) has been held for ${minutes} minutes, and other disruptive operations are blocked`,
+      `disruption lock ${lock.attempt} (${lockLabel(lock.kind)} of ${nameOf(plan, lock.node)}) has been held for ${minutes} minutes, and other disruptive operations are blocked`,
       `check ${nameOf(plan, lock.node)}; if the operation will never finish, run \`muster lock break ${lock.attempt}\``,
     ),
   ]
@@ -202,7 +202,7 @@ const unreachableHolderProblem = (
 ): HostProblem =>
   warningProblem(
     'act.ghost',
-    `${holder} has held disruption lock ${lockId} (${lockWord(kind)}) for ${minutes} minutes and is unreachable: other disruptive operations are blocked`,
+    `${holder} has held disruption lock ${lockId} (${lockLabel(kind)}) for ${minutes} minutes and is unreachable: other disruptive operations are blocked`,
     breakLockHint(holder, lockId),
   )
 

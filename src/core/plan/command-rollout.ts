@@ -3,10 +3,10 @@
 import * as z from 'zod'
 import { countSchema, nodeIdSchema } from '../base/record.ts'
 import { redactedText } from '../base/redact.ts'
-import { shellWord } from '../base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../base/shell-quoted.ts'
 
 /** The maximum length of a command line, in characters. Longer commands belong in a script on the machines. */
-export const WORDS_MAX = 4_096
+export const COMMAND_LENGTH_MAX = 4_096
 export const TIMEOUT_MIN_MS = 60_000
 export const TIMEOUT_MAX_MS = 86_400_000
 /** The maximum length of a failed command's error, including the end of its output. */
@@ -18,8 +18,8 @@ export const guardedCommandSchema = z.strictObject({
     .array(z.string())
     .min(1)
     .max(256, { error: 'the command has more than 256 words' })
-    .refine((args) => args.join(' ').length <= WORDS_MAX, {
-      error: `the command has more than ${WORDS_MAX} characters`,
+    .refine((args) => args.join(' ').length <= COMMAND_LENGTH_MAX, {
+      error: `the command has more than ${COMMAND_LENGTH_MAX} characters`,
     })
     .refine((args) => args[0] !== '' && !args.some((arg) => arg.includes('\0')), {
       error: 'the command is empty or contains a NUL character',
@@ -90,7 +90,7 @@ export interface GuardedCommandSpec {
   readonly hasBooted: boolean
 }
 
-export const commandText = (args: readonly string[]): string => args.map(shellWord).join(' ')
+export const commandText = (args: readonly string[]): string => args.map(shellQuotedIfNeeded).join(' ')
 
 /** Formats a command line for display, and redacts any token in it. */
 export const shownCommand = (args: readonly string[]): string => redactedText(commandText(args))

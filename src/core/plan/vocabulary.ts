@@ -33,7 +33,7 @@ export const UNREADY_REASONS: Readonly<Record<UnreadyPart, string>> = {
  * Returns the display name for a type of disruption lock. `upgrade` is shown as "reconfigure" and `reset` as "rebuild",
  * to avoid confusion with `muster upgrade` and `muster reset`.
  */
-export function lockWord(storedKind: string): string {
+export function lockLabel(storedKind: string): string {
   const kind = lockKindSchema.safeParse(storedKind).data
   // The status of a later release may name another kind.
   if (kind === undefined) return storedKind
@@ -55,7 +55,7 @@ export function lockWord(storedKind: string): string {
 }
 
 /** Returns the display name of a node's lifecycle stage. JSON output and `--wait` use the internal name. */
-export function stageWord(stage: z.infer<typeof stageSchema>, unready?: UnreadyPart): string {
+export function stageLabel(stage: z.infer<typeof stageSchema>, unready?: UnreadyPart): string {
   if (stage !== 'distributing') return stage
   if (unready === undefined) return 'starting'
   return unready === 'node' ? 'Node not ready' : 'slow to answer'

@@ -11,7 +11,7 @@ import { datastoreSeen, hasReported } from '../locks/reboot-preview.ts'
 import { osReport } from '../os/os-report.ts'
 import type { OsReport } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
-import { stageWord } from '../plan/vocabulary.ts'
+import { stageLabel } from '../plan/vocabulary.ts'
 import type { NodeStatusReport } from '../protocol.ts'
 import { stageOf } from './node-stage.ts'
 
@@ -44,7 +44,7 @@ export function stageText(view: StateAt, plan: Plan, id: NodeId): string {
   const report = nodeReport(view, plan, id)
   return report === undefined
     ? 'it has not reported to the leader yet'
-    : stageWord(report.stage, report.unready)
+    : stageLabel(report.stage, report.unready)
 }
 
 /** Whether a rollout should wait for this node instead of skipping it: the node is alive and needs no manual repair. */

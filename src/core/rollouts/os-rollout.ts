@@ -24,7 +24,7 @@ import {
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { firstToRollBack, isLeftBehind } from '../plan/rollback-restore.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
-import { lockWord } from '../plan/vocabulary.ts'
+import { lockLabel } from '../plan/vocabulary.ts'
 import { isAwaited, isReady, type NodeReport, nodeReport, stageText } from './node-reports.ts'
 import { failuresSince, retryingFirst } from './retry.ts'
 import { haltForUnprepared, nextOf, type RolloutStrategy } from './rollout-steps.ts'
@@ -77,7 +77,7 @@ export function osOutlook(view: StateAt, plan: Plan, { acceptDowntime }: Rollout
 
   const isHealthy = (id: NodeId): boolean => isReady(view, plan, id)
   if (lock !== null) {
-    notes.push(`the upgrade first waits for ${nameOf(plan, lock.node)} (${lockWord(lock.kind)})`)
+    notes.push(`the upgrade first waits for ${nameOf(plan, lock.node)} (${lockLabel(lock.kind)})`)
   } else if (
     !acceptDowntime &&
     !voters.some((id) => isHealthy(id) && quorumShortfallIfDown(view, plan, id) === null)

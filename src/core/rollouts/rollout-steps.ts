@@ -15,7 +15,7 @@ import type { PlanChange } from '../plan/change-schema.ts'
 import { GUARDED_COMMAND_ERROR_MAX } from '../plan/command-rollout.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import type { Rollout } from '../plan/rollout.ts'
-import { lockWord } from '../plan/vocabulary.ts'
+import { lockLabel } from '../plan/vocabulary.ts'
 import { appsAwaited } from './apps-wait.ts'
 import type { RolloutStepTimes } from './state.ts'
 
@@ -75,7 +75,7 @@ function waitForOthersReason(
   const { under: stepsInProgress, isCanaryPassed, maxUnavailable } = rollout
   const maxConcurrent = isCanaryPassed ? maxUnavailable : 1
 
-  if (lock !== null) return `waits for ${nameOf(plan, lock.node)} (${lockWord(lock.kind)})`
+  if (lock !== null) return `waits for ${nameOf(plan, lock.node)} (${lockLabel(lock.kind)})`
   if (areServers !== (nextRole === 'servers')) {
     return areServers ? 'waits for an agent to go first' : 'waits for the servers'
   }

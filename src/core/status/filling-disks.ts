@@ -1,7 +1,7 @@
 /** Decides when a filling disk is a problem. */
 import type { HostProblem } from '../base/problem.ts'
 import { type DistributionKind, isKubernetes } from '../base/settings.ts'
-import { shellWord } from '../base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../base/shell-quoted.ts'
 import { type DiskHealth, percent } from './health.ts'
 
 const DISK_USAGE_LIMITS = { note: 0.85, warning: 0.9, eviction: 0.95 }
@@ -33,7 +33,7 @@ export function fillingDiskProblems(
       message: isKubernetes(kind)
         ? `${usage}, and by default ${kind} evicts pods at ${percent(eviction)}`
         : usage,
-      hint: `delete files or enlarge the disk, until less than ${percent(note)} is used. \`du -xh --max-depth=4 ${shellWord(fullest.path)} | sort -h | tail\` lists the largest directories. Add --inodes if \`df\` shows free space`,
+      hint: `delete files or enlarge the disk, until less than ${percent(note)} is used. \`du -xh --max-depth=4 ${shellQuotedIfNeeded(fullest.path)} | sort -h | tail\` lists the largest directories. Add --inodes if \`df\` shows free space`,
     },
   ]
 }

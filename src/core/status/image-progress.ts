@@ -8,7 +8,7 @@ import { osTargetText } from '../os/os-problems.ts'
 import { bootsWantedImage, type OsRollout, osRolloutStepOf } from '../plan/os.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import { causeInRolloutReason } from '../plan/rollout-reason.ts'
-import { stageWord } from '../plan/vocabulary.ts'
+import { stageLabel } from '../plan/vocabulary.ts'
 import { nodeReport } from '../rollouts/node-reports.ts'
 
 export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): string {
@@ -24,9 +24,9 @@ export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: Node
     return 'discards the image that an earlier rollout step left on trial, then reboots'
   }
   if (osReport.trial !== null) {
-    return `${osTargetText(os)} is on trial, ${stageWord(stage, unready)}: it has to stay healthy, or falls back ${deadlineText}`
+    return `${osTargetText(os)} is on trial, ${stageLabel(stage, unready)}: it has to stay healthy, or falls back ${deadlineText}`
   }
-  if (bootsWantedImage(os, osReport)) return `runs ${osTargetText(os)}, ${stageWord(stage, unready)}`
+  if (bootsWantedImage(os, osReport)) return `runs ${osTargetText(os)}, ${stageLabel(stage, unready)}`
 
   const cause = causeInRolloutReason(os.reason, nameOf(plan, id))
   if (os.state === 'halted' && cause !== null) return cause

@@ -2,7 +2,7 @@
 import { html } from 'hono/html'
 import { compareText } from '../../core/base/ids.ts'
 import { mapTexts, plainText } from '../../core/base/redact.ts'
-import { lockWord, stageWord } from '../../core/plan/vocabulary.ts'
+import { lockLabel, stageLabel } from '../../core/plan/vocabulary.ts'
 import { guarded, type OnBug, rethrow } from '../../core/status/guard.ts'
 import {
   type AppHealth,
@@ -137,7 +137,7 @@ function renderHeader(
 ${problemCount === 0 ? '' : html`<p><a href="#problems">See ${problemCount === 1 ? '1 problem' : `${problemCount} problems`}</a></p>`}
 <ul class="facts">${statusFigures(status, health, now).map(([label, fact]) => html`<li><strong>${fact}</strong> ${label}</li>`)}</ul>
 <p><small>${leader === undefined ? html`<strong class="bad">No leader is reachable.</strong>` : `${leader.name} is the leader.`}
-Reported by ${self.name}, which is ${stageWord(self.stage, self.unready)}.</small></p>
+Reported by ${self.name}, which is ${stageLabel(self.stage, self.unready)}.</small></p>
 ${actions.forCluster(status)}</header>`
 }
 
@@ -194,7 +194,7 @@ function renderWorkInProgress(
 
   return html`<section id="work" aria-labelledby="work-title"${isIdle ? html` hidden` : ''}>
 <h2 id="work-title">In progress</h2>
-${lock === null ? '' : html`<p>${lock.node}: ${lockWord(lock.kind)}, for ${durationText(lock.ageMs)}</p>${actions.forLock(lock)}`}
+${lock === null ? '' : html`<p>${lock.node}: ${lockLabel(lock.kind)}, for ${durationText(lock.ageMs)}</p>${actions.forLock(lock)}`}
 ${rollouts.map((displayedRollout) => renderRollout(displayedRollout, actions))}
 <ul>${otherRollouts.map((other) => html`<li>${rolloutSummary(other)}</li>`)}${waitingFor.map((text) => html`<li>waiting for ${withCode(waitingText(text, now))}</li>`)}</ul></section>`
 }
@@ -359,7 +359,7 @@ const formatRole = ({ cluster }: StatusDocument, { id, role }: StatusNode): stri
 
 const renderMachineState = (node: StatusNode): Html =>
   node.alive
-    ? html`${node.stage === null ? 'alive' : stageWord(node.stage, node.unready)}`
+    ? html`${node.stage === null ? 'alive' : stageLabel(node.stage, node.unready)}`
     : html`<strong class="bad">${node.lastSeenMs === null ? 'not seen yet' : `unreachable for ${durationText(node.lastSeenMs)}`}</strong>`
 
 function renderUsageMeters(machine: MachineHealth | null, isAlive: boolean): Html {

@@ -2,7 +2,7 @@
 
 import { compareText } from '../../core/base/ids.ts'
 import { isRootCause } from '../../core/base/problem.ts'
-import { stageWord } from '../../core/plan/vocabulary.ts'
+import { stageLabel } from '../../core/plan/vocabulary.ts'
 import { type AppWarnings, appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
 import type { StatusDocument, StatusNode, StatusProblem } from '../../core/status/status.ts'
 
@@ -144,7 +144,7 @@ export function ageText(since: string, now: Date): string {
 export function stageText({ alive, stage, unready, inRecovery }: StatusNode): string {
   if (inRecovery) return 'in recovery'
   if (stage === null) return ''
-  return alive ? stageWord(stage, unready) : 'unreachable'
+  return alive ? stageLabel(stage, unready) : 'unreachable'
 }
 
 /** Describes the mesh path to a node, such as `direct, 2 ms` or `via rack-2, 34 ms, UDP blocked`. */

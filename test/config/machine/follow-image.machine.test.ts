@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { Disk, unmountDisksIn } from '../../../lab/machines/disk.ts'
-import { shellWord } from '../../../src/core/base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../../../src/core/base/shell-quoted.ts'
 import { useEmptyDirectory } from '../../directories.ts'
 
 const DEBIAN = join(import.meta.dirname, '../../../config/debian')
@@ -89,7 +89,7 @@ it('two accounts that exchange their IDs keep their files after a power cut at a
 
 it('a boot finishes the change of owners that release 0.8.0 recorded before a power cut', async () => {
   const files = `${create(1000, 'home/till/tool', '4750')}; ${create(1001, 'var/log/scale')}`
-  const restoreRecord = `cp ${shellWord(RECORD_OF_0_8)} usr/local/.state/owners.json`
+  const restoreRecord = `cp ${shellQuotedIfNeeded(RECORD_OF_0_8)} usr/local/.state/owners.json`
   // Without the record, this file would get another owner too.
   await boot('v1', `${files}; ${create(1000, 'data/unlisted')}; ${restoreRecord}`)
   const owners = await boot('v2', 'stat -c %u:%g:%a home/till/tool var/log/scale data/unlisted | xargs')

@@ -50,7 +50,7 @@ import {
 } from '../plan.ts'
 import { kubernetesChangeError, restartError } from '../revisions.ts'
 import { snapshotToTake } from '../rollback-restore.ts'
-import { lockWord } from '../vocabulary.ts'
+import { lockLabel } from '../vocabulary.ts'
 import { admissionError, admitMember, isTooOld } from './admission.ts'
 import { changeArchives } from './app-archives.ts'
 import { beginGuardedCommands, runAllError } from './command-rollout.ts'
@@ -306,7 +306,7 @@ const lockHeldRefusal = (plan: Plan): CommandRefusal => {
   const { act: lock } = plan
   const holder = lock === null ? '' : (memberOf(plan, lock.node)?.name ?? lock.node)
   return refusal(
-    `only one disruptive operation may run at a time, and lock ${lock?.attempt} is held: another operation (${lockWord(lock?.kind ?? '')}) is in progress on ${holder}`,
+    `only one disruptive operation may run at a time, and lock ${lock?.attempt} is held: another operation (${lockLabel(lock?.kind ?? '')}) is in progress on ${holder}`,
     `wait until the lock is released; if the lock holder is stuck, run \`muster lock break ${lock?.attempt}\``,
     true,
   )

@@ -9,7 +9,7 @@ import { isOsUnderWay, osBreakText } from '../os.ts'
 import { isServer, memberOf, type NextPlan, nameOf, type Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
-import { lockWord } from '../vocabulary.ts'
+import { lockLabel } from '../vocabulary.ts'
 
 export interface GuardedCommandError extends Explanation {
   /** True if the reason is temporary, so that a retry may succeed. */
@@ -61,7 +61,7 @@ export function guardedCommandError(
   }
   if (lock !== null) {
     return waitError(
-      `${nameOf(plan, lock.node)} holds the disruption lock: act ${lock.attempt} (${lockWord(lock.kind)})`,
+      `${nameOf(plan, lock.node)} holds the disruption lock: act ${lock.attempt} (${lockLabel(lock.kind)})`,
     )
   }
 

@@ -3,7 +3,7 @@
 import { plain } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { table } from '../../../cli/terminal/table.ts'
-import { shellWord } from '../../../core/base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../../../core/base/shell-quoted.ts'
 import { type BundledFile, type BundleManifest, filesOf } from '../manifest.ts'
 
 const KIND_LABELS: Readonly<Record<BundledFile['what'], string>> = {
@@ -46,7 +46,7 @@ export const updateCommands = ({ muster = [] }: BundleManifest): string[] =>
     return `  muster bundle fetch ${file}@sha256:${sha256} && ${install}`
   })
 
-const quoteArg = (arg: string): string => shellWord(plain(arg))
+const quoteArg = (arg: string): string => shellQuotedIfNeeded(plain(arg))
 
 /** Groups a bundle's OS images into sets for one upgrade each, with at most one image per CPU architecture. */
 function groupIntoReleases(osImages: readonly BundledFile[]): BundledFile[][] {

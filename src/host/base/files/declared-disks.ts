@@ -3,7 +3,7 @@
 import { globSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Explanation } from '../../../core/base/problem.ts'
-import { shellWord } from '../../../core/base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../../../core/base/shell-quoted.ts'
 import { fstabMountPoints, isWithin, type Mount, mountOf, parseMountInfo, withoutLinks } from './mounts.ts'
 import { readTextOrNull } from './read.ts'
 
@@ -24,7 +24,7 @@ export function noexecMountOf(path: string, root = '/'): Explanation | null {
   if (!mount?.isNoexec) return null
   return {
     message: `no program at ${path} can run, because ${mount.point} is mounted with noexec`,
-    hint: `run \`mount -o remount,bind,exec ${shellWord(mount.point)}\`, and remove noexec from that mount in /etc/fstab`,
+    hint: `run \`mount -o remount,bind,exec ${shellQuotedIfNeeded(mount.point)}\`, and remove noexec from that mount in /etc/fstab`,
   }
 }
 

@@ -3,7 +3,7 @@
  * restored machine does not start its datastore. A reboot clears that file, and any one-time arguments.
  */
 import { join } from 'node:path'
-import { shellWord } from '../../../core/base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../../../core/base/shell-quoted.ts'
 import type { KubernetesPaths } from '../kubernetes/paths.ts'
 import { type BinaryInfo, fileHeader, type NodeRole } from '../kubernetes/program/binary-info.ts'
 import type { Launch } from './service.ts'
@@ -110,19 +110,19 @@ export function openrcScript(settings: UnitSettings): string {
 ${fileHeader(program)}
 description="${program.description} (${role}), managed by muster"
 supervisor=supervise-daemon
-command=${shellWord(binary)}
-output_log=${shellWord(log)}
-error_log=${shellWord(log)}
+command=${shellQuotedIfNeeded(binary)}
+output_log=${shellQuotedIfNeeded(log)}
+error_log=${shellQuotedIfNeeded(log)}
 pidfile="/run/${program.services[role]}.pid"
 respawn_delay=5
 respawn_max=0
 openrc_path=$PATH
 set -o allexport
-[ -r ${shellWord(environmentFile)} ] && . ${shellWord(environmentFile)}
-[ -r ${shellWord(startPath(runDirectory))} ] && . ${shellWord(startPath(runDirectory))}
+[ -r ${shellQuotedIfNeeded(environmentFile)} ] && . ${shellQuotedIfNeeded(environmentFile)}
+[ -r ${shellQuotedIfNeeded(startPath(runDirectory))} ] && . ${shellQuotedIfNeeded(startPath(runDirectory))}
 set +o allexport
 export PATH="$openrc_path:$PATH"
-command_args="${[...args].map(shellWord).map(escapeForDoubleQuotes).join(' ')} \${${startVariable(program)}}"
+command_args="${[...args].map(shellQuotedIfNeeded).map(escapeForDoubleQuotes).join(' ')} \${${startVariable(program)}}"
 
 depend() {
     need net
@@ -131,7 +131,7 @@ depend() {
 }
 
 start_pre() {
-    until [ -e ${shellWord(permitPath(runDirectory))} ]; do sleep 1; done
+    until [ -e ${shellQuotedIfNeeded(permitPath(runDirectory))} ]; do sleep 1; done
 }
 `
 }

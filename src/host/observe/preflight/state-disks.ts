@@ -9,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { type DistributionKind, isKubernetes } from '../../../core/base/settings.ts'
-import { shellWord } from '../../../core/base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../../../core/base/shell-quoted.ts'
 import {
   declaredDisks,
   type KnownDisk,
@@ -48,7 +48,10 @@ const recordedMountPoints = (file: string): string[] => readTextOrNull(file)?.ma
 const knownDisks = (config: DiskConfig, root: string): KnownDisk[] => [
   ...declaredDisks(root),
   ...recordFiles(config).flatMap((file) =>
-    recordedMountPoints(file).map((point) => ({ point, removalHint: `run \`rm ${shellWord(file)}\`` })),
+    recordedMountPoints(file).map((point) => ({
+      point,
+      removalHint: `run \`rm ${shellQuotedIfNeeded(file)}\``,
+    })),
   ),
 ]
 

@@ -1,6 +1,6 @@
 /** Parses the output of `nft --json list ruleset` (libnftables-json(5)). */
 import * as z from 'zod'
-import { shellWord } from '../../../../core/base/shell-quoted.ts'
+import { shellQuotedIfNeeded } from '../../../../core/base/shell-quoted.ts'
 import { type BaseChain, type ChainRule, type Condition, type Field, UNKNOWN_MATCH } from './chains.ts'
 import type { Traffic } from './rules.ts'
 
@@ -146,7 +146,7 @@ export function nftablesChains(json: string, iptablesTables: readonly string[]):
       )
     }
 
-    const insertCommand = `nft insert rule ${family} ${shellWord(chain.table)} ${shellWord(name)}`
+    const insertCommand = `nft insert rule ${family} ${shellQuotedIfNeeded(chain.table)} ${shellQuotedIfNeeded(name)}`
     return {
       table,
       name,
