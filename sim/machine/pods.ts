@@ -3,7 +3,7 @@
  * replicas of an app can be on one machine.
  */
 
-import type { Lacking } from '../../src/core/rollouts/state.ts'
+import type { DegradedApps } from '../../src/core/rollouts/state.ts'
 import { shortWorkloads } from '../../src/core/status/apps/disruption.ts'
 import { type Observation, WorkloadIndex } from '../../src/core/status/apps/workloads.ts'
 import { mayRebalance, NOT_SPREADING, spreadApps } from '../../src/features/placement/core/spreading.ts'
@@ -198,7 +198,7 @@ export class Pods {
   }
 }
 
-export function lackingApps({ pods }: World, leader: Machine): Observation<Lacking> {
+export function lackingApps({ pods }: World, leader: Machine): Observation<DegradedApps> {
   if (pods === null) return { state: 'known', value: { short: [], starting: [], rebuilding: [] } }
   return pods.observe([leader], (index) => ({ ...shortWorkloads(index), rebuilding: [] }))
 }

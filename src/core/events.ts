@@ -30,7 +30,7 @@ import type {
   ObservedMeshState,
 } from './plan/specs.ts'
 import type { Message } from './protocol.ts'
-import type { Lacking } from './rollouts/state.ts'
+import type { DegradedApps } from './rollouts/state.ts'
 import type { ServingEvent, ServingSpec } from './serving/types.ts'
 import type { ShutdownHold } from './shutdown/request.ts'
 import type { Durable, StandIn } from './state.ts'
@@ -107,7 +107,7 @@ export type Event =
   /** The result of probing kubelet ports. `unanswered` lists the nodes that did not respond in time. */
   | { readonly kind: 'probed'; readonly at: Millis; readonly unanswered: readonly NodeId[] }
   /** The result of an `ask-apps` effect, which lists the apps that lack replicas. */
-  | { readonly kind: 'apps'; readonly at: Millis; readonly lacking: Observation<Lacking> }
+  | { readonly kind: 'apps'; readonly at: Millis; readonly lacking: Observation<DegradedApps> }
   /** The state of the OS slots. `facts` is null if this machine has no A/B slots. */
   | { readonly kind: 'os'; readonly facts: ObservedOsState | null }
   /** The codes of the problems that the preflight checks found on this machine. */

@@ -3,7 +3,7 @@
 import { promisify } from 'node:util'
 import { zstdCompress } from 'node:zlib'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { idsOf, lackingIn } from '../../host/downloads/blocks/blocks.ts'
+import { idsOf, selectMissingBlocks } from '../../host/downloads/blocks/blocks.ts'
 import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
 import { askDaemon } from '../framework/ask-daemon.ts'
 
@@ -44,7 +44,7 @@ export class PieceSender {
       const comparison = reply.kind === 'too-old' ? null : reply.value
       if (comparison !== null && (!comparison.ok || comparison.bytes !== offset)) return comparison
       if (comparison !== null && comparison.lacks !== null) {
-        const missingBlocks = lackingIn(chunk, Buffer.from(comparison.lacks, 'base64'))
+        const missingBlocks = selectMissingBlocks(chunk, Buffer.from(comparison.lacks, 'base64'))
         return await this.#member.uploadPiece({ ...(await buildRequest(missingBlocks)), only: 'lacking' })
       }
 

@@ -32,7 +32,7 @@ export function readEvents({ muster, errors, optionalFiles }: FileInputs): Event
   }
 
   const format = configuredFormat ?? formatAt(webhook, keyFile !== undefined)
-  if (lacksTopic(webhook, format)) {
+  if (isNtfyTopicMissing(webhook, format)) {
     const hint = 'write the URL as in the ntfy app on your phone: https://ntfy.sh/TOPIC'
     errors.push({
       ...muster.locationOf('events.webhook'),
@@ -61,7 +61,7 @@ export function readEvents({ muster, errors, optionalFiles }: FileInputs): Event
   return { url, key, format }
 }
 
-export const lacksTopic = (webhook: string, format: EventFormat): boolean =>
+export const isNtfyTopicMissing = (webhook: string, format: EventFormat): boolean =>
   format === 'ntfy' && new URL(webhook).pathname === '/'
 
 const DISCORD_HOST = /^(?:[a-z]+\.)?discord(?:app)?\.com$/

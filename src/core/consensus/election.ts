@@ -26,7 +26,7 @@ import {
 } from '../base/timing.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import { isLeaving, nameOf, type Plan, quorumMembersOf } from '../plan/plan.ts'
-import { type QuorumLack, quorumLackWithout } from '../plan/quorum.ts'
+import { type QuorumShortfall, quorumShortfallWithout } from '../plan/quorum.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { leaderTimeoutMs } from './heartbeat-timing.ts'
@@ -333,8 +333,13 @@ export const livingVoters = (state: NodeState, plan: Plan, now: Millis): NodeId[
  * Checks that a quorum remains if this voter is removed (rule 6 of docs/protocol.md). Returns null if so, or else what
  * is missing.
  */
-export function lackOfVoters(state: NodeState, plan: Plan, id: NodeId, now: Millis): QuorumLack | null {
+export function quorumShortfallWithoutVoter(
+  state: NodeState,
+  plan: Plan,
+  id: NodeId,
+  now: Millis,
+): QuorumShortfall | null {
   const liveVoters = livingVoters(state, plan, now)
   const voters = quorumMembersOf(plan, plan.voters, (voter) => liveVoters.includes(voter))
-  return quorumLackWithout(nameOf(plan, id), { voters, datastore: null }, true)
+  return quorumShortfallWithout(nameOf(plan, id), { voters, datastore: null }, true)
 }

@@ -51,7 +51,7 @@ import {
   checkQuorum,
   electionDeadlines,
   followLeader,
-  lackOfVoters,
+  quorumShortfallWithoutVoter,
   tickElection,
   voterAnswered,
 } from './election.ts'
@@ -210,7 +210,7 @@ function exceedsVoterChanges(
 /** Whether `nextPlan` removes a server without which the other servers would not form a quorum. */
 function losesQuorum({ state, now }: Step, plan: Plan, nextPlan: Plan): boolean {
   const leaving = leavingNode(plan, nextPlan)
-  return leaving !== null && lackOfVoters(state, plan, leaving, now) !== null
+  return leaving !== null && quorumShortfallWithoutVoter(state, plan, leaving, now) !== null
 }
 
 function offerEntry(step: Step, leadership: Leadership, committed: CommittedPlan, entry: PlanEntry): void {

@@ -7,7 +7,7 @@ import { ELECTING_MS, LEADERLESS_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isUnreachable } from '../consensus/mesh-paths.ts'
 import { planOf } from '../consensus/voters.ts'
-import { lacksSecret } from '../membership/secrets.ts'
+import { isMissingAgentSecret } from '../membership/secrets.ts'
 import { backupToTake } from '../plan/backup.ts'
 import { type DisruptionLock, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import { isMajorityOf, majorityOf } from '../plan/quorum.ts'
@@ -209,7 +209,7 @@ export function waitingForDistribution(
       text: `the old Node ${name} to be deleted, so that this machine can take its name`,
     })
   }
-  if (lacksSecret(state)) waits.push({ key: 'secret', text: 'a server to send the agents’ secret' })
+  if (isMissingAgentSecret(state)) waits.push({ key: 'secret', text: 'a server to send the agents’ secret' })
   if (waits.length > 0 || isDistributed(state)) return waits
 
   const { distribution: kind } = plan.settings

@@ -14,7 +14,7 @@ import { generationOf, planOf } from '../consensus/voters.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
 import { restartsHolder } from '../plan/lock-kinds.ts'
 import { isDatastoreInternal, isServer, nameOf, type Plan, type SelfExecutedLock } from '../plan/plan.ts'
-import { quorumLackWithout } from '../plan/quorum.ts'
+import { quorumShortfallWithout } from '../plan/quorum.ts'
 import { needsHealthyDatastore } from '../plan/rollback-restore.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
@@ -152,7 +152,7 @@ export function canDatastoreSpare({ distribution }: NodeState, plan: Plan, node:
   if (!isDatastoreInternal(plan)) return true
   const members = distribution.members.filter(({ voter }) => voter)
   const datastore = members.map(({ name, healthy }) => ({ name, isHealthy: healthy }))
-  return quorumLackWithout(nameOf(plan, node), { voters: null, datastore }) === null
+  return quorumShortfallWithout(nameOf(plan, node), { voters: null, datastore }) === null
 }
 
 export function isDowntimeAccepted({ act: lock, os, rollout }: Plan): boolean {

@@ -9,13 +9,13 @@ import { livingVoters } from '../consensus/election.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isLeader } from '../consensus/voters.ts'
 import { isDatastoreInternal, nameOf, type Plan, quorumMembersOf } from '../plan/plan.ts'
-import { type QuorumLack, quorumLackWithout } from '../plan/quorum.ts'
+import { type QuorumShortfall, quorumShortfallWithout } from '../plan/quorum.ts'
 import { needsHealthyDatastore } from '../plan/rollback-restore.ts'
 import type { NodeStatusReport } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
 /** Returns what the quorum would be missing if the server went down, or null if the server can be spared. */
-export function quorumShortfallIfDown(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {
+export function quorumShortfallIfDown(view: StateAt, plan: Plan, node: NodeId): QuorumShortfall | null {
   const { state, now } = view
   const respondingVoters = isLeader(state) ? livingVoters(state, plan, now) : plan.voters
   const liveVoters = respondingVoters.filter((id) => isAlive(state, id, now))
@@ -26,7 +26,7 @@ export function quorumShortfallIfDown(view: StateAt, plan: Plan, node: NodeId): 
   const isAvailable = needsHealthyDatastore(plan, node)
     ? isServing
     : (id: NodeId): boolean => liveVoters.includes(id)
-  return quorumLackWithout(nameOf(plan, node), {
+  return quorumShortfallWithout(nameOf(plan, node), {
     voters: quorumMembersOf(plan, plan.voters, isAvailable),
     datastore: isDatastoreInternal(plan) ? quorumMembersOf(plan, plan.datastore.members, isServing) : null,
   })

@@ -161,7 +161,7 @@ function hasNewestSecret(state: NodeState, plan: Plan): boolean {
   return state.durable.agentSecret?.generation === plan.agentGeneration
 }
 
-export function lacksSecret(state: NodeState): boolean {
+export function isMissingAgentSecret(state: NodeState): boolean {
   const plan = planOf(state)
   if (plan === null || state.blocked !== null) return false
   // An agent needs a secret from the servers only to join Kubernetes, or to derive the new network token after a token
@@ -175,7 +175,7 @@ export function tickSecrets(step: Step): void {
   const { state, now } = step
   const plan = planOf(state)
   const { secrets } = state
-  if (plan === null || !lacksSecret(state) || now < secrets.nextRequestAt) return
+  if (plan === null || !isMissingAgentSecret(state) || now < secrets.nextRequestAt) return
 
   secrets.nextRequestAt = after(step, SECRET_RETRY_MS)
   const server = connectedServer(state, secrets.serverCursor)
@@ -215,7 +215,7 @@ export function handleSecret(step: Step, from: NodeId, message: MessageOf<'secre
     plan === null ||
     generationId !== plan.era ||
     generation !== plan.agentGeneration ||
-    !lacksSecret(state)
+    !isMissingAgentSecret(state)
   ) {
     return
   }
@@ -231,4 +231,6 @@ export function handleSecret(step: Step, from: NodeId, message: MessageOf<'secre
 }
 
 export const secretDeadlines = (state: NodeState): Deadline[] =>
-  lacksSecret(state) ? [{ at: state.secrets.nextRequestAt, why: 'asking for the agents’ secret' }] : []
+  isMissingAgentSecret(state)
+    ? [{ at: state.secrets.nextRequestAt, why: 'asking for the agents’ secret' }]
+    : []

@@ -14,7 +14,7 @@ import {
   REPLACE_BACKOFF_MAX_MS,
   STATUS_RESEND_INTERVAL_MS,
 } from '../base/timing.ts'
-import { lackOfVoters, livingVoters, transferLeadership } from '../consensus/election.ts'
+import { livingVoters, quorumShortfallWithoutVoter, transferLeadership } from '../consensus/election.ts'
 import { memberHeartbeatMs } from '../consensus/heartbeat-timing.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isProposed, propose } from '../consensus/replication.ts'
@@ -33,7 +33,7 @@ import {
   quorumMembersOf,
   type RemoveLock,
 } from '../plan/plan.ts'
-import { isMajorityOf, quorumLackWithout } from '../plan/quorum.ts'
+import { isMajorityOf, quorumShortfallWithout } from '../plan/quorum.ts'
 import { byFitness, rankingFor, serverTarget } from '../plan/server-choice.ts'
 import type { NodeState } from '../state.ts'
 import { downtimeMs, trackDowntime } from './downtime.ts'
@@ -362,11 +362,12 @@ export function removalObstacle(
   if (plan.voters.every((voter) => voter === id)) return { message: 'it is the only server' }
 
   // Only the leader has acknowledgements to count. Other nodes call this to predict the leader's answer.
-  const raftShortfall = isLeader(state) ? lackOfVoters(state, plan, id, now) : null
+  const raftShortfall = isLeader(state) ? quorumShortfallWithoutVoter(state, plan, id, now) : null
   // Also check that enough servers are still sending heartbeats, which reveals a failure seconds earlier than Raft.
   const heartbeatVoters = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
   const shortfall =
-    raftShortfall ?? quorumLackWithout(nameOf(plan, id), { voters: heartbeatVoters, datastore: null }, true)
+    raftShortfall ??
+    quorumShortfallWithout(nameOf(plan, id), { voters: heartbeatVoters, datastore: null }, true)
   if (shortfall !== null) {
     return { message: `without it only ${shortfall.healthyCount} of ${shortfall.totalCount} servers answer` }
   }
@@ -386,7 +387,7 @@ export function removalObstacle(
   }
 
   const members = datastore.members.map((member) => ({ name: member.name, isHealthy: member.healthy }))
-  const datastoreShortfall = quorumLackWithout(name, { voters: null, datastore: members }, true)
+  const datastoreShortfall = quorumShortfallWithout(name, { voters: null, datastore: members }, true)
   if (datastoreShortfall === null) return null
 
   const reportsHealthy = (server: NodeId): boolean =>
@@ -395,7 +396,8 @@ export function removalObstacle(
   const selfReportedMembers = quorumMembersOf(plan, plan.datastore.members, reportsHealthy)
   return {
     message: `without it only ${datastoreShortfall.healthyCount} of ${datastoreShortfall.totalCount} ${datastoreShortfall.group} are healthy`,
-    isRecovering: quorumLackWithout(name, { voters: null, datastore: selfReportedMembers }, true) === null,
+    isRecovering:
+      quorumShortfallWithout(name, { voters: null, datastore: selfReportedMembers }, true) === null,
   }
 }
 

@@ -27,7 +27,7 @@ export interface QuorumView {
   readonly datastore: readonly QuorumMember[] | null
 }
 
-export interface QuorumLack {
+export interface QuorumShortfall {
   readonly group: 'servers' | 'members of the datastore'
   readonly healthyCount: number
   readonly totalCount: number
@@ -38,7 +38,11 @@ export interface QuorumLack {
  * Returns which quorum would be lost if this server went down, or null. A permanent removal needs a healthy majority of
  * both the current and the remaining members.
  */
-export function quorumLackWithout(name: string, view: QuorumView, isPermanent = false): QuorumLack | null {
+export function quorumShortfallWithout(
+  name: string,
+  view: QuorumView,
+  isPermanent = false,
+): QuorumShortfall | null {
   return (
     shortfallAmong('servers', name, view.voters, isPermanent) ??
     shortfallAmong('members of the datastore', name, view.datastore, isPermanent)
@@ -46,11 +50,11 @@ export function quorumLackWithout(name: string, view: QuorumView, isPermanent = 
 }
 
 function shortfallAmong(
-  group: QuorumLack['group'],
+  group: QuorumShortfall['group'],
   name: string,
   members: readonly QuorumMember[] | null,
   isPermanent: boolean,
-): QuorumLack | null {
+): QuorumShortfall | null {
   if (members === null) return null
 
   const otherMembers = members.filter((member) => member.name !== name)

@@ -16,7 +16,7 @@ import type { Plan } from '../plan/plan.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
 import type { NodeState } from '../state.ts'
 import { excusedAppsSchema } from './excused-apps.ts'
-import type { AppsWait, Lacking } from './state.ts'
+import type { AppsWait, DegradedApps } from './state.ts'
 
 type StepGap = NonNullable<AppsWait['gap']>
 
@@ -147,7 +147,7 @@ function handleQueryResult(
   kind: RolloutKind,
   wait: AppsWait,
   gap: StepGap,
-  degraded: Lacking,
+  degraded: DegradedApps,
 ): void {
   gap.answeredAt = step.now
   awaitRecoveredAgain(wait, degraded)
@@ -162,7 +162,7 @@ function handleQueryResult(
 }
 
 /** An abandoned app is awaited again once it has recovered, or once the API that hid its state has recovered. */
-function awaitRecoveredAgain(wait: AppsWait, { short: degradedApps }: Lacking): void {
+function awaitRecoveredAgain(wait: AppsWait, { short: degradedApps }: DegradedApps): void {
   wait.abandoned = wait.isApiAbandoned ? [] : wait.abandoned.filter((app) => degradedApps.includes(app))
   wait.isApiAbandoned = false
 }
@@ -170,7 +170,7 @@ function awaitRecoveredAgain(wait: AppsWait, { short: degradedApps }: Lacking): 
 /** Returns what a rollout excuses as it begins or resumes. Only resuming between machines excuses volume rebuilds. */
 const initiallyDegraded = (
   { moved: completedCount }: StepGap,
-  { short: degradedApps, rebuilding }: Lacking,
+  { short: degradedApps, rebuilding }: DegradedApps,
 ): readonly string[] => (completedCount > 0 ? [...degradedApps, ...rebuilding] : degradedApps)
 
 const isExcused = ({ excused }: AppsWait, name: string): boolean =>
@@ -180,7 +180,7 @@ const isExcused = ({ excused }: AppsWait, name: string): boolean =>
 function appsToAwait(
   kind: RolloutKind,
   wait: AppsWait,
-  { short: degradedApps, starting }: Lacking,
+  { short: degradedApps, starting }: DegradedApps,
 ): string[] {
   const stopsPods = kind !== 'settings'
   return degradedApps.filter((app) => !isExcused(wait, app) || (stopsPods && starting.includes(app)))
@@ -192,7 +192,7 @@ function abandonOverdue(
   kind: RolloutKind,
   wait: AppsWait,
   apps: readonly string[],
-  { short: degradedApps }: Lacking,
+  { short: degradedApps }: DegradedApps,
 ): void {
   const isExcusedListLost = wait.excused === null
   // In a rollback, the bad image may be what degraded the apps.

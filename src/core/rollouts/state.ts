@@ -1,7 +1,7 @@
 /** The part of a node's state that belongs to rollouts. */
 import type { Millis, NodeId } from '../base/ids.ts'
 
-export interface Lacking {
+export interface DegradedApps {
   /** The apps and volumes that lack replicas. */
   readonly short: readonly string[]
   /** The apps in `short` that have a ready replica, and another one that is starting. */

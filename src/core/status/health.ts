@@ -95,7 +95,7 @@ export const appSchema = z.object({
 })
 export type AppHealth = Inferred<typeof appSchema>
 
-export const LACKING_IMAGES_MAX = 16
+export const MISSING_IMAGES_MAX = 16
 const linesSchema = z.array(z.string().max(8_192)).max(16)
 
 export const appWarningsSchema = z.object({
@@ -104,7 +104,7 @@ export const appWarningsSchema = z.object({
   /** Warnings about apps that would go down if one machine failed. */
   risks: linesSchema,
   /** The machines that lack images which a failover would need. Absent if there are none. */
-  lackingImages: z.array(z.string().max(253)).max(LACKING_IMAGES_MAX).optional(),
+  lackingImages: z.array(z.string().max(253)).max(MISSING_IMAGES_MAX).optional(),
   /** The machines under disk, memory or PID pressure. Absent if there are none. */
   pressures: linesSchema.optional(),
   /** The pods that recently ran out of memory, by machine. Absent if there are none. */

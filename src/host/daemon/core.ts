@@ -12,7 +12,7 @@ import type { Failover } from '../distribution/failover/failover.ts'
 import { isKubeletUnreachable } from '../distribution/failover/kubelet-probe.ts'
 import type { Distribution } from '../distribution/reconciler/reconciler.ts'
 import { observe } from '../observe/health/read-workloads.ts'
-import { lackingIn } from '../observe/health/short-apps.ts'
+import { findUnderReplicatedApps } from '../observe/health/short-apps.ts'
 import { daemonSecrets } from '../observe/journal/daemon-secrets.ts'
 import { runChecks } from '../observe/preflight/checks.ts'
 import { type Preflight, startPreflight } from '../observe/preflight/preflight.ts'
@@ -147,7 +147,11 @@ function createCoreHost(context: DaemonContext, parts: Components): CoreHost {
     isKubeletUnreachable,
     appsMissingReplicas: () =>
       observe(controlPlaneOf(context, distribution), ({ api }) =>
-        lackingIn(api, context.core.driver.status().nodes, replicatedVolumesOf(context.features)),
+        findUnderReplicatedApps(
+          api,
+          context.core.driver.status().nodes,
+          replicatedVolumesOf(context.features),
+        ),
       ),
     applyOsSpec: (spec) => void slots.then((osUpdater) => osUpdater.apply(spec)),
     applyServingSpec: parts.serving.apply,

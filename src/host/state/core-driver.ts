@@ -54,7 +54,7 @@ import type {
   MeshSpec,
 } from '../../core/plan/specs.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../core/protocol.ts'
-import type { Lacking } from '../../core/rollouts/state.ts'
+import type { DegradedApps } from '../../core/rollouts/state.ts'
 import type { ServingSpec } from '../../core/serving/types.ts'
 import type { Durable, NodeState } from '../../core/state.ts'
 import type { Observation } from '../../core/status/apps/workloads.ts'
@@ -92,7 +92,7 @@ export interface CoreHost {
   /** Resolves to true if the kubelet at this address does not respond within PROBE_MS. */
   isKubeletUnreachable(address: string): Promise<boolean>
   /** Asks Kubernetes which apps lack replicas. The list is null if Kubernetes does not answer. */
-  appsMissingReplicas(): Promise<Observation<Lacking>>
+  appsMissingReplicas(): Promise<Observation<DegradedApps>>
   applyOsSpec(spec: OsSpec): void
   applyServingSpec(spec: ServingSpec | null): void
   /**

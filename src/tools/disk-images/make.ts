@@ -27,7 +27,7 @@ import { sealActive } from './reproducible.ts'
 import { architectureOf } from './system-architecture.ts'
 import { checkSystemRequirements, type SystemRequirements } from './system-requirements.ts'
 import { type SourceOptions, slotImageOf, sourceOf } from './system-source.ts'
-import { type Lack, needTools } from './tools.ts'
+import { type MissingDependency, needTools } from './tools.ts'
 
 const MIB = 1024 * 1024
 /** The default slot size relative to the OS image, because later versions tend to be larger. */
@@ -126,7 +126,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
 export function needDiskTools(
   arch: string,
   extraTools: Readonly<Record<string, string>> = {},
-  missingDependencies: readonly Lack[] = [],
+  missingDependencies: readonly MissingDependency[] = [],
 ): void {
   if (!Object.hasOwn(ARCHITECTURES, arch)) {
     throw new DiskError(

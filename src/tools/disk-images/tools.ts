@@ -25,7 +25,7 @@ const GRUB_PACKAGES: Readonly<Record<string, string>> = {
 /** Directories to search in addition to PATH, which often omits them for unprivileged users. */
 const SYSTEM_DIRECTORIES = ['/usr/sbin', '/sbin']
 
-export interface Lack {
+export interface MissingDependency {
   readonly what: string
   readonly package: string
 }
@@ -39,7 +39,7 @@ export interface Lack {
 export function needTools(
   platforms: readonly string[],
   extraTools: Readonly<Record<string, string>> = {},
-  missingDependencies: readonly Lack[] = [],
+  missingDependencies: readonly MissingDependency[] = [],
 ): void {
   const directories = [...(process.env.PATH ?? '').split(':'), ...SYSTEM_DIRECTORIES]
   process.env.PATH = [...new Set(directories)].join(':')

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
 import { freeBytes, inMebibytes } from '../../host/base/files/free-space.ts'
 import { DiskError } from '../disk-images/errors.ts'
-import type { Lack } from '../disk-images/tools.ts'
+import type { MissingDependency } from '../disk-images/tools.ts'
 import { newFileIn } from './add-boot-settings.ts'
 import { CPU_ARCHITECTURES, type DebianArchitecture, hostDebianArchitecture } from './architectures.ts'
 import { installBinary, installMuster } from './install-muster.ts'
@@ -33,10 +33,10 @@ export const buildTools = (arch: DebianArchitecture): Readonly<Record<string, st
   ...(!hasNodeFor(arch) && { npm: 'npm' }),
 })
 
-export const missingKeyring = (): Lack[] =>
+export const missingKeyring = (): MissingDependency[] =>
   existsSync(KEYRING) ? [] : [{ what: 'Debian’s keys', package: 'debian-archive-keyring' }]
 
-export function missingEmulator(arch: DebianArchitecture): Lack[] {
+export function missingEmulator(arch: DebianArchitecture): MissingDependency[] {
   const { qemu } = CPU_ARCHITECTURES[arch]
   const handler = `/proc/sys/fs/binfmt_misc/qemu-${qemu}`
   // With the binfmt_misc flag F, the kernel keeps the emulator open, so it need not exist in the chroot.

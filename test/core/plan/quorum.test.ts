@@ -1,5 +1,10 @@
 import { describe, expect, test } from 'vitest'
-import { isMajority, majorityOf, quorumLackWithout, tooFewServers } from '../../../src/core/plan/quorum.ts'
+import {
+  isMajority,
+  majorityOf,
+  quorumShortfallWithout,
+  tooFewServers,
+} from '../../../src/core/plan/quorum.ts'
 
 /** Upper-case letters are healthy servers: in `ABc`, the third is unhealthy. */
 const votersOf = (letters: string) =>
@@ -63,19 +68,21 @@ describe('the quorum check for a reboot', () => {
     ['allows rebooting an agent if the cluster has 3 servers, 2 of them healthy', 'ABc', 'x', true],
     ['refuses to reboot an agent if the cluster has 3 servers, 1 of them healthy', 'Abc', 'x', false],
   ])('%s', (_, all, name, isAllowed) => {
-    expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }) === null).toBe(isAllowed)
-    expect(quorumLackWithout(name, { voters: null, datastore: votersOf(all) }) === null).toBe(isAllowed)
+    expect(quorumShortfallWithout(name, { voters: votersOf(all), datastore: null }) === null).toBe(isAllowed)
+    expect(quorumShortfallWithout(name, { voters: null, datastore: votersOf(all) }) === null).toBe(isAllowed)
   })
 
   test('refuses the reboot if either the servers that vote on the plan or the datastore members would lose their quorum', () => {
-    expect(quorumLackWithout('a', { voters: votersOf('ABC'), datastore: votersOf('ABC') })).toBeNull()
-    expect(quorumLackWithout('a', { voters: votersOf('ABC'), datastore: votersOf('ABc') })).toEqual({
+    expect(quorumShortfallWithout('a', { voters: votersOf('ABC'), datastore: votersOf('ABC') })).toBeNull()
+    expect(quorumShortfallWithout('a', { voters: votersOf('ABC'), datastore: votersOf('ABc') })).toEqual({
       group: 'members of the datastore',
       healthyCount: 1,
       totalCount: 3,
       unhealthyNames: ['c'],
     })
-    expect(quorumLackWithout('a', { voters: votersOf('ABc'), datastore: votersOf('ABC') })).toMatchObject({
+    expect(
+      quorumShortfallWithout('a', { voters: votersOf('ABc'), datastore: votersOf('ABC') }),
+    ).toMatchObject({
       group: 'servers',
     })
   })
@@ -103,7 +110,9 @@ describe('the quorum check before a server is removed', () => {
     ],
     ['refuses to remove the cluster’s only server', 'A', 'a', false],
   ])('%s', (_, all, name, isAllowed) => {
-    expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }, true) === null).toBe(isAllowed)
+    expect(quorumShortfallWithout(name, { voters: votersOf(all), datastore: null }, true) === null).toBe(
+      isAllowed,
+    )
   })
 })
 

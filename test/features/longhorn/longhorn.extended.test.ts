@@ -10,7 +10,7 @@ import { volumesToDetach } from '../../../src/features/shutdown/apps.ts'
 import { markAsFailed } from '../../../src/host/distribution/failover/mark-failed.ts'
 import { UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
-import { lackingIn } from '../../../src/host/observe/health/short-apps.ts'
+import { findUnderReplicatedApps } from '../../../src/host/observe/health/short-apps.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', resourceVersion: '1', uid: name })
 const STATES = { good: { healthyAt: 'then' }, failed: { healthyAt: 'then', failedAt: 'now' }, rebuilding: {} }
@@ -51,7 +51,7 @@ function kubernetes(objects: Record<string, object>) {
 
 it('a rollout waits for a degraded Longhorn volume that is in use, but not for a healthy or detached volume', async () => {
   expect(
-    await lackingIn(
+    await findUnderReplicatedApps(
       kubernetes(longhorn('degraded', ['good', 'failed', 'rebuilding'])),
       [],
       readLonghornVolumes,
@@ -66,7 +66,7 @@ it('a rollout waits for a degraded Longhorn volume that is in use, but not for a
     longhorn('healthy', ['good', 'good']),
     longhorn('unknown', ['good', 'failed'], ''),
   ])
-    expect(await lackingIn(kubernetes(objects), [], readLonghornVolumes)).toEqual({
+    expect(await findUnderReplicatedApps(kubernetes(objects), [], readLonghornVolumes)).toEqual({
       short: [],
       starting: [],
       rebuilding: [],

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { BlockIndex } from '../../../src/host/downloads/blocks/block-index.ts'
-import { BLOCK_BYTES, idsOf, lackingIn } from '../../../src/host/downloads/blocks/blocks.ts'
+import { BLOCK_BYTES, idsOf, selectMissingBlocks } from '../../../src/host/downloads/blocks/blocks.ts'
 import { ContentStore } from '../../../src/host/downloads/store.ts'
 import { MEBIBYTE, randomContent, sha256, testNodes } from './nodes.ts'
 
@@ -11,7 +11,7 @@ import { MEBIBYTE, randomContent, sha256, testNodes } from './nodes.ts'
 async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
   const piece = await index.assembleChunk(await idsOf(bytes), bytes.length)
   if (piece === null) throw new Error('the IDs were refused')
-  const lacking = lackingIn(bytes, piece.missingBitmap)
+  const lacking = selectMissingBlocks(bytes, piece.missingBitmap)
   piece.fill(lacking)
   expect(sha256(Buffer.concat([...piece.takeReadyBytes()]))).toBe(sha256(bytes))
   return lacking.length

@@ -1,11 +1,11 @@
 /** Decides which apps a rollout waits for, and which pods a drain must not evict yet (rule 28 of docs/protocol.md). */
 import { compareText } from '../../base/ids.ts'
 import type { Hold } from '../../rollouts/drain-pass.ts'
-import type { Lacking } from '../../rollouts/state.ts'
+import type { DegradedApps } from '../../rollouts/state.ts'
 import { cordonedHomeOf } from './crowding.ts'
 import { type AppPod, fullName, type Workload, type WorkloadIndex } from './workloads.ts'
 
-export function shortWorkloads(index: WorkloadIndex): Omit<Lacking, 'rebuilding'> {
+export function shortWorkloads(index: WorkloadIndex): Omit<DegradedApps, 'rebuilding'> {
   const workingNodes = new Set(index.workingNodes.map(({ name }) => name))
 
   const isStarting = (pod: AppPod): boolean =>

@@ -82,7 +82,7 @@ export function risksOf(index: WorkloadIndex): string[] {
 }
 
 /** Returns the machines that the warnings name as lacking images. */
-export function machinesLackingImages(index: WorkloadIndex): string[] {
+export function findMachinesMissingImages(index: WorkloadIndex): string[] {
   const controllers = ingressGroupsOf(index).flatMap((group) => group.controllers)
   const otherApps = index.snapshot.workloads.filter((workload) => isDns(workload) || isUserApp(workload))
   return [...new Set([...controllers, ...otherApps].flatMap((app) => machinesMissingImagesOf(app, index)))]
@@ -93,7 +93,7 @@ const machinesMissingImagesOf = (app: Workload, index: WorkloadIndex): string[] 
 
 function registryWarnings(apps: readonly Workload[], index: WorkloadIndex): string[] {
   const appsMissingImages = apps.filter((app) => machinesMissingImagesOf(app, index).length > 0)
-  const machines = joinNames(machinesLackingImages(index))
+  const machines = joinNames(findMachinesMissingImages(index))
   const appsAlwaysPulling = apps.filter((app) =>
     movablePodOf(app, index)?.images.some(({ policy }) => policy === 'Always'),
   )

@@ -12,7 +12,7 @@ import {
   type EventFormat,
   endpointAt,
   formatAt,
-  lacksTopic,
+  isNtfyTopicMissing,
   unsupportedAt,
 } from '../../../config/local/events.ts'
 import { percentDecoded } from '../../../host/base/percent-decoded.ts'
@@ -122,7 +122,7 @@ async function buildWebhookSetting(
       ? context.io.env.MUSTER_WEBHOOK_KEY?.trim() || null
       : await lineIn(input.keyFile, 'the webhook’s key', context)
   const format = input.format ?? formatAt(url, key !== null)
-  if (lacksTopic(url, format)) {
+  if (isNtfyTopicMissing(url, format)) {
     throw new UsageError(
       'the webhook’s URL has no ntfy topic after the host name',
       'write the URL as in the ntfy app on your phone: https://ntfy.sh/TOPIC',

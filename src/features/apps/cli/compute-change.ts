@@ -5,7 +5,7 @@ import type { AppObject } from '../app-report.ts'
 import { wholeApp } from '../manifest-content.ts'
 import { without } from '../object-identity.ts'
 import { sharedWith } from './app-name.ts'
-import { fateOf, lacksHeading, leftoverDeletions, straysOf, unknownDeletions } from './deletions.ts'
+import { droppedObjectsHeading, fateOf, leftoverDeletions, straysOf, unknownDeletions } from './deletions.ts'
 import type { GivenArchive } from './image-archive.ts'
 import type { Present, Target } from './types.ts'
 
@@ -106,7 +106,7 @@ function manifestDeletions(
   }
 
   const dropped = without(existingObjects, target.objects)
-  const { deleted, lines } = fateOf(dropped, installedApp, others, lacksHeading(name))
+  const { deleted, lines } = fateOf(dropped, installedApp, others, droppedObjectsHeading(name))
   return { deleted, atRisk: deleted, lines }
 }
 

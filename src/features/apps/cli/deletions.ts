@@ -40,7 +40,7 @@ export function fateOf(
   return { deleted, lines }
 }
 
-export const lacksHeading = (name: string): string =>
+export const droppedObjectsHeading = (name: string): string =>
   `The new manifest of ${name} lacks these objects. Kubernetes deletes them:`
 
 /**

@@ -16,7 +16,13 @@ import { wholeApp } from '../manifest-content.ts'
 import { inBoth, without } from '../object-identity.ts'
 import { unknownPreview } from './charts/preview.ts'
 import { installableRelease } from './charts/release.ts'
-import { deletionLines, fateOf, lacksHeading, leftoverDeletions, unknownDeletions } from './deletions.ts'
+import {
+  deletionLines,
+  droppedObjectsHeading,
+  fateOf,
+  leftoverDeletions,
+  unknownDeletions,
+} from './deletions.ts'
 import { readLeftovers } from './manifest-requests.ts'
 import { appObjectOf } from './manifest-source.ts'
 import { scoped, servedKinds } from './namespace.ts'
@@ -174,7 +180,7 @@ function updateEffect(
   }
 
   const dropped = without(oldObjects, newObjects)
-  const { deleted, lines } = fateOf(dropped, app, unchangedApps, lacksHeading(name))
+  const { deleted, lines } = fateOf(dropped, app, unchangedApps, droppedObjectsHeading(name))
   return { warnings: lines, atRisk: deleted }
 }
 

@@ -24,7 +24,7 @@ import {
   isDenied,
   isInaccessible,
   type Look,
-  lacking,
+  missingParts,
   newSite,
   type SiteState,
   type Survey,
@@ -432,7 +432,7 @@ export class WaveRunner {
   }
 
   #pendingIn(waves: readonly Wave[]): Part[] {
-    return [...new Set(this.#statesIn(waves).flatMap(lacking))]
+    return [...new Set(this.#statesIn(waves).flatMap(missingParts))]
   }
 
   #setState(site: SiteAccess, state: SiteState): void {

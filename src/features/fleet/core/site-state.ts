@@ -120,7 +120,10 @@ export const isInaccessible = (site: SiteState): boolean =>
   isDenied(site) || site.problem?.cause === 'no-context'
 
 /** The parts that still differ at the site. */
-export const lacking = ({ pending, withheld }: SiteState): Part[] => [...pending, ...(withheld?.parts ?? [])]
+export const missingParts = ({ pending, withheld }: SiteState): Part[] => [
+  ...pending,
+  ...(withheld?.parts ?? []),
+]
 
 export const newSite = (name: string, digests: Digests): SiteState => ({
   name,

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { readTextOrNull } from '../files/read.ts'
 
 /** Returns true only if the module is certainly missing. A container usually cannot see the host's module lists. */
-export function lacksKernelModule(name: string, root = '/'): boolean {
+export function isKernelModuleMissing(name: string, root = '/'): boolean {
   if (existsSync(join(root, 'sys/module', name))) return false
   return ['modules.builtin', 'modules.dep'].every((list) => {
     const text = readTextOrNull(join(root, 'lib/modules', release(), list))
@@ -16,5 +16,5 @@ export function lacksKernelModule(name: string, root = '/'): boolean {
 /** Returns the back ends of iptables that the kernel may have. */
 export const iptablesBackEnds = (root: string): string[] =>
   Object.entries({ nft: 'nft_compat', legacy: 'ip_tables' })
-    .filter(([, module]) => !lacksKernelModule(module, root))
+    .filter(([, module]) => !isKernelModuleMissing(module, root))
     .map(([backEnd]) => backEnd)

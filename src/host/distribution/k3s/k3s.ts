@@ -66,7 +66,7 @@ import {
   tryOtherToken,
 } from './restored-token.ts'
 import { ensureSnapshot } from './snapshot.ts'
-import { checkK3sSpec, checkPorts, lacksEndpoint } from './start-checks.ts'
+import { checkK3sSpec, checkPorts, isEndpointMissing } from './start-checks.ts'
 import { StrandedPods } from './stranded-pods.ts'
 import { answersPing, deleteNodePassword } from './supervisor-api.ts'
 import { ensureNewToken } from './token-rotation.ts'
@@ -153,7 +153,7 @@ class K3sDistro implements Distro {
     this.#config = this.#buildConfig(spec, context)
 
     // Keep the files of a running k3s, because the service manager may restart k3s with them.
-    if (lacksEndpoint(spec, this.#datastoreEndpoint(spec))) return
+    if (isEndpointMissing(spec, this.#datastoreEndpoint(spec))) return
     await writeFiles(spec, this.#config, this.paths, context)
   }
 
@@ -193,7 +193,7 @@ class K3sDistro implements Distro {
     this.#podNetwork.check(backend, machine.interface, performance.now())
 
     const warnings = await k3sWarnings(spec, this.paths, version)
-    if (lacksEndpoint(spec, this.#externalDatastore())) {
+    if (isEndpointMissing(spec, this.#externalDatastore())) {
       warnings.push({ ...noEndpoint('k3s').problem, severity: 'warning' })
     }
 

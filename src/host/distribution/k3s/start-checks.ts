@@ -11,7 +11,7 @@ import { checkDropIns } from './drop-ins.ts'
 import type { K3sPaths } from './paths.ts'
 
 /** Whether a server lacks the URL of its external datastore. k3s would then start on an empty SQLite database. */
-export const lacksEndpoint = ({ role, settings }: KubernetesSpec, endpoint: string | null): boolean =>
+export const isEndpointMissing = ({ role, settings }: KubernetesSpec, endpoint: string | null): boolean =>
   role === 'server' && settings.external && endpoint === null
 
 export async function checkK3sSpec(
@@ -24,7 +24,7 @@ export async function checkK3sSpec(
   checkReservedSettings('k3s', spec)
   await checkDropIns(paths.config)
   if (role === 'agent' && agentSecret === null) throw noAgentSecret('k3s')
-  if (lacksEndpoint(spec, endpoint)) throw noEndpoint('k3s')
+  if (isEndpointMissing(spec, endpoint)) throw noEndpoint('k3s')
 
   const clusterExists = spec.clusterId !== null
   const overlap = findCidrOverlap(spec, machine)

@@ -7,7 +7,7 @@ import { zstdCompress, zstdDecompress } from 'node:zlib'
 import { decode, encode } from 'it-length-prefixed'
 import { ProtocolViolation } from '../../net/p2p/streams/typed-stream.ts'
 import type { BlockIndex } from './block-index.ts'
-import { BLOCK_BYTES, idsOf, lackingIn, type PieceWithGaps } from './blocks.ts'
+import { BLOCK_BYTES, idsOf, type PieceWithGaps, selectMissingBlocks } from './blocks.ts'
 
 /** A delta transfer processes an OS image in chunks of this size. Each chunk costs one network round trip. */
 export const PIECE_BYTES = 1024 * BLOCK_BYTES
@@ -27,7 +27,7 @@ export async function* asBlocks(
   header.writeUInt32BE(chunk.length)
   yield await encodeMessage(header)
 
-  const missingBlocks = lackingIn(chunk, await receiveMissing())
+  const missingBlocks = selectMissingBlocks(chunk, await receiveMissing())
   for (let offset = 0; offset < missingBlocks.length; offset += BATCH_BYTES) {
     yield await encodeMessage(missingBlocks.subarray(offset, offset + BATCH_BYTES))
   }

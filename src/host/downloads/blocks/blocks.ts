@@ -43,7 +43,7 @@ export async function idsOf(chunk: Uint8Array): Promise<Buffer> {
 }
 
 /** Concatenates the blocks of an image chunk that the downloading peer needs. The bitmap has one bit per block. */
-export const lackingIn = (chunk: Uint8Array, missingBitmap: Uint8Array): Buffer =>
+export const selectMissingBlocks = (chunk: Uint8Array, missingBitmap: Uint8Array): Buffer =>
   Buffer.concat(blocksOf(chunk).filter((_, i) => ((missingBitmap[i >> 3] ?? 0) >> (i & 7)) & 1))
 
 /** A partly assembled chunk of an image, waiting for the sender to supply the missing blocks. */

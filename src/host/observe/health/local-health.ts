@@ -5,7 +5,7 @@ import { endpointsOf } from '../../../core/status/apps/endpoints.ts'
 import { interruptedJobsOf } from '../../../core/status/apps/interrupted-jobs.ts'
 import { judgeApps } from '../../../core/status/apps/judge.ts'
 import { oomKillsOf, pressuresOf } from '../../../core/status/apps/pressure.ts'
-import { machinesLackingImages, risksOf } from '../../../core/status/apps/risks.ts'
+import { findMachinesMissingImages, risksOf } from '../../../core/status/apps/risks.ts'
 import { unansweredOf } from '../../../core/status/apps/unanswered.ts'
 import { savedVolumesOf, type Volume, type VolumeAge } from '../../../core/status/apps/volumes.ts'
 import {
@@ -15,7 +15,7 @@ import {
   type Workloads,
 } from '../../../core/status/apps/workloads.ts'
 import type { AppHealth, AppWarnings } from '../../../core/status/health.ts'
-import { LACKING_IMAGES_MAX } from '../../../core/status/health.ts'
+import { MISSING_IMAGES_MAX } from '../../../core/status/health.ts'
 import {
   type LocalApiClient,
   type LocalControlPlane,
@@ -89,7 +89,7 @@ export function localHealth({
       const interruptedJobs = interruptedJobsOf(jobs, workloads.placement?.pods ?? [])
       const pressures = pressuresOf(index)
       const oomKills = oomKillsOf(index)
-      const machinesMissingImages = machinesLackingImages(index).slice(0, LACKING_IMAGES_MAX)
+      const machinesMissingImages = findMachinesMissingImages(index).slice(0, MISSING_IMAGES_MAX)
 
       return {
         ...(pressures.length > 0 && { pressures }),

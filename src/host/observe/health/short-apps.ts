@@ -1,7 +1,7 @@
 /** Finds the apps that are missing ready replicas. A rollout waits for them (core/rollouts/apps-wait.ts). */
 
 import * as z from 'zod'
-import type { Lacking } from '../../../core/rollouts/state.ts'
+import type { DegradedApps } from '../../../core/rollouts/state.ts'
 import { shortWorkloads } from '../../../core/status/apps/disruption.ts'
 import { fullName, WorkloadIndex } from '../../../core/status/apps/workloads.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
@@ -22,11 +22,11 @@ const listUnmetBudgets = async (api: Requests): Promise<string[]> =>
     .filter(({ status }) => status.currentHealthy < Math.max(status.desiredHealthy, status.expectedPods))
     .map(({ metadata }) => fullName(metadata))
 
-export async function lackingIn(
+export async function findUnderReplicatedApps(
   api: Requests,
   members: readonly StatusNode[],
   readVolumes: ReadReplicatedVolumes,
-): Promise<Lacking> {
+): Promise<DegradedApps> {
   const [workloads, budgets, volumes] = await Promise.all([
     readWorkloads(api, false),
     listUnmetBudgets(api),

@@ -12,7 +12,7 @@ import { isKubernetes } from '../../../core/base/settings.ts'
 import { freeBytes } from '../../base/files/free-space.ts'
 import { isExecutable } from '../../base/files/read.ts'
 import { isBusyBox } from '../../base/system/busybox.ts'
-import { lacksKernelModule } from '../../base/system/kernel-modules.ts'
+import { isKernelModuleMissing } from '../../base/system/kernel-modules.ts'
 import { DatastoreError } from '../../distribution/datastore-problems.ts'
 import { etcdVersion } from '../../distribution/etcd/process.ts'
 import { checkPortFree } from '../../distribution/free-port.ts'
@@ -21,7 +21,7 @@ import { noVxlan } from '../../distribution/kubernetes/problems/kubernetes-probl
 import { hostArchitecture } from '../../distribution/kubernetes/program/elf.ts'
 import { MeshError, noTun, noWireguard, portTaken, toolMissing } from '../../net/mesh/mesh-problems.ts'
 import { type CheckResult, notChecked, type PreflightConfig } from './environment.ts'
-import { lacksKernelWireguard, modulesHint } from './kernel-module.ts'
+import { isKernelWireguardMissing, modulesHint } from './kernel-module.ts'
 import { existingKubernetes } from './kubernetes-binary.ts'
 import { networkFingerprint, newClusterRangeProblems } from './ranges.ts'
 
@@ -87,7 +87,7 @@ async function checkMeshBinaries({ cluster }: PreflightConfig): Promise<HostProb
   }
 
   const hasUserspace = await isInPath('wireguard-go')
-  if ((!hasUserspace || !existsSync('/dev/net/tun')) && (await lacksKernelWireguard())) {
+  if ((!hasUserspace || !existsSync('/dev/net/tun')) && (await isKernelWireguardMissing())) {
     missing.push((hasUserspace ? noTun('ENOENT') : noWireguard()).problem)
   }
   return missing
@@ -95,7 +95,7 @@ async function checkMeshBinaries({ cluster }: PreflightConfig): Promise<HostProb
 
 function checkPodNetwork({ cluster: { distribution, k3s } }: PreflightConfig): HostProblem[] {
   const needsVxlan = distribution === 'k3s' && k3s?.flannel === 'vxlan'
-  return needsVxlan && lacksKernelModule('vxlan') ? [noVxlan(modulesHint())] : []
+  return needsVxlan && isKernelModuleMissing('vxlan') ? [noVxlan(modulesHint())] : []
 }
 
 async function isInPath(binary: string): Promise<boolean> {

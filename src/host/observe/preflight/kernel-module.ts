@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { release } from 'node:os'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { runProgram } from '../../base/run-program.ts'
-import { iptablesBackEnds, lacksKernelModule } from '../../base/system/kernel-modules.ts'
+import { iptablesBackEnds, isKernelModuleMissing } from '../../base/system/kernel-modules.ts'
 import { distributionIds } from '../../base/system/packages.ts'
 import { legacyIptables } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
 import { TOOL_TIMEOUT_MS } from '../../net/mesh/mesh-timing.ts'
@@ -13,7 +13,7 @@ import { toolEnvironment } from '../../net/mesh/network-tools.ts'
  * Tests for kernel WireGuard by creating an interface in a temporary network namespace. Module lists are not enough,
  * because containers and small virtual machines often have none.
  */
-export async function lacksKernelWireguard(): Promise<boolean> {
+export async function isKernelWireguardMissing(): Promise<boolean> {
   if (existsSync('/sys/module/wireguard')) return false
 
   const rootMappingArgs = process.getuid?.() === 0 ? [] : ['--map-root-user']
@@ -33,7 +33,7 @@ export async function lacksKernelWireguard(): Promise<boolean> {
   const isUnknownDeviceType = /Unknown device type|RTNETLINK answers: (?:Operation n|N)ot supported/.test(
     stderr,
   )
-  return isUnknownDeviceType || lacksKernelModule('wireguard')
+  return isUnknownDeviceType || isKernelModuleMissing('wireguard')
 }
 
 /** The modules for containers, the pod network, and the iptables rules of Services and network policies. */
@@ -43,7 +43,7 @@ const KUBERNETES_MODULES =
   )
 
 export async function kubernetesModuleProblems(root: string): Promise<HostProblem[]> {
-  const missing = KUBERNETES_MODULES.filter((name) => lacksKernelModule(name, root))
+  const missing = KUBERNETES_MODULES.filter((name) => isKernelModuleMissing(name, root))
   const backEnds = iptablesBackEnds(root)
   if (backEnds.length === 0) missing.push('nft_compat')
   if (missing.length === 0) return backEnds.includes('legacy') ? [] : await legacyIptablesProblems(root)

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { drainPass } from '../../../../src/core/rollouts/drain-pass.ts'
 import { holdsOn } from '../../../../src/core/status/apps/disruption.ts'
 import { CORDONED } from '../../../../src/host/distribution/kubernetes/nodes/drain.ts'
-import { lackingIn } from '../../../../src/host/observe/health/short-apps.ts'
+import { findUnderReplicatedApps } from '../../../../src/host/observe/health/short-apps.ts'
 import {
   apiOf,
   appsOf,
@@ -28,7 +28,7 @@ const cordoned = (name: string, by: 'muster' | 'owner') => ({
 })
 
 describe('between two machines, a rollout', () => {
-  const lacking = (lists: Lists) => lackingIn(apiOf(lists), members(), async () => [])
+  const lacking = (lists: Lists) => findUnderReplicatedApps(apiOf(lists), members(), async () => [])
   const app = (name: string, count: number) => ({
     ...workload(name, count),
     status: { observedGeneration: 1, desiredNumberScheduled: count },

@@ -2,7 +2,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { release } from 'node:os'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { lacksKernelModule } from '../../../../src/host/base/system/kernel-modules.ts'
+import { isKernelModuleMissing } from '../../../../src/host/base/system/kernel-modules.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import { kubernetesModuleProblems } from '../../../../src/host/observe/preflight/kernel-module.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
@@ -17,11 +17,11 @@ const kernelWith = (builtIn: string, loadable: string): void => {
 }
 
 it('the preflight check reports a kernel module as missing if it is not loaded, built in or loadable, but not if the kernel’s module lists are absent', () => {
-  expect(lacksKernelModule('vxlan', root)).toBe(false)
+  expect(isKernelModuleMissing('vxlan', root)).toBe(false)
   kernelWith('kernel/drivers/net/dummy.ko\n', 'kernel/drivers/net/veth.ko.xz:\n')
-  expect(lacksKernelModule('vxlan', root)).toBe(true)
+  expect(isKernelModuleMissing('vxlan', root)).toBe(true)
   mkdirSync(join(root, 'sys/module/vxlan'), { recursive: true })
-  expect(lacksKernelModule('vxlan', root)).toBe(false)
+  expect(isKernelModuleMissing('vxlan', root)).toBe(false)
 })
 
 it.each([
@@ -29,7 +29,7 @@ it.each([
   ['loadable', '', 'kernel/drivers/net/vxlan/vxlan.ko.zst: kernel/net/ipv4/udp_tunnel.ko.zst\n'],
 ])('a kernel module counts as available if it is %s', (_how, builtIn, loadable) => {
   kernelWith(builtIn, loadable)
-  expect(lacksKernelModule('vxlan', root)).toBe(false)
+  expect(isKernelModuleMissing('vxlan', root)).toBe(false)
 })
 
 it.each([
