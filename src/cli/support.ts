@@ -11,7 +11,7 @@ import type { StatusNode } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../host/api/errors.ts'
 import { limitConcurrency } from '../host/base/limit-concurrency.ts'
-import { offlineSupportFiles, type SupportFilePiece } from '../host/observe/support/offline-support.ts'
+import { offlineSupportFiles, type SupportFileChunk } from '../host/observe/support/offline-support.ts'
 import {
   type ConfigOption,
   type Context,
@@ -124,13 +124,13 @@ const fetchChunks = (
   client: DaemonClient,
   { id }: StatusNode,
   stopSignal: AbortSignal,
-): AsyncIterable<SupportFilePiece> => client.support({ node: id }, stopSignal)
+): AsyncIterable<SupportFileChunk> => client.support({ node: id }, stopSignal)
 
 async function* localFiles(
   inputs: ConfigInputs,
   version: string,
   stopSignal: AbortSignal,
-): AsyncGenerator<SupportFilePiece> {
+): AsyncGenerator<SupportFileChunk> {
   try {
     const config = readConfig(inputs)
     yield* offlineSupportFiles({ config, version, settings: settingsAsFiles(config, null) }, stopSignal)
@@ -144,7 +144,7 @@ async function* localFiles(
 /** The size limit for one machine's files, which is far above the normal size. */
 const MACHINE_FILES_SIZE_MAX = 64 * 1024 * 1024
 
-async function collectFiles(chunks: AsyncIterable<SupportFilePiece>): Promise<MachineFiles> {
+async function collectFiles(chunks: AsyncIterable<SupportFileChunk>): Promise<MachineFiles> {
   const files = new Map<string, string>()
   let length = 0
   for await (const { file, text } of chunks) {

@@ -15,7 +15,7 @@ import { addMountPoints } from '../../src/host/os/images/mount-points.ts'
 import { type OsUpdater, startOsUpdater } from '../../src/host/os/os-updater.ts'
 import type { SlotKind } from '../../src/host/os/slot-settings.ts'
 import type { ImagePeers } from '../../src/host/os/sources/image-peers.ts'
-import { UPLOAD_PIECE_BYTES } from '../../src/host/os/sources/upload-requests.ts'
+import { UPLOAD_CHUNK_BYTES } from '../../src/host/os/sources/upload-requests.ts'
 import { putFile, useSharedDirectory } from '../directories.ts'
 import { containerOf, rootTree, tarOf, writeDockerArchive } from '../host/os/images/containers.ts'
 import { NO_IMAGES, NO_PEERS } from '../host/os/sources/no-peers.ts'
@@ -270,7 +270,7 @@ describe('upgrading a remote cluster from a local file', () => {
     const { code, stderr } = await upgrade(at('system.img'), '--yes')
     expect(stderr).toMatch(/\d+ MiB were already uploaded/)
     expect(code).toBe(0)
-    expect(offsets[0]).toBeGreaterThanOrEqual(UPLOAD_PIECE_BYTES)
+    expect(offsets[0]).toBeGreaterThanOrEqual(UPLOAD_CHUNK_BYTES)
   })
 
   it('reconnects and restarts the upload from the beginning if the receiving member reboots during the upload', async () => {
@@ -287,7 +287,7 @@ describe('upgrading a remote cluster from a local file', () => {
     const { code } = await computer.type([...UPGRADE, at('system.img'), '--yes'], { stderr })
     expect(stderr.text).toMatch(/\rsent 8 MiB of .*\n.*trying again\n/)
     expect(code).toBe(0)
-    expect(offsets.filter((offset) => offset < UPLOAD_PIECE_BYTES)).toEqual([0, 4 * 2 ** 20])
+    expect(offsets.filter((offset) => offset < UPLOAD_CHUNK_BYTES)).toEqual([0, 4 * 2 ** 20])
   })
 
   it.each([

@@ -6,14 +6,14 @@ import { isOldSignatureHint } from '../../core/old-formats/sentences.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
 import { inMebibytes } from '../../host/base/files/free-space.ts'
-import { UPLOAD_PIECE_BYTES } from '../../host/os/sources/upload-requests.ts'
-import { type ImageFile, measure, piecesOf } from '../../tools/disk-images/image-file.ts'
+import { UPLOAD_CHUNK_BYTES } from '../../host/os/sources/upload-requests.ts'
+import { type ImageFile, measure, rechunk } from '../../tools/disk-images/image-file.ts'
 import { askDaemon, pollDaemon, tooOldError } from '../framework/ask-daemon.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { isDaemonAway } from '../status/daemon-away.ts'
 import { plain } from '../terminal/plain.ts'
-import { PieceSender, type UploadAnswer } from './piece-sender.ts'
+import { ChunkSender, type UploadAnswer } from './chunk-sender.ts'
 
 /** How long to retry an interrupted upload. This is longer than a router or member takes to restart. */
 const RETRY_TIMEOUT_MS = 5 * 60_000
@@ -54,11 +54,11 @@ export async function sendFile(
   }
 
   using progress = createProgressReporter(upload.size, context)
-  const sender = new PieceSender(client, upload)
+  const sender = new ChunkSender(client, upload)
   while (uploadedBytes < upload.size) {
     progress.show(uploadedBytes, sender.changedBytes)
     let offset = uploadedBytes
-    for await (const chunk of piecesOf(file.read(), UPLOAD_PIECE_BYTES, uploadedBytes)) {
+    for await (const chunk of rechunk(file.read(), UPLOAD_CHUNK_BYTES, uploadedBytes)) {
       uploadedBytes = acknowledgedBytes(
         await withRetries(() => sender.send(chunk, offset), progress.printNote, context),
         file,

@@ -17,13 +17,13 @@ import { logEventSchema } from '../base/log/log-event.ts'
 import { outcomeOf } from '../base/outcome.ts'
 import { peerTrafficSchema } from '../net/mesh/wg.ts'
 import { logLineSchema } from '../observe/journal/log-line.ts'
-import { pieceSchema } from '../observe/support/support-files.ts'
+import { supportChunkSchema } from '../observe/support/support-files.ts'
 import { guardedCommandOutputSchema } from '../os/guarded-commands/output.ts'
 import {
   comparedSchema,
-  UPLOAD_PIECE_BYTES,
+  UPLOAD_CHUNK_BYTES,
   uploadAnswerSchema,
-  uploadPieceSchema,
+  uploadChunkSchema,
   uploadRequestSchema,
 } from '../os/sources/upload-requests.ts'
 import { documentOf, settingsSchema } from './answer-schemas.ts'
@@ -45,10 +45,10 @@ import { STATUS_ROUTES } from './status-routes.ts'
 /** The upload timeout. It allows for one chunk at 128 kbit/s, or for rereading a partial upload after a restart. */
 const UPLOAD_CHUNK_TIMEOUT_MS = 10 * 60_000
 const UPLOAD_CHUNK_ROUTE = {
-  request: uploadPieceSchema.extend({ body: z.instanceof(Uint8Array) as z.ZodType<Uint8Array, Uint8Array> }),
+  request: uploadChunkSchema.extend({ body: z.instanceof(Uint8Array) as z.ZodType<Uint8Array, Uint8Array> }),
   takesBytes: true,
   // Allow slightly more than one upload chunk, because compressing a chunk can make it larger.
-  bytesMax: UPLOAD_PIECE_BYTES + 64 * 1024,
+  bytesMax: UPLOAD_CHUNK_BYTES + 64 * 1024,
   timeoutMs: UPLOAD_CHUNK_TIMEOUT_MS,
 } as const
 
@@ -65,7 +65,7 @@ export const ROUTES = {
 
   /** Returns the logs of the requested node (default: this machine), or status 409 if the node is unreachable. */
   logs: get('/v1/logs', 'read', { request: logsQuerySchema, lines: logLineSchema }),
-  support: get('/v1/support', 'read', { request: nodeQuerySchema, lines: pieceSchema }),
+  support: get('/v1/support', 'read', { request: nodeQuerySchema, lines: supportChunkSchema }),
 
   guardedCommandOutput: get('/v1/errand/output', 'others', {
     request: nodeQuerySchema,

@@ -7,7 +7,7 @@ import { asError } from '../base/as-error.ts'
 import { KeyedRateLimits } from '../base/rate-limit.ts'
 import type { Streams } from '../net/p2p/streams/streams.ts'
 import { closedByPeer, ProtocolViolation, TypedStream } from '../net/p2p/streams/typed-stream.ts'
-import { asBlocks, PIECE_BYTES } from './blocks/block-stream.ts'
+import { asBlocks, DELTA_CHUNK_BYTES } from './blocks/block-stream.ts'
 import { BLOCK_BYTES } from './blocks/blocks.ts'
 import type { ByteRateLimit } from './byte-rate-limit.ts'
 import {
@@ -204,7 +204,7 @@ async function sendFile(
 function maxChunkBytes(offset: number, isDeltaTransfer: boolean): number {
   if (!isDeltaTransfer) return READ_CHUNK_BYTES
   const offsetInBlock = offset % BLOCK_BYTES
-  return offsetInBlock === 0 ? PIECE_BYTES : BLOCK_BYTES - offsetInBlock
+  return offsetInBlock === 0 ? DELTA_CHUNK_BYTES : BLOCK_BYTES - offsetInBlock
 }
 
 async function readAt(file: FileHandle | null, offset: number, length: number): Promise<Uint8Array> {

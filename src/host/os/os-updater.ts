@@ -43,7 +43,7 @@ import type { ImagePeers } from './sources/image-peers.ts'
 import { KeptImages } from './sources/kept-images.ts'
 import { LayerCache } from './sources/layer-cache.ts'
 import { delayMissingImage } from './sources/missing-image.ts'
-import type { UploadPiece, UploadRequest } from './sources/upload-requests.ts'
+import type { UploadChunk, UploadRequest } from './sources/upload-requests.ts'
 import { Uploads } from './sources/uploads.ts'
 
 export interface OsUpdaterOptions {
@@ -88,7 +88,7 @@ export interface OsUpdater {
   conversions(): readonly Conversion[]
   /** Starts or resumes a file upload. Like `addToUpload`, returns the number of bytes received so far. */
   beginUpload(request: UploadRequest, isOnPeer: () => Promise<boolean>): Promise<number>
-  addToUpload(chunk: UploadPiece, compressed: Uint8Array): Promise<number>
+  addToUpload(chunk: UploadChunk, compressed: Uint8Array): Promise<number>
   compareBlocks: Uploads['compare']
   stop(): Promise<void>
 }

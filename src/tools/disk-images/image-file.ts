@@ -80,7 +80,7 @@ export async function unpackedReader(path: string): Promise<ImageFile['read']> {
 }
 
 async function detectForm(name: string, bytes: AsyncIterable<Uint8Array>): Promise<ImageFile['form']> {
-  for await (const head of piecesOf(bytes, FORM_BYTES)) {
+  for await (const head of rechunk(bytes, FORM_BYTES)) {
     const form = imageFormOf(head)
     if (form === 'file-system' || form === 'container' || form === 'other') return form
     if (form === 'text') {
@@ -114,7 +114,7 @@ async function activeSlotReader(path: string): Promise<ImageFile['read']> {
     const debugfs = streamProgram('debugfs', ['-R', `cat ${ACTIVE_IMAGE_PATH}`, statePartition])
     let bytesRead = 0
     try {
-      for await (const chunk of piecesOf(debugfs.output, READ_CHUNK_BYTES)) {
+      for await (const chunk of rechunk(debugfs.output, READ_CHUNK_BYTES)) {
         if (bytesRead === 0) restoreUuid(chunk)
         bytesRead += chunk.length
         yield chunk
@@ -166,7 +166,7 @@ export async function measure({ name, read }: ImageFile): Promise<Pick<UploadReq
 }
 
 /** Splits a stream into chunks of `size` bytes, after skipping `skipBytes`. The last chunk may be shorter. */
-export async function* piecesOf(
+export async function* rechunk(
   bytes: AsyncIterable<Uint8Array>,
   size: number,
   skipBytes = 0,

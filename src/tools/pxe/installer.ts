@@ -17,10 +17,10 @@ import { DiskError } from '../disk-images/errors.ts'
 import { uefiFileOf } from '../disk-images/grub.ts'
 import { INSTALLER_TOOLS, needTools } from '../disk-images/tools.ts'
 import { bootEntry } from './boot-entry.ts'
+import type { ImageChunk } from './chunks.ts'
 import { copyOut } from './copy-out.ts'
 import type { DiskImage } from './disk-image.ts'
 import { addDrivers } from './drivers.ts'
-import type { Piece } from './pieces.ts'
 import { INSTALLER } from './texts.ts'
 
 export interface Installer {
@@ -48,7 +48,7 @@ export const installerModules = (arch: Architecture): string =>
  */
 export async function makeInstaller(
   image: DiskImage,
-  chunks: readonly Piece[],
+  chunks: readonly ImageChunk[],
   workDirectory: string,
   signal: AbortSignal,
 ): Promise<Installer> {
@@ -107,7 +107,7 @@ export async function makeInstaller(
  * Formats one line per chunk of the disk image: offset, size, SHA-256, and offset on the USB stick. An all-zero chunk
  * has the checksum 0, and is not stored on the stick.
  */
-function formatChunkRows(chunks: readonly Piece[]): readonly string[] {
+function formatChunkRows(chunks: readonly ImageChunk[]): readonly string[] {
   let stickOffset = 0
   return chunks.map(({ at: offset, size, sha256 }) => {
     const row = `${offset} ${size} ${sha256 ?? 0} ${stickOffset}\n`

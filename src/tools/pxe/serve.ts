@@ -9,6 +9,7 @@ import { TemporaryDirectoryError } from '../../host/base/files/temporary-directo
 import { workBeside } from '../disk-images/output.ts'
 import { INSTALLER_TOOLS, needTools } from '../disk-images/tools.ts'
 import { type Offer, writeBootFiles, writeBootLoaders } from './boot-files.ts'
+import { splitIntoChunks } from './chunks.ts'
 import { copyCloudConfig, type DiskImage, readDiskImage } from './disk-image.ts'
 import { startDnsmasq } from './dnsmasq.ts'
 import { ServeError } from './errors.ts'
@@ -22,7 +23,6 @@ import {
   findDhcpServer,
   sharedAddressWarning,
 } from './network-interface.ts'
-import { piecesOf } from './pieces.ts'
 import { type ConfirmInstall, Questions } from './questions.ts'
 
 /** The cluster that the installed machines will form, according to the image's cloud-config. */
@@ -212,7 +212,7 @@ async function prepareInstaller(
 ): Promise<{ readonly offer: Offer; readonly cluster: ClusterOnDisk | null; readonly installer: Installer }> {
   const workDirectory = await workBeside(image.path)
   try {
-    const chunks = await piecesOf(image.path, image.size, signal)
+    const chunks = await splitIntoChunks(image.path, image.size, signal)
     const installer = await makeInstaller(image, chunks, workDirectory, signal)
     const offer = await writeBootLoaders(join(directory, 'tftp'), installer, { nic, isDhcp, isUnsigned })
     return { offer, installer, cluster: readCluster(await copyCloudConfig(image, workDirectory)) }

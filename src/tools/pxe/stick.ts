@@ -6,10 +6,10 @@ import { NEEDS_SECURE_BOOT_OFF } from '../disk-images/boot-loaders.ts'
 import { installGrub } from '../disk-images/grub.ts'
 import { refuseExisting, unwritten, workBeside } from '../disk-images/output.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
+import { type ImageChunk, splitIntoChunks } from './chunks.ts'
 import { copyTo, isDevice, openStick } from './device.ts'
 import { type DiskImage, MIB, readDiskImage } from './disk-image.ts'
 import { type Installer, installerModules, makeInstaller } from './installer.ts'
-import { type Piece, piecesOf } from './pieces.ts'
 import { INSTALLER_GRUB } from './texts.ts'
 
 export interface StickOptions {
@@ -43,7 +43,7 @@ export async function makeStick(path: string, options: StickOptions): Promise<nu
   const workDirectory = await workBeside(isStick ? path : output)
   try {
     onStep('reading the disk')
-    const chunks = await piecesOf(path, image.size, signal)
+    const chunks = await splitIntoChunks(path, image.size, signal)
     const installer = await makeInstaller(image, chunks, workDirectory, signal)
     if (installer.bootLoaders.signed === null) onStep(NEEDS_SECURE_BOOT_OFF)
 
@@ -77,7 +77,7 @@ export async function makeStick(path: string, options: StickOptions): Promise<nu
 
 interface StickContents {
   readonly image: DiskImage
-  readonly chunks: readonly Piece[]
+  readonly chunks: readonly ImageChunk[]
   readonly installer: Installer
   readonly workDirectory: string
   readonly wipe: readonly string[]
@@ -142,7 +142,7 @@ async function copyChunks(
   sourcePath: string,
   targetPath: string,
   startOffset: number,
-  chunks: readonly Piece[],
+  chunks: readonly ImageChunk[],
 ): Promise<void> {
   await using source = await open(sourcePath)
   await using target = await open(targetPath, 'r+')

@@ -3,12 +3,12 @@ import { createHash, randomUUID } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
+import { splitIntoChunks } from '../../../src/tools/pxe/chunks.ts'
 import { dnsmasqArguments, rangeBeside, reader } from '../../../src/tools/pxe/dnsmasq.ts'
 import { needsIn } from '../../../src/tools/pxe/drivers.ts'
 import { startImageServer } from '../../../src/tools/pxe/image-server.ts'
 import { type Machine, Machines } from '../../../src/tools/pxe/machines.ts'
 import { sharedAddressWarning } from '../../../src/tools/pxe/network-interface.ts'
-import { piecesOf } from '../../../src/tools/pxe/pieces.ts'
 import { useEmptyDirectory } from '../../directories.ts'
 
 const MIB = 1024 * 1024
@@ -34,7 +34,7 @@ it('the install server splits a disk image into chunks, and computes a checksum 
     createHash('sha256')
       .update(bytes.subarray(at * MIB, (at + size) * MIB))
       .digest('hex')
-  expect(await piecesOf(path, 50, new AbortController().signal)).toEqual([
+  expect(await splitIntoChunks(path, 50, new AbortController().signal)).toEqual([
     { at: 0, size: 1, sha256: sumOf(0, 1) },
     { at: 1, size: 2, sha256: sumOf(1, 2) },
     { at: 3, size: 37, sha256: null },

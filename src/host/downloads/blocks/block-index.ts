@@ -5,7 +5,7 @@
  */
 import { type FileHandle, open } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
-import { BLOCK_BYTES, blocksOf, ID_BYTES, ID_OF_ZEROS, idOf, PieceWithGaps, STEP_BLOCKS } from './blocks.ts'
+import { BLOCK_BYTES, blocksOf, ID_BYTES, ID_OF_ZEROS, idOf, PartialChunk, STEP_BLOCKS } from './blocks.ts'
 
 /**
  * The size of the hash table of local OS image blocks. It takes 32 MiB, and indexes at most 12 GiB of distinct blocks.
@@ -57,7 +57,7 @@ export class BlockIndex {
    * Builds a chunk of an OS image from the blocks that exist locally, leaving gaps for the blocks to download. `ids`
    * has one hash per block. Returns null if the number of hashes does not match `length`.
    */
-  async assembleChunk(ids: Buffer, length: number): Promise<PieceWithGaps | null> {
+  async assembleChunk(ids: Buffer, length: number): Promise<PartialChunk | null> {
     if (length <= 0 || ids.length !== Math.ceil(length / BLOCK_BYTES) * ID_BYTES) return null
 
     const bytes = Buffer.alloc(length)
@@ -87,7 +87,7 @@ export class BlockIndex {
       }
     })
 
-    return new PieceWithGaps(bytes, [...gaps])
+    return new PartialChunk(bytes, [...gaps])
   }
 
   async #forEachFile(read: (file: FileHandle, baseLocation: number) => Promise<void>): Promise<void> {

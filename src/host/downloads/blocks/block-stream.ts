@@ -7,10 +7,10 @@ import { zstdCompress, zstdDecompress } from 'node:zlib'
 import { decode, encode } from 'it-length-prefixed'
 import { ProtocolViolation } from '../../net/p2p/streams/typed-stream.ts'
 import type { BlockIndex } from './block-index.ts'
-import { BLOCK_BYTES, idsOf, type PieceWithGaps, selectMissingBlocks } from './blocks.ts'
+import { BLOCK_BYTES, idsOf, type PartialChunk, selectMissingBlocks } from './blocks.ts'
 
 /** A delta transfer processes an OS image in chunks of this size. Each chunk costs one network round trip. */
-export const PIECE_BYTES = 1024 * BLOCK_BYTES
+export const DELTA_CHUNK_BYTES = 1024 * BLOCK_BYTES
 /** Missing blocks are compressed in batches of this size. A dropped connection loses at most one batch. */
 const BATCH_BYTES = 64 * BLOCK_BYTES
 const LENGTH_BYTES = 4
@@ -39,12 +39,13 @@ export async function* fromBlocks(
   index: BlockIndex,
   sendMissing: (missingBitmap: Uint8Array) => Promise<void>,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  let chunk: PieceWithGaps | null = null
+  let chunk: PartialChunk | null = null
   for await (const compressed of decode(data, { maxDataLength: 2 * BATCH_BYTES })) {
     const bytes = await promisify(zstdDecompress)(compressed.subarray(), { maxOutputLength: BATCH_BYTES })
     if (chunk === null || chunk.isComplete) {
       const length = bytes.readUInt32BE()
-      chunk = length > PIECE_BYTES ? null : await index.assembleChunk(bytes.subarray(LENGTH_BYTES), length)
+      chunk =
+        length > DELTA_CHUNK_BYTES ? null : await index.assembleChunk(bytes.subarray(LENGTH_BYTES), length)
       if (chunk === null) throw new ProtocolViolation('the peer sent the wrong number of block IDs')
       await sendMissing(chunk.missingBitmap)
     } else if (!chunk.fill(bytes)) {

@@ -47,7 +47,7 @@ export const selectMissingBlocks = (chunk: Uint8Array, missingBitmap: Uint8Array
   Buffer.concat(blocksOf(chunk).filter((_, i) => ((missingBitmap[i >> 3] ?? 0) >> (i & 7)) & 1))
 
 /** A partly assembled chunk of an image, waiting for the sender to supply the missing blocks. */
-export class PieceWithGaps {
+export class PartialChunk {
   readonly missingBitmap: Buffer
   readonly #bytes: Buffer
   readonly #gaps: number[]

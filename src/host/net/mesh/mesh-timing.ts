@@ -59,7 +59,7 @@ export const QUEUE_BYTES_MAX = 256 * 1024
 /**
  * The maximum size of one write to a TCP tunnel, chosen to fit in one 64 KiB frame of libp2p's Noise and yamux layers.
  */
-export const PIECE_BYTES = 60 * 1024
+export const TUNNEL_WRITE_BYTES_MAX = 60 * 1024
 /** How long a TCP tunnel batches datagrams before writing them, because each write has a high fixed CPU cost. */
 export const WRITE_BATCH_MS = 2
 /** The receive buffer size requested for UDP sockets. The kernel usually caps it at net.core.rmem_max. */

@@ -16,9 +16,9 @@ import { Redactor } from '../journal/redactor.ts'
 import type { DaemonPaths } from '../left-running.ts'
 import { CHECK_NAMES, reportCheck } from '../preflight/checks.ts'
 import { checkEnvironment, type PreflightConfig } from '../preflight/environment.ts'
-import { type SupportFilePiece, supportFiles } from './support-files.ts'
+import { type SupportFileChunk, supportFiles } from './support-files.ts'
 
-export type { SupportFilePiece } from './support-files.ts'
+export type { SupportFileChunk } from './support-files.ts'
 
 export interface OfflineSupportOptions {
   readonly config: DaemonPaths &
@@ -35,7 +35,7 @@ export interface OfflineSupportOptions {
 export async function* offlineSupportFiles(
   { config, version, settings }: OfflineSupportOptions,
   signal: AbortSignal,
-): AsyncGenerator<SupportFilePiece> {
+): AsyncGenerator<SupportFileChunk> {
   const { cluster } = config.settings
   const secrets = [
     ...tokenEncodings(config.token),

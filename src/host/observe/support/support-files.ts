@@ -15,11 +15,11 @@ const LOG_LINES_PER_FILE = 5_000
 const CHUNK_LENGTH_MAX = 8 * 1024
 
 /** A chunk of a file in the support archive. The chunks of one file are sent consecutively. */
-export const pieceSchema = z.object({
+export const supportChunkSchema = z.object({
   file: z.string().regex(/^[a-z0-9-]{1,32}\.(json|yaml|log)$/),
   text: z.string().max(CHUNK_LENGTH_MAX),
 })
-export type SupportFilePiece = z.infer<typeof pieceSchema>
+export type SupportFileChunk = z.infer<typeof supportChunkSchema>
 
 export interface SupportFilesOptions {
   readonly version: string
@@ -36,7 +36,7 @@ export interface SupportFilesOptions {
 export async function* supportFiles(
   sources: SupportFilesOptions,
   signal: AbortSignal,
-): AsyncGenerator<SupportFilePiece> {
+): AsyncGenerator<SupportFileChunk> {
   const { redactor, journal, status } = sources
   const toRedactedJson = (value: unknown): string => `${JSON.stringify(redactor.redactAll(value), null, 2)}\n`
 
@@ -62,7 +62,7 @@ export async function* supportFiles(
   }
 }
 
-function* splitIntoChunks(file: string, text: string): Generator<SupportFilePiece> {
+function* splitIntoChunks(file: string, text: string): Generator<SupportFileChunk> {
   for (let offset = 0; offset < text.length; offset += CHUNK_LENGTH_MAX)
     yield { file, text: text.slice(offset, offset + CHUNK_LENGTH_MAX) }
 }

@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
 
 /** The size of an upload chunk. Each chunk needs its own connection, and an interruption loses at most one chunk. */
-export const UPLOAD_PIECE_BYTES = 8 * 1024 ** 2
+export const UPLOAD_CHUNK_BYTES = 8 * 1024 ** 2
 
 const sha256Schema = z.string().regex(/^[0-9a-f]{64}$/)
 
@@ -17,13 +17,13 @@ export const uploadRequestSchema = z.strictObject({
 export type UploadRequest = z.infer<typeof uploadRequestSchema>
 
 /** The query parameters for uploading one chunk. The request body is the chunk, compressed with Zstandard. */
-export const uploadPieceSchema = z.object({
+export const uploadChunkSchema = z.object({
   sha256: sha256Schema,
   offset: z.coerce.number<number>().int().min(0).max(ARTEFACT_BYTES_MAX),
   /** Set for a delta upload, in which the request body has only the blocks that the daemon does not already have. */
   only: z.literal('lacking').optional(),
 })
-export type UploadPiece = z.infer<typeof uploadPieceSchema>
+export type UploadChunk = z.infer<typeof uploadChunkSchema>
 
 /** The response to an upload request. `bytes` is the number of bytes of the file received so far. */
 export const uploadAnswerSchema = z.discriminatedUnion('ok', [

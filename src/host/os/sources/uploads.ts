@@ -13,12 +13,12 @@ import { freeBytes, inMebibytes } from '../../base/files/free-space.ts'
 import { readJsonFile } from '../../base/files/json.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { BlockIndex } from '../../downloads/blocks/block-index.ts'
-import { PieceWithGaps } from '../../downloads/blocks/blocks.ts'
+import { PartialChunk } from '../../downloads/blocks/blocks.ts'
 import type { Content } from '../../downloads/content.ts'
 import { ContentError, diskError } from '../../downloads/errors.ts'
 import type { PartialFile } from '../../downloads/partial-file.ts'
 import { ContentStore, SPACE_RESERVE } from '../../downloads/store.ts'
-import { type Compared, UPLOAD_PIECE_BYTES, type UploadPiece, type UploadRequest } from './upload-requests.ts'
+import { type Compared, UPLOAD_CHUNK_BYTES, type UploadChunk, type UploadRequest } from './upload-requests.ts'
 
 /** How long an upload is kept, so that the user can still resume it the next morning. */
 const RETENTION_MS = 24 * 3_600_000
@@ -57,7 +57,7 @@ export class Uploads {
   /** The partial uploads. They stay open, because reopening a file requires hashing all of it again. */
   readonly #openFiles = new Map<string, PartialFile>()
   /** For each upload, the latest chunk that was compared with local images to find the blocks the client must send. */
-  readonly #comparedChunks = new Map<string, { offset: number; piece: PieceWithGaps; index: BlockIndex }>()
+  readonly #comparedChunks = new Map<string, { offset: number; piece: PartialChunk; index: BlockIndex }>()
   readonly #stopping = new AbortController()
   readonly #timer = setInterval(() => this.sweep().catch(() => undefined), SWEEP_INTERVAL_MS).unref()
   /** The known uploads, oldest first. */
@@ -109,7 +109,7 @@ export class Uploads {
    * Appends a chunk and returns the number of bytes stored. A chunk whose offset is not the end of the partial file is
    * ignored: either it is a duplicate, or a power cut truncated the file.
    */
-  add({ sha256, offset, only }: UploadPiece, compressed: Uint8Array): Promise<number> {
+  add({ sha256, offset, only }: UploadChunk, compressed: Uint8Array): Promise<number> {
     return this.#enqueue(async () => {
       const upload = this.#requireUpload(sha256)
       if ((await this.#options.content.find(sha256)) !== null) return upload.size
@@ -132,12 +132,12 @@ export class Uploads {
       if (offset + chunk.length > upload.size) {
         throw uploadError('the uploaded file is longer than its declared size')
       }
-      return await this.#append(upload, part, new PieceWithGaps(chunk, []))
+      return await this.#append(upload, part, new PartialChunk(chunk, []))
     })
   }
 
   /** Reports which blocks of a chunk are missing locally. @param compressed the chunk's compressed block IDs */
-  compare({ sha256, offset }: UploadPiece, compressed: Uint8Array): Promise<Compared> {
+  compare({ sha256, offset }: UploadChunk, compressed: Uint8Array): Promise<Compared> {
     return this.#enqueue(async () => {
       const upload = this.#requireUpload(sha256)
       if ((await this.#options.content.find(sha256)) !== null) return { bytes: upload.size, lacks: '' }
@@ -151,7 +151,7 @@ export class Uploads {
         this.#comparedChunks.get(sha256)?.index ?? (await BlockIndex.of(similarFiles, this.#stopping.signal))
       const chunk = await index.assembleChunk(
         await decompress(compressed),
-        Math.min(UPLOAD_PIECE_BYTES, upload.size - offset),
+        Math.min(UPLOAD_CHUNK_BYTES, upload.size - offset),
       )
       if (chunk === null) {
         throw uploadError('the file size differs from the size declared at the start of the upload')
@@ -221,7 +221,7 @@ export class Uploads {
     return part
   }
 
-  async #append(upload: Upload, part: PartialFile, chunk: PieceWithGaps): Promise<number> {
+  async #append(upload: Upload, part: PartialFile, chunk: PartialChunk): Promise<number> {
     for (const bytes of chunk.takeReadyBytes()) await part.append(bytes)
     return await this.#finishIfComplete(upload, part)
   }
@@ -297,7 +297,7 @@ const uploadError = (reason: string): ContentError =>
 
 async function decompress(compressed: Uint8Array): Promise<Buffer> {
   try {
-    return await promisify(zstdDecompress)(compressed, { maxOutputLength: UPLOAD_PIECE_BYTES })
+    return await promisify(zstdDecompress)(compressed, { maxOutputLength: UPLOAD_CHUNK_BYTES })
   } catch (error) {
     throw uploadError(`a chunk of the file cannot be decompressed: ${errorText(error)}`)
   }

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { zstdCompressSync } from 'node:zlib'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { type Content, startContent } from '../../../../src/host/downloads/content.ts'
-import { UPLOAD_PIECE_BYTES } from '../../../../src/host/os/sources/upload-requests.ts'
+import { UPLOAD_CHUNK_BYTES } from '../../../../src/host/os/sources/upload-requests.ts'
 import { Uploads } from '../../../../src/host/os/sources/uploads.ts'
 import { testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
@@ -97,7 +97,7 @@ describe('a chunked file upload to a machine', () => {
       code: 'MUSTER_E_CONTENT_FILE',
       message: expect.stringContaining('declared size'),
     })
-    await expect(file.add(0, Buffer.alloc(UPLOAD_PIECE_BYTES + 1))).rejects.toMatchObject({
+    await expect(file.add(0, Buffer.alloc(UPLOAD_CHUNK_BYTES + 1))).rejects.toMatchObject({
       code: 'MUSTER_E_CONTENT_FILE',
       message: expect.stringContaining('decompressed'),
     })

@@ -8,11 +8,11 @@ import { once } from 'node:events'
 import type { Stream, StreamMessageEvent } from '@libp2p/interface'
 import {
   HELD_BYTES_MAX,
-  PIECE_BYTES,
   QUEUE_BYTES_MAX,
   RECEIVED_BYTES,
   TUNNEL_GRACE_MS,
   TUNNEL_IDLE_MS,
+  TUNNEL_WRITE_BYTES_MAX,
   WRITE_BATCH_MS,
 } from '../mesh-timing.ts'
 import {
@@ -183,7 +183,7 @@ export class TcpTunnel {
       this.#options.count('mesh.relay.dropped')
     }
 
-    if (this.#queuedBytes >= PIECE_BYTES) this.#flush()
+    if (this.#queuedBytes >= TUNNEL_WRITE_BYTES_MAX) this.#flush()
     if (this.#isFlushScheduled || this.#queue.length === 0) return
     this.#isFlushScheduled = true
 
@@ -206,7 +206,7 @@ export class TcpTunnel {
       let batchBytes = 0
       const batchLength = this.#queue.findIndex((frame) => {
         batchBytes += frame.length
-        return batchBytes > PIECE_BYTES
+        return batchBytes > TUNNEL_WRITE_BYTES_MAX
       })
       const frames = this.#queue.splice(0, batchLength < 1 ? this.#queue.length : batchLength)
       for (const frame of frames) this.#queuedBytes -= frame.length

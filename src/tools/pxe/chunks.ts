@@ -4,7 +4,7 @@ import { open } from 'node:fs/promises'
 import { MIB } from './disk-image.ts'
 
 /** A chunk of a disk image, with its offset and size in MiB. */
-export interface Piece {
+export interface ImageChunk {
   readonly at: number
   readonly size: number
   /** The chunk's checksum, or null if the chunk is all zeros. */
@@ -23,12 +23,12 @@ const ZERO_CHUNK_MIB_MAX = 256
  * Splits a disk image into chunks. The first and last MiB hold the partition table and get their own chunks. The
  * installer writes those two last, so that an interrupted installation does not leave a disk that looks complete.
  */
-export async function piecesOf(
+export async function splitIntoChunks(
   path: string,
   sizeMib: number,
   signal: AbortSignal,
-): Promise<readonly Piece[]> {
-  const chunks: Piece[] = []
+): Promise<readonly ImageChunk[]> {
+  const chunks: ImageChunk[] = []
   await using file = await open(path)
   const buffer = Buffer.alloc(DATA_CHUNK_MIB_MAX * MIB)
   const zeros = Buffer.alloc(MIB)

@@ -11,7 +11,7 @@ export type UploadAnswer = Awaited<ReturnType<DaemonClient['upload']>>
 
 type UploadTarget = Pick<DaemonClient, 'uploadPiece' | 'compareBlocks'>
 
-export class PieceSender {
+export class ChunkSender {
   readonly #member: UploadTarget
   readonly #sha256: string
   #isDeltaUpload: boolean
