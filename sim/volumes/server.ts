@@ -7,8 +7,8 @@ import { IDLE_MS, Scheduler } from '../../src/features/volumes/backup-server/sch
 import type { Store } from '../../src/features/volumes/backup-server/stores.ts'
 import { type Call, type CallHandlers, Unanswered } from '../../src/features/volumes/calls.ts'
 import type { ClusterView } from '../../src/features/volumes/core/record.ts'
+import { NoSpaceError } from '../../src/features/volumes/free-space.ts'
 import { DamagedRepository } from '../../src/features/volumes/restic.ts'
-import { NoRoom } from '../../src/features/volumes/room.ts'
 import type { Clock } from '../../src/host/base/clock.ts'
 import { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
 import { BUCKET, type Data, type Host, hasData, type StoredSnapshot, type World } from './world.ts'
@@ -274,7 +274,7 @@ export class SimulatedServer {
     const world = this.#world
     const snapshotsIn = (address: string): StoredSnapshot[] => world.repositories.get(address) ?? []
     const requireRoom = async (): Promise<void> => {
-      if (this.#host.isFull) throw new NoRoom('the disk is full', 'make room')
+      if (this.#host.isFull) throw new NoSpaceError('the disk is full', 'make room')
     }
     return {
       requireRoom,

@@ -34,7 +34,7 @@ const RULES: readonly Rule[] = [
       'features/disk-encryption/find-unlock-server.ts':
         'repeats a broadcast, also at boot without the daemon',
       'features/disk-encryption/unlock.ts': 'runs at boot, without the daemon',
-      'features/volumes/room.ts': 'polls the free disk space while a real program writes',
+      'features/volumes/free-space.ts': 'polls the free disk space while a real program writes',
     },
   },
 ]

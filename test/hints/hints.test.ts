@@ -128,7 +128,7 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/host/observe/preflight/preflight.test.ts': ['mesh.range-taken'],
   'test/host/api/remote/https-server.test.ts': ['remote.address'],
   'test/features/remote-relay/remote-relay.extended.test.ts': ['remote.rendezvous'],
-  'test/tools/rendezvous-server/room-server.extended.test.ts': ['rendezvous.full'],
+  'test/tools/rendezvous-server/relay-group-server.extended.test.ts': ['rendezvous.full'],
   'test/features/shutdown/shutdown.test.ts': ['shutdown.failed', 'shutdown.returning'],
   'test/k3s/app-checks.ts': ['app.refused.NAME'],
   'test/k3s/changes.test.ts': ['KIND.not-fetched', 'KIND.unknown-flag'],

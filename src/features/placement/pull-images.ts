@@ -1,7 +1,7 @@
 /** Creates and deletes the pods that pre-pull images, as core/image-pulls.ts decides. */
 
 import { errorText } from '../../core/base/error-text.ts'
-import { hasRoomForImages, type MissingImage } from '../../core/status/apps/images.ts'
+import { hasSpaceForImages, type MissingImage } from '../../core/status/apps/images.ts'
 import type { AppPod } from '../../core/status/apps/workloads.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
@@ -15,7 +15,7 @@ import { PULL_MS, PULL_POD } from './core/image-pulls.ts'
 export async function obstacleOn(machine: string, ask: FeatureContext['ask']): Promise<string | null> {
   const health = await itemFrom(ask, machine, HEALTH_CALL, {})
   if (health === null) return 'the machine does not report its disk usage'
-  return hasRoomForImages(health) ? null : 'the machine’s disk for images is too full'
+  return hasSpaceForImages(health) ? null : 'the machine’s disk for images is too full'
 }
 
 export async function beginPull(api: Requests, missing: MissingImage, log: WriteLog): Promise<void> {

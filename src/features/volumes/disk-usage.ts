@@ -12,7 +12,7 @@ import { itemFrom } from '../../host/net/rpc/collect.ts'
 import type { AskPeer } from '../../host/net/rpc/peers.ts'
 import { volumePathSchema } from './calls.ts'
 import type { LocalVolume, Machine } from './core/record.ts'
-import { RESERVES } from './room.ts'
+import { RESERVES } from './free-space.ts'
 import { sizeOf } from './tools.ts'
 
 /** The minimum fraction of a nearly full disk that a volume must occupy to be named in a warning. */

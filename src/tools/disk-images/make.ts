@@ -10,7 +10,7 @@ import { EMPTY_RECORD, formatRecord } from '../../host/os/engines/kairos/record.
 import { seal } from '../../host/os/engines/kairos/slot-disk.ts'
 import { uuidOfDigest } from '../../host/os/engines/kairos/superblock.ts'
 import { findInode, headOf } from '../../host/os/images/debugfs.ts'
-import { checkRoom } from '../../host/os/images/file-system.ts'
+import { requireFreeSpace } from '../../host/os/images/file-system.ts'
 import { type PreparedImage, SlotError } from '../../host/os/slot-engine.ts'
 import { ARCHITECTURES, extractBootLoaders, NEEDS_SECURE_BOOT_OFF } from './boot-loaders.ts'
 import { DiskError } from './errors.ts'
@@ -102,7 +102,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     // The build needs free space for three copies of the OS image. A `file:` source needs space for a fourth, because
     // the user's file is copied into the work directory, whereas an image that muster generated is moved.
     const isGeneratedImage = !source.startsWith('file:')
-    await checkRoom(workDirectory, (isGeneratedImage ? 3 : 4) * image.size)
+    await requireFreeSpace(workDirectory, (isGeneratedImage ? 3 : 4) * image.size)
 
     onStep('writing the disk')
     const trees = await makePartitionTrees(workDirectory)

@@ -4,7 +4,7 @@ import { mkdir, rm, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { sha256Of } from '../../host/base/files/checksum.ts'
-import { checkRoom } from '../../host/os/images/file-system.ts'
+import { requireFreeSpace } from '../../host/os/images/file-system.ts'
 import { filesInImage } from '../../host/os/images/image-files.ts'
 import { imageFormAt } from '../../host/os/images/image-form.ts'
 import { instructionWarnings } from '../../host/os/images/not-carried.ts'
@@ -98,7 +98,7 @@ export async function slotImageOf(
   if (customize !== undefined) {
     const root = join(directory, 'copy')
     await mkdir(root)
-    await checkRoom(root, image.size)
+    await requireFreeSpace(root, image.size)
     await copyTree(image.path, '/', root)
     await customize({ root, isFinal: true })
     await rm(root, { recursive: true })

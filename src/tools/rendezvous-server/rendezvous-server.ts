@@ -21,9 +21,9 @@ import { readIfThere } from '../../host/state/store.ts'
 import { storeErrorOf } from '../../host/state/store-errors.ts'
 import { type Limits, refusalsOf } from './limits.ts'
 import { RelayQuotas } from './quotas.ts'
+import { serveRelayGroups } from './relay-group-server.ts'
 import { serveRemoteRelay } from './remote-listener.ts'
 import { RendezvousStore } from './rendezvous-store.ts'
-import { serveRooms } from './room-server.ts'
 
 /** The default port, which is the one that most nodes of the public DHT use. */
 const RENDEZVOUS_PORT = 4001
@@ -82,7 +82,7 @@ export async function startRendezvousServer(options: {
   })
 
   const listeners = listen.map((listener) => withChosenPort(listener, confirmedListenAddresses(node)))
-  const closeRelayGroups = await serveRooms(node, listeners, policy)
+  const closeRelayGroups = await serveRelayGroups(node, listeners, policy)
   let closeRemoteRelay: (() => void) | undefined
 
   return {

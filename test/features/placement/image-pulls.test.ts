@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest'
-import { fullImageName, hasRoomForImages } from '../../../src/core/status/apps/images.ts'
+import { fullImageName, hasSpaceForImages } from '../../../src/core/status/apps/images.ts'
 import { risksOf } from '../../../src/core/status/apps/risks.ts'
 import {
   nextPull,
@@ -110,14 +110,17 @@ it.each([
 
 it('container images are pre-pulled until their own disk is 80 % full, however full other disks are', () => {
   const disks = [{ path: '/boot', used: 0.9 }]
-  expect([0.79, 0.8].map((imageDiskUsed) => hasRoomForImages({ imageDiskUsed, disks }))).toEqual([
+  expect([0.79, 0.8].map((imageDiskUsed) => hasSpaceForImages({ imageDiskUsed, disks }))).toEqual([
     true,
     false,
   ])
 })
 
 it('container images are pre-pulled onto a machine of 0.8.0 only if none of its disks is 80 % full', () => {
-  expect([0.79, 0.8].map((used) => hasRoomForImages({ disks: [{ path: '/', used }] }))).toEqual([true, false])
+  expect([0.79, 0.8].map((used) => hasSpaceForImages({ disks: [{ path: '/', used }] }))).toEqual([
+    true,
+    false,
+  ])
 })
 
 it.each([

@@ -3,10 +3,10 @@ import { randomFrom } from '../../../sim/engine/random.ts'
 import { SimulatedServer } from '../../../sim/volumes/server.ts'
 import { BUCKET, Host, World } from '../../../sim/volumes/world.ts'
 import type { BackupServer } from '../../../src/features/volumes/backup-server/backup-server.ts'
-import { maintain, makingRoom } from '../../../src/features/volumes/backup-server/repositories.ts'
+import { maintain, withPruneOnFullDisk } from '../../../src/features/volumes/backup-server/repositories.ts'
 import { DAY_MS, type Snapshot } from '../../../src/features/volumes/core/snapshots.ts'
+import { NoSpaceError } from '../../../src/features/volumes/free-space.ts'
 import { DamagedRepository, IncompleteListing } from '../../../src/features/volumes/restic.ts'
-import { NoRoom } from '../../../src/features/volumes/room.ts'
 
 /** Runs the daily check and pruning of the bucket, in the cluster `first`. */
 function maintainBucket(tools: Partial<BackupServer['tools']>) {
@@ -65,13 +65,13 @@ it('a server whose disk is full starts no backup, and prunes without repacking',
   const repository = { address: 'a', password: '' }
   const work = { signal: new AbortController().signal, isUrgent: false, report: () => undefined }
 
-  const saving = makingRoom(
+  const saving = withPruneOnFullDisk(
     { ...server, tools: { ...server.tools, forgetAndPrune } },
     server.localStore,
     repository,
     work,
     () => expect.fail('the backup has started'),
   )
-  await expect(saving).rejects.toThrow(NoRoom)
+  await expect(saving).rejects.toThrow(NoSpaceError)
   expect(forgetAndPrune).toHaveBeenCalledExactlyOnceWith(repository, [], true, work)
 })

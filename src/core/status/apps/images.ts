@@ -49,13 +49,13 @@ export function missingImagesOf(app: Workload, index: WorkloadIndex): MissingIma
 }
 
 /** Releases up to 0.8.0 do not report which disk has the images, so all their disks must have free space. */
-export const hasRoomForImages = ({
+export const hasSpaceForImages = ({
   imageDiskUsed,
   disks,
 }: Pick<MachineHealth, 'imageDiskUsed' | 'disks'>): boolean =>
   (imageDiskUsed ?? Math.max(0, ...disks.map(({ used }) => used))) < IMAGE_DISK_USED_MAX
 
-export const noRoomForImagesText = (machines: readonly string[]): string =>
+export const noSpaceForImagesText = (machines: readonly string[]): string =>
   `muster pre-pulls no images on ${joinNames(machines)}, where the disk for images is at least ${percent(IMAGE_DISK_USED_MAX)} full: free some space`
 
 /** Normalises a name like containerd: `nginx` is `docker.io/library/nginx:latest`, and a digest replaces the tag. */

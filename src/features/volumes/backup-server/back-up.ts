@@ -22,7 +22,13 @@ import { type BackupServer, livingMachine, type Work, wakeServers } from './back
 import { transferMs, whileResponding, withDeadline } from './deadlines.ts'
 import { dump } from './dump.ts'
 import { findBackups } from './find-backups.ts'
-import { ensureLocalRepository, isCheckDue, maintain, makingRoom, readableOf } from './repositories.ts'
+import {
+  ensureLocalRepository,
+  isCheckDue,
+  maintain,
+  readableOf,
+  withPruneOnFullDisk,
+} from './repositories.ts'
 import type { Store } from './stores.ts'
 
 /**
@@ -132,7 +138,7 @@ export async function copyOffSite(
     if (store.kind === 'bucket') {
       await copy(signal)
     } else {
-      await makingRoom(server, store, targetRepository, limitedJob, () =>
+      await withPruneOnFullDisk(server, store, targetRepository, limitedJob, () =>
         tools.withinRoom(targetRepository.address, 'backup', signal, copy),
       )
     }
@@ -222,24 +228,29 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
     onBytes: (totalBytes: number) => job.report(`${progressText}: ${inMebibytes(totalBytes)}`),
   }
 
-  const { given: saveResult, snapshot } = await makingRoom(server, server.localStore, repository, job, () =>
-    server.tools.lend(repository, accessOptions, async (servedRepository, signal) => {
-      const saved = await server.call(
-        source,
-        'save',
-        {
-          path,
-          repository: servedRepository,
-          method: appliedMethod,
-          about: snapshotInfo,
-          isUrgent: job.isUrgent,
-        },
-        signal,
-      )
-      // Check that no other job has taken over the volume. If one has, this throws and the new snapshot is discarded.
-      await changeIfCurrent(server, volume, () => ({}))
-      return saved
-    }),
+  const { given: saveResult, snapshot } = await withPruneOnFullDisk(
+    server,
+    server.localStore,
+    repository,
+    job,
+    () =>
+      server.tools.lend(repository, accessOptions, async (servedRepository, signal) => {
+        const saved = await server.call(
+          source,
+          'save',
+          {
+            path,
+            repository: servedRepository,
+            method: appliedMethod,
+            about: snapshotInfo,
+            isUrgent: job.isUrgent,
+          },
+          signal,
+        )
+        // Check that no other job has taken over the volume. If one has, this throws and the new snapshot is discarded.
+        await changeIfCurrent(server, volume, () => ({}))
+        return saved
+      }),
   )
   if (snapshot === null) throw new Error(`${machine} did not upload a backup`)
 

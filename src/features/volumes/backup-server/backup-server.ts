@@ -5,9 +5,9 @@ import type { WriteLog } from '../../../host/base/log/log.ts'
 import type { KubernetesApi } from '../../../host/distribution/kubernetes/api.ts'
 import { type Call, Unanswered } from '../calls.ts'
 import { type ClusterView, type Machine, machineCalled } from '../core/record.ts'
+import { requireFreeSpace, withFreeSpaceGuard } from '../free-space.ts'
 import type { Container } from '../kubernetes/exec.ts'
 import { copySnapshots, forgetAndPrune, listSnapshots, readBack } from '../restic.ts'
-import { requireRoom, withinRoom } from '../room.ts'
 import type { Pace } from '../tools.ts'
 import { readTemplate } from './repository-template.ts'
 import { lend } from './rest-server.ts'
@@ -20,8 +20,8 @@ export const TOOLS = {
   listSnapshots,
   readBack,
   readTemplate,
-  requireRoom,
-  withinRoom,
+  requireRoom: requireFreeSpace,
+  withinRoom: withFreeSpaceGuard,
 }
 
 export interface BackupServer {

@@ -16,11 +16,11 @@ import {
 } from '../core/record.ts'
 import type { Found } from '../core/snapshots.ts'
 import { errorOf, VolumeError } from '../errors.ts'
+import { NoSpaceError } from '../free-space.ts'
 import { bindVolume, wakeClaim, withdrawVolume } from '../kubernetes/binding.ts'
 import { stopPods } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
 import type { Repository } from '../restic.ts'
-import { NoRoom } from '../room.ts'
 import { backUp, passOver, saveHere, sourceOf } from './back-up.ts'
 import { type BackupServer, livingMachine, type Work } from './backup-server.ts'
 import { findWithin, PROBE_MS, transferMs, whileResponding, withDeadline } from './deadlines.ts'
@@ -116,7 +116,7 @@ export class VolumeOperation {
       return true
     } catch (error) {
       jobContext.signal.throwIfAborted()
-      const nextServer = error instanceof NoRoom ? await passOver(server, volume) : null
+      const nextServer = error instanceof NoSpaceError ? await passOver(server, volume) : null
       if (nextServer === null) {
         await this.#rollBack(errorOf(error))
       } else {

@@ -3,9 +3,9 @@
 import type { Copy, LocalVolume } from '../core/record.ts'
 import { DAY_MS, expiredSnapshots, type Snapshot } from '../core/snapshots.ts'
 import { errorOf, VolumeError } from '../errors.ts'
+import { NoSpaceError } from '../free-space.ts'
 import type { Repository } from '../restic.ts'
 import { DamagedRepository, IncompleteListing } from '../restic.ts'
-import { NoRoom } from '../room.ts'
 import type { BackupServer, Work } from './backup-server.ts'
 import { findWithin, PROBE_MS, withDeadline } from './deadlines.ts'
 import { withTemplate } from './repository-template.ts'
@@ -75,7 +75,7 @@ export async function ensureLocalRepository(
 
 function withServerName({ localStore }: BackupServer, error: unknown): VolumeError {
   const { message, hint } = errorOf(error)
-  return new (error instanceof NoRoom ? NoRoom : VolumeError)(
+  return new (error instanceof NoSpaceError ? NoSpaceError : VolumeError)(
     `on ${localStore.locationName()}, ${message}`,
     hint,
   )
@@ -85,7 +85,7 @@ export const isCheckDue = ({ clock }: BackupServer, { checkedAt }: Copy): boolea
   checkedAt === null || Math.abs(clock.now() - checkedAt) >= DAY_MS
 
 /** Runs a job that writes to a repository. If the disk fills up, prunes the repository so that a retry may fit. */
-export async function makingRoom<T>(
+export async function withPruneOnFullDisk<T>(
   server: BackupServer,
   store: Store,
   repository: Repository,
@@ -97,7 +97,7 @@ export async function makingRoom<T>(
     await server.tools.requireRoom(repository.address, 0, 'backup')
     return await job()
   } catch (error) {
-    if (!(error instanceof NoRoom)) throw error
+    if (!(error instanceof NoSpaceError)) throw error
     await prune(server, store, repository, jobContext)
     throw withServerName(server, error)
   }

@@ -11,8 +11,8 @@ import type { AddressInfo } from 'node:net'
 import { dirname, join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { makeDirectoryDurably, moveDurably } from '../../../host/base/files/durable-file.ts'
+import { NoSpaceError, requireFreeSpace } from '../free-space.ts'
 import type { Repository } from '../restic.ts'
-import { NoRoom, requireRoom } from '../room.ts'
 import { removeTree } from '../tools.ts'
 import { listenWithSmallWindow } from './receive-window.ts'
 
@@ -47,7 +47,7 @@ export async function lend<T>(
       (status) => status === null || response.writeHead(status).end(),
       (error: unknown) => {
         // If the disk is full, abort the backup now. restic would otherwise retry the upload for 15 minutes.
-        if (error instanceof NoRoom) diskFull.abort(error)
+        if (error instanceof NoSpaceError) diskFull.abort(error)
         response.destroy()
       },
     )
@@ -175,7 +175,7 @@ class RestSession {
     const hash = createHash('sha256')
     this.#pendingUploadBytes += bytes
     try {
-      await requireRoom(this.#directory, this.#pendingUploadBytes, 'backup')
+      await requireFreeSpace(this.#directory, this.#pendingUploadBytes, 'backup')
       await pipeline(
         request.on('data', (chunk: Buffer) => hash.update(chunk)),
         createWriteStream(partialPath, { mode: 0o400, highWaterMark: 1024 ** 2 }),

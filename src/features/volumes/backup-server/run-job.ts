@@ -3,9 +3,9 @@
 import type { Job } from '../core/jobs.ts'
 import { isAlive, type LocalVolume, machineCalled } from '../core/record.ts'
 import { errorOf, VolumeError } from '../errors.ts'
+import { NoSpaceError } from '../free-space.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { changeRecord } from '../kubernetes/records.ts'
-import { NoRoom } from '../room.ts'
 import { backUp, copyOffSite, passOver } from './back-up.ts'
 import { type BackupServer, livingMachine } from './backup-server.ts'
 import { VolumeOperation } from './execute-request.ts'
@@ -27,7 +27,7 @@ export async function runJob(
     case 'back up':
       if (policy.method === null) return
       return await backUp(server, volume, policy.method, jobContext).catch(async (error: unknown) => {
-        if (!(error instanceof NoRoom) || (await passOver(server, volume)) === null) throw error
+        if (!(error instanceof NoSpaceError) || (await passOver(server, volume)) === null) throw error
       })
     case 'copy':
       await copyOffSite(server, volume, record?.copies ?? [], jobContext)

@@ -15,8 +15,8 @@ import { S3Destination, type S3Options } from '../../backups/s3-destination.ts'
 import { keysOf } from '../../backups/s3-target.ts'
 import type { Found } from '../core/snapshots.ts'
 import { VolumeError } from '../errors.ts'
+import { requireFreeSpace } from '../free-space.ts'
 import { createRepository, type Repository, requireRestic } from '../restic.ts'
-import { requireRoom } from '../room.ts'
 import { type Pace, removeTree } from '../tools.ts'
 
 export interface Store {
@@ -113,7 +113,7 @@ export function directoryStore(
       if ((await find(key, claim)) !== null) return repository
 
       await requireRestic(jobOptions)
-      await requireRoom(root, 0, 'restore')
+      await requireFreeSpace(root, 0, 'restore')
 
       // Create the repository under a temporary name, because restic can neither use nor re-create a
       // half-initialised one.

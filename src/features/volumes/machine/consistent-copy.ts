@@ -31,7 +31,7 @@ const SECOND_PASS_AFTER_MS = 5_000
 
 /**
  * Makes a crash-consistent local copy of a volume.
- * @throws InconsistentCopy or NoRoom
+ * @throws InconsistentCopy or NoSpaceError
  */
 export async function copyConsistently(options: CopyOptions): Promise<{ path: string; pausedMs: number }> {
   const mirror = new Mirror(options.volume, options.directory, options.clock)

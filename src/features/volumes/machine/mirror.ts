@@ -15,7 +15,7 @@ import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { runProgram } from '../../../host/base/run-program.ts'
 import { bootId } from '../../../host/state/identity/fingerprint.ts'
 import { VolumeError } from '../errors.ts'
-import { NoRoom, requireRoom } from '../room.ts'
+import { NoSpaceError, requireFreeSpace } from '../free-space.ts'
 import { type Pace, runTool } from '../tools.ts'
 import { foreignMirrorLimit } from './mounted-disks.ts'
 import { patchBuffers, patchFile } from './patch-file.ts'
@@ -109,13 +109,13 @@ export class Mirror {
     const mapped = await findMapped()
     const volumeTree = await readTree(this.#volume, jobOptions)
     if (this.#bytesMax !== null && diskBytesOf(volumeTree) > this.#bytesMax) {
-      throw new NoRoom(
+      throw new NoSpaceError(
         'the volume is or contains a mount point, so its local copy for backups would be on another disk; use a subdirectory of the mounted disk as the volume',
         '',
       )
     }
     if (!this.#usesReflinks)
-      await requireRoom(this.path, diskBytesOf(volumeTree) - diskBytesOf(mirrorTree), 'backup')
+      await requireFreeSpace(this.path, diskBytesOf(volumeTree) - diskBytesOf(mirrorTree), 'backup')
 
     const previousStamps = this.#upToDateStamps
     this.#upToDateStamps = new Map()

@@ -11,7 +11,7 @@ import type { Clock } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { startProgram } from '../../../host/base/start-program.ts'
 import type { Asks, Gives } from '../calls.ts'
-import { withinRoom } from '../room.ts'
+import { withFreeSpaceGuard } from '../free-space.ts'
 import { runTool, ToolError } from '../tools.ts'
 import { SETTLED_MS } from './mirror.ts'
 import { readTree, type Tree } from './tree.ts'
@@ -79,7 +79,7 @@ export class Transfers {
     const daemonRuns: Promise<unknown>[] = []
 
     const serve = (socket: Socket) =>
-      withinRoom(incoming, 'restore', stopped.signal, (signal) => {
+      withFreeSpaceGuard(incoming, 'restore', stopped.signal, (signal) => {
         const args = ['--pdeathsig', 'TERM', 'rsync', '--daemon', `--config=${config}`]
         return startProgram('setpriv', args, { env, signal, stdio: [socket, socket, 'ignore'] }).ended
       })

@@ -22,8 +22,8 @@ import { SPARSE_HINT } from '../core/problems.ts'
 import type { Saved } from '../core/record.ts'
 import { DAY_MS } from '../core/snapshots.ts'
 import { InconsistentCopy, VolumeError } from '../errors.ts'
+import { hasFreeSpace, NoSpaceError, requireFreeSpace, withFreeSpaceGuard } from '../free-space.ts'
 import { requireRestic, restoreSnapshot, saveDirectory } from '../restic.ts'
-import { hasRoom, NoRoom, requireRoom, withinRoom } from '../room.ts'
 import { type Pace, removeTree, runTool, sizeOf } from '../tools.ts'
 import { missingDumpReason } from './check-dump.ts'
 import { copyConsistently } from './consistent-copy.ts'
@@ -122,7 +122,7 @@ export class VolumeMachine {
         ) {
           return true
         }
-        return !(await hasRoom(path, 0, 'backup'))
+        return !(await hasFreeSpace(path, 0, 'backup'))
       }
 
       if (existsSync(workPathOf(path, 'mirror')) && (await isUnneeded())) {
@@ -216,7 +216,7 @@ export class VolumeMachine {
     // Check that the volume's disks are still mounted. If not, this throws, and the incomplete backup is discarded.
     await requireDisks(path, workPathOf(path, 'mounts'))
     const isTooSparse =
-      !restoresSparse && bytes > diskBytes && !(await hasRoom(path, bytes - diskBytes, 'restore'))
+      !restoresSparse && bytes > diskBytes && !(await hasFreeSpace(path, bytes - diskBytes, 'restore'))
     return { ...saved, bytes, diskBytes, isTooSparse }
   }
 
@@ -233,23 +233,27 @@ export class VolumeMachine {
       await makeDirectoryDurably(this.#directory)
       if (!mirrored.includes(volume)) await writeDurably(this.#mirrorsFile, [...mirrored, volume].join('\n'))
 
-      const { path, pausedMs } = await withinRoom(workPathOf(volume), 'backup', jobOptions.signal, (signal) =>
-        copyConsistently({
-          ...jobOptions,
-          signal,
-          volume,
-          directory,
-          pauseMs,
-          cgroups: this.#cgroups,
-          pauseRecordFile: this.#pauseRecordFile,
-          clock: this.#clock,
-        }),
+      const { path, pausedMs } = await withFreeSpaceGuard(
+        workPathOf(volume),
+        'backup',
+        jobOptions.signal,
+        (signal) =>
+          copyConsistently({
+            ...jobOptions,
+            signal,
+            volume,
+            directory,
+            pauseMs,
+            cgroups: this.#cgroups,
+            pauseRecordFile: this.#pauseRecordFile,
+            clock: this.#clock,
+          }),
       )
       return { source: path, kind: 'consistent', pausedMs, misfit: null }
     } catch (error) {
       jobOptions.signal.throwIfAborted()
       if (!(error instanceof InconsistentCopy)) await removeTree(directory)
-      const inconsistency = `${error instanceof NoRoom ? 'there is no room for a copy: ' : ''}${errorText(error)}`
+      const inconsistency = `${error instanceof NoSpaceError ? 'there is no room for a copy: ' : ''}${errorText(error)}`
       return { source: volume, kind: 'unfit', pausedMs: 0, misfit: inconsistency.slice(0, 1_000) }
     }
   }
@@ -311,10 +315,10 @@ async function prepareIncoming(
   )
 
   await removeTree(workPathOf(path, 'incoming'))
-  if (!(await hasRoom(workPathOf(path), requiredBytes, 'restore')))
+  if (!(await hasFreeSpace(workPathOf(path), requiredBytes, 'restore')))
     await removeTree(workPathOf(path, 'mirror'))
-  await requireRoom(workPathOf(path), requiredBytes, 'restore').catch((error: unknown) => {
-    throw requiredBytes > diskBytes ? new NoRoom(errorText(error), SPARSE_HINT) : error
+  await requireFreeSpace(workPathOf(path), requiredBytes, 'restore').catch((error: unknown) => {
+    throw requiredBytes > diskBytes ? new NoSpaceError(errorText(error), SPARSE_HINT) : error
   })
   return null
 }
@@ -326,7 +330,7 @@ async function downloadSnapshot(
   const partialPath = workPathOf(path, 'incoming', 'part')
   await makeDirectoryDurably(partialPath)
   try {
-    await withinRoom(partialPath, 'restore', ended, (signal) =>
+    await withFreeSpaceGuard(partialPath, 'restore', ended, (signal) =>
       restoreSnapshot(repository, snapshot, partialPath, { signal, isUrgent: true }),
     )
 

@@ -16,7 +16,7 @@ import { ipOf, peerIdOf } from '../p2p/addresses/addresses.ts'
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 import { dialFailure } from '../p2p/dialling/dial-failure.ts'
 import { advertisedAddresses, DhtConnectionGater, observedIps, usefulAddresses } from './address-filter.ts'
-import { ROOM_PROTOCOL } from './protocol.ts'
+import { RELAY_GROUP_PROTOCOL } from './protocol.ts'
 import type { ProxyAccess } from './proxy-transport.ts'
 import { startPublicNode } from './public-node.ts'
 import { groupByRendezvous } from './rendezvous-addresses.ts'
@@ -192,7 +192,7 @@ async function contact(
 
     const failure = protocols.includes(protocol) ? null : `it does not serve the DHT ${protocol}`
     const observedIp = observedAddr === undefined ? null : ipOf(observedAddr)
-    return { failure, observedIp, canRelay: protocols.includes(ROOM_PROTOCOL) }
+    return { failure, observedIp, canRelay: protocols.includes(RELAY_GROUP_PROTOCOL) }
   } catch (error) {
     const { kind, text } = dialFailure(error)
     // A server that closes the connection may have reached its limit: public DHT servers accept only eight connections

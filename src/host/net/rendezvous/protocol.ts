@@ -8,7 +8,7 @@
  */
 import * as z from 'zod'
 
-export const ROOM_PROTOCOL = '/muster/seat/1'
+export const RELAY_GROUP_PROTOCOL = '/muster/seat/1'
 /**
  * The ID of a machine, or of a relay group (the machines that share a token on a rendezvous server). Both kinds of ID
  * are derived from the network token in core/base/token.ts.
@@ -35,7 +35,7 @@ export const othersSchema = z.object({
 })
 
 /** The keepalive interval of a rendezvous session, which is shorter than NAT timeouts for idle TCP connections. */
-export const ROOM_KEEPALIVE_MS = 25_000
+export const SESSION_KEEPALIVE_INTERVAL_MS = 25_000
 
 export const PORT_PROTOCOL = '/muster/port/1'
 /**

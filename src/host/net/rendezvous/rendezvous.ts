@@ -1,6 +1,6 @@
 /**
  * Discovers machines with the same token through an untrusted DHT. The DHT only supplies addresses, and the private
- * network's handshake authenticates them. Machines also keep a session with servers that relay (room-client.ts).
+ * network's handshake authenticates them. Machines also keep a session with servers that relay (relay-group-client.ts).
  */
 import { hkdfSync } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -19,8 +19,8 @@ import type { Network } from '../p2p/types.ts'
 import { type VisitResult, visitDht } from './dht-visit.ts'
 import { watchObservedPort } from './observed-port.ts'
 import type { ProxyAccess } from './proxy-transport.ts'
+import { RelayGroupClient } from './relay-group-client.ts'
 import { limitProblem, rendezvousProblems, type VisitOutcome } from './rendezvous-problems.ts'
-import { RoomClient } from './room-client.ts'
 import { VisitSchedule } from './visit-schedule.ts'
 
 const DAY_MS = 24 * 60 * 60_000
@@ -77,7 +77,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
 class RendezvousDiscovery implements Rendezvous {
   readonly #options: RendezvousOptions
   readonly #proxy: ProxyAccess
-  readonly #relayGroups: RoomClient
+  readonly #relayGroups: RelayGroupClient
   readonly #schedule = new VisitSchedule()
   readonly #stopping = new AbortController()
   readonly #backgroundLoops: Promise<unknown>
@@ -90,7 +90,7 @@ class RendezvousDiscovery implements Rendezvous {
   constructor(options: RendezvousOptions) {
     this.#options = options
     this.#proxy = { rendezvous: options.rendezvous, env: options.outbound ?? {} }
-    this.#relayGroups = new RoomClient({ ...options, proxy: this.#proxy })
+    this.#relayGroups = new RelayGroupClient({ ...options, proxy: this.#proxy })
     options.network.useRendezvous(this.#relayGroups)
 
     this.#backgroundLoops = Promise.all([

@@ -1,7 +1,7 @@
 /** Collects the health of all machines and apps on demand. A slow member delays the result only briefly. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
-import { hasRoomForImages, noRoomForImagesText } from '../../../core/status/apps/images.ts'
+import { hasSpaceForImages, noSpaceForImagesText } from '../../../core/status/apps/images.ts'
 import { isUnreachableMember } from '../../../core/status/apps/workloads.ts'
 import {
   type AppHealth,
@@ -216,11 +216,11 @@ function withFullImageDisks(health: ClusterHealth, { nodes }: StatusDocument): C
   const { remarks, machines } = health
 
   const isFull = (id: string): boolean =>
-    machines.some((machine) => machine.id === id && !hasRoomForImages(machine))
+    machines.some((machine) => machine.id === id && !hasSpaceForImages(machine))
 
   const names = nodes
     .filter(({ id, name }) => remarks?.lackingImages?.includes(name) && isFull(id))
     .map(({ name }) => name)
   if (remarks === undefined || names.length === 0) return health
-  return { ...health, remarks: { ...remarks, risks: [...remarks.risks, noRoomForImagesText(names)] } }
+  return { ...health, remarks: { ...remarks, risks: [...remarks.risks, noSpaceForImagesText(names)] } }
 }

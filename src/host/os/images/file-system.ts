@@ -26,7 +26,7 @@ export async function makeFileSystem(tree: string, path: string, signal?: AbortS
   const { bytes, inodes } = await sizeOfTree(tree)
   const inodeCount = Math.ceil(inodes * OVERHEAD_FACTOR) + SPARE_INODES
   const sizeMiB = Math.ceil(((bytes + inodeCount * INODE_BYTES) * OVERHEAD_FACTOR + SPARE_BYTES) / MIB)
-  await checkRoom(dirname(path), bytes + SPARE_BYTES)
+  await requireFreeSpace(dirname(path), bytes + SPARE_BYTES)
 
   const options = [
     '-t',
@@ -56,7 +56,7 @@ export async function makeFileSystem(tree: string, path: string, signal?: AbortS
   )
 }
 
-export async function checkRoom(directory: string, neededBytes: number): Promise<void> {
+export async function requireFreeSpace(directory: string, neededBytes: number): Promise<void> {
   const availableBytes = await freeBytes(directory)
   if (availableBytes >= neededBytes) return
   throw new SlotError(

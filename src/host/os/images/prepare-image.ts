@@ -14,7 +14,7 @@ import { type PreparedImage, SlotError } from '../slot-engine.ts'
 import { type ImageSource, parseSource } from '../sources/image-source.ts'
 import type { LayerCache } from '../sources/layer-cache.ts'
 import { archiveBlobs } from './archive.ts'
-import { checkRoom, makeFileSystem } from './file-system.ts'
+import { makeFileSystem, requireFreeSpace } from './file-system.ts'
 import { inspectImage } from './inspect-image.ts'
 import { extractLayer } from './layers.ts'
 import { type MinisignKey, parseSignature, verifySignature } from './minisign.ts'
@@ -260,7 +260,7 @@ async function ensureFreeSpace(
   // The compressed layers, the extracted tree and the file system image all need disk space at the same time.
   const neededBytes = 3 * bytesOf(manifest.layers)
   if ((await freeBytes(directory)) < neededBytes) await layerCache?.clear()
-  await checkRoom(directory, neededBytes)
+  await requireFreeSpace(directory, neededBytes)
 }
 
 /** Frees disk space by deleting the cached layers that do not belong to this image. */

@@ -7,7 +7,7 @@ import { generateKeyPair } from '@libp2p/crypto/keys'
 import type { Stream } from '@libp2p/interface'
 import { onTestFinished } from 'vitest'
 import type { Token } from '../../../../src/core/base/token.ts'
-import { ROOM_PROTOCOL } from '../../../../src/host/net/rendezvous/protocol.ts'
+import { RELAY_GROUP_PROTOCOL } from '../../../../src/host/net/rendezvous/protocol.ts'
 import { startPublicNode } from '../../../../src/host/net/rendezvous/public-node.ts'
 import {
   type Rendezvous,
@@ -102,6 +102,6 @@ export async function rendezvousWith(serve: (stream: Stream) => void): Promise<s
     dht: { protocol: PROTOCOL, clientMode: false },
   })
   onTestFinished(async () => node.stop())
-  await node.handle(ROOM_PROTOCOL, serve)
+  await node.handle(RELAY_GROUP_PROTOCOL, serve)
   return String(node.getMultiaddrs()[0])
 }

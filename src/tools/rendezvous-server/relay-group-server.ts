@@ -22,15 +22,15 @@ import {
   groupRegistrationSchema,
   OTHERS_MAX,
   PORT_PROTOCOL,
-  ROOM_KEEPALIVE_MS,
-  ROOM_PROTOCOL,
+  RELAY_GROUP_PROTOCOL,
+  SESSION_KEEPALIVE_INTERVAL_MS,
 } from '../../host/net/rendezvous/protocol.ts'
 import { streamLimits } from '../../host/net/rpc/exchange.ts'
 import type { LimitName } from './limits.ts'
 import { PortObserver } from './port-observer.ts'
 import type { RelayPolicy, RelayQuota } from './quotas.ts'
 
-const SESSION_TIMEOUT_MS = 3 * ROOM_KEEPALIVE_MS
+const SESSION_TIMEOUT_MS = 3 * SESSION_KEEPALIVE_INTERVAL_MS
 /** A relayed stream is closed after this long without data. Live connections send keepalives far more often. */
 const STREAM_IDLE_TIMEOUT_MS = 10 * 60_000
 const IDLE_CHECK_INTERVAL_MS = 60_000
@@ -52,14 +52,14 @@ interface RelayedPair {
 }
 
 /** Registers the relay's protocols on the node, and returns a function that stops the relay. */
-export async function serveRooms(
+export async function serveRelayGroups(
   node: Libp2p,
   listeners: readonly Multiaddr[],
   policy: RelayPolicy,
 ): Promise<() => void> {
   const groups = new RelayGroups(policy)
   await node.handle(
-    ROOM_PROTOCOL,
+    RELAY_GROUP_PROTOCOL,
     (stream, connection) =>
       groups.serveSession(stream, connection).catch((error: Error) => stream.abort(error)),
     { maxInboundStreams: 1 },

@@ -5,7 +5,7 @@ import { makeToken } from '../../../../src/core/base/token.ts'
 import { RELAY_CODEC, textSchema } from '../../../../src/host/net/p2p/relay/relay-requests.ts'
 import { TypedStream } from '../../../../src/host/net/p2p/streams/typed-stream.ts'
 import { startPublicNode } from '../../../../src/host/net/rendezvous/public-node.ts'
-import { RoomClient } from '../../../../src/host/net/rendezvous/room-client.ts'
+import { RelayGroupClient } from '../../../../src/host/net/rendezvous/relay-group-client.ts'
 import { eventually } from '../../../eventually.ts'
 import { makeRendezvousServers, PROTOCOL, rendezvousWith } from './rendezvous-lab.ts'
 
@@ -18,7 +18,7 @@ it('stopping the rendezvous client does not wait for the rendezvous to answer a 
   const unresponsive = await rendezvousWith(() => {
     asked += 1
   })
-  const meetSpy = vi.spyOn(RoomClient.prototype, 'connectToListed')
+  const meetSpy = vi.spyOn(RelayGroupClient.prototype, 'connectToListed')
   onTestFinished(() => meetSpy.mockRestore())
   const { rendezvous } = await lab.machine(token, [unresponsive], { listen: [] })
   await eventually(() => expect(meetSpy).toHaveBeenCalled())
@@ -34,7 +34,7 @@ it('a machine stays connected to a rendezvous that does not support reporting pu
     while (await frames.receive(textSchema, signal).catch(() => null)) await frames.send('{"others":[]}')
   })
   const network = { id: nodeId('one'), connected: () => [], upgradeStream: async () => undefined }
-  const roomClient = new RoomClient({ tokens: () => [token], network })
+  const roomClient = new RelayGroupClient({ tokens: () => [token], network })
   onTestFinished(() => roomClient.stop())
   roomClient.joinAt([unresponsive])
   await eventually(() => expect(roomClient.isOpen).toBe(true))
@@ -57,7 +57,7 @@ it('a machine opens a new connection to a rendezvous after a session could not b
   })
 
   const network = { id: nodeId('one'), connected: () => [], upgradeStream: async () => undefined }
-  const roomClient = new RoomClient({ tokens: () => [token], network })
+  const roomClient = new RelayGroupClient({ tokens: () => [token], network })
   onTestFinished(() => roomClient.stop())
   roomClient.joinAt(server.getMultiaddrs().map(String))
   await expect.poll(() => connections, { timeout: 30_000 }).toBeGreaterThan(1)
@@ -73,7 +73,7 @@ it('a machine replaces its session with a rendezvous that fails both a relay req
     stream.addEventListener('message', () => stream.abort(new Error('the session is unknown')))
   })
   const network = { id: nodeId('one'), connected: () => [], upgradeStream: async () => undefined }
-  const roomClient = new RoomClient({ tokens: () => [token], network })
+  const roomClient = new RelayGroupClient({ tokens: () => [token], network })
   onTestFinished(() => roomClient.stop())
   roomClient.joinAt([address])
   await eventually(() => expect(sessions).toBe(1))

@@ -34,8 +34,8 @@ import {
   type GroupRegistration,
   OTHERS_BYTES_MAX,
   othersSchema,
-  ROOM_KEEPALIVE_MS,
-  ROOM_PROTOCOL,
+  RELAY_GROUP_PROTOCOL,
+  SESSION_KEEPALIVE_INTERVAL_MS,
 } from './protocol.ts'
 import type { ProxyAccess } from './proxy-transport.ts'
 import { publicParts } from './public-node.ts'
@@ -73,7 +73,7 @@ interface RelayGroupClientOptions {
   readonly proxy?: ProxyAccess
 }
 
-export class RoomClient implements RendezvousRelay {
+export class RelayGroupClient implements RendezvousRelay {
   readonly #options: RelayGroupClientOptions
   readonly #servers = new Map<string, readonly Multiaddr[]>()
   /** The rendezvous sessions of each network token, keyed by an ID derived from the token. The newest is last. */
@@ -355,7 +355,7 @@ class ServerSession {
     return new Promise((resolve) => {
       const session = this.#current
       if (session === null) return resolve()
-      const timer = setTimeout(resolve, ROOM_KEEPALIVE_MS)
+      const timer = setTimeout(resolve, SESSION_KEEPALIVE_INTERVAL_MS)
       session.onLost = () => {
         clearTimeout(timer)
         resolve()
@@ -385,7 +385,7 @@ class ServerSession {
   async #open(signal: AbortSignal): Promise<OpenSession> {
     const node = await this.#node
     const connection = await node.dial([...this.#addresses], { signal })
-    const stream = await connection.newStream(ROOM_PROTOCOL, { signal }).catch((error: unknown) => {
+    const stream = await connection.newStream(RELAY_GROUP_PROTOCOL, { signal }).catch((error: unknown) => {
       // The connection may be dead, and libp2p would return it again for the next dial.
       connection.abort(asError(error))
       throw error

@@ -13,40 +13,40 @@ export type Purpose = keyof typeof RESERVES
 /** How often free space is checked. A fast disk writes a few hundred megabytes in this time. */
 const POLL_INTERVAL_MS = 200
 
-export class NoRoom extends VolumeError {
+export class NoSpaceError extends VolumeError {
   override readonly name = 'NoRoom'
 }
 
-/** Throws NoRoom if writing `bytes` would leave less than the required minimum of free disk space or inodes. */
-export async function requireRoom(directory: string, bytes: number, purpose: Purpose): Promise<void> {
+/** Throws NoSpaceError if writing `bytes` would leave less than the required minimum of free disk space or inodes. */
+export async function requireFreeSpace(directory: string, bytes: number, purpose: Purpose): Promise<void> {
   const { bavail, blocks, bsize, files, ffree } = await statfs(directory)
   const reservedShare = RESERVES[purpose]
   const missingBytes = bytes - (bavail - reservedShare * blocks) * bsize
   if (missingBytes <= 0 && ffree >= reservedShare * files) return
-  throw new NoRoom(
+  throw new NoSpaceError(
     `the disk that holds ${directory} lacks ${missingBytes > 0 ? inMebibytes(missingBytes) : 'inodes'}, because muster keeps ${Math.round(100 * reservedShare)} % of it free`,
     'free up space on that disk',
   )
 }
 
-export const hasRoom = (...request: Parameters<typeof requireRoom>): Promise<boolean> =>
-  requireRoom(...request).then(
+export const hasFreeSpace = (...request: Parameters<typeof requireFreeSpace>): Promise<boolean> =>
+  requireFreeSpace(...request).then(
     () => true,
     () => false,
   )
 
 /** Runs a job that writes an unknown amount of data, and aborts it if free disk space falls to the required minimum. */
-export async function withinRoom<T>(
+export async function withFreeSpaceGuard<T>(
   directory: string,
   purpose: Purpose,
   signal: AbortSignal,
   job: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  await requireRoom(directory, 0, purpose)
+  await requireFreeSpace(directory, 0, purpose)
 
   const diskFull = new AbortController()
   const timer = setInterval(
-    () => requireRoom(directory, 0, purpose).catch((error: unknown) => diskFull.abort(error)),
+    () => requireFreeSpace(directory, 0, purpose).catch((error: unknown) => diskFull.abort(error)),
     POLL_INTERVAL_MS,
   )
   try {

@@ -22,12 +22,12 @@ it('a long-lived session between a machine and a rendezvous does not leak memory
     ...(await original<object>()),
     ROOM_KEEPALIVE_MS: 1,
   }))
-  const shortTimeouts = await import('../../../../src/host/net/rendezvous/room-client.ts')
+  const shortTimeouts = await import('../../../../src/host/net/rendezvous/relay-group-client.ts')
   vi.doUnmock('../../../../src/host/net/rendezvous/protocol.ts')
   // Discard the mocked modules, because other test files run in the same process.
   vi.resetModules()
   const network = { id: nodeId('one'), connected: () => [], upgradeStream: async () => undefined }
-  const roomClient = new shortTimeouts.RoomClient({ tokens: () => [token], network })
+  const roomClient = new shortTimeouts.RelayGroupClient({ tokens: () => [token], network })
   onTestFinished(() => roomClient.stop())
   roomClient.joinAt([serverAddress])
   const promisesAfter = async (count: number): Promise<number> => {
