@@ -11,7 +11,7 @@ import { readReleaseSource } from '../../config/local/k3s-release.ts'
 import { hasValidator, judge } from '../../config/machine/judges.ts'
 import { DiskError } from '../../tools/disk-images/errors.ts'
 import { needDiskTools } from '../../tools/disk-images/make.ts'
-import { refuseAllButDisk, workBeside } from '../../tools/disk-images/output.ts'
+import { makeSiblingWorkDirectory, refuseAllButDisk } from '../../tools/disk-images/output.ts'
 import type { UnpackedSystem } from '../../tools/disk-images/system-source.ts'
 import { CPU_ARCHITECTURES, hostDebianArchitecture } from '../../tools/system/architectures.ts'
 import { buildTools, missingEmulator, missingKeyring, withSystem } from '../../tools/system/build.ts'
@@ -179,7 +179,7 @@ async function checkPrerequisites(
 
   refuseWithoutRoot(context)
   await refuseAllButDisk(output)
-  await rm(await workBeside(output), { recursive: true })
+  await rm(await makeSiblingWorkDirectory(output), { recursive: true })
 }
 
 /** Completes the unpacked system, and validates the cloud-config with its tools. Returns whether the system changed. */
@@ -219,7 +219,7 @@ async function checkArchivePath(
     throw new UsageError(`${path} already exists`, 'remove the file, or pass another to --oci')
   }
 
-  await rm(await workBeside(path), { recursive: true })
+  await rm(await makeSiblingWorkDirectory(path), { recursive: true })
   return path
 }
 

@@ -13,7 +13,7 @@ import type { ManifestIssue } from '../manifest/kubernetes-yaml.ts'
 import { exposureWarnings, MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../manifest/read-manifest.ts'
 import type { MergedConfig, SectionInputs } from '../merging/merged-config.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
-import { besideFile, readBytes } from '../reading/config-files.ts'
+import { readBytes, resolveRelativeToFile } from '../reading/config-files.ts'
 import { decryptedSoFar, plainContent } from '../reading/decrypting.ts'
 import { isChartEntry, readChartEntry } from './charts.ts'
 
@@ -261,7 +261,7 @@ function readManifestFile(
     return bytes === undefined ? null : { bytes, source: `${file} of the system` }
   }
 
-  const source = besideFile(location.file, file)
+  const source = resolveRelativeToFile(location.file, file)
   const fileContent = readBytes(source, errors, location, MANIFEST_BYTES_MAX, TOO_LARGE)
   return fileContent === null ? null : { bytes: fileContent.bytes, source }
 }

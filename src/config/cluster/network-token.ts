@@ -6,7 +6,7 @@ import { foreignToken, parseToken, type Token, TokenError } from '../../core/bas
 import { type ConfigIssue, type ConfigLocation, locationText } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
 import type { MusterBlock } from '../merging/muster-block.ts'
-import { besideFile, readConfigFile, TOKEN_BYTES_MAX } from '../reading/config-files.ts'
+import { readConfigFile, resolveRelativeToFile, TOKEN_BYTES_MAX } from '../reading/config-files.ts'
 import type { ConfigDocument } from '../reading/document.ts'
 import { type EdgevpnToken, networkLabel, readEdgevpnToken } from '../reading/edgevpn.ts'
 import { withoutComments } from '../reading/pasted-text.ts'
@@ -54,7 +54,7 @@ export function readTokenFile(
   errors: ConfigIssue[],
   warnings: HostProblem[],
 ): TokenText | null {
-  const file = besideFile(location.file, configuredPath)
+  const file = resolveRelativeToFile(location.file, configuredPath)
   if (holdsToken(configuredPath)) {
     errors.push({
       ...location,

@@ -3,7 +3,7 @@ import { isAbsolute, normalize } from 'node:path'
 import type { ConfigIssue } from '../config-error.ts'
 import type { MachineReview } from '../machine/machine-config.ts'
 import { passwordOf } from '../machine/password.ts'
-import { besideFile, readConfigFile } from '../reading/config-files.ts'
+import { readConfigFile, resolveRelativeToFile } from '../reading/config-files.ts'
 
 /** A file that the configuration refers to, and the path of the key that names it. */
 export interface NamedFile {
@@ -40,7 +40,7 @@ export function takeSecretFiles(
       continue
     }
 
-    const source = readConfigFile(besideFile(document.file, file), false, errors, location)
+    const source = readConfigFile(resolveRelativeToFile(document.file, file), false, errors, location)
     if (source !== null) files.set(normalize(file), source.text)
   }
   return files

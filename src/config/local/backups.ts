@@ -4,7 +4,7 @@ import { errorCode, errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { BackupSchedule } from '../../core/plan/backup.ts'
 import { keysWarning } from '../../host/base/s3/s3-keys.ts'
-import { besideFile } from '../reading/config-files.ts'
+import { resolveRelativeToFile } from '../reading/config-files.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
 import { DAY_MS, regionOf } from './backup-keys.ts'
 import type { FileInputs } from './optional-files.ts'
@@ -80,7 +80,7 @@ export function readBackups({ muster, errors, optionalFiles }: FileInputs): Back
 
   const credentialsFile =
     s3_credentials_file &&
-    besideFile(muster.locationOf('backups.s3_credentials_file').file, s3_credentials_file)
+    resolveRelativeToFile(muster.locationOf('backups.s3_credentials_file').file, s3_credentials_file)
   if (credentialsFile !== undefined) {
     optionalFiles.add('to reach the bucket', ({ warnings }) =>
       warnings.push(...credentialsFileWarnings(credentialsFile)),

@@ -3,7 +3,7 @@
 import { Secret } from '../../core/base/secret.ts'
 import type { FileValue } from '../../host/base/files/read.ts'
 import type { SectionInputs } from '../merging/merged-config.ts'
-import { besideFile, readConfigFile } from '../reading/config-files.ts'
+import { readConfigFile, resolveRelativeToFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
 import { type EVENT_FORMATS, KEY_MIN } from './event-keys.ts'
@@ -101,7 +101,7 @@ export function unsupportedAt(webhook: string): string | null {
 
 function readSigningKey(keyFile: string, { muster, errors, warnings }: SectionInputs): Secret<string> | null {
   const location = muster.locationOf('events.key_file')
-  const file = besideFile(location.file, keyFile)
+  const file = resolveRelativeToFile(location.file, keyFile)
   const source = readConfigFile(file, false, errors, location, KEY_FILE_BYTES_MAX)
   if (source === null) return null
 

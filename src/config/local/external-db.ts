@@ -6,7 +6,7 @@ import type { FileValue } from '../../host/base/files/read.ts'
 import { type ConfigLocation, locationText } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
-import { besideFile, readConfigFile } from '../reading/config-files.ts'
+import { readConfigFile, resolveRelativeToFile } from '../reading/config-files.ts'
 import type { ConfigDocument } from '../reading/document.ts'
 import { bareValue, withoutComments } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
@@ -51,7 +51,7 @@ function readUrlFile(
   location: ConfigLocation,
   { errors, warnings }: FileFindings,
 ): Secret<string> | null {
-  const file = besideFile(location.file, urlFile)
+  const file = resolveRelativeToFile(location.file, urlFile)
   const source = readConfigFile(file, false, errors, location, URL_FILE_BYTES_MAX)
   if (source === null) return null
 

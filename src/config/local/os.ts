@@ -5,7 +5,7 @@ import { noexecMountOf } from '../../host/base/files/declared-disks.ts'
 import { parseReference, type RegistrySettings } from '../../host/os/images/registry/reference.ts'
 import type { HealthSettings, SlotsSettings } from '../../host/os/slot-settings.ts'
 import { type ConfigIssue, type ConfigLocation, locationText } from '../config-error.ts'
-import { besideFile, readConfigFile } from '../reading/config-files.ts'
+import { readConfigFile, resolveRelativeToFile } from '../reading/config-files.ts'
 import type { FileInputs } from './optional-files.ts'
 import { readPasswords } from './registry-password.ts'
 
@@ -120,7 +120,7 @@ function readRegistries(inputs: FileInputs): ReadonlyMap<string, RegistrySetting
         ? null
         : inputs.optionalFiles.add(purpose, (findings) =>
             readPasswords(
-              besideFile(location.file, passwordFile),
+              resolveRelativeToFile(location.file, passwordFile),
               { registry: name, username },
               location,
               findings,
@@ -136,7 +136,7 @@ function readRegistries(inputs: FileInputs): ReadonlyMap<string, RegistrySetting
       caFile:
         caFile === undefined
           ? null
-          : trackCaFile(besideFile(location.file, caFile), location, purpose, inputs),
+          : trackCaFile(resolveRelativeToFile(location.file, caFile), location, purpose, inputs),
     })
   }
   return registries

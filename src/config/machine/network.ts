@@ -127,7 +127,7 @@ export const entriesOf = (network: Network): NetworkEntry[] =>
     )
 
 /** Returns the keys of `network:` that are not interface definitions. They apply to all machines. */
-export const besideEntries = (network: Network): object =>
+export const globalNetworkKeys = (network: Network): object =>
   Object.fromEntries(Object.entries(network).filter(([key]) => !Object.hasOwn(SECTIONS, key)))
 
 /**

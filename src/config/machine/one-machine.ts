@@ -1,6 +1,6 @@
 /** Derives one machine's host name, netplan and cloud-init configuration from the shared cloud-config. */
 import type { Account, MachineConfig } from './machine-config.ts'
-import { besideEntries, entriesOf, type Network, type NetworkEntry, namesOn } from './network.ts'
+import { entriesOf, globalNetworkKeys, type Network, type NetworkEntry, namesOn } from './network.ts'
 import { passwordOf } from './password.ts'
 
 export interface NetworkInterface {
@@ -75,7 +75,7 @@ export function netplanOf(network: Network, interfaces: readonly NetworkInterfac
     sections[section] = { ...sections[section], [netplanName]: entry }
   }
 
-  const localNetwork = { version: 2, ...besideEntries(network), ...sections }
+  const localNetwork = { version: 2, ...globalNetworkKeys(network), ...sections }
   return Object.keys(localNetwork).length === 1 ? null : { network: localNetwork }
 }
 

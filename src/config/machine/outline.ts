@@ -2,7 +2,7 @@
 import { hash } from 'node:crypto'
 import { stringify } from 'yaml'
 import type { MachineConfig } from './machine-config.ts'
-import { besideEntries, entriesOf } from './network.ts'
+import { entriesOf, globalNetworkKeys } from './network.ts'
 
 const ITEM_NAME_LENGTH_MAX = 200
 
@@ -40,7 +40,7 @@ export function outlineOf(config: MachineConfig): OutlineItem[] {
     ...entriesOf(network).map(
       ({ section, name, settings }): NamedValue => [`network.${section}.${name}`, settings],
     ),
-    ...Object.entries(besideEntries(network)).flatMap(([key, value]): NamedValue[] =>
+    ...Object.entries(globalNetworkKeys(network)).flatMap(([key, value]): NamedValue[] =>
       key === 'version' ? [] : [[`network.${key}`, value]],
     ),
     ...Object.entries(otherKeys),

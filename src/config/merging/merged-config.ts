@@ -1,7 +1,7 @@
 /** Merges the `muster:` blocks of all files, and tracks where each key was set. */
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type ConfigIssue, type ConfigLocation, locationText, NOWHERE } from '../config-error.ts'
-import { besideFile } from '../reading/config-files.ts'
+import { resolveRelativeToFile } from '../reading/config-files.ts'
 import { bareToken } from '../reading/pasted-token.ts'
 import type { MusterBlock } from './muster-block.ts'
 import { type MusterKeys, overlay } from './schema.ts'
@@ -64,7 +64,7 @@ function normalizedValue(
 ): unknown {
   const value = values[key]
   if (typeof value !== 'string') return value
-  return key === 'token_file' ? besideFile(document.file, value) : bareToken(value)
+  return key === 'token_file' ? resolveRelativeToFile(document.file, value) : bareToken(value)
 }
 
 function valueAt(values: unknown, key: string): unknown {

@@ -2,7 +2,7 @@
 import { CHECKSUM_LINE, checksumIn } from '../../host/base/files/checksum-list.ts'
 import { percentDecoded } from '../../host/base/percent-decoded.ts'
 import { type ConfigIssue, type ConfigLocation, shown } from '../config-error.ts'
-import { besideFile, readConfigFile } from './config-files.ts'
+import { readConfigFile, resolveRelativeToFile } from './config-files.ts'
 
 const CHECKSUM_FILE_BYTES_MAX = 65_536
 /** Matches a SHA-256 hash, with the optional `sha256:` prefix that GitHub shows. */
@@ -46,7 +46,7 @@ function malformedChecksumError(value: string): string | null {
 }
 
 function readChecksumFile(value: string, location: ConfigLocation, errors: ConfigIssue[]): string | null {
-  const file = besideFile(location.file, value)
+  const file = resolveRelativeToFile(location.file, value)
   return readConfigFile(file, false, errors, location, CHECKSUM_FILE_BYTES_MAX)?.text ?? null
 }
 

@@ -59,7 +59,7 @@ export function defaultFiles(root: string): DefaultFiles {
 }
 
 /** Resolves a path relative to the directory of the configuration file that names it. */
-export const besideFile = (file: string | null, configuredPath: string): string =>
+export const resolveRelativeToFile = (file: string | null, configuredPath: string): string =>
   resolve(file === null ? '.' : dirname(file), configuredPath)
 
 interface DefaultFiles {

@@ -9,7 +9,7 @@ import { noSpace } from './datastore-problems.ts'
 import type { Marker } from './marker.ts'
 
 /** Renames a data directory to an unused `.aside-EPOCH-N` name, and returns the new path. */
-export async function moveAside(directory: string, epoch: number): Promise<string> {
+export async function quarantineDirectory(directory: string, epoch: number): Promise<string> {
   let backupPath: string
   let suffix = 1
   do backupPath = `${directory}.aside-${epoch}-${suffix++}`
@@ -42,7 +42,7 @@ export async function replaceData(
     throw error
   }
 
-  const backupPath = existsSync(directory) ? await moveAside(directory, epoch) : null
+  const backupPath = existsSync(directory) ? await quarantineDirectory(directory, epoch) : null
   await rename(partialPath, directory)
   await syncDirectory(dirname(directory))
   return backupPath
@@ -52,7 +52,7 @@ export async function replaceData(
 const MIN_FREE_BYTES = 192 * 2 ** 20
 
 /** Makes a safety copy of the directory. Returns the copy's path, or null if the copy already exists. */
-export async function copyAside(directory: string, name: string): Promise<string | null> {
+export async function makeSafetyCopy(directory: string, name: string): Promise<string | null> {
   const backupPath = `${directory}.aside-${name}`
   if (existsSync(backupPath)) return null
 
@@ -136,7 +136,7 @@ export async function undoRestore(
 }
 
 /** Lists the safety copies and the moved-away versions of a data directory. */
-export function asideOf(directory: string): string[] {
+export function listQuarantined(directory: string): string[] {
   const parent = dirname(directory)
   return namesIn(parent)
     .filter((name) => name.startsWith(`${basename(directory)}.aside-`))

@@ -303,7 +303,7 @@ export const noQuorum = (unhealthy: readonly string[]): HostProblem => ({
   hint: 'power on or reconnect the missing servers, and the datastore recovers automatically; if most servers are permanently lost, run `muster recover`',
 })
 
-export const movedAside = (paths: readonly string[]): HostProblem => ({
+export const quarantinedDataNote = (paths: readonly string[]): HostProblem => ({
   code: 'datastore.moved-aside',
   severity: 'info',
   message: `datastore files that are no longer in use were moved aside: ${paths.join(', ')}`,

@@ -15,7 +15,13 @@ import { type PreparedImage, SlotError } from '../../host/os/slot-engine.ts'
 import { ARCHITECTURES, extractBootLoaders, NEEDS_SECURE_BOOT_OFF } from './boot-loaders.ts'
 import { DiskError } from './errors.ts'
 import { CARRIES_MARK } from './image-file.ts'
-import { OUTPUT_LOCATION_HINT, refuseAllButDisk, refuseExisting, unwritten, workBeside } from './output.ts'
+import {
+  makeSiblingWorkDirectory,
+  OUTPUT_LOCATION_HINT,
+  refuseAllButDisk,
+  refuseExisting,
+  unwritten,
+} from './output.ts'
 import {
   diskBytes,
   makePartitionTrees,
@@ -80,7 +86,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
   await checkOutputIsFree(output)
   refuseWithoutRoot()
 
-  const workDirectory = await workBeside(output)
+  const workDirectory = await makeSiblingWorkDirectory(output)
   try {
     const source = await sourceOf(system, workDirectory)
     const arch = options.arch ?? (await architectureOf(source)) ?? process.arch

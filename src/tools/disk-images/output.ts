@@ -21,7 +21,7 @@ export function refuseExisting(output: string): void {
   throw new DiskError('MUSTER_E_DISK_FILE', `${output} already exists`, hint)
 }
 
-export async function workBeside(output: string): Promise<string> {
+export async function makeSiblingWorkDirectory(output: string): Promise<string> {
   try {
     return await mkdtemp(`${output}.parts-`)
   } catch (error) {

@@ -106,7 +106,7 @@ export function dnsmasqArguments({
     ]
   }
 
-  const [first, last] = rangeBeside(address, netmask)
+  const [first, last] = chooseDhcpRange(address, netmask)
   return [
     ...commonArgs,
     // Leases are infinite, so that machines keep their addresses after this server stops. When the server runs again,
@@ -127,7 +127,7 @@ export function dnsmasqArguments({
 const UNUSED_MAC = '02:00:00:00:00:00'
 
 /** Chooses the DHCP range: the part of the subnet above or below this host's address, whichever is larger. */
-export function rangeBeside(address: string, netmask: string): readonly [string, string] {
+export function chooseDhcpRange(address: string, netmask: string): readonly [string, string] {
   const hostAddress = ipv4ToNumber(address)
   const subnetSize = 2 ** 32 - ipv4ToNumber(netmask)
   const networkAddress = hostAddress - (hostAddress % subnetSize)

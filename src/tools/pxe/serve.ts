@@ -6,7 +6,7 @@ import { aborted } from 'node:util'
 import { errorCode } from '../../core/base/error-text.ts'
 import type { Token } from '../../core/base/token.ts'
 import { TemporaryDirectoryError } from '../../host/base/files/temporary-directory.ts'
-import { workBeside } from '../disk-images/output.ts'
+import { makeSiblingWorkDirectory } from '../disk-images/output.ts'
 import { INSTALLER_TOOLS, needTools } from '../disk-images/tools.ts'
 import { type Offer, writeBootFiles, writeBootLoaders } from './boot-files.ts'
 import { splitIntoChunks } from './chunks.ts'
@@ -210,7 +210,7 @@ async function prepareInstaller(
   nic: BootInterface,
   { signal, readCluster, isDhcp, isUnsigned }: ServeOptions,
 ): Promise<{ readonly offer: Offer; readonly cluster: ClusterOnDisk | null; readonly installer: Installer }> {
-  const workDirectory = await workBeside(image.path)
+  const workDirectory = await makeSiblingWorkDirectory(image.path)
   try {
     const chunks = await splitIntoChunks(image.path, image.size, signal)
     const installer = await makeInstaller(image, chunks, workDirectory, signal)

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
 import { NEEDS_SECURE_BOOT_OFF } from '../disk-images/boot-loaders.ts'
 import { installGrub } from '../disk-images/grub.ts'
-import { refuseExisting, unwritten, workBeside } from '../disk-images/output.ts'
+import { makeSiblingWorkDirectory, refuseExisting, unwritten } from '../disk-images/output.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
 import { type ImageChunk, splitIntoChunks } from './chunks.ts'
 import { copyTo, isDevice, openStick } from './device.ts'
@@ -40,7 +40,7 @@ export async function makeStick(path: string, options: StickOptions): Promise<nu
   if (!isStick) refuseExisting(output)
 
   const image = await readDiskImage(path)
-  const workDirectory = await workBeside(isStick ? path : output)
+  const workDirectory = await makeSiblingWorkDirectory(isStick ? path : output)
   try {
     onStep('reading the disk')
     const chunks = await splitIntoChunks(path, image.size, signal)

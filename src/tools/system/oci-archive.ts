@@ -8,7 +8,7 @@ import { sha256Of } from '../../host/base/files/checksum.ts'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
 import { CONTAINERD_NAME, REF_NAME } from '../../host/base/files/image-archive.ts'
 import type { OciDescriptor } from '../../host/os/images/oci.ts'
-import { workBeside } from '../disk-images/output.ts'
+import { makeSiblingWorkDirectory } from '../disk-images/output.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
 import type { DebianArchitecture } from './architectures.ts'
 
@@ -24,7 +24,7 @@ export async function writeOciArchive(
   architecture: DebianArchitecture,
   signal: AbortSignal,
 ): Promise<void> {
-  const workDirectory = await workBeside(output)
+  const workDirectory = await makeSiblingWorkDirectory(output)
   const scratchFile = join(workDirectory, 'next')
 
   const addBlob = async (type: string, write: Promise<void>): Promise<OciDescriptor> => {

@@ -3,8 +3,8 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
 import {
-  copyAside,
   copyNameBeforeRestore,
+  makeSafetyCopy,
   undoRestore,
 } from '../../../src/host/distribution/data-directory.ts'
 import { restoreBackup, undoRestore as undoOfK0s } from '../../../src/host/distribution/k0s/backup.ts'
@@ -34,7 +34,7 @@ describe('a k3s server’s data', () => {
 
   it('is rolled back after an interrupted snapshot restore, even if another restore has been requested since', async () => {
     const { server, undo, data } = setUp({ genesis: OWN, epoch: 1 })
-    await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
+    await makeSafetyCopy(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
     putFile(join(server, 'db/data'), 'half of a backup')
     await undo({ genesis: OWN, epoch: 3 })
     expect(data()).toBe('of before')
@@ -42,7 +42,7 @@ describe('a k3s server’s data', () => {
 
   it('is not replaced with its pre-restore copy if the snapshot restore succeeded, or if the server now belongs to another cluster', async () => {
     const { server, path, undo, data } = setUp({ genesis: OWN, epoch: 1 })
-    await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
+    await makeSafetyCopy(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
     putFile(join(server, 'db/data'), 'of today')
     putFile(path, markerText({ genesis: OWN, epoch: 2 }))
     await undo({ genesis: OWN, epoch: 3 })

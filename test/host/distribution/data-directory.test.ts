@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
 import {
-  copyAside,
   copyNameBeforeRestore,
-  moveAside,
+  makeSafetyCopy,
+  quarantineDirectory,
   replaceData,
   undoRestore,
 } from '../../../src/host/distribution/data-directory.ts'
@@ -22,7 +22,7 @@ beforeEach(() => void putFile(join(data, 'db'), 'old'))
 
 it('data that is moved aside never replaces data that was moved aside before', async () => {
   putFile(`${data}.aside-1-1/db`, 'older')
-  expect(await moveAside(data, 1)).toBe(`${data}.aside-1-2`)
+  expect(await quarantineDirectory(data, 1)).toBe(`${data}.aside-1-2`)
   expect([contentOf(`${data}.aside-1-1`), contentOf(`${data}.aside-1-2`)]).toEqual(['older', 'old'])
 })
 
@@ -49,15 +49,15 @@ describe('replacing a data directory', () => {
 
 describe('the safety copy of a data directory', () => {
   it('is not overwritten when an interrupted operation is repeated', async () => {
-    await copyAside(data, 'before')
+    await makeSafetyCopy(data, 'before')
     putFile(join(data, 'db'), 'half')
-    expect(await copyAside(data, 'before')).toBeNull()
+    expect(await makeSafetyCopy(data, 'before')).toBeNull()
     expect(contentOf(`${data}.aside-before`)).toBe('old')
   })
 
   it('is removed if a file cannot be copied', async () => {
     execFileSync('mkfifo', [join(data, 'pipe')])
-    await expect(copyAside(data, 'before')).rejects.toThrow('FIFO')
+    await expect(makeSafetyCopy(data, 'before')).rejects.toThrow('FIFO')
     expect(readdirSync(root)).toEqual(['data'])
   })
 })
@@ -67,7 +67,7 @@ describe('the rollback of an interrupted restore', () => {
   const wanted = { genesis, epoch: 3 }
 
   async function interruptRestore(epoch: number): Promise<void> {
-    await copyAside(data, copyNameBeforeRestore({ genesis, epoch }))
+    await makeSafetyCopy(data, copyNameBeforeRestore({ genesis, epoch }))
     putFile(join(data, 'db'), 'half')
   }
 

@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { splitIntoChunks } from '../../../src/tools/pxe/chunks.ts'
-import { dnsmasqArguments, rangeBeside, reader } from '../../../src/tools/pxe/dnsmasq.ts'
+import { chooseDhcpRange, dnsmasqArguments, reader } from '../../../src/tools/pxe/dnsmasq.ts'
 import { needsIn } from '../../../src/tools/pxe/drivers.ts'
 import { startImageServer } from '../../../src/tools/pxe/image-server.ts'
 import { type Machine, Machines } from '../../../src/tools/pxe/machines.ts'
@@ -76,7 +76,7 @@ it.each([
 ])(
   'the DHCP range of an install server at %s excludes the server’s own address',
   (address, netmask, range) => {
-    expect(rangeBeside(address, netmask)).toEqual(range)
+    expect(chooseDhcpRange(address, netmask)).toEqual(range)
   },
 )
 

@@ -5,7 +5,7 @@ import type { Digest } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { DistributionSpec } from '../../../core/plan/specs.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { asideOf, moveAside, replaceData } from '../data-directory.ts'
+import { listQuarantined, quarantineDirectory, replaceData } from '../data-directory.ts'
 import {
   DatastoreError,
   forceNewClusterFailed,
@@ -115,11 +115,11 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
   }
 
   quarantineData(epoch: number): Promise<string> {
-    return moveAside(this.data.path, epoch)
+    return quarantineDirectory(this.data.path, epoch)
   }
 
   quarantinedPaths(): string[] {
-    return asideOf(this.data.path)
+    return listQuarantined(this.data.path)
   }
 
   async reset(spec: EtcdSpec): Promise<void> {

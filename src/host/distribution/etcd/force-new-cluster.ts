@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { OutputLog } from '../../base/log/output-log.ts'
-import { copyAside } from '../data-directory.ts'
+import { makeSafetyCopy } from '../data-directory.ts'
 import { type DatastoreError, foreignData, noData } from '../datastore-problems.ts'
 import { type DataState, isEarlierEpoch, writeMarker } from '../marker.ts'
 import type { MemberSpec, ReconcilerHandle } from '../reconciler/backend.ts'
@@ -43,7 +43,7 @@ export async function forceNewCluster(
   if (orphanPid !== null) await adoptDetached(orphanPid, log, ignoreExit)?.end(END_GRACE_MS)
   loop.throwIfSuperseded(spec)
 
-  const copyPath = await copyAside(data.changed, `${marker.epoch}-before-${spec.epoch}`)
+  const copyPath = await makeSafetyCopy(data.changed, `${marker.epoch}-before-${spec.epoch}`)
   if (copyPath !== null) logEvent('datastore.kept', { path: copyPath })
   loop.throwIfSuperseded(spec)
 

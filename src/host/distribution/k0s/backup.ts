@@ -15,7 +15,7 @@ import { readSnapshot, writeSnapshot } from '../kubernetes/start/last-start.ts'
 import { isEarlierEpoch, type Marker, writeMarker } from '../marker.ts'
 import { readOpenedBackup } from '../opened-backup.ts'
 import { RESET_MS, SNAPSHOT_MS } from '../timing.ts'
-import { readData, setAside, takeBack } from './data.ts'
+import { quarantineK0sData, readData, takeBack } from './data.ts'
 import type { K0sPaths } from './paths.ts'
 
 export async function ensureBackup(
@@ -119,7 +119,7 @@ export async function restoreBackup(
   const binary = await install()
   loop.throwIfSuperseded(spec)
 
-  const quarantinePath = await setAside(paths, marker?.epoch ?? 0, (directory) =>
+  const quarantinePath = await quarantineK0sData(paths, marker?.epoch ?? 0, (directory) =>
     writeDurably(recordPath, directory),
   )
   const temporaryDirectory = join(paths.state, 'restoring')

@@ -14,7 +14,7 @@ import { cp, mkdir, rename, rm } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { syncDirectory, syncTree } from '../../base/files/durable-file.ts'
-import { asideOf, namesIn } from '../data-directory.ts'
+import { listQuarantined, namesIn } from '../data-directory.ts'
 import type { KubernetesData } from '../kubernetes/distro.ts'
 import { readMarker } from '../marker.ts'
 import type { K0sPaths } from './paths.ts'
@@ -31,13 +31,14 @@ export function readData({ etcd, pki, data, marker }: K0sPaths): KubernetesData 
 
 const quarantineBaseName = ({ data }: K0sPaths): string => join(data, 'server')
 
-export const asideIn = (paths: K0sPaths): string[] => [quarantineBaseName(paths), paths.etcd].flatMap(asideOf)
+export const listQuarantinedK0sData = (paths: K0sPaths): string[] =>
+  [quarantineBaseName(paths), paths.etcd].flatMap(listQuarantined)
 
 /**
  * Moves k0s' cluster data into a new quarantine directory, after calling `beforeMove` with that directory's path.
  * muster.json, which identifies the data's cluster, moves last, so that an interrupted move can resume.
  */
-export async function setAside(
+export async function quarantineK0sData(
   paths: K0sPaths,
   epoch: number,
   beforeMove?: (quarantinePath: string) => Promise<void>,
@@ -47,12 +48,12 @@ export async function setAside(
 
   const { etcd, data, pki } = paths
   for (const path of [etcd, join(data, 'db')]) await moveInto(quarantinePath, path)
-  await setKubeletAside(paths, quarantinePath)
+  await quarantineKubeletCredentials(paths, quarantinePath)
   await moveInto(quarantinePath, pki)
   return quarantinePath
 }
 
-/** Undoes {@link setAside}, and deletes any partially restored data at the original paths. */
+/** Undoes {@link quarantineK0sData}, and deletes any partially restored data at the original paths. */
 export async function takeBack(paths: K0sPaths, quarantinePath: string): Promise<void> {
   const { etcd, data, pki, kubeletConfig, kubeletPki } = paths
   const originalPaths = {
@@ -71,7 +72,7 @@ export async function takeBack(paths: K0sPaths, quarantinePath: string): Promise
 }
 
 /** Moves the kubelet's kubeconfig and certificates to a backup directory, so that k0s requests new credentials. */
-export async function setKubeletAside(
+export async function quarantineKubeletCredentials(
   paths: K0sPaths,
   existingQuarantine: string | null = null,
 ): Promise<void> {

@@ -26,7 +26,7 @@ import type {
   StartContext,
 } from '../kubernetes/distro.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
-import { moveForeignAside, writeIfChanged } from '../kubernetes/managed-files.ts'
+import { backUpUnmanagedFile, writeIfChanged } from '../kubernetes/managed-files.ts'
 import { DepartedNodes, type RemovedNode } from '../kubernetes/nodes/departed-nodes.ts'
 import { syncLabelsAndTaints } from '../kubernetes/nodes/sync-labels.ts'
 import { ETCD_CLIENT_PORT, PATH, type PathOptions, serverUrl } from '../kubernetes/paths.ts'
@@ -55,7 +55,7 @@ import { ensureBackup, makeBackup, restoreBackup, undoRestore } from './backup.t
 import { ensureBootstrapSecrets } from './bootstrap-secrets.ts'
 import { K0sClients } from './clients.ts'
 import { ClusterCa } from './cluster-ca.ts'
-import { asideIn, readData, setAside, setKubeletAside } from './data.ts'
+import { listQuarantinedK0sData, quarantineK0sData, quarantineKubeletCredentials, readData } from './data.ts'
 import { forceNewK0sCluster } from './force-new-cluster.ts'
 import { JOIN_PORT, type K0sPaths, k0sPaths } from './paths.ts'
 import { checkK0sSpec, checkPorts } from './start-checks.ts'
@@ -95,7 +95,7 @@ class K0sDistro implements Distro {
   }
 
   quarantineData(epoch: number): Promise<string> {
-    return setAside(this.paths, epoch)
+    return quarantineK0sData(this.paths, epoch)
   }
 
   undoRestore(spec: KubernetesSpec): Promise<boolean> {
@@ -103,7 +103,7 @@ class K0sDistro implements Distro {
   }
 
   quarantinedPaths(): string[] {
-    return asideIn(this.paths)
+    return listQuarantinedK0sData(this.paths)
   }
 
   /** Makes containerd flush images to disk, so that they survive a power cut. */
@@ -135,7 +135,7 @@ class K0sDistro implements Distro {
     if (token !== null) await writeIfChanged(this.paths.joinToken, token)
     if (spec.role === 'agent') return
 
-    await moveForeignAside(this.paths.config, (text) => text.startsWith(HEADER))
+    await backUpUnmanagedFile(this.paths.config, (text) => text.startsWith(HEADER))
     await writeIfChanged(this.paths.config, k0sYaml(k0sClusterConfig(spec, { machine, version })))
   }
 
@@ -308,7 +308,7 @@ class K0sDistro implements Distro {
     const isStale = hasOtherCa || (spec.role === 'agent' && pointsToSelf)
 
     const certificatePath = join(this.paths.kubeletPki, 'kubelet-client-current.pem')
-    if (isStale || (await isExpired(certificatePath))) await setKubeletAside(this.paths)
+    if (isStale || (await isExpired(certificatePath))) await quarantineKubeletCredentials(this.paths)
   }
 }
 

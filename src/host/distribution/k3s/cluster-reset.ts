@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { syncTree } from '../../base/files/durable-file.ts'
 import { runProgram } from '../../base/run-program.ts'
-import { copyAside, copyNameBeforeRestore, restoreCopy, undoRestore } from '../data-directory.ts'
+import { copyNameBeforeRestore, makeSafetyCopy, restoreCopy, undoRestore } from '../data-directory.ts'
 import { foreignData, noData } from '../datastore-problems.ts'
 import { renewClusterId } from '../etcd/cluster-id.ts'
 import { noteKeptClusterId } from '../etcd/kept-cluster-id.ts'
@@ -59,7 +59,7 @@ export async function resetDatastore(
   await checkPorts(spec)
   loop.throwIfSuperseded(spec)
 
-  const copyPath = await copyAside(server, backup === null ? `${marker.epoch}-${copyName}` : copyName)
+  const copyPath = await makeSafetyCopy(server, backup === null ? `${marker.epoch}-${copyName}` : copyName)
   if (copyPath !== null) logEvent('datastore.kept', { path: copyPath })
   if (snapshot !== null) await noteRestore(paths, spec, backup && (backup.secrets[SERVER_PASSWORD] ?? ''))
 

@@ -5,7 +5,7 @@ import { parseDocument } from 'yaml'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
-import { moveForeignAside, writeIfChanged } from '../kubernetes/managed-files.ts'
+import { backUpUnmanagedFile, writeIfChanged } from '../kubernetes/managed-files.ts'
 import { configYaml, HEADER, type K3sConfig } from './arguments.ts'
 import { writeKubeVip } from './kube-vip.ts'
 import { writeKubeletDefaults } from './kubelet-defaults.ts'
@@ -20,7 +20,7 @@ export async function writeFiles(
   paths: K3sPaths,
   { machine, version }: Pick<StartContext, 'machine' | 'version'>,
 ): Promise<void> {
-  await moveForeignAside(paths.config, (text) => text.startsWith(HEADER))
+  await backUpUnmanagedFile(paths.config, (text) => text.startsWith(HEADER))
   await writeTokens(spec, paths)
   await writeIfChanged(paths.config, configYaml(configuration))
   await writeMirrors(spec.settings, paths, version)

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { iptablesBackEnds } from '../../base/system/kernel-modules.ts'
-import { asideOf, moveAside } from '../data-directory.ts'
+import { listQuarantined, quarantineDirectory } from '../data-directory.ts'
 import { nothingToSave, notSaved } from '../datastore-problems.ts'
 import { urlOf } from '../etcd/arguments.ts'
 import { removeStaleLearner } from '../etcd/membership.ts'
@@ -116,7 +116,7 @@ class K3sDistro implements Distro {
   }
 
   quarantineData(epoch: number): Promise<string> {
-    return moveAside(this.paths.server, epoch)
+    return quarantineDirectory(this.paths.server, epoch)
   }
 
   /**
@@ -128,7 +128,7 @@ class K3sDistro implements Distro {
   }
 
   quarantinedPaths(): string[] {
-    return asideOf(this.paths.server)
+    return listQuarantined(this.paths.server)
   }
 
   repair(): Promise<string[]> {

@@ -17,7 +17,7 @@ export async function writeIfChanged(path: string, text: string, mode = 0o600): 
 }
 
 /** Renames an existing file that muster did not generate, so that muster does not overwrite it. */
-export async function moveForeignAside(path: string, isManaged: (text: string) => boolean): Promise<void> {
+export async function backUpUnmanagedFile(path: string, isManaged: (text: string) => boolean): Promise<void> {
   const text = await readIfExists(path)
   if (text !== null && !isManaged(text)) await rename(path, backupPathOf(path))
 }

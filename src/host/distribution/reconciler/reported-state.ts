@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { ObservedDistributionState } from '../../../core/plan/specs.ts'
 import { guarded, rethrow } from '../../../core/status/guard.ts'
-import { movedAside } from '../datastore-problems.ts'
+import { quarantinedDataNote } from '../datastore-problems.ts'
 import type { DatastoreBackend, MemberSpec } from './backend.ts'
 import type { ClusterObservation } from './observation.ts'
 import { TransientProblems } from './transient-problems.ts'
@@ -102,6 +102,6 @@ export class ReportedState {
 
   #quarantineProblems(): HostProblem[] {
     const paths = this.#listQuarantined()
-    return paths.length > 0 ? [movedAside(paths)] : []
+    return paths.length > 0 ? [quarantinedDataNote(paths)] : []
   }
 }

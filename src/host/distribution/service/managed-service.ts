@@ -4,7 +4,7 @@ import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
-import { moveForeignAside, readIfExists, writeIfChanged } from '../kubernetes/managed-files.ts'
+import { backUpUnmanagedFile, readIfExists, writeIfChanged } from '../kubernetes/managed-files.ts'
 import { existingInstallation } from '../kubernetes/problems/kubernetes-problems.ts'
 import { type BinaryInfo, fileHeader, type NodeRole } from '../kubernetes/program/binary-info.ts'
 import { type ExitReason, reasonWhileRunning } from './exit-reason.ts'
@@ -132,7 +132,7 @@ class ManagedService implements Service {
       await this.#removeUnit(otherRole)
     }
 
-    await moveForeignAside(manager.unitPath(launch.role), (text) => this.#hasMusterHeader(text))
+    await backUpUnmanagedFile(manager.unitPath(launch.role), (text) => this.#hasMusterHeader(text))
     await writeIfChanged(
       manager.environmentPath(launch.role),
       environmentText(this.#binaryInfo, launch.environment),

@@ -7,7 +7,7 @@ import { digest } from '../../../../src/core/base/ids.ts'
 import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { keptClusterIdWarning } from '../../../../src/host/distribution/etcd/kept-cluster-id.ts'
 import { ensureBackup, restoreBackup, undoRestore } from '../../../../src/host/distribution/k0s/backup.ts'
-import { asideIn, readData } from '../../../../src/host/distribution/k0s/data.ts'
+import { listQuarantinedK0sData, readData } from '../../../../src/host/distribution/k0s/data.ts'
 import { forceNewK0sCluster } from '../../../../src/host/distribution/k0s/force-new-cluster.ts'
 import { k0sDistro } from '../../../../src/host/distribution/k0s/k0s.ts'
 import { k0sPaths } from '../../../../src/host/distribution/k0s/paths.ts'
@@ -43,7 +43,7 @@ describe('a k0s restore', () => {
   /** Stops the restore after k0s has written all data, but before muster has written the marker. */
   async function interruptRestore(): Promise<void> {
     const throwIfSuperseded = (): void => {
-      if (asideIn(paths).length > 0) throw new Error('interrupted')
+      if (listQuarantinedK0sData(paths).length > 0) throw new Error('interrupted')
     }
     await expect(restore(RESTORES, throwIfSuperseded)).rejects.toThrow('interrupted')
   }
@@ -51,7 +51,7 @@ describe('a k0s restore', () => {
   function expectOldData(): void {
     expect(contents()).toEqual(['old', 'old'])
     expect([readData(paths).marker?.epoch, existsSync(paths.kubeletConfig)]).toEqual([1, true])
-    expect(asideIn(paths)).toEqual([])
+    expect(listQuarantinedK0sData(paths)).toEqual([])
     expect(readdirSync(paths.state).filter((name) => name.startsWith('restoring'))).toEqual([])
   }
 
@@ -98,7 +98,9 @@ describe('a k0s restore', () => {
   it('keeps the original data aside if it is repeated after an interruption', async () => {
     await interruptRestore()
     await restore(RESTORES)
-    expect(asideIn(paths).map((aside) => readFileSync(join(aside, 'pki/ca.key'), 'utf8'))).toEqual(['old'])
+    expect(
+      listQuarantinedK0sData(paths).map((aside) => readFileSync(join(aside, 'pki/ca.key'), 'utf8')),
+    ).toEqual(['old'])
   })
 
   it('completes with a warning if the cluster ID in etcd’s log cannot be changed', async () => {
@@ -162,7 +164,10 @@ it.each([
   const context = { ...reconcilerFor(order), install: async () => binary }
   const recovered = forceNewK0sCluster(order, paths, { PATH: join(root, 'path') }, context)
   await expect(recovered).rejects.toMatchObject(problem('k0s.reset-failed', `in ${programs[0]}`))
-  expect([readData(paths).marker?.epoch, asideIn(paths)]).toEqual([1, [`${paths.etcd}.aside-1-before-2`]])
+  expect([readData(paths).marker?.epoch, listQuarantinedK0sData(paths)]).toEqual([
+    1,
+    [`${paths.etcd}.aside-1-before-2`],
+  ])
 })
 
 it('a server whose interrupted k0s restore was cancelled gets its old data back', async () => {
@@ -193,5 +198,7 @@ it('a server whose interrupted k0s restore was cancelled gets its old data back'
 
   // The server joins the newer datastore, so its own data is then moved aside again.
   await expect.poll(() => reconciler.facts().dataEpoch).toBe(3)
-  expect(asideIn(paths).map((path) => readFileSync(join(path, 'pki/ca.key'), 'utf8'))).toEqual(['old'])
+  expect(listQuarantinedK0sData(paths).map((path) => readFileSync(join(path, 'pki/ca.key'), 'utf8'))).toEqual(
+    ['old'],
+  )
 })

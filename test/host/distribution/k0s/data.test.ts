@@ -14,7 +14,12 @@ import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createAuthority, sign } from '../../../../lab/kubernetes/pki.ts'
 import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { ClusterCa } from '../../../../src/host/distribution/k0s/cluster-ca.ts'
-import { asideIn, readData, setAside, setKubeletAside } from '../../../../src/host/distribution/k0s/data.ts'
+import {
+  listQuarantinedK0sData,
+  quarantineK0sData,
+  quarantineKubeletCredentials,
+  readData,
+} from '../../../../src/host/distribution/k0s/data.ts'
 import { k0sDistro } from '../../../../src/host/distribution/k0s/k0s.ts'
 import { type K0sPaths, k0sPaths } from '../../../../src/host/distribution/k0s/paths.ts'
 import { checkPorts } from '../../../../src/host/distribution/k0s/start-checks.ts'
@@ -55,9 +60,9 @@ describe('the kubelet keys of k0s', () => {
     mkdirSync(paths.data, { recursive: true })
     symlinkSync(disk, dirname(paths.kubeletPki))
     chmodSync(put(join(paths.kubeletPki, 'kubelet.key')), 0o600)
-    await setKubeletAside(paths)
+    await quarantineKubeletCredentials(paths)
     expect(existsSync(paths.kubeletPki)).toBe(false)
-    const [aside = ''] = asideIn(paths)
+    const [aside = ''] = listQuarantinedK0sData(paths)
     const key = join(aside, 'kubelet-pki/kubelet.key')
     expect(readFileSync(key, 'utf8')).toBe('precious')
     expect(statSync(key).mode & 0o777).toBe(0o600)
@@ -88,9 +93,9 @@ describe('the k0s cluster data on a machine', () => {
       put(path)
     put(join(paths.images, 'airgap.tar'))
     expect(readData(paths)).toMatchObject({ isPresent: true, hasLog: true, marker: { ...marker, epoch: 1 } })
-    const aside = await setAside(paths, 1)
+    const aside = await quarantineK0sData(paths, 1)
     expect(aside).toBe(join(paths.data, 'server.aside-1-1'))
-    expect(asideIn(paths)).toEqual([aside])
+    expect(listQuarantinedK0sData(paths)).toEqual([aside])
     expect(readData(paths)).toMatchObject({ isPresent: false, hasLog: false, marker: null })
     for (const path of [
       'pki/ca.key',
@@ -103,7 +108,7 @@ describe('the k0s cluster data on a machine', () => {
     expect(existsSync(join(paths.images, 'airgap.tar'))).toBe(true)
     // Simulate an interruption before the CA directory, which holds the marker, was moved.
     put(join(paths.pki, 'ca.key'))
-    expect(await setAside(paths, 1)).toBe(join(paths.data, 'server.aside-1-2'))
+    expect(await quarantineK0sData(paths, 1)).toBe(join(paths.data, 'server.aside-1-2'))
   })
 })
 
@@ -225,7 +230,9 @@ describe('preparing the configuration files before k0s starts', () => {
     onTestFinished(() => clock.mockRestore())
     await distro.writeFiles(order, runOptions)
     expect(existsSync(paths.kubeletConfig)).toBe(false)
-    expect(existsSync(join(asideIn(paths)[0] ?? '', 'kubelet-pki/kubelet-client-current.pem'))).toBe(true)
+    expect(
+      existsSync(join(listQuarantinedK0sData(paths)[0] ?? '', 'kubelet-pki/kubelet-client-current.pem')),
+    ).toBe(true)
   })
 })
 
