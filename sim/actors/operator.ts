@@ -6,7 +6,7 @@
 import { assertNever, type Digest, type NodeId } from '../../src/core/base/ids.ts'
 import { COMMAND_WAIT_MS } from '../../src/core/base/timing.ts'
 import { generationStatement } from '../../src/core/generations/generation.ts'
-import type { GenerationProposal, RecoverySurvey } from '../../src/core/generations/survey.ts'
+import type { GenerationProposal, RecoveryScan } from '../../src/core/generations/recovery-scan.ts'
 import { type Command, type CommandRequest, commandStatement } from '../../src/core/plan/commands.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Keys } from '../engine/crypto.ts'
@@ -34,7 +34,7 @@ export interface Operator {
   readonly hasRecoveredBlindly: boolean
   /** The time of the first request for a recovery, or minus infinity. */
   readonly surveyedFirstAt: number
-  surveyed(machine: Machine, request: string, survey: RecoverySurvey): void
+  surveyed(machine: Machine, request: string, survey: RecoveryScan): void
   command(server: Machine, command: Command): void
   /** Requests the disruption lock for a guarded command, and returns whether the request could be sent. */
   requestLock(machine: Machine, acceptDowntime: boolean, request: string): boolean

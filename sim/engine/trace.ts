@@ -1,7 +1,7 @@
 /** Prints a readable trace of a run. */
 
 import type { Effect, Event } from '../../src/core/events.ts'
-import type { RecoverySurvey } from '../../src/core/generations/survey.ts'
+import type { RecoveryScan } from '../../src/core/generations/recovery-scan.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
@@ -198,7 +198,7 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
   }
 }
 
-function surveyText({ proposal, refused }: RecoverySurvey): string {
+function surveyText({ proposal, refused }: RecoveryScan): string {
   if (proposal === null) return `no, ${refused?.message ?? ''}`
   const { kind, id, survivors, dropped, source } = proposal
   return `${kind} generation ${id.slice(0, 6)} of ${survivors.join(', ')} without ${dropped.join(', ') || 'nobody'}${source === null ? '' : `, from the data of ${source}`}`

@@ -4,7 +4,7 @@
  */
 
 import type { Command as CliCommand } from 'commander'
-import type { GenerationProposal, RecoverySurvey, SurveyNode } from '../core/generations/survey.ts'
+import type { GenerationProposal, RecoveryScan, ScannedNode } from '../core/generations/recovery-scan.ts'
 import { reasonAndKeyOf, whoAmI } from './framework/cluster-command.ts'
 import {
   type Context,
@@ -96,7 +96,7 @@ async function recover(options: RecoverOptions, context: Context): Promise<void>
   else context.print([message, ...(hint === null ? [] : [`  ${hint}`])].map(plain).join('\n'))
 }
 
-function formatScan({ nodes, proposal }: RecoverySurvey): string[] {
+function formatScan({ nodes, proposal }: RecoveryScan): string[] {
   const rows = nodes.map((node) => [
     node.name,
     node.role,
@@ -109,10 +109,10 @@ function formatScan({ nodes, proposal }: RecoverySurvey): string[] {
   return [...lines, '', ...proposalText(proposal)]
 }
 
-const planText = ({ answers, plan }: SurveyNode): string =>
+const planText = ({ answers, plan }: ScannedNode): string =>
   answers && plan !== null ? `${plan.term}.${plan.index}` : 'does not answer'
 
-function datastoreText({ datastore }: SurveyNode): string {
+function datastoreText({ datastore }: ScannedNode): string {
   if (datastore === null) return ''
   const { epoch, healthy, logIndex } = datastore
   return `epoch ${epoch}${logIndex === null ? '' : `, up to ${logIndex}`}${healthy ? ', healthy' : ''}`

@@ -10,7 +10,7 @@ import type { Settings } from './base/settings.ts'
 import type { LeaderRecord } from './consensus/leader-record.ts'
 import type { BootstrapLevels } from './consensus/state.ts'
 import type { ClusterGeneration } from './generations/generation.ts'
-import type { RecoverySurvey } from './generations/survey.ts'
+import type { RecoveryScan } from './generations/recovery-scan.ts'
 import type { CommandStartRequest } from './guarded-commands/state.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
 import type { SavedDowntime } from './membership/state.ts'
@@ -204,7 +204,7 @@ export type Effect =
   | { readonly kind: 'lookup'; readonly era: Digest }
   /** The answer to a command. Each command gets exactly one. */
   | ({ readonly kind: 'answer'; readonly request: string } & CommandAnswer)
-  | { readonly kind: 'surveyed'; readonly request: string; readonly survey: RecoverySurvey }
+  | { readonly kind: 'surveyed'; readonly request: string; readonly survey: RecoveryScan }
   /** Disconnects and blocks revoked peers. `peers` is always the complete list. */
   | { readonly kind: 'shun'; readonly peers: readonly NodeId[] }
   /**

@@ -54,8 +54,8 @@ import { rootOnDisk } from './generations/generations.ts'
 import {
   recoverDeadlines,
   startRecover,
+  startRecoveryScan,
   takeRecover,
-  takeSurvey,
   tickRecover,
 } from './generations/recover.ts'
 import { cloneFound, startClones } from './gossip/clones.ts'
@@ -333,7 +333,7 @@ function handleEvent(step: Step, event: Event): void {
       noteGuardedCommandExit(step, event)
       return
     case 'survey':
-      takeSurvey(step, event)
+      startRecoveryScan(step, event)
       return
     case 'recover':
       takeRecover(step, event)

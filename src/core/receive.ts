@@ -31,7 +31,7 @@ import { handleProbeAnswer } from './failover/lost-machines.ts'
 import { handleProbe } from './failover/witness.ts'
 import { handleGenerationShare } from './generations/enter-generation.ts'
 import { handleGenerationPull, seeGeneration } from './generations/generations.ts'
-import { handleSurvey, handleSurveyAnswer } from './generations/recover.ts'
+import { handleScanAnswer, handleScanQuery } from './generations/recover.ts'
 import { handleDigest, handleInventory, handleRecords, handleSummary } from './gossip/gossip.ts'
 import { handlePermit, handlePermitAsk } from './locks/permits.ts'
 import { handleJoin, handleJoinAnswer } from './membership/admission.ts'
@@ -134,10 +134,10 @@ export function handleMessage(
       handleGenerationShare(step, from, message)
       return
     case 'survey':
-      handleSurvey(step, from, message)
+      handleScanQuery(step, from, message)
       return
     case 'survey.word':
-      handleSurveyAnswer(step, from, message)
+      handleScanAnswer(step, from, message)
       return
     case 'lead':
       handleLeaderHeartbeat(step, from, message, buildLocalStatus(step))

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { stringify } from 'yaml'
 import { listenOnLoopback } from '../../lab/machines/free-port.ts'
 import { digest } from '../../src/core/base/ids.ts'
-import type { RecoverySurvey } from '../../src/core/generations/survey.ts'
+import type { RecoveryScan } from '../../src/core/generations/recovery-scan.ts'
 import { eventually } from '../eventually.ts'
 import { useDaemon } from './daemon.ts'
 import { laptop, type RemoteMember, startMember } from './remote-member.ts'
@@ -22,7 +22,7 @@ async function withContext() {
   return { ...here, key, member, added }
 }
 
-const recoverySurvey: RecoverySurvey = {
+const recoverySurvey: RecoveryScan = {
   era: null,
   nodes: [],
   proposal: {

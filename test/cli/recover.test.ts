@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { bytesOf } from '../../src/core/base/codec.ts'
 import { digest, nodeId } from '../../src/core/base/ids.ts'
 import { generationStatement } from '../../src/core/generations/generation.ts'
-import type { RecoverySurvey } from '../../src/core/generations/survey.ts'
+import type { RecoveryScan } from '../../src/core/generations/recovery-scan.ts'
 import { publicKeyOf } from '../../src/host/state/identity/peer-id.ts'
 import { useDaemon } from './daemon.ts'
 import { documentOf, run } from './run.ts'
@@ -13,7 +13,7 @@ const lab = useDaemon()
 const at = (...words: string[]): string[] => ['recover', ...words, '--socket', lab().socket]
 
 const ERA = digest('ab'.repeat(32))
-const SURVEY: RecoverySurvey = {
+const SURVEY: RecoveryScan = {
   era: digest('cd'.repeat(32)),
   nodes: [
     {

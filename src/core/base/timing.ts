@@ -134,7 +134,7 @@ export const GENERATION_BEHIND_MS = 10_000
  */
 export const GENERATION_SHOWN_MS = 30_000
 /** How long `muster recover` waits for peers: enough for a round trip, a state transfer and a slow disk write. */
-export const SURVEY_MS = 3_000
+export const RECOVERY_SCAN_TIMEOUT_MS = 3_000
 /**
  * The maximum number of changes to the set of voting servers, because a returning node must verify every change.
  * `muster recover` resets the count. Finishing a removal and returning to an earlier set are exempt from the limit.

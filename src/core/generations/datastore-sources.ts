@@ -2,13 +2,13 @@
 import { compareText, type NodeId } from '../base/ids.ts'
 import { type CommittedPlan, madeIn, type Plan } from '../plan/plan.ts'
 import { hasDatastore } from './generation.ts'
-import type { SurveyAnswer } from './state.ts'
+import type { ScanAnswer } from './state.ts'
 
 /** Returns the surviving servers that have usable datastore files, with the most recent data first. */
 export function sourcesOf(
   plan: Plan,
   survivors: readonly NodeId[],
-  answers: ReadonlyMap<NodeId, SurveyAnswer>,
+  answers: ReadonlyMap<NodeId, ScanAnswer>,
   committed: CommittedPlan,
 ): NodeId[] {
   const { distribution, k3s } = plan.settings
@@ -22,7 +22,7 @@ export function sourcesOf(
       : [{ id, word: answer, data: answer.datastore }]
   })
 
-  const planLead = (answer: SurveyAnswer): number => answer.plan.index - committed.index
+  const planLead = (answer: ScanAnswer): number => answer.plan.index - committed.index
   return candidates
     .sort(
       (a, b) =>

@@ -9,7 +9,7 @@ import type { Explanation } from '../base/problem.ts'
 import { redactedAuthor } from '../base/redact.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { after, type Deadline, log, type Step, send, wallNow } from '../base/step.ts'
-import { SURVEY_MS } from '../base/timing.ts'
+import { RECOVERY_SCAN_TIMEOUT_MS } from '../base/timing.ts'
 import { otherTokenProblem, startOverHint } from '../bootstrap/starting-over.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { committedOf, generationOf, isAfter, isChainFull, jointConfigOf } from '../consensus/voters.ts'
@@ -41,8 +41,8 @@ import {
   rootOf,
   withConfirmations,
 } from './generation.ts'
-import type { Draft, NextGeneration, RecoverState, SurveyAnswer, SurveyRequest } from './state.ts'
-import type { GenerationProposal, RecoverySurvey, SurveyNode } from './survey.ts'
+import type { GenerationProposal, RecoveryScan, ScannedNode } from './recovery-scan.ts'
+import type { Draft, NextGeneration, RecoverState, ScanAnswer, ScanRequest } from './state.ts'
 
 export const startRecover = (): RecoverState => ({ pendingScans: [], answers: new Map(), drafts: new Map() })
 
@@ -51,7 +51,7 @@ const RECOVERY_DRAFTS_MAX = 8
 
 // --- querying the remaining servers ----------------------------------------------------------------------
 
-export function takeSurvey(
+export function startRecoveryScan(
   step: Step,
   { request, from, who, why: reason }: Extract<Event, { kind: 'survey' }>,
 ): void {
@@ -62,21 +62,26 @@ export function takeSurvey(
 
   const author = redactedAuthor({ who, why: reason })
   const by = { who: author.who.slice(0, 64), where: state.id, why: author.why?.slice(0, 256) ?? null }
-  recover.pendingScans.push({ request, from, by, until: after(step, generationId === null ? 0 : SURVEY_MS) })
+  recover.pendingScans.push({
+    request,
+    from,
+    by,
+    until: after(step, generationId === null ? 0 : RECOVERY_SCAN_TIMEOUT_MS),
+  })
 
   if (generationId !== null) {
     for (const id of state.links.keys()) send(step, id, { kind: 'survey', era: generationId })
   }
 }
 
-export function handleSurvey(step: Step, from: NodeId, message: MessageOf<'survey'>): void {
+export function handleScanQuery(step: Step, from: NodeId, message: MessageOf<'survey'>): void {
   const { state } = step
   const committed = committedOf(state)
   if (committed === null || message.era !== committed.plan.era) return
   send(step, from, { kind: 'survey.word', era: message.era, ...localAnswer(state, committed) })
 }
 
-function localAnswer(state: NodeState, { plan, term, index }: CommittedPlan): SurveyAnswer {
+function localAnswer(state: NodeState, { plan, term, index }: CommittedPlan): ScanAnswer {
   const { accepted } = state.durable.voting
   const { distribution: observed, replication, blocked } = state
   const hasClusterData = observed.dataBegun && observed.dataGenesis === state.genesisId
@@ -101,7 +106,7 @@ function localAnswer(state: NodeState, { plan, term, index }: CommittedPlan): Su
   }
 }
 
-export function handleSurveyAnswer(step: Step, from: NodeId, message: MessageOf<'survey.word'>): void {
+export function handleScanAnswer(step: Step, from: NodeId, message: MessageOf<'survey.word'>): void {
   const { state } = step
   const committed = committedOf(state)
   if (committed === null || message.era !== committed.plan.era || state.recover.pendingScans.length === 0)
@@ -141,7 +146,7 @@ function hasAllAnswers({ links, recover, durable }: NodeState): boolean {
   return connected.every(({ id }) => recover.answers.has(id)) && newestIndex <= committed.index
 }
 
-function buildScanReport(step: Step, { from, by }: SurveyRequest): RecoverySurvey {
+function buildScanReport(step: Step, { from, by }: ScanRequest): RecoveryScan {
   const { state } = step
   const committed = committedOf(state)
   if (committed === null) {
@@ -170,8 +175,8 @@ function buildScanReport(step: Step, { from, by }: SurveyRequest): RecoverySurve
 
 const scannedNode = (
   { id, name, role }: Plan['members'][number],
-  reply: SurveyAnswer | undefined,
-): SurveyNode => ({
+  reply: ScanAnswer | undefined,
+): ScannedNode => ({
   id,
   name,
   role,
@@ -204,7 +209,7 @@ function existingProposal(state: NodeState): GenerationProposal | null {
 function proposeRecovery(
   step: Step,
   committed: CommittedPlan,
-  replies: ReadonlyMap<NodeId, SurveyAnswer>,
+  replies: ReadonlyMap<NodeId, ScanAnswer>,
   from: string | null,
   by: GenerationStart['by'],
 ): GenerationProposal | Explanation {
@@ -268,7 +273,7 @@ function proposeRecovery(
 function chooseSources(
   committed: CommittedPlan,
   survivors: readonly NodeId[],
-  replies: ReadonlyMap<NodeId, SurveyAnswer>,
+  replies: ReadonlyMap<NodeId, ScanAnswer>,
   from: string | null,
 ): NodeId[] | Explanation {
   const { plan } = committed
@@ -312,7 +317,7 @@ const RECOVERABLE_BLOCKS: ReadonlySet<string> = new Set([...ENDS_WITH_GENERATION
 function datastoreSurvives(
   plan: Plan,
   survivors: readonly NodeId[],
-  replies: ReadonlyMap<NodeId, SurveyAnswer>,
+  replies: ReadonlyMap<NodeId, ScanAnswer>,
 ): boolean {
   if (!keepsDatastore(plan, survivors)) return false
   if (plan.settings.k3s?.external === true) return true
@@ -325,7 +330,7 @@ function datastoreSurvives(
   })
 }
 
-function isDatastoreLost(plan: Plan, replies: ReadonlyMap<NodeId, SurveyAnswer>): boolean {
+function isDatastoreLost(plan: Plan, replies: ReadonlyMap<NodeId, ScanAnswer>): boolean {
   const { clusterId, members } = plan.datastore
   if (clusterId === null || !isDatastoreInternal(plan)) return false
   const membersWithData = members.filter(
@@ -338,7 +343,7 @@ function isDatastoreLost(plan: Plan, replies: ReadonlyMap<NodeId, SurveyAnswer>)
 function recoverError(
   { state, now }: Step,
   { plan, term, index }: CommittedPlan,
-  replies: ReadonlyMap<NodeId, SurveyAnswer>,
+  replies: ReadonlyMap<NodeId, ScanAnswer>,
   requiresNoLeader: boolean,
 ): Explanation | null {
   const { blocked } = state
@@ -389,7 +394,7 @@ function recoverError(
   }
 
   // A server that has just started (`recalling`) will be able to vote within seconds, so count it towards the quorum.
-  const canVote = ({ blocked: blockedCode }: SurveyAnswer): boolean =>
+  const canVote = ({ blocked: blockedCode }: ScanAnswer): boolean =>
     blockedCode === null || blockedCode === 'recalling'
   const ableVoters = new Set([...replies].filter(([, reply]) => canVote(reply)).map(([id]) => id))
   // After signing a change of the voters, this server also needs a majority of the new voters.
@@ -409,7 +414,7 @@ function recoverError(
 function uncommittedWarnings(
   plan: Plan,
   committed: CommittedPlan,
-  replies: ReadonlyMap<NodeId, SurveyAnswer>,
+  replies: ReadonlyMap<NodeId, ScanAnswer>,
 ): string[] {
   const signers = [...replies].filter(
     ([, reply]) => reply.signed !== null && isAfter(reply.signed, committed),

@@ -22,10 +22,10 @@ export interface GenerationsState {
   resendConsentAt: Millis
 }
 
-export type SurveyAnswer = Omit<MessageOf<'survey.word'>, 'kind' | 'era'>
+export type ScanAnswer = Omit<MessageOf<'survey.word'>, 'kind' | 'era'>
 
 /** A request of `muster recover` that waits for the peers to report their state. */
-export interface SurveyRequest {
+export interface ScanRequest {
   readonly request: string
   readonly from: string | null
   readonly by: GenerationStart['by']
@@ -41,7 +41,7 @@ export interface Draft {
 }
 
 export interface RecoverState {
-  pendingScans: SurveyRequest[]
-  readonly answers: Map<NodeId, SurveyAnswer>
+  pendingScans: ScanRequest[]
+  readonly answers: Map<NodeId, ScanAnswer>
   readonly drafts: Map<Digest, Draft>
 }

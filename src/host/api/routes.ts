@@ -4,7 +4,7 @@ import * as z from 'zod'
 import type { NodeId } from '../../core/base/ids.ts'
 import { FIRST_LEVEL } from '../../core/base/levels.ts'
 import { countSchema, digestSchema } from '../../core/base/record.ts'
-import { surveySchema } from '../../core/generations/survey.ts'
+import { recoveryScanSchema } from '../../core/generations/recovery-scan.ts'
 import { DEPARTURE_KINDS } from '../../core/membership/vetoes.ts'
 import { pastUpgradesSchema } from '../../core/os/repeated-upgrade.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
@@ -183,7 +183,7 @@ export const ROUTES = {
   /** Proposes a disaster recovery from the surviving members. `from` selects the node whose datastore is kept. */
   survey: post('/v1/survey', 'prepare', {
     request: issuerSchema.extend({ from: boundedText(128).nullable().default(null) }),
-    answer: surveySchema,
+    answer: recoveryScanSchema,
     needsServer: true,
     isFirstStep: true,
   }),

@@ -1,6 +1,6 @@
 /** Periodically checks that the Ingress controller is reachable through this server, using two TCP connections. */
 import type { Outcome } from '../../core/serving/verdict.ts'
-import type { EntryPoint } from './survey.ts'
+import type { EntryPoint } from './node-scan.ts'
 
 export interface EntryPointWatchOptions {
   /** Returns the Ingress address to probe, or null if there is none. Throws if the Kubernetes API is unavailable. */

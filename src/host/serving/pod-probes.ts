@@ -5,8 +5,8 @@ import { jsonOrNull } from '../base/files/json.ts'
 import { runProgram } from '../base/run-program.ts'
 import { selfCommandLine } from '../base/self-command-line.ts'
 import { defaultGateway } from '../net/mesh/pod-routes.ts'
+import type { NodeScan } from './node-scan.ts'
 import { TIMEOUT_MS } from './probes.ts'
-import type { Survey } from './survey.ts'
 
 const DNS_PORT = 53
 const DNS_METRICS_PORT = 9153
@@ -96,7 +96,7 @@ function judgeEgress(router: string | null, machineErrors: ProbeErrors, podError
 /** A check is unknown if this machine lacks the means to run it, and skipped if the cluster has no target for it. */
 export async function probeFromPod(
   pid: string,
-  { service, dns, peers, entryPoint }: Survey,
+  { service, dns, peers, entryPoint }: NodeScan,
 ): Promise<PodNetwork> {
   // The load balancer pod belongs to a DaemonSet, so it stays on a drained machine.
   const neighbour = entryPoint?.balancer?.host

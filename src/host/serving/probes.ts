@@ -7,7 +7,7 @@ import ipaddr from 'ipaddr.js'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { failed, type Outcome, PASSED, skipped } from '../../core/serving/verdict.ts'
 import { listProcesses } from '../base/processes.ts'
-import type { EntryPoint, Survey, Target } from './survey.ts'
+import type { EntryPoint, NodeScan, Target } from './node-scan.ts'
 
 export const TIMEOUT_MS = 2_000
 /** How often a failed network probe is retried, because a Service may route it to a pod on another, broken machine. */
@@ -90,7 +90,7 @@ export async function runningContainers(): Promise<Map<string, string>> {
 }
 
 /** Checks that the directories of this machine's volumes exist and are writable, even if no pod uses them now. */
-export async function probeVolumes(paths: Survey['volumes']): Promise<Outcome> {
+export async function probeVolumes(paths: NodeScan['volumes']): Promise<Outcome> {
   if (paths === undefined) return skipped('the server runs muster 0.4.0')
   for (const path of paths) {
     const reason = await access(path, constants.W_OK).then(() => null, errorText)

@@ -32,8 +32,8 @@ import {
   withoutStaleStatus,
 } from '../../core/serving/verdict.ts'
 import type { WriteLog } from '../base/log/log.ts'
+import type { EntryPoint, NodeScan } from './node-scan.ts'
 import { type PodNetwork, wholePodNetwork } from './pod-probes.ts'
-import type { EntryPoint, Survey } from './survey.ts'
 import type { TestPodRequest } from './test-pod.ts'
 
 export interface CheckedMachine {
@@ -48,12 +48,12 @@ export interface CheckedMachine {
    * Reads this Node's pods and the addresses that its network checks connect to. Returns null if the Node does not
    * exist, and throws if the Kubernetes API is unavailable.
    */
-  scanNode(pod: TestPodRequest): Promise<Survey | null>
+  scanNode(pod: TestPodRequest): Promise<NodeScan | null>
   runningContainers(): Promise<ReadonlyMap<string, string>>
-  probeFromPod(pid: string, scan: Survey): Promise<PodNetwork>
+  probeFromPod(pid: string, scan: NodeScan): Promise<PodNetwork>
   probeEntryPoint(entryPoint: EntryPoint): Promise<Outcome>
   probeFromLan(port: number): Promise<Outcome>
-  probeVolumes(paths: Survey['volumes']): Promise<Outcome>
+  probeVolumes(paths: NodeScan['volumes']): Promise<Outcome>
   probeInbound(): Promise<Outcome>
   prerequisites(): Promise<Record<string, boolean>>
   uncordon(): Promise<void>
@@ -376,7 +376,7 @@ export class RolloutChecks {
 
   async #checkPod(
     run: CheckRun,
-    scan: Survey,
+    scan: NodeScan,
     containerPids: ReadonlyMap<string, string>,
   ): Promise<PodNetwork & Pick<Outcomes, 'pod' | 'inbound'>> {
     const { state, container = '', reason } = scan.testPod

@@ -30,6 +30,7 @@ import { handleCall, type PeerCallHandler, peerCall } from '../net/rpc/call.ts'
 import { type ClusterCaller, itemsFrom, itemsFromAnyServer } from '../net/rpc/collect.ts'
 import { answerDrainHolds } from './drain-holds.ts'
 import { watchEntryPoint } from './entry-point-watch.ts'
+import { type EntryPoint, findEntryPoint, type NodeScan, nodeScanSchema, scanNode } from './node-scan.ts'
 import { probeFromPod } from './pod-probes.ts'
 import { readPrerequisites } from './prerequisites.ts'
 import {
@@ -42,7 +43,6 @@ import {
   sendFullSize,
 } from './probes.ts'
 import { type CheckedMachine, RolloutChecks } from './rollout-checks.ts'
-import { type EntryPoint, findEntryPoint, type Survey, surveyNode, surveySchema } from './survey.ts'
 import { type TestPodRequest, testPodAddress, testPodRequestSchema } from './test-pod.ts'
 
 export interface ServingOptions
@@ -205,16 +205,16 @@ function otherServers(options: ServingOptions): StatusNode[] {
 }
 
 /** Manages this Node's test pod and reads its probe targets. Agents cannot create pods, so they ask a server. */
-async function scanLocalNode(options: ServingOptions, pod: TestPodRequest): Promise<Survey | null> {
+async function scanLocalNode(options: ServingOptions, pod: TestPodRequest): Promise<NodeScan | null> {
   const { role, name } = options.status().self
-  if (role === 'server') return await withLocalApi(options, (api) => surveyNode(api, name, pod))
+  if (role === 'server') return await withLocalApi(options, (api) => scanNode(api, name, pod))
 
   const items = await itemsFromAnyServer(options, NODE_SCAN_CALL, { pod })
   if (items === null) throw new Error('no server has answered')
   const [summary, ...pods] = items
   return summary === undefined
     ? null
-    : { ...surveySchema.parse(summary), pods: z.array(workloadPodSchema).parse(pods) }
+    : { ...nodeScanSchema.parse(summary), pods: z.array(workloadPodSchema).parse(pods) }
 }
 
 /** Asks the other servers to connect to this machine's LAN address, which tests the firewall as a client would. */
@@ -279,7 +279,7 @@ function createProbeHandlers(options: ServingOptions): PeerCallHandler[] {
 
       const isAllowed =
         pod === null || isSandboxImage(pod.image, readSandboxImage(options), options.settings().k3s)
-      const scan = await withLocalApi(options, (api) => surveyNode(api, name, isAllowed ? pod : null))
+      const scan = await withLocalApi(options, (api) => scanNode(api, name, isAllowed ? pod : null))
       if (scan === null) return []
       return [{ ...scan, testPod: isAllowed ? scan.testPod : WRONG_IMAGE_REFUSAL, pods: [] }, ...scan.pods]
     }),

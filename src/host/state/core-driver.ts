@@ -28,7 +28,7 @@ import {
 } from '../../core/departure-drain.ts'
 import type { Effect, Event, NodeStart } from '../../core/events.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
-import type { RecoverySurvey } from '../../core/generations/survey.ts'
+import type { RecoveryScan } from '../../core/generations/recovery-scan.ts'
 import { mayPromise } from '../../core/gossip/gossip.ts'
 import type { CommandStartRequest } from '../../core/guarded-commands/state.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
@@ -157,7 +157,7 @@ export interface CoreDriver {
   command(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   beginGuardedCommand(guardedCommand: GuardedCommandBegin): Promise<CommandAnswer>
   /** Prepares disaster recovery: finds the surviving machines and proposes a new cluster generation. */
-  survey(from: string | null, by: Pick<CommandIssuer, 'who' | 'why'>): Promise<RecoverySurvey>
+  survey(from: string | null, by: Pick<CommandIssuer, 'who' | 'why'>): Promise<RecoveryScan>
   /** Confirms the disaster recovery that `survey` proposed. `generation` is the digest of the proposed generation. */
   recover(generation: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer>
   /** Asks to leave the cluster. Resolves once this node has been removed from the plan, or after a timeout. */
@@ -192,7 +192,7 @@ const STOPPED_ANSWER = no(
   'the command may still have been carried out: see `muster history`',
 )
 
-const STOPPED_SURVEY: RecoverySurvey = {
+const STOPPED_SURVEY: RecoveryScan = {
   era: null,
   nodes: [],
   proposal: null,
@@ -259,7 +259,7 @@ class RunningCoreDriver implements CoreDriver {
 
   /** The callers that wait for the core's answer, by request ID. */
   readonly #pendingCommands = new Map<string, (answer: CommandAnswer) => void>()
-  readonly #pendingSurveys = new Map<string, (survey: RecoverySurvey) => void>()
+  readonly #pendingSurveys = new Map<string, (survey: RecoveryScan) => void>()
   #requestCount = 0
 
   #cachedStatus: { readonly at: Millis; readonly status: StatusDocument } | null = null
@@ -651,7 +651,7 @@ class RunningCoreDriver implements CoreDriver {
     return String(this.#requestCount)
   }
 
-  #answerPendingRequests(answer: CommandAnswer, survey: RecoverySurvey): void {
+  #answerPendingRequests(answer: CommandAnswer, survey: RecoveryScan): void {
     for (const resolve of this.#pendingCommands.values()) resolve(answer)
     this.#pendingCommands.clear()
 

@@ -7,7 +7,7 @@ import {
   generationStatement,
   rootOf,
 } from '../../../src/core/generations/generation.ts'
-import type { RecoverySurvey } from '../../../src/core/generations/survey.ts'
+import type { RecoveryScan } from '../../../src/core/generations/recovery-scan.ts'
 import type { CommandAnswer } from '../../../src/core/plan/commands.ts'
 import type { GenerationRoot } from '../../../src/core/plan/plan.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
@@ -47,7 +47,7 @@ export function survey(
   actor: Actor,
   from: string | null = null,
   replies: readonly (readonly [Pick<Actor, 'id'>, Partial<Reply>])[] = [],
-): RecoverySurvey {
+): RecoveryScan {
   const request = `survey ${actor.effects.length}`
   for (const [{ id }] of replies) world.dispatch(actor, { kind: 'connected', peer: id })
   world.dispatch(actor, { kind: 'survey', request, from, who: 'ann', why: 'fire' })
@@ -59,7 +59,7 @@ export function survey(
   return found.survey
 }
 
-export const proposed = (found: RecoverySurvey): NonNullable<RecoverySurvey['proposal']> => {
+export const proposed = (found: RecoveryScan): NonNullable<RecoveryScan['proposal']> => {
   if (found.proposal === null) throw new Error(found.refused?.message)
   return found.proposal
 }

@@ -3,7 +3,7 @@
 import { Readable } from 'node:stream'
 import type { Digest } from '../../../src/core/base/ids.ts'
 import type { ClusterGeneration } from '../../../src/core/generations/generation.ts'
-import type { RecoverySurvey } from '../../../src/core/generations/survey.ts'
+import type { RecoveryScan } from '../../../src/core/generations/recovery-scan.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import type { ClusterHealth } from '../../../src/core/status/health.ts'
 import type { ClusterMember } from '../../../src/core/status/report.ts'
@@ -163,7 +163,7 @@ export class FakeDaemon implements DaemonView {
   onOrder: () => void = () => undefined
   peers: readonly PeerTraffic[] = []
   token: AnswerOf<'networkToken'> = { generation: 0, token: null }
-  surveyAnswer: RecoverySurvey = {
+  surveyAnswer: RecoveryScan = {
     era: null,
     nodes: [],
     proposal: null,
@@ -426,7 +426,7 @@ export class FakeDaemon implements DaemonView {
     this.onGuardedCommand(report)
   }
 
-  survey({ from, ...by }: RequestOf<'survey'>): Promise<RecoverySurvey> {
+  survey({ from, ...by }: RequestOf<'survey'>): Promise<RecoveryScan> {
     this.surveys.push({ from, by })
     return Promise.resolve(this.surveyAnswer)
   }

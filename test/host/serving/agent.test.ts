@@ -10,8 +10,8 @@ import type { ClusterCaller } from '../../../src/host/net/rpc/collect.ts'
 import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
 import { askVolumes } from '../../../src/host/observe/diagnostic-calls.ts'
 import { askDrainHolds } from '../../../src/host/serving/drain-holds.ts'
+import type { NodeScan } from '../../../src/host/serving/node-scan.ts'
 import { CHECK_NOW_CALL, startServing } from '../../../src/host/serving/serving.ts'
-import type { Survey } from '../../../src/host/serving/survey.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
 import { node, readyStatus } from '../api/fixtures.ts'
@@ -75,7 +75,7 @@ describe('the list of volumes', () => {
 })
 
 describe('the serving checks of an agent', () => {
-  const SURVEY: Survey = {
+  const SURVEY: NodeScan = {
     skipAnnotation: '',
     testPod: { state: 'failing', reason: 'no runc' },
     service: null,

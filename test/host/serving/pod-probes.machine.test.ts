@@ -3,11 +3,11 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it } from 'vitest'
 import { failed, PASSED, unknown } from '../../../src/core/serving/verdict.ts'
-import type { Survey } from '../../../src/host/serving/survey.ts'
+import type { NodeScan } from '../../../src/host/serving/node-scan.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 
 /** Probes from a process that stands for the pod. `before` is JavaScript that may change `pid` or start servers. */
-async function probe(targets: Partial<Survey>, before = ''): Promise<unknown> {
+async function probe(targets: Partial<NodeScan>, before = ''): Promise<unknown> {
   const survey = { service: null, dns: null, peers: [], entryPoint: null, ...targets }
   const script = `
     import { createSocket } from 'node:dgram'

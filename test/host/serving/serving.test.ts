@@ -8,11 +8,11 @@ import {
   type WorkloadPod,
 } from '../../../src/core/serving/verdict.ts'
 import { watchEntryPoint } from '../../../src/host/serving/entry-point-watch.ts'
+import type { NodeScan } from '../../../src/host/serving/node-scan.ts'
 import { wholePodNetwork } from '../../../src/host/serving/pod-probes.ts'
 import { probeEntryPoint, probeVolumes } from '../../../src/host/serving/probes.ts'
 import { type CheckedMachine, RolloutChecks } from '../../../src/host/serving/rollout-checks.ts'
 import { isSandboxImage } from '../../../src/host/serving/serving.ts'
-import type { Survey } from '../../../src/host/serving/survey.ts'
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['performance'] }))
 afterEach(() => void vi.useRealTimers())
@@ -25,7 +25,7 @@ const TILL: WorkloadPod = {
   startupMs: 1_000,
   reason: 'not ready',
 }
-const HEALTHY: Survey = {
+const HEALTHY: NodeScan = {
   skipAnnotation: '',
   testPod: { state: 'running', container: 'live', reason: '' },
   service: null,
@@ -35,18 +35,18 @@ const HEALTHY: Survey = {
   volumes: [],
   pods: [TILL],
 }
-const till = (changes: Partial<WorkloadPod>): Partial<Survey> => ({ pods: [{ ...TILL, ...changes }] })
+const till = (changes: Partial<WorkloadPod>): Partial<NodeScan> => ({ pods: [{ ...TILL, ...changes }] })
 const NO_PODS = { testPod: { state: 'failing', reason: 'no runc' } } as const
 
 /** Starts the serving checks before or after a change. If `state` is null, Kubernetes does not respond. */
-function start(order: Partial<ServingSpec>, state: Partial<Survey> | null, stored: Baseline | null = null) {
+function start(order: Partial<ServingSpec>, state: Partial<NodeScan> | null, stored: Baseline | null = null) {
   const results: ServingResult[] = []
   const machine = {
     hasKubernetes: (): boolean => true,
     sandboxImage: (): string | null => 'pause',
     isReady: (): boolean => true,
     canScanNode: (): boolean => true,
-    scanNode: async (pod): Promise<Survey | null> =>
+    scanNode: async (pod): Promise<NodeScan | null> =>
       state === null && pod !== null ? Promise.reject(new Error('timeout')) : { ...HEALTHY, ...state },
     runningContainers: async () => new Map([['live', '7']]),
     probeFromPod: async () => wholePodNetwork(PASSED),
@@ -73,8 +73,8 @@ function start(order: Partial<ServingSpec>, state: Partial<Survey> | null, store
 
 /** Runs the serving checks before a change, and again after a simulated reboot. Returns the second result. */
 async function change(
-  before: Partial<Survey> | null,
-  after: Partial<Survey> | null,
+  before: Partial<NodeScan> | null,
+  after: Partial<NodeScan> | null,
   { losesLastRequest = false, isTrial = true } = {},
 ) {
   const first = start({ phase: 'before', isTrial }, before)

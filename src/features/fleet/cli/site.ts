@@ -26,7 +26,7 @@ import type {
   Comparison,
   Look,
   Problem,
-  Survey,
+  SiteScan,
   Unreachable,
 } from '../core/site-state.ts'
 import { compareApp, compareRetired, mayDiffer } from './app-differences.ts'
@@ -99,7 +99,7 @@ export class RemoteSite implements SiteAccess {
     this.#comparisons = new Map(isSkipped ? comparisons.slice(0, 1) : comparisons)
   }
 
-  async scan(): Promise<Survey> {
+  async scan(): Promise<SiteScan> {
     try {
       return await this.#scanWithRetries()
     } catch (error) {

@@ -15,9 +15,9 @@ import {
 import type { Digests, Part } from '../core/parts.ts'
 import {
   afterChange,
-  afterFinalSurvey,
+  afterFinalScan,
   afterHealthCheck,
-  afterSurvey,
+  afterScan,
   type Change,
   type ChangeResult,
   hasSoaked,
@@ -26,8 +26,8 @@ import {
   type Look,
   missingParts,
   newSite,
+  type SiteScan,
   type SiteState,
-  type Survey,
   withFailedImageJudged,
 } from '../core/site-state.ts'
 import { NEW_SOAK } from '../core/soak.ts'
@@ -55,7 +55,7 @@ const CONCURRENT_CHANGES_MAX = 16
 export interface SiteAccess {
   readonly name: string
   readonly digests: Digests
-  scan(): Promise<Survey>
+  scan(): Promise<SiteScan>
   checkHealth(): Promise<Look>
   /** Returns null if the site keeps no record, or cannot read it now. */
   readRecord(): Promise<ReleaseRecord | null>
@@ -293,7 +293,7 @@ export class WaveRunner {
     const scanResult = await this.#limitReads(() => site.scan())
     const previewed =
       scanResult.kind === 'compared' ? scanResult.changes.flatMap(({ sensitive }) => sensitive) : []
-    this.#setState(site, { ...afterSurvey(this.stateOf(site), scanResult), previewed })
+    this.#setState(site, { ...afterScan(this.stateOf(site), scanResult), previewed })
   }
 
   /** Compares sites again, and marks those that are about to be changed. */
@@ -314,7 +314,7 @@ export class WaveRunner {
     // A site that has failed after its change keeps that result.
     if (state.phase === 'failed' && state.baseline !== null) return
     const scanResult = await this.#limitReads(() => site.scan())
-    this.#setState(site, withFailedImageJudged(afterSurvey(state, scanResult), this.#release))
+    this.#setState(site, withFailedImageJudged(afterScan(state, scanResult), this.#release))
   }
 
   async #verify(site: SiteAccess): Promise<void> {
@@ -322,7 +322,7 @@ export class WaveRunner {
     if (!hasSoaked(state)) return
     let scanResult = await this.#limitReads(() => site.scan())
     if (scanResult.kind === 'unreachable') scanResult = await this.#limitReads(() => site.scan())
-    this.#setState(site, afterFinalSurvey(state, scanResult))
+    this.#setState(site, afterFinalScan(state, scanResult))
   }
 
   async #checkHealth(site: SiteAccess, rules: WaveRules): Promise<void> {

@@ -65,7 +65,7 @@ interface Failure {
   readonly problem: Problem
 }
 
-export type Survey = Comparison | Unreachable | Failure
+export type SiteScan = Comparison | Unreachable | Failure
 
 export type Look = ({ readonly kind: 'seen' } & Health) | Unreachable | Failure
 
@@ -157,7 +157,7 @@ const inPhase = (site: SiteState, phase: Phase, reason = ''): SiteState => ({
   problem: reason === '' ? null : { reason, hint: null },
 })
 
-export function afterSurvey(site: SiteState, scanResult: Survey): SiteState {
+export function afterScan(site: SiteState, scanResult: SiteScan): SiteState {
   if (scanResult.kind === 'failed') return failed({ ...site, failedImage: null }, scanResult.problem)
   if (scanResult.kind === 'unreachable') {
     return { ...inPhase(site, 'offline', scanResult.why), absence: scanResult }
@@ -245,7 +245,7 @@ function whileUnreachable(
   elapsedMs: number,
   rules: SiteRules,
 ): SiteState {
-  if (site.baseline === null) return afterSurvey(site, absence)
+  if (site.baseline === null) return afterScan(site, absence)
   // In a large wave some request fails in every round. That does not undo a finished soak.
   if (hasSoaked(site)) return site
   const unreachable = { ...site, absence }
@@ -418,7 +418,7 @@ export function afterChange(site: SiteState, result: ChangeResult, now: number, 
 }
 
 /** A soak proves nothing about this folder if another run has replaced the release meanwhile. */
-export function afterFinalSurvey(site: SiteState, scanResult: Survey): SiteState {
+export function afterFinalScan(site: SiteState, scanResult: SiteScan): SiteState {
   if (scanResult.kind === 'failed') return failed(site, scanResult.problem)
   if (scanResult.kind === 'unreachable') {
     return failed(

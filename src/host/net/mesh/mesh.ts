@@ -33,7 +33,7 @@ import {
   STABLE_MS,
 } from './mesh-timing.ts'
 import type { TunnelNetwork } from './nat-traversal/peer-tunnel.ts'
-import { type IpLink, linkCommands, linkNamed } from './network-survey.ts'
+import { type IpLink, linkCommands, linkNamed } from './network-scan.ts'
 import { type NetworkTool, runNetworkTool } from './network-tools.ts'
 import type { NatTypeOf, PeerPath, RouteChange } from './peer-path.ts'
 import { PeerPaths } from './peer-paths.ts'

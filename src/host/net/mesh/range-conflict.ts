@@ -7,16 +7,16 @@ import { HOSTS_FILE, writeHostNames } from '../hosts-file.ts'
 import { findConflicts } from '../ranges/conflicts.ts'
 import { localNetworks } from '../ranges/local-networks.ts'
 import { rangeOverlap } from './mesh-problems.ts'
-import { hasAddress, linkNamed, type NetworkSurvey, surveyNetwork } from './network-survey.ts'
+import { hasAddress, linkNamed, type NetworkScan, scanNetwork } from './network-scan.ts'
 import { readDump, removeInterface } from './wireguard-interface.ts'
 
 export async function freeMeshRange(
   spec: MeshSpec,
   interfaceName: string,
   localPublicKey: string,
-): Promise<NetworkSurvey> {
+): Promise<NetworkScan> {
   const { cidr, address } = spec
-  const scan = await surveyNetwork()
+  const scan = await scanNetwork()
   const link = linkNamed(scan, interfaceName)
   if (link !== null && hasAddress(link, address, cidr)) return scan
 
@@ -32,7 +32,7 @@ export async function freeMeshRange(
     throw rangeOverlap(conflict)
   await removeInterface(device)
   // The interface stays if its wireguard-go is not visible to muster, for example in another PID namespace.
-  if (linkNamed(await surveyNetwork(), device) !== null) throw rangeOverlap(conflict)
+  if (linkNamed(await scanNetwork(), device) !== null) throw rangeOverlap(conflict)
 
   // Also remove the host names that muster added to /etc/hosts for the mesh interface that it just deleted.
   await writeHostNames(HOSTS_FILE, device, []).catch(() => undefined)

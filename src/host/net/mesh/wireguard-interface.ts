@@ -23,7 +23,7 @@ import {
   userspaceFailed,
 } from './mesh-problems.ts'
 import { USERSPACE_END_MS, USERSPACE_START_MS } from './mesh-timing.ts'
-import { type IpLink, linkNamed, surveyNetwork } from './network-survey.ts'
+import { type IpLink, linkNamed, scanNetwork } from './network-scan.ts'
 import { permissionError, runNetworkTool, toolEnvironment } from './network-tools.ts'
 import { parseDump, type WireguardDump } from './wg.ts'
 
@@ -80,14 +80,14 @@ export async function makeInterface(
 
 /** Removes the interface, its policy rule and its wireguard-go, even if an earlier daemon run created them. */
 export async function removeInterface(name: string): Promise<void> {
-  const link = linkNamed(await surveyNetwork(), name)
+  const link = linkNamed(await scanNetwork(), name)
   const kind = link?.linkinfo?.info_kind
   const pid = await findUserspacePid(name)
 
   if (kind === 'wireguard' || (kind === 'tun' && pid !== null)) {
     const deleteOutcome = await runNetworkTool('ip', ['link', 'delete', 'dev', name])
     // A TUN device disappears with its wireguard-go, so only a kernel interface can be left behind.
-    if (!deleteOutcome.ok && kind === 'wireguard' && linkNamed(await surveyNetwork(), name) !== null) {
+    if (!deleteOutcome.ok && kind === 'wireguard' && linkNamed(await scanNetwork(), name) !== null) {
       throw toolFailed('ip link delete', deleteOutcome.stderr)
     }
     for (const { family, local, prefixlen } of link?.addr_info ?? []) {

@@ -1,6 +1,6 @@
 /** Lists the networks, routes and gateways of this machine, except those of the mesh and the pods. */
 import { networkInterfaces } from 'node:os'
-import { devicesOf, type IpRoute } from '../mesh/network-survey.ts'
+import { devicesOf, type IpRoute } from '../mesh/network-scan.ts'
 import { type Interfaces, isPodInterface, isVirtualOrTunnel } from '../p2p/addresses/interfaces.ts'
 import { type AddressUse, asCidr } from './conflicts.ts'
 

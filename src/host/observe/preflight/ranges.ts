@@ -5,7 +5,7 @@ import { type ClusterSettings, isKubernetes } from '../../../core/base/settings.
 import { flagOf, kubernetesRanges } from '../../distribution/cluster-cidrs.ts'
 import { isFlagSet } from '../../distribution/k3s/user-flags.ts'
 import { rangeTaken } from '../../net/mesh/mesh-problems.ts'
-import { routesOfAllTables } from '../../net/mesh/network-survey.ts'
+import { routesOfAllTables } from '../../net/mesh/network-scan.ts'
 import { readKernelRoutes } from '../../net/mesh/pod-routes.ts'
 import {
   type AddressUse,

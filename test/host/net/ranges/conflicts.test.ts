@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import type { IpRoute } from '../../../../src/host/net/mesh/network-survey.ts'
+import type { IpRoute } from '../../../../src/host/net/mesh/network-scan.ts'
 import {
   type AddressUse,
   type ClusterRange,

@@ -7,7 +7,7 @@ import type { ClusterSettings } from '../../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { removeTree, sizeOf } from '../../../../src/features/volumes/tools.ts'
 import { installHint } from '../../../../src/host/base/system/packages.ts'
-import { surveyNetwork } from '../../../../src/host/net/mesh/network-survey.ts'
+import { scanNetwork } from '../../../../src/host/net/mesh/network-scan.ts'
 import { checkEnvironment } from '../../../../src/host/observe/preflight/environment.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
@@ -87,7 +87,7 @@ it('doctor, volume jobs and the mesh name the packages that replace BusyBox’s 
   await expect(removeTree(join(root, 'etc'))).rejects.toMatchObject(named)
   const pace = { signal: new AbortController().signal, isUrgent: true }
   await expect(sizeOf(root, 'allocated', pace)).rejects.toMatchObject(named)
-  await expect(surveyNetwork()).rejects.toMatchObject({ problem: { code: 'mesh.no-ip' } })
+  await expect(scanNetwork()).rejects.toMatchObject({ problem: { code: 'mesh.no-ip' } })
 })
 
 it.each([

@@ -7,8 +7,8 @@ import {
   type IpRoute,
   linkChange,
   meshMtu,
-  parseSurvey,
-} from '../../../../src/host/net/mesh/network-survey.ts'
+  parseNetworkScan,
+} from '../../../../src/host/net/mesh/network-scan.ts'
 
 const CIDR = '10.86.0.0/16'
 const route = (dst: string, dev = 'eth0'): IpRoute => ({ dst, dev })
@@ -84,16 +84,16 @@ describe('the parser of the host’s interfaces and routes', () => {
   it('parses the JSON output of ip, and skips empty entries', () => {
     const links = '[{"ifname":"lo","mtu":65536,"flags":["UP"],"addr_info":[]},{}]'
     const routes = '[{"type":"unicast","dst":"default","gateway":"192.0.2.1","dev":"eth0"}]'
-    expect(parseSurvey(`${links}\n${routes}\n`)).toEqual({
+    expect(parseNetworkScan(`${links}\n${routes}\n`)).toEqual({
       links: [{ ifname: 'lo', mtu: 65_536, flags: ['UP'], addr_info: [] }],
       routes: [{ type: 'unicast', dst: 'default', gateway: '192.0.2.1', dev: 'eth0' }],
     })
-    expect(parseSurvey(links)?.routes).toEqual([])
+    expect(parseNetworkScan(links)?.routes).toEqual([])
   })
 
   it('returns null for invalid input and never throws', () => {
-    fc.assert(fc.property(fc.oneof(fc.string(), fc.json()), (text) => void parseSurvey(text)))
-    expect(parseSurvey('')).toBeNull()
-    expect(parseSurvey('{"not":"a list"}')).toBeNull()
+    fc.assert(fc.property(fc.oneof(fc.string(), fc.json()), (text) => void parseNetworkScan(text)))
+    expect(parseNetworkScan('')).toBeNull()
+    expect(parseNetworkScan('{"not":"a list"}')).toBeNull()
   })
 })

@@ -29,7 +29,7 @@ const entryPointSchema = targetSchema.extend({
 })
 export type EntryPoint = z.infer<typeof entryPointSchema>
 
-export const surveySchema = z.object({
+export const nodeScanSchema = z.object({
   skipAnnotation: z.string().max(256),
   testPod: testPodSchema,
   /** The cluster IP of the `kubernetes` Service. */
@@ -43,7 +43,7 @@ export const surveySchema = z.object({
   volumes: z.array(z.string()).max(VOLUMES_MAX).optional(),
   pods: z.array(workloadPodSchema),
 })
-export type Survey = z.infer<typeof surveySchema>
+export type NodeScan = z.infer<typeof nodeScanSchema>
 
 const serviceSchema = z.object({
   metadata: z.object({ name: z.string(), namespace: z.string() }),
@@ -62,11 +62,11 @@ const listActivePods: typeof listPods = async (api, options) =>
 const isDnsPod = ({ metadata }: Pod): boolean => metadata.labels['k8s-app'] === 'kube-dns'
 
 /** Creates or deletes the Node's test pod, and returns its pods and probe targets. Null if the Node does not exist. */
-export async function surveyNode(
+export async function scanNode(
   api: Pick<KubernetesApi, 'request' | 'node'>,
   name: string,
   testPodRequest: TestPodRequest,
-): Promise<Survey | null> {
+): Promise<NodeScan | null> {
   const node = await api.node(name)
   if (node === null) return null
 

@@ -26,17 +26,17 @@ const routeSchema = z.object({
 })
 export type IpRoute = z.infer<typeof routeSchema>
 
-export interface NetworkSurvey {
+export interface NetworkScan {
   readonly links: readonly IpLink[]
   /** The IPv4 routes of the main table. */
   readonly routes: readonly IpRoute[]
 }
 
-export async function surveyNetwork(): Promise<NetworkSurvey> {
+export async function scanNetwork(): Promise<NetworkScan> {
   const outcome = await runNetworkTool('ip', ['-json', '-details', '-batch', '-'], {
     text: 'address show\nroute show table main\n',
   })
-  const scan = parseSurvey(outcome.stdout)
+  const scan = parseNetworkScan(outcome.stdout)
   if (scan === null) throw toolFailed('ip address show', outcome.stderr)
   return scan
 }
@@ -45,11 +45,11 @@ export async function surveyNetwork(): Promise<NetworkSurvey> {
 export const routesOfAllTables = async (): Promise<IpRoute[]> =>
   parseRoutes((await runNetworkTool('ip', ['-json', '-4', 'route', 'show', 'table', 'all'])).stdout)
 
-export function linkNamed({ links }: NetworkSurvey, interfaceName: string): IpLink | null {
+export function linkNamed({ links }: NetworkScan, interfaceName: string): IpLink | null {
   return links.find((link) => link.ifname === interfaceName) ?? null
 }
 
-export function parseSurvey(text: string): NetworkSurvey | null {
+export function parseNetworkScan(text: string): NetworkScan | null {
   const [links, routes] = text.split('\n').filter((line) => line.trim() !== '')
   if (links === undefined) return null
   try {
@@ -106,7 +106,7 @@ export function linkCommands(
   link: IpLink | null,
   { address, cidr }: { readonly address: string; readonly cidr: string },
   endpoints: readonly string[],
-  scan: NetworkSurvey,
+  scan: NetworkScan,
 ): string {
   const lines = linkChange(interfaceName, link, address, cidr, meshMtu(endpoints, scan, interfaceName))
   return lines.map((line) => `${line}\n`).join('')
@@ -119,7 +119,7 @@ export function linkCommands(
  */
 export function meshMtu(
   endpoints: readonly string[],
-  { links, routes }: NetworkSurvey,
+  { links, routes }: NetworkScan,
   meshInterface: string,
 ): number {
   const mtuByDevice = new Map(links.map((link) => [link.ifname, link.mtu]))

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { KubernetesNode } from '../../../src/host/distribution/kubernetes/api.ts'
-import { findEntryPoint } from '../../../src/host/serving/survey.ts'
+import { findEntryPoint } from '../../../src/host/serving/node-scan.ts'
 import { pod, service, UNREADY } from '../observe/health/kubernetes.ts'
 
 const NODE = {

@@ -18,7 +18,7 @@ const nodeSchema = z.object({
     .object({ epoch: z.number(), healthy: z.boolean(), logIndex: z.number().nullable() })
     .nullable(),
 })
-export type SurveyNode = Inferred<typeof nodeSchema>
+export type ScannedNode = Inferred<typeof nodeSchema>
 
 const proposalSchema = z.object({
   id: digestSchema,
@@ -42,11 +42,11 @@ const proposalSchema = z.object({
 })
 export type GenerationProposal = Inferred<typeof proposalSchema>
 
-export const surveySchema = z.object({
+export const recoveryScanSchema = z.object({
   /** The ID of the current cluster generation, or null if the node has no cluster. */
   era: digestSchema.nullable(),
   nodes: z.array(nodeSchema),
   proposal: proposalSchema.nullable(),
   refused: z.object({ message: z.string(), hint: z.string() }).nullable(),
 })
-export type RecoverySurvey = Inferred<typeof surveySchema>
+export type RecoveryScan = Inferred<typeof recoveryScanSchema>
