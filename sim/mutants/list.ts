@@ -354,19 +354,19 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'recall: an intact disk is mistaken for an old copy',
-    file: 'consensus/recall.ts',
+    file: 'consensus/stale-disk-check.ts',
     from: ' || !isAfter(committed, positionAtStartup(state).last)',
     to: '',
   },
   {
     name: 'recall: a disk restored from an old copy is never detected',
-    file: 'consensus/recall.ts',
+    file: 'consensus/stale-disk-check.ts',
     from: '  if (isOldCopy(state)) return\n',
     to: '  if (isOldCopy(state) || forgotten.length > 0) return\n',
   },
   {
     name: 'recall: unreachable voters block the check forever',
-    file: 'consensus/recall.ts',
+    file: 'consensus/stale-disk-check.ts',
     from: 'isComplete || now >= diskCheck.until || state.blocked !== null',
     to: 'isComplete || state.blocked !== null',
   },

@@ -6,8 +6,8 @@
 import { has } from './base/levels.ts'
 import { log, persist, type Step } from './base/step.ts'
 import { beginReplication } from './consensus/election.ts'
-import { beginRecall, OLD_COPY } from './consensus/recall.ts'
 import { blockIfRemoved } from './consensus/removed.ts'
+import { beginStaleDiskCheck, OLD_COPY } from './consensus/stale-disk-check.ts'
 import { isOldCopy } from './consensus/voters.ts'
 import type { NodeStart } from './events.ts'
 import { leavingBlock } from './generations/enter-generation.ts'
@@ -102,7 +102,7 @@ function resumeNode(step: Step): void {
   blockIfRemoved(step)
 
   if (state.durable.certified === null) return
-  beginRecall(step)
+  beginStaleDiskCheck(step)
   beginReplication(step, false)
 }
 

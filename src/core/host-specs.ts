@@ -2,7 +2,7 @@
 
 import { asText, sameItems } from './base/codec.ts'
 import type { Step } from './base/step.ts'
-import { isRecalling } from './consensus/recall.ts'
+import { isCheckingForStaleDisk } from './consensus/stale-disk-check.ts'
 import { committedOf, isLeader, isOldCopy, mayConfigureHost } from './consensus/voters.ts'
 import { buildDistributionSpec } from './datastore/distribution.ts'
 import { buildGuardedCommandSpec } from './guarded-commands/guarded-command.ts'
@@ -37,7 +37,14 @@ function emitMeshAndDistributionSpecs(step: Step): void {
 function emitMeshSpec(step: Step, { plan, term, index }: CommittedPlan): void {
   const { state } = step
   const lastSent = state.lastSpecs
-  const inputs = [plan.era, term, index, isOldCopy(state), isRecalling(state), state.gossip.endpointChanges]
+  const inputs = [
+    plan.era,
+    term,
+    index,
+    isOldCopy(state),
+    isCheckingForStaleDisk(state),
+    state.gossip.endpointChanges,
+  ]
   if (sameItems(lastSent.meshBasis, inputs)) return
   lastSent.meshBasis = inputs
 
@@ -60,7 +67,7 @@ function emitDistributionSpec(step: Step, { plan, term, index }: CommittedPlan):
     term,
     index,
     isOldCopy(state),
-    isRecalling(state),
+    isCheckingForStaleDisk(state),
     awaitsBaseline(state),
     mayRestart,
     isLeader(state),
@@ -101,7 +108,7 @@ function emitOsSpec(step: Step): void {
 
 function emitGuardedCommandSpec(step: Step): void {
   const { state } = step
-  if (state.blocked !== null || isRecalling(state)) return
+  if (state.blocked !== null || isCheckingForStaleDisk(state)) return
 
   const spec = buildGuardedCommandSpec(state)
   const specText = spec === null ? '' : JSON.stringify(spec)

@@ -37,10 +37,16 @@ import {
 import { farServers } from './consensus/latencies.ts'
 import { storeBootstrapLevels } from './consensus/level.ts'
 import { isAnyUnreachable } from './consensus/mesh-paths.ts'
-import { beginRecall, keepSignatures, recallDeadlines, recallFrom, tickRecall } from './consensus/recall.ts'
 import { blockIfRemoved } from './consensus/removed.ts'
 import { replicationDeadlines, tickReplication } from './consensus/replication.ts'
 import { becomeLeaderless } from './consensus/roles.ts'
+import {
+  beginStaleDiskCheck,
+  keepSignatures,
+  requestStaleDiskProof,
+  staleDiskCheckDeadlines,
+  tickStaleDiskCheck,
+} from './consensus/stale-disk-check.ts'
 import { committedOf, isMember, planOf } from './consensus/voters.ts'
 import { distributionStatus, localRole } from './datastore/distribution.ts'
 import { manifestDeadlines, startManifests, tickManifests } from './datastore/manifest-lease.ts'
@@ -133,7 +139,7 @@ export function start(
   if (state.durable.certified !== null) {
     becomeLeaderless(step, term(state.durable.certified.term))
     keepSignatures(step, state.durable.certified)
-    beginRecall(step)
+    beginStaleDiskCheck(step)
     beginReplication(step, false)
   }
   return { state, effects: finishStep(step) }
@@ -254,7 +260,7 @@ function handleEvent(step: Step, event: Event): void {
       state.heartbeats.sentStatus = ''
       handleConnected(step, event.peer)
       voterConnected(step, event.peer)
-      recallFrom(step, event.peer)
+      requestStaleDiskProof(step, event.peer)
       notifyRemoved(step, event.peer)
       disconnectRevoked(step, event.peer)
       return
@@ -411,7 +417,7 @@ function tickParticipation(step: Step): void {
   enterCluster(step)
   tickGenerations(step)
   // Start Raft once this server has finished checking that its disk was not restored from an old copy.
-  if (tickRecall(step)) beginReplication(step, false)
+  if (tickStaleDiskCheck(step)) beginReplication(step, false)
 }
 
 function tickLockHolder(step: Step): void {
@@ -478,7 +484,7 @@ function enterCluster(step: Step): void {
     : genesis.genesis.voters[0] === state.id
   // Before voting, check with the peers that this node's disk was not restored from an old copy. That is unnecessary if
   // this daemon process has just helped to form the cluster.
-  if (!hasAccepted) beginRecall(step)
+  if (!hasAccepted) beginStaleDiskCheck(step)
   beginReplication(step, startsFirstElection)
 }
 
@@ -569,7 +575,7 @@ const DEADLINE_SOURCES: readonly ((state: NodeState, now: Millis) => readonly De
   heartbeatDeadlines,
   heldLockDeadlines,
   declineDeadlines,
-  recallDeadlines,
+  staleDiskCheckDeadlines,
   secretDeadlines,
   admissionDeadlines,
   membershipDeadlines,

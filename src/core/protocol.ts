@@ -414,7 +414,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     leader: nodeIdSchema.nullable(),
     state: z.enum(['queued', 'elsewhere', 'pending', 'full']),
   }),
-  // A starting server's check that its disk was not restored from an old copy (recall.ts)
+  // A starting server's check that its disk was not restored from an old copy (stale-disk-check.ts)
   z.object({ kind: z.literal('recall'), era: digestSchema }),
   z.object({
     kind: z.literal('recalled'),

@@ -23,8 +23,8 @@ import {
   handleMemberHeartbeat,
 } from './consensus/heartbeats.ts'
 import { handlePlanPatch, handlePlanPull, handlePlanShare, pullNewer } from './consensus/plan-sync.ts'
-import { handleRecall, handleRecalled } from './consensus/recall.ts'
 import { handleAppend, handleAppended, handleCommit } from './consensus/replication.ts'
+import { handleRecalled, handleStaleDiskQuery } from './consensus/stale-disk-check.ts'
 import { checkTerm } from './consensus/terms.ts'
 import { committedOf, generationOf } from './consensus/voters.ts'
 import { handleProbeAnswer } from './failover/lost-machines.ts'
@@ -170,7 +170,7 @@ export function handleMessage(
       handleJoinAnswer(step, from, message)
       return
     case 'recall':
-      handleRecall(step, from, message)
+      handleStaleDiskQuery(step, from, message)
       return
     case 'recalled':
       handleRecalled(step, from, message)

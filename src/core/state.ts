@@ -16,8 +16,8 @@ import type { Settings } from './base/settings.ts'
 import type { BootstrapState, JoiningState } from './bootstrap/state.ts'
 import {
   type HeartbeatState,
-  type RecallState,
   type ReplicationState,
+  type StaleDiskCheckState,
   votingSchema,
 } from './consensus/state.ts'
 import type { FailoverState, Probing } from './failover/state.ts'
@@ -78,7 +78,7 @@ export const durableSchema = z.strictObject({
    * set, this server does not vote.
    */
   consent: generationSchema.nullable(),
-  /** Whether this disk was found to be a stale copy. If so, the node no longer votes (recall.ts). */
+  /** Whether this disk was found to be a stale copy. If so, the node no longer votes (stale-disk-check.ts). */
   restored: z.boolean(),
   voting: votingSchema,
   /** The latest committed plan, with the signatures that prove it. */
@@ -175,7 +175,7 @@ export interface StateOfGeneration {
   formerPlans: readonly CommittedPlan[]
   replication: ReplicationState
   heartbeats: HeartbeatState
-  readonly staleDiskCheck: RecallState
+  readonly staleDiskCheck: StaleDiskCheckState
   readonly generations: GenerationsState
   readonly admission: AdmissionState
   readonly locks: LockState

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { digest, millis } from '../../src/core/base/ids.ts'
-import { RECALL_MS } from '../../src/core/base/timing.ts'
+import { STALE_DISK_CHECK_TIMEOUT_MS } from '../../src/core/base/timing.ts'
 import { bootstrapRefusal } from '../../src/core/bootstrap/refusal.ts'
 import type { NodeStart } from '../../src/core/events.ts'
 import { mayPromise } from '../../src/core/gossip/gossip.ts'
@@ -145,7 +145,7 @@ describe('a node whose disk was moved or copied to another machine', () => {
     expect(a.state.blocked).toBeNull()
     expect(a.disk?.fingerprint).toBe(a.state.fingerprint)
     expect(a.state.replication.role).toBe('idle')
-    world.pass(RECALL_MS)
+    world.pass(STALE_DISK_CHECK_TIMEOUT_MS)
     expect(a.state.replication.role).not.toBe('idle')
   })
 

@@ -261,8 +261,8 @@ export const DISCOVERY_MS = 30_000
  * How long a starting server waits for peers to report what it has signed before, which reveals whether its disk was
  * restored from an old copy. The time allows the peers to boot after a site-wide power cut.
  */
-export const RECALL_MS = 10_000
-export const RECALL_RETRY_MS = 1_000
+export const STALE_DISK_CHECK_TIMEOUT_MS = 10_000
+export const STALE_DISK_CHECK_RETRY_INTERVAL_MS = 1_000
 
 export const PERMIT_RETRY_MS = 500
 /** The approvals for a server's restart must arrive within this time, which allows one round trip on a bad link. */

@@ -3,7 +3,7 @@
 import { after, log, type Step } from '../base/step.ts'
 import { PUBLISH_MS } from '../base/timing.ts'
 import { type LeaderRecord, leaderRecordKey, verifyLeaderRecord } from './leader-record.ts'
-import { checkForgottenVote } from './recall.ts'
+import { checkForgottenVote } from './stale-disk-check.ts'
 import type { Leadership } from './state.ts'
 import { committedOf } from './voters.ts'
 

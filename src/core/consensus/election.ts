@@ -31,7 +31,6 @@ import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { leaderTimeoutMs } from './heartbeat-timing.ts'
 import { voteStatement } from './leader-record.ts'
-import { isRecalling, keepVote, noteSigned } from './recall.ts'
 import {
   becomeCandidate,
   becomeFollower,
@@ -44,6 +43,7 @@ import {
   enterTerm,
   stepDown,
 } from './roles.ts'
+import { isCheckingForStaleDisk, keepVote, noteSigned } from './stale-disk-check.ts'
 import { committedOf, generationOf, isAfter, isVoter, jointConfigOf, lastEntry, votersOf } from './voters.ts'
 
 // --- asking for votes ------------------------------------------------------------------------------------
@@ -54,7 +54,7 @@ export function beginReplication(step: Step, electImmediately: boolean): void {
   const { replication } = state
   replication.leaderlessSince = step.now
 
-  if (!isVoter(state) || state.blocked !== null || isRecalling(state)) {
+  if (!isVoter(state) || state.blocked !== null || isCheckingForStaleDisk(state)) {
     becomeIdle(step, 'may not vote')
     return
   }

@@ -13,9 +13,9 @@ import { type CommittedPlan, memberOf, type Plan, planHashOf, verifyCommittedPla
 import type { MessageOf } from '../protocol.ts'
 import { leaveTermBehind } from './election.ts'
 import { memberHeartbeatMs } from './heartbeat-timing.ts'
-import { beginRecall, checkForgottenEntry, keepSignatures } from './recall.ts'
 import { blockIfRemoved } from './removed.ts'
 import { becomeIdle, enterTerm } from './roles.ts'
+import { beginStaleDiskCheck, checkForgottenEntry, keepSignatures } from './stale-disk-check.ts'
 import type { PlanEntry } from './state.ts'
 import { committedOf, generationOf, isAfter, isLargeCluster, isMember, isOldCopy, isVoter } from './voters.ts'
 
@@ -171,7 +171,7 @@ export function adoptCommittedPlan(step: Step, committed: CommittedPlan): void {
   // Drop the leader's pending entry, because it is based on the cluster state that has just been superseded.
   if (leadership !== null) leadership.pending = null
   // This node has just become a voter. Before it votes, check that its disk was not restored from an old copy.
-  if (!wasVoter && isVoter(state)) beginRecall(step)
+  if (!wasVoter && isVoter(state)) beginStaleDiskCheck(step)
   if (replication.role !== 'idle' && !isVoter(state)) becomeIdle(step, 'no longer a voter')
 }
 

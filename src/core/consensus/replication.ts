@@ -57,8 +57,8 @@ import {
 } from './election.ts'
 import { chooseInitialLevel } from './level.ts'
 import { adoptCommittedPlan, pullNewer, sharePlan } from './plan-sync.ts'
-import { isRecalling, keepEntry, noteSigned } from './recall.ts'
 import { becomeIdle } from './roles.ts'
+import { isCheckingForStaleDisk, keepEntry, noteSigned } from './stale-disk-check.ts'
 import type { Leadership, PlanEntry } from './state.ts'
 import { catchUpTerm } from './terms.ts'
 import {
@@ -323,7 +323,7 @@ function sendAppend(step: Step, pending: NonNullable<Leadership['pending']>): vo
 /** Verifies an entry that the leader offers by computing its plan, and replies with this node's signature. */
 export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer'>): void {
   const { state, crypto } = step
-  if (isRecalling(state) || !followLeader(step, from, message.term)) return
+  if (isCheckingForStaleDisk(state) || !followLeader(step, from, message.term)) return
 
   const committed = committedOf(state)
   if (committed === null || pullNewer(step, from, message.baseIndex)) return

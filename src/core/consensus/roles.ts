@@ -20,7 +20,7 @@ import {
 } from '../base/timing.ts'
 import type { CommittedPlan } from '../plan/plan.ts'
 import { voteStatement } from './leader-record.ts'
-import { noteSigned } from './recall.ts'
+import { noteSigned } from './stale-disk-check.ts'
 import type { Leadership, ReplicationState, RoleState } from './state.ts'
 import { chainAfter } from './voters.ts'
 

@@ -82,7 +82,7 @@ export interface HeartbeatState {
 export type SignedEntry = NonNullable<MessageOf<'recalled'>['entry']>
 export type SignedVote = NonNullable<MessageOf<'recalled'>['vote']>
 
-export interface RecallState {
+export interface StaleDiskCheckState {
   /**
    * This server's last Raft vote and log position, as read from disk at startup. If a peer proves that the server
    * signed something newer, the disk was restored from an old copy. Null once this process has signed anything.

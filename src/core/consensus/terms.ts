@@ -15,8 +15,8 @@ import type { Message, MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { hearsLeader, refuseVote } from './election.ts'
 import { pullNewer } from './plan-sync.ts'
-import { isRecalling } from './recall.ts'
 import { enterTerm } from './roles.ts'
+import { isCheckingForStaleDisk } from './stale-disk-check.ts'
 import { votersOf } from './voters.ts'
 
 type TermMessage = MessageOf<'poll' | 'poll.answer' | 'offer' | 'lead' | 'beat.answer'>
@@ -98,7 +98,7 @@ function isEligibleSender(step: Step, from: NodeId, message: TermMessage): boole
       if (!isVoter) refuse(step, from, 'poll', 'not a voter')
       // Answer a server's vote request even if this node is an agent (Raft §4.1). This node may have been promoted to
       // server without knowing it yet, in which case the election may need its vote.
-      return isVoter && state.blocked === null && !isRecalling(state)
+      return isVoter && state.blocked === null && !isCheckingForStaleDisk(state)
     case 'poll.answer': {
       // Accept vote replies from servers, and from an agent that is being promoted to server. That agent may report a
       // higher Raft term, in which case this leader must step down.

@@ -8,7 +8,7 @@ import { assertNever, type Digest, type NodeId } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
 import type { Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
-import { isRecalling } from '../consensus/recall.ts'
+import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { isLeader, isOldCopy, planOf } from '../consensus/voters.ts'
 import { manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import { isPermitted, localLock } from '../locks/permits.ts'
@@ -37,7 +37,7 @@ import type { NodeState } from '../state.ts'
 export function buildDistributionSpec(step: Step, mayRestart = false): DistributionSpec | null {
   const { state } = step
   const plan = planOf(state)
-  if (plan === null || isRecalling(state)) return null
+  if (plan === null || isCheckingForStaleDisk(state)) return null
   const member = memberOf(plan, state.id)
   const self = member ?? departedOf(plan, state.id)
   if (plan.settings.distribution === 'none') return { kind: 'none' }

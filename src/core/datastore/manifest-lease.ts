@@ -14,7 +14,7 @@ import { isKubernetes } from '../base/settings.ts'
 import type { Deadline, Step } from '../base/step.ts'
 import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS, MANIFEST_STEADY_MS } from '../base/timing.ts'
 import { indexOfAllVoters } from '../consensus/heartbeats.ts'
-import { isRecalling } from '../consensus/recall.ts'
+import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { committedOf, isLeader, isOldCopy } from '../consensus/voters.ts'
 import { manifestsOf } from '../kubernetes/settings.ts'
 import { type CommittedPlan, isServer, type Plan } from '../plan/plan.ts'
@@ -108,7 +108,7 @@ const mayApply = (state: NodeState, plan: Plan): boolean =>
   plan.datastore.members.includes(state.id) &&
   !isDistributionHeldBack(state, plan) &&
   state.blocked === null &&
-  !isRecalling(state) &&
+  !isCheckingForStaleDisk(state) &&
   !isOldCopy(state)
 
 /**

@@ -14,9 +14,9 @@ import { type NodeId, term } from '../base/ids.ts'
 import { after, type Deadline, log, persist, refuse, type Step, send } from '../base/step.ts'
 import { GENERATION_RETRY_MS, GENERATION_SHOWN_MS } from '../base/timing.ts'
 import { beginReplication } from '../consensus/election.ts'
-import { beginRecall } from '../consensus/recall.ts'
 import { blockIfRemoved } from '../consensus/removed.ts'
 import { becomeIdle, becomeLeaderless } from '../consensus/roles.ts'
+import { beginStaleDiskCheck } from '../consensus/stale-disk-check.ts'
 import { committedOf, generationOf, isChainFull, isMember } from '../consensus/voters.ts'
 import { announce, renewRecord } from '../gossip/gossip.ts'
 import type { GenerationRoot } from '../plan/plan.ts'
@@ -175,7 +175,7 @@ export function enterGeneration(step: Step, generation: ClusterGeneration, newRo
 
   // Before voting after `muster recover`, ask the peers whether they hold votes that this node has forgotten. That
   // would mean that its disk was restored from an old copy.
-  beginRecall(step)
+  beginStaleDiskCheck(step)
   beginReplication(step, newRoot.first.plan.voters[0] === state.id)
 
   renewRecord(step)

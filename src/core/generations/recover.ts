@@ -11,7 +11,7 @@ import { isKubernetes } from '../base/settings.ts'
 import { after, type Deadline, log, type Step, send, wallNow } from '../base/step.ts'
 import { RECOVERY_SCAN_TIMEOUT_MS } from '../base/timing.ts'
 import { otherTokenProblem, startOverHint } from '../bootstrap/starting-over.ts'
-import { isRecalling } from '../consensus/recall.ts'
+import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { committedOf, generationOf, isAfter, isChainFull, jointConfigOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
 import { type CommandAnswer, no, yes } from '../plan/commands.ts'
@@ -89,7 +89,7 @@ function localAnswer(state: NodeState, { plan, term, index }: CommittedPlan): Sc
     plan: { term, index },
     signed: accepted === null ? null : { term: accepted.term, index: accepted.index },
     nextAddress: Math.max(plan.nextAddress, accepted?.plan.nextAddress ?? 0),
-    blocked: blocked?.code ?? (isRecalling(state) ? 'recalling' : null),
+    blocked: blocked?.code ?? (isCheckingForStaleDisk(state) ? 'recalling' : null),
     leader: replication.leader,
     datastore:
       hasClusterData && observed.dataEpoch !== null

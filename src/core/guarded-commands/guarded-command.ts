@@ -13,7 +13,7 @@ import {
   GUARDED_COMMAND_ASK_MS,
   OS_STEADY_MS,
 } from '../base/timing.ts'
-import { isRecalling } from '../consensus/recall.ts'
+import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
 import { localLock } from '../locks/permits.ts'
@@ -130,7 +130,8 @@ export function tickGuardedCommand(step: Step): void {
   const plan = planOf(state)
   const lock = localLock(state)
 
-  const holdsLock = lock?.kind === 'run' && plan !== null && state.blocked === null && !isRecalling(state)
+  const holdsLock =
+    lock?.kind === 'run' && plan !== null && state.blocked === null && !isCheckingForStaleDisk(state)
   if (commandState.pendingStart !== null && !holdsLock) {
     answerPending(
       step,
@@ -362,7 +363,8 @@ export function guardedCommandDeadlines(state: NodeState): Deadline[] {
   const { pendingStart, lastUse, healthySince } = state.guardedCommand
   const plan = planOf(state)
   const lock = localLock(state)
-  if (lock?.kind !== 'run' || plan === null || state.blocked !== null || isRecalling(state)) return []
+  if (lock?.kind !== 'run' || plan === null || state.blocked !== null || isCheckingForStaleDisk(state))
+    return []
   if (state.locks.result !== null) return []
 
   if (pendingStart !== null) return [{ at: pendingStart.until, why: 'permits for a command' }]

@@ -9,7 +9,7 @@ import type { Statement } from '../base/crypto.ts'
 import { assertNever, type Digest, type Millis, type NodeId } from '../base/ids.ts'
 import { after, log, refuse, type Step, send } from '../base/step.ts'
 import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../base/timing.ts'
-import { isRecalling } from '../consensus/recall.ts'
+import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { generationOf, planOf } from '../consensus/voters.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
 import { restartsHolder } from '../plan/lock-kinds.ts'
@@ -118,7 +118,7 @@ function startPermitRound(step: Step, lock: SelfExecutedLock): NonNullable<LockS
  * other servers to be a healthy majority, unless an operator accepted downtime (rule 6 of docs/protocol.md).
  */
 function mayPermit(state: NodeState, lock: LockIdentity): boolean {
-  if (state.blocked !== null || isRecalling(state)) return false
+  if (state.blocked !== null || isCheckingForStaleDisk(state)) return false
   // Approve nothing while this server is about to reboot into its previous OS image (isolated.ts). Otherwise two
   // servers could be down at once.
   if (state.os.selfRollbackAt !== null) return false

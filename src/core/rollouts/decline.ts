@@ -7,7 +7,7 @@
 import { assertNever, type Millis, millis } from '../base/ids.ts'
 import { type Deadline, log, persist, type Step } from '../base/step.ts'
 import { DECLINE_MS } from '../base/timing.ts'
-import { isRecalling } from '../consensus/recall.ts'
+import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isDistributed } from '../datastore/distribution.ts'
 import { hasDeclined, localLock } from '../locks/permits.ts'
@@ -70,7 +70,7 @@ function isStepNotStarted(
   lock: SelfExecutedLock,
   now: Millis,
 ): lock is RestartLock {
-  if (state.blocked !== null || isRecalling(state)) return false
+  if (state.blocked !== null || isCheckingForStaleDisk(state)) return false
 
   switch (lock.kind) {
     case 'upgrade':

@@ -6,7 +6,7 @@
 import { assertNever, type Millis } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { type Deadline, log, type Step } from '../base/step.ts'
-import { isRecalling } from '../consensus/recall.ts'
+import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { isDroppedByRecovery, planOf } from '../consensus/voters.ts'
 import { wantsGuardedCommandPermit } from '../guarded-commands/phase.ts'
 import { askForPermits, hasDeclined, localLock } from '../locks/permits.ts'
@@ -31,7 +31,7 @@ export function tickHeldLock(step: Step): void {
     lockState.firstSeen = heldLockId === null ? null : { attempt: heldLockId, at: now }
   }
 
-  const isIdle = plan === null || state.blocked !== null || isRecalling(state)
+  const isIdle = plan === null || state.blocked !== null || isCheckingForStaleDisk(state)
   const rolloutStep = isIdle ? null : (lock ?? osRolloutStepOf(plan, state.id))
   if (lockState.result !== null && signedResult(lockState.result).attempt !== rolloutStep?.attempt) {
     lockState.result = null
@@ -135,7 +135,8 @@ function signOutcome(step: Step, plan: Plan, lock: SelfExecutedLock, kind: LockO
 
 export function heldLockDeadlines(state: NodeState, now: Millis): Deadline[] {
   const lock = localLock(state)
-  if (lock === null || state.blocked !== null || isRecalling(state) || isObsoleteJoin(state, lock)) return []
+  if (lock === null || state.blocked !== null || isCheckingForStaleDisk(state) || isObsoleteJoin(state, lock))
+    return []
 
   const plan = planOf(state)
   if (

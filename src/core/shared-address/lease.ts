@@ -23,7 +23,7 @@ import { assertNever, type Millis, millis, type NodeId } from '../base/ids.ts'
 import { after, type Deadline, jitter, log, NEVER, type Step, send, sendAll } from '../base/step.ts'
 import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS, ADDRESS_RENEW_MS } from '../base/timing.ts'
 import { setAddressHolder } from '../consensus/heartbeats.ts'
-import { isRecalling } from '../consensus/recall.ts'
+import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { generationOf, isLeader, isVoter, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
 import { isDistributionReady } from '../datastore/distribution.ts'
 import { guardedCommandDecision } from '../guarded-commands/phase.ts'
@@ -96,7 +96,7 @@ export function tickAddress(step: Step): void {
 const mayVote = (state: NodeState): boolean =>
   state.blocked === null &&
   isVoter(state) &&
-  !isRecalling(state) &&
+  !isCheckingForStaleDisk(state) &&
   planOf(state)?.settings.address !== undefined
 
 /** A restarted voter, or one whose voter set has changed, grants only renewals until earlier promises have expired. */

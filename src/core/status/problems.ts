@@ -21,7 +21,7 @@ import { isExhausted } from '../bootstrap/proposal.ts'
 import { otherTokenProblem } from '../bootstrap/starting-over.ts'
 import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
 import { unreachablePeers } from '../consensus/mesh-paths.ts'
-import { isRecalling } from '../consensus/recall.ts'
+import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { planOf } from '../consensus/voters.ts'
 import {
   distributionProblems,
@@ -436,7 +436,7 @@ export function waitingFor(state: NodeState, now: Millis): { readonly key: strin
   }
 
   const waits: { key: string; text: string }[] = []
-  if (isRecalling(state)) {
+  if (isCheckingForStaleDisk(state)) {
     waits.push({ key: 'recall', text: 'the other nodes to return the votes that this server signed before' })
   }
   if (!state.mesh.up) {

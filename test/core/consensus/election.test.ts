@@ -5,7 +5,7 @@ import {
   LEADER_QUORUM_MS,
   LEADERLESS_ELECTION_JITTER_MS,
   LEADERLESS_ELECTION_MIN_MS,
-  RECALL_MS,
+  STALE_DISK_CHECK_TIMEOUT_MS,
   TERM_JUMP_MAX,
 } from '../../../src/core/base/timing.ts'
 import { step } from '../../../src/core/node.ts'
@@ -227,7 +227,7 @@ describe('in Raft leader elections, a node', () => {
     world.switchOn(voter)
     world.receive(voter, other.id, lead(voter, before + 1))
     expect(voter.state.replication).toMatchObject({ role: 'idle', leader: other.id })
-    world.pass(RECALL_MS)
+    world.pass(STALE_DISK_CHECK_TIMEOUT_MS)
     world.receive(voter, former.id, lead(voter, before))
     expect(voter.state.replication.leaderTerm).toBe(before + 1)
     expect(voter.disk?.voting.term).toBe(before + 1)

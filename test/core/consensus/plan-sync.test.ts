@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { RECALL_MS } from '../../../src/core/base/timing.ts'
+import { STALE_DISK_CHECK_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
 import type { PlanChange } from '../../../src/core/plan/change-schema.ts'
 import { type CommittedPlan, planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
 import { type Actor, formed, logged, planIn, sent, statusIn, type TestWorld } from '../harness.ts'
@@ -83,7 +83,7 @@ describe('synchronising the plan:', () => {
     world.receive(agent, server.id, { kind: 'plan.share', certified: next })
     expect(sent(agent, 'recall')).toHaveLength(3)
     expect(agent.state.replication.role).toBe('idle')
-    world.pass(RECALL_MS)
+    world.pass(STALE_DISK_CHECK_TIMEOUT_MS)
     expect(agent.state.replication.role).not.toBe('idle')
   })
 

@@ -1,7 +1,11 @@
 import { describe, expect, test } from 'vitest'
 import { NO_DATASTORE } from '../../../sim/engine/defaults.ts'
 import { millis, type NodeId } from '../../../src/core/base/ids.ts'
-import { INITIALISE_DEADLINE_MS, JOIN_DEADLINE_MS, RECALL_MS } from '../../../src/core/base/timing.ts'
+import {
+  INITIALISE_DEADLINE_MS,
+  JOIN_DEADLINE_MS,
+  STALE_DISK_CHECK_TIMEOUT_MS,
+} from '../../../src/core/base/timing.ts'
 import { buildDistributionSpec } from '../../../src/core/datastore/distribution.ts'
 import type { DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
 import type { ObservedDistributionState } from '../../../src/core/plan/specs.ts'
@@ -214,7 +218,7 @@ describe('a server with existing datastore data', () => {
     a.order = null
     world.switchOn(a)
     expect(a.order).toBeNull()
-    world.pass(RECALL_MS)
+    world.pass(STALE_DISK_CHECK_TIMEOUT_MS)
     expect(action(a)).toBe('run')
   })
 })

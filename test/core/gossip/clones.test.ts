@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { isRecalling } from '../../../src/core/consensus/recall.ts'
+import { isCheckingForStaleDisk } from '../../../src/core/consensus/stale-disk-check.ts'
 import { type Actor, followersOf, formed, type TestWorld } from '../harness.ts'
 
 const addressEvent = (host: string) => ({
@@ -34,7 +34,7 @@ describe('a server’s startup check for a clone of itself', () => {
   test('blocks the server with node.cloned if a clone responds at the server’s previous IP address', async () => {
     const { world, server } = await startedAt('10.0.0.2')
     world.pass(1_500)
-    expect(isRecalling(server.state)).toBe(true)
+    expect(isCheckingForStaleDisk(server.state)).toBe(true)
     expect(server.effects).toContainEqual({
       kind: 'dial',
       peer: server.id,
@@ -49,7 +49,7 @@ describe('a server’s startup check for a clone of itself', () => {
   test('ends within seconds if nothing responds at the server’s previous IP address', async () => {
     const { world, server } = await startedAt('10.0.0.2')
     world.pass(5_000)
-    expect(isRecalling(server.state)).toBe(false)
+    expect(isCheckingForStaleDisk(server.state)).toBe(false)
   })
 
   test('does not delay startup after a cluster-wide power cut, even if every IP address has changed', async () => {
@@ -62,7 +62,7 @@ describe('a server’s startup check for a clone of itself', () => {
     for (const actor of world.actors) world.switchOn(actor)
     move(1)
     world.pass(1_100)
-    expect(world.actors.filter(({ state }) => isRecalling(state))).toEqual([])
+    expect(world.actors.filter(({ state }) => isCheckingForStaleDisk(state))).toEqual([])
   })
 
   test('does not delay startup in a single-node cluster', async () => {
@@ -71,13 +71,13 @@ describe('a server’s startup check for a clone of itself', () => {
     world.dispatch(server, addressEvent('10.0.0.1'))
     world.switchOff(server)
     world.switchOn(server)
-    expect(isRecalling(server.state)).toBe(false)
+    expect(isCheckingForStaleDisk(server.state)).toBe(false)
   })
 
   test('does not delay startup if the server’s IP address is unchanged', async () => {
     const { world, server } = await startedAt('10.0.0.1')
     world.pass(1_100)
-    expect(isRecalling(server.state)).toBe(false)
+    expect(isCheckingForStaleDisk(server.state)).toBe(false)
   })
 })
 

@@ -4,7 +4,7 @@ import {
   ISOLATED_GAP_MS,
   ISOLATED_MS,
   OS_ROLLOUT_STEP_MS,
-  RECALL_MS,
+  STALE_DISK_CHECK_TIMEOUT_MS,
 } from '../../../src/core/base/timing.ts'
 import { nameOf } from '../../../src/core/plan/plan.ts'
 import type { ObservedDistributionState } from '../../../src/core/plan/specs.ts'
@@ -172,7 +172,7 @@ describe('a server that loses contact with the leader during a trial boot', () =
     world.restart(server)
     const facts = defined(world.slots.get(server)?.facts)
     world.dispatch(server, { kind: 'os', facts: { ...facts, isLeaving: true } })
-    world.pass(RECALL_MS)
+    world.pass(STALE_DISK_CHECK_TIMEOUT_MS)
     expect(permitsAnother(world, server)).toBe(false)
     world.pass(OS_ROLLOUT_STEP_MS)
     expect(permitsAnother(world, server)).toBe(true)

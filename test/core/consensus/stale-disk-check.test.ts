@@ -1,9 +1,12 @@
 import { describe, expect, test } from 'vitest'
 import type { Statement } from '../../../src/core/base/crypto.ts'
 import { term } from '../../../src/core/base/ids.ts'
-import { RECALL_MS, RECALL_RETRY_MS } from '../../../src/core/base/timing.ts'
+import {
+  STALE_DISK_CHECK_RETRY_INTERVAL_MS,
+  STALE_DISK_CHECK_TIMEOUT_MS,
+} from '../../../src/core/base/timing.ts'
 import { type LeaderRecord, voteStatement } from '../../../src/core/consensus/leader-record.ts'
-import { keepEntry, keepVote } from '../../../src/core/consensus/recall.ts'
+import { keepEntry, keepVote } from '../../../src/core/consensus/stale-disk-check.ts'
 import { simpleConfig } from '../../../src/core/plan/joint-config.ts'
 import { planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
 import type { Message } from '../../../src/core/protocol.ts'
@@ -142,7 +145,7 @@ describe('while checking at startup that its disk is not an old copy, a server',
     world.drop = (from, _to, message) => from === other && message.kind === 'recalled'
     voter.order = null
     world.switchOn(voter)
-    world.pass(RECALL_RETRY_MS * 3)
+    world.pass(STALE_DISK_CHECK_RETRY_INTERVAL_MS * 3)
     expect(sent(voter, 'recall').length).toBeGreaterThan(2)
     expect(voter.state.replication.role).toBe('idle')
     expect(voter.order).toBeNull()
@@ -151,7 +154,7 @@ describe('while checking at startup that its disk is not an old copy, a server',
     world.receive(voter, other.id, pollIn(voter, 50))
     expect(sent(voter, 'poll.answer')).toHaveLength(votes)
     world.drop = () => false
-    world.pass(RECALL_RETRY_MS)
+    world.pass(STALE_DISK_CHECK_RETRY_INTERVAL_MS)
     expect(voter.state.replication.role).not.toBe('idle')
     expect(voter.order).not.toBeNull()
   })
@@ -185,7 +188,7 @@ describe('while checking at startup that its disk is not an old copy, a server',
     const voter = leaderOf(world)
     for (const actor of world.actors) world.switchOff(actor)
     world.switchOn(voter)
-    world.pass(RECALL_MS - 1)
+    world.pass(STALE_DISK_CHECK_TIMEOUT_MS - 1)
     expect(voter.state.replication.role).toBe('idle')
     world.pass(1)
     expect(voter.state.replication.role).not.toBe('idle')
@@ -205,7 +208,7 @@ describe('while checking at startup that its disk is not an old copy, a server',
     world.switchOff(voter)
     voter.disk = copy
     world.switchOn(voter)
-    world.pass(RECALL_RETRY_MS)
+    world.pass(STALE_DISK_CHECK_RETRY_INTERVAL_MS)
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 
@@ -220,7 +223,7 @@ describe('while checking at startup that its disk is not an old copy, a server',
     elector.disk = copies.get(elector) ?? null
     world.drop = (_from, _to, message) => message.kind === 'plan.share'
     world.switchOn(elector)
-    world.pass(RECALL_RETRY_MS)
+    world.pass(STALE_DISK_CHECK_RETRY_INTERVAL_MS)
     expect(elector.state.blocked?.code).toBe('state.restored')
   })
 

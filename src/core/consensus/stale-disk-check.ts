@@ -9,16 +9,16 @@
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { after, type Deadline, log, persist, type Step, send } from '../base/step.ts'
-import { RECALL_MS, RECALL_RETRY_MS } from '../base/timing.ts'
+import { STALE_DISK_CHECK_RETRY_INTERVAL_MS, STALE_DISK_CHECK_TIMEOUT_MS } from '../base/timing.ts'
 import { cloneDeadlines, seeksClone } from '../gossip/clones.ts'
 import { type CommittedPlan, planHashOf, planStatement, votersBefore } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { Blocked, Durable, NodeState } from '../state.ts'
 import { type LeaderRecord, voteStatement } from './leader-record.ts'
-import type { RecallState, SignedEntry, SignedVote } from './state.ts'
+import type { SignedEntry, SignedVote, StaleDiskCheckState } from './state.ts'
 import { generationOf, isAfter, isOldCopy, isVoter, lastEntry, planOf } from './voters.ts'
 
-export const startRecall = (now: Millis): RecallState => ({
+export const initialStaleDiskCheckState = (now: Millis): StaleDiskCheckState => ({
   positionAtStartup: null,
   hasBegun: false,
   until: null,
@@ -37,16 +37,16 @@ export const OLD_COPY: Blocked = {
 
 // --- asking peers at startup what this server has signed -----------------------------------------------
 
-export const isRecalling = (state: NodeState): boolean => state.staleDiskCheck.until !== null
+export const isCheckingForStaleDisk = (state: NodeState): boolean => state.staleDiskCheck.until !== null
 
-export function beginRecall(step: Step): void {
+export function beginStaleDiskCheck(step: Step): void {
   const { state, now } = step
   if (!isVoter(state) || state.blocked !== null) return
 
   const { staleDiskCheck: diskCheck } = state
   diskCheck.positionAtStartup = { last: lastEntry(state), voting: state.durable.voting }
   diskCheck.hasBegun = true
-  diskCheck.until = after(step, RECALL_MS)
+  diskCheck.until = after(step, STALE_DISK_CHECK_TIMEOUT_MS)
   diskCheck.nextRequestAt = now
 }
 
@@ -58,7 +58,7 @@ export function noteSigned({ staleDiskCheck: diskCheck }: NodeState): void {
  * Advances the startup check that this server's disk was not restored from an old copy. Returns true if the check has
  * just ended and the server may now vote.
  */
-export function tickRecall(step: Step): boolean {
+export function tickStaleDiskCheck(step: Step): boolean {
   const { state, now } = step
   const { staleDiskCheck: diskCheck } = state
   if (diskCheck.until === null) return false
@@ -72,7 +72,7 @@ export function tickRecall(step: Step): boolean {
   }
 
   if (now < diskCheck.nextRequestAt) return false
-  diskCheck.nextRequestAt = after(step, RECALL_RETRY_MS)
+  diskCheck.nextRequestAt = after(step, STALE_DISK_CHECK_RETRY_INTERVAL_MS)
   for (const id of unansweredIds) if (state.links.has(id)) requestSignatures(step, id)
   return false
 }
@@ -85,7 +85,7 @@ function awaitedMembers(state: NodeState): NodeId[] {
 }
 
 /** Asks a newly connected member what this server has signed, to detect that its disk was restored from an old copy. */
-export function recallFrom(step: Step, peer: NodeId): void {
+export function requestStaleDiskProof(step: Step, peer: NodeId): void {
   const { state } = step
   if (state.staleDiskCheck.hasBegun && state.blocked === null && awaitedMembers(state).includes(peer)) {
     requestSignatures(step, peer)
@@ -121,7 +121,7 @@ export function handleRecalled(step: Step, from: NodeId, message: MessageOf<'rec
   }
 }
 
-const positionAtStartup = (state: NodeState): NonNullable<RecallState['positionAtStartup']> =>
+const positionAtStartup = (state: NodeState): NonNullable<StaleDiskCheckState['positionAtStartup']> =>
   state.staleDiskCheck.positionAtStartup ?? { last: lastEntry(state), voting: state.durable.voting }
 
 const isForgotten = (
@@ -131,7 +131,7 @@ const isForgotten = (
 
 // --- telling a restarted server what it has signed -----------------------------------------------------
 
-export function handleRecall(step: Step, from: NodeId, message: MessageOf<'recall'>): void {
+export function handleStaleDiskQuery(step: Step, from: NodeId, message: MessageOf<'recall'>): void {
   const { staleDiskCheck: diskCheck } = step.state
   const generationId = generationOf(step.state)
   if (generationId === null || message.era !== generationId) return
@@ -222,7 +222,7 @@ function markDiskStale(step: Step, forgotten: string): void {
   log(step, 'warn', 'state.restored', { forgotten })
 }
 
-export function recallDeadlines(state: NodeState, now: Millis): Deadline[] {
+export function staleDiskCheckDeadlines(state: NodeState, now: Millis): Deadline[] {
   const { staleDiskCheck: diskCheck } = state
   if (diskCheck.until === null) return []
   return [
