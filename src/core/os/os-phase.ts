@@ -24,7 +24,7 @@ import { isLeader } from '../consensus/voters.ts'
 import { hasDeclined } from '../locks/permits.ts'
 import type { LockStep } from '../locks/state.ts'
 import {
-  bootsWantedImage,
+  bootsDesiredImage,
   isImageOf,
   type ObservedOsState,
   type OsRollout,
@@ -88,7 +88,7 @@ export function osPhase(state: NodeState, plan: Plan, now: Millis): OsPhase {
 
   const { attempt: stepId } = rolloutStep
   if (observed.fallback?.attempt === stepId) return 'fallen'
-  if (bootsWantedImage(os, observed.booted)) return isSteady(state, now) ? 'landed' : 'arrived'
+  if (bootsDesiredImage(os, observed.booted)) return isSteady(state, now) ? 'landed' : 'arrived'
   if (hasDeclined(state, plan, stepId)) return 'declined'
   if (isStepCancelled(state, os, observed, stepId, now)) return 'called-off'
   if (observed.drained === stepId) return 'drained'

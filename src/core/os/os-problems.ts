@@ -6,7 +6,7 @@ import { planOf } from '../consensus/voters.ts'
 import { isPermitted } from '../locks/permits.ts'
 import { quorumShortfallIfDown } from '../locks/reboot-preview.ts'
 import type { SteeringCommand } from '../plan/changes/steer.ts'
-import { bootsWantedImage, isOsUnderWay, type OsRollout, osBreakText, osRolloutStepOf } from '../plan/os.ts'
+import { bootsDesiredImage, isOsUnderWay, type OsRollout, osBreakText, osRolloutStepOf } from '../plan/os.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { settingsUnderWay } from '../plan/revisions.ts'
 import { isLeftBehind, snapshotToTake } from '../plan/rollback-restore.ts'
@@ -101,7 +101,7 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
   if (observed === null) return []
 
   const problems = stagingProblems(state, plan)
-  const runsDesiredImage = plan.os !== null && bootsWantedImage(plan.os, observed.booted)
+  const runsDesiredImage = plan.os !== null && bootsDesiredImage(plan.os, observed.booted)
 
   if (observed.failedCheck !== null) {
     problems.push({

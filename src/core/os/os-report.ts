@@ -1,7 +1,7 @@
 /** Builds the report on this machine's OS slots and upgrade progress that is sent to the leader. */
 import type { Millis } from '../base/ids.ts'
 import { isLargeCluster, planOf } from '../consensus/voters.ts'
-import { bootsWantedImage, type ObservedOsState, type OsReport } from '../plan/os.ts'
+import { bootsDesiredImage, type ObservedOsState, type OsReport } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 import { isStaged, isSteady } from './os-phase.ts'
@@ -42,7 +42,7 @@ export function osReadiness(
   if (os === null || !os.isBack) return { staged: observed.staged, problem }
   if (isStaged(os, observed)) return { staged: os.number, problem }
 
-  const isStuck = os.state !== 'aborted' && !bootsWantedImage(os, observed.booted)
+  const isStuck = os.state !== 'aborted' && !bootsDesiredImage(os, observed.booted)
   return { staged: null, problem: problem ?? (isStuck ? NO_PREVIOUS_IMAGE_ERROR : null) }
 }
 

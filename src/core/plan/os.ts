@@ -74,7 +74,7 @@ export function originIn({ version }: OsRelease, reportedVersion: string | null)
  * Whether a machine has booted the OS image that a rollout installs. For a rollback, returns whether the machine is
  * known to have booted any other image.
  */
-export function bootsWantedImage(
+export function bootsDesiredImage(
   { target, isBack }: Pick<OsRollout, 'target' | 'isBack'>,
   { slot, digest }: Pick<ObservedOsState['booted'], 'slot' | 'digest'>,
 ): boolean {
@@ -86,7 +86,7 @@ export function bootsWantedImage(
 export const isToRollBack = (
   os: OsRollout,
   report: Pick<OsReport, 'slot' | 'digest' | 'problem' | 'trial'>,
-): boolean => report.problem === null && (report.trial !== null || !bootsWantedImage(os, report))
+): boolean => report.problem === null && (report.trial !== null || !bootsDesiredImage(os, report))
 
 export const osLeft = (plan: Pick<Plan, 'members'>, os: OsRollout): NodeId[] =>
   plan.members.filter(({ id }) => !os.moved.includes(id)).map(({ id }) => id)

@@ -6,7 +6,7 @@
 
 import type { NodeId } from '../base/ids.ts'
 import type { OsState } from '../os/state.ts'
-import { bootsWantedImage, isImageOf, type OsRollout, osRolloutStepOf } from './os.ts'
+import { bootsDesiredImage, isImageOf, type OsRollout, osRolloutStepOf } from './os.ts'
 import { isServer, isThereDatastore, nameOf, type Plan } from './plan.ts'
 
 /** Whether a server must still roll back its OS before it can join the restored datastore. */
@@ -36,7 +36,7 @@ export function isDistributionHeldBack(
   // The etcd snapshot is not restored yet, so keep Kubernetes stopped if this server has already rolled back its OS.
   // Check the booted image, because repeating the rollback command resets the progress recorded in the plan.
   if (rolloutStep === null && !os.moved.includes(id)) {
-    return observed !== null && bootsWantedImage(os, observed.booted)
+    return observed !== null && bootsDesiredImage(os, observed.booted)
   }
 
   // Until the etcd snapshot is restored, run Kubernetes only on the newer OS image, which can read the current data.

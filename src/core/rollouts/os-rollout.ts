@@ -14,7 +14,7 @@ import { imageRolloutCommandText } from '../os/os-problems.ts'
 import type { PlanChange } from '../plan/change-schema.ts'
 import { downtimeError } from '../plan/changes/os.ts'
 import {
-  bootsWantedImage,
+  bootsDesiredImage,
   isToRollBack,
   type OsReport,
   type OsRollout,
@@ -187,7 +187,7 @@ function waitReasonsFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrate
 
     // Do not reboot a healthy machine that is test-booting an OS image. It is about to make that image its default.
     if (report.trial !== null && report.healthy) return 'keeps the image that it has on trial'
-    if (report.trial === null && (report.staged !== number || (isBack && bootsWantedImage(os, report)))) {
+    if (report.trial === null && (report.staged !== number || (isBack && bootsDesiredImage(os, report)))) {
       return 'is not prepared yet'
     }
 
@@ -232,5 +232,5 @@ function stepEndChange(view: StateAt, plan: Plan, os: OsRollout, node: NodeId): 
 function isUpdated(view: StateAt, plan: Plan, os: OsRollout, node: NodeId): boolean {
   const report = osReportOf(view, plan, node)
   if (report === null || !isReady(view, plan, node)) return false
-  return bootsWantedImage(os, report) && report.trial === null && report.healthy
+  return bootsDesiredImage(os, report) && report.trial === null && report.healthy
 }

@@ -8,7 +8,7 @@ import {
   isRestartLock,
 } from '../guarded-commands/phase.ts'
 import { localLock } from '../locks/permits.ts'
-import { bootsWantedImage, osRolloutStepOf } from '../plan/os.ts'
+import { bootsDesiredImage, osRolloutStepOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import { laggingLayers, revisionOf, revisionsInUse, runsNewest } from '../plan/revisions.ts'
 import { isSameServingSpec } from '../serving/state.ts'
@@ -52,7 +52,7 @@ function specForImage({ id, os: { facts: observed } }: NodeState, plan: Plan): S
   const stepId = observed?.trial ?? osRolloutStepOf(plan, id)?.attempt
   if (os === null || observed === null || stepId === undefined) return null
 
-  const hasEnded = observed.fallback?.attempt === stepId || bootsWantedImage(os, observed.booted)
+  const hasEnded = observed.fallback?.attempt === stepId || bootsDesiredImage(os, observed.booted)
   if (observed.trial === null && hasEnded) return null
 
   return {

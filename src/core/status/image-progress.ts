@@ -5,7 +5,7 @@ import type { StateAt } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isLeftover } from '../os/os-phase.ts'
 import { osTargetText } from '../os/os-problems.ts'
-import { bootsWantedImage, type OsRollout, osRolloutStepOf } from '../plan/os.ts'
+import { bootsDesiredImage, type OsRollout, osRolloutStepOf } from '../plan/os.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import { causeInRolloutReason } from '../plan/rollout-reason.ts'
 import { stageLabel } from '../plan/vocabulary.ts'
@@ -26,7 +26,7 @@ export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: Node
   if (osReport.trial !== null) {
     return `${osTargetText(os)} is on trial, ${stageLabel(stage, unready)}: it has to stay healthy, or falls back ${deadlineText}`
   }
-  if (bootsWantedImage(os, osReport)) return `runs ${osTargetText(os)}, ${stageLabel(stage, unready)}`
+  if (bootsDesiredImage(os, osReport)) return `runs ${osTargetText(os)}, ${stageLabel(stage, unready)}`
 
   const cause = causeInRolloutReason(os.reason, nameOf(plan, id))
   if (os.state === 'halted' && cause !== null) return cause
@@ -49,7 +49,7 @@ export function imagePreparation(view: StateAt, plan: Plan, os: OsRollout, id: N
     return 'still has an image on trial, although its rollout step was cancelled: the image is kept if it stays healthy, or rolled back in the next step'
   }
 
-  if (os.isBack && bootsWantedImage(os, osReport)) return `runs ${osTargetText(os)}, and has to stay healthy`
+  if (os.isBack && bootsDesiredImage(os, osReport)) return `runs ${osTargetText(os)}, and has to stay healthy`
   if (osReport.staged === os.number) return null
   if (osReport.fetched === null) return 'is preparing the image'
 

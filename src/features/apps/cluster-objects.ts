@@ -7,7 +7,7 @@ import { hasStatus } from '../../host/distribution/kubernetes/api-error.ts'
 import { listObjects, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 import { objectText, type ServedKind } from './app-report.ts'
-import type { WantedObject } from './manifest-content.ts'
+import type { DesiredObject } from './manifest-content.ts'
 import type { Refusal } from './refusals.ts'
 
 const resourceSchema = z.object({
@@ -27,7 +27,7 @@ const groupsSchema = z.object({
 const storedObjectSchema = z.object({ metadata: metadataSchema })
 export type StoredObject = z.infer<typeof storedObjectSchema>
 
-type ObjectName = Omit<WantedObject, 'value'>
+type ObjectName = Omit<DesiredObject, 'value'>
 
 /** The object kinds to which Kubernetes copies a Service's labels. They look like part of an app, but are generated. */
 const GENERATED_SERVICE_KINDS = ['Endpoints', 'EndpointSlice']
@@ -83,7 +83,7 @@ export class ClusterObjects {
    * Applies an object as a server-side dry run. Returns Kubernetes' error, or null if the object would be accepted.
    * @param previous the previously applied version; fields that only this version has are removed
    */
-  async dryRunApply(object: WantedObject, previous: unknown = null): Promise<Refusal | null> {
+  async dryRunApply(object: DesiredObject, previous: unknown = null): Promise<Refusal | null> {
     const label = objectText(object)
     const paths = await this.#apiPathsOf(object)
     if ('reason' in paths) return { ...paths, reason: `${label}: ${paths.reason}` }

@@ -10,7 +10,7 @@ import { type DeletedObject, mayOwnClaims } from '../volumes/core/claims.ts'
 import type { AppObject } from './app-report.ts'
 import type { Apps } from './apps.ts'
 import type { HistoryRecorder } from './history/recorder.ts'
-import { contentOf, type WantedObject, wholeApp } from './manifest-content.ts'
+import { contentOf, type DesiredObject, wholeApp } from './manifest-content.ts'
 import { explainNeeds, neededObjects } from './needed-objects.ts'
 import { objectKey, without } from './object-identity.ts'
 
@@ -32,7 +32,7 @@ interface ManifestChange {
   /** The app's objects before the command. Null for a new app. */
   readonly before: readonly AppObject[] | null
   /** The objects of the new manifest. Empty if they are unknown, so that all earlier objects count as deleted. */
-  readonly after: readonly WantedObject[]
+  readonly after: readonly DesiredObject[]
 }
 
 export function guardCommands(dependencies: GuardDependencies): Required<Feature>['aroundCommand'] {
@@ -122,7 +122,7 @@ async function changesBetween(
 async function storedObjects(
   { context }: GuardDependencies,
   { sha256 }: Manifest,
-): Promise<readonly WantedObject[] | null> {
+): Promise<readonly DesiredObject[] | null> {
   const path = await context.content.find(sha256)
   if (path === null) return null
   const { objects, parseError } = await contentOf(await readFile(path), manifestObjects)

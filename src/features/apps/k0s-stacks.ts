@@ -7,7 +7,7 @@ import { isRecord, jsonOrNull } from '../../host/base/files/json.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { DRY_RUNS_MAX, type ManifestCheck } from './applier.ts'
 import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
-import type { WantedObject } from './manifest-content.ts'
+import type { DesiredObject } from './manifest-content.ts'
 import { objectKey } from './object-identity.ts'
 import type { Verdict } from './refusals.ts'
 
@@ -30,7 +30,7 @@ export async function readStack(check: ManifestCheck): Promise<Verdict> {
     return { kind: 'missing', reason: null }
   }
 
-  const unapplied: { readonly object: WantedObject; readonly last: unknown }[] = []
+  const unapplied: { readonly object: DesiredObject; readonly last: unknown }[] = []
   // If the manifest lists an object twice, the last definition wins.
   const objectsByKey = new Map(objects.map((definition) => [objectKey(definition), definition]))
   for (const object of objectsByKey.values()) {

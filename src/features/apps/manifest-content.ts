@@ -9,14 +9,14 @@ import { type AppObject, groupOf } from './app-report.ts'
 /** Yields each object of a manifest, and then returns the parse error, or null if there is none. */
 export type ReadObjects = (bytes: Uint8Array) => AsyncGenerator<unknown, string | null, undefined>
 
-export interface WantedObject extends AppObject {
+export interface DesiredObject extends AppObject {
   readonly apiVersion: string
   readonly value: object
 }
 
 export interface ManifestContent {
   /** The manifest's Kubernetes objects. If parsing failed, the list is empty and `parseError` holds the error. */
-  readonly objects: readonly WantedObject[]
+  readonly objects: readonly DesiredObject[]
   readonly parseError: string | null
 }
 
@@ -30,7 +30,7 @@ const objectHeaderSchema = z.object({
 })
 
 export async function contentOf(bytes: Uint8Array, readObjects: ReadObjects): Promise<ManifestContent> {
-  const objects: WantedObject[] = []
+  const objects: DesiredObject[] = []
   const values = readObjects(bytes)
   for (;;) {
     const { value, done } = await values.next()

@@ -2,7 +2,7 @@
 import { printableText, REDACTED, redactSecrets } from '../../core/base/redact.ts'
 import { isRecord } from '../../host/base/files/json.ts'
 import { type AppState, REASON_MAX } from './app-report.ts'
-import type { ManifestContent, WantedObject } from './manifest-content.ts'
+import type { DesiredObject, ManifestContent } from './manifest-content.ts'
 
 /** Whether k3s or k0s has applied the current version of a manifest. */
 export type Verdict =
@@ -87,7 +87,7 @@ const simplifyK3sError = (k3sError: string): string =>
     .replace(KIND_GONE_ERROR, 'the kind $2 of $1 is gone: ')
 
 /** Returns the values of all Secrets, longest first: plain, base64-encoded, split into lines, and quoted as by Go. */
-function secretValues(objects: readonly WantedObject[]): string[] {
+function secretValues(objects: readonly DesiredObject[]): string[] {
   const valuesOf = (map: unknown): string[] => (isRecord(map) ? Object.values(map).map(String) : [])
   const values = objects
     .filter(({ kind }) => kind === 'Secret')

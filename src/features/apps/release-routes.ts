@@ -12,7 +12,7 @@ import { stringMap } from '../../host/distribution/kubernetes/schemas.ts'
 import { readHelmChart, releaseObjects } from './charts/release.ts'
 import { ClusterObjects } from './cluster-objects.ts'
 import { driftedFields } from './core/drift.ts'
-import { contentOf, type WantedObject } from './manifest-content.ts'
+import { contentOf, type DesiredObject } from './manifest-content.ts'
 import { type Drift, RELEASE_ROUTES, type ReleaseRecord, recordEntrySchema } from './release-api.ts'
 
 const CONFIG_MAPS_PATH = '/api/v1/namespaces/kube-system/configmaps'
@@ -58,7 +58,7 @@ async function readDesiredObjects(
   api: Requests,
   app: string,
   path: string | null,
-): Promise<readonly WantedObject[] | null> {
+): Promise<readonly DesiredObject[] | null> {
   const chart = await readHelmChart(api, app)
   if (chart?.digest !== undefined) return await releaseObjects(api, chart)
 
@@ -68,7 +68,7 @@ async function readDesiredObjects(
 }
 
 /** Moves a Secret's `stringData` into `data`, as the API server does. */
-function asStored({ kind, value }: WantedObject): Record<string, unknown> {
+function asStored({ kind, value }: DesiredObject): Record<string, unknown> {
   const { stringData, ...fields }: Record<string, unknown> = { ...value }
   if (kind !== 'Secret' || !isRecord(stringData)) return fields
   const encoded = Object.entries(stringData).map(([key, text]) => [

@@ -7,7 +7,7 @@ import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import type { AppObject, Stray } from './app-report.ts'
 import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
 import { STACK } from './k0s-stacks.ts'
-import type { WantedObject } from './manifest-content.ts'
+import type { DesiredObject } from './manifest-content.ts'
 
 /** The details of an applied Kubernetes object that are needed to check later whether it still exists. */
 export interface KnownObject {
@@ -17,7 +17,7 @@ export interface KnownObject {
   readonly isTransient: boolean
 }
 
-export const knownObjectOf = ({ apiVersion, value, ...object }: WantedObject): KnownObject => ({
+export const knownObjectOf = ({ apiVersion, value, ...object }: DesiredObject): KnownObject => ({
   object,
   apiVersion,
   isTransient: 'ttlSecondsAfterFinished' in Object(Reflect.get(value, 'spec')),

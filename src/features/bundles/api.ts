@@ -2,7 +2,7 @@
 
 import { pathSchema } from '../../host/api/request-schemas.ts'
 import { IMAGE_MS, post, type RouteTable } from '../../host/api/route.ts'
-import { bundleAnswerSchema, bundleFileAnswerSchema, fileWantedSchema } from './manifest.ts'
+import { bundleAnswerSchema, bundleFileAnswerSchema, bundleFileRequestSchema } from './manifest.ts'
 
 export const BUNDLE_ROUTES = {
   /** Loads a bundle into the content store, from which all machines can fetch its files. */
@@ -13,7 +13,7 @@ export const BUNDLE_ROUTES = {
   }),
   /** Fetches a file from a bundle that was loaded on any machine. */
   bundleFile: post('/v1/bundles/file', 'machine', {
-    request: fileWantedSchema,
+    request: bundleFileRequestSchema,
     answer: bundleFileAnswerSchema,
     timeoutMs: IMAGE_MS,
   }),

@@ -19,8 +19,8 @@ import {
   type BundleAnswer,
   type BundledFile,
   type BundleFileAnswer,
+  type BundleFileRequest,
   type BundleManifest,
-  type FileWanted,
   filesOf,
   manifestSchema,
 } from './manifest.ts'
@@ -43,7 +43,7 @@ export interface Bundles {
   /** Verifies a bundle and stores its files, which can take minutes. */
   load(path: string, signal: AbortSignal): Promise<BundleAnswer>
   /** Fetches a file from a bundle that was loaded on any machine. */
-  get(request: FileWanted, signal: AbortSignal): Promise<BundleFileAnswer>
+  get(request: BundleFileRequest, signal: AbortSignal): Promise<BundleFileAnswer>
   system(name: string): Promise<{ readonly file: BundledFile; readonly path: string } | null>
   /** Lists the k3s binaries in this machine's bundles, newest first. */
   k3s(): (Pick<BundledFile, 'arch' | 'sha256'> & { readonly version: string })[]

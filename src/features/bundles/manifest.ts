@@ -65,7 +65,7 @@ export const filesOf = ({ files, muster = [] }: BundleManifest): readonly Bundle
 export const bundleAnswerSchema = outcomeOf(z.object({ bundle: manifestSchema }))
 export type BundleAnswer = z.infer<typeof bundleAnswerSchema>
 
-export const fileWantedSchema = z.strictObject({
+export const bundleFileRequestSchema = z.strictObject({
   name: z.string().min(1).max(200),
   /** The requested file's SHA-256. If null, the file is taken from the newest local bundle that has its name. */
   sha256: z
@@ -73,7 +73,7 @@ export const fileWantedSchema = z.strictObject({
     .regex(/^[0-9a-f]{64}$/)
     .nullable(),
 })
-export type FileWanted = z.infer<typeof fileWantedSchema>
+export type BundleFileRequest = z.infer<typeof bundleFileRequestSchema>
 
 export const bundleFileAnswerSchema = outcomeOf(z.object({ path: z.string() }))
 export type BundleFileAnswer = z.infer<typeof bundleFileAnswerSchema>

@@ -10,10 +10,10 @@ import type { DiskReport } from './core/lock-out.ts'
 import {
   type Binding,
   type ClusterView,
+  desiredUnlockServers,
   isTang,
   settle,
   type UnlockServer,
-  wantedUnlockServers,
 } from './core/unlock-servers.ts'
 import { Luks, newPassphrase, RECOVERY_SLOT, type StoredBinding } from './luks.ts'
 
@@ -68,7 +68,7 @@ export class Binder {
     const tang = this.#options.tang() ?? stored.map(({ keeper: unlockServer }) => unlockServer).filter(isTang)
 
     await Promise.all(stored.map((binding) => this.#verify(binding)))
-    const desiredServers = wantedUnlockServers({ ...clusterView(), tang }, stored)
+    const desiredServers = desiredUnlockServers({ ...clusterView(), tang }, stored)
     const { bindings, working, fault: firstError } = await this.#bindToAll(desiredServers, stored)
     signal.throwIfAborted()
 

@@ -6,7 +6,7 @@ import { DiskError } from '../disk-images/errors.ts'
 import type { UnpackedSystem } from '../disk-images/system-source.ts'
 import { addBootSettings } from './add-boot-settings.ts'
 import { addKubernetes, type SystemOptions } from './build.ts'
-import { hasWantedKubernetes } from './kubernetes.ts'
+import { hasDesiredKubernetes } from './kubernetes.ts'
 
 export interface CompleteOptions extends SystemOptions {
   readonly boot: BootSettings
@@ -52,7 +52,8 @@ async function completeKubernetes(
   options: CompleteOptions,
 ): Promise<boolean> {
   const { kubernetes, arch, signal } = options
-  if (kubernetes === null || (await hasWantedKubernetes(root, arch, kubernetes.cluster, signal))) return false
+  if (kubernetes === null || (await hasDesiredKubernetes(root, arch, kubernetes.cluster, signal)))
+    return false
   if (!isFinal) return await addKubernetes(root, kubernetes, options)
 
   const { distribution } = kubernetes.cluster

@@ -110,7 +110,7 @@ export async function kubernetesFor(
 const VERSION_TIMEOUT_MS = 300_000
 
 /** Whether an OS image has k3s or k0s, with the checksum or version that the settings name, if they name any. */
-export async function hasWantedKubernetes(
+export async function hasDesiredKubernetes(
   root: string,
   arch: DebianArchitecture,
   { distribution: kind, k3s }: ClusterSettings,

@@ -7,9 +7,9 @@ import {
 import {
   type Binding,
   type ClusterView,
+  desiredUnlockServers,
   forgetsKey,
   settle,
-  wantedUnlockServers,
 } from '../../../src/features/disk-encryption/core/unlock-servers.ts'
 
 const TANG = { id: 'http://router', name: 'http://router' }
@@ -43,13 +43,13 @@ describe('an encrypted disk', () => {
     const agents = [{ isUnencrypted: true }, { isAlive: false }, {}, {}, {}, {}].map((more, rttMs) =>
       member(`${rttMs}`, { isServer: false, rttMs, ...more }),
     )
-    const wanted = wantedUnlockServers(around({ otherMembers: [...agents, member('b')] }), [bound(8, '5')])
+    const wanted = desiredUnlockServers(around({ otherMembers: [...agents, member('b')] }), [bound(8, '5')])
     expect(wanted.map(({ id }) => id)).toEqual(['b', '5', '2', '3'])
   })
 
   it('uses only the configured Tang server as its unlock server, and uses none once the disk’s machine is revoked', () => {
-    expect(wantedUnlockServers(around({ tang: [TANG] }), [B])).toEqual([TANG])
-    expect(wantedUnlockServers(around({ tang: [TANG], ...left('a', 'revoked') }), [])).toEqual([])
+    expect(desiredUnlockServers(around({ tang: [TANG] }), [B])).toEqual([TANG])
+    expect(desiredUnlockServers(around({ tang: [TANG], ...left('a', 'revoked') }), [])).toEqual([])
   })
 
   it('keeps its plain-text key until a test unlock has succeeded through an unlock server that is still a cluster member', () => {

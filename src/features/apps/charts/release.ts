@@ -17,7 +17,7 @@ import {
 import { listOf, metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import type { AppObject } from '../app-report.ts'
 import { ClusterObjects } from '../cluster-objects.ts'
-import { contentOf, type WantedObject } from '../manifest-content.ts'
+import { contentOf, type DesiredObject } from '../manifest-content.ts'
 import { objectKey } from '../object-identity.ts'
 
 /**
@@ -111,7 +111,7 @@ export async function skippedInstallHooks(
 export const firstRevisionName = (release: string): string => `sh.helm.release.v1.${release}.v1`
 
 /** Returns the objects of the deployed and the newest revision. These revisions differ after a failed upgrade. */
-export async function releaseObjects(api: Requests, release: ObjectName): Promise<WantedObject[]> {
+export async function releaseObjects(api: Requests, release: ObjectName): Promise<DesiredObject[]> {
   const revisions = (await revisionsOf(api, release)).filter(
     ({ status }, index) => index === 0 || status === 'deployed',
   )
@@ -121,7 +121,7 @@ export async function releaseObjects(api: Requests, release: ObjectName): Promis
   if (parseError !== null) throw new Error(`muster cannot parse the manifest of the release ${release.name}`)
 
   const cluster = new ClusterObjects(api, release.namespace)
-  const objectsByKey = new Map<string, WantedObject>()
+  const objectsByKey = new Map<string, DesiredObject>()
   for (const object of objects.toReversed()) {
     const namespacedObject = { ...object, namespace: await cluster.namespaceOf(object) }
     objectsByKey.set(objectKey(namespacedObject), namespacedObject)
@@ -129,7 +129,7 @@ export async function releaseObjects(api: Requests, release: ObjectName): Promis
   return [...objectsByKey.values()]
 }
 
-export const isKeptOnUninstall = ({ value }: WantedObject): boolean =>
+export const isKeptOnUninstall = ({ value }: DesiredObject): boolean =>
   storedObjectSchema.safeParse(value).data?.metadata.annotations[RESOURCE_POLICY] === 'keep'
 
 const storedObjectSchema = z.object({ metadata: metadataSchema })

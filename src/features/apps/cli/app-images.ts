@@ -25,7 +25,7 @@ import { APP_ROUTES, HISTORY_ROUTES } from '../api.ts'
 import { imagesNamedIn } from '../manifest-content.ts'
 import { type AppOptions, warnAndAsk } from './app-options.ts'
 import type { AppChange } from './compute-change.ts'
-import { type GivenArchive, openArchive } from './image-archive.ts'
+import { type OpenedArchive, openArchive } from './image-archive.ts'
 import { checkImages } from './image-checks.ts'
 import { changedMeanwhile, readArchives } from './manifest-requests.ts'
 
@@ -53,7 +53,7 @@ export async function archivesFor(
   isUpdate: boolean,
   options: AppOptions,
   context: Context,
-): Promise<GivenArchive[]> {
+): Promise<OpenedArchive[]> {
   if (paths.length === 0) return []
 
   const manifestImages = imagesNamedIn(manifest ?? '')
@@ -89,7 +89,7 @@ export async function archivesFor(
   return openedArchives
 }
 
-export const archiveLine = ({ archive: { images, size } }: GivenArchive): string =>
+export const archiveLine = ({ archive: { images, size } }: OpenedArchive): string =>
   `${joinNames(images)} would be copied to all machines: ${inMebibytes(size)}`
 
 export async function requireUploadsAccepted(

@@ -15,7 +15,7 @@ import type { AppReport, ServedKind } from '../app-report.ts'
 import { archiveLine, archivesFor, requireUploadsAccepted } from './app-images.ts'
 import { refuseMistakenName } from './app-name.ts'
 import { shown, warnAndAsk } from './app-options.ts'
-import type { GivenChart } from './charts/chart-source.ts'
+import type { LoadedChart } from './charts/chart-source.ts'
 import { chartTarget } from './charts/target.ts'
 import { type AppChange, computeChange } from './compute-change.ts'
 import { objectsText } from './deletions.ts'
@@ -23,14 +23,14 @@ import { executeChange } from './execute-change.ts'
 import { currentManifest } from './history.ts'
 import { keepNeeded } from './keep-needed.ts'
 import { checked, readArchives, readLeftovers, requireManifestAccepted } from './manifest-requests.ts'
-import { appObjectOf, type GivenManifest } from './manifest-source.ts'
+import { appObjectOf, type LoadedManifest } from './manifest-source.ts'
 import { inNamespace, scoped, scopedApp, servedKinds } from './namespace.ts'
 import type { DeployOptions, Target } from './types.ts'
 import { readyLines, untilReady } from './wait-ready.ts'
 
 interface Deployment {
   readonly name: string
-  readonly source: Pick<GivenManifest, 'text' | 'objects'> | GivenChart
+  readonly source: Pick<LoadedManifest, 'text' | 'objects'> | LoadedChart
   /** The cluster's apps, from which the name or the version was chosen. */
   readonly apps: readonly AppReport[]
   readonly isNameDerived?: boolean
@@ -133,7 +133,7 @@ export async function readChange(
 }
 
 function manifestTarget(
-  manifest: Pick<GivenManifest, 'text' | 'objects'>,
+  manifest: Pick<LoadedManifest, 'text' | 'objects'>,
   { namespace }: DeployOptions,
   kinds: readonly ServedKind[],
 ): Target {

@@ -6,11 +6,11 @@ import { wholeApp } from '../manifest-content.ts'
 import { without } from '../object-identity.ts'
 import { sharedWith } from './app-name.ts'
 import { droppedObjectsHeading, fateOf, leftoverDeletions, straysOf, unknownDeletions } from './deletions.ts'
-import type { GivenArchive } from './image-archive.ts'
+import type { OpenedArchive } from './image-archive.ts'
 import type { Present, Target } from './types.ts'
 
 export interface Images {
-  readonly uploads: readonly GivenArchive[]
+  readonly uploads: readonly OpenedArchive[]
   /** The archives of the version to which a rollback returns. */
   readonly stored: readonly Archive[]
 }

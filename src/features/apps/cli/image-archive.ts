@@ -14,7 +14,7 @@ import { imagesIn, readImageArchive } from '../../../host/base/files/image-archi
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { type ImageFile, measure, unpackedReader } from '../../../tools/disk-images/image-file.ts'
 
-export interface GivenArchive {
+export interface OpenedArchive {
   readonly file: ImageFile
   readonly archive: Archive
   /** The CPU architectures of each image. */
@@ -30,7 +30,7 @@ const SAVE_HINT = 'make it with `docker save --output FILE NAME:TAG`, not with `
 
 const configSchema = z.object({ architecture: z.string(), os: z.string() })
 
-export async function openArchive(name: string): Promise<GivenArchive> {
+export async function openArchive(name: string): Promise<OpenedArchive> {
   const archiveError = (reason: string, hint = SAVE_HINT): UsageError =>
     new UsageError(`${name} ${reason}`, hint)
   const { read, images } = await readArchiveContent(name).catch((error: unknown) => {

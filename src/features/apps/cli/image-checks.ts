@@ -4,7 +4,7 @@ import { at, containersOf } from '../../../config/manifest/object-checks.ts'
 import { valuesOf } from '../../../config/manifest/read-manifest.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { fullImageName } from '../../../core/status/apps/images.ts'
-import type { GivenArchive } from './image-archive.ts'
+import type { OpenedArchive } from './image-archive.ts'
 
 const repositoryOf = (image: string): string => image.replace(/@.*|:[^:/]*$/, '')
 const PULL_POLICY_HINT = 'set `imagePullPolicy: IfNotPresent` in that container'
@@ -19,7 +19,7 @@ interface Container {
 
 /** Throws if a container cannot use its uploaded image, and returns warnings. `architectures` are those of the machines. */
 export function checkImages(
-  archives: readonly GivenArchive[],
+  archives: readonly OpenedArchive[],
   manifest: string,
   { architectures, isUpdate }: { readonly architectures: readonly string[]; readonly isUpdate: boolean },
 ): string[] {
@@ -72,7 +72,7 @@ function containersIn(manifest: string): Container[] {
 }
 
 /** Describes the containers that use an image of the archive, but with another tag. */
-function tagMismatches({ file, archive }: GivenArchive, containers: readonly Container[]): string[] {
+function tagMismatches({ file, archive }: OpenedArchive, containers: readonly Container[]): string[] {
   return containers.flatMap(({ label, image }) => {
     const repository = repositoryOf(image)
     const similarImage = archive.images.find((archiveImage) => repositoryOf(archiveImage) === repository)
@@ -82,8 +82,8 @@ function tagMismatches({ file, archive }: GivenArchive, containers: readonly Con
 
 /** Throws if no machine can run a used image of the archive, and returns warnings if only some machines can. */
 function checkArchitectures(
-  { file, platforms }: GivenArchive,
-  archives: readonly GivenArchive[],
+  { file, platforms }: OpenedArchive,
+  archives: readonly OpenedArchive[],
   usedImages: ReadonlySet<string>,
   architectures: readonly string[],
 ): string[] {

@@ -21,7 +21,7 @@ import { expand, type ManifestPart } from './folders.ts'
 import { renderKustomization } from './kustomize.ts'
 import { fileNameIn, readUserFile, type UserFile } from './user-file.ts'
 
-export interface GivenManifest {
+export interface LoadedManifest {
   /** The name of the manifest's file or folder. Null if the manifest came from stdin or from several sources. */
   readonly fileName: string | null
   readonly text: string
@@ -35,7 +35,7 @@ export async function manifestFrom(
   sources: readonly ManifestSource[],
   options: SourceOptions,
   context: Context,
-): Promise<GivenManifest> {
+): Promise<LoadedManifest> {
   const parts = (await Promise.all(sources.map((source) => expand(source, options, context)))).flat()
   const checksumOption = optionName('checksum', options)
   if (options.checksum !== undefined && parts.length > 1) {

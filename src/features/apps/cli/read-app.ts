@@ -2,8 +2,8 @@
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { type AppSource, optionName, type SourceOptions } from './app-source.ts'
-import { chartFrom, type GivenChart } from './charts/chart-source.ts'
-import { type GivenManifest, manifestFrom } from './manifest-source.ts'
+import { chartFrom, type LoadedChart } from './charts/chart-source.ts'
+import { type LoadedManifest, manifestFrom } from './manifest-source.ts'
 
 const CHART_FORMS_HINT =
   'pass one chart: a .tgz archive, a folder with Chart.yaml, an oci:// URL, REPOSITORY/CHART, or a name with --repo'
@@ -12,7 +12,7 @@ export async function readApp(
   sources: readonly AppSource[],
   options: SourceOptions,
   context: Context,
-): Promise<GivenChart | GivenManifest> {
+): Promise<LoadedChart | LoadedManifest> {
   const chart = sources.find((source) => source.isChart)
   if (chart !== undefined && sources.length > 1) {
     throw new UsageError(

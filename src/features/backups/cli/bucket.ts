@@ -10,7 +10,7 @@ import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { bucketUrlError, regionOf } from '../../../config/local/backup-keys.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { isTemporary, keyIdEnd, parseKeys } from '../../../host/base/s3/s3-keys.ts'
-import { changeHelp, changeSetting, type Wanted } from '../../sealed-settings/cli/change.ts'
+import { changeHelp, changeSetting, type DesiredSetting } from '../../sealed-settings/cli/change.ts'
 import { readSecretFile } from '../../sealed-settings/cli/secret-file.ts'
 import { SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
 import type { Bucket } from '../api.ts'
@@ -66,7 +66,7 @@ export function addSnapshotBucket(snapshot: Command, context: Context): void {
     .addHelpText('after', SET_HELP)
     .action(async (url: string, options: CommandOptions & TemporaryOption & Omit<BucketArguments, 'url'>) => {
       const value = await readBucket({ ...options, url }, context)
-      await changeSetting(wantedBucket(value, options), options, context)
+      await changeSetting(desiredBucketSetting(value, options), options, context)
     })
 
   withSocket(withJson(bucket.command('show')))
@@ -110,7 +110,7 @@ export async function readBucket(
   return { url: url.replace(/\/+$/, ''), region: region ?? regionOf(url), keys, source }
 }
 
-export function wantedBucket(bucket: SourcedBucket | null, options: TemporaryOption): Wanted {
+export function desiredBucketSetting(bucket: SourcedBucket | null, options: TemporaryOption): DesiredSetting {
   if (bucket === null) return { name: 'bucket', value: null }
   const { source, ...value } = bucket
 

@@ -61,7 +61,7 @@ const BINDINGS_MAX = 16
 const departureReason = ({ departed }: Pick<ClusterView, 'departed'>, id: string) =>
   departed.find((member) => member.id === id)?.why
 
-export function wantedUnlockServers(
+export function desiredUnlockServers(
   view: ClusterView,
   bindings: readonly Binding[],
 ): readonly UnlockServer[] {

@@ -17,7 +17,7 @@ import { backupLines, claimsToBackUp } from '../../volumes/cli/claim-deletion.ts
 import { mayOwnVolume } from '../core/guards.ts'
 import { replacementLines } from './changed-lines.ts'
 import type { Compare, Site } from './differences.ts'
-import { RENAME_HINT, type WantedApp } from './folder-apps.ts'
+import { type DesiredApp, RENAME_HINT } from './folder-apps.ts'
 
 /** A longer timeout would become part of a chart's manifest, and so count as a difference. */
 const appOptions = ({ options }: Site): AppOptions => ({ ...options, timeout: '5m' })
@@ -27,7 +27,7 @@ const takenFrom = (app: AppReport | undefined): AppObject[] =>
   straysOf(app, 'taken').filter(({ kind }) => kind !== 'Namespace')
 
 /** Tells from the site's list of apps whether an app may differ. A full comparison takes about six more requests. */
-export function mayDiffer(desiredApp: WantedApp, installedApps: readonly AppReport[], site: Site): boolean {
+export function mayDiffer(desiredApp: DesiredApp, installedApps: readonly AppReport[], site: Site): boolean {
   const app = installedApps.find(({ name }) => name === desiredApp.name)
   if (app?.sha256 !== desiredApp.sha256 || app.state === 'refused') return true
 
@@ -42,7 +42,7 @@ export function mayDiffer(desiredApp: WantedApp, installedApps: readonly AppRepo
 
 /** Returns the other apps with the objects that they have after the run. A retired manifest may hand its objects over. */
 function otherAppsAfterRun(
-  { name, source }: WantedApp,
+  { name, source }: DesiredApp,
   installedApps: readonly AppReport[],
   site: Site,
 ): AppReport[] {
@@ -96,7 +96,7 @@ function refuseVolumeLoss(
 }
 
 export const compareApp =
-  (app: WantedApp): Compare =>
+  (app: DesiredApp): Compare =>
   async (site) => {
     const { name, namespace, source, location } = app
     const { context } = site

@@ -19,7 +19,7 @@ import { selects } from '../core/selection.ts'
 import { withOmissions } from '../core/site-state.ts'
 import { wasSeenRecently } from '../core/wave.ts'
 import type { FleetOptions } from './differences.ts'
-import { type Folder, readFolder, readRevocations, type WantedSite } from './folder.ts'
+import { type DesiredSite, type Folder, readFolder, readRevocations } from './folder.ts'
 import { Progress } from './progress.ts'
 import {
   groupedLines,
@@ -109,7 +109,7 @@ class FleetRun {
     this.#context = context
     this.#contextsWithoutWave = folder.unplaced
 
-    const connect = (desiredSite: WantedSite): RemoteSite => {
+    const connect = (desiredSite: DesiredSite): RemoteSite => {
       const { name, savedContext: saved } = desiredSite
       const printNote = (text: string): void => progress.note(name, text)
       const site = { ...desiredSite, options: { ...options, yes: true as const } }

@@ -6,9 +6,9 @@ import type { AppChange } from '../../apps/cli/compute-change.ts'
 import { currentManifest } from '../../apps/cli/history.ts'
 import { changedLines, discardedValues } from '../../apps/cli/manifest-diff.ts'
 import type { Site } from './differences.ts'
-import type { WantedApp } from './folder-apps.ts'
+import type { DesiredApp } from './folder-apps.ts'
 
-export async function replacementLines(app: WantedApp, change: AppChange, site: Site): Promise<string[]> {
+export async function replacementLines(app: DesiredApp, change: AppChange, site: Site): Promise<string[]> {
   const { name, installedApp, target } = change
   const routes = site.context.connect({}).routes(HISTORY_ROUTES)
   const history = installedApp && (await askDaemon(() => routes.appHistory({ app: name })))

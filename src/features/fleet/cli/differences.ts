@@ -25,14 +25,14 @@ import { authorizedAmong, withoutKeys } from '../../../core/plan/revoked-keys.ts
 import { levelOfSealed, type SealedName } from '../../../core/plan/sealed-settings.ts'
 import { rolloutOutcome } from '../../../core/status/rollout-outcome.ts'
 import { osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
-import { type TemporaryOption, wantedBucket } from '../../backups/cli/bucket.ts'
+import { desiredBucketSetting, type TemporaryOption } from '../../backups/cli/bucket.ts'
 import { compareSetting } from '../../sealed-settings/cli/change.ts'
 import { requireFinalBackupsCopied } from '../../volumes/cli/claim-deletion.ts'
 import { imageState, needsDowntime } from '../core/guards.ts'
 import type { OpenRollout } from '../core/health.ts'
 import type { Part } from '../core/parts.ts'
 import type { Problem } from '../core/site-state.ts'
-import type { WantedSite } from './folder.ts'
+import type { DesiredSite } from './folder.ts'
 
 export interface FleetOptions extends ChangeOptions, TemporaryOption {
   readonly timeout?: number
@@ -45,7 +45,7 @@ export interface FleetOptions extends ChangeOptions, TemporaryOption {
   readonly skip?: readonly string[]
 }
 
-export interface Site extends WantedSite {
+export interface Site extends DesiredSite {
   /** Addresses this site, like `--cluster`. */
   readonly context: Context
   readonly options: FleetOptions
@@ -184,7 +184,7 @@ export const compareSealed =
       return null
     }
 
-    const desired = name === 'bucket' ? wantedBucket(bucket, options) : { name, value }
+    const desired = name === 'bucket' ? desiredBucketSetting(bucket, options) : { name, value }
     const difference = await compareSetting(desired, options, context)
     if (difference === null) return null
 

@@ -9,27 +9,27 @@ import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import type { AppObject } from '../../apps/app-report.ts'
 import { sharedWith } from '../../apps/cli/app-name.ts'
 import { type AppSource, appSourceOf, isChartName } from '../../apps/cli/app-source.ts'
-import { type GivenChart, pathInChart, valuesFrom } from '../../apps/cli/charts/chart-source.ts'
-import { appObjectOf, type GivenManifest } from '../../apps/cli/manifest-source.ts'
+import { type LoadedChart, pathInChart, valuesFrom } from '../../apps/cli/charts/chart-source.ts'
+import { appObjectOf, type LoadedManifest } from '../../apps/cli/manifest-source.ts'
 import { inNamespace, namespaceName, scoped } from '../../apps/cli/namespace.ts'
 import { readApp } from '../../apps/cli/read-app.ts'
 import type { AppEntry } from './fleet-file.ts'
 import type { FolderReader } from './folder-reader.ts'
 import type { PlacedSite } from './layout.ts'
 
-export interface WantedApp {
+export interface DesiredApp {
   readonly name: string
   readonly namespace: string | undefined
   /** The app's last entry in fleet.yaml. */
   readonly location: ConfigLocation
-  readonly source: GivenChart | GivenManifest
+  readonly source: LoadedChart | LoadedManifest
   /** The checksum and the objects of the app's manifest, as far as they can be told without a cluster. */
   readonly sha256: string
   readonly objects: readonly AppObject[]
 }
 
-export interface WantedApps {
-  readonly apps: readonly WantedApp[]
+export interface DesiredApps {
+  readonly apps: readonly DesiredApp[]
   readonly retired: readonly string[]
 }
 
@@ -41,7 +41,7 @@ interface AppLayer {
 export const RENAME_HINT =
   'keep each object in one app. To rename an app, list it under `apps` with its new name, and add `retire: [OLD-NAME]`: the new app takes over the objects, and then the old app is removed. A Helm chart must keep its name'
 
-export async function appsOf({ layers }: PlacedSite, reader: FolderReader): Promise<WantedApps> {
+export async function appsOf({ layers }: PlacedSite, reader: FolderReader): Promise<DesiredApps> {
   const entries = new Map<string, AppLayer[]>()
   const excluded = new Set<string>()
   const retired = new Set<string>()
@@ -58,7 +58,7 @@ export async function appsOf({ layers }: PlacedSite, reader: FolderReader): Prom
     for (const name of site.retire) retired.add(name)
   }
 
-  const apps: WantedApp[] = []
+  const apps: DesiredApp[] = []
   for (const [name, appLayers] of entries) {
     if (excluded.has(name) || retired.has(name)) continue
     const app = await loadApp(name, appLayers, reader)
@@ -79,7 +79,7 @@ function overlayEntry(base: AppEntry, override: AppEntry): AppEntry {
   return { namespace: base.namespace, version, ...override }
 }
 
-async function loadApp(name: string, layers: readonly AppLayer[], reader: FolderReader): Promise<WantedApp> {
+async function loadApp(name: string, layers: readonly AppLayer[], reader: FolderReader): Promise<DesiredApp> {
   const lastPath = layers.at(-1)?.path ?? []
 
   const keyPathOf = (key: keyof AppEntry): KeyPath => [
@@ -134,9 +134,9 @@ async function loadApp(name: string, layers: readonly AppLayer[], reader: Folder
 }
 
 function namespacedManifest(
-  loaded: GivenManifest,
+  loaded: LoadedManifest,
   namespace: string | undefined,
-): Pick<WantedApp, 'source' | 'sha256' | 'objects'> {
+): Pick<DesiredApp, 'source' | 'sha256' | 'objects'> {
   const source = { ...loaded, text: withLineFeeds(loaded.text) }
   const namespaced = namespace === undefined ? null : inNamespace(source.text, namespace)
   const objects = (namespaced?.objects.map(appObjectOf) ?? loaded.objects).map((object) => scoped(object, []))

@@ -23,13 +23,13 @@ import { readWebhook, type WebhookSetting } from '../../alerts/cli/webhook.ts'
 import { readBucket, type SourcedBucket } from '../../backups/cli/bucket.ts'
 import { releaseOf } from '../core/guards.ts'
 import { readFleetFile, type SiteEntry } from './fleet-file.ts'
-import { appsOf, type WantedApps } from './folder-apps.ts'
+import { appsOf, type DesiredApps } from './folder-apps.ts'
 import { FolderReader } from './folder-reader.ts'
 import { checkLayout, type Layer, type Layout, layoutOf, type PlacedSite } from './layout.ts'
 import { readRevocationsFile } from './revocations-file.ts'
 import type { Wave } from './waves.ts'
 
-export interface WantedSite extends Pick<PlacedSite, 'name' | 'savedContext'>, WantedApps {
+export interface DesiredSite extends Pick<PlacedSite, 'name' | 'savedContext'>, DesiredApps {
   /** Null if the site's entry could not be read. The site then gets only the revocations. */
   readonly network: string | null
   readonly revoked: readonly NodeId[]
@@ -47,7 +47,7 @@ export interface WantedSite extends Pick<PlacedSite, 'name' | 'savedContext'>, W
 }
 
 export interface Folder extends Omit<Layout, 'waves'> {
-  readonly waves: readonly Wave<WantedSite>[]
+  readonly waves: readonly Wave<DesiredSite>[]
 }
 
 const fleetFileIn = (path: string): string => (/\.ya?ml$/.test(path) ? path : join(path, 'fleet.yaml'))
@@ -77,7 +77,7 @@ export async function readRevocations(
 
   const reader = new FolderReader(file, [], context)
   const folder = await loadFolder(layoutOf(reader, contexts), reader)
-  const withoutNetwork = (site: WantedSite): WantedSite => ({ ...site, network: null })
+  const withoutNetwork = (site: DesiredSite): DesiredSite => ({ ...site, network: null })
   return {
     ...folder,
     waves: folder.waves.map((wave) => ({ ...wave, sites: wave.sites.map(withoutNetwork) })),
@@ -97,7 +97,7 @@ async function loadFolder(layout: Layout, reader: FolderReader): Promise<Folder>
   const heartbeatUsers = new Map<string, string>()
   const bucketUsers = new Map<string, string>()
 
-  const loadSite = async (site: PlacedSite): Promise<WantedSite> => ({
+  const loadSite = async (site: PlacedSite): Promise<DesiredSite> => ({
     name: site.name,
     savedContext: site.savedContext,
     revoked,
@@ -114,9 +114,9 @@ async function loadFolder(layout: Layout, reader: FolderReader): Promise<Folder>
     image: await loadSystemImage(site, reader),
   })
 
-  const waves: Wave<WantedSite>[] = []
+  const waves: Wave<DesiredSite>[] = []
   for (const wave of layout.waves) {
-    const sites: WantedSite[] = []
+    const sites: DesiredSite[] = []
     for (const site of wave.sites) sites.push(await loadSite(site))
     waves.push({ ...wave, sites })
   }
@@ -187,7 +187,7 @@ async function loadBucket(
   { name, layers }: PlacedSite,
   reader: FolderReader,
   sitesByUrl: Map<string, string>,
-): Promise<WantedSite['bucket']> {
+): Promise<DesiredSite['bucket']> {
   const keys = mergeSections(layers.map(({ entry }) => entry.bucket))
   if (keys === null || keys === undefined) return keys
 
@@ -211,7 +211,7 @@ async function loadBucket(
   return { ...bucket, url: siteUrl }
 }
 
-async function loadWebhook({ layers }: PlacedSite, reader: FolderReader): Promise<WantedSite['webhook']> {
+async function loadWebhook({ layers }: PlacedSite, reader: FolderReader): Promise<DesiredSite['webhook']> {
   const keys = mergeSections(layers.map(({ entry }) => entry.webhook))
   if (keys === null || keys === undefined) return keys
 
@@ -228,7 +228,7 @@ async function loadHeartbeat(
   { name, layers }: PlacedSite,
   reader: FolderReader,
   sitesByUrl: Map<string, string>,
-): Promise<WantedSite['heartbeat']> {
+): Promise<DesiredSite['heartbeat']> {
   const keys = mergeSections(layers.map(({ entry }) => entry.heartbeat))
   if (keys === null || keys === undefined) return keys
 
@@ -249,7 +249,7 @@ async function loadHeartbeat(
   return { url }
 }
 
-async function loadSystemImage({ layers }: PlacedSite, reader: FolderReader): Promise<WantedSite['image']> {
+async function loadSystemImage({ layers }: PlacedSite, reader: FolderReader): Promise<DesiredSite['image']> {
   const layer = lastLayerWith(layers, 'image')
   const imageRefs = layer?.entry.image ?? []
   const [firstRef] = imageRefs

@@ -23,7 +23,7 @@ Exit codes: 0 success, 1 failed, rejected or cancelled, 2 usage error, 3 daemon 
 "message", "changed", "notes": […]}.`
 
 /** A setting's new value. Null removes the setting. */
-export interface Wanted {
+export interface DesiredSetting {
   readonly name: SealedName
   readonly value: object | null
   /** A line for previews that says where the secret came from. */
@@ -43,7 +43,7 @@ interface SettingDifference extends Pick<Prepared, 'before' | 'after'> {
 
 /** Implements the `set` and `remove` commands. */
 export async function changeSetting(
-  desired: Wanted,
+  desired: DesiredSetting,
   options: CommandOptions,
   context: Context,
 ): Promise<void> {
@@ -58,7 +58,7 @@ export async function changeSetting(
 
 /** Compares a cluster's setting with the desired value for a fleet folder. Returns null if they are the same. */
 export async function compareSetting(
-  desired: Wanted,
+  desired: DesiredSetting,
   options: CommandOptions,
   context: Context,
 ): Promise<SettingDifference | null> {
@@ -74,7 +74,7 @@ export async function compareSetting(
   }
 }
 
-async function testAndSend(desired: Wanted, options: CommandOptions, context: Context) {
+async function testAndSend(desired: DesiredSetting, options: CommandOptions, context: Context) {
   const prepared = await prepareChange(desired, true, options, context)
   const { isSame, notes, change } = prepared
   if (isSame) {
@@ -91,7 +91,7 @@ async function testAndSend(desired: Wanted, options: CommandOptions, context: Co
 }
 
 async function prepareChange(
-  { name, value }: Wanted,
+  { name, value }: DesiredSetting,
   test: boolean,
   options: CommandOptions,
   context: Context,
@@ -105,7 +105,7 @@ async function prepareChange(
   throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint, { retryAfterMs })
 }
 
-function changeLines({ name, origin }: Wanted, { before, after }: Prepared): string[] {
+function changeLines({ name, origin }: DesiredSetting, { before, after }: Prepared): string[] {
   const from = summaryText(before)
   const to = summaryText(after)
   const line = from === to ? `${name}: ${to}, with a new secret` : `${name}: ${from} → ${to}`

@@ -46,8 +46,8 @@ import { hostOfEndpoint, interfaceSpecKey, trafficOf, usablePeers } from './usab
 import {
   beaconArguments,
   endpointArguments,
+  type InterfaceSpec,
   type PeerTraffic,
-  type WantedInterface,
   type WireguardDump,
   wgSetArguments,
 } from './wg.ts'
@@ -477,7 +477,7 @@ class MeshReconciler implements Mesh {
     if (args.length > 0) await this.#wgSet(args)
   }
 
-  async #configureWireguard(desired: WantedInterface, dump: WireguardDump): Promise<void> {
+  async #configureWireguard(desired: InterfaceSpec, dump: WireguardDump): Promise<void> {
     const probeKeys = this.#paths.probes.acceptedKeys(performance.now())
     const { args, needsKey } = wgSetArguments({ ...desired, probeKeys, beacons: this.#beacons }, dump)
     if (args.length === 0) return

@@ -64,7 +64,7 @@ export function parseDump(text: string): WireguardDump | null {
   return { publicKey: textOrNull(interfaceFields[1]), listenPort: parseCount(interfaceFields[2]), peers }
 }
 
-export interface WantedPeer {
+export interface PeerSpec {
   readonly publicKey: string
   /** The peer's mesh address, which is its first allowed IP. */
   readonly address: string
@@ -77,10 +77,10 @@ export interface WantedPeer {
   readonly restartsHandshake?: boolean
 }
 
-export interface WantedInterface {
+export interface InterfaceSpec {
   readonly publicKey: string
   readonly listenPort: number
-  readonly peers: readonly WantedPeer[]
+  readonly peers: readonly PeerSpec[]
   /**
    * The public keys of dummy WireGuard peers that must be kept, because muster uses them to discover its public port.
    */
@@ -99,7 +99,7 @@ export interface WgSetArguments {
   readonly needsKey: boolean
 }
 
-export function wgSetArguments(desired: WantedInterface, actual: WireguardDump): WgSetArguments {
+export function wgSetArguments(desired: InterfaceSpec, actual: WireguardDump): WgSetArguments {
   const args: string[] = []
   const needsKey = actual.publicKey !== desired.publicKey
   if (needsKey) args.push('private-key', '/proc/self/fd/0')
@@ -119,7 +119,7 @@ export function wgSetArguments(desired: WantedInterface, actual: WireguardDump):
   return { args, needsKey }
 }
 
-function peerArguments(desired: WantedPeer, actual: WireguardPeer | undefined): string[] {
+function peerArguments(desired: PeerSpec, actual: WireguardPeer | undefined): string[] {
   if (desired.restartsHandshake === true && desired.endpoint !== null && actual !== undefined) {
     return ['peer', desired.publicKey, 'remove', ...peerArguments(desired, undefined)]
   }

@@ -29,7 +29,7 @@ import { readAsStored, readUserFile } from '../user-file.ts'
 import { chartFiles, packChart, possibleValues, unreadValues } from './chart-files.ts'
 import { helmArchive, referenceArguments } from './helm.ts'
 
-export interface GivenChart extends Chart {
+export interface LoadedChart extends Chart {
   readonly name: string
   readonly version: string
 }
@@ -38,7 +38,7 @@ export async function chartFrom(
   chartSource: ChartSource,
   options: SourceOptions,
   context: Context,
-): Promise<GivenChart> {
+): Promise<LoadedChart> {
   if (
     (chartSource.form === 'folder' || chartSource.form === 'repository') &&
     options.checksum !== undefined
@@ -190,7 +190,7 @@ async function exposedFiles({ form }: ChartSource, source: Chart['source']): Pro
 }
 
 /** Adds the chart's name and version, which come from its reference or from the Chart.yaml in its archive. */
-export async function identified(chart: Chart): Promise<GivenChart> {
+export async function identified(chart: Chart): Promise<LoadedChart> {
   const { source, download } = chart
   const identity =
     'chart' in source
@@ -199,7 +199,7 @@ export async function identified(chart: Chart): Promise<GivenChart> {
   return { ...chart, ...identity }
 }
 
-async function readChartIdentity(archive: Uint8Array): Promise<Pick<GivenChart, 'name' | 'version'>> {
+async function readChartIdentity(archive: Uint8Array): Promise<Pick<LoadedChart, 'name' | 'version'>> {
   try {
     const entry = (await chartFiles(archive)).find(({ path }) => path === 'Chart.yaml')
     const metadata: unknown = parse(new TextDecoder().decode(entry?.body), {

@@ -12,7 +12,7 @@ import type { ReleaseReport, ServedKind } from '../../app-report.ts'
 import { straysOf } from '../deletions.ts'
 import type { DeployOptions, Present, Target } from '../types.ts'
 import { neutralValues } from './chart-files.ts'
-import type { GivenChart } from './chart-source.ts'
+import type { LoadedChart } from './chart-source.ts'
 import { renderChart } from './helm.ts'
 import { type ChartPreview, previewOf, templateFlags, unchangedPreview, unknownPreview } from './preview.ts'
 import { installableRelease, wrapperObjects } from './release.ts'
@@ -21,7 +21,7 @@ import { installableRelease, wrapperObjects } from './release.ts'
 export const HELM_TIMEOUT_MS = 5 * 60_000
 const RESET_MARKER = '# Added by muster, because Helm reuses the previous values if it gets none.\n'
 
-async function valuesFor(loadedChart: GivenChart, release: ReleaseReport): Promise<string[]> {
+async function valuesFor(loadedChart: LoadedChart, release: ReleaseReport): Promise<string[]> {
   const files = (loadedChart.values.length > 0 ? loadedChart.values : release.values).filter(
     (text) => !text.startsWith(RESET_MARKER),
   )
@@ -30,7 +30,7 @@ async function valuesFor(loadedChart: GivenChart, release: ReleaseReport): Promi
 }
 
 export async function chartTarget(
-  loadedChart: GivenChart,
+  loadedChart: LoadedChart,
   { name, installedApp }: Present,
   kinds: readonly ServedKind[],
   options: DeployOptions,

@@ -10,7 +10,7 @@ import { type KubernetesApi, type KubernetesNode, versionPrecondition } from '..
 import { nullOnStatus } from '../api-error.ts'
 import { type LabelsAndTaints, labelsAndTaintsFor, withoutValue } from './labels.ts'
 
-export const GIVEN = 'muster.dev/given'
+export const MANAGED_MARKS_ANNOTATION = 'muster.dev/given'
 /** The Node annotations in which k3s records the external IP and its own command line. */
 const EXTERNAL_IP_ANNOTATION = 'k3s.io/external-ip'
 const NODE_ARGS_ANNOTATION = 'k3s.io/node-args'
@@ -67,7 +67,7 @@ export function labelPatch(node: KubernetesNode, desired: LabelsAndTaints): obje
 
   const isEmpty = nowManaged.labels.length === 0 && nowManaged.taints.length === 0
   const annotations = {
-    [GIVEN]: isEmpty ? null : JSON.stringify(nowManaged),
+    [MANAGED_MARKS_ANNOTATION]: isEmpty ? null : JSON.stringify(nowManaged),
     ...(hasStaleExternalIp ? { [EXTERNAL_IP_ANNOTATION]: null } : {}),
   }
 
@@ -108,7 +108,7 @@ export async function setExternalIp(
 
 function readManagedRecord(node: KubernetesNode): z.infer<typeof managedRecordSchema> {
   return (
-    managedRecordSchema.safeParse(jsonOrNull(node.annotations[GIVEN] ?? '')).data ?? {
+    managedRecordSchema.safeParse(jsonOrNull(node.annotations[MANAGED_MARKS_ANNOTATION] ?? '')).data ?? {
       labels: [],
       taints: [],
     }

@@ -5,7 +5,7 @@
 import type { Connection } from '@libp2p/interface'
 import { pollEvery } from '../../../base/shared-timer.ts'
 import { shuffled } from '../../../base/shuffled.ts'
-import { type PeerStore, WANTED_MS } from '../dialling/peer-store.ts'
+import { CONNECTION_REQUEST_TTL_MS, type PeerStore } from '../dialling/peer-store.ts'
 import { RELAYED_KEPT } from '../relay/relay-dialling.ts'
 import { MESSAGE_PROTOCOLS } from '../streams/messages.ts'
 import { CONNECTIONS_KEPT } from './connection-limit.ts'
@@ -78,5 +78,5 @@ const isDirect = ({ direct }: Connection): boolean => direct
  * other than the always-open streams for cluster messages.
  */
 const isIdle = ({ timeline, streams }: Connection): boolean =>
-  Date.now() - timeline.open >= WANTED_MS &&
+  Date.now() - timeline.open >= CONNECTION_REQUEST_TTL_MS &&
   streams.every(({ protocol }) => MESSAGE_PROTOCOLS.includes(protocol))

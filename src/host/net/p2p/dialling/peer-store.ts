@@ -10,7 +10,7 @@ const ADDRESSES_MAX = 16
 const UNSEEN_PEER_TTL_MS = 10 * 60_000
 const SEEN_PEER_TTL_MS = 24 * 60 * 60_000
 const REMEMBERED_PEERS_MAX = 256
-export const WANTED_MS = 5 * 60_000
+export const CONNECTION_REQUEST_TTL_MS = 5 * 60_000
 
 interface StoredAddress {
   readonly address: Multiaddr

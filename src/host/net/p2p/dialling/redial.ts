@@ -13,12 +13,12 @@ import type { NetworkCallbacks } from '../network-callbacks.ts'
 import { type AdaptivePolling, startAdaptivePolling } from './adaptive-polling.ts'
 import { type DialFailure, dialFailure } from './dial-failure.ts'
 import {
+  CONNECTION_REQUEST_TTL_MS,
   dialOrder,
   hostsOf,
   type KnownPeer,
   type PeerStore,
   type StoredPeer,
-  WANTED_MS,
 } from './peer-store.ts'
 
 const ROUND_INTERVAL_MS = 250
@@ -124,7 +124,7 @@ class Redialler implements Redial {
 
   readonly want = (peer: string): void => {
     const now = performance.now()
-    for (const target of this.#peerStore.requestConnection(peer, now + WANTED_MS)) {
+    for (const target of this.#peerStore.requestConnection(peer, now + CONNECTION_REQUEST_TTL_MS)) {
       // Dial the peer at once, unless its last dial failed. An unreachable peer keeps its backoff, however often
       // callers ask for a connection.
       if (target.failure === null) this.#dialNoLaterThan(target, now)
