@@ -51,7 +51,7 @@ function formatIssueWithHint(error: ConfigIssue): string {
 }
 
 /** Formats a value for an error message. Possible secrets are hidden, because any key may hold one by mistake. */
-export function shown(value: unknown): string {
+export function describeValue(value: unknown): string {
   if (value === undefined) return 'nothing'
   if (typeof value === 'string') {
     return mayBeSecret(value) ? `a string of ${value.length} characters` : JSON.stringify(value)

@@ -28,7 +28,7 @@ import { isCounted, pendingName } from './plan/changes/membership.ts'
 import { isRefusal } from './plan/changes/refusal.ts'
 import { change } from './plan/changes.ts'
 import { authorityError } from './plan/command-authority.ts'
-import { shownCommand } from './plan/command-rollout.ts'
+import { formatRedactedCommand } from './plan/command-rollout.ts'
 import {
   type Command,
   type CommandAnswer,
@@ -142,7 +142,7 @@ function historyReason(command: Command, event: CommandEvent): string | null {
   const unlistedSettings = command.verb === 'config' && !listsSettings ? Object.keys(command.settings) : []
   const parts: string[] = []
   if (unlistedSettings.length > 0) parts.push(`changed: ${unlistedSettings.join(', ')}`)
-  if (command.verb === 'run-all') parts.push(truncateCommand(shownCommand(command.words)))
+  if (command.verb === 'run-all') parts.push(truncateCommand(formatRedactedCommand(command.words)))
   if (command.verb === 'manifest') parts.push(manifestAction(command.name, command.file !== null))
   if (reason !== null) parts.push(reason)
 

@@ -16,7 +16,7 @@ import {
   reservedVariable,
 } from '../../core/kubernetes/reserved-flags.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
-import { type ConfigIssue, type ConfigLocation, locationText, shown } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, describeValue, locationText } from '../config-error.ts'
 import { withoutSecrets } from '../reading/secrecy.ts'
 
 const ARGUMENT_LENGTH_MAX = 512
@@ -31,7 +31,7 @@ export function argumentError(argument: string): string | null {
   const flag = /^--?([A-Za-z][A-Za-z0-9-]*)\s/.exec(argument)?.[1]
   return flag === undefined
     ? null
-    : `contains a space: write ${shown(`--${flag}=…`)}, or put the value into the next item`
+    : `contains a space: write ${describeValue(`--${flag}=…`)}, or put the value into the next item`
 }
 
 export const variableError = (name: string): string | null =>
@@ -54,7 +54,7 @@ export function startErrors(
     const location = locations.argument(index)
     const previousArgument = args[index - 1] ?? ''
     if (!argument.startsWith('-') && !FLAG_WITHOUT_VALUE.test(previousArgument)) {
-      const message = `must begin with --, or be the value of the item before it, not ${shown(argument)}`
+      const message = `must begin with --, or be the value of the item before it, not ${describeValue(argument)}`
       errors.push({
         ...location,
         message,

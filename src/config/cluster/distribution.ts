@@ -5,7 +5,7 @@ import * as z from 'zod'
 import type { DistributionKind } from '../../core/base/settings.ts'
 import { isLabelName, isLabelValue, isTaint, TAINT_SYNTAX } from '../../core/kubernetes/labels.ts'
 import { FILE_NAME_PATTERN, k3sVersion } from '../../core/kubernetes/settings.ts'
-import { shown } from '../config-error.ts'
+import { describeValue } from '../config-error.ts'
 import { externalDbError } from '../local/addresses.ts'
 import { withoutQuotes } from '../reading/shell-words.ts'
 import {
@@ -43,7 +43,7 @@ const ARGUMENT_COUNT_MAX = 64
 const labelError = (name: string): string | null => (isLabelName(name) ? null : 'is not a valid label name')
 
 const taintError = (value: string): string | null =>
-  isTaint(value) ? null : `must be ${TAINT_SYNTAX}, not ${shown(value)}`
+  isTaint(value) ? null : `must be ${TAINT_SYNTAX}, not ${describeValue(value)}`
 
 /** Expands the short form of a manifest entry: a path becomes `{file: …}`, and a URL becomes `{url: …}`. */
 export function manifestEntry(value: unknown): unknown {
@@ -87,7 +87,7 @@ export function distributionKeys() {
     kind: oneOf(DISTRIBUTION_KINDS, 'k3s, k0s, etcd or none'),
     version: checked('a release such as v1.33.10+k3s1', (value) =>
       k3sVersion(value) === null
-        ? `must be a release such as v1.33.10+k3s1 or v1.36.1+k0s.0, not ${shown(value)}`
+        ? `must be a release such as v1.33.10+k3s1 or v1.36.1+k0s.0, not ${describeValue(value)}`
         : null,
     ),
     bin: absolutePath,
@@ -162,7 +162,7 @@ function manifestSchema(url: z.ZodType<string, string>, checksum: z.ZodString) {
 function kubevipKeys() {
   return {
     eip: checked('an IP address', (value) =>
-      ipaddr.isValid(value) ? null : `is not an IP address: ${shown(value)}`,
+      ipaddr.isValid(value) ? null : `is not an IP address: ${describeValue(value)}`,
     ),
     interface: text('the name of an interface').max(15, wants('the name of an interface')),
     mode: oneOf(['manifest', 'static-pod'], 'manifest or static-pod'),
@@ -184,7 +184,7 @@ function nodeRuleSchema() {
           context.addIssue({
             code: 'custom',
             path: [name],
-            message: `this is not a valid label value: ${shown(value)}`,
+            message: `this is not a valid label value: ${describeValue(value)}`,
           })
         }
       }

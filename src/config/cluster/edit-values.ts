@@ -1,7 +1,7 @@
 /** Parses the value arguments of `muster config set`, `add` and `remove`. */
 import { basename } from 'node:path'
 import { isAlias, isMap, isScalar, isSeq, type Node, parseDocument, Scalar, visit, YAMLSeq } from 'yaml'
-import { ConfigError, NOWHERE, shown } from '../config-error.ts'
+import { ConfigError, describeValue, NOWHERE } from '../config-error.ts'
 import { musterSchema } from '../merging/schema.ts'
 import { fileNameOf } from '../reading/checksums.ts'
 import { manifestName } from './manifests.ts'
@@ -78,7 +78,7 @@ export function listWith(kind: 'add' | 'remove', key: string, arg: string, curre
   if (missingName !== undefined) {
     return refuse(
       key,
-      `does not contain ${missingName === '' ? shown(arg) : missingName}`,
+      `does not contain ${missingName === '' ? describeValue(arg) : missingName}`,
       items.length === 0 ? 'the list is empty' : `it contains ${names.join(', ')}`,
     )
   }

@@ -12,7 +12,7 @@ import {
   plainKubernetes,
 } from '../../core/kubernetes/settings.ts'
 import { parseAddress, portOf } from '../../host/net/p2p/addresses/addresses.ts'
-import { type ConfigIssue, type ConfigLocation, keyText, NOWHERE, shown } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, describeValue, keyText, NOWHERE } from '../config-error.ts'
 import type { KairosArguments } from '../kairos/types.ts'
 import { listenError } from '../local/addresses.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
@@ -174,7 +174,7 @@ const releaseError = (version: string, kind: KubernetesKind): IssueText | null =
   k3sVersion(version)?.kind === kind
     ? null
     : {
-        message: `the version must be a release of ${kind} such as ${EXAMPLE_VERSIONS[kind]}, not ${shown(version)}`,
+        message: `the version must be a release of ${kind} such as ${EXAMPLE_VERSIONS[kind]}, not ${describeValue(version)}`,
         hint: 'write the full release name, including its +k3s or +k0s suffix',
       }
 
@@ -256,7 +256,7 @@ export function readImages({
     archives.some((other, otherIndex) => otherIndex < index && other.name === name),
   )
   if (duplicateIndex !== -1) {
-    const message = `names ${shown(archives[duplicateIndex]?.name)} twice`
+    const message = `names ${describeValue(archives[duplicateIndex]?.name)} twice`
     errors.push({
       ...muster.locationOf('distribution.images'),
       message,
@@ -383,7 +383,7 @@ function rangeSyntaxError(ranges: readonly KubernetesRanges[]): ConfigIssue | nu
     const invalidRange = prefixes.find((range) => !ipaddr.isValidCIDR(range.trim()))
     if (invalidRange === undefined || location === null) continue
 
-    const message = `--${flag} must be a prefix such as 10.52.0.0/16, not ${shown(invalidRange)}`
+    const message = `--${flag} must be a prefix such as 10.52.0.0/16, not ${describeValue(invalidRange)}`
     return { ...location, message, hint: `write --${flag}=PREFIX` }
   }
   return null
@@ -400,7 +400,7 @@ function checkIpv6Ranges(
     if (ipv6Range === undefined || location === null) continue
     if (mode === 'none' && prefixes.every((range) => range.includes(':'))) continue
 
-    const message = `--${flag} contains ${shown(ipv6Range)}, but muster gives k3s nodes only IPv4 addresses`
+    const message = `--${flag} contains ${describeValue(ipv6Range)}, but muster gives k3s nodes only IPv4 addresses`
     bootstrapErrors.push({ ...location, message, hint: 'use only IPv4 ranges' })
   }
 }

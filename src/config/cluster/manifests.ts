@@ -4,7 +4,7 @@ import { basename, isAbsolute } from 'node:path'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
-import { type ConfigIssue, type ConfigLocation, shown } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, describeValue } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
 import { exposedFilesWarnings, extraValuesFiles } from '../manifest/chart-archive.ts'
 import type { ChartDownload } from '../manifest/chart-manifest.ts'
@@ -65,7 +65,7 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
   if (duplicate !== undefined) {
     errors.push({
       ...muster.locationOf('distribution.manifests'),
-      message: `this key lists the manifest name ${shown(duplicate.name)} twice`,
+      message: `this key lists the manifest name ${describeValue(duplicate.name)} twice`,
       hint: 'give each manifest a unique name; to update an existing manifest, use `muster app apply FILE`',
     })
   }
@@ -98,7 +98,7 @@ function nameEntry(entry: Entry, errors: ConfigIssue[]): NamedEntry | null {
 
   const name = manifestName(providedName)
   if (name !== '') return { ...entry, providedName, name }
-  const message = `this manifest entry cannot be named ${shown(providedName)}`
+  const message = `this manifest entry cannot be named ${describeValue(providedName)}`
   return recordError(errors, location, message, 'use a name that contains letters, such as shop')
 }
 

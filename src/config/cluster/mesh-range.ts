@@ -1,6 +1,6 @@
 /** Validates the IPv4 range of the mesh, and detects overlaps with other ranges. */
 import ipaddr from 'ipaddr.js'
-import { shown } from '../config-error.ts'
+import { describeValue } from '../config-error.ts'
 
 type Prefix = readonly [address: ipaddr.IPv4, bits: number]
 
@@ -26,7 +26,7 @@ const PRIVATE_RANGES = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64
 
 export function cidrError(text: string): string | null {
   const prefix = parsePrefix(text)
-  if (prefix === null) return `must be an IPv4 prefix such as 10.86.0.0/16, not ${shown(text)}`
+  if (prefix === null) return `must be an IPv4 prefix such as 10.86.0.0/16, not ${describeValue(text)}`
 
   const [, bits] = prefix
   if (bits < PREFIX_LENGTH_MIN || bits > PREFIX_LENGTH_MAX) {

@@ -1,7 +1,7 @@
 /** The syntax of the shared address settings. */
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
-import { shown } from '../config-error.ts'
+import { describeValue } from '../config-error.ts'
 import { checked } from '../reading/values.ts'
 
 /**
@@ -16,7 +16,7 @@ const withoutPrefix = (value: string): string =>
 
 function addressError(value: string): string | null {
   if (!isRoutableUnicast(withoutPrefix(value))) {
-    return `must be a free IP address on the LAN, such as 192.168.1.10, not ${shown(value)}`
+    return `must be a free IP address on the LAN, such as 192.168.1.10, not ${describeValue(value)}`
   }
   if (!value.includes('/')) return null
 

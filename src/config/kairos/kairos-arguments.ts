@@ -11,7 +11,7 @@ import {
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { isRecord } from '../../host/base/files/json.ts'
 import { argumentError, variableError } from '../cluster/argument-checks.ts'
-import { shown } from '../config-error.ts'
+import { describeValue } from '../config-error.ts'
 import { externalDbError } from '../local/addresses.ts'
 import { holdsToken } from '../reading/secrecy.ts'
 import { splitShellWords } from '../reading/shell-words.ts'
@@ -35,7 +35,7 @@ export const argumentsEntry = (key: string, musterKey: string, selectRole: RoleS
   isInactive: ({ k3s }) => selectRole(k3s) === null,
   validate: (value) => {
     if (!Array.isArray(value) || !value.every(isScalar)) {
-      return `must be a list of arguments, not ${shown(value)}`
+      return `must be a list of arguments, not ${describeValue(value)}`
     }
 
     const args = splitArguments(value)
@@ -127,14 +127,14 @@ export const environmentEntry = (key: string, musterKey: string, selectRole: Rol
   isInactive: ({ k3s }) => selectRole(k3s) === null,
   validate: (value) => {
     if (!isRecord(value) || !Object.values(value).every((item) => item === null || isScalar(item))) {
-      return `must be a map of strings, not ${shown(value)}`
+      return `must be a map of strings, not ${describeValue(value)}`
     }
 
     const variables = stringifyValues(value)
     if (Object.values(variables).some((item) => holdsToken(item))) return 'contains a network token'
     for (const name of Object.keys(variables)) {
       const error = variableError(name)
-      if (error !== null) return `${shown(name)} ${error}`
+      if (error !== null) return `${describeValue(name)} ${error}`
     }
 
     const datastore = variables.K3S_DATASTORE_ENDPOINT

@@ -4,10 +4,10 @@ import { isRecord } from '../../host/base/files/json.ts'
 import {
   type ConfigIssue,
   type ConfigLocation,
+  describeValue,
   keyText,
   locationText,
   REPORTED_KEYS_MAX,
-  shown,
 } from '../config-error.ts'
 import type { ConfigDocument } from '../reading/document.ts'
 import { type Suggestion, suggestion } from '../reading/suggestion.ts'
@@ -179,7 +179,7 @@ class KairosKeyCollector {
     if (typeof data !== 'object' || Array.isArray(data)) {
       this.#errors.push({
         ...location,
-        message: `this block must be a map of settings, not ${shown(data)}`,
+        message: `this block must be a map of settings, not ${describeValue(data)}`,
         hint: 'see the Kairos documentation for this block',
       })
       return

@@ -2,7 +2,7 @@
 
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
-import { shown } from '../config-error.ts'
+import { describeValue } from '../config-error.ts'
 import { externalDbError } from '../local/addresses.ts'
 import { holdsToken } from '../reading/secrecy.ts'
 import { numberOf, truthOf } from '../reading/values.ts'
@@ -47,7 +47,7 @@ function entry<T>(
     key,
     musterKey,
     validate: (value) =>
-      schema.safeParse(value).success ? null : `must be ${expectedType}, not ${shown(value)}`,
+      schema.safeParse(value).success ? null : `must be ${expectedType}, not ${describeValue(value)}`,
     apply: (value, draft, warn) =>
       apply(value === undefined ? undefined : schema.safeParse(value).data, draft, warn),
   }

@@ -4,7 +4,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { parseRelayAddress } from '../../host/base/host-port.ts'
 import { ipOf, parseAddress, peerIdOf } from '../../host/net/p2p/addresses/addresses.ts'
 import { NetworkError } from '../../host/net/p2p/errors.ts'
-import { shown } from '../config-error.ts'
+import { describeValue } from '../config-error.ts'
 
 export function peerError(text: string): string | null {
   try {
@@ -12,7 +12,7 @@ export function peerError(text: string): string | null {
     return null
   } catch (error) {
     if (!(error instanceof NetworkError)) throw error
-    return `is not a valid address: ${shown(text)}`
+    return `is not a valid address: ${describeValue(text)}`
   }
 }
 
@@ -23,7 +23,7 @@ export function rendezvousError(text: string): string | null {
     protocols = address.getComponents().map(({ name }) => name)
     peerIdFromString(peerIdOf(address) ?? '')
   } catch {
-    return `is not a multiaddr with a peer ID: ${shown(text)}`
+    return `is not a multiaddr with a peer ID: ${describeValue(text)}`
   }
 
   // Accept only TCP addresses, because muster connects to rendezvous servers only over TCP.
@@ -33,13 +33,13 @@ export function rendezvousError(text: string): string | null {
 }
 
 export const relayAddressError = (text: string): string | null =>
-  parseRelayAddress(text) === null ? `must be HOST or HOST:PORT, not ${shown(text)}` : null
+  parseRelayAddress(text) === null ? `must be HOST or HOST:PORT, not ${describeValue(text)}` : null
 
 export function listenError(text: string): string | null {
   const issue = peerError(text)
   if (issue !== null) return issue
   return ipOf(parseAddress(text)) === null
-    ? `must be an IP address of this machine, not ${shown(text)}`
+    ? `must be an IP address of this machine, not ${describeValue(text)}`
     : null
 }
 

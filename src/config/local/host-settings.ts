@@ -12,7 +12,7 @@ import { type Listener, parseRelayAddress } from '../../host/base/host-port.ts'
 import { proxyErrors } from '../../host/base/outbound/proxies.ts'
 import { outboundVariables } from '../../host/base/outbound/settings.ts'
 import { readArtefacts } from '../cluster/k3s.ts'
-import { locationText, NOWHERE, shown } from '../config-error.ts'
+import { describeValue, locationText, NOWHERE } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
 import { DEFAULTS, INTERFACE_PATTERN, SOCKET_PATH_MAX } from '../merging/schema.ts'
 import { isKairos } from '../reading/config-files.ts'
@@ -161,7 +161,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     )
   }
   if (flags.interfaceName !== undefined && !INTERFACE_PATTERN.test(flags.interfaceName)) {
-    const message = `is not a valid interface name: ${shown(flags.interfaceName)}`
+    const message = `is not a valid interface name: ${describeValue(flags.interfaceName)}`
     addError('--interface', message, 'use 1 to 15 letters, digits, _, . and -')
   }
   for (const address of flags.listen ?? []) {

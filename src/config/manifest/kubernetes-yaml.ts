@@ -3,7 +3,7 @@
 import { isMap, isSeq, parseDocument, type YAMLError, type YAMLMap } from 'yaml'
 import type { Explanation } from '../../core/base/problem.ts'
 import { isRecord, jsonOrNull } from '../../host/base/files/json.ts'
-import { shown } from '../config-error.ts'
+import { describeValue } from '../config-error.ts'
 import { lookalike, stray } from '../reading/pasted-text.ts'
 import { yamlErrorDetail } from '../reading/yaml-errors.ts'
 import { respell } from './yaml-respelling.ts'
@@ -258,10 +258,10 @@ function valueError({ kind }: ValueError, file: string, line: number): ManifestI
 const overriddenWarning = ({ key, isByMerge }: OverriddenKey, file: string, line: number): ManifestIssue =>
   isByMerge
     ? {
-        message: `${file} has << at line ${line}, which overrides the earlier key ${shown(key)} in Kubernetes and Helm`,
+        message: `${file} has << at line ${line}, which overrides the earlier key ${describeValue(key)} in Kubernetes and Helm`,
         hint: 'move the << line to the top of its map',
       }
     : {
-        message: `${file} has the key ${shown(key)} twice in one map, at line ${line}: only the last value is used`,
+        message: `${file} has the key ${describeValue(key)} twice in one map, at line ${line}: only the last value is used`,
         hint: 'remove the duplicate key',
       }

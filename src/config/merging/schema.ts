@@ -10,7 +10,7 @@ import { isRecord } from '../../host/base/files/json.ts'
 import { distributionKeys } from '../cluster/distribution.ts'
 import { cidrError } from '../cluster/mesh-range.ts'
 import { addressKey } from '../cluster/shared-address-keys.ts'
-import { shown } from '../config-error.ts'
+import { describeValue } from '../config-error.ts'
 import { listenError, peerError, relayAddressError, rendezvousError } from '../local/addresses.ts'
 import { backupKeys } from '../local/backup-keys.ts'
 import { eventKeys } from '../local/event-keys.ts'
@@ -224,7 +224,7 @@ function discoveryKeys() {
     rendezvous_protocol: checked('the name of a protocol', (value) =>
       /^(\/[\w.-]+)+$/.test(value)
         ? null
-        : `must be the name of a protocol, such as /ipfs/kad/1.0.0, not ${shown(value)}`,
+        : `must be the name of a protocol, such as /ipfs/kad/1.0.0, not ${describeValue(value)}`,
     ),
   }
 }
@@ -236,7 +236,7 @@ function listenerKeys() {
     listen: z
       .array(
         checked('an IP address', (value) =>
-          isIP(value) === 0 ? `must be an IP address of this machine, not ${shown(value)}` : null,
+          isIP(value) === 0 ? `must be an IP address of this machine, not ${describeValue(value)}` : null,
         ),
         wants('a list of IP addresses'),
       )

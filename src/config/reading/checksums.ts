@@ -1,7 +1,7 @@
 /** Reads a checksum that is given as a hash, as lines of sha256sum output, or as the path of a checksum file. */
 import { CHECKSUM_LINE, checksumIn } from '../../host/base/files/checksum-list.ts'
 import { percentDecoded } from '../../host/base/percent-decoded.ts'
-import { type ConfigIssue, type ConfigLocation, shown } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, describeValue } from '../config-error.ts'
 import { readConfigFile, resolveRelativeToFile } from './config-files.ts'
 
 const CHECKSUM_FILE_BYTES_MAX = 65_536
@@ -33,7 +33,7 @@ export function readChecksum(
 
   const lookup = checksumIn(checksumList, name)
   if ('sha256' in lookup) return lookup.sha256
-  errors.push({ ...location, message: `${lookup.error} for ${shown(name)}`, hint: CHECKSUM_HINT })
+  errors.push({ ...location, message: `${lookup.error} for ${describeValue(name)}`, hint: CHECKSUM_HINT })
   return null
 }
 

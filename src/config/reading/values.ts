@@ -2,7 +2,7 @@
 import { isAbsolute } from 'node:path'
 import * as z from 'zod'
 import { durationMs } from '../../core/base/duration.ts'
-import { shown } from '../config-error.ts'
+import { describeValue } from '../config-error.ts'
 import { holdsToken } from './secrecy.ts'
 
 /** Builds zod's error option for a value of the wrong type. `description` completes the phrase "must be". */
@@ -10,7 +10,7 @@ export const wants = (description: string) => ({
   error: (issue: { readonly input?: unknown }) => {
     if (issue.input === null) return `has no value: it must be ${description}`
     const isSingleItem = description.startsWith('a list of ') && typeof issue.input === 'string'
-    return `must be ${description}, not ${shown(issue.input)}${isSingleItem ? ': write it in [ ], with commas between the items' : ''}`
+    return `must be ${description}, not ${describeValue(issue.input)}${isSingleItem ? ': write it in [ ], with commas between the items' : ''}`
   },
 })
 
@@ -61,7 +61,7 @@ export const absolutePath = checked('a path', (path) =>
 )
 
 const notAMapError = (issue: { readonly code?: string; readonly input?: unknown }): string | undefined =>
-  issue.code === 'invalid_type' ? `must be a map of settings, not ${shown(issue.input)}` : undefined
+  issue.code === 'invalid_type' ? `must be a map of settings, not ${describeValue(issue.input)}` : undefined
 
 /** A map of optional keys. An empty section is valid, because all of its keys may be commented out. */
 export const section = <S extends z.ZodRawShape>(shape: S) =>
@@ -103,8 +103,8 @@ export function duration(maxMs: number, maxText: string, zeroKeyword?: string) {
     value.toLowerCase() === zeroKeyword ? 0 : durationMs(value)
   return checked(description, (value) => {
     const ms = parseMs(value)
-    if (ms === null) return `must be ${description}, not ${shown(value)}`
-    return ms > maxMs ? `must be a duration from 0s to ${maxText}, not ${shown(value)}` : null
+    if (ms === null) return `must be ${description}, not ${describeValue(value)}`
+    return ms > maxMs ? `must be a duration from 0s to ${maxText}, not ${describeValue(value)}` : null
   }).transform((value) => parseMs(value) ?? 0)
 }
 
@@ -119,7 +119,7 @@ const BYTES_PER_SECOND_MIN = 64_000
 /** Parses a rate such as `10MB/s` into bytes per second. */
 export const rate = checked('a rate such as 10MB/s', (value) =>
   bytesPerSecond(value) < BYTES_PER_SECOND_MIN
-    ? `must be a rate of 64kB/s or more, such as 500kB/s or 10MB/s, not ${shown(value)}`
+    ? `must be a rate of 64kB/s or more, such as 500kB/s or 10MB/s, not ${describeValue(value)}`
     : null,
 ).transform(bytesPerSecond)
 

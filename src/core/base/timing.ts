@@ -132,7 +132,7 @@ export const GENERATION_BEHIND_MS = 10_000
  * `muster status` warns about a peer that disagrees with this node about the last `muster recover`. The warning remains
  * for this long after that peer disconnects.
  */
-export const GENERATION_SHOWN_MS = 30_000
+export const GENERATION_CONFLICT_TTL_MS = 30_000
 /** How long `muster recover` waits for peers: enough for a round trip, a state transfer and a slow disk write. */
 export const RECOVERY_SCAN_TIMEOUT_MS = 3_000
 /**

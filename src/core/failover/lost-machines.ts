@@ -112,7 +112,7 @@ function updateSuspects(step: Step, plan: Plan): boolean {
     if (now < dueAt || isAlive(state, id, now) || failover.suspects.size === PROBED_MAX) continue
 
     const previous = previousSuspects.get(id)
-    const isStillSuspect = previous !== undefined && !isHeardSince(state, id, previous.since)
+    const isStillSuspect = previous !== undefined && !isSeenSince(state, id, previous.since)
     const suspect = isStillSuspect ? previous : { since: now, witnesses: new Map(), heldBackAt: null }
     failover.suspects.set(id, suspect)
 
@@ -152,7 +152,7 @@ export function noteDirectPaths({ state, now }: Step, observedMesh: ObservedMesh
   for (const id of directUntil.keys()) if (!paths.has(id)) directUntil.delete(id)
 }
 
-export const isHeardSince = ({ lastSeen }: NodeState, id: NodeId, since: Millis): boolean =>
+export const isSeenSince = ({ lastSeen }: NodeState, id: NodeId, since: Millis): boolean =>
   (lastSeen.get(id) ?? Number.NEGATIVE_INFINITY) >= since
 
 export function handleProbeAnswer(step: Step, from: NodeId, answer: MessageOf<'probe.answer'>): void {
@@ -181,7 +181,7 @@ function lostMembers({ state, now }: Step, plan: Plan): Member[] {
     if (suspect === undefined) return false
 
     const respondingMembers = countedMembers.filter(
-      (otherId) => otherId === state.id || isHeardSince(state, otherId, suspect.since),
+      (otherId) => otherId === state.id || isSeenSince(state, otherId, suspect.since),
     )
     if (2 * respondingMembers.length < countedMembers.length) {
       // Machines reconnect one by one after a partition, so probes from during it would fail over the later ones.

@@ -9,7 +9,7 @@ import { isVoter, planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
-import { handleProbeAnswer, isHeardSince, ping } from './lost-machines.ts'
+import { handleProbeAnswer, isSeenSince, ping } from './lost-machines.ts'
 
 export function handleProbe(step: Step, from: NodeId, request: MessageOf<'probe'>): void {
   const { state, now } = step
@@ -44,7 +44,7 @@ export function takeProbed(step: Step, { at, unanswered }: Extract<Event, { kind
   if (now >= at + PROBE_ROUND_MS || !state.mesh.up) return
 
   const { run: session, asked: requestedAt } = probing.request
-  const unreachable = unanswered.filter((id) => !isHeardSince(state, id, at))
+  const unreachable = unanswered.filter((id) => !isSeenSince(state, id, at))
   const answer: MessageOf<'probe.answer'> = {
     kind: 'probe.answer',
     run: session,

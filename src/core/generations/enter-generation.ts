@@ -12,7 +12,7 @@
 import { setBounded } from '../base/bounded-map.ts'
 import { type NodeId, term } from '../base/ids.ts'
 import { after, type Deadline, log, persist, refuse, type Step, send } from '../base/step.ts'
-import { GENERATION_RETRY_MS, GENERATION_SHOWN_MS } from '../base/timing.ts'
+import { GENERATION_CONFLICT_TTL_MS, GENERATION_RETRY_MS } from '../base/timing.ts'
 import { beginReplication } from '../consensus/election.ts'
 import { blockIfRemoved } from '../consensus/removed.ts'
 import { becomeIdle, becomeLeaderless } from '../consensus/roles.ts'
@@ -190,7 +190,7 @@ export function tickGenerations(step: Step): void {
   const { divergedPeers } = state.generations
 
   for (const [id, { at: lastSeenAt }] of divergedPeers) {
-    if (now - lastSeenAt >= GENERATION_SHOWN_MS && !state.links.has(id)) divergedPeers.delete(id)
+    if (now - lastSeenAt >= GENERATION_CONFLICT_TTL_MS && !state.links.has(id)) divergedPeers.delete(id)
   }
 
   if (consent === null || now < state.generations.resendConsentAt) return

@@ -93,4 +93,4 @@ export interface GuardedCommandSpec {
 export const commandText = (args: readonly string[]): string => args.map(shellQuotedIfNeeded).join(' ')
 
 /** Formats a command line for display, and redacts any token in it. */
-export const shownCommand = (args: readonly string[]): string => redactedText(commandText(args))
+export const formatRedactedCommand = (args: readonly string[]): string => redactedText(commandText(args))

@@ -4,7 +4,7 @@ import { joinNames } from '../base/join-names.ts'
 import { changedManifests } from '../plan/backup.ts'
 import type { CommandChange } from '../plan/change-schema.ts'
 import { isCounted } from '../plan/changes/membership.ts'
-import { shownCommand } from '../plan/command-rollout.ts'
+import { formatRedactedCommand } from '../plan/command-rollout.ts'
 import type { Command } from '../plan/commands.ts'
 import { memberOf, nameOf, type Plan } from '../plan/plan.ts'
 
@@ -68,7 +68,7 @@ export function doneText(
     case 'act-run':
       return `${nodeName} holds lock ${plan.acts + 1}`
     case 'run-all':
-      return `every machine runs the command, one after another: ${shownCommand(command.words)}`
+      return `every machine runs the command, one after another: ${formatRedactedCommand(command.words)}`
     case 'config': {
       const { distribution, k3s } = plan.settings
       const version = command.settings.k3s?.version ?? null

@@ -60,7 +60,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
   const committed = committedOf(state)
   const member = plan === null ? undefined : memberOf(plan, state.id)
   const problems = withKnownCauses([...problemsOf(state, now, host.onBug), ...host.problems]).map((problem) =>
-    shownProblem(state, problem, now, host.onBug),
+    toStatusProblem(state, problem, now, host.onBug),
   )
   const kind = plan?.settings.distribution ?? state.settings.cluster.distribution
 
@@ -113,7 +113,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
   }
 }
 
-export const shownProblem = (
+export const toStatusProblem = (
   state: NodeState,
   { code, severity, message, hint, machines, isSpaceAlarm: isAlarm }: HostProblem,
   now: Millis,

@@ -6,7 +6,7 @@ import type { StateAt } from '../base/step.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
 import { imageRolloutCommandText, osTargetText } from '../os/os-problems.ts'
-import { shownCommand } from '../plan/command-rollout.ts'
+import { formatRedactedCommand } from '../plan/command-rollout.ts'
 import { DEFERRABLE_KINDS, isDeferred } from '../plan/deferral.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { RolloutKind } from '../plan/rollout.ts'
@@ -107,7 +107,7 @@ function rolloutContent(
     }
   }
 
-  const command = shownCommand(commandRollout?.words ?? [])
+  const command = formatRedactedCommand(commandRollout?.words ?? [])
   return { kind: 'os', target: command, command, isBack: false }
 }
 

@@ -14,7 +14,7 @@ import { dataObjects, readHelmChart, releaseObjects } from './charts/release.ts'
 import { readStack } from './k0s-stacks.ts'
 import { forgetAddon, readAddon } from './k3s-addons.ts'
 import { contentOf, type ManifestContent, type ReadObjects } from './manifest-content.ts'
-import { mayPass, shownReason } from './refusals.ts'
+import { mayPass, redactApplyError } from './refusals.ts'
 import { findStrays, type KnownObject, knownObjectOf } from './strays.ts'
 
 export interface PlannedManifest {
@@ -119,7 +119,7 @@ function verdictOfError(
   isOverdue: boolean,
 ): AppVerdict {
   const state = mayPass(reason, content) && !isOverdue ? 'pending' : 'refused'
-  return { state, reason: shownReason(reason, content), ...(omission && { omission }) }
+  return { state, reason: redactApplyError(reason, content), ...(omission && { omission }) }
 }
 
 /** Judges a manifest that is not applied, although no error is reported now. An earlier error stays visible. */

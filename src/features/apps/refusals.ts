@@ -49,7 +49,7 @@ export function mayPass(reason: string, { objects }: ManifestContent): boolean {
 }
 
 /** Redacts an error for the public status. Kubernetes' errors quote values, and sometimes whole objects or patches. */
-export function shownReason(reason: string, { objects, parseError }: ManifestContent): string {
+export function redactApplyError(reason: string, { objects, parseError }: ManifestContent): string {
   const redacted = secretValues(objects).reduce(
     // Redact a short secret only where it is quoted, because it could also match part of an ordinary word.
     (text, value) =>

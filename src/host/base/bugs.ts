@@ -15,7 +15,7 @@ export interface Bugs {
  * How long a caught exception stays in the status after it last occurred. Some exceptions recur only occasionally, such
  * as while somebody views the dashboard.
  */
-export const BUG_SHOWN_MS = 10 * 60_000
+export const BUG_DISPLAY_DURATION_MS = 10 * 60_000
 const REASON_LENGTH_MAX = 300
 
 export function createBugs(log: WriteLog, withoutSecrets: (text: string) => string): Bugs {
@@ -23,7 +23,7 @@ export function createBugs(log: WriteLog, withoutSecrets: (text: string) => stri
 
   const forgetExpiredBugs = (): void => {
     for (const [part, { lastAt }] of bugsByPart) {
-      if (performance.now() - lastAt >= BUG_SHOWN_MS) bugsByPart.delete(part)
+      if (performance.now() - lastAt >= BUG_DISPLAY_DURATION_MS) bugsByPart.delete(part)
     }
   }
 

@@ -33,7 +33,7 @@ export const bootstrapBackoffMs = (retries: number): number => 10_000 * 4 ** ret
  * The number of consecutive exits after which a problem is reported. A single exit is normal, because a join can fail
  * while another etcd membership change is in progress.
  */
-export const FAILURES_SHOWN = 2
+export const REPORT_AFTER_EXITS = 2
 
 /** The timeout of a request to etcd or the API server. For comparison, etcd's own health check allows 1 s. */
 export const REQUEST_MS = 2_500

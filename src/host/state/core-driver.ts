@@ -64,8 +64,8 @@ import {
   clusterMembers,
   historyOf,
   otherMembers,
-  shownProblem,
   statusOf,
+  toStatusProblem,
 } from '../../core/status/report.ts'
 import { noteHostProblems } from '../../core/status/since.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
@@ -225,7 +225,7 @@ function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostPro
 
   const bugProblems = bugs.problems()
   noteHostProblems(state.problemSince, [...problems, ...bugProblems], now)
-  const displayedBugs = bugProblems.map((problem) => shownProblem(state, problem, now, bugs.note))
+  const displayedBugs = bugProblems.map((problem) => toStatusProblem(state, problem, now, bugs.note))
   return { ...status, problems: [...status.problems, ...displayedBugs] }
 }
 

@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest'
 import { type Digest, digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import {
   GENERATION_BEHIND_MS,
+  GENERATION_CONFLICT_TTL_MS,
   GENERATION_RETRY_MS,
-  GENERATION_SHOWN_MS,
 } from '../../../src/core/base/timing.ts'
 import { generationStatement } from '../../../src/core/generations/generation.ts'
 import { type Actor, createWorld, logged, planIn, sent, statusIn, type TestWorld } from '../harness.ts'
@@ -38,14 +38,14 @@ describe('when a peer advertises a different cluster generation, a node', () => 
     world.dispatch(left, { kind: 'connected', peer: other.id })
     advertise(world, left, other.id, OTHER_ID)
     expect(reportsConflict()).toBe(true)
-    wait(world, GENERATION_SHOWN_MS)
+    wait(world, GENERATION_CONFLICT_TTL_MS)
     expect(reportsConflict()).toBe(true)
     advertise(world, left, other.id, planIn(left).plan.era)
     expect(reportsConflict()).toBe(false)
     advertise(world, left, other.id, OTHER_ID)
     world.dispatch(left, { kind: 'disconnected', peer: other.id })
     expect(reportsConflict()).toBe(true)
-    wait(world, GENERATION_SHOWN_MS)
+    wait(world, GENERATION_CONFLICT_TTL_MS)
     expect(reportsConflict()).toBe(false)
   })
 

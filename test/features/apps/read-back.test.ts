@@ -6,7 +6,7 @@ import { manifestObjects } from '../../../src/config.ts'
 import type { KubernetesKind } from '../../../src/core/base/settings.ts'
 import { contentOf } from '../../../src/features/apps/manifest-content.ts'
 import { ReadBack } from '../../../src/features/apps/read-back.ts'
-import { shownReason } from '../../../src/features/apps/refusals.ts'
+import { redactApplyError } from '../../../src/features/apps/refusals.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { putFile, testDirectory } from '../../directories.ts'
@@ -203,7 +203,7 @@ describe('muster redacts Secret values', () => {
       "yaml: unknown anchor 'sesame' referenced",
     ],
   ])('from an error message that quotes %s', async ([, text = '', reason = '']) => {
-    const shown = shownReason(reason, await contentOf(Buffer.from(text), manifestObjects))
+    const shown = redactApplyError(reason, await contentOf(Buffer.from(text), manifestObjects))
     expect(shown).not.toMatch(/sesa|c2Vz|simsim/)
     expect(shown).toContain(reason.slice(0, 6))
   })
@@ -212,7 +212,7 @@ describe('muster redacts Secret values', () => {
 it('a Kubernetes error about an app’s invalid Secret is shortened to the Secret’s name and the cause, such as "illegal base64"', () => {
   const errorText =
     'Secret shop/db-password: Secret in version "v1" cannot be handled as a Secret: illegal base64'
-  expect(shownReason(errorText, { objects: [], parseError: null })).toBe(
+  expect(redactApplyError(errorText, { objects: [], parseError: null })).toBe(
     'Secret shop/db-password, illegal base64',
   )
 })

@@ -4,7 +4,7 @@ import type { GuardedCommandResult } from '../change-schema.ts'
 import {
   type CommandRollout,
   commandText,
-  shownCommand,
+  formatRedactedCommand,
   UNFINISHED_COMMANDS_MAX,
   unfinishedCommands,
   withQueue,
@@ -39,7 +39,7 @@ export function runAllError(
   const blockingRollout = earlierRollouts.find((command) => !isCommandDeferred(plan, command))
   if (blockingRollout !== undefined) {
     return {
-      message: `cannot start another \`muster run --all\`: the earlier command ${shownCommand(blockingRollout.words)} is ${blockingRollout.state === 'running' ? 'still being run on all machines' : blockingRollout.state}`,
+      message: `cannot start another \`muster run --all\`: the earlier command ${formatRedactedCommand(blockingRollout.words)} is ${blockingRollout.state === 'running' ? 'still being run on all machines' : blockingRollout.state}`,
       hint: blockingHint(plan, 'command'),
       later: blockingRollout.state === 'running',
     }

@@ -25,7 +25,7 @@ import {
 } from '../backup.ts'
 import type { CommandChange, PlanChange } from '../change-schema.ts'
 import { authorityError } from '../command-authority.ts'
-import { type CommandRollout, shownCommand } from '../command-rollout.ts'
+import { type CommandRollout, formatRedactedCommand } from '../command-rollout.ts'
 import { COMMAND_WINDOW, type Command, changedSettings, levelOfCommand } from '../commands.ts'
 import {
   blockingCommand,
@@ -650,7 +650,7 @@ function beginSettingsRollout(
 
 const commandRolloutRefusal = (plan: Plan, { words: args }: CommandRollout): CommandRefusal =>
   refusal(
-    `a command that runs on all machines has not finished yet: ${shownCommand(args)}`,
+    `a command that runs on all machines has not finished yet: ${formatRedactedCommand(args)}`,
     blockingHint(plan, 'command'),
     true,
   )

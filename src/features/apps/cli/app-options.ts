@@ -23,7 +23,8 @@ export const withAppOptions = (command: CliCommand): CliCommand =>
     .option('--timeout <duration>', 'how long to wait for Kubernetes', '5m')
 
 /** Makes a line safe to print in a terminal, and keeps its indentation. */
-export const shown = (line: string): string => `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`
+export const sanitizeIndentedLine = (line: string): string =>
+  `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`
 
 /** Shows the warnings and asks for confirmation. The warnings are printed even with --yes or without a terminal. */
 export async function warnAndAsk(
@@ -33,6 +34,6 @@ export async function warnAndAsk(
 ): Promise<void> {
   if (warnings.length === 0) return
   if (options.yes !== true && io.stdin.isTTY === true) return await confirm(warnings.join('\n'), io)
-  io.stderr.write(`${warnings.map(shown).join('\n')}\n`)
+  io.stderr.write(`${warnings.map(sanitizeIndentedLine).join('\n')}\n`)
   if (options.yes !== true) requireTerminalOrYes(io)
 }

@@ -14,7 +14,7 @@ import {
 import type { AppReport, ServedKind } from '../app-report.ts'
 import { archiveLine, archivesFor, requireUploadsAccepted } from './app-images.ts'
 import { refuseMistakenName } from './app-name.ts'
-import { shown, warnAndAsk } from './app-options.ts'
+import { sanitizeIndentedLine, warnAndAsk } from './app-options.ts'
 import type { LoadedChart } from './charts/chart-source.ts'
 import { chartTarget } from './charts/target.ts'
 import { type AppChange, computeChange } from './compute-change.ts'
@@ -63,7 +63,7 @@ export async function deploy(
   const printResult = (extraLines: readonly string[], urls?: readonly string[]): void =>
     options.json
       ? context.printJson({ ok: true, message, name, sha256, changed, added, deleted, urls })
-      : context.print([message, ...extraLines].map(shown).join('\n'))
+      : context.print([message, ...extraLines].map(sanitizeIndentedLine).join('\n'))
 
   if (options.dryRun) {
     if (!isSameManifest) await requireManifestAccepted(name, sha256, options, context)

@@ -20,7 +20,7 @@ import type { AppObject, AppReport } from '../app-report.ts'
 import { NO_OBJECTS, NO_OBJECTS_SHA256, wholeApp } from '../manifest-content.ts'
 import { without } from '../object-identity.ts'
 import { dropAbandonedImages } from './app-images.ts'
-import { type AppOptions, shown, warnAndAsk, withAppOptions } from './app-options.ts'
+import { type AppOptions, sanitizeIndentedLine, warnAndAsk, withAppOptions } from './app-options.ts'
 import { isChartApp, releaseOf } from './charts/release.ts'
 import { fateOf } from './deletions.ts'
 import { checked, presentApps, requireManifestAccepted, sendManifest } from './manifest-requests.ts'
@@ -66,7 +66,7 @@ async function removeApp(name: string, options: AppOptions, context: Context): P
   ): void =>
     options.json
       ? context.printJson({ ok: true, message, name, deleted })
-      : context.print([message, ...extraLines].map(shown).join('\n'))
+      : context.print([message, ...extraLines].map(sanitizeIndentedLine).join('\n'))
 
   const apps = await presentApps(options, context)
   const app = apps.find((report) => report.name === name)
@@ -90,7 +90,7 @@ async function removeApp(name: string, options: AppOptions, context: Context): P
   if (options.json) {
     context.printJson({ ok: true, message, name, deleted: removal.deleted, remainingNamespaces })
   } else {
-    context.print(shown(message))
+    context.print(sanitizeIndentedLine(message))
   }
 }
 

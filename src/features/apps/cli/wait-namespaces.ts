@@ -5,7 +5,7 @@ import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { type TerminatingNamespace, WORKLOAD_ROUTES } from '../api.ts'
 import type { AppObject } from '../app-report.ts'
-import { type AppOptions, shown } from './app-options.ts'
+import { type AppOptions, sanitizeIndentedLine } from './app-options.ts'
 
 const POLL_INTERVAL_MS = 1_500
 /** Twice the default grace period of a pod. A namespace that takes longer is reported as remaining. */
@@ -44,7 +44,8 @@ export async function waitForNamespaces(
     )
     return null
   }
-  for (const namespace of remaining) context.printNote(warningLines(namespace).map(shown).join('\n'))
+  for (const namespace of remaining)
+    context.printNote(warningLines(namespace).map(sanitizeIndentedLine).join('\n'))
   return remaining.map(({ name }) => name)
 }
 

@@ -14,7 +14,7 @@ import { durationText } from '../../../host/api/status-text.ts'
 import { type Readiness, WORKLOAD_ROUTES } from '../api.ts'
 import type { AppObject, AppReport } from '../app-report.ts'
 import { isCustomResource } from '../app-report.ts'
-import { type AppOptions, shown } from './app-options.ts'
+import { type AppOptions, sanitizeIndentedLine } from './app-options.ts'
 import { objectsText } from './deletions.ts'
 import { changedMeanwhile } from './manifest-requests.ts'
 
@@ -115,7 +115,7 @@ async function printBlockers(
     const lines = await routes
       .containerLog(crashed)
       .catch((error: unknown) => [`(no log: ${errorText(error)})`])
-    for (const line of lines) context.io.stderr.write(`  | ${shown(line)}\n`)
+    for (const line of lines) context.io.stderr.write(`  | ${sanitizeIndentedLine(line)}\n`)
   }
 }
 

@@ -13,7 +13,7 @@ import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { ConfigError, REPORTED_KEYS_MAX } from '../../../config/config-error.ts'
 import { SYSTEM_CLOCK } from '../../../host/base/clock.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
-import { shown } from '../../apps/cli/app-options.ts'
+import { sanitizeIndentedLine } from '../../apps/cli/app-options.ts'
 import { isApp } from '../core/parts.ts'
 import { selects } from '../core/selection.ts'
 import { withOmissions } from '../core/site-state.ts'
@@ -164,7 +164,9 @@ class FleetRun {
     if (mistakes.size > 0) throw new ConfigError([...mistakes.values()].slice(0, REPORTED_KEYS_MAX))
 
     const output = this.#options.json ? io.stderr : io.stdout
-    output.write(`${previewLines(this.#reports(), this.#contextsWithoutWave).map(shown).join('\n')}\n`)
+    output.write(
+      `${previewLines(this.#reports(), this.#contextsWithoutWave).map(sanitizeIndentedLine).join('\n')}\n`,
+    )
   }
 
   /** A real run looks for drift only where it updates an app, and finds the faults later. */
@@ -225,7 +227,7 @@ class FleetRun {
     const lines = groupedLines(this.#sites, ({ differences, notes }) => [...differences, ...notes])
     const hasChanges = this.#sites.some(({ differences }) => differences.length > 0)
     const preview = ['The folder has an error, so only its revocations apply:', ...lines]
-    if (hasChanges) io.stderr.write(`${preview.map(shown).join('\n')}\n`)
+    if (hasChanges) io.stderr.write(`${preview.map(sanitizeIndentedLine).join('\n')}\n`)
     if (this.#options.dryRun) return
 
     if (hasChanges && !this.#options.yes) {
@@ -276,7 +278,8 @@ class FleetRun {
   #report(sites: readonly SiteReport[], changed: boolean, exitCode: number): void {
     const { denied } = this.#runner
     const result = { ok: denied.length === 0, changed, sites, unplaced: this.#contextsWithoutWave }
-    if (!this.#options.json) this.#context.print(resultLines(sites, changed).map(shown).join('\n'))
+    if (!this.#options.json)
+      this.#context.print(resultLines(sites, changed).map(sanitizeIndentedLine).join('\n'))
 
     if (denied.length > 0) {
       throw new CliError(

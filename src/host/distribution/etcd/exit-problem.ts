@@ -10,7 +10,7 @@ import {
   unwritable,
 } from '../datastore-problems.ts'
 import { type CausePatterns, DISK_CAUSES, type ExitReason, findExitReason } from '../service/exit-reason.ts'
-import { FAILURES_SHOWN } from '../timing.ts'
+import { REPORT_AFTER_EXITS } from '../timing.ts'
 
 const EXIT_CAUSES: CausePatterns = [
   // etcd logs this line only when the local member was removed, never for other members.
@@ -45,6 +45,6 @@ export function exitProblem(
     case 'removed':
       return null
     default:
-      return failures < FAILURES_SHOWN ? null : keepsFailing(failures, exitStatus, text).problem
+      return failures < REPORT_AFTER_EXITS ? null : keepsFailing(failures, exitStatus, text).problem
   }
 }

@@ -23,7 +23,7 @@ import type { ClusterObservation } from '../reconciler/observation.ts'
 import { createService } from '../service/create-service.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import { type Launch, type Service, type ServiceManager, serviceManager } from '../service/service.ts'
-import { FAILURES_SHOWN } from '../timing.ts'
+import { REPORT_AFTER_EXITS } from '../timing.ts'
 import { connectKubernetes } from './api.ts'
 import { checkClock } from './certificates/expiry.ts'
 import { InvalidCertificateWatch } from './certificates/void-watch.ts'
@@ -544,7 +544,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
 
   /** Reports why a running k3s or k0s is not ready: the error in its log, or else the reason for its last exit. */
   #reportUnready(spec: KubernetesSpec, observed: ClusterObservation, reason: ExitReason | null): void {
-    const problem = reason && this.#distro.exitProblem(reason, STILL_RUNS, FAILURES_SHOWN, spec)
+    const problem = reason && this.#distro.exitProblem(reason, STILL_RUNS, REPORT_AFTER_EXITS, spec)
     const { loop } = this.#reconciler
 
     // k3s or k0s is still running and may recover, so report its logged error as a warning, which fails no rollout.

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
 import { errorText } from '../../../core/base/error-text.ts'
-import { type GuardedCommandSpec, shownCommand } from '../../../core/plan/command-rollout.ts'
+import { formatRedactedCommand, type GuardedCommandSpec } from '../../../core/plan/command-rollout.ts'
 import type { CommandAnswer } from '../../../core/plan/commands.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import { OutputLog } from '../../base/log/output-log.ts'
@@ -141,7 +141,7 @@ class DetachedCommandRunner implements GuardedCommandRunner {
   }
 
   async #spawnGated(lockId: number, argv: readonly string[]): Promise<GatedProcess | null> {
-    writeFileSync(this.#pathOf(lockId, 'command'), shownCommand(argv))
+    writeFileSync(this.#pathOf(lockId, 'command'), formatRedactedCommand(argv))
     const output = new OutputLog(this.#pathOf(lockId, 'log')).open()
 
     try {

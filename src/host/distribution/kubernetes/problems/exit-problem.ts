@@ -4,7 +4,7 @@ import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { damagedData, noSpace, unwritable } from '../../datastore-problems.ts'
 import { type ExitReason, flagIn } from '../../service/exit-reason.ts'
-import { FAILURES_SHOWN } from '../../timing.ts'
+import { REPORT_AFTER_EXITS } from '../../timing.ts'
 import { API_PORT, type KubernetesPaths } from '../paths.ts'
 import {
   badArgument,
@@ -53,7 +53,7 @@ export function kubernetesExitProblem(
     case 'token-refused':
       // Report a rejected join token only after repeated exits. One rejection is normal during a token rotation, when
       // muster has to try both the old and the new token.
-      return failures < FAILURES_SHOWN ? null : tokenRefused(kind, text)
+      return failures < REPORT_AFTER_EXITS ? null : tokenRefused(kind, text)
     case 'node-password':
       return nodePassword(kind, name)
     case 'duplicate-name':
@@ -67,7 +67,7 @@ export function kubernetesExitProblem(
       return interfaceMissing(kind, text)
     case 'former-address':
       // k3s exited because its Node has an outdated IP. muster normally corrects the IP, so report only repeated exits.
-      return failures < FAILURES_SHOWN ? null : formerAddress(kind, name, text)
+      return failures < REPORT_AFTER_EXITS ? null : formerAddress(kind, name, text)
     case 'no-cgroups':
       return noCgroups(kind, text)
     case 'legacy-iptables':
@@ -77,7 +77,7 @@ export function kubernetesExitProblem(
     case 'other-settings':
       // Report that this server's settings differ from the cluster's only after repeated exits. During a rollout, the
       // next start may connect to a server that already has the new settings, and succeed.
-      return failures < FAILURES_SHOWN ? null : otherSettings(kind, text)
+      return failures < REPORT_AFTER_EXITS ? null : otherSettings(kind, text)
     case 'no-space':
       return noSpace(text).problem
     case 'damaged':
@@ -96,7 +96,7 @@ export function kubernetesExitProblem(
     case 'unreachable':
       return serverUnreachable(kind, spec?.members.map(({ address }) => address) ?? [], text)
     case 'other':
-      return failures < FAILURES_SHOWN ? null : keepsFailing(kind, name, failures, exitStatus, reason)
+      return failures < REPORT_AFTER_EXITS ? null : keepsFailing(kind, name, failures, exitStatus, reason)
     default:
       return assertNever(cause)
   }
