@@ -3,7 +3,7 @@
  * command or abandon it.
  */
 
-import { COMMAND_WAIT_MS, GUARDED_COMMAND_ASK_MS } from '../../src/core/base/timing.ts'
+import { COMMAND_WAIT_MS, GUARDED_COMMAND_APPROVAL_TIMEOUT_MS } from '../../src/core/base/timing.ts'
 import type { Effect } from '../../src/core/events.ts'
 import { REBOOT_MS } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
@@ -90,9 +90,9 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     one.step = 'waits'
     one.request = request
     one.attempt = attempt
-    machine.expectAnswer(request, GUARDED_COMMAND_ASK_MS + LATE_MS)
+    machine.expectAnswer(request, GUARDED_COMMAND_APPROVAL_TIMEOUT_MS + LATE_MS)
     const { process, fault } = one
-    retryIfUnanswered(one, request, GUARDED_COMMAND_ASK_MS + LATE_MS, () => begin(one))
+    retryIfUnanswered(one, request, GUARDED_COMMAND_APPROVAL_TIMEOUT_MS + LATE_MS, () => begin(one))
     machine.handle({ kind: 'errand.begin', request, attempt, process, reboots: fault.how === 'reboots' })
   }
 

@@ -3,7 +3,7 @@
  * milliseconds, and whether it succeeds.
  */
 
-import { GUARDED_COMMAND_ASK_MS } from '../../src/core/base/timing.ts'
+import { GUARDED_COMMAND_APPROVAL_TIMEOUT_MS } from '../../src/core/base/timing.ts'
 import type { Effect } from '../../src/core/events.ts'
 import type { GuardedCommandSpec } from '../../src/core/plan/command-rollout.ts'
 import { REBOOT_MS } from '../engine/defaults.ts'
@@ -59,10 +59,10 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
       const request = `order ${machine.index} ${asked}`
       step.request = request
       const { attempt, reboots } = step.order
-      machine.expectAnswer(request, GUARDED_COMMAND_ASK_MS + LATE_MS)
+      machine.expectAnswer(request, GUARDED_COMMAND_APPROVAL_TIMEOUT_MS + LATE_MS)
       machine.handle({ kind: 'errand.begin', request, attempt, process: step.process, reboots })
     }
-    later(GUARDED_COMMAND_ASK_MS + LATE_MS, step, () => ask(step))
+    later(GUARDED_COMMAND_APPROVAL_TIMEOUT_MS + LATE_MS, step, () => ask(step))
   }
 
   const run = (step: RolloutStep): void => {

@@ -11,7 +11,6 @@ import type { StatusDocument } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { durationText } from '../host/api/status-text.ts'
 import { type GatedProcess, startGatedProcess } from '../host/os/guarded-commands/gated-process.ts'
-import { askDaemon, pollDaemon, tooOldError } from './framework/ask-daemon.ts'
 import {
   type CommandOptions,
   confirmSendPrint,
@@ -22,6 +21,7 @@ import {
 import type { Context } from './framework/context.ts'
 import { CliError, EXIT, UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
+import { pollDaemon, queryDaemon, tooOldError } from './framework/query-daemon.ts'
 import { isDaemonAway } from './status/daemon-away.ts'
 import { parseDuration } from './terminal/duration.ts'
 
@@ -336,7 +336,7 @@ async function releaseLock(
   gatedProcess: GatedProcess,
 ): Promise<void> {
   await gatedProcess.ended
-  const status = await askDaemon(() => client.status())
+  const status = await queryDaemon(() => client.status())
   if (status.kind === 'cannot-tell') ignoreDaemonAway(status.error)
   if (status.kind !== 'answered') return
 
@@ -358,7 +358,7 @@ function timeoutError({ timeoutMs, lastReason }: LockRequest): CliError {
 }
 
 async function explainWait(request: LockRequest, answer: CommandAnswer | null): Promise<void> {
-  const status = await askDaemon(() => request.client.status())
+  const status = await queryDaemon(() => request.client.status())
   const lock = status.kind === 'answered' ? status.value.act : null
   const reason = answer?.message ?? 'the daemon does not answer'
   const requesterText =

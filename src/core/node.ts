@@ -90,7 +90,7 @@ import { emitHostSpecs } from './host-specs.ts'
 import { announceRecovery, isAboutRecovery, onlyReports } from './in-recovery.ts'
 import { lockResultReport } from './locks/lock-result.ts'
 import { admissionDeadlines, tickAdmission } from './membership/admission.ts'
-import { acceptsMessageFrom, askToLeave, disconnectRevoked, notifyRemoved } from './membership/departure.ts'
+import { acceptsMessageFrom, disconnectRevoked, notifyRemoved, requestLeave } from './membership/departure.ts'
 import { restoreDowntime } from './membership/downtime.ts'
 import { NO_HARDWARE_IDS } from './membership/hardware-ids.ts'
 import { secretDeadlines, startSecrets, tickSecrets } from './membership/secrets.ts'
@@ -348,7 +348,7 @@ function handleEvent(step: Step, event: Event): void {
       state.shutdown = event.hold
       return
     case 'leave':
-      askToLeave(step)
+      requestLeave(step)
       return
     case 'clone':
       cloneFound(step, event.address)

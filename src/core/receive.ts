@@ -33,11 +33,11 @@ import { handleGenerationShare } from './generations/enter-generation.ts'
 import { handleGenerationPull, seeGeneration } from './generations/generations.ts'
 import { handleScanAnswer, handleScanQuery } from './generations/recover.ts'
 import { handleDigest, handleInventory, handleRecords, handleSummary } from './gossip/gossip.ts'
-import { handlePermit, handlePermitAsk } from './locks/permits.ts'
+import { handlePermit, handlePermitRequest } from './locks/permits.ts'
 import { handleJoin, handleJoinAnswer } from './membership/admission.ts'
-import { handleSecret, handleSecretAsk } from './membership/secrets.ts'
+import { handleSecret, handleSecretRequest } from './membership/secrets.ts'
 import type { Message, MessageOf, NodeStatusReport } from './protocol.ts'
-import { handleAddressAnswer, handleAddressAsk, handleAddressRelease } from './shared-address/lease.ts'
+import { handleAddressAnswer, handleAddressRelease, handleAddressRequest } from './shared-address/lease.ts'
 import { handleSharedProblem } from './status/shared-problems.ts'
 
 /**
@@ -149,7 +149,7 @@ export function handleMessage(
       handleHeartbeatAnswer(step, from, message)
       return
     case 'address.ask':
-      handleAddressAsk(step, from, message)
+      handleAddressRequest(step, from, message)
       return
     case 'address.answer':
       handleAddressAnswer(step, from, message)
@@ -188,13 +188,13 @@ export function handleMessage(
       handleLeave(step, from, message)
       return
     case 'permit.ask':
-      handlePermitAsk(step, from, message)
+      handlePermitRequest(step, from, message)
       return
     case 'permit':
       handlePermit(step, from, message)
       return
     case 'secret.ask':
-      handleSecretAsk(step, from, message)
+      handleSecretRequest(step, from, message)
       return
     case 'secret':
       handleSecret(step, from, message)

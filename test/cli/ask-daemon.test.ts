@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { askDaemon, pollDaemon } from '../../src/cli/framework/ask-daemon.ts'
+import { pollDaemon, queryDaemon } from '../../src/cli/framework/query-daemon.ts'
 import { connectTo } from '../../src/host/api/client.ts'
 import { DaemonApiError } from '../../src/host/api/errors.ts'
 import { get } from '../../src/host/api/route.ts'
@@ -18,23 +18,23 @@ describe('askDaemon', () => {
     const routes = connectTo(lab().socket).routes({
       next: get('/v1/next', 'read', { answer: ROUTES.history.answer }),
     })
-    expect(await askDaemon(() => routes.next())).toEqual({ kind: 'too-old' })
+    expect(await queryDaemon(() => routes.next())).toEqual({ kind: 'too-old' })
   })
 
   it('reports the remote refusal with which 0.5.0 answers an unknown route as too old', async () => {
     const refusal = failWith('MUSTER_E_API_RIGHT', 'this concerns only one machine, and is not available')
-    expect(await askDaemon(refusal)).toEqual({ kind: 'too-old' })
+    expect(await queryDaemon(refusal)).toEqual({ kind: 'too-old' })
   })
 
   it.each(['MUSTER_E_API_TIMEOUT', 'MUSTER_E_API_INTERNAL', 'MUSTER_E_API_RIGHT', 'MUSTER_E_NO_KUBERNETES'])(
     'reports %s as "cannot tell", and not as an older daemon',
     async (code) => {
-      expect(await askDaemon(failWith(code))).toMatchObject({ kind: 'cannot-tell', error: { code } })
+      expect(await queryDaemon(failWith(code))).toMatchObject({ kind: 'cannot-tell', error: { code } })
     },
   )
 
   it('does not hide a bug in the command', async () => {
-    await expect(askDaemon(() => Promise.reject(new TypeError('bug')))).rejects.toThrow('bug')
+    await expect(queryDaemon(() => Promise.reject(new TypeError('bug')))).rejects.toThrow('bug')
   })
 })
 

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import {
-  askServers,
   type BinaryRequest,
+  requestBinaryFromServers,
 } from '../../src/host/distribution/kubernetes/program/from-servers.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
 
@@ -35,7 +35,10 @@ async function asked(answers: Readonly<Record<string, unknown>>) {
       if (answers[name] !== null) yield answers[name]
     })()
   }
-  return { given: await askServers({ status, ask }, REQUEST, new AbortController().signal), names }
+  return {
+    given: await requestBinaryFromServers({ status, ask }, REQUEST, new AbortController().signal),
+    names,
+  }
 }
 
 it('a machine that needs the checksum of the k3s binary asks the leader first, and then the other reachable servers', async () => {

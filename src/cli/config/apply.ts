@@ -19,7 +19,7 @@ import { type FileToken, foreignCluster } from '../framework/foreign-token.ts'
 import { retryIfOutdated } from '../framework/outdated.ts'
 import { refuseLockout, withOwnKeyOption } from '../operator/allowed-keys.ts'
 import { type WaitOptions, withWaitOptions } from '../rollout/wait.ts'
-import { ask, declined, isYes, requireTerminalOrYes } from '../terminal/confirm.ts'
+import { declined, isYes, promptUser, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
 import {
   type ChangeOptions,
@@ -128,7 +128,7 @@ async function applyFiles(files: ClusterFiles, options: ApplyOptions, context: C
   const question = hasExplicitChanges
     ? 'Continue? y: apply all of it, k: keep the keys that the file does not set [y/k/N]'
     : 'Reset them? [y/N]'
-  const answer = await ask(
+  const answer = await promptUser(
     [
       ...(hasExplicitChanges ? ['For all machines:', ...diffLines(explicitChanges)] : []),
       ...deletionWarnings,

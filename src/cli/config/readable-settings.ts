@@ -3,7 +3,7 @@
 import { printablePlan } from '../../config.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
-import { askDaemon } from '../framework/ask-daemon.ts'
+import { queryDaemon } from '../framework/query-daemon.ts'
 
 type ReadableSettings = Awaited<ReturnType<DaemonClient['redactedSettings']>>
 
@@ -15,7 +15,7 @@ export async function readableSettings(client: DaemonClient): Promise<ReadableSe
   } catch (denial) {
     if (!(denial instanceof DaemonApiError && denial.code === 'MUSTER_E_API_RIGHT')) throw denial
 
-    const reply = await askDaemon(() => client.redactedSettings())
+    const reply = await queryDaemon(() => client.redactedSettings())
     if (reply.kind === 'too-old') throw denial
     if (reply.kind === 'cannot-tell') throw reply.error
     return reply.value

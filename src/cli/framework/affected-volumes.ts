@@ -3,7 +3,7 @@
 import type { Volume } from '../../core/status/apps/volumes.ts'
 import { hasKubernetes, type StatusDocument } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { askDaemon } from './ask-daemon.ts'
+import { queryDaemon } from './query-daemon.ts'
 
 export const VOLUMES_UNKNOWN = 'Kubernetes is unreachable, so it is not known which volumes this affects.'
 
@@ -13,6 +13,6 @@ export async function readClusterVolumes(
   status: StatusDocument,
 ): Promise<readonly Volume[] | null> {
   if (!hasKubernetes(status)) return []
-  const reply = await askDaemon(() => client.volumes())
+  const reply = await queryDaemon(() => client.volumes())
   return reply.kind === 'answered' ? reply.value : null
 }

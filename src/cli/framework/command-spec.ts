@@ -5,7 +5,6 @@ import type { Command } from '../../core/plan/commands.ts'
 import type { Departure } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { VOLUMES_UNKNOWN } from './affected-volumes.ts'
-import { askDaemon } from './ask-daemon.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -17,6 +16,7 @@ import {
 import type { Context, SocketOption } from './context.ts'
 import { featureWarnings, previewDeparture } from './departure.ts'
 import { beforeDeparture } from './feature.ts'
+import { queryDaemon } from './query-daemon.ts'
 import { sendWhenPossible } from './send-when-possible.ts'
 
 export interface CommandSpec {
@@ -65,7 +65,7 @@ export async function departureEffects(
   if (departure === undefined) return []
 
   const client = context.connect(options)
-  const reply = await askDaemon(() => client.status())
+  const reply = await queryDaemon(() => client.status())
   // The user sees a lasting connection error later, when the command is sent.
   if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return [VOLUMES_UNKNOWN]
 

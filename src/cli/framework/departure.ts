@@ -10,8 +10,8 @@ import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { plain } from '../terminal/plain.ts'
 import { readClusterVolumes, VOLUMES_UNKNOWN } from './affected-volumes.ts'
-import { askDaemon } from './ask-daemon.ts'
 import { CliError } from './errors.ts'
+import { queryDaemon } from './query-daemon.ts'
 
 export const ALLOW_UNCHECKED_HELP = 'continue even if muster cannot check whether data would be lost'
 
@@ -21,7 +21,7 @@ const WARNINGS_UNKNOWN =
 /** Asks the daemon for warnings to show before machines leave the cluster. `leaving` lists their node IDs or names. */
 export async function featureWarnings(client: DaemonClient, leaving: readonly string[]): Promise<string[]> {
   if (leaving.length === 0) return []
-  const reply = await askDaemon(() => client.departureWarnings({ leaving: leaving.join(',') }))
+  const reply = await queryDaemon(() => client.departureWarnings({ leaving: leaving.join(',') }))
   return reply.kind === 'answered' ? reply.value.warnings.map(plain) : [WARNINGS_UNKNOWN]
 }
 
@@ -50,7 +50,7 @@ export async function previewDeparture(
       return departureRefusal(veto ? [veto] : [], allowUnchecked)
     }
 
-    const reply = await askDaemon(() => client.checkDeparture({ kind, node: id, allowUnchecked }))
+    const reply = await queryDaemon(() => client.checkDeparture({ kind, node: id, allowUnchecked }))
     // A daemon that cannot tell now repeats its own check when it receives the command.
     const answer = reply.kind === 'answered' ? reply.value : checkLocally()
     if (answer?.ok === false) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint ?? '')

@@ -2,10 +2,10 @@
 
 import { type Command, type CommandAnswer, isTemporaryRefusal } from '../../core/plan/commands.ts'
 import type { StatusNode } from '../../core/status/status.ts'
-import { pollDaemon, tooOldError } from './ask-daemon.ts'
 import { type CommandOptions, machinesNamed, sendCommand, withMachines } from './cluster-command.ts'
 import type { Context } from './context.ts'
 import { RETRY_MS, WAIT_MINUTES } from './drain.ts'
+import { pollDaemon, tooOldError } from './query-daemon.ts'
 
 export async function sendWhenPossible(
   command: Command,

@@ -10,7 +10,7 @@ import { newRecoveryKey, recoveryName, recoveryPair } from '../../host/os/encryp
 import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { giveTo, makeFolderFor, type Person, personOf } from '../sites/person.ts'
-import { ask } from '../terminal/confirm.ts'
+import { promptUser } from '../terminal/confirm.ts'
 import type { Io } from '../terminal/io.ts'
 
 /** The escape sequence that clears the screen and the scrollback buffer. */
@@ -81,10 +81,10 @@ async function promptForRecoveryKey(network: string, io: Io): Promise<string> {
   for (;;) {
     const instructions =
       'This key unlocks a disk when no unlock server can, and is stored nowhere. Write it down, and press Enter.'
-    await ask(`The recovery key ${keyName} of ${network}:\n\n    ${key}\n\n${instructions}`, io)
+    await promptUser(`The recovery key ${keyName} of ${network}:\n\n    ${key}\n\n${instructions}`, io)
     io.stderr.write(CLEAR_SCREEN)
 
-    const typedKey = await ask('Type the recovery key, or an earlier one that you want to keep:', io)
+    const typedKey = await promptUser('Type the recovery key, or an earlier one that you want to keep:', io)
     if (typedKey === '') {
       throw new CliError(
         'MUSTER_E_DECLINED',

@@ -5,7 +5,7 @@ import { zstdCompress } from 'node:zlib'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { idsOf, selectMissingBlocks } from '../../host/downloads/blocks/blocks.ts'
 import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
-import { askDaemon } from '../framework/ask-daemon.ts'
+import { queryDaemon } from '../framework/query-daemon.ts'
 
 export type UploadAnswer = Awaited<ReturnType<DaemonClient['upload']>>
 
@@ -37,7 +37,7 @@ export class ChunkSender {
 
     if (this.#isDeltaUpload) {
       const blockIdsRequest = await buildRequest(await idsOf(chunk))
-      const reply = await askDaemon(() => this.#member.compareBlocks(blockIdsRequest))
+      const reply = await queryDaemon(() => this.#member.compareBlocks(blockIdsRequest))
       if (reply.kind === 'cannot-tell') throw reply.error
 
       // An older daemon has no delta uploads. @until 15

@@ -6,9 +6,9 @@ import { uploadPathInOldMessage } from '../../core/old-formats/sentences.ts'
 import type { OsRelease } from '../../core/plan/os.ts'
 import { VERSION_MAX } from '../../core/plan/os-schema.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { askDaemon, pollDaemon } from '../framework/ask-daemon.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
+import { pollDaemon, queryDaemon } from '../framework/query-daemon.ts'
 import { plain } from '../terminal/plain.ts'
 import type { FileToSend } from './image-arguments.ts'
 import type { PlannedUpgrade } from './plan-upgrade.ts'
@@ -33,7 +33,7 @@ export async function imageWarningLines(
   options: StartOptions,
   context: Context,
 ): Promise<string[]> {
-  const reply = await askDaemon(() => context.connect(options).imageWarnings(target))
+  const reply = await queryDaemon(() => context.connect(options).imageWarnings(target))
   if (reply.kind === 'cannot-tell') throw reply.error
   if (reply.kind === 'too-old') return ['The daemon is too old to compare this image with the running one.']
   return reply.value.warnings.map((warning) => plain(`warning: ${warning}`))

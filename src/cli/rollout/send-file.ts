@@ -8,9 +8,9 @@ import { DaemonApiError } from '../../host/api/errors.ts'
 import { inMebibytes } from '../../host/base/files/free-space.ts'
 import { UPLOAD_CHUNK_BYTES } from '../../host/os/sources/upload-requests.ts'
 import { type ImageFile, measure, rechunk } from '../../tools/disk-images/image-file.ts'
-import { askDaemon, pollDaemon, tooOldError } from '../framework/ask-daemon.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
+import { pollDaemon, queryDaemon, tooOldError } from '../framework/query-daemon.ts'
 import { isDaemonAway } from '../status/daemon-away.ts'
 import { plain } from '../terminal/plain.ts'
 import { ChunkSender, type UploadAnswer } from './chunk-sender.ts'
@@ -39,7 +39,7 @@ export async function sendFile(
   const { sha256, size } = measured ?? (await measure(file))
   if (file.form === 'file-system') {
     // This check only saves the upload. Without an answer, the daemon checks the size afterwards.
-    const reply = await askDaemon(() => client.checkImageSize({ digest: sha256, size, arch }))
+    const reply = await queryDaemon(() => client.checkImageSize({ digest: sha256, size, arch }))
     if (reply.kind === 'answered' && !reply.value.ok) {
       throw new CliError('MUSTER_E_REFUSED', `${file.name}: ${reply.value.message}`, reply.value.hint)
     }

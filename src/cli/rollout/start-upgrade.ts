@@ -4,10 +4,10 @@ import { answerToRepeat } from '../../core/os/repeated-upgrade.ts'
 import { isImageOf, type OsRelease } from '../../core/plan/os.ts'
 import { rolloutOutcome, runsImage } from '../../core/status/rollout-outcome.ts'
 import { countDone, osRolloutOf } from '../../core/status/status.ts'
-import { askDaemon } from '../framework/ask-daemon.ts'
 import { confirmAndSend, sendCommand } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { isOutdated, refusedError } from '../framework/outdated.ts'
+import { queryDaemon } from '../framework/query-daemon.ts'
 import type { PlannedUpgrade } from './plan-upgrade.ts'
 import type { StartOptions } from './upgrade-options.ts'
 import { untilDone, type WaitOptions } from './wait.ts'
@@ -57,7 +57,7 @@ async function checkRepeatedUpgrade(
     return { message: 'the machines run this image already: nothing to change', changed: false }
   }
 
-  const historyReply = await askDaemon(() => context.connect(options).pastUpgrades())
+  const historyReply = await queryDaemon(() => context.connect(options).pastUpgrades())
   if (historyReply.kind === 'cannot-tell') throw historyReply.error
   if (historyReply.kind === 'too-old') {
     if (planned.latestRollout !== null) {

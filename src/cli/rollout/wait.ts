@@ -4,9 +4,9 @@ import type { Command } from 'commander'
 import { type RolloutOutcome, rolloutOutcome } from '../../core/status/rollout-outcome.ts'
 import type { StatusDocument, StatusRollout } from '../../core/status/status.ts'
 import { durationText } from '../../host/api/status-text.ts'
-import { pollDaemon, tooOldError } from '../framework/ask-daemon.ts'
 import type { Context, SocketOption } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
+import { pollDaemon, tooOldError } from '../framework/query-daemon.ts'
 import { parseDuration } from '../terminal/duration.ts'
 
 export interface WaitOptions extends SocketOption {

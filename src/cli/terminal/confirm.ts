@@ -14,7 +14,7 @@ export function requireTerminalOrYes({ stdin }: Io): void {
 }
 
 export async function confirm(question: string, io: Io): Promise<void> {
-  if (isYes(await ask(`${question}\nContinue? [y/N]`, io))) return
+  if (isYes(await promptUser(`${question}\nContinue? [y/N]`, io))) return
   throw declined()
 }
 
@@ -27,7 +27,7 @@ export const declined = (): CliError =>
     'to confirm the operation, answer y at the prompt or add --yes',
   )
 
-export async function ask(question: string, { stdin, stderr, labelPrompt }: Io): Promise<string> {
+export async function promptUser(question: string, { stdin, stderr, labelPrompt }: Io): Promise<string> {
   const text = (await labelPrompt?.(question)) ?? question
   const lines = text.split('\n').map((line) => `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`)
   stderr.write(`${lines.join('\n')} `)

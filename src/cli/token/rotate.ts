@@ -2,7 +2,6 @@
 
 import type { Command as CliCommand } from 'commander'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { pollDaemon, type RequestError, tooOldError } from '../framework/ask-daemon.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -12,6 +11,7 @@ import {
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
+import { pollDaemon, type RequestError, tooOldError } from '../framework/query-daemon.ts'
 import { sendWhenPossible } from '../framework/send-when-possible.ts'
 import { plain } from '../terminal/plain.ts'
 

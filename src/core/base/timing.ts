@@ -44,11 +44,11 @@ export const GOSSIP_IDLE_MS = 20_000
  * For this long after a peer seems to have restarted, this node includes it in every gossip round. If the peer's old
  * daemon process still answers, the new process is really a cloned machine with the same node key.
  */
-export const RESTART_ASKED_MS = 60_000
+export const RESTARTED_PEER_CHECK_WINDOW_MS = 60_000
 /** The maximum number of recently restarted peers that this node includes in every gossip round. */
-export const RESTARTS_ASKED_MAX = 8
+export const RESTARTED_PEERS_CHECKED_MAX = 8
 /** The minimum interval between requests for gossip records, because all peers would send the same ones. */
-export const RECORDS_ASK_MS = 500
+export const RECORD_REQUEST_INTERVAL_MS = 500
 /**
  * How many peers a node gossips with per round during bootstrap, or to announce a new cluster state. At other times, a
  * node gossips with one peer per round.
@@ -242,7 +242,7 @@ export const JOIN_RETRY_MS = 1_000
 export const RETURN_RETRY_MS = 10_000
 
 /** The minimum interval between requests for a cluster's initial state (genesis), which many peers offer at once. */
-export const GENESIS_ASK_MS = 500
+export const GENESIS_REQUEST_INTERVAL_MS = 500
 /**
  * How long bootstrap waits for a peer to prove its claim that a cluster already exists. This is long enough for a rack
  * to boot, and limits the delay from a false claim.
@@ -307,7 +307,7 @@ export const ISOLATED_GAP_MS = 10_000
  */
 export const DATASTORE_GAP_MAX_MS = 30_000
 /** How long `muster run` waits for approval before the daemon reports which servers have not approved. */
-export const GUARDED_COMMAND_ASK_MS = 6_000
+export const GUARDED_COMMAND_APPROVAL_TIMEOUT_MS = 6_000
 /** The disruption lock is released if `muster run` leaves it unused for this long, which allows for a slow start. */
 export const GUARDED_COMMAND_ABANDONED_MS = 15_000
 /** A `muster run` command loses its place in the queue if it does not poll for this long. It polls every second. */

@@ -7,7 +7,12 @@ import { setBounded } from '../base/bounded-map.ts'
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import type { NodeRecord } from '../base/record.ts'
 import { after, log, persist, refuse, type Step, send } from '../base/step.ts'
-import { GENESIS_ASK_MS, GENESIS_PROOF_MS, GENESIS_REFUSED_MS, ORPHAN_DATA_MS } from '../base/timing.ts'
+import {
+  GENESIS_PROOF_MS,
+  GENESIS_REFUSED_MS,
+  GENESIS_REQUEST_INTERVAL_MS,
+  ORPHAN_DATA_MS,
+} from '../base/timing.ts'
 import { isPresent } from '../gossip/gossip.ts'
 import { type CommittedGenesis, genesisIdOf, verifyCommittedGenesis } from '../plan/genesis.ts'
 import type { MessageOf } from '../protocol.ts'
@@ -73,7 +78,7 @@ export function considerGenesis(step: Step, from: NodeId, advertisedId: Digest |
 
   joining.nextRequestAt = after(
     step,
-    joining.lastRefusal === '' || !isProven ? GENESIS_ASK_MS : GENESIS_REFUSED_MS,
+    joining.lastRefusal === '' || !isProven ? GENESIS_REQUEST_INTERVAL_MS : GENESIS_REFUSED_MS,
   )
   send(step, from, { kind: 'genesis.pull' })
 }

@@ -15,13 +15,13 @@ import {
   RECORD_FORMED_RENEW_MS,
   RECORD_FRESH_MS,
   RECORD_RENEW_MS,
+  RECORD_REQUEST_INTERVAL_MS,
   RECORD_SEQ_BLOCK,
-  RECORDS_ASK_MS,
   RECORDS_MAX,
   RECORDS_PER_ANSWER,
   RECORDS_PER_MESSAGE,
-  RESTART_ASKED_MS,
-  RESTARTS_ASKED_MAX,
+  RESTARTED_PEER_CHECK_WINDOW_MS,
+  RESTARTED_PEERS_CHECKED_MAX,
   SHARED_WORK_FROM,
   TIMER_SLACK_MS,
 } from '../base/timing.ts'
@@ -172,7 +172,11 @@ export function handleDigest(step: Step, from: NodeId, message: MessageOf<'diges
 /** Requests missing gossip records. Larger networks rate-limit this, because every peer would send the same records. */
 function requestRecords(step: Step, peer: NodeId, buckets: number[] | null, pull: boolean): void {
   const { gossip } = step.state
-  if (gossip.records.size >= SHARED_WORK_FROM && step.now - gossip.recordsRequestedAt < RECORDS_ASK_MS) return
+  if (
+    gossip.records.size >= SHARED_WORK_FROM &&
+    step.now - gossip.recordsRequestedAt < RECORD_REQUEST_INTERVAL_MS
+  )
+    return
   gossip.recordsRequestedAt = step.now
   send(step, peer, { kind: 'inventory', seqs: inventoryOf(step.state, buckets), parts: buckets, pull })
 }
@@ -344,8 +348,9 @@ function checkForClone(step: Step, id: NodeId): void {
   // node decides at random whether to check for that, so that only a few nodes do.
   if (state.genesisId === null || !links.has(id) || jitter(state, links.size / SHARED_WORK_FROM) > 0) return
 
-  const wasRecentlyQueried = step.now - (gossip.restartSeenAt.get(id) ?? -RECORDS_ASK_MS) < RECORDS_ASK_MS
-  setBounded(gossip.restartSeenAt, id, step.now, RESTARTS_ASKED_MAX)
+  const wasRecentlyQueried =
+    step.now - (gossip.restartSeenAt.get(id) ?? -RECORD_REQUEST_INTERVAL_MS) < RECORD_REQUEST_INTERVAL_MS
+  setBounded(gossip.restartSeenAt, id, step.now, RESTARTED_PEERS_CHECKED_MAX)
   gossip.nextRoundAt = millis(Math.min(gossip.nextRoundAt, step.now + GOSSIP_FORMED_MS))
   if (!wasRecentlyQueried) sendDigest(step, id, true)
 }
@@ -388,7 +393,8 @@ export function tickGossip(step: Step): void {
 
   const isBootstrapping = state.genesisId === null
   const { restartSeenAt } = gossip
-  for (const [id, seenAt] of restartSeenAt) if (now - seenAt >= RESTART_ASKED_MS) restartSeenAt.delete(id)
+  for (const [id, seenAt] of restartSeenAt)
+    if (now - seenAt >= RESTARTED_PEER_CHECK_WINDOW_MS) restartSeenAt.delete(id)
   const formedIntervalMs =
     restartSeenAt.size > 0 || gossip.buckets !== null ? GOSSIP_FORMED_MS : GOSSIP_IDLE_MS
   const intervalMs = isBootstrapping ? GOSSIP_BOOTSTRAP_MS : formedIntervalMs

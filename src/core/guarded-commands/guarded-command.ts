@@ -10,7 +10,7 @@ import { after, type Deadline, log, persist, type Step } from '../base/step.ts'
 import {
   DECLINE_MS,
   GUARDED_COMMAND_ABANDONED_MS,
-  GUARDED_COMMAND_ASK_MS,
+  GUARDED_COMMAND_APPROVAL_TIMEOUT_MS,
   OS_STEADY_MS,
 } from '../base/timing.ts'
 import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
@@ -82,7 +82,7 @@ export function beginGuardedCommand(
 
   commandState.lastUse = { attempt: lock.attempt, at: step.now }
   if (commandState.waitsSince?.attempt !== lock.attempt) commandState.waitsSince = commandState.lastUse
-  commandState.pendingStart = { ...startRequest, until: after(step, GUARDED_COMMAND_ASK_MS) }
+  commandState.pendingStart = { ...startRequest, until: after(step, GUARDED_COMMAND_APPROVAL_TIMEOUT_MS) }
 }
 
 /** Cancels a waiting command. The disruption lock is then released, unless the command has already started. */

@@ -57,7 +57,7 @@ const permitStatement = (generationId: Digest, lock: LockIdentity, nonce: string
   statement('permit', generationId, lock.kind, lock.node, lock.attempt, nonce)
 
 /** Asks the servers to approve `operation` until a majority has done so. Null withdraws the request. */
-export function askForPermits(
+export function requestPermits(
   step: Step,
   plan: Plan,
   lock: SelfExecutedLock,
@@ -173,7 +173,7 @@ export function isDowntimeAccepted({ act: lock, os, rollout }: Plan): boolean {
   }
 }
 
-export function handlePermitAsk(step: Step, from: NodeId, message: MessageOf<'permit.ask'>): void {
+export function handlePermitRequest(step: Step, from: NodeId, message: MessageOf<'permit.ask'>): void {
   const { state } = step
   const lock: LockIdentity = { kind: message.act, node: from, attempt: message.attempt }
   if (message.era !== generationOf(state) || !mayPermit(state, lock)) {

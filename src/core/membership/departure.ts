@@ -81,7 +81,7 @@ export function disconnectRevoked(step: Step, connectedPeer: NodeId | null = nul
  * Asks the leader to remove this agent before a reset, so that its old identity does not stay listed. The agent must
  * have run long enough without finding a clone, because resetting a copy must not remove the original.
  */
-export function askToLeave(step: Step): void {
+export function requestLeave(step: Step): void {
   const { state, now } = step
   const plan = planOf(state)
   const { leader } = state.replication

@@ -185,7 +185,7 @@ export function tickSecrets(step: Step): void {
   send(step, server, { kind: 'secret.ask', era: plan.era, generation: plan.agentGeneration })
 }
 
-export function handleSecretAsk(step: Step, from: NodeId, message: MessageOf<'secret.ask'>): void {
+export function handleSecretRequest(step: Step, from: NodeId, message: MessageOf<'secret.ask'>): void {
   const { state, crypto } = step
   const plan = planOf(state)
   if (plan === null || message.era !== plan.era || state.blocked !== null) return

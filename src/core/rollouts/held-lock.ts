@@ -9,7 +9,7 @@ import { type Deadline, log, type Step } from '../base/step.ts'
 import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { isDroppedByRecovery, planOf } from '../consensus/voters.ts'
 import { wantsGuardedCommandPermit } from '../guarded-commands/phase.ts'
-import { askForPermits, hasDeclined, localLock } from '../locks/permits.ts'
+import { hasDeclined, localLock, requestPermits } from '../locks/permits.ts'
 import type { LockStep } from '../locks/state.ts'
 import { stepToPermit } from '../os/os-phase.ts'
 import { type LockOutcome, outcomeStatement, signedResult } from '../plan/change-schema.ts'
@@ -54,7 +54,7 @@ export function tickHeldLock(step: Step): void {
     if (lockState.permittedLockId === lock.attempt) return
   }
 
-  askForPermits(step, plan, lock, stepNeedingPermit(state, plan, lock, now))
+  requestPermits(step, plan, lock, stepNeedingPermit(state, plan, lock, now))
 }
 
 /**

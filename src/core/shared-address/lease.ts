@@ -300,7 +300,7 @@ function latestMajorityGrant(state: NodeState): Millis | undefined {
 
 // --- granting the lease ----------------------------------------------------------------------------------
 
-export function handleAddressAsk(step: Step, from: NodeId, message: MessageOf<'address.ask'>): void {
+export function handleAddressRequest(step: Step, from: NodeId, message: MessageOf<'address.ask'>): void {
   const { state, now } = step
   const leaseState = state.address
   if (!votersOf(state).includes(from)) return

@@ -5,7 +5,7 @@ import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { SealedSetting } from '../sealed-settings/sealed-setting.ts'
 import { serveSetting } from '../sealed-settings/serve.ts'
 import { type HeartbeatSetting, heartbeatSchema } from './api.ts'
-import { askReceiver, type ReceiverAnswer, refusalIn, refuseInDrill, testResult } from './receiver.ts'
+import { type ReceiverAnswer, refusalIn, refuseInDrill, sendToReceiver, testResult } from './receiver.ts'
 
 /** Shorter than Uptime Kuma's default interval of 60 s, and within Healthchecks' limit of five pings a minute. */
 const PING_INTERVAL_MS = 50_000
@@ -21,7 +21,7 @@ export function heartbeatFeature(
 
   // Older releases of Uptime Kuma accept only GET.
   const ping = ({ url }: HeartbeatSetting, signal: AbortSignal): Promise<ReceiverAnswer> =>
-    askReceiver(url, { method: 'GET', headers: {}, signal }, origin)
+    sendToReceiver(url, { method: 'GET', headers: {}, signal }, origin)
 
   const loop = new ControllerLoop({
     isCoalesced: true,

@@ -22,7 +22,7 @@ export interface ReceiverAnswer {
   readonly retryAfterMs?: number
 }
 
-export async function askReceiver(
+export async function sendToReceiver(
   url: string,
   request: OutboundRequest,
   origin: OutboundOptions,

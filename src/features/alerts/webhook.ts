@@ -10,7 +10,7 @@ import { createHmac } from 'node:crypto'
 import type { EventSettings } from '../../config/local/events.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
-import { askReceiver, type ReceiverAnswer } from './receiver.ts'
+import { type ReceiverAnswer, sendToReceiver } from './receiver.ts'
 import { type EventDocument, webhookPayload } from './webhook-payload.ts'
 
 export interface Webhook extends EventSettings {
@@ -46,5 +46,5 @@ export async function postEvent(
     'muster-event-id': encodeURI(event.id),
     'content-length': Buffer.byteLength(body),
   }
-  return await askReceiver(webhook.url.reveal(), { method: 'POST', headers, body, signal }, webhook.origin)
+  return await sendToReceiver(webhook.url.reveal(), { method: 'POST', headers, body, signal }, webhook.origin)
 }

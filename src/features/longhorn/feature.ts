@@ -9,7 +9,7 @@ import { lastReplicaVeto, unknownVolumesVeto } from '../../core/status/apps/volu
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
-import { askVolumes } from '../../host/observe/diagnostic-calls.ts'
+import { queryVolumes } from '../../host/observe/diagnostic-calls.ts'
 import { readLonghornVolumes } from './longhorn-volumes.ts'
 import { syncLonghornReplicas } from './synchronous-replicas.ts'
 
@@ -40,7 +40,7 @@ export const longhornFeature = (context: FeatureContext): Feature => ({
     const machine = usableMembers.find(({ id }) => id === node)?.name
     if (machine === undefined) return null
 
-    const volumes = await askVolumes(context)
+    const volumes = await queryVolumes(context)
     if (volumes !== null) {
       return lastReplicaVeto(
         volumes,

@@ -7,10 +7,10 @@ import { mapTexts, plainText } from '../../core/base/redact.ts'
 import { settingsAt } from '../../core/old-formats/settings.ts'
 import { yes } from '../../core/plan/commands.ts'
 import {
-  askVolumes,
   COMMAND_OUTPUT_CALL,
   LOGS_CALL,
   MACHINE_FILE_CALL,
+  queryVolumes,
   SUPPORT_CALL,
 } from '../observe/diagnostic-calls.ts'
 import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
@@ -103,7 +103,7 @@ const createBuiltinHandlers = (view: DaemonParts) =>
     health: () => view.health(),
     volumes: async () => ({
       apiVersion,
-      volumes: await askVolumes({ status: () => view.status(), ask: (...args) => view.askPeer(...args) }),
+      volumes: await queryVolumes({ status: () => view.status(), ask: (...args) => view.askPeer(...args) }),
     }),
     settings({ level }) {
       const planSettings = view.settings()

@@ -18,7 +18,7 @@ import { startDistribution } from '../distribution/distribution.ts'
 import { type Failover, startFailover } from '../distribution/failover/failover.ts'
 import { shortenConntrackTimeout } from '../distribution/failover/unanswered-connections.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
-import { askServers } from '../distribution/kubernetes/program/from-servers.ts'
+import { requestBinaryFromServers } from '../distribution/kubernetes/program/from-servers.ts'
 import { k3sVersionQuerier } from '../distribution/kubernetes/program/version-query.ts'
 import { ManifestReconciler } from '../distribution/manifests/manifest-reconciler.ts'
 import { startPodNames } from '../distribution/names/coredns.ts'
@@ -48,7 +48,7 @@ import type { CarriedConfig } from '../os/rollout-step/actions.ts'
 import { startHealthChecks } from '../os/rollout-step/health-checks.ts'
 import { systemShell } from '../os/shell.ts'
 import { imagePeers } from '../os/sources/image-peers.ts'
-import { askDrainHolds } from '../serving/drain-holds.ts'
+import { queryDrainHolds } from '../serving/drain-holds.ts'
 import { type Serving, startServing } from '../serving/serving.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
@@ -163,13 +163,14 @@ export function startDatastore(context: DaemonContext, { content }: FileParts): 
       content,
       drainTimeoutMs: config.os.drainTimeoutMs,
       drainGuard: {
-        holds: (signal) => askDrainHolds(cluster, signal),
+        holds: (signal) => queryDrainHolds(cluster, signal),
         show: (note) => core.report({ kind: 'serving.drain', note }),
       },
       clusterName: config.settings.network,
       isStandIn: context.standIn !== null,
       ask: async (request, signal) =>
-        peerClient.ask && askServers({ status: core.driver.status(), ask: peerClient.ask }, request, signal),
+        peerClient.ask &&
+        requestBinaryFromServers({ status: core.driver.status(), ask: peerClient.ask }, request, signal),
       outbound: originOptionsOf(config).env,
       releases: {
         source: config.origin.k3s.reveal(),

@@ -40,5 +40,5 @@ export const VOLUMES_CALL = peerCall<object, Volume>({
 })
 
 /** Lists the cluster's local volumes. Returns null if no server can read them. */
-export const askVolumes = (caller: ClusterCaller): Promise<Volume[] | null> =>
+export const queryVolumes = (caller: ClusterCaller): Promise<Volume[] | null> =>
   itemsFromAnyServer(caller, VOLUMES_CALL, {}, AbortSignal.timeout(VOLUMES_TIMEOUT_MS))

@@ -37,7 +37,7 @@ export const answerDrainHolds = (controlPlane: LocalControlPlane): PeerCallHandl
     )
   })
 
-export async function askDrainHolds(
+export async function queryDrainHolds(
   { status, ask }: ClusterCaller,
   signal: AbortSignal,
 ): Promise<Observation<readonly Hold[]>> {

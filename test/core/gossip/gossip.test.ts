@@ -6,8 +6,8 @@ import {
   CLONE_GONE_MS,
   LARGE_CLUSTER_FROM,
   RECORD_RENEW_MS,
+  RECORD_REQUEST_INTERVAL_MS,
   RECORD_SEQ_BLOCK,
-  RECORDS_ASK_MS,
   RECORDS_MAX,
 } from '../../../src/core/base/timing.ts'
 import { recordOf } from '../../../src/core/gossip/gossip.ts'
@@ -154,7 +154,7 @@ describe('gossip in a large cluster', () => {
   test('synchronises only those buckets of node records whose hashes differ between two peers', async () => {
     const { world, a, b } = await largeCluster()
     world.drop = () => true
-    world.pass(RECORDS_ASK_MS)
+    world.pass(RECORD_REQUEST_INTERVAL_MS)
     world.receive(a, b.id, {
       kind: 'digest',
       records: 'f'.repeat(16),
@@ -179,7 +179,7 @@ describe('gossip with many peers', () => {
     world.pass(5_000)
     const newcomer = world.actor(11)
     world.switchOn(newcomer)
-    world.pass(RECORDS_ASK_MS - 1)
+    world.pass(RECORD_REQUEST_INTERVAL_MS - 1)
     expect(newcomer.state.gossip.records.size).toBe(12)
     const full = world.actors
       .flatMap(({ outbox }) => outbox)

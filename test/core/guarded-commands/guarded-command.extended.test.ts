@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import {
   DECLINE_MS,
   GUARDED_COMMAND_ABANDONED_MS,
-  GUARDED_COMMAND_ASK_MS,
+  GUARDED_COMMAND_APPROVAL_TIMEOUT_MS,
   HOLDER_UNREACHABLE_MS,
   OS_STEADY_MS,
 } from '../../../src/core/base/timing.ts'
@@ -171,7 +171,7 @@ describe('a guarded command (`muster run`)', () => {
     world.drop = (_from, _to, { kind }) => kind === 'permit'
     const from = world.now
     while (lockIn(world) !== null) begin(world, a)
-    expect(world.now - from).toBeLessThan(DECLINE_MS + 2 * GUARDED_COMMAND_ASK_MS)
+    expect(world.now - from).toBeLessThan(DECLINE_MS + 2 * GUARDED_COMMAND_APPROVAL_TIMEOUT_MS)
     expect(causes(world).at(-1)).toBe('returned')
   })
 
@@ -361,7 +361,7 @@ describe('a guarded command (`muster run`)', () => {
     world.drop = (_from, _to, { kind }) => kind === 'permit'
     const from = world.now
     begin(world, a)
-    expect(world.now - from).toBeLessThan(GUARDED_COMMAND_ASK_MS + 1_000)
+    expect(world.now - from).toBeLessThan(GUARDED_COMMAND_APPROVAL_TIMEOUT_MS + 1_000)
   })
 })
 

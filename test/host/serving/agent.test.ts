@@ -8,8 +8,8 @@ import type { SharedHandler } from '../../../src/host/net/rpc/call.ts'
 import { unreachableError } from '../../../src/host/net/rpc/client.ts'
 import type { ClusterCaller } from '../../../src/host/net/rpc/collect.ts'
 import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
-import { askVolumes } from '../../../src/host/observe/diagnostic-calls.ts'
-import { askDrainHolds } from '../../../src/host/serving/drain-holds.ts'
+import { queryVolumes } from '../../../src/host/observe/diagnostic-calls.ts'
+import { queryDrainHolds } from '../../../src/host/serving/drain-holds.ts'
 import type { NodeScan } from '../../../src/host/serving/node-scan.ts'
 import { CHECK_NOW_CALL, startServing } from '../../../src/host/serving/serving.ts'
 import { putFile, testDirectory } from '../../directories.ts'
@@ -53,7 +53,7 @@ describe('a draining machine', () => {
     'whose first server %s and whose second %s learns within 12 s that its holds are %j',
     async (first, second, holds) => {
       useFakeClock()
-      const asking = askDrainHolds(agentOf([first, second], HOLD), new AbortController().signal)
+      const asking = queryDrainHolds(agentOf([first, second], HOLD), new AbortController().signal)
       await vi.advanceTimersByTimeAsync(12_000)
       expect(await asking).toMatchObject(holds)
     },
@@ -68,7 +68,7 @@ describe('the list of volumes', () => {
     ['is unknown if all servers hang', ['hangs', 'hangs', 'hangs'], null],
   ])('%s, before the client’s request times out', async (_, servers, volumes) => {
     useFakeClock()
-    const asking = askVolumes(agentOf(servers, VOLUME))
+    const asking = queryVolumes(agentOf(servers, VOLUME))
     await vi.advanceTimersByTimeAsync(8_000)
     expect(await asking).toEqual(volumes)
   })

@@ -1,9 +1,9 @@
 /** Holds what the access commands share: the selection of a remote cluster, and the error for outdated servers. */
 
 import { type Command, Option } from 'commander'
-import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
+import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 
 /** Lets a command accept --cluster. The CLI allows that flag only on commands with --socket, so add a hidden one. */
 export const withRemoteCluster = (command: Command): Command =>
@@ -20,7 +20,7 @@ export function remoteClusterName(context: Context): string {
 
 /** Returns the answer to a request for a tunnel or a credential, and throws if there is none. */
 export async function requestAccess<T>(request: () => Promise<T>): Promise<T> {
-  const reply = await askDaemon(request)
+  const reply = await queryDaemon(request)
   if (reply.kind === 'answered') return reply.value
   if (reply.kind === 'cannot-tell') throw reply.error
   throw new CliError(

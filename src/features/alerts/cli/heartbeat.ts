@@ -7,7 +7,7 @@ import { webhookError } from '../../../config/local/event-keys.ts'
 import { changeHelp, changeSetting } from '../../sealed-settings/cli/change.ts'
 import { SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
 import type { HeartbeatSetting } from '../api.ts'
-import { readOrAskUrl, readUrl, withUrlOption } from './secret-url.ts'
+import { readOrPromptUrl, readUrl, withUrlOption } from './secret-url.ts'
 
 export type { HeartbeatSetting }
 
@@ -31,7 +31,7 @@ export function addEventsHeartbeat(events: Command, context: Context): void {
     .description('Sets or changes the cluster’s heartbeat URL.')
     .addHelpText('after', SET_HELP)
     .action(async (_: unknown, command: Command) => {
-      const value = parseHeartbeatUrl(await readOrAskUrl('heartbeat', command, context))
+      const value = parseHeartbeatUrl(await readOrPromptUrl('heartbeat', command, context))
       await changeSetting({ name: 'heartbeat', value }, command.optsWithGlobals(), context)
     })
 

@@ -2,7 +2,7 @@
 import type { Command } from 'commander'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { ask } from '../../../cli/terminal/confirm.ts'
+import { promptUser } from '../../../cli/terminal/confirm.ts'
 import { bareValue, secretOf } from '../../../config/reading/pasted-text.ts'
 import { readSecretFile } from '../../sealed-settings/cli/secret-file.ts'
 
@@ -21,7 +21,11 @@ export const withUrlOption = (name: SettingName, command: Command): Command =>
     )
     .allowExcessArguments()
 
-export async function readOrAskUrl(name: SettingName, command: Command, context: Context): Promise<string> {
+export async function readOrPromptUrl(
+  name: SettingName,
+  command: Command,
+  context: Context,
+): Promise<string> {
   const { variable, prompt } = URL_SOURCES[name]
   if (command.args.length > 0) {
     throw new UsageError(
@@ -33,7 +37,7 @@ export async function readOrAskUrl(name: SettingName, command: Command, context:
   const { urlFile } = command.opts<{ urlFile?: string }>()
   const { stdin, env } = context.io
   const shouldPrompt = urlFile === undefined && !env[variable] && stdin.isTTY === true
-  return shouldPrompt ? await ask(prompt, context.io) : await readUrl(name, urlFile, context)
+  return shouldPrompt ? await promptUser(prompt, context.io) : await readUrl(name, urlFile, context)
 }
 
 export async function readUrl(

@@ -19,7 +19,7 @@ import { percentDecoded } from '../../../host/base/percent-decoded.ts'
 import { changeHelp, changeSetting } from '../../sealed-settings/cli/change.ts'
 import { SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
 import type { WebhookSetting } from '../api.ts'
-import { lineIn, readOrAskUrl, readUrl, withUrlOption } from './secret-url.ts'
+import { lineIn, readOrPromptUrl, readUrl, withUrlOption } from './secret-url.ts'
 
 export type { WebhookSetting }
 
@@ -62,7 +62,7 @@ export function addEventsWebhook(events: Command, context: Context): void {
     .addHelpText('after', SET_HELP)
     .action(async (_: unknown, command: Command) => {
       const options: CommandOptions & WebhookInput = command.optsWithGlobals()
-      const url = await readOrAskUrl('webhook', command, context)
+      const url = await readOrPromptUrl('webhook', command, context)
       await changeSetting(
         { name: 'webhook', value: await buildWebhookSetting(url, options, context) },
         options,

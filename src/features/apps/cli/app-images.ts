@@ -1,13 +1,6 @@
 /** Distributes the images of `app apply --image` before the manifest is applied. */
 
 import {
-  askDaemon,
-  cannotTellError,
-  pollDaemon,
-  type RequestError,
-  tooOldError,
-} from '../../../cli/framework/ask-daemon.ts'
-import {
   confirmAndSend,
   levelLines,
   raiseFor,
@@ -15,6 +8,13 @@ import {
 } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
+import {
+  cannotTellError,
+  pollDaemon,
+  queryDaemon,
+  type RequestError,
+  tooOldError,
+} from '../../../cli/framework/query-daemon.ts'
 import { sendFile } from '../../../cli/rollout/send-file.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
@@ -23,7 +23,7 @@ import type { Command } from '../../../core/plan/commands.ts'
 import { inMebibytes } from '../../../host/base/files/free-space.ts'
 import { APP_ROUTES, HISTORY_ROUTES } from '../api.ts'
 import { imagesNamedIn } from '../manifest-content.ts'
-import { type AppOptions, warnAndAsk } from './app-options.ts'
+import { type AppOptions, warnAndConfirm } from './app-options.ts'
 import type { AppChange } from './compute-change.ts'
 import { type OpenedArchive, openArchive } from './image-archive.ts'
 import { checkImages } from './image-checks.ts'
@@ -57,7 +57,7 @@ export async function archivesFor(
   if (paths.length === 0) return []
 
   const manifestImages = imagesNamedIn(manifest ?? '')
-  const reply = await askDaemon(() =>
+  const reply = await queryDaemon(() =>
     context.connect(options).routes(APP_ROUTES).appImages({ machines: '1' }),
   )
   if (reply.kind === 'cannot-tell') throw reply.error
@@ -108,12 +108,12 @@ export async function bringImages(
   if (uploads.length + reinstated.length === 0) return
 
   if (options.yes !== true) {
-    await warnAndAsk(await levelLines(archivesCommand(app, null), options, context), options, context)
+    await warnAndConfirm(await levelLines(archivesCommand(app, null), options, context), options, context)
     await raiseFor(archivesCommand(app, null), options, context)
   }
 
   const client = context.connect(options)
-  const history = await askDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app }))
+  const history = await queryDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app }))
   if (history.kind === 'too-old') {
     context.printNote(
       `warning: earlier uploads of ${app} stay on the machines’ disks until you update muster on the servers`,
@@ -203,7 +203,7 @@ export async function dropAbandonedImages(
   const appArchives = (await readArchives(client)).filter((archive) => archive.app === app)
   if (appArchives.length === 0) return null
 
-  const history = await askDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app }))
+  const history = await queryDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app }))
   if (history.kind === 'cannot-tell') {
     throw cannotTellError(`a kept version needs the images of ${app}`, history.error)
   }

@@ -27,7 +27,7 @@ export const sanitizeIndentedLine = (line: string): string =>
   `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`
 
 /** Shows the warnings and asks for confirmation. The warnings are printed even with --yes or without a terminal. */
-export async function warnAndAsk(
+export async function warnAndConfirm(
   warnings: readonly string[],
   options: AppOptions,
   { io }: Context,

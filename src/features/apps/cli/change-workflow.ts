@@ -14,7 +14,7 @@ import {
 import type { AppReport, ServedKind } from '../app-report.ts'
 import { archiveLine, archivesFor, requireUploadsAccepted } from './app-images.ts'
 import { refuseMistakenName } from './app-name.ts'
-import { sanitizeIndentedLine, warnAndAsk } from './app-options.ts'
+import { sanitizeIndentedLine, warnAndConfirm } from './app-options.ts'
 import type { LoadedChart } from './charts/chart-source.ts'
 import { chartTarget } from './charts/target.ts'
 import { type AppChange, computeChange } from './compute-change.ts'
@@ -71,7 +71,7 @@ export async function deploy(
     return printResult([...warnings, ...change.uploads.map(archiveLine), ...hints])
   }
 
-  if (change.warnings.length > 0) await warnAndAsk(warnings, options, context)
+  if (change.warnings.length > 0) await warnAndConfirm(warnings, options, context)
   for (const hint of hints) context.printNote(hint)
 
   await deployment.beforeChange?.(change)

@@ -1,8 +1,9 @@
 /** Performs a confirmed change of an app, and checks that it has taken effect. */
-import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
+
 import { requireCurrent } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
+import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { untilClaimsDeleted, withClaimBackups } from '../../volumes/cli/claim-deletion.ts'
@@ -223,7 +224,7 @@ function namespacesToCreate(
 
 /** Creates a namespace unless it exists. A failure is only a warning, because agents have no Kubernetes API. */
 async function createNamespace(name: string, options: AppOptions, context: Context): Promise<void> {
-  const reply = await askDaemon(() =>
+  const reply = await queryDaemon(() =>
     context.connect(options).routes(WORKLOAD_ROUTES).createNamespace({ name }),
   )
   if (reply.kind === 'answered') {
@@ -237,7 +238,7 @@ async function createNamespace(name: string, options: AppOptions, context: Conte
 
 async function applyAgain(app: AppReport, options: AppOptions, context: Context): Promise<void> {
   const { name, sha256 } = app
-  const reply = await askDaemon(() =>
+  const reply = await queryDaemon(() =>
     context.connect(options).routes(APP_ROUTES).applyAgain({ name, sha256 }),
   )
   if (reply.kind === 'answered' && reply.value.hasBegun) {

@@ -1,7 +1,6 @@
 /** Implements `muster app history` and `muster app show`. */
 
 import type { Command as CliCommand } from 'commander'
-import { askDaemon, tooOldError } from '../../../cli/framework/ask-daemon.ts'
 import {
   type Context,
   type JsonOption,
@@ -11,6 +10,7 @@ import {
 } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { nearest } from '../../../cli/framework/nearest.ts'
+import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { table } from '../../../cli/terminal/table.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
@@ -80,7 +80,7 @@ export async function historyOf(
   apps: readonly AppReport[],
   client: DaemonClient,
 ): Promise<KeptVersions> {
-  const reply = await askDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app: name }))
+  const reply = await queryDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app: name }))
   if (reply.kind === 'too-old') throw tooOldError('keep app versions')
   if (reply.kind === 'cannot-tell') throw reply.error
 
@@ -127,7 +127,7 @@ export async function currentManifest(
   client: DaemonClient,
 ): Promise<string | null> {
   const routes = client.routes(HISTORY_ROUTES)
-  const reply = await askDaemon(async () => {
+  const reply = await queryDaemon(async () => {
     const { versions } = await routes.appHistory({ app: name })
     const version = versions.findLast((keptVersion) => keptVersion.sha256 === sha256)
     return version === undefined

@@ -1,7 +1,6 @@
 /** Implements `muster app list`. */
 
 import type { Command as CliCommand } from 'commander'
-import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
 import {
   type Context,
   type JsonOption,
@@ -9,6 +8,7 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
+import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { table } from '../../../cli/terminal/table.ts'
 import { isOldHelmFailure } from '../../../core/old-formats/sentences.ts'
@@ -34,7 +34,7 @@ export function addAppList(app: CliCommand, context: Context): void {
     .action(async (options: JsonOption & SocketOption) => {
       const client = context.connect(options)
       const reports = await client.routes(APP_ROUTES).apps({ check: ALL_APPS })
-      const readiness = await askDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: ALL_APPS }))
+      const readiness = await queryDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: ALL_APPS }))
 
       // Without an answer, the readiness of every app is shown as unknown.
       const readinessReports = readiness.kind === 'answered' ? readiness.value.apps : []

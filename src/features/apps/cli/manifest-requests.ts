@@ -1,7 +1,7 @@
-import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
 import { confirmAndSend, reasonAndKeyOf, requireAccepted } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
+import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
 import type { AppArchive } from '../../../core/kubernetes/app-archives.ts'
@@ -34,7 +34,7 @@ export async function checked(app: AppReport, options: AppOptions, context: Cont
 
 /** Returns whether Kubernetes has objects of an app that is not in the plan, or null if no server can tell. */
 export async function readLeftovers(app: string, client: DaemonClient): Promise<boolean | null> {
-  const reply = await askDaemon(() => client.routes(APP_ROUTES).hasLeftovers({ app }))
+  const reply = await queryDaemon(() => client.routes(APP_ROUTES).hasLeftovers({ app }))
   if (reply.kind === 'too-old') return null
   if (reply.kind === 'cannot-tell') throw reply.error
 
@@ -48,7 +48,7 @@ export async function readLeftovers(app: string, client: DaemonClient): Promise<
 
 /** Returns the uploaded image archives of all apps. A daemon that is too old for uploads has none. */
 export async function readArchives(client: DaemonClient): Promise<readonly AppArchive[]> {
-  const reply = await askDaemon(() => client.routes(APP_ROUTES).appImages({}))
+  const reply = await queryDaemon(() => client.routes(APP_ROUTES).appImages({}))
   if (reply.kind === 'too-old') return []
   if (reply.kind === 'cannot-tell') throw reply.error
   return reply.value.archives

@@ -1,6 +1,7 @@
 /** Implements `--namespace` for manifests, with the rules of `kubectl apply --namespace`. */
-import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
+
 import { UsageError } from '../../../cli/framework/errors.ts'
+import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { insertNamespace } from '../../../config/manifest/kubernetes-yaml.ts'
 import { at } from '../../../config/manifest/object-checks.ts'
 import { type ManifestObject, objectOf, valuesOf } from '../../../config/manifest/read-manifest.ts'
@@ -11,7 +12,7 @@ import { isKnownClusterScoped } from '../object-identity.ts'
 
 /** Returns the kinds that the cluster serves, or none if it cannot tell. */
 export async function servedKinds(client: DaemonClient): Promise<readonly ServedKind[]> {
-  const reply = await askDaemon(() => client.routes(WORKLOAD_ROUTES).servedKinds())
+  const reply = await queryDaemon(() => client.routes(WORKLOAD_ROUTES).servedKinds())
   if (reply.kind === 'too-old') return []
   if (reply.kind === 'cannot-tell') throw reply.error
   return reply.value.kinds

@@ -20,7 +20,7 @@ import type { AppObject, AppReport } from '../app-report.ts'
 import { NO_OBJECTS, NO_OBJECTS_SHA256, wholeApp } from '../manifest-content.ts'
 import { without } from '../object-identity.ts'
 import { dropAbandonedImages } from './app-images.ts'
-import { type AppOptions, sanitizeIndentedLine, warnAndAsk, withAppOptions } from './app-options.ts'
+import { type AppOptions, sanitizeIndentedLine, warnAndConfirm, withAppOptions } from './app-options.ts'
 import { isChartApp, releaseOf } from './charts/release.ts'
 import { fateOf } from './deletions.ts'
 import { checked, presentApps, requireManifestAccepted, sendManifest } from './manifest-requests.ts'
@@ -84,7 +84,7 @@ async function removeApp(name: string, options: AppOptions, context: Context): P
     return printResult(`${name} would be removed`, removal.deleted, removal.warnings)
   }
 
-  await warnAndAsk(removal.warnings, options, context)
+  await warnAndConfirm(removal.warnings, options, context)
   const remainingNamespaces = await executeRemoval(removal, options, context)
   const message = removedText(name, remainingNamespaces ?? [])
   if (options.json) {

@@ -1,9 +1,9 @@
 /** Implements `muster app rollback`. */
 import type { Command as CliCommand } from 'commander'
-import { askDaemon, type Reply } from '../../../cli/framework/ask-daemon.ts'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
+import { queryDaemon, type Reply } from '../../../cli/framework/query-daemon.ts'
 import { chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
 import { readManifest } from '../../../config/manifest/read-manifest.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
@@ -79,7 +79,7 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
   context.printNote(`${name} ${options.dryRun ? 'would return' : 'returns'} to version ${number}.`)
 
   const markRollback = (rollback: OpenRollback | null): Promise<Reply<unknown>> =>
-    askDaemon(() => client.routes(HISTORY_ROUTES).markRollback({ app: name, rollback }))
+    queryDaemon(() => client.routes(HISTORY_ROUTES).markRollback({ app: name, rollback }))
 
   let hasBegun = false
 
@@ -154,7 +154,7 @@ async function chooseVersion(
 
 /** If no server can tell, the recorded outcomes decide alone, because a rollback may be what repairs the cluster. */
 async function fetchReadiness(name: string, client: DaemonClient): Promise<Readiness | undefined> {
-  const reply = await askDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: name }))
+  const reply = await queryDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: name }))
   return reply.kind === 'answered' ? reply.value.apps[0] : undefined
 }
 

@@ -1,13 +1,13 @@
 /** Waits until Kubernetes has applied or refused a manifest. */
 
+import type { Context } from '../../../cli/framework/context.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
 import {
   cannotTellError,
   pollDaemon,
   type RequestError,
   tooOldError,
-} from '../../../cli/framework/ask-daemon.ts'
-import type { Context } from '../../../cli/framework/context.ts'
-import { CliError } from '../../../cli/framework/errors.ts'
+} from '../../../cli/framework/query-daemon.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { durationText } from '../../../host/api/status-text.ts'
 import { APP_ROUTES } from '../api.ts'

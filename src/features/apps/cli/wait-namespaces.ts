@@ -1,6 +1,7 @@
 /** Waits for the deletion of a removed app's namespaces, because nothing can be applied to them until they are gone. */
-import { pollDaemon } from '../../../cli/framework/ask-daemon.ts'
+
 import type { Context } from '../../../cli/framework/context.ts'
+import { pollDaemon } from '../../../cli/framework/query-daemon.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { type TerminatingNamespace, WORKLOAD_ROUTES } from '../api.ts'

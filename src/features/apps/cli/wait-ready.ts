@@ -1,13 +1,13 @@
 /** Implements `muster app apply --wait`. */
 
-import {
-  askDaemon,
-  cannotTellError,
-  pollDaemon,
-  type RequestError,
-} from '../../../cli/framework/ask-daemon.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
+import {
+  cannotTellError,
+  pollDaemon,
+  queryDaemon,
+  type RequestError,
+} from '../../../cli/framework/query-daemon.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { durationText } from '../../../host/api/status-text.ts'
@@ -96,7 +96,7 @@ export async function untilReady(
 
 /** Prints why an app's pods are not ready after its installation has failed, for example in a Helm hook. */
 export async function explainFailure(name: string, options: AppOptions, context: Context): Promise<void> {
-  const reply = await askDaemon(() =>
+  const reply = await queryDaemon(() =>
     context.connect(options).routes(WORKLOAD_ROUTES).readiness({ app: name }),
   )
   // The caller reports the failure itself, so these details are optional.

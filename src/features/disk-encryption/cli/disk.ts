@@ -7,7 +7,7 @@ import type { Command } from 'commander'
 import { type Context, type JsonOption, withJson } from '../../../cli/framework/context.ts'
 import { EXIT } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
-import { ask } from '../../../cli/terminal/confirm.ts'
+import { promptUser } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { readLine } from '../../../cli/terminal/stdin.ts'
 import { SCREEN_COLUMNS, wrapped } from '../../../cli/terminal/terminal.ts'
@@ -110,7 +110,7 @@ async function open(
   const { io } = context
   const device = requestedDevice ?? localDiskPaths().device
   const enteredKey = await (io.stdin.isTTY
-    ? ask('Recovery key:', io)
+    ? promptUser('Recovery key:', io)
     : readLine(io.stdin, (line) => line.trim() !== ''))
 
   await openByRecoveryKey(device, enteredKey, test ? null : MAPPED_NAME)

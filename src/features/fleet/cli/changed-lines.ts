@@ -1,5 +1,5 @@
 /** Describes what an app's update overwrites: the version, a Helm release's values, and for --diff the changed fields. */
-import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
+import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { isDecrypted } from '../../../config/manifest/helm-values.ts'
 import { HISTORY_ROUTES } from '../../apps/api.ts'
 import type { AppChange } from '../../apps/cli/compute-change.ts'
@@ -11,7 +11,7 @@ import type { DesiredApp } from './folder-apps.ts'
 export async function replacementLines(app: DesiredApp, change: AppChange, site: Site): Promise<string[]> {
   const { name, installedApp, target } = change
   const routes = site.context.connect({}).routes(HISTORY_ROUTES)
-  const history = installedApp && (await askDaemon(() => routes.appHistory({ app: name })))
+  const history = installedApp && (await queryDaemon(() => routes.appHistory({ app: name })))
   const versions = history?.kind === 'answered' ? history.value.versions : []
   const version = versions.findLast(({ sha256 }) => sha256 === installedApp?.sha256)
   const lines: string[] = []

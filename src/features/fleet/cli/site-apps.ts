@@ -1,5 +1,5 @@
 /** Reads the readiness and the drift of a site's apps. */
-import { askDaemon, tooOldError } from '../../../cli/framework/ask-daemon.ts'
+import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
 import { statefulSetInOldReason } from '../../../core/old-formats/sentences.ts'
 import { hasKubernetes, type StatusDocument } from '../../../core/status/status.ts'
 import { APP_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../apps/api.ts'
@@ -18,7 +18,7 @@ export async function readAppHealth(
   const apps = hasKubernetes(status) ? await client.routes(APP_ROUTES).apps({}) : []
   if (apps.length === 0) return { apps: [], faults: [] }
 
-  const reply = await askDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: ALL_APPS }))
+  const reply = await queryDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: ALL_APPS }))
   if (reply.kind === 'too-old') throw tooOldError('report the readiness of apps')
   if (reply.kind === 'cannot-tell' && isAway(reply.error)) throw reply.error
   const readiness = reply.kind === 'answered' ? reply.value.apps : []
@@ -45,7 +45,7 @@ async function replaceStuckPods(
 
   const { namespace, name } = statefulSet
   const routes = context.connect({}).routes(WORKLOAD_ROUTES)
-  const reply = await askDaemon(() =>
+  const reply = await queryDaemon(() =>
     routes.finishRollback({ kind: 'StatefulSet', namespace, name, images: [], keepCurrent: true }),
   )
   // 0.4.0 lacks the route. After any failure the app stays unready, which the soak reports.
@@ -58,7 +58,7 @@ async function replaceStuckPods(
 /** Describes the fields of the folder's apps that were changed with kubectl. `unknown` says what was not checked. */
 export async function readDrift({ apps, context }: Site): Promise<{ drift: string[]; unknown: string[] }> {
   if (apps.length === 0) return { drift: [], unknown: [] }
-  const reply = await askDaemon(() => context.connect({}).routes(RELEASE_ROUTES).drift())
+  const reply = await queryDaemon(() => context.connect({}).routes(RELEASE_ROUTES).drift())
   const uncheckedNote = 'changes made with kubectl were not checked'
   if (reply.kind === 'too-old') {
     return { drift: [], unknown: [`${uncheckedNote}: the site’s muster is too old`] }

@@ -1,7 +1,8 @@
 /** Scans, observes and changes one site. Each step reads the site again, so a run can continue the work of another. */
-import { askDaemon, pollDaemon, tooOldError } from '../../../cli/framework/ask-daemon.ts'
+
 import { CliError } from '../../../cli/framework/errors.ts'
 import { isOutdated } from '../../../cli/framework/outdated.ts'
+import { pollDaemon, queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
 import { ConfigError, type ConfigIssue } from '../../../config/config-error.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { hasKubernetes, type StatusDocument } from '../../../core/status/status.ts'
@@ -258,7 +259,9 @@ export class RemoteSite implements SiteAccess {
   }
 
   async readRecord(): Promise<ReleaseRecord | null> {
-    const reply = await askDaemon(() => this.site.context.connect({}).routes(RELEASE_ROUTES).releaseRecord())
+    const reply = await queryDaemon(() =>
+      this.site.context.connect({}).routes(RELEASE_ROUTES).releaseRecord(),
+    )
     if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return null
     return new Map(Object.entries(reply.value.record) as [RecordKey, RecordEntry][])
   }
@@ -266,7 +269,7 @@ export class RemoteSite implements SiteAccess {
   async writeRecord(update: RecordUpdate): Promise<boolean> {
     if (update.size === 0) return true
     const routes = this.site.context.connect({}).routes(RELEASE_ROUTES)
-    const reply = await askDaemon(() => routes.recordRelease({ entries: Object.fromEntries(update) }))
+    const reply = await queryDaemon(() => routes.recordRelease({ entries: Object.fromEntries(update) }))
     return reply.kind === 'answered'
   }
 

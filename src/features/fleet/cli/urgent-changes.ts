@@ -1,5 +1,5 @@
 /** Makes the changes that do not wait for a site's wave: revocations, and a new key for the same bucket. */
-import { pollDaemon } from '../../../cli/framework/ask-daemon.ts'
+import { pollDaemon } from '../../../cli/framework/query-daemon.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import type { Part } from '../core/parts.ts'
 import type { ChangeResult } from '../core/site-state.ts'

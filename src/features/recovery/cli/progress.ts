@@ -1,9 +1,9 @@
 /** Waits for the stages of a recovery, and prints what each stage is waiting for. */
 
 import { randomUUID } from 'node:crypto'
-import { pollDaemon, tooOldError } from '../../../cli/framework/ask-daemon.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
+import { pollDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'

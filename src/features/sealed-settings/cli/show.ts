@@ -1,7 +1,8 @@
 /** Shows a sealed setting, and where the value in effect on each machine comes from. */
-import { askDaemon, tooOldError } from '../../../cli/framework/ask-daemon.ts'
+
 import type { Context, JsonOption, SocketOption } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
+import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { tableText } from '../../../cli/terminal/table.ts'
 import type { SealedName } from '../../../core/plan/sealed-settings.ts'
@@ -48,7 +49,7 @@ export function summaryText(summary: Summary | null): string {
 
 /** Returns the answer of a setting's route. Older releases lack these routes. */
 export async function answerOf<T>(name: SealedName, request: () => Promise<T>): Promise<T> {
-  const reply = await askDaemon(request)
+  const reply = await queryDaemon(request)
   if (reply.kind === 'too-old') throw tooOldError(`keep a ${name} for the whole cluster`)
   if (reply.kind === 'cannot-tell') throw reply.error
   return reply.value

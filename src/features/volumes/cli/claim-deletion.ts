@@ -1,7 +1,8 @@
 /** Backs up volumes on behalf of the commands that delete their claims. */
-import { askDaemon, pollDaemon } from '../../../cli/framework/ask-daemon.ts'
+
 import type { Context, VolumeBackupOption as Options } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
+import { pollDaemon, queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
@@ -38,7 +39,7 @@ async function listClaims(
   context: Context,
 ): Promise<readonly Pick<ClaimState, 'claim' | 'parents'>[]> {
   const routes = client.routes(CLAIM_ROUTES)
-  const reply = await askDaemon(() => routes.claims())
+  const reply = await queryDaemon(() => routes.claims())
   if (reply.kind === 'cannot-tell') throw reply.error
   // A busy Kubernetes API can miss one deadline.
   if (reply.kind === 'answered') return accepted(reply.value.ok ? reply.value : await routes.claims()).claims
@@ -133,7 +134,7 @@ export async function withClaimBackups(
     }
   }
 
-  const holdReply = await askDaemon(() =>
+  const holdReply = await queryDaemon(() =>
     client.routes(CLAIM_ROUTES).holdClaims({ claims: [...claims], isHeld: true }),
   )
   if (holdReply.kind === 'cannot-tell') throw backupFailedError(joinNames(claims), holdReply.error)
@@ -193,7 +194,7 @@ export async function untilClaimsDeleted(
 }
 
 async function warnIfNotCopied(claims: readonly string[], options: Options, context: Context): Promise<void> {
-  const reply = await askDaemon(() =>
+  const reply = await queryDaemon(() =>
     context.connect(options).routes(VOLUME_ROUTES).localVolumes({ brief: '1' }),
   )
   const notCopied = reply.kind === 'answered' && reply.value.ok ? reply.value.notCopied : undefined

@@ -1,8 +1,8 @@
 /** Shows the progress of a backup, restore or move. The job runs on the servers, and outlives this command. */
 
-import { pollDaemon, type RequestError, tooOldError } from '../../../cli/framework/ask-daemon.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
+import { pollDaemon, type RequestError, tooOldError } from '../../../cli/framework/query-daemon.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../api.ts'

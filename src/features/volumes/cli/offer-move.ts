@@ -1,7 +1,8 @@
 /** Offers to move the volumes off a reachable machine before it is removed or reset. */
-import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
+
 import type { Context } from '../../../cli/framework/context.ts'
-import { ask, isYes } from '../../../cli/terminal/confirm.ts'
+import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
+import { isYes, promptUser } from '../../../cli/terminal/confirm.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../api.ts'
@@ -9,7 +10,7 @@ import { accepted, followRequest } from './follow.ts'
 
 /** Offers to move a machine's volumes. Throws if a move fails, which aborts the machine's removal or reset. */
 export async function offerMove(client: DaemonClient, machine: string, context: Context): Promise<void> {
-  const reply = await askDaemon(() => client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }))
+  const reply = await queryDaemon(() => client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }))
   // Only the offer is omitted. The checks of the departure itself follow.
   if (reply.kind !== 'answered' || !reply.value.ok) return
 
@@ -24,7 +25,7 @@ export async function offerMove(client: DaemonClient, machine: string, context: 
   }
 
   const question = `${machine} has the data of ${joinNames(claims)}.\nMove it to another machine first? Each app is restarted. [y/N]`
-  if (!isYes(await ask(question, context.io))) return
+  if (!isYes(await promptUser(question, context.io))) return
   for (const claim of claims) {
     const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'move', claim }))
     context.printNote((await followRequest(client, claim, id, context)).message)

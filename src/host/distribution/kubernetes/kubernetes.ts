@@ -45,7 +45,7 @@ import { artefactsToNote, keptArtefacts } from './program/artefacts.ts'
 import { fileIdentity, type InstalledBinary, install } from './program/binary.ts'
 import { hostArchitecture } from './program/elf.ts'
 import { type ArtefactStore, ChecksumCache } from './program/fetch.ts'
-import type { AskServers, BinaryOffer, BinaryRequest } from './program/from-servers.ts'
+import type { BinaryOffer, BinaryRequest, RequestBinary } from './program/from-servers.ts'
 import { K3sSupply, type SupplyOptions } from './program/k3s-supply.ts'
 import { FallbackGuard, unlessOlderMinor } from './program/older-minor.ts'
 import { Preparations, type PreparedBinary } from './program/preparation.ts'
@@ -79,7 +79,7 @@ export interface KubernetesOptions {
   readonly clusterName: string
   /** Whether the machine has unexpectedly fallen back to an earlier OS image. */
   readonly isStandIn?: boolean
-  readonly ask?: AskServers | undefined
+  readonly ask?: RequestBinary | undefined
   /** Enables downloads of official k3s releases. Otherwise, muster downloads only files listed in the settings. */
   readonly releases?: SupplyOptions
   /** This machine's proxy and CA settings, for image pulls. */

@@ -10,7 +10,7 @@ export interface NamedMember {
 }
 
 /** Sends an RPC, and resolves when the member starts to respond. An abort ends the response stream without an error. */
-export async function askMember(
+export async function callMember(
   streams: Pick<Streams, 'open'>,
   { id, name }: NamedMember,
   request: PeerRequest,

@@ -4,7 +4,7 @@ import type { NodeId } from '../../../core/base/ids.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
 import { connectSoon, type MemberNetwork } from '../p2p/connections/connect-soon.ts'
 import type { DedicatedCall, DedicatedHandler, PeerCall } from './call.ts'
-import { askMember, type NamedMember, unreachableError } from './client.ts'
+import { callMember, type NamedMember, unreachableError } from './client.ts'
 import { sendLongRequest, serveDedicated } from './dedicated.ts'
 import { sendRequest, viaPeer } from './exchange.ts'
 import { PEER_CALLS, PeerCallError, type PeerRequest } from './protocol.ts'
@@ -68,7 +68,7 @@ export function startPeers(options: PeersOptions): Peers {
       if (network === null || !(await connectSoon(network, member.id, signal))) {
         throw unreachableError(member.name)
       }
-      return askMember(network.streams, member, request, signal)
+      return callMember(network.streams, member, request, signal)
     },
     async send(id, call, request, signal) {
       const localHandler =

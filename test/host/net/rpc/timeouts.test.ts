@@ -4,7 +4,7 @@ import * as z from 'zod'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import { closedByPeer, jsonCodec } from '../../../../src/host/net/p2p/streams/typed-stream.ts'
 import { type DedicatedCall, handleDedicated } from '../../../../src/host/net/rpc/call.ts'
-import { askMember } from '../../../../src/host/net/rpc/client.ts'
+import { callMember } from '../../../../src/host/net/rpc/client.ts'
 import { sendLongRequest, serveDedicated } from '../../../../src/host/net/rpc/dedicated.ts'
 import { respond, sendRequest } from '../../../../src/host/net/rpc/exchange.ts'
 import { startPeers } from '../../../../src/host/net/rpc/peers.ts'
@@ -61,7 +61,7 @@ it('a peer RPC fails with MUSTER_E_BROKE_OFF if the member closes the stream wit
   far.addEventListener('message', () => void far.close(), { once: true })
   const member = { id: nodeId('b'), name: 'rack-2' }
   await expect(
-    askMember({ open: async () => near }, member, { about: 'logs' }, NEVER_ABORTED),
+    callMember({ open: async () => near }, member, { about: 'logs' }, NEVER_ABORTED),
   ).rejects.toMatchObject({
     code: 'MUSTER_E_BROKE_OFF',
   })

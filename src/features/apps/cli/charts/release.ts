@@ -1,7 +1,7 @@
 /** Requests a chart app's Helm release from the daemon. */
 
-import { askDaemon } from '../../../../cli/framework/ask-daemon.ts'
 import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
+import { queryDaemon } from '../../../../cli/framework/query-daemon.ts'
 import { isDaemonAway } from '../../../../cli/status/daemon-away.ts'
 import { NEEDS_K3S } from '../../../../config/manifest/chart-manifest.ts'
 import { withoutDecrypted } from '../../../../config/manifest/helm-values.ts'
@@ -20,7 +20,7 @@ export const isChartApp = ({ name, objects }: AppReport): boolean =>
   without(wrapperObjects(name), objects ?? []).length === 0
 
 export async function releaseOf(request: ReleaseRequest, client: DaemonClient): Promise<ReleaseReport> {
-  const reply = await askDaemon(() => client.routes(CHART_ROUTES).release(request))
+  const reply = await queryDaemon(() => client.routes(CHART_ROUTES).release(request))
   if (reply.kind === 'answered') {
     const { error, values } = reply.value
     return { ...reply.value, error: error && withoutDecrypted(error, values) }

@@ -28,7 +28,7 @@ import {
 import { versionIn } from './binary-info.ts'
 import { type Architecture, hostArchitecture, readBinaryFormat } from './elf.ts'
 import { type ArtefactStore, type ChecksumCache, type FetchOptions, fetchArtefact } from './fetch.ts'
-import type { AskServers, BinaryRequest } from './from-servers.ts'
+import type { BinaryRequest, RequestBinary } from './from-servers.ts'
 import { removeOldVersions } from './unpacked-versions.ts'
 
 const USUAL_DIRECTORIES = ['/usr/local/bin', '/usr/bin', '/opt/bin', '/usr/local/sbin', '/usr/sbin']
@@ -51,7 +51,7 @@ export interface BinarySources {
   readonly store: ArtefactStore | null
   readonly checksums: ChecksumCache
   readonly searchPath: string
-  readonly ask?: AskServers | undefined
+  readonly ask?: RequestBinary | undefined
   /** Obtains k3s automatically if no usable k3s is installed and the cluster settings list no binary to download. */
   readonly supply?:
     | ((

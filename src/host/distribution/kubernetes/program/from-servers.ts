@@ -22,7 +22,7 @@ export const binaryOfferSchema = z.object({
 })
 export type BinaryOffer = z.infer<typeof binaryOfferSchema>
 
-export type AskServers = (request: BinaryRequest, signal: AbortSignal) => Promise<BinaryOffer | null>
+export type RequestBinary = (request: BinaryRequest, signal: AbortSignal) => Promise<BinaryOffer | null>
 
 /** How many servers are asked for a k3s or k0s binary at most. During an upgrade, only some have the new version. */
 const QUERIED_SERVERS_MAX = 7
@@ -35,7 +35,7 @@ export const BINARY_CALL = peerCall({
   timeoutMs: 15_000,
 })
 
-export function askServers(
+export function requestBinaryFromServers(
   { status: { self, nodes, cluster }, ask }: { readonly status: StatusDocument; readonly ask: AskPeer },
   request: BinaryRequest,
   signal: AbortSignal,

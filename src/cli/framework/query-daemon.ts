@@ -14,7 +14,7 @@ export type Reply<T> =
   /** The daemon is unreachable, has refused the request, or could not find out. */
   | { readonly kind: 'cannot-tell'; readonly error: RequestError }
 
-export async function askDaemon<T>(request: () => Promise<T>): Promise<Reply<T>> {
+export async function queryDaemon<T>(request: () => Promise<T>): Promise<Reply<T>> {
   try {
     return { kind: 'answered', value: await request() }
   } catch (error) {
@@ -42,7 +42,7 @@ export async function* pollDaemon<T>(
   do {
     let reply: Reply<T>
     try {
-      reply = await askDaemon(request)
+      reply = await queryDaemon(request)
     } catch (error) {
       if (until?.aborted && error === until.reason) return
       throw error
