@@ -10,8 +10,8 @@ import { drawSecret, type Step } from '../base/step.ts'
 import { presentRecords } from '../gossip/gossip.ts'
 import { settingsAt } from '../old-formats/settings.ts'
 import {
+  type BootstrapMember,
   bootstrapQuorum,
-  type Founder,
   type Genesis,
   genesisIdOf,
   genesisWithoutSecrets,
@@ -119,7 +119,7 @@ function genesisContent(
   ranking: ServerRanking,
 ) {
   const { network, networkId, expect } = step.state.settings
-  const initialMembers = promises.map(({ node, claim }): Founder => ({ node, claim }))
+  const initialMembers = promises.map(({ node, claim }): BootstrapMember => ({ node, claim }))
   return genesisWithoutSecrets(step.crypto, network, networkId, expect, cluster, initialMembers, ranking)
 }
 

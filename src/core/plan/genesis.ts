@@ -100,7 +100,7 @@ export const acceptanceStatement = (
   genesisId: Digest,
 ): Statement => statement('accepted', networkId, expect, term, genesisId)
 
-export interface Founder {
+export interface BootstrapMember {
   readonly node: NodeId
   readonly claim: Claim
 }
@@ -112,7 +112,7 @@ export function genesisWithoutSecrets(
   networkId: Digest,
   expect: number,
   settings: ClusterSettings,
-  bootstrapMembers: readonly Founder[],
+  bootstrapMembers: readonly BootstrapMember[],
   ranking: ServerRanking,
 ): Omit<Genesis, 'secrets'> {
   const rankedCandidates = bootstrapMembers.map((candidate) => ({
