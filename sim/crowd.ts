@@ -2,7 +2,7 @@
 import { encode } from '@ipld/dag-cbor'
 import { encodeMessage, MESSAGE_BYTES_MAX, type Message } from '../src/core/protocol.ts'
 import { BYTES_BURST } from '../src/host/base/rate-limit.ts'
-import { CONNECTIONS_KEPT } from '../src/host/net/p2p/connections/connection-limit.ts'
+import { TARGET_CONNECTIONS } from '../src/host/net/p2p/connections/connection-limit.ts'
 import { flagsOf, runCommand, wholeNumber } from './campaign/flags.ts'
 import { scheduleOf } from './engine/scenario.ts'
 import type { Schedule } from './engine/schedule.ts'
@@ -24,7 +24,7 @@ const SAMPLED_ONE_IN = 16
 const SENT_BYTES_MAX = 100 * 1024 * 1024
 const BEHIND_EVERY = 4
 /** The limit for the median number of connections, at any cluster size. The leader is connected to all machines. */
-const CONNECTIONS_MAX = 2 * CONNECTIONS_KEPT
+const CONNECTIONS_MAX = 2 * TARGET_CONNECTIONS
 
 interface Weight {
   messages: number

@@ -18,7 +18,7 @@ import {
 } from './config/cluster/network-token.ts'
 import { readCluster, readSettings } from './config/cluster/settings.ts'
 import { unsetSettings } from './config/cluster/unset-settings.ts'
-import { ConfigError, type ConfigIssue, locationText, NOWHERE } from './config/config-error.ts'
+import { ConfigError, type ConfigIssue, locationText, NO_LOCATION } from './config/config-error.ts'
 import { type KairosReading, readKairosBlocks } from './config/kairos/kairos-blocks.ts'
 import { publicDatabaseWarnings } from './config/local/external-db.ts'
 import { type HostFlags, nonEmpty, readHostSettings } from './config/local/host-settings.ts'
@@ -342,7 +342,7 @@ function missingTokenError(documents: readonly ConfigDocument[], kairos: KairosR
   if (oldTokenError !== undefined) return oldTokenError
   const kairosTokenLocation = kairos.locationOf('p2p.network_token')
   return {
-    ...(kairosTokenLocation.file === null ? { ...NOWHERE, key: 'muster.token' } : kairosTokenLocation),
+    ...(kairosTokenLocation.file === null ? { ...NO_LOCATION, key: 'muster.token' } : kairosTokenLocation),
     message:
       kairosTokenLocation.file === null
         ? 'is missing: there is no network token, and no token_file'

@@ -1,13 +1,13 @@
 /** Derives an older system from a current one, using the earlier kernels and packages on the Debian mirror. */
 import { execa } from 'execa'
 import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
-import { SUITE } from '../../src/tools/system/mmdebstrap.ts'
+import { DEBIAN_SUITE } from '../../src/tools/system/mmdebstrap.ts'
 
 export const MIRROR = 'http://deb.debian.org/debian'
 
 /** Installs another kernel, and downloads other versions of ten large packages. The result need not boot. */
 const INSIDE = `export DEBIAN_FRONTEND=noninteractive
-printf 'deb %s main non-free-firmware\\n' '${MIRROR} ${SUITE}' '${MIRROR}-security ${SUITE}-security' >/etc/apt/sources.list
+printf 'deb %s main non-free-firmware\\n' '${MIRROR} ${DEBIAN_SUITE}' '${MIRROR}-security ${DEBIAN_SUITE}-security' >/etc/apt/sources.list
 apt-get update >&2
 arch=$(dpkg --print-architecture) now=$(ls /usr/lib/modules)
 kernel=$(apt-cache pkgnames linux-image | grep -E "deb13-$arch$" | grep -vF "$now" | sort -V | tail -n 1)

@@ -2,7 +2,7 @@
 import { scheduleOf } from '../../sim/engine/scenario.ts'
 import { createTrace, type Trace } from '../../sim/engine/trace.ts'
 import { runSchedule, type World } from '../../sim/engine/world.ts'
-import { DEFAULT_POLICY, type ObservedOsState } from '../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY, type ObservedOsState } from '../../src/core/plan/os.ts'
 import { type Check, check } from './checks.ts'
 import type { Narrator } from './narrator.ts'
 
@@ -19,7 +19,7 @@ export async function simulatedUpgrade(nodes: number, narrator: Narrator): Promi
     expect: nodes,
     machines: Array.from({ length: nodes }, () => ({})),
     hasSlots: true,
-    faults: [{ kind: 'upgrade', at: START_MS, machine: 0, image: NEW_IMAGE, policy: DEFAULT_POLICY }],
+    faults: [{ kind: 'upgrade', at: START_MS, machine: 0, image: NEW_IMAGE, policy: DEFAULT_ROLLOUT_POLICY }],
     calmAt: START_MS + 1_000,
   })
   let upgraded = 0

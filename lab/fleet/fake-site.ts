@@ -2,7 +2,7 @@
 import { generateKeyPairSync } from 'node:crypto'
 import { readManifest } from '../../src/config/manifest/read-manifest.ts'
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { LEVEL } from '../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { plainKubernetes, withManifests } from '../../src/core/kubernetes/settings.ts'
 import { fromOldChange } from '../../src/core/old-formats/settings.ts'
@@ -42,9 +42,9 @@ export class FakeSite {
   readonly #texts = new Map<string, string>()
   readonly #record: ReleaseRecord = {}
   #keys: Pick<Plan, 'labels' | 'revokedKeys'> = {}
-  level: number = LEVEL
+  level: number = MAX_FORMAT_LEVEL
   /** The highest format level of the site's muster. */
-  supportedLevel: number = LEVEL
+  supportedLevel: number = MAX_FORMAT_LEVEL
   /** Further routes to serve, and a listener for the commands that belong to them. */
   extension: { readonly routes: readonly BoundRoute[]; apply(command: Command): void } | null = null
   statusRequests = 0

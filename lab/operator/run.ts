@@ -1,7 +1,7 @@
 /** Forms a cluster, runs the random steps, and cleans up as documented. A refused command is not a failure. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseDocument, stringify } from 'yaml'
-import { DEFAULTS } from '../../src/config/merging/schema.ts'
+import { CONFIG_DEFAULTS } from '../../src/config/merging/schema.ts'
 import { errorText } from '../../src/core/base/error-text.ts'
 import { getText } from '../machines/api.ts'
 import type { ExecResult, LabHost } from '../machines/host.ts'
@@ -34,7 +34,7 @@ const CHECK_EVERY = 10
 const TIMEOUT_MS = 600_000
 
 /** This flag selects the local daemon, even if a random `context use` has selected a remote cluster. */
-const LOCAL = `--socket=${DEFAULTS.socket}`
+const LOCAL = `--socket=${CONFIG_DEFAULTS.socket}`
 
 /** Matches signs of a bug, including a daemon's internal error response and a line of a stack trace. */
 const BUG = /bug in muster|the daemon failed to answer|^\s+at .*muster[\w-]*\.[cm]js:\d+/m
@@ -216,7 +216,13 @@ export class RandomOperator {
     this.#paceMs = Math.min(PACE_MOST_MS, Math.max(PACE_LEAST_MS, performance.now() - began))
     const address = (await host.status())?.self.address
     if (address != null)
-      await host.exec(['curl', '--silent', '--max-time', '5', `http://${address}:${DEFAULTS.page.port}/`])
+      await host.exec([
+        'curl',
+        '--silent',
+        '--max-time',
+        '5',
+        `http://${address}:${CONFIG_DEFAULTS.page.port}/`,
+      ])
   }
 
   /** Reads the status of all started daemons. It also requests their metrics, to detect internal errors there. */

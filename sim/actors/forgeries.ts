@@ -2,7 +2,7 @@
 
 import { statement } from '../../src/core/base/codec.ts'
 import { compareText, type Digest, digest, type NodeId, type Term, term } from '../../src/core/base/ids.ts'
-import { LEVEL } from '../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import type { NodeRecord } from '../../src/core/base/record.ts'
 import { type Genesis, genesisIdOf, genesisWithoutSecrets } from '../../src/core/plan/genesis.ts'
 import type { CommittedPlan } from '../../src/core/plan/plan.ts'
@@ -38,7 +38,7 @@ export const forgeBestServerRecord = (
   addresses: [],
   endpoints: [],
   version: 'lie',
-  rules: LEVEL,
+  rules: MAX_FORMAT_LEVEL,
 })
 
 type ForgedFields = Pick<NodeRecord, 'id' | 'seq' | 'network' | 'expect'> & { readonly name: string }

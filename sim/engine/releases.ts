@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { LEVEL } from '../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
 import type { SavedDowntime } from '../../src/core/membership/state.ts'
 import { nextDeadline, start, step } from '../../src/core/node.ts'
@@ -27,7 +27,7 @@ export const RELEASES = {
 export type Release = keyof typeof RELEASES
 
 export const CURRENT_CORE = {
-  level: LEVEL,
+  level: MAX_FORMAT_LEVEL,
   start,
   step,
   nextDeadline,

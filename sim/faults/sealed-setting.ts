@@ -1,7 +1,7 @@
 /** An operator sets or removes the bucket or the webhook, on a server whose release has that command. */
 import { bytesToHex, utf8ToBytes } from '@noble/hashes/utils.js'
 import { digest } from '../../src/core/base/ids.ts'
-import { LEVEL } from '../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { type SealedName, sealedContext, sealedIdOf } from '../../src/core/plan/sealed-settings.ts'
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './operator-command.ts'
@@ -17,7 +17,7 @@ export const sealedSetting: FaultType<NewSealedSetting> = {
   counters: ['sealed settings passed to a new server'],
   inject: ({ world: { machines, operator }, machine: { keys } }, { machine, name, version }) =>
     commandOnServer(
-      { machines: machines.filter(({ core }) => core.level >= LEVEL), operator },
+      { machines: machines.filter(({ core }) => core.level >= MAX_FORMAT_LEVEL), operator },
       machine,
       (plan) => {
         const id = digest(String(version).padStart(64, '0'))

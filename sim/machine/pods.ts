@@ -7,7 +7,7 @@ import type { DegradedApps } from '../../src/core/rollouts/state.ts'
 import { shortWorkloads } from '../../src/core/status/apps/disruption.ts'
 import { type Observation, WorkloadIndex } from '../../src/core/status/apps/workloads.ts'
 import { mayRebalance, NOT_SPREADING, spreadApps } from '../../src/features/placement/core/spreading.ts'
-import { CORDONED } from '../../src/host/distribution/kubernetes/nodes/drain.ts'
+import { CORDONED_ANNOTATION } from '../../src/host/distribution/kubernetes/nodes/drain.ts'
 import { podSchema } from '../../src/host/distribution/kubernetes/schemas.ts'
 import { appNodeSchema, toAppPod, workloadSchema } from '../../src/host/observe/health/workload-schemas.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
@@ -132,7 +132,7 @@ export class Pods {
 
   #nodeObject(machine: Machine): object {
     return {
-      metadata: { name: machine.name, annotations: { [CORDONED]: '' } },
+      metadata: { name: machine.name, annotations: { [CORDONED_ANNOTATION]: '' } },
       spec: { unschedulable: this.cordoned.has(machine) },
       status: { conditions: [condition('Ready', this.#powered.has(machine))] },
     }

@@ -22,8 +22,8 @@ import {
   CALL_ANSWER_MS,
   type Callee,
   mayRequestShutdown,
+  NOT_YET_CALLED,
   shutdownRequestFor,
-  UNCALLED,
 } from '../../src/features/shutdown/core/calls.ts'
 import { areAllBack } from '../../src/features/shutdown/core/return.ts'
 import {
@@ -220,7 +220,7 @@ export class ShutdownPart {
   }
 
   #callee(id: NodeId): Callee {
-    return this.#work.callees.get(id) ?? UNCALLED
+    return this.#work.callees.get(id) ?? NOT_YET_CALLED
   }
 
   #call(id: NodeId, record: ShutdownRecord): void {

@@ -11,7 +11,7 @@ import type { Event } from '../../src/core/events.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../src/core/protocol.ts'
 import { limitsOfPeer, type PeerLimits } from '../../src/host/base/rate-limit.ts'
 import { NON_MEMBER_CONNECTIONS_MAX } from '../../src/host/net/p2p/connections/connection-limit.ts'
-import { AGE_MAX_MS, FRAMES_MAX } from '../../src/host/net/p2p/streams/send-queue.ts'
+import { AGE_MAX_MS, SEND_QUEUE_FRAMES_MAX } from '../../src/host/net/p2p/streams/send-queue.ts'
 import { memoize } from '../engine/memoize.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
@@ -382,7 +382,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
       counters.add('unsendable')
       if (!isLarge) return
       lane.outbox.push({ at: world.now, message })
-      if (lane.outbox.length > FRAMES_MAX) lane.outbox.shift()
+      if (lane.outbox.length > SEND_QUEUE_FRAMES_MAX) lane.outbox.shift()
       if (!link.up) tryLater(link, plan.delaysMs)
       return
     }

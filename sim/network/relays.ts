@@ -1,5 +1,5 @@
 /** Simulates relays as in src/host/net/p2p/relay: a third machine connects two machines that are behind NAT routers. */
-import { RELAYED_MAX } from '../../src/host/net/p2p/relay/relay-budget.ts'
+import { RELAY_CONNECTIONS_MAX } from '../../src/host/net/p2p/relay/relay-budget.ts'
 import type { Random } from '../engine/random.ts'
 
 /** The number of relays that relay-dialling.ts tries in sequence. */
@@ -34,7 +34,8 @@ export function createRelays(
       const others = connected(a).filter((other) => !carriers.has(keyOf(a, other)))
       for (let i = 0; i < RELAYS_TRIED && others.length > 0; i++) {
         const [relay] = others.splice(random.below(others.length), 1)
-        if (relay === undefined || !isDirect(relay, b) || (carried.get(relay) ?? 0) >= RELAYED_MAX) continue
+        if (relay === undefined || !isDirect(relay, b) || (carried.get(relay) ?? 0) >= RELAY_CONNECTIONS_MAX)
+          continue
         carried.set(relay, (carried.get(relay) ?? 0) + 1)
         carriers.set(keyOf(a, b), { ends: [a, b], relay })
         return true

@@ -3,7 +3,7 @@
  * settings, whichever machines lose power. A run is exempt if the first leader never saw an initial member's record.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { LEVEL, levelOf } from '../../src/core/base/levels.ts'
+import { levelOf, MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { CURRENT_CORE } from '../engine/releases.ts'
 import type { World } from '../engine/world.ts'
 import type { Copies } from './copies.ts'
@@ -43,7 +43,7 @@ export function createInitialLevelOracle(
       const seen = seenBy.get(first.node)
       if (genesis?.genesis.members.every((member) => seen?.has(member.id)))
         expectedGeneration = certified?.plan.era ?? null
-      else if (levelOf(certified?.plan) < LEVEL) {
+      else if (levelOf(certified?.plan) < MAX_FORMAT_LEVEL) {
         counters.add('exempt: the first leader never saw an initial member')
         counters.unchecked(16)
       }
@@ -53,7 +53,7 @@ export function createInitialLevelOracle(
       const plan = oracles.plans.newest()?.plan
       if (plan === undefined || plan.era !== expectedGeneration) return null
       const initial = plan.raisedFrom ?? levelOf(plan)
-      if (initial < LEVEL) return `the new cluster was left at format level ${initial}`
+      if (initial < MAX_FORMAT_LEVEL) return `the new cluster was left at format level ${initial}`
       const wantsBackups = machines.every(({ settings }) => settings.cluster.volumeBackupsMs !== undefined)
       const isLost = wantsBackups && plan.settings.volumeBackupsMs === undefined
       return isLost ? 'the new cluster has no volume backups' : null

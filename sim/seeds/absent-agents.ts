@@ -1,6 +1,6 @@
 /** Keeps agents off while an operator starts one kind of rollout after another (rule 32). */
 
-import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../src/core/plan/os.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
 import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
@@ -53,7 +53,7 @@ function drawRollout(random: Random, at: number, count: number, hasSlots: boolea
     machine: 0,
     kind: 'upgrade',
     image: `good-${count + 50}`,
-    policy: DEFAULT_POLICY,
+    policy: DEFAULT_ROLLOUT_POLICY,
   }
   return random.pick<Fault>([
     { ...target, kind: 'configure', k3s: { agent } },

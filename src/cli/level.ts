@@ -1,7 +1,7 @@
 /** Implements `muster level`, which shows and raises the cluster's format level. */
 
 import type { Command as CliCommand } from 'commander'
-import { LEVEL, levelOf } from '../core/base/levels.ts'
+import { levelOf, MAX_FORMAT_LEVEL } from '../core/base/levels.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -52,31 +52,38 @@ async function showLevel(options: CommandOptions, context: Context): Promise<voi
   if (status.cluster.era === null) throw notInClusterError()
 
   const level = levelOf(status.cluster)
-  const older = status.nodes.filter((node) => levelOf(node) < LEVEL).map(({ name }) => name)
+  const older = status.nodes.filter((node) => levelOf(node) < MAX_FORMAT_LEVEL).map(({ name }) => name)
   if (options.json) {
-    return context.printJson({ level, highest: LEVEL, older, olderSlots: olderSlots(status, LEVEL) })
+    return context.printJson({
+      level,
+      highest: MAX_FORMAT_LEVEL,
+      older,
+      olderSlots: olderSlots(status, MAX_FORMAT_LEVEL),
+    })
   }
 
   const nextStep =
-    level < LEVEL ? `\`muster level raise\` raises it to ${LEVEL}` : 'this muster supports no higher level'
+    level < MAX_FORMAT_LEVEL
+      ? `\`muster level raise\` raises it to ${MAX_FORMAT_LEVEL}`
+      : 'this muster supports no higher level'
   const lines = [
     `The cluster has format level ${level}; ${nextStep}.`,
     ...(older.length > 0
-      ? [`muster on ${plain(older.join(', '))} may not support level ${LEVEL}: update it.`]
+      ? [`muster on ${plain(older.join(', '))} may not support level ${MAX_FORMAT_LEVEL}: update it.`]
       : []),
-    ...olderSlotLines(status, LEVEL),
+    ...olderSlotLines(status, MAX_FORMAT_LEVEL),
   ]
   context.print(lines.join('\n'))
 }
 
 async function raiseLevel(options: CommandOptions, context: Context): Promise<void> {
   const level = levelOf((await context.connect(options).status()).cluster)
-  if (level >= LEVEL) {
+  if (level >= MAX_FORMAT_LEVEL) {
     const message = `the cluster has format level ${level} already`
     return options.json ? context.printJson({ ok: true, message }) : context.print(message)
   }
 
-  const warnings = await checkRaise(LEVEL, options, context)
+  const warnings = await checkRaise(MAX_FORMAT_LEVEL, options, context)
   if (options.yes === true) for (const line of warnings) context.printNote(line)
-  await confirmSendPrint({ verb: 'raise', level: LEVEL }, warnings.join('\n'), options, context)
+  await confirmSendPrint({ verb: 'raise', level: MAX_FORMAT_LEVEL }, warnings.join('\n'), options, context)
 }

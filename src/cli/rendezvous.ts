@@ -1,7 +1,7 @@
 /** Implements `muster rendezvous`, which runs a rendezvous server. */
 
 import { type Command, InvalidArgumentError } from 'commander'
-import { DEFAULTS } from '../config/merging/schema.ts'
+import { CONFIG_DEFAULTS } from '../config/merging/schema.ts'
 import { errorText } from '../core/base/error-text.ts'
 import { REMOTE_RELAY_PORT } from '../host/base/host-port.ts'
 import { DEFAULT_LIMITS, flagOf, type LimitName, type Limits } from '../tools/rendezvous-server/limits.ts'
@@ -69,7 +69,7 @@ export function addRendezvous(program: Command, context: Context): void {
       'the directory for the server’s key, which determines the ID in its address',
       DEFAULT_STATE_DIRECTORY,
     )
-    .option('--protocol <name>', 'the name of the DHT protocol', DEFAULTS.discovery.rendezvousProtocol)
+    .option('--protocol <name>', 'the name of the DHT protocol', CONFIG_DEFAULTS.discovery.rendezvousProtocol)
     .option(
       '--remote-port <port>',
       `the TCP port for remote access; 0 disables it (default: ${REMOTE_RELAY_PORT})`,
@@ -101,7 +101,7 @@ async function runRendezvous(
   const { startRendezvousServer } = await import('../tools/rendezvous-server/rendezvous-server.ts')
   const server = await startRendezvousServer({
     state,
-    listen: listen ?? DEFAULTS.listen,
+    listen: listen ?? CONFIG_DEFAULTS.listen,
     protocol,
     limits,
     operators: operator.map(parsePublicKey),

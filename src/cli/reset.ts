@@ -6,7 +6,7 @@
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
-import { DEFAULTS } from '../config/merging/schema.ts'
+import { CONFIG_DEFAULTS } from '../config/merging/schema.ts'
 import { ConfigError, type NodeConfig, readConfig } from '../config.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
@@ -127,8 +127,8 @@ function daemonPathsFor(directory: string, { config }: ResetOptions, { io }: Con
 
 /** The paths that `muster reset --state DIR` assumes if DIR is not the configured state directory. */
 const DEFAULT_PATHS: Omit<DaemonPaths, 'stateDirectory'> = {
-  socketPath: DEFAULTS.socket,
-  interfaceName: DEFAULTS.vpn.interface,
+  socketPath: CONFIG_DEFAULTS.socket,
+  interfaceName: CONFIG_DEFAULTS.vpn.interface,
   k3s: {
     bin: null,
     binDirectory: null,

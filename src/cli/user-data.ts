@@ -1,7 +1,7 @@
 /** Implements `muster user-data`, which generates cloud-init user data. */
 
 import type { Command } from 'commander'
-import { ConfigError, type ConfigIssue, NOWHERE } from '../config/config-error.ts'
+import { ConfigError, type ConfigIssue, NO_LOCATION } from '../config/config-error.ts'
 import { fileNameOf, readChecksum } from '../config/reading/checksums.ts'
 import { makeUserData } from '../config/user-data/user-data.ts'
 import { type Context, type JsonOption, withJson } from './framework/context.ts'
@@ -57,7 +57,12 @@ function printUserData(file: string, options: UserDataOptions, context: Context)
   const retrySeconds = options.retryFor === undefined ? 0 : Math.ceil(parseDuration(options.retryFor) / 1_000)
 
   const errors: ConfigIssue[] = []
-  const sha256 = readChecksum(options.checksum, fileNameOf(url), { ...NOWHERE, key: '--checksum' }, errors)
+  const sha256 = readChecksum(
+    options.checksum,
+    fileNameOf(url),
+    { ...NO_LOCATION, key: '--checksum' },
+    errors,
+  )
   if (sha256 === null) throw new ConfigError(errors)
 
   const { text, notes } = makeUserData(file, { url, sha256, retrySeconds })

@@ -1,7 +1,7 @@
 /** Implements `muster version`. */
 
 import type { Command } from 'commander'
-import { LEVEL } from '../core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../core/base/levels.ts'
 import { type Context, type JsonOption, withJson } from './framework/context.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 
@@ -20,7 +20,7 @@ export function addVersion(program: Command, context: Context): void {
         version,
         commit: commitOf(context),
         node: process.versions.node,
-        level: LEVEL,
+        level: MAX_FORMAT_LEVEL,
       })
     })
 }

@@ -35,7 +35,7 @@ export class ConfigError extends Error {
 /** The maximum number of unknown keys to report. A file meant for another program may have thousands. */
 export const REPORTED_KEYS_MAX = 20
 
-export const NOWHERE: ConfigLocation = { file: null, line: null, key: null }
+export const NO_LOCATION: ConfigLocation = { file: null, line: null, key: null }
 
 export function locationText({ file, line, key }: ConfigLocation): string {
   const position = file === null || line === null ? file : `${file}:${line}`

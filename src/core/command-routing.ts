@@ -34,14 +34,21 @@ import {
   type CommandAnswer,
   type CommandRequest,
   commandStatement,
-  LEADER_TIMEOUT,
+  LEADER_TIMEOUT_ANSWER,
   levelOfCommand,
-  NO_LEADER,
+  NO_LEADER_ANSWER,
   no,
   yes,
 } from './plan/commands.ts'
 import { isDeferred } from './plan/deferral.ts'
-import { COMMANDS_MAX, type CommittedPlan, isServer, memberOf, nameOf, type Plan } from './plan/plan.ts'
+import {
+  type CommittedPlan,
+  isServer,
+  memberOf,
+  nameOf,
+  type Plan,
+  RECENT_COMMANDS_MAX,
+} from './plan/plan.ts'
 import type { MessageOf } from './protocol.ts'
 import { imageArchitectureError } from './rollouts/architecture-check.ts'
 import { downgradeError } from './rollouts/downgrade-check.ts'
@@ -78,7 +85,7 @@ function queueCommand(step: Step, event: CommandEvent): CommandAnswer | null {
   if (committed === null) {
     return no('this node is not in a cluster yet', '`muster status` shows what the node is waiting for')
   }
-  if (commands.waiting.size >= COMMANDS_MAX) {
+  if (commands.waiting.size >= RECENT_COMMANDS_MAX) {
     return no('too many commands are pending', 'wait for earlier commands to finish, then try again')
   }
   // A node that is excluded from the cluster (`blocked`) refuses commands, unless they are signed with an operator key.
@@ -193,7 +200,11 @@ function forwardToLeader(step: Step, pendingCommand: PendingCommand): void {
 
 function timeOutCommand(step: Step, id: Digest, pendingCommand: PendingCommand): void {
   step.state.commands.waiting.delete(id)
-  answerLocally(step, pendingCommand.request, pendingCommand.sentTo === null ? NO_LEADER : LEADER_TIMEOUT)
+  answerLocally(
+    step,
+    pendingCommand.request,
+    pendingCommand.sentTo === null ? NO_LEADER_ANSWER : LEADER_TIMEOUT_ANSWER,
+  )
 }
 
 export function handleCommandAnswer(step: Step, from: NodeId, message: MessageOf<'command.answer'>): void {

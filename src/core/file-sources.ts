@@ -75,7 +75,7 @@ export type FileSource =
  * How many peers may download a file from one node at once. A second peer starts only if that is faster than waiting
  * for another source.
  */
-export const FOLLOWERS_MAX = 2
+export const DOWNLOADERS_PER_PEER_MAX = 2
 
 /**
  * Returns the order in which nodes try to download a file. Every node computes the same order, by rendezvous hashing
@@ -118,7 +118,11 @@ export function chooseSource(view: SourceView): FileSource {
     const rivals =
       hasFastNearPeer || bestPeer.id === source ? [] : peersAtSameOffset.filter(({ isFar }) => !isFar)
     if (!mayStartNow(view, rivals)) return noSource('another machine at this site gets it first')
-    return { kind: 'member', id: bestPeer.id, others: Math.min(bestPeer.followers, FOLLOWERS_MAX - 1) }
+    return {
+      kind: 'member',
+      id: bestPeer.id,
+      others: Math.min(bestPeer.followers, DOWNLOADERS_PER_PEER_MAX - 1),
+    }
   }
 
   if (source === 'origin') return { kind: 'origin' }
@@ -158,7 +162,9 @@ function bestPeerOf(
   holders: readonly FilePeer[],
   { self, sha256, source }: SourceView,
 ): FilePeer | undefined {
-  const availablePeers = holders.filter(({ id, followers }) => id === source || followers < FOLLOWERS_MAX)
+  const availablePeers = holders.filter(
+    ({ id, followers }) => id === source || followers < DOWNLOADERS_PER_PEER_MAX,
+  )
 
   const rank = ({ isSlow, followers, isWhole }: FilePeer): number =>
     (isSlow ? 4 : 0) + (followers > 0 ? 2 : 0) + (isWhole ? 0 : 1)

@@ -7,7 +7,7 @@ import { has } from './base/levels.ts'
 import { log, persist, type Step } from './base/step.ts'
 import { beginReplication } from './consensus/election.ts'
 import { blockIfRemoved } from './consensus/removed.ts'
-import { beginStaleDiskCheck, OLD_COPY } from './consensus/stale-disk-check.ts'
+import { beginStaleDiskCheck, STALE_DISK_BLOCK } from './consensus/stale-disk-check.ts'
 import { isOldCopy } from './consensus/voters.ts'
 import type { NodeStart } from './events.ts'
 import { leavingBlock } from './generations/enter-generation.ts'
@@ -48,7 +48,7 @@ export function blockIfForeign(step: Step, startInfo: NodeStart): void {
   } else if (state.durable.consent !== null) {
     state.blocked = leavingBlock(state)
   } else if (isOldCopy(state)) {
-    state.blocked = OLD_COPY
+    state.blocked = STALE_DISK_BLOCK
   } else {
     // Keep a stored fingerprint, because a fallback to the previous OS image can bring it back.
     if (storedFingerprint === null && startInfo.fingerprint !== null) {
@@ -97,7 +97,7 @@ export function adoptMachine(step: Step): void {
 /** Lets the node take part in the cluster again after a problem with its state is resolved, unless another remains. */
 function resumeNode(step: Step): void {
   const { state } = step
-  const staleDiskBlock = isOldCopy(state) ? OLD_COPY : null
+  const staleDiskBlock = isOldCopy(state) ? STALE_DISK_BLOCK : null
   state.blocked = leavingBlock(state) ?? staleDiskBlock ?? cloneBlock(state, step.now)
   blockIfRemoved(step)
 

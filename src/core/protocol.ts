@@ -10,12 +10,12 @@
 import * as z from 'zod'
 import { decode, encode } from './base/codec.ts'
 import {
+  BOOTSTRAP_MEMBERS_MAX,
   bytesSchema,
   claimSchema,
   countSchema,
   digestSchema,
   expectSchema,
-  FOUNDERS_MAX,
   nodeIdSchema,
   signatureSchema,
   signedRecordSchema,
@@ -23,7 +23,7 @@ import {
 } from './base/record.ts'
 import {
   CHANGES_PER_ENTRY_MAX,
-  PROBED_MAX,
+  PROBED_MACHINES_MAX,
   RECORD_BUCKETS,
   RECORDS_MAX,
   RECORDS_PER_MESSAGE,
@@ -32,7 +32,12 @@ import { generationSchema } from './generations/generation.ts'
 import { basisSchema } from './plan/basis.ts'
 import { declineSchema, outcomeSchema, planChangeSchema, ranSchema } from './plan/change-schema.ts'
 import { commandRequestSchema } from './plan/commands.ts'
-import { acceptanceSchema, committedGenesisSchema, genesisSchema, ROUNDS_MAX } from './plan/genesis.ts'
+import {
+  acceptanceSchema,
+  committedGenesisSchema,
+  GENESIS_ROUNDS_MAX,
+  genesisSchema,
+} from './plan/genesis.ts'
 import { osReportSchema } from './plan/os.ts'
 import { planPatchSchema } from './plan/patch.ts'
 import { committedPlanSchema, planSignatureSchema, selfExecutedLockKindSchema } from './plan/plan.ts'
@@ -55,7 +60,7 @@ export type BootstrapPromise = z.infer<typeof promiseSchema>
 export const layerSchema = z.strictObject({
   term: termSchema,
   candidate: nodeIdSchema,
-  promises: z.array(promiseSchema).min(1).max(FOUNDERS_MAX),
+  promises: z.array(promiseSchema).min(1).max(BOOTSTRAP_MEMBERS_MAX),
   signature: signatureSchema,
 })
 export type ProposalLayer = z.infer<typeof layerSchema>
@@ -66,7 +71,7 @@ export type ProposalLayer = z.infer<typeof layerSchema>
  */
 export const proposalSchema = z.strictObject({
   genesis: genesisSchema,
-  layers: z.array(layerSchema).min(1).max(ROUNDS_MAX),
+  layers: z.array(layerSchema).min(1).max(GENESIS_ROUNDS_MAX),
 })
 export type Proposal = z.infer<typeof proposalSchema>
 
@@ -397,14 +402,14 @@ export const messageSchema = z.discriminatedUnion('kind', [
     run: z.string().max(64),
     asked: countSchema,
     /** The machines to probe. An empty list makes the message a simple ping. */
-    nodes: z.array(nodeIdSchema).max(PROBED_MAX),
+    nodes: z.array(nodeIdSchema).max(PROBED_MACHINES_MAX),
   }),
   z.object({
     kind: z.literal('probe.answer'),
     run: z.string().max(64),
     asked: countSchema,
     /** The machines that did not respond, or null if the sender ran no probe. */
-    unreachable: z.array(nodeIdSchema).max(PROBED_MAX).nullable(),
+    unreachable: z.array(nodeIdSchema).max(PROBED_MACHINES_MAX).nullable(),
   }),
   // Joining an existing cluster (admission.ts)
   z.object({ kind: z.literal('join'), era: digestSchema, record: signedRecordSchema }),

@@ -11,7 +11,7 @@ import { beginGuardedCommand } from './guarded-commands/guarded-command.ts'
 import { guardedCommandDecision, isRestartLock, SELF_RESTART_REQUEST } from './guarded-commands/phase.ts'
 import { localLock } from './locks/permits.ts'
 import type { Plan } from './plan/plan.ts'
-import { LEAST_SERVERS } from './plan/quorum.ts'
+import { HIGH_AVAILABILITY_SERVERS_MIN } from './plan/quorum.ts'
 
 /** The pauses grow until the request drops out of the leader's queue, where it would block an operator's repair. */
 const RETRY_BACKOFF_MS = { min: 1_000, max: 30_000 } as const
@@ -63,7 +63,7 @@ function requestLock(step: Step, plan: Plan): void {
   )
 
   // One of two servers is no majority, but it suffices here: muster and the external database keep running.
-  const acceptDowntime = plan.voters.length < LEAST_SERVERS
+  const acceptDowntime = plan.voters.length < HIGH_AVAILABILITY_SERVERS_MIN
   const command = { verb: 'act-run', node: id, acceptDowntime } as const
   takeCommand(step, { kind: 'command', ...SELF_RESTART_REQUEST, command, operator: null })
 }

@@ -5,7 +5,7 @@ import { BUNDLED } from '../../lab/boot/built-disk.ts'
 import { BUILD_NETWORK, type DockerSite, startDockerSite } from '../../lab/boot/docker-site.ts'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
 import type { QemuMachine } from '../../lab/boot/qemu.ts'
-import { KEYRING, SUITE } from '../../src/tools/system/mmdebstrap.ts'
+import { DEBIAN_KEYRING, DEBIAN_SUITE } from '../../src/tools/system/mmdebstrap.ts'
 import { stepsOf } from './steps.ts'
 
 const MUSTER = BUNDLED.join(' ')
@@ -29,9 +29,9 @@ let token: string
 beforeAll(async () => {
   site = await startDockerSite()
   await site.type(`cp ${(await buildMuster()).tarball} os/muster.tar.gz`)
-  const options = `--variant=apt --keyring=${KEYRING} --include=debian-archive-keyring --dpkgopt=force-unsafe-io`
+  const options = `--variant=apt --keyring=${DEBIAN_KEYRING} --include=debian-archive-keyring --dpkgopt=force-unsafe-io`
   await site.type(
-    `unshare --mount mmdebstrap ${options} ${SUITE} minimal.tar 'deb http://deb.debian.org/debian ${SUITE} main'`,
+    `unshare --mount mmdebstrap ${options} ${DEBIAN_SUITE} minimal.tar 'deb http://deb.debian.org/debian ${DEBIAN_SUITE} main'`,
   )
   await site.type('docker import minimal.tar minimal')
   token = await site.type(`${MUSTER} token new --expect 1 --network vm 2>/dev/null`)

@@ -1,6 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
-import { LEVEL } from '../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { type AuthorizedKeys, readKeys } from '../../src/core/base/settings.ts'
 import { eventually } from '../eventually.ts'
 import { useDaemon } from './daemon.ts'
@@ -87,7 +87,7 @@ describe('managing a cluster with operator keys', () => {
   it('`operator add --why` stores a label in the plan, also for a key that is already authorized', async () => {
     const { type, member, guest } = await withOperators()
     const { daemon } = member
-    daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: LEVEL } }
+    daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: MAX_FORMAT_LEVEL } }
     const labels = [{ key: guest.id, label: 'Anna’s laptop' }]
     await type(['--cluster', 'boss', 'operator', 'add', guest.id, '--read-only', '--why', 'Anna’s laptop'])
     expect(daemon.orders.at(-1)?.command).toMatchObject({ verb: 'config', labels })

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { HELP_GROUPS } from '../../src/cli/framework/help-groups.ts'
-import { LEVEL } from '../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { documentOf, run, Screen, VERSION } from './run.ts'
 
 it('`muster --help` starts with the three commands that form a cluster', async () => {
@@ -200,7 +200,7 @@ describe('muster version', () => {
       version: VERSION,
       commit: null,
       node: process.versions.node,
-      level: LEVEL,
+      level: MAX_FORMAT_LEVEL,
     }
     expect(documentOf(await run(['version', '--json']))).toEqual(document)
   })

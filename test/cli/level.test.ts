@@ -1,6 +1,6 @@
 import { beforeEach, expect, it } from 'vitest'
 import { CLUSTER } from '../../sim/engine/defaults.ts'
-import { LEVEL } from '../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { no } from '../../src/core/plan/commands.ts'
 import { useDaemon } from './daemon.ts'
@@ -16,10 +16,10 @@ function atLevel(level: number, failoverAfterMs?: number): void {
   const { daemon } = lab()
   const nodes = daemon.current.nodes.map((node) => {
     const levels = {
-      fallback: node.name === 'rack-2' ? 15 : LEVEL,
+      fallback: node.name === 'rack-2' ? 15 : MAX_FORMAT_LEVEL,
       recovery: node.name === 'rack-1' ? 15 : null,
     }
-    return { ...node, level: LEVEL, os: { ...node.os, levels } }
+    return { ...node, level: MAX_FORMAT_LEVEL, os: { ...node.os, levels } }
   })
   daemon.current = { ...daemon.current, nodes, cluster: { ...daemon.current.cluster, level } }
   const failover = failoverAfterMs === undefined ? {} : { failoverAfterMs }
@@ -42,7 +42,7 @@ it('`level raise` warns in its confirmation prompt about machines whose passive 
   expect([code, carriedOut()]).toEqual([1, []])
   expect((await muster('level raise')).code).toBe(2)
   await muster('level raise', 'y\n')
-  expect(carriedOut()).toEqual([{ verb: 'raise', level: LEVEL }])
+  expect(carriedOut()).toEqual([{ verb: 'raise', level: MAX_FORMAT_LEVEL }])
 })
 
 it('`level raise` does not ask for confirmation if the leader would refuse the change or the cluster already has the newest format level', async () => {
@@ -51,10 +51,10 @@ it('`level raise` does not ask for confirmation if the leader would refuse the c
     code: 1,
     stderr: expect.not.stringContaining('cannot be undone'),
   })
-  atLevel(LEVEL)
+  atLevel(MAX_FORMAT_LEVEL)
   expect(await muster('level raise')).toMatchObject({
     code: 0,
-    stdout: expect.stringContaining(`${LEVEL} already`),
+    stdout: expect.stringContaining(`${MAX_FORMAT_LEVEL} already`),
   })
   expect(carriedOut()).toEqual([])
 })
@@ -62,7 +62,7 @@ it('`level raise` does not ask for confirmation if the leader would refuse the c
 it('`level status --json` prints the current and highest format levels, and lists machines with an outdated passive slot or recovery system', async () => {
   expect(JSON.parse((await muster('level status --json')).stdout)).toEqual({
     level: 15,
-    highest: LEVEL,
+    highest: MAX_FORMAT_LEVEL,
     older: [],
     olderSlots: { fallback: ['rack-2'], recovery: ['rack-1'] },
   })

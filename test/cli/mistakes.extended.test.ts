@@ -7,7 +7,7 @@ import { mergeSettings } from '../../src/cli/config/merge-settings.ts'
 import { withClusterOption } from '../../src/cli/framework/cluster-hints.ts'
 import { readContexts } from '../../src/cli/sites/contexts-file.ts'
 import { saveLearnt } from '../../src/cli/sites/remote-cluster.ts'
-import { NO_LEADER } from '../../src/core/plan/commands.ts'
+import { NO_LEADER_ANSWER } from '../../src/core/plan/commands.ts'
 import { useDaemon } from './daemon.ts'
 import { laptop, startMember } from './remote-member.ts'
 
@@ -54,7 +54,7 @@ it('`operator remove` prints "nothing to remove" for an unknown key, but fails i
     code: 2,
     stderr: expect.stringContaining(other.id),
   })
-  daemon.answer = NO_LEADER
+  daemon.answer = NO_LEADER_ANSWER
   expect(await muster(absent)).toMatchObject({ code: 1 })
 })
 

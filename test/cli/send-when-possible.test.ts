@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest'
-import { LEADER_TIMEOUT, NO_LEADER, no, yes } from '../../src/core/plan/commands.ts'
+import { LEADER_TIMEOUT_ANSWER, NO_LEADER_ANSWER, no, yes } from '../../src/core/plan/commands.ts'
 import { node } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { run } from './run.ts'
@@ -36,8 +36,8 @@ it('`node demote` exits with 1 and prints the reason if another cluster change i
 })
 
 it.each([
-  ['the cluster has no leader', NO_LEADER],
-  ['the leader did not answer in time', LEADER_TIMEOUT],
+  ['the cluster has no leader', NO_LEADER_ANSWER],
+  ['the leader did not answer in time', LEADER_TIMEOUT_ANSWER],
 ])('`node demote` exits with 1 without retrying if the daemon reports that %s', async (_, answer) => {
   lab().daemon.answer = answer
   expect((await run(at('demote', 'rack-1'))).code).toBe(1)

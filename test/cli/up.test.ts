@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { ConfigError, NOWHERE } from '../../src/config/config-error.ts'
+import { ConfigError, NO_LOCATION } from '../../src/config/config-error.ts'
 import type { ConfigInputs } from '../../src/config.ts'
 import { run, VERSION } from './run.ts'
 
@@ -34,7 +34,13 @@ it('`muster up` passes the configuration files, environment variables and flags 
 })
 
 it('`muster up` prints configuration errors and exits with 2', async () => {
-  const error = { ...NOWHERE, file: '/etc/muster/a.yaml', line: 3, message: 'is odd', hint: 'make it even' }
+  const error = {
+    ...NO_LOCATION,
+    file: '/etc/muster/a.yaml',
+    line: 3,
+    message: 'is odd',
+    hint: 'make it even',
+  }
   const { code, stderr } = await run(['up'], { runDaemon: () => Promise.reject(new ConfigError([error])) })
   expect(code).toBe(2)
   expect(stderr).toBe('muster: /etc/muster/a.yaml:3: is odd\n  hint: make it even\n')

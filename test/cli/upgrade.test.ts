@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { parseImage } from '../../src/cli/rollout/image-arguments.ts'
-import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../src/core/plan/os.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { documentOf, run } from './run.ts'
@@ -65,7 +65,7 @@ describe('muster upgrade', () => {
           { arch: 'arm64', signature: 'signature two' },
         ],
       },
-      policy: DEFAULT_POLICY,
+      policy: DEFAULT_ROLLOUT_POLICY,
     })
   })
 
@@ -206,7 +206,7 @@ describe('repeating `muster upgrade` with the same OS image', () => {
   it('starts no second rollout if the first rollout is still in progress', async () => {
     const target = { version: 'v2', images: [parseImage(IMAGE, null)] }
     lab().daemon.pastUpgrades = () => ({
-      underWay: { target, policy: DEFAULT_POLICY, isPaused: false, isChanging: true },
+      underWay: { target, policy: DEFAULT_ROLLOUT_POLICY, isPaused: false, isChanging: true },
       failed: [],
     })
     for (const flag of ['--yes', '--dry-run'])

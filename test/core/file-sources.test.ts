@@ -5,10 +5,10 @@ import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, DOWNLOAD_STAGGER_MS } from '../../
 import {
   artefactSchema,
   chooseSource,
+  DOWNLOADERS_PER_PEER_MAX,
   downloadSequence,
   type FilePeer,
   type FileSource,
-  FOLLOWERS_MAX,
   type SourceView,
 } from '../../src/core/file-sources.ts'
 
@@ -51,7 +51,7 @@ describe('when choosing a peer to download a file from, a node', () => {
   it('picks a peer that is busy with another upload only if no idle peer is about to have the missing data', () => {
     const busy = completePeer(1, { followers: 1 })
     expect(choose(0, [busy])).toEqual(from(1, 1))
-    expect(choose(0, [completePeer(1, { followers: FOLLOWERS_MAX })]).kind).toBe('none')
+    expect(choose(0, [completePeer(1, { followers: DOWNLOADERS_PER_PEER_MAX })]).kind).toBe('none')
     const next = peer(2, { bytes: 580, follows: true })
     const half = { bytes: 600, source: at(1) }
     expect(choose(0, [busy, next], half).kind).toBe('none')
@@ -79,7 +79,7 @@ describe('when choosing a peer to download a file from, a node', () => {
     expect(choose(2, [far, peer(0)]).kind).toBe('none')
     expect(choose(2, [far, peer(0)], idleFor(DOWNLOAD_STAGGER_MS))).toEqual(from(1))
     expect(choose(2, [far, peer(0, { bytes: 1 })], { source: at(1) })).toEqual(from(0))
-    const busy = peer(0, { bytes: 1, followers: FOLLOWERS_MAX })
+    const busy = peer(0, { bytes: 1, followers: DOWNLOADERS_PER_PEER_MAX })
     expect(choose(2, [far, busy], { source: at(1) }), 'no free one near').toEqual(from(1))
   })
 })
@@ -127,7 +127,7 @@ describe('in peer-to-peer file sharing, a node', () => {
   })
 
   it('falls back to the origin URL if a peer has the whole file but stays too busy to serve it', () => {
-    const useless = completePeer(1, { followers: FOLLOWERS_MAX })
+    const useless = completePeer(1, { followers: DOWNLOADERS_PER_PEER_MAX })
     expect(choose(0, [useless]).kind).toBe('none')
     expect(choose(0, [useless], idleFor(CONTENT_STALL_MS))).toEqual({ kind: 'origin' })
   })

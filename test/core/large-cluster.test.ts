@@ -1,20 +1,20 @@
 /** A large cluster has 32 or more members. */
 import { describe, expect, test } from 'vitest'
-import { ADMIT_PAUSE_MS, LARGE_CLUSTER_FROM } from '../../src/core/base/timing.ts'
+import { ADMIT_PAUSE_MS, LARGE_CLUSTER_MIN_MEMBERS } from '../../src/core/base/timing.ts'
 import type { MessageOf } from '../../src/core/protocol.ts'
 import { defined } from '../defined.ts'
 import { formed, leaderOf, logged, planIn, sent } from './harness.ts'
 
-const count = LARGE_CLUSTER_FROM + 4
+const count = LARGE_CLUSTER_MIN_MEMBERS + 4
 const world = await formed({
   count,
-  expect: LARGE_CLUSTER_FROM,
-  off: (i) => i >= LARGE_CLUSTER_FROM,
+  expect: LARGE_CLUSTER_MIN_MEMBERS,
+  off: (i) => i >= LARGE_CLUSTER_MIN_MEMBERS,
   cluster: { servers: 3 },
 })
 world.pass(5_000)
 const leader = leaderOf(world)
-const late = world.actors.slice(LARGE_CLUSTER_FROM)
+const late = world.actors.slice(LARGE_CLUSTER_MIN_MEMBERS)
 const agent = world.actors.find(({ id, isOn }) => isOn && !planIn(leader).plan.voters.includes(id)) ?? leader
 
 describe('in a large cluster,', () => {

@@ -5,14 +5,14 @@ import { LEVEL_15_RELEASE, PREVIOUS_RELEASE } from '../../lab/machines/released.
 import { type Core, CURRENT_CORE, coreOf, RELEASES } from '../../sim/engine/releases.ts'
 import { encode } from '../../src/core/base/codec.ts'
 import { nodeId } from '../../src/core/base/ids.ts'
-import { LEVEL, levelOf, SINCE } from '../../src/core/base/levels.ts'
+import { FIELD_LEVELS, levelOf, MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { heartbeatIn } from '../../src/core/kubernetes/etcd-heartbeat.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import { MARK_FORGOTTEN, resetMarkOf } from '../../src/core/membership/factory-reset.ts'
+import { RESET_ID_UNKNOWN, resetMarkOf } from '../../src/core/membership/factory-reset.ts'
 import { settingsOf } from '../../src/core/old-formats/plan.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import { DATA_DAMAGED } from '../../src/core/plan/datastore-alarms.ts'
-import { COMMANDS_MAX, HISTORY_MAX } from '../../src/core/plan/plan.ts'
+import { HISTORY_MAX, RECENT_COMMANDS_MAX } from '../../src/core/plan/plan.ts'
 import { decodeMessage } from '../../src/core/protocol.ts'
 import {
   type Actor,
@@ -34,7 +34,7 @@ import { agentsOf, configure, orderOf, reconcile, running } from './k3s-harness.
 import { slotCluster, upgrade } from './os-harness.ts'
 
 const OLDEST = coreOf('oldest')
-const RAISE = { verb: 'raise', level: LEVEL } as const
+const RAISE = { verb: 'raise', level: MAX_FORMAT_LEVEL } as const
 const LEVEL_16_SETTINGS = { failoverAfterMs: 20_000, operators: [nodeId('boss')], readers: [nodeId('guest')] }
 const planOf = (world: TestWorld) => planIn(leaderOf(world)).plan
 
@@ -61,7 +61,7 @@ function install(world: TestWorld, actors: readonly Actor[], core: Core = CURREN
 describe('a new cluster', () => {
   test('starts at the newest format level, although its genesis stays readable by muster 0.2.0', async () => {
     const world = await running({ count: 3, cluster: LEVEL_16_SETTINGS })
-    expect(planOf(world)).toMatchObject({ level: LEVEL, settings: LEVEL_16_SETTINGS })
+    expect(planOf(world)).toMatchObject({ level: MAX_FORMAT_LEVEL, settings: LEVEL_16_SETTINGS })
     expect(sent(leaderOf(world), 'offer')[0]?.causes.map(({ what }) => what.kind)).toEqual(['level', 'lead'])
     const { id: _, ...certified } = genesisIn(world.actor(0))
     expect(OLDEST.messageSchema.safeParse({ kind: 'genesis.share', certified }).success).toBe(true)
@@ -78,7 +78,7 @@ describe('a new cluster', () => {
     world.switchOn(old)
     world.pass(60_000)
     expect(genesisIn(old).id).toBe(genesisIn(server).id)
-    expect(JSON.stringify(statusIn(world, server).problems)).toContain(`format level ${LEVEL}`)
+    expect(JSON.stringify(statusIn(world, server).problems)).toContain(`format level ${MAX_FORMAT_LEVEL}`)
     expect(JSON.stringify(statusIn(world, old).problems)).toContain('release.too-new')
     expect(resultOf(world, { verb: 'approve', node: old.id, as: 'agent' })).toContain('its muster is too old')
     install(world, [old])
@@ -126,7 +126,7 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
     world.pass(30_000)
     expect(planIn(leaderOf(world)).index).toBe(0)
     install(world, [leaderOf(world), world.actor(2)])
-    expect(planOf(world)).toMatchObject({ level: LEVEL, settings: BACKUPS })
+    expect(planOf(world)).toMatchObject({ level: MAX_FORMAT_LEVEL, settings: BACKUPS })
   })
 
   test.each([
@@ -200,7 +200,9 @@ describe('a cluster formed by muster 0.2.0', () => {
   test('refuses to raise its format level until every machine reports a new enough muster release', async () => {
     const world = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : CURRENT_CORE) })
     const [first, old] = [world.actor(0), world.actor(2)]
-    expect(resultOf(world, RAISE, null, first)).toContain(`on host-2 is too old for format level ${LEVEL}`)
+    expect(resultOf(world, RAISE, null, first)).toContain(
+      `on host-2 is too old for format level ${MAX_FORMAT_LEVEL}`,
+    )
     install(world, world.actors)
     expect(resultOf(world, { verb: 'config', settings: LEVEL_16_SETTINGS, acceptDowntime: false })).toContain(
       'needs format level 16',
@@ -211,7 +213,7 @@ describe('a cluster formed by muster 0.2.0', () => {
     expect(resultOf(world, RAISE)).toContain('version on host-2 is unknown')
     install(world, [old])
     expect(resultOf(world, RAISE)).toBe('ok')
-    expect(planIn(old).plan).toMatchObject({ level: LEVEL, raisedFrom: 15 })
+    expect(planIn(old).plan).toMatchObject({ level: MAX_FORMAT_LEVEL, raisedFrom: 15 })
   })
 
   test('keeps every machine’s k3s configuration unchanged when the format level is raised during a rollout', async () => {
@@ -301,7 +303,7 @@ test('the cluster refuses to raise its format level during an OS rollout, and re
   expect(resultOf(world, RAISE)).toBe('ok')
   const back = { verb: 'rollout', to: 'rollback' } as const
   expect(resultOf(world, back)).toContain('the previous image of host-0, host-1, host-2 is not known')
-  reportSlots(LEVEL)
+  reportSlots(MAX_FORMAT_LEVEL)
   expect(resultOf(world, back)).toBe('ok')
 })
 
@@ -329,7 +331,7 @@ describe('the record that a machine was removed for a factory reset', () => {
 
   test.each([
     ['kept despite history pruning if the cluster was raised from format level 15', true, MARK],
-    ['lost through history pruning if the cluster stays at format level 15', false, MARK_FORGOTTEN],
+    ['lost through history pruning if the cluster stays at format level 15', false, RESET_ID_UNKNOWN],
   ])('is %s', async (_, isRaised, mark) => {
     const world = await formed({ count: 4, core: () => OLDEST })
     const [{ id } = world.actor(0)] = agentsOf(world)
@@ -424,7 +426,7 @@ test.each([
     const added = [...new Set(known(CURRENT_CORE))].filter((path) => !before.has(path))
     const isTopmost = (path: string): boolean => !added.some((other) => path.startsWith(`${other}.`))
     const topmost = added.filter(isTopmost)
-    const rows = Object.entries(SINCE).filter(
+    const rows = Object.entries(FIELD_LEVELS).filter(
       ([path, level]) => level > earlier.level && !path.startsWith('backup.') && isTopmost(path),
     )
     expect(topmost.sort()).toEqual([...rows.map(([path]) => path), ...unlisted].sort())
@@ -455,7 +457,7 @@ test('servers and agents of the previous release follow a leader that skips inde
   )
   const command = { verb: 'config', settings: { maxNodes: 10 }, acceptDowntime: false } as const
   world.drop = (_from, _to, { kind }) => kind === 'signed'
-  for (let i = 0; i < COMMANDS_MAX; i++) sendCommand(world, leader, command)
+  for (let i = 0; i < RECENT_COMMANDS_MAX; i++) sendCommand(world, leader, command)
   world.drop = () => false
   world.pass(5_000)
   const { index } = planIn(leader)

@@ -9,7 +9,7 @@ import {
 } from '../../src/core/plan/change-schema.ts'
 import { beginOs, upgradeError } from '../../src/core/plan/changes/os.ts'
 import { applyChange } from '../../src/core/plan/changes.ts'
-import { DEFAULT_POLICY, type RolloutPolicy } from '../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY, type RolloutPolicy } from '../../src/core/plan/os.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import { withoutNode } from '../../src/core/plan/rollout.ts'
 import { atLeast, defined } from '../defined.ts'
@@ -21,7 +21,7 @@ async function setUp(policy: Partial<RolloutPolicy> = {}) {
   const world = await slotCluster({ count: 5 })
   const { plan } = planIn(world.actor(0))
   const { crypto } = world.actor(0).keys
-  const given = { target: target('good-1'), policy: { ...DEFAULT_POLICY, ...policy } }
+  const given = { target: target('good-1'), policy: { ...DEFAULT_ROLLOUT_POLICY, ...policy } }
   const started: Plan = { ...plan, os: beginOs(plan, given, null) }
   const leader = leaderOf(world)
   const apply = (to: Plan, what: PlanChange['what'], by = leader.id): Plan | null =>
@@ -41,7 +41,7 @@ describe('in an OS rollout,', () => {
     const { plan } = await setUp()
     const begin = (on: Plan, digest: string, before: string): Plan => ({
       ...on,
-      os: beginOs(on, { target: target(digest), policy: DEFAULT_POLICY }, before),
+      os: beginOs(on, { target: target(digest), policy: DEFAULT_ROLLOUT_POLICY }, before),
     })
     const half = begin(plan, 'good-1', 'v1.30')
     expect(begin(half, 'good-1', 'v1.31').os?.before).toBe('v1.30')

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { OS_ROLLOUT_STEP_MS, UPGRADE_ERROR_MS } from '../../src/core/base/timing.ts'
-import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../src/core/plan/os.ts'
 import { atLeast, defined } from '../defined.ts'
 import { type Actor, followersOf, leaderOf, planIn, statusIn } from './harness.ts'
 import { configure } from './k3s-harness.ts'
@@ -18,7 +18,7 @@ import {
   upgrading,
 } from './os-harness.ts'
 
-const LOST_MS = OS_ROLLOUT_STEP_MS + DEFAULT_POLICY.healthDeadlineMs + 60_000
+const LOST_MS = OS_ROLLOUT_STEP_MS + DEFAULT_ROLLOUT_POLICY.healthDeadlineMs + 60_000
 
 const steer = (world: SlotWorld, to: 'pause' | 'resume' | 'rollback'): string =>
   command(world, leaderOf(world), { verb: 'rollout', to })

@@ -5,7 +5,7 @@ import { isRefusal } from '../../src/core/plan/changes/refusal.ts'
 import { type SteeringCommand, steer } from '../../src/core/plan/changes/steer.ts'
 import type { Command, CommandAnswer } from '../../src/core/plan/commands.ts'
 import {
-  DEFAULT_POLICY,
+  DEFAULT_ROLLOUT_POLICY,
   type ObservedOsState,
   type OsRelease,
   type OsRollout,
@@ -249,7 +249,7 @@ export const upgrade = (
   command(world, server, {
     verb: 'upgrade',
     target: target(digest),
-    policy: { ...DEFAULT_POLICY, ...policy },
+    policy: { ...DEFAULT_ROLLOUT_POLICY, ...policy },
   })
 
 /** Forms a k3s cluster with A/B slots. If `version` is null, the OS image determines the k3s version. */

@@ -1,6 +1,6 @@
 /** The scenarios that the golden transcripts record. */
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
-import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../src/core/plan/os.ts'
 
 export interface TranscriptScenario {
   readonly name: string
@@ -131,7 +131,7 @@ export const scenarios: readonly TranscriptScenario[] = [
       machines: machines(4),
       distribution: 'none',
       hasSlots: true,
-      faults: [{ at: 20_000, machine: 1, kind: 'upgrade', image: 'good-1', policy: DEFAULT_POLICY }],
+      faults: [{ at: 20_000, machine: 1, kind: 'upgrade', image: 'good-1', policy: DEFAULT_ROLLOUT_POLICY }],
       calmAt: 21_000,
     },
   },
@@ -146,7 +146,9 @@ export const scenarios: readonly TranscriptScenario[] = [
       machines: machines(4),
       distribution: 'none',
       hasSlots: true,
-      faults: [{ at: 20_000, machine: 1, kind: 'upgrade', image: 'panics-1', policy: DEFAULT_POLICY }],
+      faults: [
+        { at: 20_000, machine: 1, kind: 'upgrade', image: 'panics-1', policy: DEFAULT_ROLLOUT_POLICY },
+      ],
       calmAt: 21_000,
       endAt: 120_000,
     },

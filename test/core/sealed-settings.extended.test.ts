@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest'
 import { CURRENT_CORE, coreOf } from '../../sim/engine/releases.ts'
 import { digest, nodeId } from '../../src/core/base/ids.ts'
-import { LEVEL } from '../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { applyChange } from '../../src/core/plan/changes.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import { HISTORY_MAX } from '../../src/core/plan/plan.ts'
@@ -106,14 +106,14 @@ test('a cluster with muster 0.5.0 gets a bucket and lasting key labels only afte
   expect(runCommand(world, world.actor(0), setBucket(world, 'first')).message).toContain(
     'needs format level 17',
   )
-  expect(runCommand(world, world.actor(0), { verb: 'raise', level: LEVEL }).message).toContain(
+  expect(runCommand(world, world.actor(0), { verb: 'raise', level: MAX_FORMAT_LEVEL }).message).toContain(
     'host-2 is too old',
   )
   world.switchOff(world.actor(2))
   world.actor(2).core = CURRENT_CORE
   world.switchOn(world.actor(2))
   world.pass(20_000)
-  expect(resultOf(world, { verb: 'raise', level: LEVEL })).toBe('ok')
+  expect(resultOf(world, { verb: 'raise', level: MAX_FORMAT_LEVEL })).toBe('ok')
   expect(resultOf(world, setBucket(world, 'first'))).toBe('ok')
 
   const labels = [{ key: ben, label: 'Ben’s phone' }]
@@ -137,7 +137,7 @@ test('a cluster with muster 0.6.0 refuses revocations and a heartbeat, and once 
   const heartbeat = { verb: 'sealed-setting', name: 'heartbeat', replaces: null, value: null } as const
   for (const command of [heartbeat, { ...change, revoke: [stolen] }])
     expect(resultOf(world, command)).toContain('needs format level 18')
-  resultOf(world, { verb: 'raise', level: LEVEL })
+  resultOf(world, { verb: 'raise', level: MAX_FORMAT_LEVEL })
   expect(resultOf(world, { ...change, revoke: [stolen] })).toBe('ok')
   for (const settings of [
     { operators: [stolen] },

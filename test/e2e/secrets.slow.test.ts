@@ -21,7 +21,7 @@ import { configuration, newToken } from '../../lab/machines/configuration.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { createLab, type Lab } from '../../lab/machines/lab.ts'
 import { findProgram } from '../../lab/machines/program.ts'
-import { LEVEL } from '../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { deriveKeys, parseToken } from '../../src/core/base/token.ts'
 import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
 import { openStateStore } from '../../src/host/state/store.ts'
@@ -65,7 +65,7 @@ async function forbidKeysOf(host: LabHost): Promise<void> {
   const copy = mkdtempSync(join(tmpdir(), 'muster-secrets-'))
   try {
     for (const file of ['state', 'identity']) cpSync(join(host.access.stateDirectory, file), join(copy, file))
-    const store = await openStateStore(copy, { version: LEVEL, parse: (value) => value })
+    const store = await openStateStore(copy, { version: MAX_FORMAT_LEVEL, parse: (value) => value })
     const identity = await loadOrCreateIdentity(store)
     await store.close()
     forbid(`the identity of ${host.name}`, identity.privateKeyProtobuf.reveal())

@@ -7,7 +7,7 @@ import { PACE } from '../../lab/volumes/rig.ts'
 import { randomFrom } from '../../sim/engine/random.ts'
 import { SimulatedServer } from '../../sim/volumes/server.ts'
 import { Host, World } from '../../sim/volumes/world.ts'
-import { TOOLS } from '../../src/features/volumes/backup-server/backup-server.ts'
+import { BACKUP_TOOLS } from '../../src/features/volumes/backup-server/backup-server.ts'
 import { ensureLocalRepository } from '../../src/features/volumes/backup-server/repositories.ts'
 import { readTemplate } from '../../src/features/volumes/backup-server/repository-template.ts'
 import { bucketStore, directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
@@ -121,7 +121,7 @@ it('a dry run of disaster recovery finds the volume backups of the destroyed clu
   const claims = ['shop/till', 'shop/new'].map((claim) => ({ claim, cluster: 'lost' }))
   expect(
     await previewVolumes(
-      { ...server, tools: TOOLS, localStore: own, offSiteStores: [folder] },
+      { ...server, tools: BACKUP_TOOLS, localStore: own, offSiteStores: [folder] },
       { key: 'lost key', claims },
       PACE.signal,
     ),

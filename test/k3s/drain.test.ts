@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect } from 'vitest'
 import * as z from 'zod'
 import { until } from '../../lab/machines/until.ts'
-import { CORDONED } from '../../src/host/distribution/kubernetes/nodes/drain.ts'
+import { CORDONED_ANNOTATION } from '../../src/host/distribution/kubernetes/nodes/drain.ts'
 import { DistributionNode } from './distribution-node.ts'
 import { createMachines, type K3sMachines, TIMEOUT_MS } from './machines.ts'
 import { createPod } from './objects.ts'
@@ -49,7 +49,10 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
   const call = (method: string, path: string, body?: object) => server.machine.call(method, path, body)
   const node = async (name: string) => {
     const found = Node.parse(JSON.parse((await call('GET', `/api/v1/nodes/${name}`)).text))
-    return { isCordoned: found.spec.unschedulable, isMarked: CORDONED in found.metadata.annotations }
+    return {
+      isCordoned: found.spec.unschedulable,
+      isMarked: CORDONED_ANNOTATION in found.metadata.annotations,
+    }
   }
   /** Lists the running pods. A real kubelet deletes an evicted pod shortly after its containers have stopped. */
   const pods = async () =>

@@ -9,7 +9,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { isReady } from '../../lab/machines/view.ts'
 import { makeOperatorKey } from '../../src/cli/operator/operator-key.ts'
-import { LEVEL } from '../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { deriveKeys, parseToken } from '../../src/core/base/token.ts'
 import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
 import { openStateStore } from '../../src/host/state/store.ts'
@@ -71,7 +71,7 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
       const copy = join(scratch, host.name)
       for (const file of ['state', 'identity'])
         cpSync(join(host.access.stateDirectory, file), join(copy, file))
-      const store = await openStateStore(copy, { version: LEVEL, parse: (value) => value })
+      const store = await openStateStore(copy, { version: MAX_FORMAT_LEVEL, parse: (value) => value })
       const identity = await loadOrCreateIdentity(store)
       await store.close()
       forbid(`the identity of ${host.name}`, identity.privateKeyProtobuf.reveal())

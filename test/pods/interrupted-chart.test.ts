@@ -6,7 +6,7 @@ import { supplyAddOns, WITH_ADD_ONS, WITHOUT_METRICS } from '../../lab/k3s/with-
 import type { LabHost } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { eventually, outputOf } from '../../lab/recovery/site.ts'
-import { LOST } from '../../src/core/kubernetes/tolerations.ts'
+import { LOST_NODE_TAINT } from '../../src/core/kubernetes/tolerations.ts'
 import type { Listing } from '../../src/features/volumes/core/listing.ts'
 import { createCluster, statusOf } from '../e2e/cluster.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
@@ -77,7 +77,7 @@ async function interruptUpgrade(server: LabHost): Promise<void> {
  */
 async function returnWithoutK3s(server: LabHost): Promise<void> {
   await eventually('the server is failed over', async () =>
-    (await kubectl(`get nodes -l ${LOST} -o name`)).includes(server.name),
+    (await kubectl(`get nodes -l ${LOST_NODE_TAINT} -o name`)).includes(server.name),
   )
   await site.machines.restorePower(server)
   server.spawn([process.execPath, '-e', 'net.createServer().listen(6443)'])

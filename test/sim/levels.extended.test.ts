@@ -3,7 +3,7 @@ import type { Scenario } from '../../sim/engine/scenario.ts'
 import { runSchedule } from '../../sim/engine/world.ts'
 import type { Fault } from '../../sim/faults/list.ts'
 import { drawMixed } from '../../sim/seeds/mixed-releases.ts'
-import { FIRST_LEVEL, LEVEL, levelOf } from '../../src/core/base/levels.ts'
+import { FIRST_LEVEL, levelOf, MAX_FORMAT_LEVEL } from '../../src/core/base/levels.ts'
 import { expectReady, planOf, simulate } from './run-scenario.ts'
 
 const ALL = [0, 1, 2]
@@ -29,13 +29,17 @@ const recovered: Fault[] = [
 
 describe('after an update from muster 0.2.0 and a recovery from the loss of quorum, a cluster', () => {
   test.each([
-    ['keeps the format level to which it was raised before the quorum loss', [raise(80_000)], LEVEL],
+    [
+      'keeps the format level to which it was raised before the quorum loss',
+      [raise(80_000)],
+      MAX_FORMAT_LEVEL,
+    ],
     [
       'keeps its previously raised format level even if the surviving server briefly ran muster 0.2.0 again',
       [raise(80_000), install(101_000, 2, 'oldest'), install(106_000, 2, 'present')],
-      LEVEL,
+      MAX_FORMAT_LEVEL,
     ],
-    ['can raise its format level', [raise(160_000)], LEVEL],
+    ['can raise its format level', [raise(160_000)], MAX_FORMAT_LEVEL],
     [
       'can return to muster 0.2.0 if the format level was never raised',
       [install(160_000, 2, 'oldest')],

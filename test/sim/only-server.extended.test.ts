@@ -2,11 +2,11 @@
 import { expect, test } from 'vitest'
 import { machines } from '../../sim/engine/scenario.ts'
 import type { Fault } from '../../sim/faults/list.ts'
-import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../src/core/plan/os.ts'
 import { crash, planOf, simulate } from './run-scenario.ts'
 
 const AT = 100_000
-const policy = { ...DEFAULT_POLICY, acceptDowntime: true, healthDeadlineMs: 120_000 }
+const policy = { ...DEFAULT_ROLLOUT_POLICY, acceptDowntime: true, healthDeadlineMs: 120_000 }
 
 /** Upgrades one server with one agent, and returns the server three minutes later. */
 async function serverAfter(image: string, faults: readonly Fault[] = []) {

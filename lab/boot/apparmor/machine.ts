@@ -6,7 +6,7 @@ import { copyFileSync, globSync, mkdirSync, rmSync, symlinkSync, writeFileSync }
 import { join } from 'node:path'
 import { build } from 'esbuild'
 import { execa } from 'execa'
-import { KEYRING } from '../../../src/tools/system/mmdebstrap.ts'
+import { DEBIAN_KEYRING } from '../../../src/tools/system/mmdebstrap.ts'
 import { MIRROR } from '../older-system.ts'
 
 const PACKAGES = [
@@ -58,7 +58,7 @@ export async function runAppArmorGuest(directory: string): Promise<string> {
 /** Uses a separate apt state, so that the host's sources and packages stay unchanged. */
 async function downloadPackages(state: string): Promise<{ files: string[]; release: string }> {
   for (const name of ['lists', 'archives']) mkdirSync(join(state, name, 'partial'), { recursive: true })
-  writeFileSync(join(state, 'sid.list'), `deb [signed-by=${KEYRING}] ${MIRROR} sid main\n`)
+  writeFileSync(join(state, 'sid.list'), `deb [signed-by=${DEBIAN_KEYRING}] ${MIRROR} sid main\n`)
   const options = [
     ...[`State=${state}`, 'State::status=/dev/null', `Cache=${state}`, 'Cache::pkgcache=packages.bin'],
     ...['Etc::sourcelist=/dev/null', `Etc::sourceparts=${state}`],

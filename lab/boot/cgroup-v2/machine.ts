@@ -5,7 +5,7 @@
 import { mkdirSync, realpathSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { SUITE } from '../../../src/tools/system/mmdebstrap.ts'
+import { DEBIAN_SUITE } from '../../../src/tools/system/mmdebstrap.ts'
 import { cached } from '../../compose/cache.ts'
 import { packagesFor } from '../../machines/packages.ts'
 
@@ -57,7 +57,7 @@ function debianSystem(): Promise<string> {
     `--include=${[...new Set([...SYSTEM, ...tools])].join(',')}`,
     '--dpkgopt=force-unsafe-io',
     ...['doc', 'man', 'locale'].map((name) => `--dpkgopt=path-exclude=/usr/share/${name}/*`),
-    SUITE,
+    DEBIAN_SUITE,
   ]
   return cached('cgroup-v2', options.join(' '), async (path, scratch) => {
     const root = join(scratch, 'root')

@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { LEVEL } from '../../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import { settingsSchema } from '../../../src/host/api/answer-schemas.ts'
 import { getText } from '../../machines/api.ts'
 import type { LabHost } from '../../machines/host.ts'
@@ -39,7 +39,7 @@ export function writeFiles(directory: string): void {
 }
 
 export async function storedObjects(cluster: ClusterName, leader: LabHost): Promise<[string, string][]> {
-  const answer = JSON.parse(await getText(leader.access.socket(), `/v1/settings?level=${LEVEL}`))
+  const answer = JSON.parse(await getText(leader.access.socket(), `/v1/settings?level=${MAX_FORMAT_LEVEL}`))
   const { operators, readers = [], k3s, ...others } = settingsSchema.parse(answer).settings
   const { manifests = [], ...kubernetes } = k3s ?? {}
   const entry = (object: string, value: string): [string, string] => [`${cluster} ${object}`, value]

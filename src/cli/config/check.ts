@@ -7,7 +7,7 @@ import { readDiskConfig } from '../../config/image/disk-config.ts'
 import { readSystemRecipe } from '../../config/image/system-recipe.ts'
 import { KNOWN_BLOCKS } from '../../config/kairos/kairos.ts'
 import { appliesCloudConfig } from '../../config/machine/at-boot.ts'
-import { CLOUD_CONFIG } from '../../config/machine/carried.ts'
+import { OEM_CLOUD_CONFIG_PATH } from '../../config/machine/carried.ts'
 import { judge } from '../../config/machine/judges.ts'
 import { readMachineFile, reviewMachineConfig } from '../../config/machine/machine-config.ts'
 import { decrypting } from '../../config/reading/decrypting.ts'
@@ -45,8 +45,8 @@ export function addConfigCheck(config: Command, context: Context): void {
 /** Validates this machine's cloud-config as the next boot would. Throws on errors, and returns the warnings. */
 async function checkLocalCloudConfig(): Promise<string[]> {
   const errors: ConfigIssue[] = []
-  readMachineFile(`/${CLOUD_CONFIG}`, errors)
-  const document = ConfigDocument.read(`/${CLOUD_CONFIG}`, [])
+  readMachineFile(`/${OEM_CLOUD_CONFIG_PATH}`, errors)
+  const document = ConfigDocument.read(`/${OEM_CLOUD_CONFIG_PATH}`, [])
   const review = document && (await judge(reviewMachineConfig(document), '/'))
   errors.push(...(review?.faults ?? []))
 

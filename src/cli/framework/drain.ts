@@ -9,7 +9,7 @@ import type { Context } from './context.ts'
 export const SKIP_DRAIN_HELP = 'do not wait for the machine’s pods to move; requests to them may fail'
 
 /** How long to retry a command while the cluster is busy. This is long enough for a new machine to start Kubernetes. */
-export const WAIT_MINUTES = 5
+export const BUSY_TIMEOUT_MINUTES = 5
 export const RETRY_MS = 500
 
 /**
@@ -37,9 +37,9 @@ export async function afterDrain(
     }
     if (!hasDrained || !isTemporaryRefusal(answer)) return answer
 
-    deadline ??= context.io.timeout(WAIT_MINUTES * 60_000)
+    deadline ??= context.io.timeout(BUSY_TIMEOUT_MINUTES * 60_000)
     if (deadline.aborted) return answer
-    printIfChanged(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
+    printIfChanged(`Waiting (at most ${BUSY_TIMEOUT_MINUTES} min): ${answer.message}`)
     await sleep(RETRY_MS)
   }
 }

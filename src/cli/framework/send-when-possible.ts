@@ -4,7 +4,7 @@ import { type Command, type CommandAnswer, isTemporaryRefusal } from '../../core
 import type { StatusNode } from '../../core/status/status.ts'
 import { type CommandOptions, machinesNamed, sendCommand, withMachines } from './cluster-command.ts'
 import type { Context } from './context.ts'
-import { RETRY_MS, WAIT_MINUTES } from './drain.ts'
+import { BUSY_TIMEOUT_MINUTES, RETRY_MS } from './drain.ts'
 import { pollDaemon, tooOldError } from './query-daemon.ts'
 
 export async function sendWhenPossible(
@@ -14,7 +14,7 @@ export async function sendWhenPossible(
 ): Promise<CommandAnswer> {
   const client = context.connect(options)
   const { nodes } = await client.status()
-  const deadline = context.io.timeout(WAIT_MINUTES * 60_000)
+  const deadline = context.io.timeout(BUSY_TIMEOUT_MINUTES * 60_000)
 
   let answer = await sendCommand(command, options, context)
   if (!isTemporaryRefusal(answer) || deadline.aborted) return answer
@@ -23,7 +23,7 @@ export async function sendWhenPossible(
   // Poll the status instead of the command. A command whose answer is lost may have taken effect, and is not repeated.
   for await (const reply of pollDaemon(() => client.status(), { intervalMs: RETRY_MS, until: deadline })) {
     if (answer.message !== lastMessage) {
-      context.printNote(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
+      context.printNote(`Waiting (at most ${BUSY_TIMEOUT_MINUTES} min): ${answer.message}`)
     }
     lastMessage = answer.message
 

@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { withOperators } from '../../config/image/disk-operator.ts'
-import { DEFAULTS } from '../../config/merging/schema.ts'
+import { CONFIG_DEFAULTS } from '../../config/merging/schema.ts'
 import type { NodeConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import { writtenKeys } from '../../core/base/settings.ts'
@@ -76,7 +76,7 @@ export async function admit(user: Person, config: NodeConfig, text: string): Pro
   if (savedKeyFile === undefined && address !== null) {
     const sharedAddress = memberAddressText({
       host: address,
-      port: config.remote.port || DEFAULTS.remote.port,
+      port: config.remote.port || CONFIG_DEFAULTS.remote.port,
     })
     const site = { addresses: [sharedAddress], key: keyFile, network }
     await changeContextsOf(user, () => ({ sites: new Map([[network, site]]) }))

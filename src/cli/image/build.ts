@@ -16,7 +16,7 @@ import type { UnpackedSystem } from '../../tools/disk-images/system-source.ts'
 import { CPU_ARCHITECTURES, hostDebianArchitecture } from '../../tools/system/architectures.ts'
 import { buildTools, missingEmulator, missingKeyring, withSystem } from '../../tools/system/build.ts'
 import { type CompleteOptions, completeSystem } from '../../tools/system/complete.ts'
-import { EXPORTED_NAME, writeOciArchive } from '../../tools/system/oci-archive.ts'
+import { EXPORTED_IMAGE_NAME, writeOciArchive } from '../../tools/system/oci-archive.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
 import { giveTo, personOf } from '../sites/person.ts'
@@ -75,7 +75,7 @@ export function addImageBuild(image: Command, context: Context): void {
     )
     .option(
       '--oci <file>',
-      `also export the system, without the token, as an OCI archive of ${EXPORTED_NAME}`,
+      `also export the system, without the token, as an OCI archive of ${EXPORTED_IMAGE_NAME}`,
     )
     .addHelpText('after', HELP)
     .action((file: string, options: BuildOptions) => buildImage(file, options, context))
@@ -155,7 +155,7 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
     withSystem(systemOptions, async (root) => {
       const diskImage = await run.makeDisk(root, diskSpec)
       if (archive === null) return diskImage
-      run.step(`exporting ${EXPORTED_NAME} to ${archive}`)
+      run.step(`exporting ${EXPORTED_IMAGE_NAME} to ${archive}`)
       await writeOciArchive(root, archive, arch, run.signal)
       giveTo(user, archive)
       return diskImage

@@ -5,7 +5,12 @@ import { distance } from 'fastest-levenshtein'
 import { type NodeId, nodeId } from '../../core/base/ids.ts'
 import { has } from '../../core/base/levels.ts'
 import { redactedText } from '../../core/base/redact.ts'
-import { type AuthorizedKeys, KEYS_MAX, LABEL_MAX, writtenKeys } from '../../core/base/settings.ts'
+import {
+  AUTHORIZED_KEYS_MAX,
+  type AuthorizedKeys,
+  KEY_LABEL_LENGTH_MAX,
+  writtenKeys,
+} from '../../core/base/settings.ts'
 import { labelsInHistory } from '../../core/old-formats/key-labels.ts'
 import type { Basis } from '../../core/plan/basis.ts'
 import { type KeyLabels, labelsOfKeys } from '../../core/plan/key-labels.ts'
@@ -128,10 +133,10 @@ async function addKey(key: NodeId, options: AddOptions, context: Context): Promi
     operators: readOnly ? operators.filter((other) => other !== key) : [...operators, key],
     readers: readOnly ? [...readers, key] : readers.filter((other) => other !== key),
   }
-  if (writtenKeys(after).length > KEYS_MAX) {
+  if (writtenKeys(after).length > AUTHORIZED_KEYS_MAX) {
     throw new CliError(
       'MUSTER_E_REFUSED',
-      `the cluster already has the maximum of ${KEYS_MAX} operator and read-only keys`,
+      `the cluster already has the maximum of ${AUTHORIZED_KEYS_MAX} operator and read-only keys`,
       'remove a key first: `muster operator list` shows all keys',
     )
   }
@@ -168,8 +173,8 @@ export async function keyRecords(
 async function newLabels(key: NodeId, options: AddOptions, context: Context): Promise<KeyLabels | undefined> {
   if (options.why === undefined || !(await planStoresLabels(options, context))) return undefined
 
-  validateReason(options.why, LABEL_MAX)
-  const label = redactedText(options.why).slice(0, LABEL_MAX)
+  validateReason(options.why, KEY_LABEL_LENGTH_MAX)
+  const label = redactedText(options.why).slice(0, KEY_LABEL_LENGTH_MAX)
   const { labels = [] } = await context.connect(options).redactedSettings()
   return labels.some((entry) => entry.key === key && entry.label === label) ? undefined : [{ key, label }]
 }
@@ -258,7 +263,7 @@ async function sendKeyChange(
 
 function reasonSuffix({ why: reason }: CommandOptions): string {
   if (reason === undefined) return ''
-  validateReason(reason, LABEL_MAX)
+  validateReason(reason, KEY_LABEL_LENGTH_MAX)
   return `: ${reason}`
 }
 

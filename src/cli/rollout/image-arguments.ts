@@ -47,11 +47,11 @@ export async function parseImageArguments(
   return { images, source, signature: signatures[0] ?? null, files }
 }
 
-export const ARCHITECTURE = /^([a-z0-9]{1,32})=/
+export const ARCHITECTURE_PREFIX = /^([a-z0-9]{1,32})=/
 
 /** Whether an argument is a local path: either the file exists, or the argument looks like a path. */
 function isPath(arg: string): boolean {
-  const path = arg.replace(ARCHITECTURE, '')
+  const path = arg.replace(ARCHITECTURE_PREFIX, '')
   if (needsDaemon(path) || /^(https?|file|docker-archive|oci-archive):/.test(path)) return false
   return existsSync(path) || /^\.{0,2}\/|\.(img|tar|gz|tgz|zst|raucb)$/.test(path)
 }
@@ -61,7 +61,7 @@ export async function filesToSend(
   signatures: readonly string[],
   { arch = [] }: StartOptions,
 ): Promise<FileToSend[]> {
-  const namedArchitectures = args.map((arg) => ARCHITECTURE.exec(arg)?.[1])
+  const namedArchitectures = args.map((arg) => ARCHITECTURE_PREFIX.exec(arg)?.[1])
   if (
     args.length > 1 &&
     (!args.every(isPath) ||
@@ -76,7 +76,7 @@ export async function filesToSend(
 
   const files: FileToSend[] = []
   for (const [i, arg] of args.entries()) {
-    const file = await openImageFile(arg.replace(ARCHITECTURE, ''))
+    const file = await openImageFile(arg.replace(ARCHITECTURE_PREFIX, ''))
     files.push({
       file,
       architectures: namedArchitectures[i] === undefined ? arch : [namedArchitectures[i]],

@@ -4,7 +4,7 @@ import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { uploadPathInOldMessage } from '../../core/old-formats/sentences.ts'
 import type { OsRelease } from '../../core/plan/os.ts'
-import { VERSION_MAX } from '../../core/plan/os-schema.ts'
+import { OS_VERSION_LENGTH_MAX } from '../../core/plan/os-schema.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
@@ -79,7 +79,10 @@ async function uploadImage(
   )
   const answer = await requestImage({ ...imageRequest, source: uploadReference }, client, options, context)
   if (answer.ok) {
-    return { version: answer.version ?? basename(file.name).slice(0, VERSION_MAX), images: answer.images }
+    return {
+      version: answer.version ?? basename(file.name).slice(0, OS_VERSION_LENGTH_MAX),
+      images: answer.images,
+    }
   }
 
   // The daemon's error names its own copy of the uploaded image. Show the user's file name instead.

@@ -3,7 +3,7 @@
 import { joinNames } from '../../core/base/join-names.ts'
 import { checkInRolloutReason } from '../../core/plan/rollout-reason.ts'
 import { lockLabel } from '../../core/plan/vocabulary.ts'
-import { CHECKS, SKIP_ANNOTATION } from '../../core/serving/verdict.ts'
+import { SERVING_CHECKS, SKIP_ANNOTATION } from '../../core/serving/verdict.ts'
 import {
   countDone,
   hasKubernetes,
@@ -95,7 +95,9 @@ function checkNotes(status: StatusDocument, { width }: Terminal): string[] {
         ),
   )
 
-  const failedCheck = CHECKS.find((candidate) => candidate === checkInRolloutReason(rollout?.reason ?? null))
+  const failedCheck = SERVING_CHECKS.find(
+    (candidate) => candidate === checkInRolloutReason(rollout?.reason ?? null),
+  )
   if (failedCheck === undefined || !hasKubernetes(status)) return notes
   const command = `kubectl annotate --overwrite node --all ${SKIP_ANNOTATION}=${failedCheck}`
   return [

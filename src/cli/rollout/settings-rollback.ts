@@ -8,7 +8,7 @@ import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 
 /** The options for restoring the previous cluster settings, which may name an older Kubernetes version. */
-export const ROLLBACK = { allowDowngrade: true, isRollback: true } as const
+export const ROLLBACK_OPTIONS = { allowDowngrade: true, isRollback: true } as const
 
 export interface SettingsRollback {
   readonly current: ClusterSettings
@@ -69,6 +69,6 @@ export async function rollBackSettings(
     )
   }
 
-  await changeSettings(rollback.current, rollback.desired, { ...options, ...ROLLBACK }, context)
+  await changeSettings(rollback.current, rollback.desired, { ...options, ...ROLLBACK_OPTIONS }, context)
   return true
 }

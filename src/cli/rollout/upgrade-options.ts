@@ -1,7 +1,7 @@
 import { InvalidArgumentError } from 'commander'
 import type { ZodError } from 'zod'
 import type { RolloutPolicy } from '../../core/plan/os.ts'
-import { policySchema, VERSION_MAX } from '../../core/plan/os-schema.ts'
+import { OS_VERSION_LENGTH_MAX, policySchema } from '../../core/plan/os-schema.ts'
 import type { CommandOptions } from '../framework/cluster-command.ts'
 import { UsageError } from '../framework/errors.ts'
 import { parseDuration } from '../terminal/duration.ts'
@@ -36,8 +36,8 @@ export function parseWholeNumber(text: string): number {
 }
 
 export function parseVersionName(version: string): string {
-  if (version.length > 0 && version.length <= VERSION_MAX) return version
-  throw new InvalidArgumentError(`the version must have 1 to ${VERSION_MAX} characters`)
+  if (version.length > 0 && version.length <= OS_VERSION_LENGTH_MAX) return version
+  throw new InvalidArgumentError(`the version must have 1 to ${OS_VERSION_LENGTH_MAX} characters`)
 }
 
 export function policyOf(options: UpgradeOptions): RolloutPolicy {

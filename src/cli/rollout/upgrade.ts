@@ -1,5 +1,5 @@
 import type { Command as CliCommand } from 'commander'
-import { DEFAULT_POLICY } from '../../core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../core/plan/os.ts'
 import { COMMAND_HELP, withCommandOptions, withYesOption } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
@@ -91,9 +91,14 @@ export function addUpgrade(program: CliCommand, context: Context): void {
       '--canary <n>',
       'upgrade this many machines first, then pause until you resume the rollout',
       parseWholeNumber,
-      DEFAULT_POLICY.canary,
+      DEFAULT_ROLLOUT_POLICY.canary,
     )
-    .option('--max-unavailable <n>', MAX_UNAVAILABLE_HELP, parseWholeNumber, DEFAULT_POLICY.maxUnavailable)
+    .option(
+      '--max-unavailable <n>',
+      MAX_UNAVAILABLE_HELP,
+      parseWholeNumber,
+      DEFAULT_ROLLOUT_POLICY.maxUnavailable,
+    )
     .option('--health-deadline <time>', DEADLINE_HELP, '10m')
     .option('--window <hours>', WINDOW_HELP)
     .option(

@@ -62,7 +62,7 @@ export async function chooseCluster(
   if (requestedCluster === undefined && !existsSync(file)) return
 
   // Import the contexts.yaml reader only here, so that commands for the local daemon do not load the YAML parser.
-  const { CONTEXT_NAME, readContexts } = await import('./contexts-file.ts')
+  const { CONTEXT_NAME_PATTERN, readContexts } = await import('./contexts-file.ts')
   const { all: contexts, current, invalidEntries } = readContexts(file)
   const name = requestedCluster ?? current
   if (name === null) return
@@ -80,7 +80,7 @@ export async function chooseCluster(
   if (site === undefined) {
     // The requested cluster was not found. If an entry in contexts.yaml was skipped because of its invalid name, report
     // that error instead of "no such cluster", because the user may have meant that entry.
-    const [misnamedEntry] = [...invalidEntries].filter(([entryName]) => !CONTEXT_NAME.test(entryName))
+    const [misnamedEntry] = [...invalidEntries].filter(([entryName]) => !CONTEXT_NAME_PATTERN.test(entryName))
     throw (
       invalidEntries.get(name) ??
       misnamedEntry?.[1] ??

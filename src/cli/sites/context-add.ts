@@ -20,7 +20,7 @@ import { table } from '../terminal/table.ts'
 import {
   type ClusterContext,
   type ClusterContexts,
-  CONTEXT_NAME,
+  CONTEXT_NAME_PATTERN,
   changeContexts,
   RENDEZVOUS_MAX,
   readContexts,
@@ -116,7 +116,7 @@ async function addClusterContext(
   options: ContextAddOptions,
   context: Context,
 ): Promise<void> {
-  if (!CONTEXT_NAME.test(name)) {
+  if (!CONTEXT_NAME_PATTERN.test(name)) {
     throw new UsageError(
       `${JSON.stringify(name)} is not a valid name`,
       'use up to 64 characters from A-Z, a-z, 0-9, ., _ and -',

@@ -41,7 +41,7 @@ import { parseRelayAddress } from '../../host/base/host-port.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { nearest } from '../framework/nearest.ts'
 
-export const CONTEXT_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/
+export const CONTEXT_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/
 
 /** Accepts numbers as strings, because YAML parses a name such as `12` as a number. */
 const stringOrNumberSchema = z.union([z.string(), z.number()]).transform(String)
@@ -223,7 +223,7 @@ function parseContextsFile(path: string): ParsedFile {
   const sites = new Map<string, z.infer<typeof siteSchema>>()
   for (const [name, entry] of Object.entries(file.data.contexts ?? {})) {
     const site = siteSchema.safeParse(entry)
-    if (!CONTEXT_NAME.test(name)) {
+    if (!CONTEXT_NAME_PATTERN.test(name)) {
       invalidEntries.set(name, errorAt(['contexts', name], NAME_RULE))
     } else if (!site.success) {
       invalidEntries.set(name, errorAt(...describeSchemaError(site.error, ['contexts', name])))

@@ -1,7 +1,7 @@
 /** Parses member addresses such as `192.0.2.11`, `rack-1.example:7948` and `[2001:db8::1]:443`. */
 import { nodeId } from '../../core/base/ids.ts'
 import type { MemberAddress } from '../../host/api/remote/https-client.ts'
-import { SERVERS_MAX } from '../../host/api/remote/relay-protocol.ts'
+import { RELAYED_SERVERS_MAX } from '../../host/api/remote/relay-protocol.ts'
 import {
   type HostPort,
   parseHostPort,
@@ -45,7 +45,7 @@ export const relayedAddresses = (
 ): MemberAddress[] =>
   Object.entries(members)
     .toSorted(([, a], [, b]) => Number(b.server) - Number(a.server))
-    .slice(0, SERVERS_MAX)
+    .slice(0, RELAYED_SERVERS_MAX)
     .flatMap(([id, { name }]) => rendezvous.map((relay) => ({ ...relay, relayTo: { id: nodeId(id), name } })))
 
 /** Builds contexts.yaml member entries for servers whose names are not known yet. Each ID doubles as the name. */

@@ -1,5 +1,5 @@
 /** Combines a cluster's status and health into the problems that `muster sites` shows. */
-import { DATA_AT_RISK } from '../../core/status/cluster-events.ts'
+import { DATA_AT_RISK_PATTERN } from '../../core/status/cluster-events.ts'
 import { type ClusterHealth, isDown, problemsElsewhere } from '../../core/status/health.ts'
 import { hasKubernetes, type StatusDocument, type StatusProblem } from '../../core/status/status.ts'
 
@@ -19,7 +19,9 @@ export function siteProblems(
     ...unreportedBackupProblems,
     ...problemsElsewhere(status, health),
   ].flatMap(({ code, severity, message, hint }): SiteProblem | [] =>
-    severity === 'info' ? [] : { severity: DATA_AT_RISK.test(code) ? 'error' : severity, message, hint },
+    severity === 'info'
+      ? []
+      : { severity: DATA_AT_RISK_PATTERN.test(code) ? 'error' : severity, message, hint },
   )
 
   const hint = `see \`muster --cluster ${name} status\``

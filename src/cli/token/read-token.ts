@@ -1,7 +1,7 @@
 /** Reads a network token from an argument, a file, stdin or the configuration. */
 
 import { readToken, readTokenFile } from '../../config/cluster/network-token.ts'
-import { ConfigError, type ConfigIssue, type ConfigLocation, NOWHERE } from '../../config/config-error.ts'
+import { ConfigError, type ConfigIssue, type ConfigLocation, NO_LOCATION } from '../../config/config-error.ts'
 import { withoutComments } from '../../config/reading/pasted-text.ts'
 import { readConfig } from '../../config.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
@@ -10,7 +10,7 @@ import type { Context } from '../framework/context.ts'
 import { readAll, readLine } from '../terminal/stdin.ts'
 
 export function tokenOfArgument(text: string, context: Context): Token {
-  return parseTokenText(text, { ...NOWHERE, key: 'argument' }, context)
+  return parseTokenText(text, { ...NO_LOCATION, key: 'argument' }, context)
 }
 
 /** Reads a token from a file, or from stdin if `file` is `-`. */
@@ -22,12 +22,12 @@ export async function tokenOfFile(file: string, context: Context): Promise<Token
       stdin.isTTY === true
         ? await readLine(stdin, (line) => withoutComments(line) !== '')
         : await readAll(stdin)
-    return parseTokenText(withoutComments(text), { ...NOWHERE, key: 'standard input' }, context)
+    return parseTokenText(withoutComments(text), { ...NO_LOCATION, key: 'standard input' }, context)
   }
 
   const issues: ConfigIssue[] = []
   const warnings: HostProblem[] = []
-  const tokenText = readTokenFile(file, NOWHERE, issues, warnings)
+  const tokenText = readTokenFile(file, NO_LOCATION, issues, warnings)
   printWarnings(warnings, context)
   if (tokenText === null) throw new ConfigError(issues)
   return parseTokenText(tokenText.text, tokenText.location, context)

@@ -8,7 +8,7 @@ import type { KubernetesKind } from '../../core/base/settings.ts'
 import { refusedKubeletArguments } from '../../core/kubernetes/kubelet-arguments.ts'
 import {
   parseFlags,
-  RESERVED,
+  RESERVED_NAMES,
   type ReservedName,
   reservedFlag,
   reservedOfKubelet,
@@ -136,7 +136,7 @@ function findReservedFlag(
   nextArgument: string | undefined,
 ): ReservedName | null {
   const flagArgs = argument === '--kubelet-extra-args' ? [argument, nextArgument ?? ''] : [argument]
-  const [flag] = parseFlags([argument], RESERVED[kind].shortFlags)
+  const [flag] = parseFlags([argument], RESERVED_NAMES[kind].shortFlags)
 
   // Reject the kubelet flags that muster sets itself. This check is not repeated when k3s starts, so that existing
   // clusters with such a flag keep working.

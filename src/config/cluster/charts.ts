@@ -1,12 +1,12 @@
 /** Reads the entries of `muster.distribution.manifests` that are Helm charts. */
 import {
   CHART_ARCHIVE,
+  CHARTS_NEED_K3S,
   type ChartDownload,
   chartError,
   chartManifest,
   EXACT_VERSION,
   isGzip,
-  NEEDS_K3S,
   STATIC_CHARTS,
 } from '../manifest/chart-manifest.ts'
 import type { ManifestIssue } from '../manifest/kubernetes-yaml.ts'
@@ -29,7 +29,7 @@ export function readChartEntry(
   archive: Uint8Array | ChartDownload | null,
   kind: 'k3s' | 'k0s',
 ): string | ManifestIssue {
-  if (kind === 'k0s') return NEEDS_K3S
+  if (kind === 'k0s') return CHARTS_NEED_K3S
   if (/^traefik(-crd)?$/.test(name)) {
     return {
       message: 'this Helm chart has the same name as one of k3s’ own charts',

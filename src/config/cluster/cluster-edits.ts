@@ -5,7 +5,7 @@ import { type Document, isMap, parseDocument, stringify } from 'yaml'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { keysWhere, PLAIN_SETTINGS, SETTINGS, withDefaults } from '../../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
-import { ConfigError, type ConfigIssue, keyText, NOWHERE } from '../config-error.ts'
+import { ConfigError, type ConfigIssue, keyText, NO_LOCATION } from '../config-error.ts'
 import { readKairosBlocks } from '../kairos/kairos-blocks.ts'
 import { checkTopKeys } from '../merging/config-documents.ts'
 import { mergeBlocks } from '../merging/merged-config.ts'
@@ -178,7 +178,7 @@ function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue |
   const knownKeys = musterKeys()
 
   const issue = (message: string, hint: string): ConfigIssue => ({
-    ...NOWHERE,
+    ...NO_LOCATION,
     key: keyText(['muster', ...key.split('.')]),
     message,
     hint,

@@ -1,13 +1,13 @@
 /** Parses the value arguments of `muster config set`, `add` and `remove`. */
 import { basename } from 'node:path'
 import { isAlias, isMap, isScalar, isSeq, type Node, parseDocument, Scalar, visit, YAMLSeq } from 'yaml'
-import { ConfigError, describeValue, NOWHERE } from '../config-error.ts'
+import { ConfigError, describeValue, NO_LOCATION } from '../config-error.ts'
 import { musterSchema } from '../merging/schema.ts'
 import { fileNameOf } from '../reading/checksums.ts'
 import { manifestName } from './manifests.ts'
 
 export function refuse(key: string, message: string, hint: string): never {
-  throw new ConfigError([{ ...NOWHERE, key: `muster.${key}`, message, hint }])
+  throw new ConfigError([{ ...NO_LOCATION, key: `muster.${key}`, message, hint }])
 }
 
 /** Whether a configuration key accepts this type of value, even if the value is invalid for another reason. */

@@ -1,7 +1,7 @@
 /** Reads the cluster-wide k0s settings from `muster.distribution:`. */
 import type { VpnMode } from '../../core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../core/kubernetes/settings.ts'
-import { NOWHERE } from '../config-error.ts'
+import { NO_LOCATION } from '../config-error.ts'
 import {
   checkArguments,
   checkedKubernetes,
@@ -61,7 +61,7 @@ export function readK0s(
   if (overlappingRange !== undefined) {
     const location = muster.locationOf('vpn.cidr')
     errors.push({
-      ...(location.file === null ? { ...NOWHERE, key: 'muster.vpn.cidr' } : location),
+      ...(location.file === null ? { ...NO_LOCATION, key: 'muster.vpn.cidr' } : location),
       message: `${vpn.cidr} overlaps with ${overlappingRange.range}, which k0s uses for ${overlappingRange.what}`,
       hint: 'use another range: the mesh and the cluster must not share addresses',
     })

@@ -12,7 +12,13 @@ import {
   plainKubernetes,
 } from '../../core/kubernetes/settings.ts'
 import { parseAddress, portOf } from '../../host/net/p2p/addresses/addresses.ts'
-import { type ConfigIssue, type ConfigLocation, describeValue, keyText, NOWHERE } from '../config-error.ts'
+import {
+  type ConfigIssue,
+  type ConfigLocation,
+  describeValue,
+  keyText,
+  NO_LOCATION,
+} from '../config-error.ts'
 import type { KairosArguments } from '../kairos/types.ts'
 import { listenError } from '../local/addresses.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
@@ -27,7 +33,11 @@ import { DISTRIBUTION_DEFAULTS } from './distribution.ts'
 import { type KubernetesInputs, readManifests } from './manifests.ts'
 import { KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
 
-export const ARCHES = ['amd64', 'arm64', 'arm'] as const satisfies readonly ReleaseArchitecture[]
+export const RELEASE_ARCHITECTURES = [
+  'amd64',
+  'arm64',
+  'arm',
+] as const satisfies readonly ReleaseArchitecture[]
 
 export function readK3s(
   inputs: KubernetesInputs,
@@ -217,7 +227,7 @@ export function readArtefacts(
   releaseName: (arch: ReleaseArchitecture) => string,
 ): KubernetesSettings['artefacts'] {
   const download = muster.values.distribution?.download ?? {}
-  return ARCHES.flatMap((arch) => {
+  return RELEASE_ARCHITECTURES.flatMap((arch) => {
     const { url, checksum } = download[arch] ?? {}
     const key = `distribution.download.${arch}`
     if (url === undefined && checksum === undefined) return []
@@ -416,7 +426,8 @@ function checkMeshOverlap(
 
     const meshLocation = muster.locationOf('vpn.cidr')
     errors.push({
-      ...(location ?? (meshLocation.file === null ? { ...NOWHERE, key: 'muster.vpn.cidr' } : meshLocation)),
+      ...(location ??
+        (meshLocation.file === null ? { ...NO_LOCATION, key: 'muster.vpn.cidr' } : meshLocation)),
       message:
         location === null
           ? `${cidr} overlaps with ${range}, which k3s uses for ${what}`

@@ -10,7 +10,12 @@ import { exposedFilesWarnings, extraValuesFiles } from '../manifest/chart-archiv
 import type { ChartDownload } from '../manifest/chart-manifest.ts'
 import { markDecrypted, valuesWarnings } from '../manifest/helm-values.ts'
 import type { ManifestIssue } from '../manifest/kubernetes-yaml.ts'
-import { exposureWarnings, MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../manifest/read-manifest.ts'
+import {
+  exposureWarnings,
+  MANIFEST_BYTES_MAX,
+  MANIFEST_TOO_LARGE,
+  readManifest,
+} from '../manifest/read-manifest.ts'
 import type { MergedConfig, SectionInputs } from '../merging/merged-config.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
 import { readBytes, resolveRelativeToFile } from '../reading/config-files.ts'
@@ -262,7 +267,7 @@ function readManifestFile(
   }
 
   const source = resolveRelativeToFile(location.file, file)
-  const fileContent = readBytes(source, errors, location, MANIFEST_BYTES_MAX, TOO_LARGE)
+  const fileContent = readBytes(source, errors, location, MANIFEST_BYTES_MAX, MANIFEST_TOO_LARGE)
   return fileContent === null ? null : { bytes: fileContent.bytes, source }
 }
 

@@ -10,12 +10,12 @@ import {
 } from '../../core/base/settings.ts'
 import { deriveKeys } from '../../core/base/token.ts'
 import { withoutUndefined } from '../../core/base/without-undefined.ts'
-import { fromOldKubernetes, OLD_VARIABLES } from '../../core/old-formats/settings.ts'
+import { fromOldKubernetes, OLD_SETTINGS_VARIABLES } from '../../core/old-formats/settings.ts'
 import { bootstrapQuorum } from '../../core/plan/genesis.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
-import { type ConfigLocation, locationText, NOWHERE } from '../config-error.ts'
+import { type ConfigLocation, locationText, NO_LOCATION } from '../config-error.ts'
 import { isOfK3s } from '../kairos/kairos.ts'
-import { DEFAULTS } from '../merging/schema.ts'
+import { CONFIG_DEFAULTS } from '../merging/schema.ts'
 import { DISTRIBUTION_DEFAULTS } from './distribution.ts'
 import { readK0s } from './k0s.ts'
 import { readK3s } from './k3s.ts'
@@ -67,7 +67,7 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
     settleMs: values.settle ?? defaultSettleMs(expect, (values.discovery?.rendezvous ?? []).length > 0),
     founders: values.founders ?? null,
     serverPreference: readServerPreference(inputs),
-    allowEphemeral: values.allow_ephemeral ?? DEFAULTS.allowEphemeral,
+    allowEphemeral: values.allow_ephemeral ?? CONFIG_DEFAULTS.allowEphemeral,
     cluster,
   }
 }
@@ -76,8 +76,8 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
   const { muster, kairos, errors, warnings } = inputs
   const { values } = muster
   const kind = readDistributionKind(inputs)
-  const vpnCidr = values.vpn?.cidr ?? DEFAULTS.vpn.cidr
-  const vpnMode = values.vpn?.mode ?? kairos.draft.vpnMode ?? DEFAULTS.vpn.mode
+  const vpnCidr = values.vpn?.cidr ?? CONFIG_DEFAULTS.vpn.cidr
+  const vpnMode = values.vpn?.mode ?? kairos.draft.vpnMode ?? CONFIG_DEFAULTS.vpn.mode
   const k3s = withoutOldVariables(inputs, readKubernetes(inputs, kind, { mode: vpnMode, cidr: vpnCidr }))
 
   if (kind === 'k0s') warnIgnoredK3sKeys(inputs, kind)
@@ -87,7 +87,7 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
     if (message !== null) errors.push({ ...muster.locationOf('vpn.cidr'), message, hint: FREE_RANGE_HINT })
   }
 
-  const maxNodes = values.max_nodes ?? Math.min(DEFAULTS.maxNodes, addressCapacity(vpnCidr))
+  const maxNodes = values.max_nodes ?? Math.min(CONFIG_DEFAULTS.maxNodes, addressCapacity(vpnCidr))
   if (!isPrivate(vpnCidr)) {
     warnings.push({
       code: 'config.public-range',
@@ -106,8 +106,8 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
 
   if (kind === null) return null
   return {
-    servers: values.servers ?? kairos.draft.servers ?? DEFAULTS.servers,
-    admission: values.admission ?? DEFAULTS.admission,
+    servers: values.servers ?? kairos.draft.servers ?? CONFIG_DEFAULTS.servers,
+    admission: values.admission ?? CONFIG_DEFAULTS.admission,
     maxNodes,
     vpnMode,
     vpnCidr,
@@ -136,7 +136,7 @@ function withoutOldVariables(
 ): ClusterSettings['k3s'] {
   if (k3s === null) return null
 
-  for (const name of OLD_VARIABLES.filter((variable) => variable in k3s.server.env)) {
+  for (const name of OLD_SETTINGS_VARIABLES.filter((variable) => variable in k3s.server.env)) {
     bootstrapErrors.push({
       ...muster.locationOf('distribution.env'),
       message: `this key sets the environment variable ${name}, which is reserved for muster`,
@@ -149,15 +149,15 @@ function withoutOldVariables(
 }
 
 function defaultSettleMs(expect: number, hasRendezvous: boolean): number {
-  if (expect > 1) return DEFAULTS.settleMs
-  return hasRendezvous ? DEFAULTS.settleAfarMs : DEFAULTS.settleAloneMs
+  if (expect > 1) return CONFIG_DEFAULTS.settleMs
+  return hasRendezvous ? CONFIG_DEFAULTS.settleAfarMs : CONFIG_DEFAULTS.settleAloneMs
 }
 
 /** Returns this machine's preference for becoming a server. Only `role: agent` rules out the server role entirely. */
 function readServerPreference({ muster, kairos, errors }: SettingsInputs): Settings['serverPreference'] {
   const { role, server_preference: preference } = muster.values
-  const isAgent = (role ?? (kairos.draft.isAgent ? 'agent' : DEFAULTS.role)) === 'agent'
-  if (!isAgent) return preference ?? kairos.draft.serverPreference ?? DEFAULTS.serverPreference
+  const isAgent = (role ?? (kairos.draft.isAgent ? 'agent' : CONFIG_DEFAULTS.role)) === 'agent'
+  if (!isAgent) return preference ?? kairos.draft.serverPreference ?? CONFIG_DEFAULTS.serverPreference
 
   if (preference !== undefined && preference !== 'avoid') {
     errors.push({
@@ -243,7 +243,7 @@ function readExpectedMachineCount(inputs: SettingsInputs): number | null {
   if (fromKairos === null) {
     if (!muster.mayBeSet('expect')) {
       errors.push({
-        ...NOWHERE,
+        ...NO_LOCATION,
         key: 'muster.expect',
         message: `this key is missing: the token in ${locationText(tokenText.location)} does not say how many machines form the cluster`,
         hint: 'set this key to the same number on every machine, or use a token from `muster token new`, which includes the number',

@@ -4,7 +4,7 @@ import { type NodeConfig, readConfig } from '../../config.ts'
 import { outboundVariables } from '../../host/base/outbound/settings.ts'
 import { CLUSTER_BLOCKS, type CloudConfig } from '../../host/os/kairos/other-provider.ts'
 import { manifestEntry } from '../cluster/distribution.ts'
-import { ConfigError, type ConfigIssue, NOWHERE } from '../config-error.ts'
+import { ConfigError, type ConfigIssue, NO_LOCATION } from '../config-error.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { hasLogin, type MachineReview, reviewMachineConfig } from '../machine/machine-config.ts'
 import { checkAddresses } from '../machine/network.ts'
@@ -112,7 +112,7 @@ export function readDiskConfig(
 }
 
 const missingHeaderError = (file: string): ConfigIssue => ({
-  ...NOWHERE,
+  ...NO_LOCATION,
   file,
   line: 1,
   message: 'would be ignored by the machines: none of its first ten lines is #cloud-config',

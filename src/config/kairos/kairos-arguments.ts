@@ -4,7 +4,7 @@
  */
 import {
   parseFlags,
-  RESERVED,
+  RESERVED_NAMES,
   reservedReason,
   reservedVariable,
 } from '../../core/kubernetes/reserved-flags.ts'
@@ -79,7 +79,7 @@ function splitReservedFlags(args: readonly string[]): {
   for (let index = 0; index < args.length; index++) {
     const arg = args[index] ?? ''
     const isFlag = /^--?[A-Za-z][A-Za-z0-9-]*(=|$)/.test(arg)
-    const [flag] = isFlag ? parseFlags(args.slice(index, index + 2), RESERVED.k3s.shortFlags) : []
+    const [flag] = isFlag ? parseFlags(args.slice(index, index + 2), RESERVED_NAMES.k3s.shortFlags) : []
     const reason = flag === undefined ? null : reservedReason('k3s', flag.name)
     if (flag === undefined || (reason === null && flag.value !== '')) {
       userArgs.push(arg)

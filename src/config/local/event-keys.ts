@@ -3,7 +3,7 @@ import { checked, oneOf, text } from '../reading/values.ts'
 
 export const EVENT_FORMATS = ['json', 'ntfy', 'slack'] as const
 /** The minimum length of the signing key. Shorter keys could be guessed. */
-export const KEY_MIN = 16
+export const SIGNING_KEY_LENGTH_MIN = 16
 const WEBHOOK_URL_LENGTH_MAX = 2_048
 
 export const eventKeys = () => ({

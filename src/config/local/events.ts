@@ -6,7 +6,7 @@ import type { SectionInputs } from '../merging/merged-config.ts'
 import { readConfigFile, resolveRelativeToFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
-import { type EVENT_FORMATS, KEY_MIN } from './event-keys.ts'
+import { type EVENT_FORMATS, SIGNING_KEY_LENGTH_MIN } from './event-keys.ts'
 import type { FileInputs } from './optional-files.ts'
 
 export type EventFormat = (typeof EVENT_FORMATS)[number]
@@ -106,11 +106,11 @@ function readSigningKey(keyFile: string, { muster, errors, warnings }: SectionIn
   if (source === null) return null
 
   const key = secretOf(source.text)
-  if (key === null || key.length < KEY_MIN) {
+  if (key === null || key.length < SIGNING_KEY_LENGTH_MIN) {
     const message =
       key === null
         ? 'has several lines, but must contain only the key'
-        : `does not contain a key of at least ${KEY_MIN} characters`
+        : `does not contain a key of at least ${SIGNING_KEY_LENGTH_MIN} characters`
     errors.push({
       file,
       line: null,

@@ -12,9 +12,9 @@ import { type Listener, parseRelayAddress } from '../../host/base/host-port.ts'
 import { proxyErrors } from '../../host/base/outbound/proxies.ts'
 import { outboundVariables } from '../../host/base/outbound/settings.ts'
 import { readArtefacts } from '../cluster/k3s.ts'
-import { describeValue, locationText, NOWHERE } from '../config-error.ts'
+import { describeValue, locationText, NO_LOCATION } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
-import { DEFAULTS, INTERFACE_PATTERN, SOCKET_PATH_MAX } from '../merging/schema.ts'
+import { CONFIG_DEFAULTS, INTERFACE_PATTERN, SOCKET_PATH_BYTES_MAX } from '../merging/schema.ts'
 import { isKairos } from '../reading/config-files.ts'
 import { listenError } from './addresses.ts'
 import { type BackupSettings, readBackups } from './backups.ts'
@@ -112,7 +112,7 @@ export const stateDirectoryOf = (
     flags.state ??
       nonEmpty(env.MUSTER_STATE) ??
       configured ??
-      (isKairos(root) ? DEFAULTS.stateOnKairos : DEFAULTS.state),
+      (isKairos(root) ? CONFIG_DEFAULTS.stateOnKairos : CONFIG_DEFAULTS.state),
   )
 
 /** Warns that muster needs a peer or rendezvous address to connect sites, whereas Kairos uses a public DHT. */
@@ -126,7 +126,7 @@ function warnIfLanOnly({ muster, kairos, warnings }: HostInputs): void {
   warnings.push({
     code: 'config.one-lan',
     severity: 'warning',
-    message: `${locationText(location ?? NOWHERE)}: Kairos uses the DHT to discover machines across sites, but muster’s automatic discovery works only on one LAN`,
+    message: `${locationText(location ?? NO_LOCATION)}: Kairos uses the DHT to discover machines across sites, but muster’s automatic discovery works only on one LAN`,
     hint: 'for several sites, set muster.discovery.peers or muster.discovery.rendezvous; for one LAN, remove this key',
   })
 }
@@ -146,17 +146,17 @@ function proxyWarnings({ outbound, locationOf }: MachineEnvironment): HostProble
 export function readHostSettings(inputs: HostInputs): HostSettings {
   const { flags, env, machine, muster, kairos, errors } = inputs
   const { vpn, discovery, state, socket, listen, distribution, content, page, remote } = muster.values
-  const socketPath = resolve(flags.socket ?? nonEmpty(env.MUSTER_SOCKET) ?? socket ?? DEFAULTS.socket)
+  const socketPath = resolve(flags.socket ?? nonEmpty(env.MUSTER_SOCKET) ?? socket ?? CONFIG_DEFAULTS.socket)
 
   const addError = (key: string, message: string, hint: string): void => {
-    errors.push({ ...NOWHERE, key, message, hint })
+    errors.push({ ...NO_LOCATION, key, message, hint })
   }
 
-  if (Buffer.byteLength(socketPath) > SOCKET_PATH_MAX) {
+  if (Buffer.byteLength(socketPath) > SOCKET_PATH_BYTES_MAX) {
     const key = flags.socket === undefined ? 'MUSTER_SOCKET' : '--socket'
     addError(
       key,
-      `must not be longer than ${SOCKET_PATH_MAX} bytes`,
+      `must not be longer than ${SOCKET_PATH_BYTES_MAX} bytes`,
       'use a shorter path, such as /run/muster.sock',
     )
   }
@@ -175,17 +175,19 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
   return {
     stateDirectory: stateDirectoryOf(inputs, state),
     socketPath,
-    interfaceName: flags.interfaceName ?? vpn?.interface ?? DEFAULTS.vpn.interface,
+    interfaceName: flags.interfaceName ?? vpn?.interface ?? CONFIG_DEFAULTS.vpn.interface,
     listen:
-      flags.listen !== undefined && flags.listen.length > 0 ? flags.listen : (listen ?? DEFAULTS.listen),
-    meshPort: vpn?.port ?? DEFAULTS.vpn.port,
-    names: vpn?.names ?? kairos.draft.names ?? DEFAULTS.vpn.names,
+      flags.listen !== undefined && flags.listen.length > 0
+        ? flags.listen
+        : (listen ?? CONFIG_DEFAULTS.listen),
+    meshPort: vpn?.port ?? CONFIG_DEFAULTS.vpn.port,
+    names: vpn?.names ?? kairos.draft.names ?? CONFIG_DEFAULTS.vpn.names,
     discovery: {
-      mdns: discovery?.mdns ?? DEFAULTS.discovery.mdns,
-      dht: discovery?.dht ?? kairos.draft.dht ?? DEFAULTS.discovery.dht,
-      peers: discovery?.peers ?? DEFAULTS.discovery.peers,
-      rendezvous: discovery?.rendezvous ?? DEFAULTS.discovery.rendezvous,
-      rendezvousProtocol: discovery?.rendezvous_protocol ?? DEFAULTS.discovery.rendezvousProtocol,
+      mdns: discovery?.mdns ?? CONFIG_DEFAULTS.discovery.mdns,
+      dht: discovery?.dht ?? kairos.draft.dht ?? CONFIG_DEFAULTS.discovery.dht,
+      peers: discovery?.peers ?? CONFIG_DEFAULTS.discovery.peers,
+      rendezvous: discovery?.rendezvous ?? CONFIG_DEFAULTS.discovery.rendezvous,
+      rendezvousProtocol: discovery?.rendezvous_protocol ?? CONFIG_DEFAULTS.discovery.rendezvousProtocol,
     },
     os: readOs(inputs),
     events: readEvents(inputs),
@@ -196,10 +198,13 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     },
     contentRate: content?.rate ?? null,
     backups: readBackups(inputs),
-    page: { port: page?.port ?? DEFAULTS.page.port, listen: page?.listen ?? DEFAULTS.page.listen },
+    page: {
+      port: page?.port ?? CONFIG_DEFAULTS.page.port,
+      listen: page?.listen ?? CONFIG_DEFAULTS.page.listen,
+    },
     remote: {
-      port: remote === undefined ? 0 : (remote.port ?? DEFAULTS.remote.port),
-      listen: remote?.listen ?? DEFAULTS.remote.listen,
+      port: remote === undefined ? 0 : (remote.port ?? CONFIG_DEFAULTS.remote.port),
+      listen: remote?.listen ?? CONFIG_DEFAULTS.remote.listen,
       rendezvous: (remote?.rendezvous ?? []).flatMap((text) => parseRelayAddress(text) ?? []),
     },
     // The etcd release archives, for a cluster that runs etcd without Kubernetes. An archive needs no URL if muster can

@@ -2,7 +2,7 @@
 import { OFFICIAL_K3S, type ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
 import { k3sVersion } from '../../core/kubernetes/settings.ts'
 import type { MachineEnvironment } from '../../host/base/environment/machine-environment.ts'
-import { type ConfigIssue, type ConfigLocation, NOWHERE } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, NO_LOCATION } from '../config-error.ts'
 
 type Variables = Readonly<Record<string, string | undefined>>
 
@@ -11,7 +11,7 @@ export function readReleaseSource(
   errors: ConfigIssue[],
   locationOf: MachineEnvironment['locationOf'] = () => null,
 ): ReleaseSource {
-  const locate = (key: string): ConfigLocation => ({ ...NOWHERE, ...locationOf(key), key })
+  const locate = (key: string): ConfigLocation => ({ ...NO_LOCATION, ...locationOf(key), key })
   // Treat empty variables as unset, because service scripts often export unconfigured options as `NAME=`.
   const mirror = env.MUSTER_K3S_MIRROR?.trim()
   const tested = env.MUSTER_K3S_TESTED?.trim()

@@ -9,8 +9,8 @@ import { stringify } from 'yaml'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { readPart } from '../../host/base/files/file-part.ts'
 import { encryptedDiskPaths, isEncrypted } from '../../host/os/encrypted-layout/paths.ts'
-import { type ConfigIssue, NOWHERE } from '../config-error.ts'
-import { CLOUD_CONFIG, clearRecord, machineFileOf, unpackCarried } from './carried.ts'
+import { type ConfigIssue, NO_LOCATION } from '../config-error.ts'
+import { clearRecord, machineFileOf, OEM_CLOUD_CONFIG_PATH, unpackCarried } from './carried.ts'
 import { type MachineConfig, type MachinePart, readMachineFile } from './machine-config.ts'
 import { cloudInitOf, type NetworkInterface, nameOf, netplanOf, type UserIds } from './one-machine.ts'
 import { passwordOf } from './password.ts'
@@ -94,7 +94,7 @@ function withoutConflictingUids(
     if (systemAccount === undefined || system.has(user.name)) return user
 
     errors.push({
-      ...NOWHERE,
+      ...NO_LOCATION,
       message: `${user.name} gets another user ID, because the image’s account ${systemAccount} has ${user.uid}`,
       hint: 'change `uid` in the cloud-config, or the ID in the image',
     })
@@ -108,8 +108,9 @@ function withoutConflictingUids(
  * ignored, because a disk that was switched to new unlock servers might not unlock after a rollback.
  */
 export const encryptionOf = (root: string) =>
-  (appliesCloudConfig(root) ? readMachineFile(join(root, CLOUD_CONFIG), []).config.disk_encryption : null) ??
-  null
+  (appliesCloudConfig(root)
+    ? readMachineFile(join(root, OEM_CLOUD_CONFIG_PATH), []).config.disk_encryption
+    : null) ?? null
 
 /** Updates the unencrypted copy of /oem that the machine uses until its disk is unlocked. */
 export function updateUnencryptedCopy(root: string): void {
@@ -117,8 +118,8 @@ export function updateUnencryptedCopy(root: string): void {
 
   const { clear: unencryptedDirectory } = encryptedDiskPaths(root)
   const errors: ConfigIssue[] = []
-  const name = basename(CLOUD_CONFIG)
-  const current = unencryptedLoginSettings(readMachineFile(join(root, CLOUD_CONFIG), errors))
+  const name = basename(OEM_CLOUD_CONFIG_PATH)
+  const current = unencryptedLoginSettings(readMachineFile(join(root, OEM_CLOUD_CONFIG_PATH), errors))
   const previous = errors.length > 0 && readMachineFile(join(unencryptedDirectory, name), []).rawValues
 
   for (const [file, text] of [

@@ -18,7 +18,7 @@ import { ConfigDocument } from '../reading/document.ts'
 import { isPrivateMode, MACHINE_KEYS, readMachineFile } from './machine-config.ts'
 import { outlineOf } from './outline.ts'
 
-export const CLOUD_CONFIG = 'oem/90_custom.yaml'
+export const OEM_CLOUD_CONFIG_PATH = 'oem/90_custom.yaml'
 /**
  * The state file of `muster upgrade --with-config`. It records which OS image last updated the cloud-config, and the
  * settings to restore on a rollback.
@@ -135,7 +135,7 @@ export function clearRecord(root: string): readonly [string, string] {
 
 /** Returns the path of the file whose machine settings are currently in effect. */
 export const machineFileOf = (root: string): string =>
-  join(root, readUpgradeState(root).isPending ? IMAGE_SETTINGS_PATH : CLOUD_CONFIG)
+  join(root, readUpgradeState(root).isPending ? IMAGE_SETTINGS_PATH : OEM_CLOUD_CONFIG_PATH)
 
 export const machineOutline = (root: string) => outlineOf(readMachineFile(machineFileOf(root), []).config)
 
@@ -154,7 +154,7 @@ export function carriedError(
   )
     return null
 
-  const currentNetwork = readMachineFile(join(root, CLOUD_CONFIG), []).config.network
+  const currentNetwork = readMachineFile(join(root, OEM_CLOUD_CONFIG_PATH), []).config.network
   const newNetwork = readMachineFile(join(root, IMAGE_SETTINGS_PATH), []).config.network
   return isDeepStrictEqual(currentNetwork, newNetwork)
     ? null
@@ -174,7 +174,7 @@ export function keepCarried(root: string): void {
     record.system === imageUuid ? record.before : { system: record.system, keys: machine }
 
   writeRecord(root, { system: imageUuid, isWritten: false, before: previousSettings })
-  writeDurablySync(join(root, CLOUD_CONFIG), rest + keys)
+  writeDurablySync(join(root, OEM_CLOUD_CONFIG_PATH), rest + keys)
   writeRecord(root, { system: imageUuid, isWritten: true, before: previousSettings })
 }
 
@@ -184,7 +184,7 @@ export function undoCarried(root: string): void {
   if (imageUuid === '' || record.system !== imageUuid) return
 
   writeRecord(root, { ...record, isWritten: false })
-  writeDurablySync(join(root, CLOUD_CONFIG), splitCloudConfig(root).rest + record.before.keys)
+  writeDurablySync(join(root, OEM_CLOUD_CONFIG_PATH), splitCloudConfig(root).rest + record.before.keys)
   writeRecord(root, { ...record, system: record.before.system, isWritten: true })
 }
 
@@ -194,7 +194,7 @@ export function undoCarried(root: string): void {
  */
 function splitCloudConfig(root: string): { machine: string; rest: string } {
   const errors: ConfigIssue[] = []
-  const document = ConfigDocument.read(join(root, CLOUD_CONFIG), errors)
+  const document = ConfigDocument.read(join(root, OEM_CLOUD_CONFIG_PATH), errors)
   if (document === null) throw new ConfigError(errors)
 
   const { machine: machineKeys = [], rest: otherKeys = [] } = Object.groupBy(document.topKeys(), (key) =>

@@ -7,7 +7,7 @@ const NO_DEFAULT_ACCOUNT_HINT =
   'there is no default account: write one into `users:`, with its `passwd` or keys'
 const FORMAT_HINT =
   'this key could format a disk at every boot: format the disk once by hand, and mount it in `bootcmd`'
-export const NO_IMPORTS = 'machines do not download SSH keys: copy them into `ssh_authorized_keys`'
+export const NO_SSH_IMPORT_HINT = 'machines do not download SSH keys: copy them into `ssh_authorized_keys`'
 
 /** Keys that are ignored with a warning, each with the reason. */
 export const IGNORED_CLOUD_KEYS: ReadonlyMap<string, string> = new Map([
@@ -30,7 +30,7 @@ export const IGNORED_CLOUD_KEYS: ReadonlyMap<string, string> = new Map([
 export const UNSUPPORTED_KEYS: ReadonlyMap<string, string> = new Map([
   ['user', NO_DEFAULT_ACCOUNT_HINT],
   ['password', NO_DEFAULT_ACCOUNT_HINT],
-  ['ssh_import_id', NO_IMPORTS],
+  ['ssh_import_id', NO_SSH_IMPORT_HINT],
   ['disk_setup', FORMAT_HINT],
   ['fs_setup', FORMAT_HINT],
   ['mounts', 'the root is read-only: make a folder below /srv in `bootcmd`, and mount it there'],

@@ -6,7 +6,7 @@ import { isPair, isSeq, LineCounter, parseDocument, visit } from 'yaml'
 import * as z from 'zod'
 import { jsonOrNull } from '../../host/base/files/json.ts'
 import { runProgram } from '../../host/base/run-program.ts'
-import { type ConfigIssue, NOWHERE } from '../config-error.ts'
+import { type ConfigIssue, NO_LOCATION } from '../config-error.ts'
 import { accountsIn, yamlFor } from './at-boot.ts'
 import type { MachineReview } from './machine-config.ts'
 import { entriesOf, type Network, namesOn } from './network.ts'
@@ -68,7 +68,7 @@ export async function judge(
       faults: [],
       warnings: [
         {
-          ...NOWHERE,
+          ...NO_LOCATION,
           file: document.file,
           message,
           hint: 'the check needs root, and a kernel with overlayfs',

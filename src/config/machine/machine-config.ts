@@ -7,10 +7,10 @@ import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { musterKeys } from '../merging/schema.ts'
 import { ConfigDocument } from '../reading/document.ts'
 import { holdsToken } from '../reading/secrecy.ts'
-import { checkCommands, IGNORED_CLOUD_KEYS, NO_IMPORTS, UNSUPPORTED_KEYS } from './cloud-habits.ts'
+import { checkCommands, IGNORED_CLOUD_KEYS, NO_SSH_IMPORT_HINT, UNSUPPORTED_KEYS } from './cloud-habits.ts'
 import { encryptionSchema } from './encryption.ts'
 import { networkSchema } from './network.ts'
-import { checkPasswords, chpasswdSchema, isShadowField, LOCKED, passwordOf } from './password.ts'
+import { checkPasswords, chpasswdSchema, isShadowField, LOCKED_PASSWORD, passwordOf } from './password.ts'
 import {
   between,
   errorsOf,
@@ -26,7 +26,7 @@ import {
   text,
   textOr,
   textThat,
-  UNREAD,
+  UNKNOWN_KEY_MESSAGE,
 } from './values.ts'
 
 /** An authorized_keys line, which may start with options such as `from="…"`. Key data always starts with AAAA. */
@@ -58,7 +58,7 @@ const account = mapOf({
   lock_passwd: flag.optional(),
   ssh_authorized_keys: oneOrMore(sshKey).optional(),
   ssh_import_id: oneOrMore(
-    textThat((value) => value === 'None', 'is not supported, so nobody could log in', NO_IMPORTS),
+    textThat((value) => value === 'None', 'is not supported, so nobody could log in', NO_SSH_IMPORT_HINT),
   ).optional(),
 })
 
@@ -194,7 +194,7 @@ function readMachineConfig(document: ConfigDocument, errors: ConfigIssue[]): Mac
     if (hint !== null) {
       errors.push({
         ...document.locationOf([key]),
-        message: UNSUPPORTED_KEYS.has(key) ? 'cannot work in muster’s image' : UNREAD,
+        message: UNSUPPORTED_KEYS.has(key) ? 'cannot work in muster’s image' : UNKNOWN_KEY_MESSAGE,
         hint,
       })
     }
@@ -275,7 +275,7 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
 
 /** Whether the configuration lets anyone log in, over SSH or at the console. */
 export const hasLogin = ({ users = [], ssh_authorized_keys: keys = [], chpasswd }: MachineConfig): boolean =>
-  (chpasswd?.users ?? []).some(({ password }) => password !== LOCKED) ||
+  (chpasswd?.users ?? []).some(({ password }) => password !== LOCKED_PASSWORD) ||
   keys.length > 0 ||
   users.some(
     (user) =>

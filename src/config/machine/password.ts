@@ -48,7 +48,7 @@ export function passwordOf({ passwd = '', ...explicitKeys }: PasswordKeys): Pass
   return plainPassword.trim() === '' ? null : { plain_text_passwd: plainPassword }
 }
 
-export const LOCKED = '!'
+export const LOCKED_PASSWORD = '!'
 
 const chpasswdUserSchema = z
   .strictObject(
@@ -74,7 +74,7 @@ const chpasswdUserSchema = z
       )
     }
 
-    const { hashed_passwd: hash = LOCKED, plain_text_passwd: plainPassword } =
+    const { hashed_passwd: hash = LOCKED_PASSWORD, plain_text_passwd: plainPassword } =
       passwordOf(isShadowField(password ?? '') ? { passwd: password } : { plain_text_passwd: password }) ?? {}
     return { name, password: plainPassword ?? hash, type: plainPassword === undefined ? 'hash' : 'text' }
   })
@@ -85,7 +85,7 @@ const asLines = (value: unknown): unknown => text.safeParse(value).data?.match(/
 const chpasswdLineSchema = matching(/:/, 'has no colon', 'write NAME:PASSWORD')
   .transform((value): z.input<typeof chpasswdUserSchema> => {
     const [name = ''] = value.split(':')
-    const password = isAmbiguous(passwordInLine(value)) ? LOCKED : passwordInLine(value)
+    const password = isAmbiguous(passwordInLine(value)) ? LOCKED_PASSWORD : passwordInLine(value)
     return { name: name.trim(), password, type: /^R(ANDOM)?$/.test(password) ? 'RANDOM' : 'text' }
   })
   .pipe(chpasswdUserSchema)

@@ -61,7 +61,7 @@ export const mapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
     .superRefine((input, context) => {
       for (const key of Object.keys(input).filter((candidate) => !Object.hasOwn(shape, candidate))) {
         const hint = meantFor(key, Object.keys(shape))
-        if (hint !== null) refusing(context)([key], UNREAD, hint)
+        if (hint !== null) refusing(context)([key], UNKNOWN_KEY_MESSAGE, hint)
       }
     })
 
@@ -78,7 +78,7 @@ export const textOr = <First extends z.ZodType, Second extends z.ZodType>(ifText
     return z.NEVER
   })
 
-export const UNREAD = 'nothing reads this key'
+export const UNKNOWN_KEY_MESSAGE = 'nothing reads this key'
 
 export function meantFor(key: string, knownKeys: readonly string[]): string | null {
   const { hint, meant } = suggestion([key], knownKeys, '')

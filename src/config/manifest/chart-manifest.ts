@@ -9,10 +9,10 @@ import type { ManifestIssue } from './kubernetes-yaml.ts'
 import { valuesOf } from './read-manifest.ts'
 
 /** The annotation that marks muster's HelmCharts. Its value identifies the chart together with its values. */
-export const CHART_DIGEST = 'muster.dev/chart-digest'
-export const CHART_ATTEMPT = 'muster.dev/chart-attempt'
+export const CHART_DIGEST_ANNOTATION = 'muster.dev/chart-digest'
+export const CHART_ATTEMPT_ANNOTATION = 'muster.dev/chart-attempt'
 /** The annotation of a HelmChart whose archive the servers must fetch. Its value is a ChartDownload as JSON. */
-export const CHART_DOWNLOAD = 'muster.dev/chart-download'
+export const CHART_DOWNLOAD_ANNOTATION = 'muster.dev/chart-download'
 /** The location of fetched chart archives, both in k3s' server directory and in URLs on the Kubernetes API port. */
 export const STATIC_CHARTS = 'static/muster-charts'
 export const CHART_ARCHIVE = /\.(tgz|tar\.gz)(\?.*)?$/
@@ -21,7 +21,7 @@ const CHART_BYTES_MAX = 768 * 1024
 const VALUES_BYTES_MAX = 512 * 1024
 export const EXACT_VERSION = /^v?\d+\.\d+\.\d+([-+][\w.+-]+)?$/
 
-export const NEEDS_K3S: ManifestIssue = {
+export const CHARTS_NEED_K3S: ManifestIssue = {
   message: 'muster installs Helm charts only with k3s, and this cluster uses k0s',
   hint: 'run `helm install` with the kubeconfig that `muster kubeconfig` prints',
 }
@@ -111,9 +111,9 @@ export function chartManifest(
         name,
         namespace: 'kube-system',
         annotations: {
-          [CHART_DIGEST]: digest,
-          [CHART_ATTEMPT]: attempt,
-          [CHART_DOWNLOAD]: JSON.stringify(download),
+          [CHART_DIGEST_ANNOTATION]: digest,
+          [CHART_ATTEMPT_ANNOTATION]: attempt,
+          [CHART_DOWNLOAD_ANNOTATION]: JSON.stringify(download),
         },
       },
       spec: {
@@ -154,12 +154,12 @@ const wrapperSchema = z.tuple([
 
 /** Reverses {@link chartManifest}. Returns null for any manifest that it did not build for this app. */
 export function chartOfManifest(name: string, text: string): (Chart & { readonly namespace: string }) | null {
-  if (!text.includes(CHART_DIGEST)) return null
+  if (!text.includes(CHART_DIGEST_ANNOTATION)) return null
 
   try {
     const [{ data }, { metadata, spec }] = wrapperSchema.parse(valuesOf(text))
     const { targetNamespace: namespace, timeout, chartContent, ...reference } = spec
-    const download = metadata.annotations[CHART_DOWNLOAD]
+    const download = metadata.annotations[CHART_DOWNLOAD_ANNOTATION]
     const chart = {
       namespace,
       timeout,
@@ -170,7 +170,9 @@ export function chartOfManifest(name: string, text: string): (Chart & { readonly
       values: Object.values(data).map((file) => Buffer.from(file, 'base64').toString()),
     }
 
-    return chartManifest(name, namespace, chart, metadata.annotations[CHART_ATTEMPT]) === text ? chart : null
+    return chartManifest(name, namespace, chart, metadata.annotations[CHART_ATTEMPT_ANNOTATION]) === text
+      ? chart
+      : null
   } catch {
     return null
   }

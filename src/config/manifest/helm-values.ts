@@ -2,7 +2,7 @@
 import { isRecord } from '../../host/base/files/json.ts'
 import { ciphertextError, valuesIn, withoutValues } from './ciphertext.ts'
 import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
-import { pasteError, WARNINGS_MAX } from './read-manifest.ts'
+import { MANIFEST_WARNINGS_MAX, pasteError } from './read-manifest.ts'
 
 /** Checks a values file. The error never quotes a value. */
 export function valuesError(text: string, file: string): ManifestIssue | null {
@@ -30,7 +30,7 @@ export const valuesWarnings = (text: string, file: string): ManifestIssue[] =>
     ...[...yamlDocuments(text, file)].map((document) => ('error' in document ? [] : document.warnings)),
   ]
     .flat()
-    .slice(0, WARNINGS_MAX)
+    .slice(0, MANIFEST_WARNINGS_MAX)
 
 export const hasValues = (files: readonly string[]): boolean =>
   files.some((text) =>

@@ -101,14 +101,14 @@ const DATA_PATHS_BY_KIND = new Map([
 ])
 
 /** The paths to the pod spec in a Pod, in a Deployment or similar workload, and in a CronJob. */
-export const POD_SPECS = [
+export const POD_SPEC_PATHS = [
   ['spec'],
   ['spec', 'template', 'spec'],
   ['spec', 'jobTemplate', 'spec', 'template', 'spec'],
 ]
 
 export const containersOf = (value: unknown): unknown[] =>
-  POD_SPECS.flatMap((path) =>
+  POD_SPEC_PATHS.flatMap((path) =>
     ['initContainers', 'containers'].flatMap((key) => arrayOrEmpty(at(value, ...path, key))),
   )
 

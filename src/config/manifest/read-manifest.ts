@@ -2,7 +2,7 @@
 import { isRecord } from '../../host/base/files/json.ts'
 import { decodeYaml } from '../../host/base/files/text-encoding.ts'
 import { notText } from '../reading/config-files.ts'
-import { CODE_FENCE, ODD_SPACE } from '../reading/document.ts'
+import { CODE_FENCE, UNICODE_SPACE } from '../reading/document.ts'
 import { stray } from '../reading/pasted-text.ts'
 import { ciphertextError, embeddedFileWarnings, scalarsIn } from './ciphertext.ts'
 import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
@@ -10,12 +10,12 @@ import { at, objectWarnings } from './object-checks.ts'
 
 /** The size limit of a manifest. etcd accepts objects up to 1.5 MiB, and the largest CRD sets are about 4 MB. */
 export const MANIFEST_BYTES_MAX = 8 * 1024 ** 2
-export const TOO_LARGE: ManifestIssue = {
+export const MANIFEST_TOO_LARGE: ManifestIssue = {
   message: 'is larger than 8 MiB, the limit for one manifest',
   hint: 'split the file into several manifests at the --- separators',
 }
 /** Limits the number of warnings, because a generated file may repeat one mistake in every object. */
-export const WARNINGS_MAX = 10
+export const MANIFEST_WARNINGS_MAX = 10
 
 export interface ManifestObject {
   readonly apiVersion: string
@@ -41,7 +41,7 @@ export type ManifestReading =
 export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
   const refuse = (issue: ManifestIssue): ManifestReading => ({ kind: 'error', ...issue })
   if (bytes.length > MANIFEST_BYTES_MAX) {
-    return refuse({ ...TOO_LARGE, message: `${file} ${TOO_LARGE.message}` })
+    return refuse({ ...MANIFEST_TOO_LARGE, message: `${file} ${MANIFEST_TOO_LARGE.message}` })
   }
 
   const { text, brokenLine } = decodeYaml(bytes)
@@ -60,7 +60,7 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
       return refuse(wrongFileType(text, file) ?? pasteError(text, file) ?? document.error)
     }
     if (document.isMistakenForJson) warnings.push(notJsonWarning(file, document.line))
-    warnings.push(...document.warnings.slice(0, WARNINGS_MAX))
+    warnings.push(...document.warnings.slice(0, MANIFEST_WARNINGS_MAX))
     if (document.value === null) continue
 
     documentNumber += 1
@@ -81,17 +81,17 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
 
       objects.push(object)
       warnings.push(...embeddedFileWarnings(item, file))
-      // Put HelmChart warnings first, because they can be about data loss and only the first WARNINGS_MAX warnings are
+      // Put HelmChart warnings first, because they can be about data loss and only the first MANIFEST_WARNINGS_MAX warnings are
       // shown.
       if (object.apiVersion === 'helm.cattle.io/v1') warnings.unshift(...objectWarnings(item, object, file))
-      else if (warnings.length < WARNINGS_MAX) warnings.push(...objectWarnings(item, object, file))
+      else if (warnings.length < MANIFEST_WARNINGS_MAX) warnings.push(...objectWarnings(item, object, file))
     }
   }
 
   if (documentNumber === 0) {
     return refuse({ message: `${file} is empty`, hint: 'add at least one Kubernetes object to the manifest' })
   }
-  return { kind: 'manifest', text, objects, warnings: warnings.slice(0, WARNINGS_MAX) }
+  return { kind: 'manifest', text, objects, warnings: warnings.slice(0, MANIFEST_WARNINGS_MAX) }
 }
 
 /** Returns the complete objects of a manifest that {@link readManifest} has accepted. */
@@ -116,7 +116,7 @@ export function exposureWarnings(text: string, secrets: readonly string[], file:
   if (exposingObjects.length === 0) return []
   return [
     {
-      message: `${file} has decrypted values in ${exposingObjects.slice(0, WARNINGS_MAX).join(', ')}, which read-only keys can read`,
+      message: `${file} has decrypted values in ${exposingObjects.slice(0, MANIFEST_WARNINGS_MAX).join(', ')}, which read-only keys can read`,
       hint: 'keep secret values in a Secret',
     },
   ]
@@ -195,7 +195,7 @@ function wrongFileType(text: string, file: string): ManifestIssue | null {
 
 /** Matches a Unicode space in the indentation, after a list item's dash, or after a key's colon. */
 const UNICODE_SPACE_IN_SYNTAX = new RegExp(
-  `^[ -]*(?:\\w[\\w./-]*:)?(?:${ODD_SPACE.source}|[\\u200B\\uFEFF])`,
+  `^[ -]*(?:\\w[\\w./-]*:)?(?:${UNICODE_SPACE.source}|[\\u200B\\uFEFF])`,
   'm',
 )
 

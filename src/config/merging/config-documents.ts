@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { distance } from 'fastest-levenshtein'
-import { type ConfigIssue, keyText, NOWHERE, REPORTED_KEYS_MAX } from '../config-error.ts'
+import { type ConfigIssue, keyText, NO_LOCATION, REPORTED_KEYS_MAX } from '../config-error.ts'
 import { RECIPE_KEYS } from '../image/system-recipe.ts'
 import { KAIROS_BLOCKS, KNOWN_BLOCKS } from '../kairos/kairos.ts'
 import { MACHINE_KEYS } from '../machine/machine-config.ts'
@@ -86,7 +86,7 @@ function fallBackToUserData(
       ? 'correct the files that muster ignores'
       : `${SETUP_HINT}; for an example see ${inManual('config/minimal.yaml')}`
   if (!hasToken || overlookedErrors.length > 0) {
-    errors.push({ ...NOWHERE, message, hint }, ...overlookedErrors, ...readErrors)
+    errors.push({ ...NO_LOCATION, message, hint }, ...overlookedErrors, ...readErrors)
   }
   return musterDocuments
 }
@@ -128,7 +128,7 @@ function readSource(
     return { file, text, isDiscovered: isFound, isWorldReadable: false, brokenLine: null }
   }
 
-  const source = readConfigFile(file, true, [], NOWHERE, MANIFEST_BYTES_MAX)
+  const source = readConfigFile(file, true, [], NO_LOCATION, MANIFEST_BYTES_MAX)
   return source !== null && hasOnlyObjects(source)
     ? { ...source, isDiscovered: isFound }
     : readConfigFile(file, isFound, errors)

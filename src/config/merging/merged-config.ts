@@ -1,6 +1,6 @@
 /** Merges the `muster:` blocks of all files, and tracks where each key was set. */
 import type { HostProblem } from '../../core/base/problem.ts'
-import { type ConfigIssue, type ConfigLocation, locationText, NOWHERE } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, locationText, NO_LOCATION } from '../config-error.ts'
 import { resolveRelativeToFile } from '../reading/config-files.ts'
 import { bareToken } from '../reading/pasted-token.ts'
 import type { MusterBlock } from './muster-block.ts'
@@ -52,7 +52,7 @@ export function mergeBlocks(
 
   return {
     values: blocks.reduce<MusterKeys>((merged, { values }) => overlay(merged, values), {}),
-    locationOf: (key) => lastBlockWith(key)?.locationOf(key) ?? NOWHERE,
+    locationOf: (key) => lastBlockWith(key)?.locationOf(key) ?? NO_LOCATION,
     isSet: (key) => lastBlockWith(key) !== undefined || isInvalid(key),
     mayBeSet: (key) => isPartial || isInvalid(key) || isMistyped(key),
   }

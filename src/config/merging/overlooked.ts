@@ -1,6 +1,6 @@
 /** Finds settings in places that muster does not read, to explain why no configuration was found. */
 import { otherProvider, otherProviderProblem } from '../../host/os/kairos/other-provider.ts'
-import { type ConfigIssue, NOWHERE } from '../config-error.ts'
+import { type ConfigIssue, NO_LOCATION } from '../config-error.ts'
 import { KNOWN_BLOCKS } from '../kairos/kairos.ts'
 import { type ConfigFile, defaultFiles, readConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument, hasHeader, mentions } from '../reading/document.ts'
@@ -10,7 +10,7 @@ export function overlookedFiles(root: string): ConfigIssue[] {
   const misnamedFiles = nonYamlFiles.filter((file) => mentions(readQuietly(file)?.text ?? '', ['muster']))
   return [
     ...misnamedFiles.map((file) => ({
-      ...NOWHERE,
+      ...NO_LOCATION,
       file,
       message: 'this file is ignored: its name does not end in .yaml',
       hint: 'rename the file with the extension .yaml',
@@ -27,7 +27,7 @@ function overlookedFileError(source: ConfigFile | null): ConfigIssue | null {
     if (!mentions(source.text, KNOWN_BLOCKS)) return null
     const message = 'is ignored, as by Kairos: none of its first ten lines is #cloud-config'
     return {
-      ...NOWHERE,
+      ...NO_LOCATION,
       file: source.file,
       line: 1,
       message,

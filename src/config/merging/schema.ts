@@ -28,7 +28,7 @@ import {
   whole,
 } from '../reading/values.ts'
 
-export const DEFAULTS = {
+export const CONFIG_DEFAULTS = {
   /** `auto` means 1 server for up to 2 machines, 3 for up to 6, and otherwise 5, as etcd recommends. */
   servers: 'auto',
   admission: 'open',
@@ -86,7 +86,7 @@ export const DEFAULTS = {
 } as const
 
 /** The maximum length of a Unix socket path: the size of sun_path without its terminating NUL. */
-export const SOCKET_PATH_MAX = 107
+export const SOCKET_PATH_BYTES_MAX = 107
 export const INTERFACE_PATTERN = /^[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}$/
 
 const SETTLE_MAX_MS = 3_600_000
@@ -175,8 +175,8 @@ function buildKeys() {
       .min(1, 'has no address to listen on')
       .max(32, 'has more than 32 items'),
     state: absolutePath,
-    socket: absolutePath.refine((path) => Buffer.byteLength(path) <= SOCKET_PATH_MAX, {
-      error: `must not be longer than ${SOCKET_PATH_MAX} bytes`,
+    socket: absolutePath.refine((path) => Buffer.byteLength(path) <= SOCKET_PATH_BYTES_MAX, {
+      error: `must not be longer than ${SOCKET_PATH_BYTES_MAX} bytes`,
     }),
   }
 

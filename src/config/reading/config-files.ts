@@ -14,7 +14,7 @@ import { dirname, join, resolve } from 'node:path'
 import { errorCode } from '../../core/base/error-text.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { CLOUD_DIRECTORIES, KAIROS_CLOUD_CONFIG } from '../../host/os/kairos/cloud-config.ts'
-import { type ConfigIssue, type ConfigLocation, NOWHERE } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, NO_LOCATION } from '../config-error.ts'
 import { plainContent } from './decrypting.ts'
 import { stray } from './pasted-text.ts'
 
@@ -108,7 +108,7 @@ export function readConfigFile(
   file: string,
   isFound: boolean,
   errors: ConfigIssue[],
-  location: ConfigLocation = NOWHERE,
+  location: ConfigLocation = NO_LOCATION,
   bytesMax: number = CONFIG_BYTES_MAX,
 ): ConfigFile | null {
   const tooLarge = {

@@ -25,7 +25,7 @@ const HEADER_SEARCH_LINES = 10
 /**
  * The maximum number of YAML aliases, which prevents "billion laughs" attacks. It is enough for the largest cluster.
  */
-export const ALIASES_MAX = 10_000
+export const YAML_ALIASES_MAX = 10_000
 
 export class ConfigDocument {
   readonly file: string
@@ -148,9 +148,11 @@ export class ConfigDocument {
       }
 
       keepTexts(node)
-      return duplicatePaths.length > 0 ? undefined : node.toJS(this.#document, { maxAliasCount: ALIASES_MAX })
+      return duplicatePaths.length > 0
+        ? undefined
+        : node.toJS(this.#document, { maxAliasCount: YAML_ALIASES_MAX })
     } catch {
-      const message = `cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined or referenced more than ${ALIASES_MAX} times`
+      const message = `cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined or referenced more than ${YAML_ALIASES_MAX} times`
       errors.push({ ...this.locationOf([key]), message, hint: 'replace the YAML aliases with their values' })
       return undefined
     }
@@ -168,7 +170,7 @@ export class ConfigDocument {
     })
 
     const node: unknown = copy.get(key, true)
-    return isNode(node) ? node.toJS(copy, { maxAliasCount: ALIASES_MAX }) : undefined
+    return isNode(node) ? node.toJS(copy, { maxAliasCount: YAML_ALIASES_MAX }) : undefined
   }
 
   locationOf(path: readonly PropertyKey[]): ConfigLocation {
@@ -204,11 +206,11 @@ export function lineAt(document: Document, lines: LineCounter, path: readonly Pr
   return offset === undefined ? null : lines.linePos(offset).line
 }
 
-export const ODD_SPACE = /[\u00A0\u2000-\u200A\u202F\u205F\u3000]/g
+export const UNICODE_SPACE = /[\u00A0\u2000-\u200A\u202F\u205F\u3000]/g
 export const CODE_FENCE = /^```[\w-]*[ \t]*$/gm
 
 /** Replaces Unicode spaces and removes code fences, which come from copy and paste. Line numbers are preserved. */
-export const plainYaml = (text: string): string => text.replace(ODD_SPACE, ' ').replace(CODE_FENCE, '')
+export const plainYaml = (text: string): string => text.replace(UNICODE_SPACE, ' ').replace(CODE_FENCE, '')
 
 /**
  * Whether the extra YAML documents (after `---`) in a configuration file can be ignored. That is safe if they are

@@ -14,7 +14,7 @@ import {
   visit,
 } from 'yaml'
 import { ConfigError } from '../config-error.ts'
-import { ODD_SPACE, plainYaml } from '../reading/document.ts'
+import { plainYaml, UNICODE_SPACE } from '../reading/document.ts'
 import { otherForm } from '../reading/user-data-forms.ts'
 import { yamlErrorDetail } from '../reading/yaml-errors.ts'
 import { hasPlaceholder, masked, PLACEHOLDER, STATEMENT_LINE, VALUE_LINE } from './placeholders.ts'
@@ -46,7 +46,7 @@ export function nodesIn(root: Document | Node): Node[] {
   return nodes
 }
 
-const PASTED_START = new RegExp(`^(-|[\\w-]+:)?${ODD_SPACE.source}`)
+const PASTED_START = new RegExp(`^(-|[\\w-]+:)?${UNICODE_SPACE.source}`)
 
 const plainSource = (node: Node): string =>
   isScalar(node) && node.type === 'PLAIN' ? (node.source ?? '') : ''

@@ -10,7 +10,7 @@
  */
 
 /** The highest format level that this release supports. */
-export const LEVEL = 19
+export const MAX_FORMAT_LEVEL = 19
 /**
  * The format level of every cluster's initial state (genesis). It never changes, so that every release can recognise an
  * existing cluster instead of forming a second one (rule 1 of docs/protocol.md).
@@ -21,7 +21,7 @@ export const FIRST_LEVEL = 15
  * Maps each field's path to the format level that introduced the field. Paths under `settings`, `command`, `cause` and
  * `message` are checked automatically. Before writing any other field, call {@link has} to check the cluster's level.
  */
-export const SINCE = {
+export const FIELD_LEVELS = {
   'settings.failoverAfterMs': 16,
   'settings.readers': 16,
   'settings.volumeBackupsMs': 16,
@@ -100,10 +100,10 @@ export interface Levelled {
 export const levelOf = (cluster: Levelled | null | undefined): number => cluster?.level ?? FIRST_LEVEL
 
 /** Whether the cluster's format level allows the field at `path`. */
-export const has = (cluster: Levelled | null | undefined, path: keyof typeof SINCE): boolean =>
-  levelOf(cluster) >= SINCE[path]
+export const has = (cluster: Levelled | null | undefined, path: keyof typeof FIELD_LEVELS): boolean =>
+  levelOf(cluster) >= FIELD_LEVELS[path]
 
-const FIELD_LEVEL_ENTRIES = Object.entries(SINCE)
+const FIELD_LEVEL_ENTRIES = Object.entries(FIELD_LEVELS)
 
 /** Returns the lowest format level that can represent `value`. `root` is its path, such as `command.remove`. */
 export function levelNeeded(root: string, value: unknown): number {

@@ -18,7 +18,7 @@ export const expectSchema = z.number().int().min(1).max(EXPECT_MAX)
  * The maximum number of initial members of a cluster. A token can specify up to EXPECT_MAX initial machines, and
  * bootstrap tolerates one extra machine.
  */
-export const FOUNDERS_MAX = EXPECT_MAX + 1
+export const BOOTSTRAP_MEMBERS_MAX = EXPECT_MAX + 1
 
 export const bytesSchema = (max: number) =>
   z.custom<Uint8Array>((value) => value instanceof Uint8Array && value.length <= max, 'bytes')

@@ -16,9 +16,9 @@ export type VpnMode = 'wireguard' | 'none'
 export type ClusterSettings = Readonly<z.infer<typeof clusterSettingsSchema>>
 
 /** The maximum number of operator keys and read-only keys combined. */
-export const KEYS_MAX = 16
+export const AUTHORIZED_KEYS_MAX = 16
 /** The maximum length of a key's label. A history entry is limited to 256 characters, and also names the key. */
-export const LABEL_MAX = 200
+export const KEY_LABEL_LENGTH_MAX = 200
 
 /** The prefix that marks a read-only key in the configuration's `operators` list. */
 const READER_PREFIX = 'reader:'

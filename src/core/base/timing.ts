@@ -10,16 +10,16 @@ export const RECORD_FORMED_RENEW_MS = 300_000
 /** A gossip record counts as stale after three missed renewals. */
 export const RECORD_FRESH_MS = 30_000
 /** How many gossip sequence numbers one disk write reserves, so that most gossip updates need no write. */
-export const RECORD_SEQ_BLOCK = 1_000
+export const RECORD_SEQ_BLOCK_SIZE = 1_000
 /** The maximum number of stored gossip records. Records of non-members are evicted to make room. */
 export const RECORDS_MAX = 4_096
 /** The batch size for gossip records. 64 records of 8 KiB stay below the frame size limit. */
 export const RECORDS_PER_MESSAGE = 64
 
 /** Clusters with at least this many members broadcast less, because traffic would grow quadratically. */
-export const LARGE_CLUSTER_FROM = 32
+export const LARGE_CLUSTER_MIN_MEMBERS = 32
 /** From this cluster size on, only some of the nodes contact a new node, so that it is not flooded with gossip. */
-export const SHARED_WORK_FROM = 8
+export const GOSSIP_SAMPLING_MIN_NODES = 8
 /** The number of hash buckets for comparing gossip records. A full store has about 64 records per bucket. */
 export const RECORD_BUCKETS = 64
 /** The maximum number of records per gossip response. A new node fetches the rest from other peers. */
@@ -28,7 +28,7 @@ export const RECORDS_PER_ANSWER = 2 * RECORDS_PER_MESSAGE
  * How many earlier versions of the cluster state are kept, so that a lagging peer can be sent a diff. While many nodes
  * are joining, this many versions are created in about half a minute.
  */
-export const PLANS_REMEMBERED = 16
+export const PREVIOUS_PLANS_MAX = 16
 /** How long a large cluster pauses between batches of joining nodes. Each batch makes every node write to disk. */
 export const ADMIT_PAUSE_MS = 2_000
 
@@ -55,7 +55,7 @@ export const RECORD_REQUEST_INTERVAL_MS = 500
  */
 export const GOSSIP_FANOUT = 2
 /** The maximum number of peers to which a node directly sends a new gossip record or a new plan. */
-export const PUSH_MAX = 64
+export const PUSH_PEERS_MAX = 64
 
 /**
  * Once the expected machines are present, bootstrap waits until no new machine has appeared for this long. That allows
@@ -177,7 +177,7 @@ export const PROBE_ROUND_MS = 3_000
 /** How long a failed probe of a machine's kubelet counts as evidence that the machine is down. */
 export const PROBE_VALID_MS = 2 * PROBE_ROUND_MS + TIMER_SLACK_MS
 /** The maximum number of machines that are probed in one round. */
-export const PROBED_MAX = 64
+export const PROBED_MACHINES_MAX = 64
 /**
  * The minimum failover delay for a machine whose VPN traffic is relayed. Relayed traffic passes through the muster
  * daemon, so a mere restart of the daemon makes the machine look dead.
@@ -221,7 +221,7 @@ export const MEMBER_HEARTBEAT_MS = 2_000
 /** An agent's heartbeat interval while nothing changes. At 2 s, heartbeats were 40% of an idle agent's work. */
 export const IDLE_MEMBER_HEARTBEAT_MS = 4_000
 /** In clusters with more members than this, each member sends heartbeats less often (heartbeat-timing.ts). */
-export const FULL_RATE_HEARTBEATS_MAX = 128
+export const FULL_HEARTBEAT_RATE_MEMBERS_MAX = 128
 /** How often a node resends its unchanged status, because a stream reset can lose data unnoticed. */
 export const STATUS_RESEND_INTERVAL_MS = 10_000
 /** A disconnected node counts as unreachable this long after its last message. */

@@ -9,7 +9,7 @@
 import { nextBackOffMs } from '../base/back-off.ts'
 import { sortedBy } from '../base/codec.ts'
 import { compareText, type Digest, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
-import { FOUNDERS_MAX, type NodeRecord } from '../base/record.ts'
+import { BOOTSTRAP_MEMBERS_MAX, type NodeRecord } from '../base/record.ts'
 import { after, type Deadline, jitter, log, NEVER, persist, refuse, type Step, send } from '../base/step.ts'
 import {
   BOOTSTRAP_BACKOFF_MAX_MS,
@@ -364,7 +364,7 @@ export function handlePromise(step: Step, from: NodeId, message: MessageOf<'prom
   const { promise, proposal } = message
   if (candidacy === null || promise.term !== candidacy.term || candidacy.proposal !== null) return
   // A genesis has room for only this many members. The other machines join afterwards.
-  if (candidacy.promises.size >= FOUNDERS_MAX) return
+  if (candidacy.promises.size >= BOOTSTRAP_MEMBERS_MAX) return
 
   if (promise.node !== from || !validPromise(step, promise, candidacy.term, step.state.id)) {
     refuse(step, from, 'promise', 'not a valid promise for this term and candidate')

@@ -12,17 +12,17 @@ import { settingsAt } from '../old-formats/settings.ts'
 import {
   type BootstrapMember,
   bootstrapQuorum,
+  GENESIS_ROUNDS_MAX,
   type Genesis,
   genesisIdOf,
   genesisWithoutSecrets,
-  ROUNDS_MAX,
 } from '../plan/genesis.ts'
 import { rankingFor, type ServerRanking } from '../plan/server-choice.ts'
 import type { BootstrapPromise, Proposal, ProposalLayer } from '../protocol.ts'
 
 /** Whether the proposal has no room for another Paxos round. A node could neither send nor read a longer proposal. */
 export const isExhausted = (proposal: Proposal | null): boolean =>
-  proposal !== null && proposal.layers.length >= ROUNDS_MAX
+  proposal !== null && proposal.layers.length >= GENESIS_ROUNDS_MAX
 
 export const promiseStatement = (
   networkId: Digest,

@@ -2,7 +2,7 @@
 import type { NodeId } from '../base/ids.ts'
 import {
   CONNECTED_TIMEOUT_MS,
-  FULL_RATE_HEARTBEATS_MAX,
+  FULL_HEARTBEAT_RATE_MEMBERS_MAX,
   IDLE_MEMBER_HEARTBEAT_MS,
   LARGE_CLUSTER_TIMEOUT_MS,
   LEADER_QUORUM_MS,
@@ -16,7 +16,7 @@ import { isLargeCluster, planOf, votersOf } from './voters.ts'
 /** Returns the member heartbeat interval for the cluster's size, for example 16 s with 1,000 members. */
 export function memberHeartbeatMs(state: NodeState): number {
   const memberCount = planOf(state)?.members.length ?? 0
-  return Math.round(MEMBER_HEARTBEAT_MS * Math.max(1, memberCount / FULL_RATE_HEARTBEATS_MAX))
+  return Math.round(MEMBER_HEARTBEAT_MS * Math.max(1, memberCount / FULL_HEARTBEAT_RATE_MEMBERS_MAX))
 }
 
 /**

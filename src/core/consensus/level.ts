@@ -4,8 +4,8 @@
  * operator can raise it later.
  */
 import type { NodeId } from '../base/ids.ts'
-import { FIRST_LEVEL, LEVEL, levelNeeded, upToLevel } from '../base/levels.ts'
-import { FOUNDERS_MAX } from '../base/record.ts'
+import { FIRST_LEVEL, levelNeeded, MAX_FORMAT_LEVEL, upToLevel } from '../base/levels.ts'
+import { BOOTSTRAP_MEMBERS_MAX } from '../base/record.ts'
 import { log, type Step } from '../base/step.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import { settingsOf } from '../old-formats/plan.ts'
@@ -34,7 +34,10 @@ export function storeBootstrapLevels({ state, effects }: Step): void {
   // Save the format level that each initial member supports. Until the members are chosen, include every known node.
   const initialMembers =
     genesis?.genesis.members.map(({ id }) => id) ??
-    [...new Set([...state.bootstrapLevels.keys(), ...state.gossip.records.keys()])].slice(0, FOUNDERS_MAX)
+    [...new Set([...state.bootstrapLevels.keys(), ...state.gossip.records.keys()])].slice(
+      0,
+      BOOTSTRAP_MEMBERS_MAX,
+    )
   if (initialMembers.every((id) => supportedLevelOf(state, id) === state.bootstrapLevels.get(id))) return
 
   const levels = initialMembers.flatMap((id): BootstrapLevels => {
@@ -61,7 +64,7 @@ export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Pla
   }
 
   leadership.mustChooseLevel = false
-  const level = Math.min(LEVEL, ...levels.map((memberLevel) => memberLevel ?? FIRST_LEVEL))
+  const level = Math.min(MAX_FORMAT_LEVEL, ...levels.map((memberLevel) => memberLevel ?? FIRST_LEVEL))
   if (level <= FIRST_LEVEL) return
 
   // The genesis is always written at the oldest format level, which lacks the newer settings. Take those settings from

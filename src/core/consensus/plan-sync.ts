@@ -5,7 +5,7 @@
 
 import type { NodeId } from '../base/ids.ts'
 import { log, persist, refuse, type Step, send } from '../base/step.ts'
-import { GOSSIP_FANOUT, IDLE_MEMBER_HEARTBEAT_MS, PLANS_REMEMBERED } from '../base/timing.ts'
+import { GOSSIP_FANOUT, IDLE_MEMBER_HEARTBEAT_MS, PREVIOUS_PLANS_MAX } from '../base/timing.ts'
 import { announce } from '../gossip/gossip.ts'
 import { applyChange } from '../plan/changes.ts'
 import { keepPatch, patched, patchTo } from '../plan/patch.ts'
@@ -143,7 +143,7 @@ export function adoptCommittedPlan(step: Step, committed: CommittedPlan): void {
 
   persist(step, { certified: committed, voting: { ...voting, accepted: rebasedEntry } })
   if (durable.certified !== null && isLargeCluster(committed.plan)) {
-    state.formerPlans = [...state.formerPlans, durable.certified].slice(-PLANS_REMEMBERED)
+    state.formerPlans = [...state.formerPlans, durable.certified].slice(-PREVIOUS_PLANS_MAX)
   }
   keepSignatures(step, committed)
   blockIfRemoved(step)

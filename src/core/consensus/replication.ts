@@ -26,7 +26,7 @@ import {
 import {
   ADMIT_PAUSE_MS,
   CHANGES_PER_ENTRY_MAX,
-  PUSH_MAX,
+  PUSH_PEERS_MAX,
   REPLICATION_RETRY_MS,
   SECOND_VOTER_MS,
 } from '../base/timing.ts'
@@ -444,7 +444,7 @@ function countSignatures(step: Step): void {
   // Send the new plan to the agents too, including those that this entry removes.
   const members = new Set([...(previous?.plan.members ?? []), ...committed.plan.members].map(({ id }) => id))
   const agents = [...members].filter((id) => !voters.includes(id))
-  const connectedAgents = agents.filter((id) => state.links.has(id)).slice(0, PUSH_MAX)
+  const connectedAgents = agents.filter((id) => state.links.has(id)).slice(0, PUSH_PEERS_MAX)
   for (const id of connectedAgents) sharePlan(step, id, previous?.index ?? 0)
 
   appendNext(step)

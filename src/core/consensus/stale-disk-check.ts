@@ -28,7 +28,7 @@ export const initialStaleDiskCheckState = (now: Millis): StaleDiskCheckState => 
   votes: new Map(),
 })
 
-export const OLD_COPY: Blocked = {
+export const STALE_DISK_BLOCK: Blocked = {
   code: 'state.restored',
   message:
     'the state on this disk is an old copy: it lacks consensus votes or cluster changes that this server is known to have signed',
@@ -218,7 +218,7 @@ function markDiskStale(step: Step, forgotten: string): void {
   if (isOldCopy(state)) return
 
   persist(step, { restored: true })
-  state.blocked ??= OLD_COPY
+  state.blocked ??= STALE_DISK_BLOCK
   log(step, 'warn', 'state.restored', { forgotten })
 }
 

@@ -2,9 +2,9 @@
 import * as z from 'zod'
 import type { Millis, NodeId, Term } from '../base/ids.ts'
 import {
+  BOOTSTRAP_MEMBERS_MAX,
   countSchema,
   digestSchema,
-  FOUNDERS_MAX,
   levelSchema,
   nodeIdSchema,
   termSchema,
@@ -161,5 +161,5 @@ export interface EntryPosition {
 }
 
 /** The highest format level that each initial member of the cluster supported during bootstrap. */
-export const bootstrapLevelsSchema = z.array(z.tuple([nodeIdSchema, levelSchema])).max(FOUNDERS_MAX)
+export const bootstrapLevelsSchema = z.array(z.tuple([nodeIdSchema, levelSchema])).max(BOOTSTRAP_MEMBERS_MAX)
 export type BootstrapLevels = z.infer<typeof bootstrapLevelsSchema>

@@ -2,7 +2,7 @@
 import { sameItems } from '../base/codec.ts'
 import { type Digest, type NodeId, type Term, term } from '../base/ids.ts'
 import type { Step } from '../base/step.ts'
-import { LARGE_CLUSTER_FROM, VOTER_CHANGES_MAX } from '../base/timing.ts'
+import { LARGE_CLUSTER_MIN_MEMBERS, VOTER_CHANGES_MAX } from '../base/timing.ts'
 import { everyVoter, type JointConfig } from '../plan/joint-config.ts'
 import {
   type CommittedPlan,
@@ -31,7 +31,7 @@ export const isMember = (state: NodeState): boolean => {
   return plan !== null && memberOf(plan, state.id) !== undefined
 }
 
-export const isLargeCluster = ({ members }: Plan): boolean => members.length >= LARGE_CLUSTER_FROM
+export const isLargeCluster = ({ members }: Plan): boolean => members.length >= LARGE_CLUSTER_MIN_MEMBERS
 export const isLeader = (state: NodeState): boolean => state.replication.leadership !== null
 
 export const isOldCopy = ({ durable }: NodeState): boolean => durable.restored

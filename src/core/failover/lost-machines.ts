@@ -19,7 +19,7 @@ import {
   PROBE_MS,
   PROBE_ROUND_MS,
   PROBE_VALID_MS,
-  PROBED_MAX,
+  PROBED_MACHINES_MAX,
 } from '../base/timing.ts'
 import { peerTimeoutMs } from '../consensus/heartbeat-timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
@@ -109,7 +109,7 @@ function updateSuspects(step: Step, plan: Plan): boolean {
 
     const dueAt = suspectAt(state, id, now)
     failover.checkAt = millis(Math.min(failover.checkAt, dueAt > now ? dueAt : now + MEMBERSHIP_MS))
-    if (now < dueAt || isAlive(state, id, now) || failover.suspects.size === PROBED_MAX) continue
+    if (now < dueAt || isAlive(state, id, now) || failover.suspects.size === PROBED_MACHINES_MAX) continue
 
     const previous = previousSuspects.get(id)
     const isStillSuspect = previous !== undefined && !isSeenSince(state, id, previous.since)

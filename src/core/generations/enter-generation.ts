@@ -92,7 +92,8 @@ export function handleGenerationShare(
 
 function entersUnattended(state: NodeState, { generation, proof }: NextGeneration): boolean {
   const { durable, blocked, replication } = state
-  if (durable.consent !== null || (blocked !== null && !ENDS_WITH_GENERATION.has(blocked.code))) return false
+  if (durable.consent !== null || (blocked !== null && !BLOCKS_CLEARED_BY_RECOVERY.has(blocked.code)))
+    return false
 
   const { base } = generation.start
   const hasLeader = replication.leader !== null && !isChainFull(base)
@@ -101,7 +102,7 @@ function entersUnattended(state: NodeState, { generation, proof }: NextGeneratio
 }
 
 /** The codes of the blocks that end when the node enters a new cluster generation. */
-export const ENDS_WITH_GENERATION: ReadonlySet<string> = new Set([
+export const BLOCKS_CLEARED_BY_RECOVERY: ReadonlySet<string> = new Set([
   'state.restored',
   'plan.conflict',
   'era.leaving',
@@ -127,7 +128,7 @@ function saveConsent(step: Step, generation: ClusterGeneration): void {
   const { state } = step
   // Stop voting until `muster recover` completes. If the node is already stopped for an unrelated reason, such as a
   // disk from another machine, keep reporting that reason.
-  if (state.blocked === null || ENDS_WITH_GENERATION.has(state.blocked.code)) {
+  if (state.blocked === null || BLOCKS_CLEARED_BY_RECOVERY.has(state.blocked.code)) {
     state.blocked = leavingBlock(state)
   }
 }
@@ -161,7 +162,7 @@ export function enterGeneration(step: Step, generation: ClusterGeneration, newRo
 
   // Let the node take part in the cluster again if `muster recover` has fixed what stopped it. That includes a removed
   // node, because the recovered plan may still list it as a member.
-  if (blocked !== null && (ENDS_WITH_GENERATION.has(blocked.code) || blocked.code === 'node.removed')) {
+  if (blocked !== null && (BLOCKS_CLEARED_BY_RECOVERY.has(blocked.code) || blocked.code === 'node.removed')) {
     state.blocked = null
   }
   blockIfRemoved(step)

@@ -29,7 +29,7 @@ import { isMajority } from '../plan/quorum.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { sourcesOf } from './datastore-sources.ts'
-import { ENDS_WITH_GENERATION, enterGeneration, giveConsent } from './enter-generation.ts'
+import { BLOCKS_CLEARED_BY_RECOVERY, enterGeneration, giveConsent } from './enter-generation.ts'
 import {
   type ClusterGeneration,
   GENERATIONS_MAX,
@@ -308,7 +308,7 @@ function chooseSources(
 }
 
 /** The problem codes that do not exclude a server from `muster recover`, although they keep it from voting. */
-const RECOVERABLE_BLOCKS: ReadonlySet<string> = new Set([...ENDS_WITH_GENERATION, 'recalling'])
+const RECOVERABLE_BLOCKS: ReadonlySet<string> = new Set([...BLOCKS_CLEARED_BY_RECOVERY, 'recalling'])
 
 /**
  * Whether etcd still works with only the servers that survive `muster recover`. This checks etcd's own member list,
@@ -347,7 +347,7 @@ function recoverError(
   requiresNoLeader: boolean,
 ): Explanation | null {
   const { blocked } = state
-  if (blocked !== null && !ENDS_WITH_GENERATION.has(blocked.code)) {
+  if (blocked !== null && !BLOCKS_CLEARED_BY_RECOVERY.has(blocked.code)) {
     return { message: blocked.message, hint: blocked.hint }
   }
 
@@ -498,7 +498,9 @@ function applyRecovery(
   const isBegun = nextGeneration !== undefined && nextGeneration.proof !== 'proposed'
 
   const mayRecover =
-    blocked === null || ENDS_WITH_GENERATION.has(blocked.code) || (isBegun && blocked.code === 'node.removed')
+    blocked === null ||
+    BLOCKS_CLEARED_BY_RECOVERY.has(blocked.code) ||
+    (isBegun && blocked.code === 'node.removed')
   if (!mayRecover) return no(blocked.message, blocked.hint)
 
   const target = draft ?? draftFromPeer(step, nextGeneration)

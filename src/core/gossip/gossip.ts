@@ -10,19 +10,19 @@ import {
   GOSSIP_FANOUT,
   GOSSIP_FORMED_MS,
   GOSSIP_IDLE_MS,
-  LARGE_CLUSTER_FROM,
-  PUSH_MAX,
+  GOSSIP_SAMPLING_MIN_NODES,
+  LARGE_CLUSTER_MIN_MEMBERS,
+  PUSH_PEERS_MAX,
   RECORD_FORMED_RENEW_MS,
   RECORD_FRESH_MS,
   RECORD_RENEW_MS,
   RECORD_REQUEST_INTERVAL_MS,
-  RECORD_SEQ_BLOCK,
+  RECORD_SEQ_BLOCK_SIZE,
   RECORDS_MAX,
   RECORDS_PER_ANSWER,
   RECORDS_PER_MESSAGE,
   RESTARTED_PEER_CHECK_WINDOW_MS,
   RESTARTED_PEERS_CHECKED_MAX,
-  SHARED_WORK_FROM,
   TIMER_SLACK_MS,
 } from '../base/timing.ts'
 import { rankOf } from '../plan/genesis.ts'
@@ -79,7 +79,7 @@ export function renewRecord(step: Step): void {
   const { gossip } = state
   gossip.seq += 1
   // Reserve sequence numbers on disk before using them, so that a restart never signs a number twice.
-  if (gossip.seq > state.durable.seq) persist(step, { seq: gossip.seq + RECORD_SEQ_BLOCK })
+  if (gossip.seq > state.durable.seq) persist(step, { seq: gossip.seq + RECORD_SEQ_BLOCK_SIZE })
 
   const signed = signRecord(step.crypto, {
     id: state.id,
@@ -100,7 +100,7 @@ export function renewRecord(step: Step): void {
 
   storeRecord(step, signed)
   gossip.renewAt = after(step, renewalIntervalMs(step))
-  sendAll(step, samplePeers(state, PUSH_MAX), { kind: 'records', records: [signed] })
+  sendAll(step, samplePeers(state, PUSH_PEERS_MAX), { kind: 'records', records: [signed] })
 }
 
 /**
@@ -119,8 +119,8 @@ function renewalIntervalMs(step: Step): number {
   }
 
   return isAnyNodeSearching
-    ? workShare(state, SHARED_WORK_FROM) * RECORD_RENEW_MS
-    : workShare(state, LARGE_CLUSTER_FROM) * RECORD_FORMED_RENEW_MS
+    ? workShare(state, GOSSIP_SAMPLING_MIN_NODES) * RECORD_RENEW_MS
+    : workShare(state, LARGE_CLUSTER_MIN_MEMBERS) * RECORD_FORMED_RENEW_MS
 }
 
 /**
@@ -155,7 +155,7 @@ export function handleConnected(step: Step, peer: NodeId): void {
 
   // Start a gossip exchange with the newly connected peer. In larger clusters only the node with the lower ID starts
   // it, so that the same data is not exchanged twice.
-  if (gossip.records.size < SHARED_WORK_FROM || id < peer) sendDigest(step, peer, true)
+  if (gossip.records.size < GOSSIP_SAMPLING_MIN_NODES || id < peer) sendDigest(step, peer, true)
 }
 
 export function handleDigest(step: Step, from: NodeId, message: MessageOf<'digest'>): void {
@@ -173,7 +173,7 @@ export function handleDigest(step: Step, from: NodeId, message: MessageOf<'diges
 function requestRecords(step: Step, peer: NodeId, buckets: number[] | null, pull: boolean): void {
   const { gossip } = step.state
   if (
-    gossip.records.size >= SHARED_WORK_FROM &&
+    gossip.records.size >= GOSSIP_SAMPLING_MIN_NODES &&
     step.now - gossip.recordsRequestedAt < RECORD_REQUEST_INTERVAL_MS
   )
     return
@@ -305,7 +305,7 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   // Announce this cluster promptly to a new or returning machine, before that machine forms a cluster of its own.
   const isNewOrReturning = previous === undefined || !isFresh(step.state, previous, step.now)
   if (isNewOrReturning && step.state.genesisId !== null && signed.record.genesis === null) {
-    const slowdown = workShare(step.state, SHARED_WORK_FROM)
+    const slowdown = workShare(step.state, GOSSIP_SAMPLING_MIN_NODES)
     const skipsRenewal =
       (gossip.buckets !== null || slowdown > 1) &&
       (wasRenewedRecently(step) || jitter(step.state, slowdown) > 0)
@@ -346,7 +346,8 @@ function checkForClone(step: Step, id: NodeId): void {
   const { gossip, links } = state
   // A peer that seems to have restarted may really be a second machine with a copy of its disk. To limit traffic, each
   // node decides at random whether to check for that, so that only a few nodes do.
-  if (state.genesisId === null || !links.has(id) || jitter(state, links.size / SHARED_WORK_FROM) > 0) return
+  if (state.genesisId === null || !links.has(id) || jitter(state, links.size / GOSSIP_SAMPLING_MIN_NODES) > 0)
+    return
 
   const wasRecentlyQueried =
     step.now - (gossip.restartSeenAt.get(id) ?? -RECORD_REQUEST_INTERVAL_MS) < RECORD_REQUEST_INTERVAL_MS
@@ -414,7 +415,7 @@ export function gossipDeadlines({ gossip, genesisId }: NodeState): Deadline[] {
 }
 
 /** Sends a digest of this node's state to some peers, so that they fetch what they are missing. */
-export function announce(step: Step, fanout: number = PUSH_MAX): void {
+export function announce(step: Step, fanout: number = PUSH_PEERS_MAX): void {
   for (const peer of samplePeers(step.state, fanout)) sendDigest(step, peer, false)
 }
 

@@ -3,14 +3,14 @@ import { hashOf, sortedBy } from '../base/codec.ts'
 import { compareText, type NodeId } from '../base/ids.ts'
 import type { SignedRecord } from '../base/record.ts'
 import type { Step } from '../base/step.ts'
-import { LARGE_CLUSTER_FROM, RECORD_BUCKETS } from '../base/timing.ts'
+import { LARGE_CLUSTER_MIN_MEMBERS, RECORD_BUCKETS } from '../base/timing.ts'
 import type { NodeState } from '../state.ts'
 import type { RecordBucket, RecordStore } from './state.ts'
 
 /** Indexes a record in its bucket. The buckets are created once the store is large enough to need them. */
 export function addToBucket(store: RecordStore, rank: string, { record }: SignedRecord): void {
   if (store.buckets === null) {
-    if (store.records.size < LARGE_CLUSTER_FROM) return
+    if (store.records.size < LARGE_CLUSTER_MIN_MEMBERS) return
     store.buckets = Array.from({ length: RECORD_BUCKETS }, () => ({ seqs: new Map(), digest: null }))
     for (const knownRecord of store.records.values()) {
       store.buckets[bucketOf(knownRecord.rank)]?.seqs.set(

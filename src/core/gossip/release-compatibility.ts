@@ -5,7 +5,7 @@
  */
 import type { Millis, NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
-import { LEVEL, levelOf } from '../base/levels.ts'
+import { levelOf, MAX_FORMAT_LEVEL } from '../base/levels.ts'
 import type { HostProblem } from '../base/problem.ts'
 import type { Message } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
@@ -24,9 +24,9 @@ const DISCOVERY_MESSAGES: ReadonlySet<Message['kind']> = new Set([
 ])
 
 /** The oldest supported format level (0.2.0). When you raise it, test/architecture lists the obsolete code. */
-export const OLDEST = 15
+export const OLDEST_FORMAT_LEVEL = 15
 
-const isCompatible = (level: number): boolean => level >= OLDEST && level <= LEVEL + 1
+const isCompatible = (level: number): boolean => level >= OLDEST_FORMAT_LEVEL && level <= MAX_FORMAT_LEVEL + 1
 
 const clusterLevel = ({ durable }: NodeState): number => levelOf(durable.certified?.plan)
 
@@ -61,7 +61,7 @@ export function releaseProblems(state: NodeState, now: Millis): HostProblem[] {
 
   const problemOf = (isOlder: boolean, where: string): HostProblem[] => {
     const names = incompatibleRecords
-      .filter(({ rules }) => rules < LEVEL === isOlder)
+      .filter(({ rules }) => rules < MAX_FORMAT_LEVEL === isOlder)
       .map(({ claim }) => claim.name)
     if (names.length === 0) return []
     return [

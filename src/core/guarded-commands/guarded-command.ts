@@ -20,12 +20,17 @@ import { localLock } from '../locks/permits.ts'
 import { isMachineHealthy, isSystemHealthy } from '../os/machine-health.ts'
 import { signGuardedCommandResult } from '../plan/change-schema.ts'
 import { isRebootRecorded } from '../plan/changes/guarded-command.ts'
-import { GUARDED_COMMAND_ERROR_MAX, type GuardedCommandSpec } from '../plan/command-rollout.ts'
+import { GUARDED_COMMAND_ERROR_LENGTH_MAX, type GuardedCommandSpec } from '../plan/command-rollout.ts'
 import { type CommandAnswer, no, yes } from '../plan/commands.ts'
 import { restartsHolder } from '../plan/lock-kinds.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { isRestoreDue } from '../plan/rollback-restore.ts'
-import { awaitsBaseline, overdueServingFailure, servingFailure, TAKING_BASELINE } from '../serving/state.ts'
+import {
+  awaitsBaseline,
+  overdueServingFailure,
+  RECORDING_BASELINE_TEXT,
+  servingFailure,
+} from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 import { commandRolloutStep, type GuardedCommandDecision, guardedCommandDecision, isOver } from './phase.ts'
 import type { GuardedCommandState } from './state.ts'
@@ -253,7 +258,7 @@ function decideStart(step: Step, { era: generationId }: Plan, lockId: number): G
 
 function noPermitReason(state: NodeState): string {
   const plan = planOf(state)
-  if (awaitsBaseline(state)) return TAKING_BASELINE
+  if (awaitsBaseline(state)) return RECORDING_BASELINE_TEXT
   if (state.os.facts?.armed != null) {
     return 'this machine must first cancel the pending boot into another OS image'
   }
@@ -316,7 +321,7 @@ export function noteGuardedCommandVerdict(
   const { guardedCommand: commandState, durable } = step.state
   commandState.verdict = {
     attempt: lockId,
-    fault: error === null ? null : error.slice(0, GUARDED_COMMAND_ERROR_MAX) || 'it failed',
+    fault: error === null ? null : error.slice(0, GUARDED_COMMAND_ERROR_LENGTH_MAX) || 'it failed',
   }
   if (error !== null && durable.errand?.attempt === lockId) endWithoutReboot(step, durable.errand)
 }

@@ -54,7 +54,7 @@ interface ReservedNames {
   readonly keys: Reasons
 }
 
-export const RESERVED: Readonly<Record<KubernetesKind, ReservedNames>> = {
+export const RESERVED_NAMES: Readonly<Record<KubernetesKind, ReservedNames>> = {
   k3s: {
     shortFlags: { c: 'config', d: 'data-dir', i: 'node-ip', o: 'write-kubeconfig', s: 'server', t: 'token' },
     flags: {
@@ -164,7 +164,7 @@ const withValues = ({ name, value }: Flag): { readonly name: string }[] => [
 ]
 
 export function reservedFlag(kind: KubernetesKind, args: readonly string[]): ReservedName | null {
-  const { shortFlags: letters, flags } = RESERVED[kind]
+  const { shortFlags: letters, flags } = RESERVED_NAMES[kind]
   const { k0s: distributionArgs, kubelet: kubeletArgs } =
     kind === 'k0s' ? splitKubeletArguments(args) : { k0s: args, kubelet: [] }
   const kubeletWords = kubeletArgs.flatMap((text) => text.split(/\s+/))
@@ -185,12 +185,12 @@ export const reservedVariable = (
 ): ReservedName | null =>
   findReserved(
     Object.keys(env).map((name) => ({ name })),
-    RESERVED[kind].variables,
+    RESERVED_NAMES[kind].variables,
   )
 
 /** Returns why muster's configuration must not contain the flag, or null if the flag is allowed. */
 export function reservedReason(kind: KubernetesKind, flag: string): string | null {
-  const { flags, keys } = RESERVED[kind]
+  const { flags, keys } = RESERVED_NAMES[kind]
   return findReserved([{ name: flag }], { ...flags, ...keys })?.why ?? null
 }
 

@@ -14,11 +14,11 @@ export const tolerationsSchema = z
 export type Toleration = z.infer<typeof tolerationsSchema>[number]
 
 /** The taint that muster sets on a machine that it has marked as failed (failover/lost-taint.ts). */
-export const LOST = 'muster.dev/lost'
+export const LOST_NODE_TAINT = 'muster.dev/lost'
 
 /** Whether a taint is set and removed automatically, while a Node is new, cordoned, under pressure or unreachable. */
 export const isTemporary = ({ key }: Taint): boolean =>
-  key === LOST || /^node\.(cloudprovider\.)?kubernetes\.io\//.test(key)
+  key === LOST_NODE_TAINT || /^node\.(cloudprovider\.)?kubernetes\.io\//.test(key)
 
 const tolerates = ({ key, operator, value, effect }: Toleration, taint: Taint): boolean =>
   ['', taint.key].includes(key) &&

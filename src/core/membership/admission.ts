@@ -6,7 +6,7 @@
 import type { Millis, NodeId } from '../base/ids.ts'
 import { verifyRecord } from '../base/record.ts'
 import { after, type Deadline, log, refuse, type Step, send } from '../base/step.ts'
-import { JOIN_RETRY_MS, RETURN_RETRY_MS, SHARED_WORK_FROM } from '../base/timing.ts'
+import { GOSSIP_SAMPLING_MIN_NODES, JOIN_RETRY_MS, RETURN_RETRY_MS } from '../base/timing.ts'
 import { sharePlan } from '../consensus/plan-sync.ts'
 import { isProposed, isQueueFull, propose } from '../consensus/replication.ts'
 import { committedOf, connectedServer, isLeader, isMember, planOf } from '../consensus/voters.ts'
@@ -70,7 +70,7 @@ function lookForServers(step: Step): void {
   const voters = committed.plan.voters.filter((id) => id !== state.id)
   if (voters.length === 0 || voters.some((id) => state.links.has(id))) return
 
-  state.admission.lookupAt = after(step, workShare(state, SHARED_WORK_FROM) * LOOKUP_INTERVAL_MS)
+  state.admission.lookupAt = after(step, workShare(state, GOSSIP_SAMPLING_MIN_NODES) * LOOKUP_INTERVAL_MS)
   for (const peer of voters) dialByRecord(step, peer)
   step.effects.push({ kind: 'lookup', era: committed.plan.era })
 }

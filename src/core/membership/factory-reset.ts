@@ -7,7 +7,7 @@ import { departedOf, type Plan } from '../plan/plan.ts'
  * Means that it is unknown whether a machine was removed for a factory reset. At format level 15 only the cluster
  * history records that, and old history entries are deleted.
  */
-export const MARK_FORGOTTEN = 'forgotten'
+export const RESET_ID_UNKNOWN = 'forgotten'
 
 /**
  * Returns the ID of the factory reset for which a node was removed. Returns null while the removal is unfinished, and
@@ -18,6 +18,6 @@ export function resetMarkOf(plan: Plan, id: NodeId): string | null {
   if (departure?.why !== 'removed') return null
   return (
     departure.reset ??
-    (plan.history.some(({ node, by }) => node === id && by !== null) ? null : MARK_FORGOTTEN)
+    (plan.history.some(({ node, by }) => node === id && by !== null) ? null : RESET_ID_UNKNOWN)
   )
 }

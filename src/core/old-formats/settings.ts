@@ -18,7 +18,7 @@ const HEARTBEAT_VARIABLE = 'MUSTER_ETCD_HEARTBEAT'
 const HEARTBEAT_PREFIX = 'etcd-heartbeat:'
 
 /** The environment variables in which format level 15 stores settings. Users must not set them. */
-export const OLD_VARIABLES: readonly string[] = [FAILOVER_VARIABLE, HEARTBEAT_VARIABLE]
+export const OLD_SETTINGS_VARIABLES: readonly string[] = [FAILOVER_VARIABLE, HEARTBEAT_VARIABLE]
 
 /** Either the complete cluster settings, or the subset that a command changes. */
 interface PartialSettings {

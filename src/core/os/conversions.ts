@@ -5,7 +5,7 @@
 import * as z from 'zod'
 import { countSchema } from '../base/record.ts'
 import type { OsRelease } from '../plan/os.ts'
-import { VERSION_MAX } from '../plan/os-schema.ts'
+import { OS_VERSION_LENGTH_MAX } from '../plan/os-schema.ts'
 import type { FailedImage } from './repeated-upgrade.ts'
 
 export const CONVERSIONS_MAX = 256
@@ -18,7 +18,7 @@ export const conversionSchema = z.object({
   /** The SHA-256 of the file system image. */
   digest: sha256Schema,
   size: countSchema,
-  version: z.string().max(VERSION_MAX).nullable(),
+  version: z.string().max(OS_VERSION_LENGTH_MAX).nullable(),
 })
 export type Conversion = z.infer<typeof conversionSchema>
 

@@ -11,7 +11,7 @@
 import type { Millis } from '../base/ids.ts'
 import type { Step } from '../base/step.ts'
 import { mayConfigureHost, planOf } from '../consensus/voters.ts'
-import { DEFAULT_POLICY, type ObservedOsState, type OsSpec } from '../plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY, type ObservedOsState, type OsSpec } from '../plan/os.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import { osPhase } from './os-phase.ts'
 
@@ -48,4 +48,4 @@ export function buildOsSpecWithoutRollout({ state, now }: Step, observed: Observ
 }
 
 export const trialEnd = (state: NodeState, now: Millis): number =>
-  (state.os.trialSince ?? now) + (planOf(state)?.os?.policy ?? DEFAULT_POLICY).healthDeadlineMs
+  (state.os.trialSince ?? now) + (planOf(state)?.os?.policy ?? DEFAULT_ROLLOUT_POLICY).healthDeadlineMs

@@ -16,7 +16,7 @@ import {
   signedRecordSchema,
 } from '../base/record.ts'
 import { clusterSettingsSchema } from './cluster-settings.ts'
-import { GUARDED_COMMAND_ERROR_MAX } from './command-rollout.ts'
+import { GUARDED_COMMAND_ERROR_LENGTH_MAX } from './command-rollout.ts'
 import { commandRequestSchema } from './commands.ts'
 import { DEFERRABLE_KINDS } from './deferral.ts'
 import { sealedSecretSchema } from './genesis.ts'
@@ -55,7 +55,7 @@ export const ranSchema = z.strictObject({
   began: z.boolean(),
   signature: signatureSchema,
   /** Why the command failed. It is set only for `muster run --all`, and halts the rollout. */
-  fault: z.string().min(1).max(GUARDED_COMMAND_ERROR_MAX).optional(),
+  fault: z.string().min(1).max(GUARDED_COMMAND_ERROR_LENGTH_MAX).optional(),
 })
 export type GuardedCommandResult = z.infer<typeof ranSchema>
 
@@ -145,7 +145,7 @@ const changeSchemas = [
     kind: z.literal('errand-halt'),
     node: nodeIdSchema,
     number: countSchema,
-    reason: z.string().min(1).max(GUARDED_COMMAND_ERROR_MAX),
+    reason: z.string().min(1).max(GUARDED_COMMAND_ERROR_LENGTH_MAX),
   }),
   z.strictObject({ kind: z.literal('errand-done'), number: countSchema }),
   /** Makes a queued command the active one. */

@@ -10,7 +10,7 @@ export const COMMAND_LENGTH_MAX = 4_096
 export const TIMEOUT_MIN_MS = 60_000
 export const TIMEOUT_MAX_MS = 86_400_000
 /** The maximum length of a failed command's error, including the end of its output. */
-export const GUARDED_COMMAND_ERROR_MAX = 400
+export const GUARDED_COMMAND_ERROR_LENGTH_MAX = 400
 
 export const guardedCommandSchema = z.strictObject({
   /** The command and its arguments. */

@@ -1,6 +1,6 @@
 /**
  * Defines the cluster commands. A server accepts them on its local socket, and any node accepts them with an operator's
- * signature (rule 9 of docs/protocol.md). Each command runs once, and expires after {@link COMMAND_WINDOW} commits.
+ * signature (rule 9 of docs/protocol.md). Each command runs once, and expires after {@link COMMAND_WINDOW_COMMITS} commits.
  */
 
 import * as z from 'zod'
@@ -28,7 +28,7 @@ import { levelOfSealed, sealedChangeSchema } from './sealed-settings.ts'
  * A command expires after this many commits. That leaves time for a slow operator, and limits how many command IDs must
  * be remembered to detect replays.
  */
-export const COMMAND_WINDOW = 64
+export const COMMAND_WINDOW_COMMITS = 64
 
 /** A node name, or an unambiguous prefix of a node ID. */
 const nodeReferenceSchema = z.string().min(1).max(128)
@@ -231,11 +231,11 @@ const timeoutAnswer = (message: string, hint: string): CommandAnswer => ({
   timedOut: true,
 })
 
-export const NO_LEADER: CommandAnswer = timeoutAnswer(
+export const NO_LEADER_ANSWER: CommandAnswer = timeoutAnswer(
   `the cluster had no leader for ${COMMAND_WAIT_MS / 1000} s: nothing was done`,
   '`muster status` shows which servers are missing',
 )
-export const LEADER_TIMEOUT: CommandAnswer = timeoutAnswer(
+export const LEADER_TIMEOUT_ANSWER: CommandAnswer = timeoutAnswer(
   `no leader answered within ${COMMAND_WAIT_MS / 1000} s`,
   'the command may still be carried out: check `muster history` before you repeat it',
 )

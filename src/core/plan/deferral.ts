@@ -6,7 +6,7 @@
 
 import type { NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
-import { has, SINCE } from '../base/levels.ts'
+import { FIELD_LEVELS, has } from '../base/levels.ts'
 import { type CommandRollout, unfinishedCommands } from './command-rollout.ts'
 import { isOsUnderWay, osBreakText } from './os.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'
@@ -72,7 +72,7 @@ export function blockingHint(plan: Plan, kind: DeferrableKind): string {
 
   const agents = has(plan, 'cause.defer') ? [] : onlyAgentsLeft(plan, kind)
   if (agents.length === 0) return `let the rollout finish: see \`muster rollout status\`${abortHint}`
-  return `the rollout has only ${agentNames(plan, agents)} left. If it waits for a machine that is off, ${absentAgentsHint(plan, agents)}${abortHint}. From format level ${SINCE['cause.defer']} on, unreachable agents block no other work`
+  return `the rollout has only ${agentNames(plan, agents)} left. If it waits for a machine that is off, ${absentAgentsHint(plan, agents)}${abortHint}. From format level ${FIELD_LEVELS['cause.defer']} on, unreachable agents block no other work`
 }
 
 /** Returns the hint for work that is refused during a settings rollout or an OS upgrade. */

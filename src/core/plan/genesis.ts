@@ -5,12 +5,12 @@ import type { Crypto, Statement } from '../base/crypto.ts'
 import { compareText, type Digest, digest, type NodeId } from '../base/ids.ts'
 import { FIRST_LEVEL, levelNeeded } from '../base/levels.ts'
 import {
+  BOOTSTRAP_MEMBERS_MAX,
   bytesSchema,
   type Claim,
   countSchema,
   digestSchema,
   expectSchema,
-  FOUNDERS_MAX,
   keySchema,
   NAME_PATTERN,
   nodeIdSchema,
@@ -45,7 +45,7 @@ export const genesisSchema = z.strictObject({
   expect: expectSchema,
   settings: clusterSettingsSchema.refine((settings) => levelNeeded('settings', settings) === FIRST_LEVEL),
   /** The initial members, sorted by ID. */
-  members: z.array(memberSchema).min(1).max(FOUNDERS_MAX),
+  members: z.array(memberSchema).min(1).max(BOOTSTRAP_MEMBERS_MAX),
   /** The servers, sorted by ID. */
   voters: z.array(nodeIdSchema).min(1).max(7),
   nextAddress: countSchema,
@@ -56,7 +56,7 @@ export type Genesis = z.infer<typeof genesisSchema>
 export const acceptanceSchema = z.strictObject({ node: nodeIdSchema, signature: signatureSchema })
 const genesisCertificateSchema = z.strictObject({
   term: countSchema,
-  acceptances: z.array(acceptanceSchema).min(1).max(FOUNDERS_MAX),
+  acceptances: z.array(acceptanceSchema).min(1).max(BOOTSTRAP_MEMBERS_MAX),
 })
 
 export const committedGenesisSchema = z.strictObject({
@@ -172,4 +172,4 @@ export function verifyCommittedGenesis(
 }
 
 /** The most Paxos rounds in which one genesis can be proposed. A proposal carries the promises of each round. */
-export const ROUNDS_MAX = 32
+export const GENESIS_ROUNDS_MAX = 32

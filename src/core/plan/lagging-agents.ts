@@ -8,7 +8,7 @@ import { kubeletLagMax, minorsAhead } from '../kubernetes/version-skew.ts'
 import { absentAgentsHint, agentNames } from './deferral.ts'
 import type { Plan } from './plan.ts'
 import { isSettingsDeferred, laggingLayers, revisionsOfServers } from './revisions.ts'
-import { LEFT_MAX } from './settings-rollout.ts'
+import { INTERRUPTED_ROLLOUTS_MAX } from './settings-rollout.ts'
 
 /** Checks Kubernetes' version skew policy: a kubelet may be three minor versions behind, or two before 1.25. */
 function skewError(
@@ -49,7 +49,7 @@ export function laggingAgentsError(plan: Plan, desiredVersion: string | null): E
   const oldestAgents = layers.at(-1)?.nodes ?? []
 
   // Keep one layer free, so that the operator can still correct or roll back the new settings.
-  if (isSettingsDeferred(plan) && layers.length >= LEFT_MAX) {
+  if (isSettingsDeferred(plan) && layers.length >= INTERRUPTED_ROLLOUTS_MAX) {
     return {
       message: `cannot start another rollout: unreachable agents are on ${layers.length} different revisions of the settings, and ${agentNames(plan, oldestAgents)} on the oldest one`,
       hint: absentAgentsHint(plan, oldestAgents),

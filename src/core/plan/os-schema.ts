@@ -5,10 +5,10 @@ import { countSchema, nodeIdSchema } from '../base/record.ts'
 /** Identifies an OS image by its SHA-256, or by the operating system's own name for a deployment. */
 export const imageIdSchema = z.string().min(1).max(256)
 
-export const VERSION_MAX = 256
+export const OS_VERSION_LENGTH_MAX = 256
 
 export const osReleaseSchema = z.strictObject({
-  version: z.string().min(1).max(VERSION_MAX).nullable(),
+  version: z.string().min(1).max(OS_VERSION_LENGTH_MAX).nullable(),
   images: z
     .array(
       z.strictObject({
@@ -49,7 +49,7 @@ export const policySchema = z.strictObject({
   /** The maintenance window in each machine's local time. Null allows reboots at any time. */
   window: windowSchema.nullable(),
 })
-export const FAILED_MAX = 32
+export const FAILED_STEPS_MAX = 32
 
 /** One machine's rollout step. `attempt` is the ID of the step. */
 const rolloutStepSchema = z.strictObject({ node: nodeIdSchema, attempt: countSchema })
@@ -71,7 +71,7 @@ export const osSchema = z.strictObject({
   moved: z.array(nodeIdSchema).max(4_096),
   /** The agents whose rollout step is in progress. */
   under: z.array(rolloutStepSchema).max(64),
-  failed: z.array(rolloutStepSchema.extend({ reason: z.string().max(512) })).max(FAILED_MAX),
+  failed: z.array(rolloutStepSchema.extend({ reason: z.string().max(512) })).max(FAILED_STEPS_MAX),
   /** The etcd snapshot for undoing this OS rollout. Its `node` is the server that took it, or null until then. */
   snapshot: z
     .strictObject({

@@ -5,7 +5,13 @@
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
 import { countSchema, levelSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
-import { imageIdSchema, type osReleaseSchema, type osSchema, policySchema, VERSION_MAX } from './os-schema.ts'
+import {
+  imageIdSchema,
+  OS_VERSION_LENGTH_MAX,
+  type osReleaseSchema,
+  type osSchema,
+  policySchema,
+} from './os-schema.ts'
 import type { Plan } from './plan.ts'
 
 export type OsRelease = z.infer<typeof osReleaseSchema>
@@ -24,7 +30,7 @@ export const limitsSchema = policySchema
   .pick({ maxUnavailable: true, acceptDowntime: true, healthDeadlineMs: true, window: true })
   .partial()
 
-export const DEFAULT_POLICY: RolloutPolicy = {
+export const DEFAULT_ROLLOUT_POLICY: RolloutPolicy = {
   canary: 0,
   maxUnavailable: 1,
   acceptDowntime: false,
@@ -184,7 +190,7 @@ export type RebootResult = z.infer<typeof rebootResultSchema>
 export const osReportSchema = z.object({
   slot: z.string().max(64).nullable(),
   digest: imageIdSchema.nullable(),
-  version: z.string().max(VERSION_MAX).nullable(),
+  version: z.string().max(OS_VERSION_LENGTH_MAX).nullable(),
   staged: countSchema.nullable(),
   reversible: z.boolean(),
   fetched: z.object({ bytes: countSchema, size: countSchema }).nullable(),

@@ -7,7 +7,7 @@ import * as z from 'zod'
 import { hashOf, statement } from '../base/codec.ts'
 import type { Crypto, Statement } from '../base/crypto.ts'
 import { type Digest, type NodeId, term } from '../base/ids.ts'
-import { LEVEL, levelOf } from '../base/levels.ts'
+import { levelOf, MAX_FORMAT_LEVEL } from '../base/levels.ts'
 import {
   countSchema,
   digestSchema,
@@ -32,7 +32,7 @@ import { settingsRolloutSchema } from './settings-rollout.ts'
 export const HISTORY_MAX = 64
 
 /** The maximum number of recent command IDs stored to detect replays. */
-export const COMMANDS_MAX = 64
+export const RECENT_COMMANDS_MAX = 64
 
 /** The kinds of lock whose holder carries out the operation. The leader carries out a removal. */
 export const selfExecutedLockKindSchema = lockKindSchema.exclude(['remove'])
@@ -96,7 +96,7 @@ const departedSchema = z.strictObject({
 })
 export type DepartedMember = z.infer<typeof departedSchema>
 
-export const ABORTED_MAX = 64
+export const ABORTED_JOINS_MAX = 64
 
 const datastoreSchema = z.strictObject({
   /** Counts the attempts to initialise or rebuild the datastore. 0 before the first attempt. */
@@ -109,7 +109,7 @@ const datastoreSchema = z.strictObject({
   /** The voting members of the datastore, in the order in which they joined. */
   members: z.array(nodeIdSchema).max(16),
   /** The servers that failed to join, oldest first. They are retried after all other servers. */
-  aborted: z.array(nodeIdSchema).max(ABORTED_MAX),
+  aborted: z.array(nodeIdSchema).max(ABORTED_JOINS_MAX),
   /** During a datastore rebuild, the servers that still have data, with the best source first. */
   remains: z
     .strictObject({ clusterId: z.string().max(64).nullable(), nodes: z.array(nodeIdSchema).min(1).max(8) })
@@ -144,7 +144,7 @@ export const planSchema = z.strictObject({
   /** Always 1. The field is unused, but remains because it is part of the signed plan format. */
   rules: z.number().int().min(1).max(1_000),
   /** The format level (base/levels.ts). Absent at the lowest level. */
-  level: levelSchema.max(LEVEL).optional(),
+  level: levelSchema.max(MAX_FORMAT_LEVEL).optional(),
   /** The format level before the last `muster level raise`. The muster in a fallback OS slot may still need it. */
   raisedFrom: levelSchema.optional(),
   /** The ID of the cluster generation. A manual recovery starts a new generation. */
@@ -178,7 +178,7 @@ export const planSchema = z.strictObject({
   archives: appArchivesSchema.optional(),
   labels: keyLabelsSchema.optional(),
   revokedKeys: revokedKeysSchema.optional(),
-  commands: z.array(z.strictObject({ id: digestSchema, index: countSchema })).max(COMMANDS_MAX),
+  commands: z.array(z.strictObject({ id: digestSchema, index: countSchema })).max(RECENT_COMMANDS_MAX),
   history: z.array(historySchema).max(HISTORY_MAX),
 })
 export type Plan = z.infer<typeof planSchema>

@@ -7,7 +7,7 @@
  */
 
 /** With fewer servers than this, restarting a server requires `--accept-downtime`. */
-export const LEAST_SERVERS = 3
+export const HIGH_AVAILABILITY_SERVERS_MIN = 3
 
 export const isMajorityOf = (count: number, total: number): boolean => count * 2 > total
 
@@ -70,6 +70,6 @@ function shortfallAmong(
 }
 
 export const tooFewServers = (serverCount: number, consequence: string): string | null =>
-  serverCount < LEAST_SERVERS
+  serverCount < HIGH_AVAILABILITY_SERVERS_MIN
     ? `with ${serverCount} server${serverCount === 1 ? '' : 's'} ${consequence}`
     : null

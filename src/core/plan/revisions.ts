@@ -3,7 +3,7 @@ import type { NodeId } from '../base/ids.ts'
 import { type KubernetesSettings, k3sVersion, sameKubernetes } from '../kubernetes/settings.ts'
 import { isServer, type Plan } from './plan.ts'
 import { tooFewServers } from './quorum.ts'
-import { LEFT_MAX, type Revision, type SettingsRollout } from './settings-rollout.ts'
+import { INTERRUPTED_ROLLOUTS_MAX, type Revision, type SettingsRollout } from './settings-rollout.ts'
 import type { ObservedDistributionState } from './specs.ts'
 
 export const revisionOf = ({ rollout }: Plan): number => rollout?.number ?? 0
@@ -151,8 +151,12 @@ export function kubernetesChangeError(
   if (isRotatingServers(plan) && !sameKubernetes(settings, current)) {
     return 'the secrets are being rotated: let that finish first'
   }
-  if (rollout !== null && isNewestInUse(plan) && countOlderLayers(plan, rollout) >= LEFT_MAX) {
-    return `${LEFT_MAX} rollouts are already unfinished: let one finish, or remove the nodes that hold it up`
+  if (
+    rollout !== null &&
+    isNewestInUse(plan) &&
+    countOlderLayers(plan, rollout) >= INTERRUPTED_ROLLOUTS_MAX
+  ) {
+    return `${INTERRUPTED_ROLLOUTS_MAX} rollouts are already unfinished: let one finish, or remove the nodes that hold it up`
   }
 
   return settings.version === null ? null : versionError(plan, settings.version)

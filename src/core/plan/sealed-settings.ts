@@ -8,7 +8,7 @@
  */
 import * as z from 'zod'
 import type { Digest } from '../base/ids.ts'
-import { SINCE } from '../base/levels.ts'
+import { FIELD_LEVELS } from '../base/levels.ts'
 import { bytesSchema, digestSchema, nodeIdSchema } from '../base/record.ts'
 import { sealedSecretSchema } from './genesis.ts'
 
@@ -17,12 +17,12 @@ export type SealedName = (typeof SEALED_NAMES)[number]
 
 /** Returns the format level that a setting needs. */
 export const levelOfSealed = (name: SealedName): number =>
-  SINCE[name === 'heartbeat' ? 'plan.secrets.copies.heartbeat' : 'plan.secrets.copies']
+  FIELD_LEVELS[name === 'heartbeat' ? 'plan.secrets.copies.heartbeat' : 'plan.secrets.copies']
 
 /** The size limit of a setting's value. The copies for seven servers must fit into one API request. */
-export const SEALED_VALUE_MAX = 4_000
+export const SEALED_VALUE_BYTES_MAX = 4_000
 /** Encryption adds a public key and an authentication tag. */
-const COPY_BYTES_MAX = SEALED_VALUE_MAX + 48
+const COPY_BYTES_MAX = SEALED_VALUE_BYTES_MAX + 48
 
 /** `id` is random, and identifies one value of a setting without revealing anything about the value. */
 const copySchema = z.strictObject({ id: digestSchema, sealed: bytesSchema(COPY_BYTES_MAX) })

@@ -8,7 +8,7 @@ const revisionSchema = z.strictObject({ revision: countSchema, settings: kuberne
 export type Revision = z.infer<typeof revisionSchema>
 
 /** How many interrupted settings rollouts the plan can track. Each may leave nodes on a different settings revision. */
-export const LEFT_MAX = 4
+export const INTERRUPTED_ROLLOUTS_MAX = 4
 
 export const settingsRolloutSchema = z.strictObject({
   kind: z.literal('distribution'),
@@ -27,7 +27,7 @@ export const settingsRolloutSchema = z.strictObject({
    * The settings of interrupted rollouts, newest first, each with the nodes that may still be running those settings.
    * A layer that is older than `before` lists the agents that missed a deferred rollout.
    */
-  left: z.array(revisionSchema.extend({ nodes: nodesSchema })).max(LEFT_MAX + 1),
+  left: z.array(revisionSchema.extend({ nodes: nodesSchema })).max(INTERRUPTED_ROLLOUTS_MAX + 1),
   /** The machines that have completed their rollout step. */
   moved: nodesSchema,
   /** The agents whose rollout step is in progress. */

@@ -20,7 +20,7 @@ import type { AppsWait, DegradedApps } from './state.ts'
 
 type StepGap = NonNullable<AppsWait['gap']>
 
-export const APPS_STATUS = 'Kubernetes to report the status of the apps'
+export const APPS_STATUS_TEXT = 'Kubernetes to report the status of the apps'
 
 export function tickAppsWait(step: Step): void {
   const { state } = step
@@ -238,7 +238,7 @@ function abandonApps(step: Step, wait: AppsWait, apps: readonly string[]): void 
 export function appsAbandoned({ appsWaits }: NodeState, kind: RolloutKind): string | null {
   const wait = appsWaits.get(kind)
   if (wait?.abandoned.length) return `all replicas of ${joinNames(wait.abandoned)}`
-  return wait?.isApiAbandoned ? APPS_STATUS : null
+  return wait?.isApiAbandoned ? APPS_STATUS_TEXT : null
 }
 
 /**
@@ -249,7 +249,7 @@ export function appsAwaited(state: NodeState, kind: RolloutKind): string | null 
 
   const gap = state.appsWaits.get(kind)?.gap ?? null
   if (gap === null || gap.short?.length === 0) return null
-  if (gap.short === null) return APPS_STATUS
+  if (gap.short === null) return APPS_STATUS_TEXT
   return `all replicas of ${joinNames(gap.short)}`
 }
 

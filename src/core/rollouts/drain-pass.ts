@@ -9,7 +9,7 @@ import * as z from 'zod'
 import { joinNames } from '../base/join-names.ts'
 import { APPS_OVERDUE_MS, DRAIN_NOTICE_MS } from '../base/timing.ts'
 import type { Observation } from '../status/apps/workloads.ts'
-import { APPS_STATUS } from './apps-wait.ts'
+import { APPS_STATUS_TEXT } from './apps-wait.ts'
 
 /** A reason not to evict a ready pod yet. */
 export const holdSchema = z.object({
@@ -49,8 +49,8 @@ export function drainPass(
 
   if (holds.state === 'unknown') {
     return waitedMs < limitMs
-      ? { mayEvict: () => false, waiting: `${waitText} ${APPS_STATUS}`, warnings: [] }
-      : { mayEvict: () => true, waiting: null, warnings: [`stopped waiting for ${APPS_STATUS}`] }
+      ? { mayEvict: () => false, waiting: `${waitText} ${APPS_STATUS_TEXT}`, warnings: [] }
+      : { mayEvict: () => true, waiting: null, warnings: [`stopped waiting for ${APPS_STATUS_TEXT}`] }
   }
 
   const isActive = ({ cause }: Hold): boolean =>

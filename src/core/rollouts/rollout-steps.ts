@@ -12,7 +12,7 @@ import { propose } from '../consensus/replication.ts'
 import { awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
 import { hasUncountedVoter, quorumShortfallIfDown } from '../locks/reboot-preview.ts'
 import type { PlanChange } from '../plan/change-schema.ts'
-import { GUARDED_COMMAND_ERROR_MAX } from '../plan/command-rollout.ts'
+import { GUARDED_COMMAND_ERROR_LENGTH_MAX } from '../plan/command-rollout.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import type { Rollout } from '../plan/rollout.ts'
 import { lockLabel } from '../plan/vocabulary.ts'
@@ -201,7 +201,12 @@ export function halt(
     propose(step, { kind: 'os-halt', node, number, reason: error.slice(0, 400) })
   } else {
     log(step, 'warn', 'errand.halted', { node, reason: error })
-    propose(step, { kind: 'errand-halt', node, number, reason: error.slice(0, GUARDED_COMMAND_ERROR_MAX) })
+    propose(step, {
+      kind: 'errand-halt',
+      node,
+      number,
+      reason: error.slice(0, GUARDED_COMMAND_ERROR_LENGTH_MAX),
+    })
   }
 
   forgetRolloutSteps(step.state.rollouts[kind])

@@ -5,11 +5,11 @@
  */
 import type { NodeState } from '../state.ts'
 import {
+  SERVING_TEXT_LENGTH_MAX,
   type ServingEvent,
   type ServingReport,
   type ServingSpec,
   type ServingState,
-  TEXT_MAX,
 } from './types.ts'
 
 export const startServing = (isEnabled: boolean): ServingState => ({
@@ -45,27 +45,27 @@ export function servingFailure({ serving: { order: spec, result } }: NodeState):
   if (spec?.phase !== 'after') return null
   return result === null
     ? 'the serving checks have not finished'
-    : (result.failure?.slice(0, TEXT_MAX) ?? null)
+    : (result.failure?.slice(0, SERVING_TEXT_LENGTH_MAX) ?? null)
 }
 
 export const overdueServingFailure = (state: NodeState): string | null =>
   state.serving.result?.isOverdue === true ? servingFailure(state) : null
 
-export const TAKING_BASELINE = 'the serving checks are recording what works before the change'
+export const RECORDING_BASELINE_TEXT = 'the serving checks are recording what works before the change'
 
 export function servingReport(state: NodeState): ServingReport | undefined {
   const { result, drainNote, entryPointFailure } = state.serving
   const waiting = awaitsBaseline(state)
-    ? (result?.failure ?? TAKING_BASELINE)
+    ? (result?.failure ?? RECORDING_BASELINE_TEXT)
     : (servingFailure(state) ?? drainNote)
   const skipped = result?.skipped ?? null
   const failed = result?.isOverdue === true ? result.failure : null
 
   if (waiting === null && failed === null && skipped === null && entryPointFailure === null) return undefined
   return {
-    ...(waiting !== null && { waiting: waiting.slice(0, TEXT_MAX) }),
-    ...(failed !== null && { failed: failed.slice(0, TEXT_MAX) }),
-    ...(skipped !== null && { skipped: skipped.slice(0, TEXT_MAX) }),
+    ...(waiting !== null && { waiting: waiting.slice(0, SERVING_TEXT_LENGTH_MAX) }),
+    ...(failed !== null && { failed: failed.slice(0, SERVING_TEXT_LENGTH_MAX) }),
+    ...(skipped !== null && { skipped: skipped.slice(0, SERVING_TEXT_LENGTH_MAX) }),
     ...(entryPointFailure !== null && { isEntryPointDown: true }),
   }
 }

@@ -50,15 +50,15 @@ export interface ServingState {
   entryPointFailure: string | null
 }
 
-export const TEXT_MAX = 340
+export const SERVING_TEXT_LENGTH_MAX = 340
 
 /** The state of a machine's checks that it can run and expose pods. The leader forwards it to the other machines. */
 export const servingReportSchema = z.object({
   /** What the machine's rollout step is waiting for. */
-  waiting: z.string().max(TEXT_MAX).optional(),
+  waiting: z.string().max(SERVING_TEXT_LENGTH_MAX).optional(),
   /** The check that did not pass in time after the machine's last upgrade or other change, and why it failed. */
-  failed: z.string().max(TEXT_MAX).optional(),
-  skipped: z.string().max(TEXT_MAX).optional(),
+  failed: z.string().max(SERVING_TEXT_LENGTH_MAX).optional(),
+  skipped: z.string().max(SERVING_TEXT_LENGTH_MAX).optional(),
   isEntryPointDown: z.literal(true).optional(),
 })
 export type ServingReport = z.infer<typeof servingReportSchema>

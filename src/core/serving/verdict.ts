@@ -7,7 +7,7 @@ import type { ServingResult } from './types.ts'
  * The checks that a machine can run and expose pods. Only the first failure is reported, so the most basic checks come
  * first, as they are the likeliest root cause.
  */
-export const CHECKS = [
+export const SERVING_CHECKS = [
   'pod',
   'service',
   'cross-node',
@@ -22,7 +22,7 @@ export const CHECKS = [
   'system',
   'workloads',
 ] as const
-export type Check = (typeof CHECKS)[number]
+export type Check = (typeof SERVING_CHECKS)[number]
 
 /** The checks that need a running test pod on the machine. */
 export const POD_CHECKS: readonly Check[] = [
@@ -61,7 +61,7 @@ export const skipped = (reason: string): Outcome => ({ state: 'skipped', reason 
 export const unknown = (reason: string): Outcome => ({ state: 'unknown', reason })
 
 export const mapChecks = (outcomeOf: (check: Check) => Outcome): Outcomes =>
-  Object.fromEntries(CHECKS.map((check) => [check, outcomeOf(check)])) as Outcomes
+  Object.fromEntries(SERVING_CHECKS.map((check) => [check, outcomeOf(check)])) as Outcomes
 
 /**
  * The check results from before a change. Any check names are accepted, because after an OS upgrade the results come
@@ -137,11 +137,13 @@ export function comparePrerequisites(
 export const failurePrefix = (check: Check): string => `the ${check} check fails`
 
 export function summarize(outcomes: Outcomes): Omit<ServingResult, 'isOverdue'> {
-  const firstFailed = CHECKS.find((check) => outcomes[check].state === 'failed')
-  const inconclusive = CHECKS.filter((check) => ['skipped', 'unknown'].includes(outcomes[check].state))
+  const firstFailed = SERVING_CHECKS.find((check) => outcomes[check].state === 'failed')
+  const inconclusive = SERVING_CHECKS.filter((check) =>
+    ['skipped', 'unknown'].includes(outcomes[check].state),
+  )
   const skippedGroups = [...new Set(inconclusive.map((check) => outcomes[check].reason))].map((reason) => {
     const checks = inconclusive.filter((check) => outcomes[check].reason === reason)
-    return `${checks.length === CHECKS.length ? 'all' : checks.join(', ')} (${reason})`
+    return `${checks.length === SERVING_CHECKS.length ? 'all' : checks.join(', ')} (${reason})`
   })
 
   return {

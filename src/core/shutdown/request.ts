@@ -29,8 +29,8 @@ export type ShutdownStage = z.infer<typeof stageSchema>
 export const hasReached = (stage: ShutdownStage, targetStage: ShutdownStage): boolean =>
   stageSchema.options.indexOf(stage) >= stageSchema.options.indexOf(targetStage)
 
-export const WARNING_MAX = 300
-const warningSchema = z.string().max(WARNING_MAX).nullable()
+export const SHUTDOWN_WARNING_LENGTH_MAX = 300
+const warningSchema = z.string().max(SHUTDOWN_WARNING_LENGTH_MAX).nullable()
 /** Warnings for the operator from stopping the apps and from taking the final backup. */
 export const warningsSchema = z.object({ apps: warningSchema, backup: warningSchema })
 
@@ -135,5 +135,5 @@ export const stayingOn = (record: ShutdownRecord, failure: string, now: number):
   ...record,
   phase: 'returning',
   until: now + RETURN_MS,
-  failure: failure.slice(0, WARNING_MAX),
+  failure: failure.slice(0, SHUTDOWN_WARNING_LENGTH_MAX),
 })

@@ -14,7 +14,7 @@ import {
   type StatusRollout,
 } from './status.ts'
 
-export const MESSAGE_MAX = 2_048
+export const EVENT_MESSAGE_LENGTH_MAX = 2_048
 const HINT_LENGTH_MAX = 1_024
 
 export const clusterEventSchema = z.object({
@@ -35,7 +35,7 @@ export const clusterEventSchema = z.object({
     'app.up',
   ]),
   severity: z.enum(['info', 'warning', 'error']),
-  message: z.string().max(MESSAGE_MAX),
+  message: z.string().max(EVENT_MESSAGE_LENGTH_MAX),
   /** What an operator can do about the event. Empty if there is nothing to do. */
   hint: z.string().max(HINT_LENGTH_MAX),
   /** True if every member sees the event, false if only this machine does. */
@@ -97,7 +97,7 @@ const CLUSTER_WIDE_PATTERN =
   /^(?:datastore-lost|backup\.too-old|cluster\.limit\..+|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\..+)$/
 
 /** Matches backup problems. They raise events even at warning severity, because they put data at risk. */
-export const DATA_AT_RISK =
+export const DATA_AT_RISK_PATTERN =
   /^(?:volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\.|backup\.(?:too-old|not-copied))/
 
 export interface ClusterEventUpdate {
@@ -259,7 +259,7 @@ function mergeAgentEvents(
 
 const truncated = (clusterEvent: ClusterEvent): ClusterEvent => ({
   ...clusterEvent,
-  message: clusterEvent.message.slice(0, MESSAGE_MAX),
+  message: clusterEvent.message.slice(0, EVENT_MESSAGE_LENGTH_MAX),
   hint: clusterEvent.hint.slice(0, HINT_LENGTH_MAX),
 })
 
@@ -454,7 +454,7 @@ function quorumConditions({ cluster, problems }: StatusDocument, wallMs: number)
 
 const raisesEvent = ({ code, severity }: StatusProblem): boolean =>
   (severity === 'error' && !CODES_WITH_DEDICATED_EVENT.has(code)) ||
-  DATA_AT_RISK.test(code) ||
+  DATA_AT_RISK_PATTERN.test(code) ||
   code === 'config.file-unusable' ||
   code === 'disk.filling' ||
   code.startsWith('volume.set-aside.')

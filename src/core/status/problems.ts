@@ -38,7 +38,7 @@ import { downtimeMs } from '../membership/downtime.ts'
 import { membershipProblems } from '../membership/membership-problems.ts'
 import { smallServerProblems } from '../membership/small-servers.ts'
 import { osProblems } from '../os/os-problems.ts'
-import { bootstrapQuorum, ROUNDS_MAX } from '../plan/genesis.ts'
+import { bootstrapQuorum, GENESIS_ROUNDS_MAX } from '../plan/genesis.ts'
 import { isOutOfAddresses } from '../plan/mesh-addresses.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
 import { majorityOf } from '../plan/quorum.ts'
@@ -260,7 +260,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
 const BOOTSTRAP_EXHAUSTED: HostProblem = {
   code: 'founding.exhausted',
   severity: 'error',
-  message: `forming the cluster was interrupted ${ROUNDS_MAX} times in a row, and cannot be attempted again`,
+  message: `forming the cluster was interrupted ${GENESIS_ROUNDS_MAX} times in a row, and cannot be attempted again`,
   hint: 'find out why the machines keep restarting or losing their connections. Then run `muster reset` on all machines',
 }
 

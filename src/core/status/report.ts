@@ -1,7 +1,7 @@
 /** Builds the status document and the readable history from a node's state. */
 
 import { compareText, type Millis, type NodeId } from '../base/ids.ts'
-import { LEVEL, levelOf } from '../base/levels.ts'
+import { levelOf, MAX_FORMAT_LEVEL } from '../base/levels.ts'
 import type { HostProblem, ProblemCode } from '../base/problem.ts'
 import { redactedAuthor } from '../base/redact.ts'
 import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
@@ -315,7 +315,7 @@ function pendingNode(state: NodeState, id: NodeId, now: Millis): StatusNode {
 }
 
 function versionOf(state: NodeState, id: NodeId): Pick<StatusNode, 'version' | 'level'> {
-  const record = id === state.id ? { version: state.version, rules: LEVEL } : recordOf(state, id)
+  const record = id === state.id ? { version: state.version, rules: MAX_FORMAT_LEVEL } : recordOf(state, id)
   return record === undefined ? {} : { version: record.version, level: record.rules }
 }
 

@@ -25,7 +25,7 @@ export const startSharedProblems = (now: Millis): SharedProblemsState => ({
 /** The maximum number of peers whose problems are stored and shown in the status. */
 const PEERS_WITH_PROBLEMS_MAX = 64
 /** The length at which a problem's message and hint are truncated when they are sent to peers. */
-export const SHARED_TEXT_MAX = 400
+export const SHARED_TEXT_LENGTH_MAX = 400
 
 function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
   const { blocked, mesh, distribution } = state
@@ -45,8 +45,8 @@ function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
   const { code, message, hint } = mostSerious
   return {
     code: code.slice(0, 64),
-    message: message.slice(0, SHARED_TEXT_MAX),
-    hint: hint.slice(0, SHARED_TEXT_MAX),
+    message: message.slice(0, SHARED_TEXT_LENGTH_MAX),
+    hint: hint.slice(0, SHARED_TEXT_LENGTH_MAX),
     ...('isSpaceAlarm' in mostSerious && mostSerious.isSpaceAlarm === true && { isSpaceAlarm: true }),
   }
 }

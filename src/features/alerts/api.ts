@@ -1,7 +1,7 @@
 /** Declares the API routes for cluster events. */
 
 import * as z from 'zod'
-import { EVENT_FORMATS, KEY_MIN, webhookError } from '../../config/local/event-keys.ts'
+import { EVENT_FORMATS, SIGNING_KEY_LENGTH_MIN, webhookError } from '../../config/local/event-keys.ts'
 import { commandAnswerSchema } from '../../core/plan/commands.ts'
 import { clusterEventSchema } from '../../core/status/cluster-events.ts'
 import { followQuerySchema } from '../../host/api/request-schemas.ts'
@@ -18,7 +18,7 @@ export type HeartbeatSetting = z.infer<typeof heartbeatSchema>
 /** The cluster's webhook. Without a key, events are sent unsigned. */
 export const webhookSchema = z.object({
   url: urlSchema,
-  key: z.string().min(KEY_MIN).nullable(),
+  key: z.string().min(SIGNING_KEY_LENGTH_MIN).nullable(),
   format: z.enum(EVENT_FORMATS),
 })
 export type WebhookSetting = z.infer<typeof webhookSchema>

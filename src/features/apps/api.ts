@@ -9,7 +9,7 @@ import {
   appStateSchema,
   appsSchema,
   leftoversSchema,
-  REASON_MAX,
+  REASON_LENGTH_MAX,
   releaseReportSchema,
   releaseRequestSchema,
   servedKindSchema,
@@ -59,7 +59,7 @@ export const APP_ROUTES = {
 } satisfies RouteTable
 
 /** The maximum length of each list in an app's readiness report: its URLs, and the reasons why it is not ready. */
-export const LISTED_MAX = 16
+export const READINESS_LIST_LENGTH_MAX = 16
 
 const objectName = boundedText(253).regex(/^[a-z0-9][a-z0-9.-]*$/)
 const containerSchema = z.object({
@@ -74,7 +74,7 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
   blockers: z
     .array(
       z.object({
-        reason: z.string().max(REASON_MAX),
+        reason: z.string().max(REASON_LENGTH_MAX),
         /** The object that is not ready. Releases up to 0.5.0 omit it. */
         object: appObjectSchema
           .pick({ kind: true, name: true })
@@ -84,16 +84,22 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
         isFinal: z.boolean().optional(),
       }),
     )
-    .max(LISTED_MAX),
+    .max(READINESS_LIST_LENGTH_MAX),
   /**
    * The app's CronJobs whose latest Job has failed (`isFinal`), or has pods that cannot run. They do not make the app
    * unready. Releases up to 0.5.0 omit the list.
    */
   failingCronJobs: z
-    .array(z.object({ name: z.string().max(512), reason: z.string().max(REASON_MAX), isFinal: z.boolean() }))
-    .max(LISTED_MAX)
+    .array(
+      z.object({
+        name: z.string().max(512),
+        reason: z.string().max(REASON_LENGTH_MAX),
+        isFinal: z.boolean(),
+      }),
+    )
+    .max(READINESS_LIST_LENGTH_MAX)
     .optional(),
-  urls: z.array(z.string().max(ENDPOINT_LENGTH_MAX)).max(LISTED_MAX),
+  urls: z.array(z.string().max(ENDPOINT_LENGTH_MAX)).max(READINESS_LIST_LENGTH_MAX),
   /** The total restart count of the app's containers. */
   restarts: z.number(),
   /** True if readiness cannot be determined, because the app has custom resources but no pods of its own. */
@@ -119,7 +125,9 @@ export const terminatingSchema = z.object({
     z.object({
       name: z.string().max(253),
       /** The conditions that are true, which say why the deletion has not finished. */
-      conditions: z.array(z.object({ type: z.string().max(512), message: z.string().max(REASON_MAX) })),
+      conditions: z.array(
+        z.object({ type: z.string().max(512), message: z.string().max(REASON_LENGTH_MAX) }),
+      ),
     }),
   ),
 })

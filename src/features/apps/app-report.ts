@@ -1,7 +1,7 @@
 /** Defines the report on an app, which is one manifest in the plan. Read-only users see it, so it omits the YAML. */
 import * as z from 'zod'
 
-export const REASON_MAX = 600
+export const REASON_LENGTH_MAX = 600
 
 const nameSchema = z.string().max(253)
 export const appObjectSchema = z.object({
@@ -38,7 +38,7 @@ export const appStateSchema = z.object({
   sha256: z.string().max(64),
   state: z.enum(['applied', 'pending', 'refused']),
   /** Why Kubernetes refused the manifest, or what the manifest is waiting for. */
-  reason: z.string().max(REASON_MAX).nullable(),
+  reason: z.string().max(REASON_LENGTH_MAX).nullable(),
   /** The app counts as refused only because it has been pending for too long. */
   isStalled: z.boolean().optional(),
   /** Helm has failed. Its error may quote secrets, so `reason` omits it. Releases up to 0.5.0 omit this field. */

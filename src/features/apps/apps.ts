@@ -27,7 +27,7 @@ import {
   appObjectSchema,
   appStateSchema,
   leftoversSchema,
-  REASON_MAX,
+  REASON_LENGTH_MAX,
   STALLED_HINT,
   type Stray,
   straySchema,
@@ -107,7 +107,7 @@ export const noApiHere = (message = 'the machine does not run the Kubernetes API
 /** Rethrows a Kubernetes API error as a PeerCallError, so that the CLI receives its message and a hint. */
 export function rethrowForClient(error: unknown): never {
   throw error instanceof KubernetesApiError
-    ? noApiHere(`Kubernetes: ${error.message.slice(0, REASON_MAX)}`)
+    ? noApiHere(`Kubernetes: ${error.message.slice(0, REASON_LENGTH_MAX)}`)
     : error
 }
 
@@ -271,7 +271,7 @@ class AppMonitor {
   #localStates(): AppState[] {
     return this.#tracker.states().map((app) => ({
       ...app,
-      reason: app.reason && this.#options.withoutSecrets(app.reason).slice(0, REASON_MAX),
+      reason: app.reason && this.#options.withoutSecrets(app.reason).slice(0, REASON_LENGTH_MAX),
     }))
   }
 

@@ -11,7 +11,7 @@ import type { DesiredObject } from './manifest-content.ts'
 import { objectKey } from './object-identity.ts'
 import type { Verdict } from './refusals.ts'
 
-export const STACK = 'k0s.k0sproject.io/stack'
+export const K0S_STACK_LABEL = 'k0s.k0sproject.io/stack'
 const LAST_APPLIED_ANNOTATION = 'k0s.k0sproject.io/last-applied-configuration'
 /**
  * The time without progress after which k0s counts as stalled. k0s normally takes 1 s per change and 5 s per new kind.
@@ -24,7 +24,7 @@ export async function readStack(check: ManifestCheck): Promise<Verdict> {
 
   const cluster = new ClusterObjects(check.api, null)
   if (objects.length === 0) {
-    const leftover = await cluster.findUnownedWithLabel(`${STACK}=${check.owner}`)
+    const leftover = await cluster.findUnownedWithLabel(`${K0S_STACK_LABEL}=${check.owner}`)
     if (leftover === null) return { kind: 'applied' }
     if (check.stalledMs(leftover) >= STALLED_AFTER_MS) await check.touch()
     return { kind: 'missing', reason: null }
@@ -52,7 +52,7 @@ export async function readStack(check: ManifestCheck): Promise<Verdict> {
 }
 
 export const stackHasObjects = async (api: Requests, owner: string): Promise<boolean> =>
-  (await new ClusterObjects(api, null).findUnownedWithLabel(`${STACK}=${owner}`)) !== null
+  (await new ClusterObjects(api, null).findUnownedWithLabel(`${K0S_STACK_LABEL}=${owner}`)) !== null
 
 function lastApplied(stored: StoredObject | null): unknown {
   return jsonOrNull(stored?.metadata.annotations[LAST_APPLIED_ANNOTATION] ?? 'null')

@@ -43,8 +43,8 @@ export async function contentOf(bytes: Uint8Array, readObjects: ReadObjects): Pr
 }
 
 /** The manifest of an app that is being removed. */
-export const NO_OBJECTS = '# This app is being removed.\napiVersion: v1\nkind: List\nitems: []\n'
-export const NO_OBJECTS_SHA256 = sha256Hex(NO_OBJECTS)
+export const EMPTY_MANIFEST = '# This app is being removed.\napiVersion: v1\nkind: List\nitems: []\n'
+export const EMPTY_MANIFEST_SHA256 = sha256Hex(EMPTY_MANIFEST)
 
 /** Stands for all objects of an app whose manifest is unknown. */
 export const wholeApp = (name: string): AppObject[] => [

@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { conditions, metadataSchema, section } from '../../host/distribution/kubernetes/schemas.ts'
 import type { TerminatingNamespace } from './api.ts'
-import { REASON_MAX } from './app-report.ts'
+import { REASON_LENGTH_MAX } from './app-report.ts'
 
 const namespaceSchema = z.object({ metadata: metadataSchema, status: section({ conditions }) })
 
@@ -18,6 +18,6 @@ export async function terminatingNamespaces(
       name: metadata.name,
       conditions: status.conditions
         .filter((condition) => condition.status === 'True')
-        .map(({ type, message }) => ({ type, message: (message ?? '').slice(0, REASON_MAX) })),
+        .map(({ type, message }) => ({ type, message: (message ?? '').slice(0, REASON_LENGTH_MAX) })),
     }))
 }

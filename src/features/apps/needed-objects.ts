@@ -1,5 +1,5 @@
 /** Finds the objects that a new manifest would delete although its own objects need them. */
-import { at, POD_SPECS } from '../../config/manifest/object-checks.ts'
+import { at, POD_SPEC_PATHS } from '../../config/manifest/object-checks.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { Explanation } from '../../core/base/problem.ts'
 import { type AppObject, isCustomResource, objectText } from './app-report.ts'
@@ -59,7 +59,7 @@ function referencesOf({ group, kind, namespace, value }: DefinedObject): AppObje
     addReference('CustomResourceDefinition', `${plural}.${group}`, 'apiextensions.k8s.io')
   }
 
-  for (const path of POD_SPECS) {
+  for (const path of POD_SPEC_PATHS) {
     const spec = at(value, ...path)
     const account = at(spec, 'serviceAccountName')
     // Kubernetes recreates the account `default`.

@@ -4,7 +4,7 @@
  */
 
 import * as z from 'zod'
-import { CHART_DIGEST } from '../../config/manifest/chart-manifest.ts'
+import { CHART_DIGEST_ANNOTATION } from '../../config/manifest/chart-manifest.ts'
 import { endpointsOf } from '../../core/status/apps/endpoints.ts'
 import { ingressGroupsOf } from '../../core/status/apps/ingress.ts'
 import { crashLoopOf, judgeApps } from '../../core/status/apps/judge.ts'
@@ -112,7 +112,7 @@ const helmJobOf = ({ namespace, name }: LiveObject['metadata']): string =>
 async function undeployedCharts(api: Requests, liveObjects: readonly LiveObject[]): Promise<Set<string>> {
   const undeployedKeys = new Set<string>()
   for (const { kind, key, metadata, spec } of liveObjects) {
-    if (kind !== 'HelmChart' || CHART_DIGEST in metadata.annotations) continue
+    if (kind !== 'HelmChart' || CHART_DIGEST_ANNOTATION in metadata.annotations) continue
     const [newest] = await revisionsOf(api, {
       ...metadata,
       namespace: spec.targetNamespace || metadata.namespace,
@@ -134,7 +134,7 @@ async function uncheckableCharts(
 ): Promise<Map<string, 'custom' | 'unreadable'>> {
   const reasonsByKey = new Map<string, 'custom' | 'unreadable'>()
   for (const { kind, key, metadata, spec } of liveObjects) {
-    if (kind !== 'HelmChart' || !(CHART_DIGEST in metadata.annotations)) continue
+    if (kind !== 'HelmChart' || !(CHART_DIGEST_ANNOTATION in metadata.annotations)) continue
 
     const appObjects = selectAppObjects([{ ...metadata, kind, group: 'helm.cattle.io' }], liveObjects)
     if (appObjects.some((object) => workloadKindSchema.safeParse(object.kind).success)) continue

@@ -1,7 +1,7 @@
 /** Classifies the errors of applying a manifest as transient or permanent, and removes secrets from their text. */
 import { printableText, REDACTED, redactSecrets } from '../../core/base/redact.ts'
 import { isRecord } from '../../host/base/files/json.ts'
-import { type AppState, REASON_MAX } from './app-report.ts'
+import { type AppState, REASON_LENGTH_MAX } from './app-report.ts'
 import type { DesiredObject, ManifestContent } from './manifest-content.ts'
 
 /** Whether k3s or k0s has applied the current version of a manifest. */
@@ -77,7 +77,7 @@ export function redactApplyError(reason: string, { objects, parseError }: Manife
     parseError === null
       ? balanced
       : `${parseError} (${balanced.replace(/(?!'Kind')(?<!\w)["'`].*/, '…').trim()})`
-  return redactSecrets(displayed).slice(0, REASON_MAX)
+  return redactSecrets(displayed).slice(0, REASON_LENGTH_MAX)
 }
 
 const simplifyK3sError = (k3sError: string): string =>

@@ -6,7 +6,7 @@ import type { KubernetesKind } from '../../core/base/settings.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import type { AppObject, Stray } from './app-report.ts'
 import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
-import { STACK } from './k0s-stacks.ts'
+import { K0S_STACK_LABEL } from './k0s-stacks.ts'
 import type { DesiredObject } from './manifest-content.ts'
 
 /** The details of an applied Kubernetes object that are needed to check later whether it still exists. */
@@ -25,7 +25,7 @@ export const knownObjectOf = ({ apiVersion, value, ...object }: DesiredObject): 
 
 const READ_OWNER: Readonly<Record<KubernetesKind, (stored: StoredObject) => string | undefined>> = {
   k3s: ({ metadata }) => metadata.annotations['objectset.rio.cattle.io/owner-name'],
-  k0s: ({ metadata }) => metadata.labels[STACK],
+  k0s: ({ metadata }) => metadata.labels[K0S_STACK_LABEL],
 }
 
 export async function findStrays(

@@ -10,8 +10,14 @@ import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { podPath } from '../../host/distribution/kubernetes/pods.ts'
 import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
-import { LISTED_MAX, type Readiness, readinessSchema, terminatingSchema, WORKLOAD_ROUTES } from './api.ts'
-import { ALL_APPS, REASON_MAX, servedKindSchema } from './app-report.ts'
+import {
+  READINESS_LIST_LENGTH_MAX,
+  type Readiness,
+  readinessSchema,
+  terminatingSchema,
+  WORKLOAD_ROUTES,
+} from './api.ts'
+import { ALL_APPS, REASON_LENGTH_MAX, servedKindSchema } from './app-report.ts'
 import { type Apps, noApiHere, rethrowForClient } from './apps.ts'
 import { ClusterObjects } from './cluster-objects.ts'
 import { terminatingNamespaces } from './namespaces.ts'
@@ -62,7 +68,7 @@ export function workloadRoutes(
 
   const redactReason = <T extends { readonly reason: string }>(entry: T): T => ({
     ...entry,
-    reason: context.withoutSecrets(entry.reason).slice(0, REASON_MAX),
+    reason: context.withoutSecrets(entry.reason).slice(0, REASON_LENGTH_MAX),
   })
 
   async function* readLocalReadiness({ app }: { readonly app: string }): AsyncGenerator<Readiness> {
@@ -78,9 +84,9 @@ export function workloadRoutes(
         name,
         sha256,
         ...details,
-        urls: urls.slice(0, LISTED_MAX),
-        blockers: blockers.slice(0, LISTED_MAX).map(redactReason),
-        failingCronJobs: failingCronJobs.slice(0, LISTED_MAX).map(redactReason),
+        urls: urls.slice(0, READINESS_LIST_LENGTH_MAX),
+        blockers: blockers.slice(0, READINESS_LIST_LENGTH_MAX).map(redactReason),
+        failingCronJobs: failingCronJobs.slice(0, READINESS_LIST_LENGTH_MAX).map(redactReason),
       }
     }
   }

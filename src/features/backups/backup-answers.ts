@@ -2,7 +2,7 @@
 
 import { isAbsolute } from 'node:path'
 import { parseToken } from '../../core/base/token.ts'
-import { FILES_OF_MACHINE } from '../../host/api/remote-access.ts'
+import { LOCAL_FILE_DENIED } from '../../host/api/remote-access.ts'
 import type { PartOf } from '../../host/api/route.ts'
 import { type BoundRoute, bindRoutes } from '../../host/api/routing.ts'
 import { BACKUP_ROUTES, type BackupDocument } from './api.ts'
@@ -24,7 +24,7 @@ export const backupRoutes = (backups: Pick<Backups, 'list' | 'save' | 'open'>): 
     saveBackup: ({ name }) => runAndRespond(() => backups.save(name)),
     openBackup: ({ from, token }, _, isLocal) =>
       !isLocal && isAbsolute(from)
-        ? { ok: false, message: FILES_OF_MACHINE.message, hint: FILES_OF_MACHINE.hint }
+        ? { ok: false, message: LOCAL_FILE_DENIED.message, hint: LOCAL_FILE_DENIED.hint }
         : runAndRespond(async () => ({
             ...(await backups.open(from, token === null ? null : parseToken(token))),
             places: [],

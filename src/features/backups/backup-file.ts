@@ -37,7 +37,7 @@ import { type SavedSettings, savedSettingsSchema } from './saved-settings.ts'
 
 const MAGIC = 'muster backup 2\n'
 const OLD_MAGIC = 'muster backup 1\n'
-export const HEADER_MAX = 4_096
+export const HEADER_BYTES_MAX = 4_096
 const TAG_BYTES = 16
 const CHECKSUM_BYTES = 32
 const SALT_BYTES = 32
@@ -106,7 +106,7 @@ export function parseHeader(
   bytes: Uint8Array,
   backupLabel: string,
 ): { about: BackupHeader; id: Digest; length: number } {
-  const text = Buffer.from(bytes.subarray(0, HEADER_MAX)).toString('latin1')
+  const text = Buffer.from(bytes.subarray(0, HEADER_BYTES_MAX)).toString('latin1')
   const length = text.indexOf('\n', MAGIC.length) + 1
   if (![MAGIC, OLD_MAGIC].includes(text.slice(0, MAGIC.length)) || length === 0) {
     throw damaged(backupLabel, 'it does not start with a backup header')
@@ -134,7 +134,7 @@ export async function sealBackup(
   const salt = randomBytes(SALT_BYTES)
   const header: BackupHeader = { ...fields, salt: salt.toString('base64'), lock: keyCheckOf(token, salt) }
   const headerBytes = Buffer.from(`${isOldFormat ? OLD_MAGIC : MAGIC}${JSON.stringify(header)}\n`)
-  if (headerBytes.length > HEADER_MAX) throw new RangeError('the backup header is too long')
+  if (headerBytes.length > HEADER_BYTES_MAX) throw new RangeError('the backup header is too long')
 
   const cipher = createCipheriv('aes-256-gcm', backupKey(token, salt).reveal(), NONCE)
   cipher.setAAD(headerBytes)
@@ -221,7 +221,7 @@ async function openRegularFile(path: string, backupLabel: string): Promise<FileH
 }
 
 const readHeader = async (file: FileHandle, backupLabel: string): Promise<ReturnType<typeof parseHeader>> =>
-  parseHeader(await readBytesAt(file, 0, HEADER_MAX), backupLabel)
+  parseHeader(await readBytesAt(file, 0, HEADER_BYTES_MAX), backupLabel)
 
 async function readBytesAt(file: FileHandle, offset: number, length: number): Promise<Buffer> {
   const bytes = Buffer.alloc(length)

@@ -3,7 +3,7 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import type { BackupError } from './backup-errors.ts'
 
 /** The note shown in the status if datastore backups are off because an older muster release formed the cluster. */
-export const UNSCHEDULED: HostProblem = {
+export const UNSCHEDULED_PROBLEM: HostProblem = {
   code: 'backup.unscheduled',
   severity: 'info',
   message:

@@ -12,7 +12,7 @@ import { readTextOrNull } from '../../host/base/files/read.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 
 /** The default schedule, which equals `every: 24h`. */
-export const DAILY: BackupSchedule = { everyMs: 86_400_000, atMs: 0 }
+export const DAILY_SCHEDULE: BackupSchedule = { everyMs: 86_400_000, atMs: 0 }
 
 /**
  * The content of the marker file for the default backup schedule. `daily` enables daily backups. `new` marks a fresh

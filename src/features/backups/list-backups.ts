@@ -2,7 +2,7 @@
 import { errorText } from '../../core/base/error-text.ts'
 import type { Digest } from '../../core/base/ids.ts'
 import type { CheckedBackup } from './backup-file.ts'
-import { type BackupSeen, OCCASIONS, ONLY_SERVERS, outdatedBackups } from './core/schedule.ts'
+import { BACKUP_TRIGGERS, type BackupSeen, ONLY_SERVERS_REASON, outdatedBackups } from './core/schedule.ts'
 import type { UnreadableBackup } from './core/unreadable.ts'
 import type { BackupSource, StoredBackup } from './destination.ts'
 
@@ -31,7 +31,7 @@ export async function listBackups(
 ): Promise<BackupListing> {
   const unreachable: BackupListing['silent'][number][] = forbidden.map(({ name }) => ({
     name,
-    why: ONLY_SERVERS,
+    why: ONLY_SERVERS_REASON,
     isForbidden: true,
   }))
   const backupsById = new Map<string, ListedBackup>()
@@ -72,7 +72,7 @@ const retentionCategoryOf = ({
   name,
 }: CheckedBackup['about']): Pick<BackupSeen, 'isScheduled' | 'occasion'> => ({
   isScheduled,
-  occasion: OCCASIONS.find((trigger) => isScheduled && name.startsWith(`${trigger}-`)),
+  occasion: BACKUP_TRIGGERS.find((trigger) => isScheduled && name.startsWith(`${trigger}-`)),
 })
 
 export const scheduleViewOfStored = ({ id, about, verifiedAt }: StoredBackup): BackupSeen => ({

@@ -10,7 +10,7 @@ import { viaProxy } from '../../host/base/outbound/proxies.ts'
 import { type BucketAddress, possibleBuckets } from '../../host/base/s3/s3-address.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
 import { asBackupError, BackupError } from './backup-errors.ts'
-import { BACKUP_NAME, type CheckedBackup, checkBackup, HEADER_MAX, parseHeader } from './backup-file.ts'
+import { BACKUP_NAME, type CheckedBackup, checkBackup, HEADER_BYTES_MAX, parseHeader } from './backup-file.ts'
 import {
   BACKUP_EXTENSION,
   type BackupDestination,
@@ -346,10 +346,10 @@ export class S3Destination implements BackupDestination {
 async function readFirstBytes(bucket: BucketClient, key: string, size: number): Promise<Buffer> {
   if (size === 0) return Buffer.alloc(0)
   let bytes = Buffer.alloc(0)
-  for await (const chunk of await bucket.read(key, { from: 0, to: Math.min(size, HEADER_MAX) - 1 })) {
+  for await (const chunk of await bucket.read(key, { from: 0, to: Math.min(size, HEADER_BYTES_MAX) - 1 })) {
     bytes = Buffer.concat([bytes, chunk as Buffer])
     // Stop after the backup's header, because an S3 server without range support sends the whole object.
-    if (bytes.length >= HEADER_MAX) break
+    if (bytes.length >= HEADER_BYTES_MAX) break
   }
   return bytes
 }

@@ -6,9 +6,9 @@ import type { BackupSchedule } from '../../core/plan/backup.ts'
 import type { Clock } from '../../host/base/clock.ts'
 import type { BackupError } from './backup-errors.ts'
 import { type BackupLocations, isServer } from './backup-locations.ts'
-import { backupProblems, UNSCHEDULED } from './backup-problems.ts'
+import { backupProblems, UNSCHEDULED_PROBLEM } from './backup-problems.ts'
 import { type BackupSeen, dueSince, isLocalBackupWindow, newestBackup, overdueMs } from './core/schedule.ts'
-import { DAILY, type DefaultSchedule } from './default-schedule.ts'
+import { DAILY_SCHEDULE, type DefaultSchedule } from './default-schedule.ts'
 import { backupsOfCluster, type ListedBackup, scheduleView, scheduleViewOfStored } from './list-backups.ts'
 import { deleteStaleUnpacked } from './open-for-restore.ts'
 import type { PeerCopies } from './peer-copies.ts'
@@ -112,7 +112,10 @@ export class ScheduledBackups {
       this.#locations.external.missingBackups,
     )
     missingCopies.set({ name: 'this server' }, this.#peers.missingBackups)
-    return [...backupProblems(overdueAgeMs, failure, missingCopies), ...(isUnscheduled ? [UNSCHEDULED] : [])]
+    return [
+      ...backupProblems(overdueAgeMs, failure, missingCopies),
+      ...(isUnscheduled ? [UNSCHEDULED_PROBLEM] : []),
+    ]
   }
 
   async #saveInLocalWindow(cluster: BackupCluster, schedule: BackupSchedule): Promise<void> {
@@ -155,7 +158,7 @@ export class ScheduledBackups {
   ): ScheduleState {
     const { settings } = this.#options
     const usesDefault = settings.usesDefault && cluster.hasManagedDatastore
-    const schedule = usesDefault && this.#defaultSchedule.isDaily ? DAILY : settings.schedule
+    const schedule = usesDefault && this.#defaultSchedule.isDaily ? DAILY_SCHEDULE : settings.schedule
 
     const hasQueriedPeers = Number.isFinite(this.#peers.caughtUpAt)
     const isUnscheduled =

@@ -14,7 +14,7 @@ import { at, containersOf } from '../../config/manifest/object-checks.ts'
 import { manifestObjects } from '../../config.ts'
 import { SETTINGS } from '../../core/base/setting-keys.ts'
 import { BOOTSTRAP_FLAGS } from '../../core/kubernetes/bootstrap-flags.ts'
-import { parseFlags, RESERVED } from '../../core/kubernetes/reserved-flags.ts'
+import { parseFlags, RESERVED_NAMES } from '../../core/kubernetes/reserved-flags.ts'
 import {
   type KubernetesSettings,
   type Manifest,
@@ -115,7 +115,7 @@ function checkFixedFlags(
  */
 function argumentWarnings(saved: readonly string[], { kind, settings }: RestoringCluster): string[] {
   const [backupFlags = [], clusterFlags = []] = [saved, settings.server.args].map((args) =>
-    parseFlags(args, RESERVED[kind].shortFlags)
+    parseFlags(args, RESERVED_NAMES[kind].shortFlags)
       .filter(({ name }) => !BOOTSTRAP_FLAGS.some((flag) => flag === name))
       .map(({ name, value }) => (value === null ? `--${name}` : `--${name}=${value}`)),
   )

@@ -12,11 +12,11 @@ import * as z from 'zod'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 
-export const MANIFEST = 'muster-bundle.json'
+export const BUNDLE_MANIFEST_FILE = 'muster-bundle.json'
 /**
  * The maximum number of files in a bundle: enough for 3 binaries, 16 image archives, 32 manifests and some OS images.
  */
-export const FILES_MAX = 96
+export const BUNDLE_FILES_MAX = 96
 /** The maximum number of muster packages in a bundle: enough for a tarball and a Debian package per architecture. */
 const PACKAGES_MAX = 8
 
@@ -51,7 +51,7 @@ export const manifestSchema = z.object({
   at: z.iso.datetime(),
   network: z.string().max(200),
   distribution: z.object({ kind: z.string().max(32), version: z.string().max(64).nullable() }),
-  files: z.array(fileSchema).max(FILES_MAX),
+  files: z.array(fileSchema).max(BUNDLE_FILES_MAX),
   /** The muster packages, for machines on which muster is not installed yet. */
   muster: z.array(packageSchema).max(PACKAGES_MAX).optional(),
 })

@@ -5,7 +5,13 @@ import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { jsonOrNull } from '../../host/base/files/json.ts'
 import { tarEntries } from '../../host/base/files/tar.ts'
 import { ContentError, checksumMismatch } from '../../host/downloads/errors.ts'
-import { type BundledFile, type BundleManifest, filesOf, MANIFEST, manifestSchema } from './manifest.ts'
+import {
+  BUNDLE_MANIFEST_FILE,
+  type BundledFile,
+  type BundleManifest,
+  filesOf,
+  manifestSchema,
+} from './manifest.ts'
 
 export interface BundleReader {
   /** Called with the offline bundle's table of contents, before any of the bundle's files is read. */
@@ -27,7 +33,8 @@ export async function readBundle(path: string, reader: BundleReader): Promise<Bu
   const verifiedPaths = new Set<string>()
   for await (const { name, size: length, chunks } of readEntries(path)) {
     if (manifest === null) {
-      if (name !== MANIFEST) throw notABundleError(path, `it does not start with ${MANIFEST}`)
+      if (name !== BUNDLE_MANIFEST_FILE)
+        throw notABundleError(path, `it does not start with ${BUNDLE_MANIFEST_FILE}`)
       manifest = await readManifest(path, chunks)
       const bytes = filesOf(manifest).reduce((sum, file) => sum + file.size, 0)
       // Detect a truncated bundle now, instead of after minutes of reading.
@@ -90,14 +97,17 @@ async function readManifest(path: string, chunks: AsyncIterable<Uint8Array>): Pr
   let length = 0
   for await (const chunk of chunks) {
     length += chunk.length
-    if (length > MANIFEST_BYTES_MAX) throw notABundleError(path, `its ${MANIFEST} is too long`)
+    if (length > MANIFEST_BYTES_MAX) throw notABundleError(path, `its ${BUNDLE_MANIFEST_FILE} is too long`)
     collected.push(Uint8Array.from(chunk))
   }
 
   const parsed = manifestSchema.safeParse(jsonOrNull(Buffer.concat(collected).toString('utf8')))
   if (parsed.success) return parsed.data
   const [issue] = parsed.error.issues
-  throw notABundleError(path, `${MANIFEST} is not valid: ${issue?.path.join('.')} ${issue?.message}`)
+  throw notABundleError(
+    path,
+    `${BUNDLE_MANIFEST_FILE} is not valid: ${issue?.path.join('.')} ${issue?.message}`,
+  )
 }
 
 async function sizeOf(path: string): Promise<{ readonly size: number; readonly isFile: boolean }> {

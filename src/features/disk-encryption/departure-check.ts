@@ -7,7 +7,7 @@ import type { NodeId } from '../../core/base/ids.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import { type DiskState, departureWarnings } from './core/lock-out.ts'
-import { STATE } from './disk-requests.ts'
+import { DISK_STATE_CALL } from './disk-requests.ts'
 
 /**
  * How long to wait for a member to report its disk encryption state. The timeout is short, because revoking a stolen
@@ -37,7 +37,12 @@ export async function checkDeparture(
 
 async function queryDiskState(send: FeatureContext['send'], peer: NodeId): Promise<DiskState> {
   try {
-    const { report } = await send(peer, STATE, { withKeys: false }, AbortSignal.timeout(RESPONSE_TIMEOUT_MS))
+    const { report } = await send(
+      peer,
+      DISK_STATE_CALL,
+      { withKeys: false },
+      AbortSignal.timeout(RESPONSE_TIMEOUT_MS),
+    )
     return report ?? 'unknown'
   } catch (error) {
     return isUnsupportedCall(error) ? 'unencrypted' : 'unknown'

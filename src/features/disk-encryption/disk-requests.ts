@@ -16,7 +16,7 @@ const LIMITS = {
   rate: { perSecond: 1, burst: 20 },
 }
 
-export const OFFER: DedicatedCall<object, Offer> = {
+export const TANG_OFFER_CALL: DedicatedCall<object, Offer> = {
   ...LIMITS,
   protocol: '/muster/disk-key/1',
   request: z.object({}),
@@ -25,7 +25,7 @@ export const OFFER: DedicatedCall<object, Offer> = {
 
 const stateSchema = z.object({ report: diskReportSchema.nullable(), keeps: z.array(z.string().max(128)) })
 
-export const STATE: DedicatedCall<{ withKeys: boolean }, z.infer<typeof stateSchema>> = {
+export const DISK_STATE_CALL: DedicatedCall<{ withKeys: boolean }, z.infer<typeof stateSchema>> = {
   ...LIMITS,
   protocol: '/muster/disk-state/1',
   request: z.object({ withKeys: z.boolean() }),

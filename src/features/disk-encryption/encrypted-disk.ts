@@ -16,14 +16,14 @@ import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import type { EncryptedDiskPaths } from '../../host/os/encrypted-layout/paths.ts'
 import { Binder, type BinderOptions } from './binder.ts'
 import {
-  CHECK_UNLOCK_SERVERS,
+  CHECK_UNLOCK_SERVERS_HINT,
   type DiskReport,
   diskProblems,
   lockOutRefusal,
   type MemberDisk,
 } from './core/lock-out.ts'
 import { type ClusterView, forgetsKey, isTang } from './core/unlock-servers.ts'
-import { OFFER, STATE } from './disk-requests.ts'
+import { DISK_STATE_CALL, TANG_OFFER_CALL } from './disk-requests.ts'
 import { TangKeys } from './tang-keys.ts'
 import { unlockWithServers } from './unlock.ts'
 
@@ -60,7 +60,7 @@ export class EncryptedDisk {
     this.#binder = new Binder({
       ...options,
       clusterView: () => this.#clusterView(),
-      requestOffer: (id) => this.#call(id, OFFER, {}),
+      requestOffer: (id) => this.#call(id, TANG_OFFER_CALL, {}),
       signal: this.#stopping.signal,
     })
 
@@ -108,8 +108,8 @@ export class EncryptedDisk {
   }
 
   readonly peerCalls = [
-    handleDedicated(OFFER, (_request, _signal, from) => this.#keys.offerFor(from)),
-    handleDedicated(STATE, ({ withKeys }) => this.#state(withKeys)),
+    handleDedicated(TANG_OFFER_CALL, (_request, _signal, from) => this.#keys.offerFor(from)),
+    handleDedicated(DISK_STATE_CALL, ({ withKeys }) => this.#state(withKeys)),
   ]
 
   get report(): DiskReport | null {
@@ -234,7 +234,7 @@ export class EncryptedDisk {
 
   #queryDisks(members: ClusterView['otherMembers'], withKeys: boolean): Promise<MemberDisk[]> {
     const queries = members.map(async ({ id, name, isAlive }) => {
-      const state = isAlive ? await this.#call(id, STATE, { withKeys }).catch(() => null) : null
+      const state = isAlive ? await this.#call(id, DISK_STATE_CALL, { withKeys }).catch(() => null) : null
       return { id, name, report: null, keeps: null, ...state }
     })
     return Promise.all(queries)
@@ -260,6 +260,6 @@ export async function rebootVeto(paths: EncryptedDiskPaths, signal: AbortSignal)
   return {
     message:
       'this machine would not boot again, because no unlock server could unlock its encrypted disk in a test',
-    hint: CHECK_UNLOCK_SERVERS,
+    hint: CHECK_UNLOCK_SERVERS_HINT,
   }
 }

@@ -10,5 +10,5 @@ export class NoResetError extends HintedError<'MUSTER_E_NO_RESET'> {
 }
 
 /** The hint for systems that do not support a factory reset. */
-export const WITHOUT_ERASING =
+export const REMOVE_WITHOUT_ERASING_HINT =
   '`muster node remove NAME` removes the machine from the cluster, and `muster reset` on the machine then gives it a new identity, but deletes nothing'

@@ -14,7 +14,7 @@ import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { pinToken, type Token } from '../../core/base/token.ts'
-import { MARK_FORGOTTEN } from '../../core/membership/factory-reset.ts'
+import { RESET_ID_UNKNOWN } from '../../core/membership/factory-reset.ts'
 import { resetMarkSchema } from '../../core/plan/plan.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
@@ -148,7 +148,7 @@ class FactoryResetController implements FactoryReset {
   /** Whether the cluster has removed this machine for the prepared reset, or has forgotten why it removed it. */
   #isDue(): boolean {
     return (
-      this.#record !== null && [this.#record.mark, MARK_FORGOTTEN].includes(this.#options.resetMark() ?? '')
+      this.#record !== null && [this.#record.mark, RESET_ID_UNKNOWN].includes(this.#options.resetMark() ?? '')
     )
   }
 

@@ -6,7 +6,7 @@ import { removeDurably, writeDurably } from '../../host/base/files/durable-file.
 import type { EngineContext } from '../../host/os/engines/detect.ts'
 import { KAIROS_PATHS } from '../../host/os/engines/kairos/layout.ts'
 import { runOrThrow } from '../../host/os/shell.ts'
-import { NoResetError, WITHOUT_ERASING } from './errors.ts'
+import { NoResetError, REMOVE_WITHOUT_ERASING_HINT } from './errors.ts'
 
 export interface ResetMethod {
   readonly kind: 'muster' | 'kairos'
@@ -48,25 +48,25 @@ export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): R
   if (!existsSync(underRoot('run/cos'))) {
     throw new NoResetError(
       'the machine’s OS has no separate data partition, so it has no factory reset',
-      WITHOUT_ERASING,
+      REMOVE_WITHOUT_ERASING_HINT,
     )
   }
   if (!isMusterImage && !existsSync(underRoot('etc/kairos-release'))) {
     throw new NoResetError(
       'the machine’s OS has no factory reset',
-      `upgrade the machine to an image from \`muster image build\` first; or ${WITHOUT_ERASING}`,
+      `upgrade the machine to an image from \`muster image build\` first; or ${REMOVE_WITHOUT_ERASING_HINT}`,
     )
   }
   if (!existsSync(underRoot('oem'))) {
     throw new NoResetError(
       'the machine has no /oem partition, so a reset would erase its cloud-config',
-      WITHOUT_ERASING,
+      REMOVE_WITHOUT_ERASING_HINT,
     )
   }
   if (statSync(stateDirectory).dev !== statSync(underRoot('usr/local')).dev) {
     throw new NoResetError(
       `cannot reset the machine: its node identity is in ${stateDirectory}, which a reset does not erase`,
-      WITHOUT_ERASING,
+      REMOVE_WITHOUT_ERASING_HINT,
     )
   }
 
@@ -74,7 +74,7 @@ export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): R
     if (!existsSync(underRoot('dev/disk/by-partlabel/persistent'))) {
       throw new NoResetError(
         'the machine’s disk has no partition named "persistent", which a factory reset must erase',
-        WITHOUT_ERASING,
+        REMOVE_WITHOUT_ERASING_HINT,
       )
     }
     return {
@@ -87,7 +87,7 @@ export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): R
   if (!hasKairosEntry(underRoot(KAIROS_PATHS.state))) {
     throw new NoResetError(
       'the machine’s boot menu was written by muster 0.1, and has no entry for a Kairos factory reset',
-      `reinstall the machine with \`muster image serve --wipe\`; or ${WITHOUT_ERASING}`,
+      `reinstall the machine with \`muster image serve --wipe\`; or ${REMOVE_WITHOUT_ERASING_HINT}`,
     )
   }
   return {

@@ -9,7 +9,7 @@ import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { deletePod } from '../../host/distribution/kubernetes/pods.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
 import { HEALTH_CALL } from '../../host/observe/health/health-poller.ts'
-import { PULL_MS, PULL_POD } from './core/image-pulls.ts'
+import { PULL_MS, PULL_POD_NAME } from './core/image-pulls.ts'
 
 /** Returns why no image may be pre-pulled onto the machine now, or null if one may. */
 export async function obstacleOn(machine: string, ask: FeatureContext['ask']): Promise<string | null> {
@@ -44,7 +44,7 @@ export async function endPull(api: Requests, pod: AppPod, log: WriteLog): Promis
 const pullPod = ({ pod, machine, image }: MissingImage): object => ({
   apiVersion: 'v1',
   kind: 'Pod',
-  metadata: { name: PULL_POD },
+  metadata: { name: PULL_POD_NAME },
   spec: {
     nodeName: machine,
     tolerations: [{ operator: 'Exists' }],

@@ -14,7 +14,7 @@ import {
 import type { KubernetesApi } from '../../host/distribution/kubernetes/api.ts'
 import { podPath } from '../../host/distribution/kubernetes/pods.ts'
 import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
-import { NOT_SPREAD_NOTE } from '../../host/observe/health/workload-schemas.ts'
+import { NOT_SPREAD_ANNOTATION } from '../../host/observe/health/workload-schemas.ts'
 import { nextPull, postponePull, type TriedPulls } from './core/image-pulls.ts'
 import { isSpreading, mayRebalance, NOT_SPREADING, type SpreadAction, spreadApps } from './core/spreading.ts'
 import { beginPull, endPull, obstacleOn } from './pull-images.ts'
@@ -106,7 +106,7 @@ async function performSpreadAction(
   const annotateNotSpread = async (reason: NotSpread, message: string): Promise<void> => {
     if (pod.notSpread === reason) return
     await api.request('PATCH', podPath(pod), {
-      metadata: { annotations: { [NOT_SPREAD_NOTE]: reason } },
+      metadata: { annotations: { [NOT_SPREAD_ANNOTATION]: reason } },
     })
     log('warn', 'app.not-spread', { pod: fullName(pod), message })
   }

@@ -3,7 +3,7 @@
 import { isAbsolute } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
-import { FILES_OF_MACHINE } from '../../host/api/remote-access.ts'
+import { LOCAL_FILE_DENIED } from '../../host/api/remote-access.ts'
 import { bindRoutes } from '../../host/api/routing.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
@@ -75,7 +75,7 @@ export function recoveryFeature(
     },
     routes: bindRoutes(RECOVERY_ROUTES, {
       async prepareRecovery(request, signal, isLocal) {
-        if (!isLocal && isAbsolute(request.from ?? '')) return toRefusal(FILES_OF_MACHINE)
+        if (!isLocal && isAbsolute(request.from ?? '')) return toRefusal(LOCAL_FILE_DENIED)
         try {
           return {
             ok: true as const,

@@ -35,10 +35,10 @@ import {
 } from './reconcile.ts'
 import { type RolloutResource, type RolloutStatus, resourceSchema } from './resource.ts'
 import {
-  API_VERSION,
-  DEFINITION,
-  DEFINITIONS_PATH,
-  REVISION_KEY,
+  CRD_REVISION_ANNOTATION,
+  CRDS_PATH,
+  ROLLOUT_API_VERSION,
+  ROLLOUT_CRD,
   ROLLOUTS_PATH,
 } from './resource-definition.ts'
 
@@ -251,7 +251,7 @@ class LeaderTerm {
   async #writeStatus(api: KubernetesApi, resource: RolloutResource, status: RolloutStatus): Promise<boolean> {
     const { name, resourceVersion } = resource.metadata
     const body = {
-      apiVersion: API_VERSION,
+      apiVersion: ROLLOUT_API_VERSION,
       kind: 'Rollout',
       metadata: { name, resourceVersion },
       spec: resource.spec,
@@ -280,17 +280,20 @@ const listSchema = z.object({
 const CRD_ESTABLISHED_DELAY_MS = 1_000
 
 async function ensureDefinition(api: KubernetesApi, clock: Clock): Promise<void> {
-  const { name, annotations } = DEFINITION.metadata
-  const path = `${DEFINITIONS_PATH}/${name}`
+  const { name, annotations } = ROLLOUT_CRD.metadata
+  const path = `${CRDS_PATH}/${name}`
   const stored = await readObject(api, path, z.object({ metadata: metadataSchema }))
   if (stored === null) {
-    await api.request('POST', DEFINITIONS_PATH, DEFINITION)
+    await api.request('POST', CRDS_PATH, ROLLOUT_CRD)
     await clock.sleep(CRD_ESTABLISHED_DELAY_MS)
     return
   }
 
   const { metadata } = stored
-  if (Number(metadata.annotations[REVISION_KEY] ?? 0) >= Number(annotations[REVISION_KEY])) return
+  if (
+    Number(metadata.annotations[CRD_REVISION_ANNOTATION] ?? 0) >= Number(annotations[CRD_REVISION_ANNOTATION])
+  )
+    return
   const { resourceVersion } = metadata
-  await api.request('PUT', path, { ...DEFINITION, metadata: { ...DEFINITION.metadata, resourceVersion } })
+  await api.request('PUT', path, { ...ROLLOUT_CRD, metadata: { ...ROLLOUT_CRD.metadata, resourceVersion } })
 }

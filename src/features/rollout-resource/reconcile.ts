@@ -15,10 +15,10 @@ import { countDone, type HistoryEntry, type StatusRollout } from '../../core/sta
 import type { ImageAnswer, ImageRequest } from '../../host/api/view.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
 import {
-  NODES_MAX,
   type RolloutResource,
   type RolloutSpec,
   type RolloutStatus,
+  STATUS_NODES_MAX,
   specSchema,
 } from './resource.ts'
 
@@ -367,7 +367,7 @@ function withRolloutProgress(status: RolloutStatus, clusterState: RolloutCluster
   const unfinishedNodes = nodes.filter(({ state }) => state !== 'done')
   const displayedNodes = [...unfinishedNodes, ...nodes.filter(({ state }) => state === 'done')].slice(
     0,
-    NODES_MAX,
+    STATUS_NODES_MAX,
   )
   return {
     ...status,

@@ -6,18 +6,18 @@ const GROUP = 'cluster.muster'
 const VERSION = 'v1alpha1'
 const PLURAL = 'rollouts'
 
-export const API_VERSION = `${GROUP}/${VERSION}`
-export const ROLLOUTS_PATH = `/apis/${API_VERSION}/${PLURAL}`
-export const DEFINITIONS_PATH = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions'
+export const ROLLOUT_API_VERSION = `${GROUP}/${VERSION}`
+export const ROLLOUTS_PATH = `/apis/${ROLLOUT_API_VERSION}/${PLURAL}`
+export const CRDS_PATH = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions'
 
 /** The revision of the CRD. Increment it with every change, because muster replaces only CRDs with a lower revision. */
 const REVISION = 6
-export const REVISION_KEY = `${GROUP}/revision`
+export const CRD_REVISION_ANNOTATION = `${GROUP}/revision`
 
-export const DEFINITION = {
+export const ROLLOUT_CRD = {
   apiVersion: 'apiextensions.k8s.io/v1',
   kind: 'CustomResourceDefinition',
-  metadata: { name: `${PLURAL}.${GROUP}`, annotations: { [REVISION_KEY]: String(REVISION) } },
+  metadata: { name: `${PLURAL}.${GROUP}`, annotations: { [CRD_REVISION_ANNOTATION]: String(REVISION) } },
   spec: {
     group: GROUP,
     // The resource is not namespaced, because the admin of one namespace must not be able to reboot all machines.

@@ -1,7 +1,7 @@
 /** Defines the spec and status of Rollout, the custom resource that upgrades every machine's operating system. */
 import * as z from 'zod'
-import { DEFAULT_POLICY } from '../../core/plan/os.ts'
-import { VERSION_MAX, windowSchema } from '../../core/plan/os-schema.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../core/plan/os.ts'
+import { OS_VERSION_LENGTH_MAX, windowSchema } from '../../core/plan/os-schema.ts'
 
 /** Matches an OS image reference: a URL with a digest, a container image, or a `ref:` for the OS's own upgrade tool. */
 const IMAGE_REFERENCE =
@@ -22,7 +22,7 @@ export const specSchema = z
     version: z
       .string()
       .min(1)
-      .max(VERSION_MAX)
+      .max(OS_VERSION_LENGTH_MAX)
       .optional()
       .describe(
         'A name for the version. A change starts another rollout, too, because `ref:dup` may bring newer packages by then.',
@@ -41,7 +41,7 @@ export const specSchema = z
       .int()
       .min(0)
       .max(64)
-      .default(DEFAULT_POLICY.canary)
+      .default(DEFAULT_ROLLOUT_POLICY.canary)
       .describe(
         'How many machines are upgraded before the rollout pauses. Check them, and raise `resume` to continue.',
       ),
@@ -49,7 +49,7 @@ export const specSchema = z
       .int()
       .min(1)
       .max(64)
-      .default(DEFAULT_POLICY.maxUnavailable)
+      .default(DEFAULT_ROLLOUT_POLICY.maxUnavailable)
       .describe('Agents that may be down at once. Servers always go one by one.'),
     healthDeadline: z
       .string()
@@ -63,13 +63,13 @@ export const specSchema = z
       .describe('When machines may go down, by their own clocks, such as 22:30-05:00.'),
     snapshot: z
       .boolean()
-      .default(DEFAULT_POLICY.snapshot)
+      .default(DEFAULT_ROLLOUT_POLICY.snapshot)
       .describe(
         'First take a snapshot of the datastore: for images with another minor version of Kubernetes.',
       ),
     acceptDowntime: z
       .boolean()
-      .default(DEFAULT_POLICY.acceptDowntime)
+      .default(DEFAULT_ROLLOUT_POLICY.acceptDowntime)
       .describe('Reboot a server even if the cluster loses its quorum until that server is back.'),
     state: z
       .enum(STATES)
@@ -91,7 +91,7 @@ export const specSchema = z
 export type RolloutSpec = z.infer<typeof specSchema>
 
 /** The status lists at most this many machines, at up to 1 KiB each. The `done` count still covers all machines. */
-export const NODES_MAX = 500
+export const STATUS_NODES_MAX = 500
 
 const conditionSchema = z.object({
   type: z.string(),

@@ -4,7 +4,7 @@ import * as z from 'zod'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { Explanation } from '../../core/base/problem.ts'
-import { SEALED_VALUE_MAX } from '../../core/plan/sealed-settings.ts'
+import { SEALED_VALUE_BYTES_MAX } from '../../core/plan/sealed-settings.ts'
 import { bindRoutes } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
@@ -129,9 +129,9 @@ const invalidValueError = (name: string, { issues: [issue] }: z.ZodError): Expla
 
 function sizeError(name: string, value: unknown): Explanation | null {
   const bytes = Buffer.byteLength(JSON.stringify(value))
-  if (bytes <= SEALED_VALUE_MAX) return null
+  if (bytes <= SEALED_VALUE_BYTES_MAX) return null
   return {
-    message: `the ${name} and its key have ${bytes} bytes, but the limit is ${SEALED_VALUE_MAX}`,
+    message: `the ${name} and its key have ${bytes} bytes, but the limit is ${SEALED_VALUE_BYTES_MAX}`,
     hint: 'use a shorter URL or key',
   }
 }

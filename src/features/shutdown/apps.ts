@@ -5,7 +5,7 @@
  */
 import * as z from 'zod'
 import type { KubernetesApi, KubernetesNode } from '../../host/distribution/kubernetes/api.ts'
-import { CORDONED, SHUT_DOWN } from '../../host/distribution/kubernetes/nodes/drain.ts'
+import { CORDONED_ANNOTATION, SHUTDOWN_ANNOTATION } from '../../host/distribution/kubernetes/nodes/drain.ts'
 import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { claimsOf, deletePod, isDrainable, mapPods } from '../../host/distribution/kubernetes/pods.ts'
 import { readVolumes } from '../../host/observe/health/read-workloads.ts'
@@ -54,7 +54,9 @@ export async function stopApps(
       .filter(({ isCordoned }) => !isCordoned)
       .map(({ name }) =>
         api.patchNode(name, {
-          metadata: { annotations: { [SHUT_DOWN]: stoppingMachines.includes(name) ? 'on' : 'absent' } },
+          metadata: {
+            annotations: { [SHUTDOWN_ANNOTATION]: stoppingMachines.includes(name) ? 'on' : 'absent' },
+          },
           spec: { unschedulable: true },
         }),
       ),
@@ -90,7 +92,7 @@ export async function stopApps(
 }
 
 export const markedNodes = async (api: KubernetesApi): Promise<KubernetesNode[]> =>
-  (await api.nodes()).filter(({ annotations }) => SHUT_DOWN in annotations)
+  (await api.nodes()).filter(({ annotations }) => SHUTDOWN_ANNOTATION in annotations)
 
 export async function startApps(
   api: KubernetesApi,
@@ -99,8 +101,8 @@ export async function startApps(
   await Promise.all(
     nodesToUncordon.map(({ name, annotations }) =>
       api.patchNode(name, {
-        metadata: { annotations: { [SHUT_DOWN]: null } },
-        ...(CORDONED in annotations ? {} : { spec: { unschedulable: null } }),
+        metadata: { annotations: { [SHUTDOWN_ANNOTATION]: null } },
+        ...(CORDONED_ANNOTATION in annotations ? {} : { spec: { unschedulable: null } }),
       }),
     ),
   )

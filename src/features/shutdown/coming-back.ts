@@ -1,7 +1,7 @@
 /** Uncordons the Nodes after a shutdown. Every server does this, including a server that missed the shutdown. */
 
 import { hasKubernetes } from '../../core/status/status.ts'
-import { SHUT_DOWN } from '../../host/distribution/kubernetes/nodes/drain.ts'
+import { SHUTDOWN_ANNOTATION } from '../../host/distribution/kubernetes/nodes/drain.ts'
 import { markedNodes, startApps } from './apps.ts'
 import { mayStartApps } from './core/return.ts'
 import { isServing, otherMembers } from './going-down.ts'
@@ -47,7 +47,7 @@ export class ComingBack {
       if (this.#cordonedSince === null) return
 
       const awaitedMachines = cordonedNodes.flatMap(({ name, annotations }) =>
-        annotations[SHUT_DOWN] === 'on' ? name : [],
+        annotations[SHUTDOWN_ANNOTATION] === 'on' ? name : [],
       )
       if (!mayStartApps(awaitedMachines, { nodes: members() }, uptime().now - this.#cordonedSince)) return
       if (!(await this.isShutdownOver(ending)) || ending.aborted) return

@@ -2,7 +2,7 @@
 
 import { errorText } from '../../core/base/error-text.ts'
 import { joinNames } from '../../core/base/join-names.ts'
-import { type ShutdownRecord, stayingOn, WARNING_MAX } from '../../core/shutdown/request.ts'
+import { SHUTDOWN_WARNING_LENGTH_MAX, type ShutdownRecord, stayingOn } from '../../core/shutdown/request.ts'
 import type { ClusterMember } from '../../core/status/report.ts'
 import { hasKubernetes, type StatusDocument } from '../../core/status/status.ts'
 import { stopApps } from './apps.ts'
@@ -124,7 +124,10 @@ export class GoingDown {
   #recordOutcome(task: 'apps' | 'backup', text: string): void {
     const record = this.#record.current()
     if (this.#ending.signal.aborted || record.remarks[task] !== null) return
-    this.#record.change({ ...record, remarks: { ...record.remarks, [task]: text.slice(0, WARNING_MAX) } })
+    this.#record.change({
+      ...record,
+      remarks: { ...record.remarks, [task]: text.slice(0, SHUTDOWN_WARNING_LENGTH_MAX) },
+    })
   }
 
   async #stopApps(): Promise<void> {

@@ -2,7 +2,7 @@
 import type { NodeId } from '../../core/base/ids.ts'
 import type { ShutdownRecord, ShutdownRequestMessage } from '../../core/shutdown/request.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
-import { afterCall, afterRequestFrom, type Callee, shutdownRequestFor, UNCALLED } from './core/calls.ts'
+import { afterCall, afterRequestFrom, type Callee, NOT_YET_CALLED, shutdownRequestFor } from './core/calls.ts'
 import type { ShutdownMachine } from './machine.ts'
 
 interface MemberCallsOptions extends Pick<ShutdownMachine, 'call' | 'uptime'> {
@@ -42,7 +42,7 @@ export class MemberCalls {
   }
 
   #lastKnownState(id: NodeId): Callee {
-    return this.#callees.get(id) ?? UNCALLED
+    return this.#callees.get(id) ?? NOT_YET_CALLED
   }
 
   #startPolling(id: NodeId): ControllerLoop {

@@ -12,7 +12,7 @@ import { itemFrom } from '../../host/net/rpc/collect.ts'
 import type { AskPeer } from '../../host/net/rpc/peers.ts'
 import { volumePathSchema } from './calls.ts'
 import type { LocalVolume, Machine } from './core/record.ts'
-import { RESERVES } from './free-space.ts'
+import { FREE_SPACE_RESERVES } from './free-space.ts'
 import { sizeOf } from './tools.ts'
 
 /** The minimum fraction of a nearly full disk that a volume must occupy to be named in a warning. */
@@ -40,7 +40,7 @@ export function diskUsageHandler(clock: Clock, signal: AbortSignal): PeerCallHan
     const { bavail, blocks, bsize } = await statfs(path)
     const diskUsed = 1 - bavail / blocks
     const at = clock.monotonic()
-    if (diskUsed <= 1 - RESERVES.backup) return []
+    if (diskUsed <= 1 - FREE_SPACE_RESERVES.backup) return []
 
     const cached = cache.find((usage) => usage.path === path)
     if (cached && Math.abs(cached.diskUsed - diskUsed) < 0.01 && at - cached.at < CACHE_TTL_MS)

@@ -7,8 +7,8 @@ import { VolumeError } from './errors.ts'
  * The share of a disk that must stay free. The kubelet deletes images below 15%, and with k3s evicts pods below 5%.
  * A restore may use more space than a backup, because an app is waiting for it.
  */
-export const RESERVES = { backup: 0.15, restore: 0.06 } as const
-export type Purpose = keyof typeof RESERVES
+export const FREE_SPACE_RESERVES = { backup: 0.15, restore: 0.06 } as const
+export type Purpose = keyof typeof FREE_SPACE_RESERVES
 
 /** How often free space is checked. A fast disk writes a few hundred megabytes in this time. */
 const POLL_INTERVAL_MS = 200
@@ -20,7 +20,7 @@ export class NoSpaceError extends VolumeError {
 /** Throws NoSpaceError if writing `bytes` would leave less than the required minimum of free disk space or inodes. */
 export async function requireFreeSpace(directory: string, bytes: number, purpose: Purpose): Promise<void> {
   const { bavail, blocks, bsize, files, ffree } = await statfs(directory)
-  const reservedShare = RESERVES[purpose]
+  const reservedShare = FREE_SPACE_RESERVES[purpose]
   const missingBytes = bytes - (bavail - reservedShare * blocks) * bsize
   if (missingBytes <= 0 && ffree >= reservedShare * files) return
   throw new NoSpaceError(

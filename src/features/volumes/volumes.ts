@@ -30,7 +30,7 @@ import type { BackupSettings } from '../backups/backups.ts'
 import { perTarget, type S3Target } from '../backups/s3-target.ts'
 import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { AppBackups } from './backup-server/app-backups.ts'
-import { type BackupServer, TOOLS } from './backup-server/backup-server.ts'
+import { BACKUP_TOOLS, type BackupServer } from './backup-server/backup-server.ts'
 import { backupsHere, findBackups } from './backup-server/find-backups.ts'
 import { BUSY_MS, IDLE_MS, Scheduler } from './backup-server/scheduler.ts'
 import { bucketStore, directoryStore } from './backup-server/stores.ts'
@@ -326,7 +326,7 @@ export class Volumes {
         ...this.#stores(),
         api,
         clock,
-        tools: TOOLS,
+        tools: BACKUP_TOOLS,
         log,
         call: volumeCaller(this.#options.send),
         view: () => this.#view(),

@@ -1,7 +1,7 @@
 /** Implements the API client, for the local daemon's socket (`connectTo`) or any other transport (`clientOver`). */
 
 import type { Digest } from '../../core/base/ids.ts'
-import { LEVEL } from '../../core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../core/base/levels.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
 import type { DrainMode } from '../../core/membership/drain-mode.ts'
 import { fromOldKubernetes, fromOldSettings } from '../../core/old-formats/settings.ts'
@@ -36,7 +36,7 @@ export function clientOver(transport: DaemonTransport) {
     /** Returns the client methods for a feature's routes. */
     routes,
     async settings() {
-      const { settings, before, ...otherFields } = await methods.settings({ level: LEVEL })
+      const { settings, before, ...otherFields } = await methods.settings({ level: MAX_FORMAT_LEVEL })
       // A 0.2.0 daemon returns the settings in its old format, so convert them. @until 15
       return {
         ...otherFields,

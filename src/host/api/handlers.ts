@@ -15,7 +15,7 @@ import {
 } from '../observe/diagnostic-calls.ts'
 import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
 import { logStream } from './log-stream.ts'
-import { FILES_OF_MACHINE, type RemoteCaller, remoteAccessDenial } from './remote-access.ts'
+import { LOCAL_FILE_DENIED, type RemoteCaller, remoteAccessDenial } from './remote-access.ts'
 import type { ErrorDocument, Route } from './route.ts'
 import { COMMAND_ROUTES, ROUTES } from './routes.ts'
 import {
@@ -116,7 +116,7 @@ const createBuiltinHandlers = (view: DaemonParts) =>
     networkToken: () => ({ apiVersion, ...view.networkToken() }),
     image: (imageRequest, signal, isLocal) =>
       !isLocal && /^(ocifile|ocidir|dir|file):/.test(imageRequest.source)
-        ? errorResponse(403, FILES_OF_MACHINE)
+        ? errorResponse(403, LOCAL_FILE_DENIED)
         : view.image(imageRequest, signal),
     imageProgress: async ({ source }) => ({ step: await view.imageProgress(source) }),
     checkImageSize: (image) => view.checkImageSize(image),

@@ -149,7 +149,7 @@ export const UNSIGNED_COMMAND: AccessDenied = {
   hint: 'use `muster --cluster`, which signs commands with your operator key',
 }
 
-export const FILES_OF_MACHINE: AccessDenied = {
+export const LOCAL_FILE_DENIED: AccessDenied = {
   code: 'MUSTER_E_API_RIGHT',
   message: 'the image source is a file on a cluster member, and remote commands cannot read a member’s files',
   hint: 'use a URL or a registry, or log in to the machine that has the file; to upload a file from this computer, pass its plain path to `muster upgrade FILE`',

@@ -19,7 +19,7 @@ import type { TakenFile } from './view.ts'
 const REPLICATION_TIMEOUT_MS = 90_000
 
 /** The RPC with which a server asks another server to fetch and store a manifest. A response item confirms success. */
-export const STORE_CALL = peerCall({
+export const STORE_MANIFEST_CALL = peerCall({
   about: 'store',
   request: z.object({ name: artefactSchema.shape.name, sha256: artefactSchema.shape.sha256 }),
   item: z.string(),
@@ -51,7 +51,7 @@ export async function spreadManifest(
 
   const storeOn = async (server: (typeof otherServers)[number]): Promise<boolean> => {
     try {
-      for await (const _ of await ask(server.id, STORE_CALL, { name, sha256 }, signal)) return true
+      for await (const _ of await ask(server.id, STORE_MANIFEST_CALL, { name, sha256 }, signal)) return true
       errors.push(`${server.name} did not get it in time`)
     } catch (error) {
       errors.push(errorText(error))

@@ -6,14 +6,14 @@ import { machineOutline, settingsAsFiles } from '../../config.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import { isKubernetes } from '../../core/base/settings.ts'
 import { isServer } from '../../core/plan/plan.ts'
-import { DATA_AT_RISK } from '../../core/status/cluster-events.ts'
+import { DATA_AT_RISK_PATTERN } from '../../core/status/cluster-events.ts'
 import {
   type AppHealth,
   BACKUP_PROBLEMS_MAX,
   isOfMachine,
   MACHINE_PROBLEMS_MAX,
 } from '../../core/status/health.ts'
-import { STORE_CALL } from '../api/spread-manifests.ts'
+import { STORE_MANIFEST_CALL } from '../api/spread-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
 import { SelfDrain } from '../departure/self-drain.ts'
 import { DEFAULT_DATA_DIRECTORY, IMAGE_FOLDER } from '../distribution/kubernetes/paths.ts'
@@ -80,7 +80,7 @@ export function startPeerCalls(context: DaemonContext, parts: Parts): Peers {
     // Tells a peer which k3s or k0s binary it can download from this machine.
     handleCall(BINARY_CALL, async (request) => [(await distribution.offerBinary(request)) ?? []].flat()),
     handleCall(K3S_VERSION_CALL, async (request) => [await distribution.versionReport(request)]),
-    handleCall(STORE_CALL, async (file, signal, from) => {
+    handleCall(STORE_MANIFEST_CALL, async (file, signal, from) => {
       if (!isServerInPlan(from)) return []
       await content.adoptFromPeer(file, signal)
       return [file.sha256]
@@ -198,7 +198,7 @@ function createHealthHandlers(context: DaemonContext, { driver, distribution }: 
     handleCall(HEALTH_CALL, async () => {
       const { problems } = driver.status()
       const machineProblems = problems.filter(isOfMachine).slice(0, MACHINE_PROBLEMS_MAX)
-      const backupProblems = problems.filter(({ code }) => DATA_AT_RISK.test(code))
+      const backupProblems = problems.filter(({ code }) => DATA_AT_RISK_PATTERN.test(code))
       return [
         {
           ...(await health.machine()),

@@ -145,7 +145,7 @@ export function listQuarantined(directory: string): string[] {
 }
 
 /** The placeholder entry for an unreadable directory, so that the directory is not mistaken for an empty one. */
-export const UNREADABLE = '(unreadable)'
+export const UNREADABLE_ENTRY = '(unreadable)'
 
 /** Lists a directory's entries. A missing directory is empty, and an unreadable one lists only {@link UNREADABLE}. */
 export function namesIn(path: string): string[] {
@@ -153,6 +153,6 @@ export function namesIn(path: string): string[] {
     return readdirSync(path)
   } catch (error) {
     const code = errorCode(error)
-    return code === 'ENOENT' || code === 'ENOTDIR' ? [] : [UNREADABLE]
+    return code === 'ENOENT' || code === 'ENOTDIR' ? [] : [UNREADABLE_ENTRY]
   }
 }

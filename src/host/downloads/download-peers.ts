@@ -2,7 +2,7 @@
 
 import { backOffMs } from '../../core/base/back-off.ts'
 import { millis, type NodeId } from '../../core/base/ids.ts'
-import { type FilePeer, FOLLOWERS_MAX } from '../../core/file-sources.ts'
+import { DOWNLOADERS_PER_PEER_MAX, type FilePeer } from '../../core/file-sources.ts'
 import { shuffled } from '../base/shuffled.ts'
 import { ProtocolViolation } from '../net/p2p/streams/typed-stream.ts'
 import type { DownloadOptions } from './download-options.ts'
@@ -127,7 +127,7 @@ export class DownloadPeers {
           asks,
           follows,
           failed,
-          followers: peer.backoffUntil > now ? FOLLOWERS_MAX : followers,
+          followers: peer.backoffUntil > now ? DOWNLOADERS_PER_PEER_MAX : followers,
           isFar: member.isFar === true,
           isSlow: peer.slowUntil > now,
           movedAt: millis(Math.round(peer.lastProgressAt)),

@@ -15,9 +15,9 @@ import { cborCodec } from '../net/p2p/streams/typed-stream.ts'
 
 export const FILE_PROTOCOL = '/muster/file/1'
 /** The stream limit per peer. It allows for two downloads, their status queries, and streams that are closing. */
-export const STREAMS_MAX = 8
+export const FILE_STREAMS_MAX = 8
 /** The maximum size of a data frame. At 1 Mbit/s, one frame delays a heartbeat by a quarter of a second. */
-export const SLICE_BYTES = 32 * 1024
+export const DATA_FRAME_BYTES_MAX = 32 * 1024
 /** The receive buffer limit. It exceeds the largest flow control window (`FlowWindow` in get-file.ts). */
 const RECEIVE_BUFFER_BYTES_MAX = 2 * 1024 * 1024
 const byteCountSchema = z.number().int().min(0).max(ARTEFACT_BYTES_MAX)
@@ -69,9 +69,9 @@ export const receiverMessageSchema = z.union([
 const MESSAGE_BYTES_MAX = 1_024
 
 export const FILE_REQUEST = {
-  codec: cborCodec({ frameBytesMax: SLICE_BYTES, bufferedBytesMax: RECEIVE_BUFFER_BYTES_MAX }),
+  codec: cborCodec({ frameBytesMax: DATA_FRAME_BYTES_MAX, bufferedBytesMax: RECEIVE_BUFFER_BYTES_MAX }),
   request: questionSchema,
   response: answerSchema,
-  streamsMax: STREAMS_MAX,
+  streamsMax: FILE_STREAMS_MAX,
 }
 export const REQUEST_CODEC = cborCodec({ frameBytesMax: MESSAGE_BYTES_MAX })

@@ -14,7 +14,7 @@ import { retryAfterMs, retryAfterText } from './retry-after.ts'
 
 const REDIRECTS_MAX = 8
 /** The HTTP status codes that indicate a permanent error, for which a retry is pointless. */
-export const FINAL_STATUS: ReadonlySet<number> = new Set([400, 401, 403, 404, 405, 410, 451])
+export const PERMANENT_HTTP_STATUSES: ReadonlySet<number> = new Set([400, 401, 403, 404, 405, 410, 451])
 
 export interface OriginOptions extends OutboundOptions {
   /** Rejects redirects from HTTPS to HTTP. Set this for downloads that have no checksum. */
@@ -90,7 +90,7 @@ export async function openOrigin(
       statusCode === 206 ? 'a different part of the file than requested' : `HTTP status ${statusCode}`
     throw new OriginError(
       `the server responded with ${description}${viaProxy(currentUrl, options.env)}${retryAfterText(retryDelayMs)}`,
-      FINAL_STATUS.has(statusCode),
+      PERMANENT_HTTP_STATUSES.has(statusCode),
       {
         restMs: retryDelayMs,
         status: statusCode,

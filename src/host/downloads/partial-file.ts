@@ -10,7 +10,7 @@ import type { ServedFile } from './serve-files.ts'
 /** The number of bytes written between fsync calls. Flushing more at once would delay etcd's writes to the disk. */
 const SYNC_INTERVAL_BYTES = 4 * 1024 ** 2
 /** Stored files are executable, because some artefacts are binaries. */
-export const MODE = 0o755
+export const STORED_FILE_MODE = 0o755
 
 export class PartialFile implements ServedFile {
   readonly source: string
@@ -31,7 +31,7 @@ export class PartialFile implements ServedFile {
   }
 
   static async open(path: string): Promise<PartialFile> {
-    const file = await open(path, constants.O_RDWR | constants.O_CREAT, MODE)
+    const file = await open(path, constants.O_RDWR | constants.O_CREAT, STORED_FILE_MODE)
     try {
       return new PartialFile(path, file, await hashFile('sha256', file), (await file.stat()).size)
     } catch (error) {
@@ -100,7 +100,7 @@ export class PartialFile implements ServedFile {
   /** Syncs the complete file and durably renames it to its final path. */
   async finalize(finalPath: string): Promise<void> {
     await this.#pendingSync
-    await this.#file.chmod(MODE)
+    await this.#file.chmod(STORED_FILE_MODE)
     await this.#file.sync()
     await rename(this.source, finalPath)
     await syncDirectory(dirname(finalPath))

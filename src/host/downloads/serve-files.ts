@@ -2,7 +2,7 @@
 import { type FileHandle, open } from 'node:fs/promises'
 import type { Stream } from '@libp2p/interface'
 import type { NodeId } from '../../core/base/ids.ts'
-import { ARTEFACT_BYTES_MAX, FOLLOWERS_MAX } from '../../core/file-sources.ts'
+import { ARTEFACT_BYTES_MAX, DOWNLOADERS_PER_PEER_MAX } from '../../core/file-sources.ts'
 import { asError } from '../base/as-error.ts'
 import { KeyedRateLimits } from '../base/rate-limit.ts'
 import type { Streams } from '../net/p2p/streams/streams.ts'
@@ -11,13 +11,13 @@ import { asBlocks, DELTA_CHUNK_BYTES } from './blocks/block-stream.ts'
 import { BLOCK_BYTES } from './blocks/blocks.ts'
 import type { ByteRateLimit } from './byte-rate-limit.ts'
 import {
+  DATA_FRAME_BYTES_MAX,
+  FILE_STREAMS_MAX,
   type FileInfo,
   type FileRequest,
   questionSchema,
   REQUEST_CODEC,
   receiverMessageSchema,
-  SLICE_BYTES,
-  STREAMS_MAX,
 } from './file-protocol.ts'
 
 /** How long to wait for the request after a peer opens a stream. */
@@ -77,7 +77,7 @@ export async function serveFiles(
     const fileReceivers = receivers.get(file) ?? new Set()
     const existingIndex = [...fileReceivers].findIndex((receiver) => receiver.peer === peer)
     const followers = existingIndex === -1 ? fileReceivers.size : existingIndex
-    const hasCapacity = followers <= others && followers < FOLLOWERS_MAX
+    const hasCapacity = followers <= others && followers < DOWNLOADERS_PER_PEER_MAX
     const gives = servedFile !== null && from !== null && from <= servedFile.bytes && hasCapacity
     const { bytes = 0, isWhole = false } = servedFile ?? {}
 
@@ -101,7 +101,7 @@ export async function serveFiles(
     await closedByPeer(stream, CLOSE_TIMEOUT_MS)
   }
 
-  await streams.handle(options.protocol, STREAMS_MAX, (peer, stream) => {
+  await streams.handle(options.protocol, FILE_STREAMS_MAX, (peer, stream) => {
     handleRequest(peer, stream).catch((error: unknown) => {
       const reason = asError(error)
       if (reason instanceof ProtocolViolation) options.onProtocolViolation(peer, reason.message)
@@ -160,7 +160,7 @@ async function sendFile(
   const send = async (data: Uint8Array): Promise<void> => {
     for (let sentBytes = 0; sentBytes < data.length; ) {
       await waitUntil(() => creditBytes > 0)
-      const slice = data.subarray(sentBytes, sentBytes + Math.min(SLICE_BYTES, creditBytes))
+      const slice = data.subarray(sentBytes, sentBytes + Math.min(DATA_FRAME_BYTES_MAX, creditBytes))
       creditBytes -= slice.length
       sentBytes += slice.length
       await options.rateLimit.spend(slice.length)

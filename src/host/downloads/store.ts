@@ -17,11 +17,11 @@ import { makeDirectoryDurably, syncDirectory, writeDurably } from '../base/files
 import { freeBytes, inMebibytes } from '../base/files/free-space.ts'
 import { bootId } from '../state/identity/fingerprint.ts'
 import { ContentError, diskError, noSpace } from './errors.ts'
-import { MODE, PartialFile } from './partial-file.ts'
+import { PartialFile, STORED_FILE_MODE } from './partial-file.ts'
 import { type ServedFile, wholeFile } from './serve-files.ts'
 
 /** The disk space that downloads must leave free for muster's state and the datastore. */
-export const SPACE_RESERVE = 256 * 1024 ** 2
+export const DISK_RESERVE_BYTES = 256 * 1024 ** 2
 /** The number of bytes copied between fsync calls, because a single fsync at the end could take a minute. */
 const SYNC_INTERVAL_BYTES = 64 * 1024 ** 2
 const READ_CHUNK_BYTES = 1024 ** 2
@@ -209,7 +209,7 @@ export class ContentStore {
   ): Promise<string> {
     this.#temporaryFileCount += 1
     const temporaryPath = join(this.directory, `adopted-${this.#temporaryFileCount}`)
-    const temporaryFile = await open(temporaryPath, 'wx', MODE)
+    const temporaryFile = await open(temporaryPath, 'wx', STORED_FILE_MODE)
 
     try {
       const hash = createHash('sha256')
@@ -235,7 +235,7 @@ export class ContentStore {
       const actualSha256 = hash.digest('hex')
       if (expectedSha256 !== null && actualSha256 !== expectedSha256) return actualSha256
 
-      await temporaryFile.chmod(MODE)
+      await temporaryFile.chmod(STORED_FILE_MODE)
       await temporaryFile.sync()
       await rename(temporaryPath, this.path(actualSha256))
       await syncDirectory(this.directory)
@@ -269,9 +269,9 @@ async function truncateAfterReboot(directory: string): Promise<void> {
 
 export async function needSpace(directory: string, bytes: number, fileName: string): Promise<void> {
   const free = await freeBytes(directory)
-  if (free - bytes >= SPACE_RESERVE) return
+  if (free - bytes >= DISK_RESERVE_BYTES) return
   throw noSpace(
     `cannot store ${fileName}`,
-    `${inMebibytes(bytes + SPACE_RESERVE)} are needed, ${inMebibytes(free)} are free`,
+    `${inMebibytes(bytes + DISK_RESERVE_BYTES)} are needed, ${inMebibytes(free)} are free`,
   )
 }

@@ -6,7 +6,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
-import { FIRST_LEVEL, LEVEL } from '../../core/base/levels.ts'
+import { FIRST_LEVEL, MAX_FORMAT_LEVEL } from '../../core/base/levels.ts'
 import { levelSchema } from '../../core/base/record.ts'
 import type { SlotLevels } from '../../core/plan/os.ts'
 import { makeDirectoryDurably, writeDurably } from '../base/files/durable-file.ts'
@@ -36,8 +36,8 @@ export function trackSlotLevels(directory: string, isNew: boolean) {
     levelsByDigest ??= new Map(
       imageLevelsSchema.parse(jsonOrNull(await readFile(path, 'utf8').catch(() => ''))),
     )
-    if (levelsByDigest.get(booted.digest) !== LEVEL && (booted.digest !== null || isNew)) {
-      levelsByDigest.set(booted.digest, LEVEL)
+    if (levelsByDigest.get(booted.digest) !== MAX_FORMAT_LEVEL && (booted.digest !== null || isNew)) {
+      levelsByDigest.set(booted.digest, MAX_FORMAT_LEVEL)
       // Save the images' format levels, but ignore write errors, so that the OS status is still reported on a full
       // disk. An image without a saved level is assumed to support only the lowest level, which merely causes a
       // warning.
@@ -53,7 +53,7 @@ export function trackSlotLevels(directory: string, isNew: boolean) {
     const fallbackLevels = otherSlots.filter(({ slot }) => slot !== 'recovery').map(({ level }) => level)
     const isUnlisted = fallbackLevels.length === 0 && (reversible !== null || slots.length === 0)
     return {
-      fallback: isUnlisted ? FIRST_LEVEL : Math.min(LEVEL, ...fallbackLevels),
+      fallback: isUnlisted ? FIRST_LEVEL : Math.min(MAX_FORMAT_LEVEL, ...fallbackLevels),
       recovery: otherSlots.find(({ slot }) => slot === 'recovery')?.level ?? null,
     }
   }

@@ -4,7 +4,7 @@ import { isIP } from 'node:net'
 import * as z from 'zod'
 import { asWorkloadPod, SKIP_ANNOTATION, workloadPodSchema } from '../../core/serving/verdict.ts'
 import type { KubernetesApi, KubernetesNode } from '../distribution/kubernetes/api.ts'
-import { CORDONED } from '../distribution/kubernetes/nodes/drain.ts'
+import { CORDONED_ANNOTATION } from '../distribution/kubernetes/nodes/drain.ts'
 import { listObjects, type Requests, readObject } from '../distribution/kubernetes/objects.ts'
 import { listPods } from '../distribution/kubernetes/pods.ts'
 import { type Pod, stringMap } from '../distribution/kubernetes/schemas.ts'
@@ -72,7 +72,7 @@ export async function scanNode(
 
   // List unscheduled pods before this Node's pods, so that a pod that is scheduled between the two calls is not missed.
   // Unscheduled pods are irrelevant if a user cordoned the Node, because muster will not uncordon it.
-  const staysCordoned = node.isCordoned && !(CORDONED in node.annotations)
+  const staysCordoned = node.isCordoned && !(CORDONED_ANNOTATION in node.annotations)
   const unscheduled = staysCordoned ? [] : await listActivePods(api, { fieldSelector: 'spec.nodeName=' })
   const localPods = await listActivePods(api, { fieldSelector: `spec.nodeName=${name}` })
 

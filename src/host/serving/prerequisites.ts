@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { errorCode } from '../../core/base/error-text.ts'
 import type { Prerequisite } from '../../core/serving/verdict.ts'
 import { readTextOrNull } from '../base/files/read.ts'
-import { SYSTEM_BUNDLES } from '../base/outbound/trusted-cas.ts'
+import { SYSTEM_CA_BUNDLES } from '../base/outbound/trusted-cas.ts'
 import { defaultGateway } from '../net/mesh/pod-routes.ts'
 import { lanAddresses } from '../net/p2p/addresses/interfaces.ts'
 
@@ -21,7 +21,7 @@ export async function readPrerequisites(
     address: lanAddresses().some(({ address }) => !address.startsWith('169.254.')),
     gateway: defaultGateway() !== null,
     nameServer: fileMatches('/etc/resolv.conf', /^nameserver\s/m),
-    certificates: SYSTEM_BUNDLES.some((path) => fileMatches(path, /BEGIN CERTIFICATE/)),
+    certificates: SYSTEM_CA_BUNDLES.some((path) => fileMatches(path, /BEGIN CERTIFICATE/)),
     bridgeFilter: hasKubernetes && fileMatches('/proc/sys/net/bridge/bridge-nf-call-iptables', /^1/),
     // k3s creates this directory with the machine's first volume.
     storage: await access(`${join(dataDirectory, 'storage')}/`, constants.W_OK).then(

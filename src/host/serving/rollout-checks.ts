@@ -9,7 +9,6 @@ import type { ServingEvent, ServingSpec } from '../../core/serving/types.ts'
 import {
   awaitedPods,
   type Baseline,
-  CHECKS,
   type Check,
   compare,
   comparePrerequisites,
@@ -24,6 +23,7 @@ import {
   POD_CHECKS,
   POLICY_CHECKS,
   readyWorkloads,
+  SERVING_CHECKS,
   SKIP_ANNOTATION,
   skipped,
   summarize,
@@ -150,7 +150,7 @@ export class RolloutChecks {
     }
 
     const outcomes = await this.#runRound(this.#requestedRun, image, null)
-    const check = CHECKS.find(
+    const check = SERVING_CHECKS.find(
       (candidate) =>
         !POLICY_CHECKS.includes(candidate) && ['failed', 'unknown'].includes(outcomes[candidate].state),
     )
@@ -196,8 +196,8 @@ export class RolloutChecks {
       const image = sandboxImage()
       const outcomes = await this.#runRound(run, image, [])
 
-      const states = CHECKS.map((check) => outcomes[check].state)
-      const mayBeIntended = CHECKS.every(
+      const states = SERVING_CHECKS.map((check) => outcomes[check].state)
+      const mayBeIntended = SERVING_CHECKS.every(
         (check) => outcomes[check].state !== 'failed' || POLICY_CHECKS.includes(check),
       )
       const retryMs = mayBeIntended ? POLICY_RETRY_WINDOW_MS : BASELINE_RETRY_WINDOW_MS
@@ -266,7 +266,8 @@ export class RolloutChecks {
 
     // Uncordon the node if the only remaining failure is that its earlier workloads are not ready. A pod with a local
     // volume cannot run elsewhere, and stays pending while the node is cordoned.
-    const onlyWorkloadsFail = CHECKS.find((check) => outcomes[check].state === 'failed') === 'workloads'
+    const onlyWorkloadsFail =
+      SERVING_CHECKS.find((check) => outcomes[check].state === 'failed') === 'workloads'
     const isPodWaiting = awaitedPods(workloads, run.pods).some((pod) => !pod.isScheduled)
     // Also uncordon the node if muster's test pod is rejected while an evicted pod is pending. The pending pod may be
     // an admission webhook that can run only here, and no pod can be created until it is back.
@@ -292,7 +293,7 @@ export class RolloutChecks {
       })
     }
 
-    for (const check of CHECKS) if (outcomes[check].state === 'passed') run.passed.add(check)
+    for (const check of SERVING_CHECKS) if (outcomes[check].state === 'passed') run.passed.add(check)
     // After a rollout step, check the apps in every round, even if they were ready earlier. Containers that survived a
     // k3s restart may still stop later.
     if (run.spec.phase === 'after') run.passed.delete('workloads')
@@ -408,7 +409,7 @@ export class RolloutChecks {
 function optionalIfUnknown(run: CheckRun, baseline: Baseline | null): readonly Check[] {
   // The Kubernetes API was already down before this rollout step. Tolerate all failed checks, because the rollout may
   // be the fix and may have to reach every machine first. Only a newly booted OS image must still pass them.
-  if (baseline !== null) return run.spec.isTrial ? [] : CHECKS
+  if (baseline !== null) return run.spec.isTrial ? [] : SERVING_CHECKS
   // The upgrade began under muster 0.3.0 or older, which did not record which apps were ready. An app may have been
   // broken all along, so wait for unready apps for only half of the timeout.
   return elapsedMs(run) >= run.spec.deadlineMs / 2 ? [...POLICY_CHECKS, 'workloads'] : []

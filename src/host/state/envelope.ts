@@ -10,7 +10,7 @@ const PREFIX_LENGTH = MAGIC_LENGTH + 8
 const HEADER_LENGTH = PREFIX_LENGTH + 32
 /** The size limit of a state file without its header: 16 times the largest plan (4,096 nodes at 1 KiB each). */
 const BODY_BYTES_MAX = 64 * 1024 * 1024
-export const FILE_MAX = HEADER_LENGTH + BODY_BYTES_MAX
+export const STATE_FILE_BYTES_MAX = HEADER_LENGTH + BODY_BYTES_MAX
 
 export type OpenedEnvelope =
   | { readonly kind: 'body'; readonly version: number; readonly body: Uint8Array }

@@ -4,12 +4,12 @@
  * file of a later level as too new, and stops instead of treating the file as damaged.
  */
 
-import { FIRST_LEVEL, LEVEL } from '../../core/base/levels.ts'
+import { FIRST_LEVEL, MAX_FORMAT_LEVEL } from '../../core/base/levels.ts'
 import { type Durable, durableSchema, levelOfState } from '../../core/state.ts'
 import type { StateFormat } from './store.ts'
 
 export const STATE_FORMAT: StateFormat<Durable> = {
-  version: LEVEL,
+  version: MAX_FORMAT_LEVEL,
   versionOf: (durable) => (levelOfState(durable) === FIRST_LEVEL ? 1 : levelOfState(durable)),
   parse: (value) => durableSchema.parse(value),
 }

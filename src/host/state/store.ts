@@ -20,7 +20,7 @@ import {
 } from '../base/files/durable-file.ts'
 import { nullIfMissing } from '../base/files/read.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
-import { envelop, FILE_MAX, openEnvelope } from './envelope.ts'
+import { envelop, openEnvelope, STATE_FILE_BYTES_MAX } from './envelope.ts'
 import { takeLock } from './lock.ts'
 import { type OpenedDirectory, openDirectory } from './opened-directory.ts'
 import { StoreError, storeErrorOf } from './store-errors.ts'
@@ -257,5 +257,5 @@ const newerError = (path: string, fileVersion: number, supportedVersion: number)
 export async function readIfThere(path: string): Promise<Uint8Array | 'too-large' | null> {
   const stats = await nullIfMissing(stat(path))
   if (stats === null) return null
-  return stats.size > FILE_MAX ? 'too-large' : await nullIfMissing(readFile(path))
+  return stats.size > STATE_FILE_BYTES_MAX ? 'too-large' : await nullIfMissing(readFile(path))
 }

@@ -12,12 +12,12 @@ import { DiskError } from './errors.ts'
 import { GRUB_MODULES, needTools } from './tools.ts'
 
 /** Maps each Node.js architecture name to its GRUB platform (`uefi`) and the suffix of its EFI file names. */
-export const ARCHITECTURES = {
+export const BOOT_ARCHITECTURES = {
   x64: { uefi: 'x86_64-efi', suffix: 'x64', hasBios: true },
   arm64: { uefi: 'arm64-efi', suffix: 'aa64', hasBios: false },
 } as const
-export type Architecture = keyof typeof ARCHITECTURES
-export const BIOS = 'i386-pc'
+export type Architecture = keyof typeof BOOT_ARCHITECTURES
+export const BIOS_PLATFORM = 'i386-pc'
 
 export interface BootLoaders {
   readonly arch: Architecture
@@ -57,8 +57,8 @@ export async function extractBootLoaders(systemImage: string, workDirectory: str
   }
 
   const copyDirectory = await mkdtemp(join(workDirectory, 'boot-'))
-  const { uefi, hasBios } = ARCHITECTURES[arch]
-  const platforms = hasBios ? [BIOS, uefi] : [uefi]
+  const { uefi, hasBios } = BOOT_ARCHITECTURES[arch]
+  const platforms = hasBios ? [BIOS_PLATFORM, uefi] : [uefi]
   const modules = new Map<string, string>()
 
   for (const platform of platforms) {
@@ -90,7 +90,7 @@ async function readSignedBootLoaders(
   arch: Architecture,
   copyDirectory: string,
 ): Promise<SignedBootLoaders | null> {
-  const { uefi, suffix } = ARCHITECTURES[arch]
+  const { uefi, suffix } = BOOT_ARCHITECTURES[arch]
 
   const readSigned = async (path: string): Promise<Buffer | null> => {
     const binary = await readOut(systemImage, path, copyDirectory)

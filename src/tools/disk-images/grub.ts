@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { mkdir, mkdtemp, open, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { ARCHITECTURES, type Architecture, BIOS, type BootLoaders } from './boot-loaders.ts'
+import { type Architecture, BIOS_PLATFORM, BOOT_ARCHITECTURES, type BootLoaders } from './boot-loaders.ts'
 import { GRUB_MODULES, runDiskTool } from './tools.ts'
 
 /**
@@ -35,7 +35,7 @@ export interface GrubLocations {
 
 /** Returns the name of the fallback boot loader in EFI/BOOT (UEFI specification, section 3.5.1.1). */
 export const uefiFileOf = (arch: Architecture): string =>
-  `BOOT${ARCHITECTURES[arch].suffix.toUpperCase()}.EFI`
+  `BOOT${BOOT_ARCHITECTURES[arch].suffix.toUpperCase()}.EFI`
 
 export async function installGrub(
   disk: string,
@@ -52,15 +52,15 @@ export async function installGrub(
   await runDiskTool('mformat', [...volume, '-F', ...geometry, '-v', efi.label, '::'])
   await runDiskTool('mcopy', [...volume, '-s', join(stagingDirectory, 'EFI'), '::/'])
 
-  if (!ARCHITECTURES[bootLoaders.arch].hasBios) return
+  if (!BOOT_ARCHITECTURES[bootLoaders.arch].hasBios) return
   const coreImagePath = join(stagingDirectory, 'core.img')
-  await makeGrub(coreImagePath, BIOS, bootLoaders, grub)
-  await installForBios(disk, modulesFor(BIOS, bootLoaders), coreImagePath, coreSector)
+  await makeGrub(coreImagePath, BIOS_PLATFORM, bootLoaders, grub)
+  await installForBios(disk, modulesFor(BIOS_PLATFORM, bootLoaders), coreImagePath, coreSector)
 }
 
 async function writeUefiFiles(folder: string, bootLoaders: BootLoaders, grub: Grub): Promise<void> {
   const { arch, signed } = bootLoaders
-  const { uefi, suffix } = ARCHITECTURES[arch]
+  const { uefi, suffix } = BOOT_ARCHITECTURES[arch]
   const bootDirectory = join(folder, 'BOOT')
   await mkdir(bootDirectory, { recursive: true })
   if (signed === null) return makeGrub(join(bootDirectory, uefiFileOf(arch)), uefi, bootLoaders, grub)
@@ -86,9 +86,9 @@ export async function makeGrub(
 ): Promise<void> {
   const platform = format.replace(/-pxe$/, '')
   const configPath = `${path}.cfg`
-  await writeFile(configPath, `${platform === BIOS ? SERIAL_CONSOLE_COMMANDS : ''}${grub.early}`)
+  await writeFile(configPath, `${platform === BIOS_PLATFORM ? SERIAL_CONSOLE_COMMANDS : ''}${grub.early}`)
 
-  const modules = `${BASE_MODULES} ${platform === BIOS ? 'biosdisk' : 'all_video'} ${grub.modules}`
+  const modules = `${BASE_MODULES} ${platform === BIOS_PLATFORM ? 'biosdisk' : 'all_video'} ${grub.modules}`
     .trim()
     .split(' ')
   const options = [

@@ -14,7 +14,7 @@ import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
 import { runProgram, streamProgram } from '../../host/base/run-program.ts'
 import { tooLarge } from '../../host/downloads/errors.ts'
 import { findInode, hasName } from '../../host/os/images/debugfs.ts'
-import { FORM_BYTES, imageFormAt, imageFormOf } from '../../host/os/images/image-form.ts'
+import { FORMAT_HEADER_BYTES, imageFormAt, imageFormOf } from '../../host/os/images/image-form.ts'
 import { decompressZstdFrames } from '../../host/os/images/zstd.ts'
 import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
 import { type DiskImage, readDiskImage } from '../pxe/disk-image.ts'
@@ -33,10 +33,10 @@ export interface ImageFile {
  * The name of a marker file on a disk image's OEM partition. It exists if the OS supports
  * `muster upgrade --with-config`.
  */
-export const CARRIES_MARK = '.carries-config'
+export const EMBEDDED_CONFIG_MARKER = '.carries-config'
 
 export const carriesConfig = ({ path, partitionOffsets }: DiskImage): Promise<boolean> =>
-  hasName(`${path}?offset=${partitionOffsets.get('oem')}`, CARRIES_MARK)
+  hasName(`${path}?offset=${partitionOffsets.get('oem')}`, EMBEDDED_CONFIG_MARKER)
 
 const READ_CHUNK_BYTES = 1024 ** 2
 const ACTIVE_IMAGE_PATH = '/cOS/active.img'
@@ -80,7 +80,7 @@ export async function unpackedReader(path: string): Promise<ImageFile['read']> {
 }
 
 async function detectForm(name: string, bytes: AsyncIterable<Uint8Array>): Promise<ImageFile['form']> {
-  for await (const head of rechunk(bytes, FORM_BYTES)) {
+  for await (const head of rechunk(bytes, FORMAT_HEADER_BYTES)) {
     const form = imageFormOf(head)
     if (form === 'file-system' || form === 'container' || form === 'other') return form
     if (form === 'text') {

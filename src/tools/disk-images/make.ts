@@ -5,16 +5,16 @@ import { copyFile, mkdir, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Conversion } from '../../core/os/conversions.ts'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
-import { LABELS, layoutOf } from '../../host/os/engines/kairos/layout.ts'
-import { EMPTY_RECORD, formatRecord } from '../../host/os/engines/kairos/record.ts'
+import { layoutOf, SLOT_LABELS } from '../../host/os/engines/kairos/layout.ts'
+import { EMPTY_SLOT_RECORD, formatRecord } from '../../host/os/engines/kairos/record.ts'
 import { seal } from '../../host/os/engines/kairos/slot-disk.ts'
 import { uuidOfDigest } from '../../host/os/engines/kairos/superblock.ts'
 import { findInode, headOf } from '../../host/os/images/debugfs.ts'
 import { requireFreeSpace } from '../../host/os/images/file-system.ts'
 import { type PreparedImage, SlotError } from '../../host/os/slot-engine.ts'
-import { ARCHITECTURES, extractBootLoaders, NEEDS_SECURE_BOOT_OFF } from './boot-loaders.ts'
+import { BOOT_ARCHITECTURES, extractBootLoaders, NEEDS_SECURE_BOOT_OFF } from './boot-loaders.ts'
 import { DiskError } from './errors.ts'
-import { CARRIES_MARK } from './image-file.ts'
+import { EMBEDDED_CONFIG_MARKER } from './image-file.ts'
 import {
   makeSiblingWorkDirectory,
   OUTPUT_LOCATION_HINT,
@@ -134,7 +134,7 @@ export function needDiskTools(
   extraTools: Readonly<Record<string, string>> = {},
   missingDependencies: readonly MissingDependency[] = [],
 ): void {
-  if (!Object.hasOwn(ARCHITECTURES, arch)) {
+  if (!Object.hasOwn(BOOT_ARCHITECTURES, arch)) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       `muster cannot build disk images for ${arch}`,
@@ -187,12 +187,12 @@ async function fillPartitions(
     : copyFile(path, layout.active, constants.COPYFILE_FICLONE))
   await sealActive(layout.active, uuid)
   await copyFile(layout.active, layout.recovery.image, constants.COPYFILE_FICLONE)
-  await seal(layout.recovery.image, { label: LABELS.recovery, uuid })
+  await seal(layout.recovery.image, { label: SLOT_LABELS.recovery, uuid })
 
   await mkdir(dirname(layout.record), { recursive: true })
   await writeFile(
     layout.record,
-    formatRecord({ ...EMPTY_RECORD, images: [{ uuid, digest, version }], recovery: digest }),
+    formatRecord({ ...EMPTY_SLOT_RECORD, images: [{ uuid, digest, version }], recovery: digest }),
   )
   if (container !== undefined) {
     await writeFile(
@@ -205,7 +205,7 @@ async function fillPartitions(
   // Detect whether the OS image supports `muster upgrade --with-config` by looking for /usr/lib/muster/judge, a script
   // that was added in the same release as that option.
   if ((await findInode(layout.active, '/usr/lib/muster/judge')) !== null) {
-    await writeFile(join(trees.oem, CARRIES_MARK), '')
+    await writeFile(join(trees.oem, EMBEDDED_CONFIG_MARKER), '')
   }
 
   for (const [name, text] of oemFiles) {

@@ -4,7 +4,7 @@
  */
 import { open } from 'node:fs/promises'
 import { readRange } from '../../host/base/files/file-part.ts'
-import { LABELS } from '../../host/os/engines/kairos/layout.ts'
+import { SLOT_LABELS } from '../../host/os/engines/kairos/layout.ts'
 import { seal } from '../../host/os/engines/kairos/slot-disk.ts'
 import { readSuperblock } from '../../host/os/engines/kairos/superblock.ts'
 import { changeImage } from '../../host/os/images/debugfs.ts'
@@ -47,8 +47,8 @@ export async function makeReproducible(image: string): Promise<void> {
 /** Sets the UUID of the active slot. In a reproducible image nothing else changes, so `restoreUuid` can undo it. */
 export async function sealActive(image: string, uuid: string): Promise<void> {
   const superblock = await readSuperblock(image)
-  if (superblock?.uuid !== FIXED_UUID || superblock.label !== LABELS.active) {
-    return await seal(image, { label: LABELS.active, uuid })
+  if (superblock?.uuid !== FIXED_UUID || superblock.label !== SLOT_LABELS.active) {
+    return await seal(image, { label: SLOT_LABELS.active, uuid })
   }
 
   await using file = await open(image, 'r+')

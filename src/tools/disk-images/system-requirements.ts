@@ -8,8 +8,8 @@ import { programArchitecture } from '../../host/os/images/inspect-image.ts'
 import { fileWarnings } from '../../host/os/images/not-carried.ts'
 import {
   type CloudConfig,
-  DIRECTORIES,
   otherProviderProblem,
+  PROVIDER_DIRECTORIES,
   providerFor,
 } from '../../host/os/kairos/other-provider.ts'
 import { DiskError } from './errors.ts'
@@ -122,7 +122,9 @@ async function otherKeyWarnings(
 
 /** Rejects an image in which another Kairos provider acts on the cloud-config, because muster would not start. */
 async function refuseOtherProvider(image: string, blocks: CloudConfig): Promise<void> {
-  const visibleDirectories = DIRECTORIES.filter((directory) => !`/${directory}/`.startsWith(PERSISTENT_MOUNT))
+  const visibleDirectories = PROVIDER_DIRECTORIES.filter(
+    (directory) => !`/${directory}/`.startsWith(PERSISTENT_MOUNT),
+  )
   const paths = await Promise.all(
     visibleDirectories.map(async (directory) =>
       (await namesIn(image, `/${directory}`)).map((name) => `${directory}/${name}`),

@@ -2,9 +2,9 @@
 import { chmod, copyFile, mkdir, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import {
-  ARCHITECTURES,
   type Architecture,
-  BIOS,
+  BIOS_PLATFORM,
+  BOOT_ARCHITECTURES,
   NEEDS_SECURE_BOOT_OFF,
   type SignedBootLoaders,
 } from '../disk-images/boot-loaders.ts'
@@ -44,7 +44,7 @@ export async function writeBootLoaders(
   network: BootNetwork,
 ): Promise<Offer> {
   const { arch, signed } = bootLoaders
-  const { uefi, suffix, hasBios } = ARCHITECTURES[arch]
+  const { uefi, suffix, hasBios } = BOOT_ARCHITECTURES[arch]
   const inTftpRoot = (name: string): string => join(tftpRoot, name)
 
   await mkdir(inTftpRoot('grub'), { recursive: true })
@@ -56,7 +56,8 @@ export async function writeBootLoaders(
     early: earlyConfig,
     modules: `tftp ${driver} ${installerModules(arch)}`,
   })
-  if (hasBios) await makeGrub(inTftpRoot(BOOT_FILES.bios), `${BIOS}-pxe`, bootLoaders, grubWith('pxe'))
+  if (hasBios)
+    await makeGrub(inTftpRoot(BOOT_FILES.bios), `${BIOS_PLATFORM}-pxe`, bootLoaders, grubWith('pxe'))
   await makeGrub(inTftpRoot(BOOT_FILES.unsigned), uefi, bootLoaders, grubWith('efinet'))
   if (signed === null) {
     await copyFile(inTftpRoot(BOOT_FILES.unsigned), inTftpRoot(BOOT_FILES.uefi))

@@ -13,14 +13,14 @@ import { UdpRelay } from '../../host/net/mesh/nat-traversal/udp-relay.ts'
 import { openUdpRelaySockets } from '../../host/net/mesh/nat-traversal/udp-relay-sockets.ts'
 import { issueTicket, TICKET_REQUEST } from '../../host/net/mesh/nat-traversal/udp-relay-tickets.ts'
 import { ipOf } from '../../host/net/p2p/addresses/addresses.ts'
-import { RELAYED_MAX } from '../../host/net/p2p/relay/relay-budget.ts'
+import { RELAY_CONNECTIONS_MAX } from '../../host/net/p2p/relay/relay-budget.ts'
 import { RELAY_PROTOCOL, type RelayTarget, relayStream } from '../../host/net/p2p/relay/relay-protocol.ts'
 import { RELAY_CODEC, textSchema } from '../../host/net/p2p/relay/relay-requests.ts'
 import { TypedStream } from '../../host/net/p2p/streams/typed-stream.ts'
 import {
   type GroupRegistration,
   groupRegistrationSchema,
-  OTHERS_MAX,
+  LISTED_MACHINES_MAX,
   PORT_PROTOCOL,
   RELAY_GROUP_PROTOCOL,
   SESSION_KEEPALIVE_INTERVAL_MS,
@@ -65,7 +65,7 @@ export async function serveRelayGroups(
     { maxInboundStreams: 1 },
   )
   await node.handle(RELAY_PROTOCOL, (stream, connection) => groups.relay(stream, connection), {
-    maxInboundStreams: RELAYED_MAX,
+    maxInboundStreams: RELAY_CONNECTIONS_MAX,
   })
 
   const closeUdpSockets = await serveUdpRelay(node, listeners, groups)
@@ -85,7 +85,7 @@ async function serveUdpRelay(
 ): Promise<() => void> {
   const udpRelay = new UdpRelay({
     budget: { share: (pair) => groups.quotaOf(pair) },
-    clientsPerOwnerMax: RELAYED_MAX,
+    clientsPerOwnerMax: RELAY_CONNECTIONS_MAX,
     isBlocked: (key) => !groups.hasMember(key),
     count: () => undefined,
   })
@@ -246,7 +246,7 @@ class RelayGroups {
       (other) => other.table === table && other.seat !== seat,
     )
     return shuffled(otherMembers)
-      .slice(0, OTHERS_MAX)
+      .slice(0, LISTED_MACHINES_MAX)
       .map((other) => other.seat)
   }
 }

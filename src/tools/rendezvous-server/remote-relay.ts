@@ -12,10 +12,10 @@ import {
   type Announcement,
   HEARTBEAT_TIMEOUT_MS,
   heartbeatSchema,
+  RELAYED_SERVERS_MAX,
   type RelayAnswer,
   type RelayRequest,
   readMessage,
-  SERVERS_MAX,
   sendMessage,
 } from '../../host/api/remote/relay-protocol.ts'
 import { isSiteProof } from '../../host/api/remote/site-key.ts'
@@ -100,7 +100,7 @@ export class RemoteRelay {
     const { operators, limits } = this.#policy
     if (!operators.includes(client.id)) return
 
-    setBounded(this.#reservedIds, id, true, SERVERS_MAX * limits.maxMachines)
+    setBounded(this.#reservedIds, id, true, RELAYED_SERVERS_MAX * limits.maxMachines)
     for (const server of this.#onlineServers.get(id)) {
       this.#publicPool.delete(server)
       server.pool = this.#reservedPool
@@ -215,7 +215,7 @@ export class RemoteRelay {
     const servers = [...announcements]
       .sort(([a], [b]) => Number(this.#offlineServers.has(a)) - Number(this.#offlineServers.has(b)))
       .map(([id, { sites }]) => ({ id, proof: sites.find(({ site }) => site === siteId)?.proof ?? '' }))
-    return { kind: 'servers', servers: servers.slice(0, SERVERS_MAX) }
+    return { kind: 'servers', servers: servers.slice(0, RELAYED_SERVERS_MAX) }
   }
 
   async #connect(client: Caller, id: NodeId): Promise<void> {

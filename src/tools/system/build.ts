@@ -10,7 +10,7 @@ import { newFileIn } from './add-boot-settings.ts'
 import { CPU_ARCHITECTURES, type DebianArchitecture, hostDebianArchitecture } from './architectures.ts'
 import { installBinary, installMuster } from './install-muster.ts'
 import { checkKubernetes, type KubernetesSource, kubernetesFor } from './kubernetes.ts'
-import { type DebianOptions, KEYRING, makeDebian } from './mmdebstrap.ts'
+import { DEBIAN_KEYRING, type DebianOptions, makeDebian } from './mmdebstrap.ts'
 import { hasNodeFor, nodeFor } from './node.ts'
 
 /** The temporary space for a build: the root file system, downloaded packages, and copies of muster and k3s. */
@@ -34,7 +34,7 @@ export const buildTools = (arch: DebianArchitecture): Readonly<Record<string, st
 })
 
 export const missingKeyring = (): MissingDependency[] =>
-  existsSync(KEYRING) ? [] : [{ what: 'Debian’s keys', package: 'debian-archive-keyring' }]
+  existsSync(DEBIAN_KEYRING) ? [] : [{ what: 'Debian’s keys', package: 'debian-archive-keyring' }]
 
 export function missingEmulator(arch: DebianArchitecture): MissingDependency[] {
   const { qemu } = CPU_ARCHITECTURES[arch]

@@ -4,7 +4,7 @@ import { chmod, copyFile, mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { runProgram } from '../../host/base/run-program.ts'
 import { DiskError } from '../disk-images/errors.ts'
-import { INSTALLED, prefixOf } from './installed-files.ts'
+import { INSTALLED_FILE_PATTERNS, prefixOf } from './installed-files.ts'
 import { type PackageFile, packageFiles } from './package-files.ts'
 
 /**
@@ -39,7 +39,7 @@ export async function installBinary(from: string, to: string): Promise<void> {
 }
 
 function installedFiles(prefix: string): PackageFile[] {
-  return globSync(INSTALLED, { cwd: prefix, exclude: EXCLUDED_PATHS }).flatMap((path) => {
+  return globSync(INSTALLED_FILE_PATTERNS, { cwd: prefix, exclude: EXCLUDED_PATHS }).flatMap((path) => {
     const stats = statSync(join(prefix, path))
     if (!stats.isFile()) return []
     return [{ path, bytes: readFileSync(join(prefix, path)), mode: stats.mode & 0o100 ? 0o755 : 0o644 }]

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 
 /** Glob patterns for the files that a muster package installs, relative to its prefix (see scripts/build.ts). */
-export const INSTALLED = [
+export const INSTALLED_FILE_PATTERNS = [
   'bin/{muster,agent-provider-muster}',
   'lib/muster/**',
   'lib/systemd/system/muster{,-rendezvous,-user-data}.service',

@@ -7,8 +7,8 @@ import { DiskError } from '../disk-images/errors.ts'
 import type { DebianArchitecture } from './architectures.ts'
 import { BuildLog, type BuildProgress } from './build-log.ts'
 
-export const SUITE = 'trixie'
-export const KEYRING = '/usr/share/keyrings/debian-archive-keyring.gpg'
+export const DEBIAN_SUITE = 'trixie'
+export const DEBIAN_KEYRING = '/usr/share/keyrings/debian-archive-keyring.gpg'
 
 /** Excludes documentation and translations from the image, but keeps the licences. */
 const DPKG_OPTIONS = [
@@ -55,7 +55,7 @@ export async function makeDebian(root: string, options: DebianOptions): Promise<
     '--format=directory',
     '--variant=apt',
     `--architectures=${arch}`,
-    `--keyring=${KEYRING}`,
+    `--keyring=${DEBIAN_KEYRING}`,
     // Skip mmdebstrap's check for QEMU, which needs an extra program. build.ts has already checked for QEMU.
     '--skip=check/qemu',
     // Install Debian's keyring in the new system, plus CA certificates for an HTTPS mirror, so that apt works there.
@@ -65,11 +65,11 @@ export async function makeDebian(root: string, options: DebianOptions): Promise<
     '--aptopt=APT::Update::Error-Mode "any"',
     ...DPKG_OPTIONS.map((option) => `--dpkgopt=${option}`),
     ...CUSTOMIZE_HOOKS.map((hook) => `--customize-hook=${hook}`),
-    SUITE,
+    DEBIAN_SUITE,
     root,
-    aptSource(mirror, SUITE),
-    aptSource(mirror, `${SUITE}-updates`),
-    aptSource(`${mirror}-security`, `${SUITE}-security`),
+    aptSource(mirror, DEBIAN_SUITE),
+    aptSource(mirror, `${DEBIAN_SUITE}-updates`),
+    aptSource(`${mirror}-security`, `${DEBIAN_SUITE}-security`),
   ]
 
   // Run mmdebstrap in new namespaces, so that its mounts and processes vanish when it exits, and so that the build

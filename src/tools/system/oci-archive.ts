@@ -6,14 +6,14 @@ import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
 import { sha256Of } from '../../host/base/files/checksum.ts'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
-import { CONTAINERD_NAME, REF_NAME } from '../../host/base/files/image-archive.ts'
+import { CONTAINERD_NAME_ANNOTATION, OCI_REF_NAME_ANNOTATION } from '../../host/base/files/image-archive.ts'
 import type { OciDescriptor } from '../../host/os/images/oci.ts'
 import { makeSiblingWorkDirectory } from '../disk-images/output.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
 import type { DebianArchitecture } from './architectures.ts'
 
 /** The name begins with localhost, so that `FROM` never pulls a stranger's image of that name. */
-export const EXPORTED_NAME = 'localhost/muster-os:latest'
+export const EXPORTED_IMAGE_NAME = 'localhost/muster-os:latest'
 const MEDIA_TYPE_PREFIX = 'application/vnd.oci.image'
 
 const blobPath = ({ digest }: OciDescriptor): string => `blobs/${digest.replace(':', '/')}`
@@ -73,11 +73,16 @@ export async function writeOciArchive(
 
     const mediaType = `${MEDIA_TYPE_PREFIX}.manifest.v1+json`
     const manifest = await addDocument('manifest', { schemaVersion: 2, mediaType, config, layers: [layer] })
-    const annotations = { [REF_NAME]: 'latest', [CONTAINERD_NAME]: EXPORTED_NAME }
+    const annotations = {
+      [OCI_REF_NAME_ANNOTATION]: 'latest',
+      [CONTAINERD_NAME_ANNOTATION]: EXPORTED_IMAGE_NAME,
+    }
     const documents = {
       'oci-layout': { imageLayoutVersion: '1.0.0' },
       'index.json': { schemaVersion: 2, manifests: [{ ...manifest, annotations }] },
-      'manifest.json': [{ Config: blobPath(config), RepoTags: [EXPORTED_NAME], Layers: [blobPath(layer)] }],
+      'manifest.json': [
+        { Config: blobPath(config), RepoTags: [EXPORTED_IMAGE_NAME], Layers: [blobPath(layer)] },
+      ],
     }
     for (const [name, document] of Object.entries(documents)) {
       await writeFile(join(workDirectory, name), JSON.stringify(document))

@@ -1,7 +1,7 @@
 /** A proposal has room for a limited number of Paxos rounds, which bootstrap must not exceed. */
 import { expect, test } from 'vitest'
 import { DISCOVERY_MS } from '../../../src/core/base/timing.ts'
-import { ROUNDS_MAX } from '../../../src/core/plan/genesis.ts'
+import { GENESIS_ROUNDS_MAX } from '../../../src/core/plan/genesis.ts'
 import { durableSchema } from '../../../src/core/state.ts'
 import { type Actor, createWorld, isFormed, statusIn, type TestWorld } from '../harness.ts'
 
@@ -44,12 +44,12 @@ test('another machine takes over within a minute if the candidate of a late roun
 
 test('machines whose restarts have used up all rounds keep a readable state, and ask for a reset', async () => {
   const world = await losingAcceptances(3, () => true)
-  for (let restarts = 0; restarts < ROUNDS_MAX + 3; restarts++) {
+  for (let restarts = 0; restarts < GENESIS_ROUNDS_MAX + 3; restarts++) {
     for (const actor of world.actors) world.restart(actor)
     world.pass(8_000)
   }
   world.pass(DISCOVERY_MS + 10_000)
-  expect(mostRounds(world)).toBe(ROUNDS_MAX)
+  expect(mostRounds(world)).toBe(GENESIS_ROUNDS_MAX)
   for (const actor of world.actors) {
     expect(durableSchema.safeParse(actor.disk).success).toBe(true)
     const { problems } = statusIn(world, actor)

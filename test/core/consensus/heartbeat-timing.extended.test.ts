@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest'
 import { millis, nodeId } from '../../../src/core/base/ids.ts'
 import {
-  FULL_RATE_HEARTBEATS_MAX,
-  LARGE_CLUSTER_FROM,
+  FULL_HEARTBEAT_RATE_MEMBERS_MAX,
+  LARGE_CLUSTER_MIN_MEMBERS,
   LARGE_CLUSTER_TIMEOUT_MS,
   LEADER_HEARTBEAT_MS,
   LEADER_RECONNECT_MS,
@@ -16,7 +16,7 @@ import { followersOf, formed, leaderOf, patchPlan, planIn, sent, statusIn } from
 const INTERVAL_FACTOR = 8
 
 /** Returns a cluster whose plan lists `members` members, of which only four are running. */
-async function largeCluster(members = INTERVAL_FACTOR * FULL_RATE_HEARTBEATS_MAX) {
+async function largeCluster(members = INTERVAL_FACTOR * FULL_HEARTBEAT_RATE_MEMBERS_MAX) {
   const world = await formed({ count: 4, cluster: { servers: 3 } })
   world.pass(30_000)
   const leader = leaderOf(world)
@@ -47,8 +47,8 @@ test('the leader tolerates a longer gap in an agent’s heartbeats in a large cl
     world.pass(LARGE_CLUSTER_TIMEOUT_MS - MEMBER_HEARTBEAT_MS - 1_000)
     return isAlive()
   }
-  expect(await aliveAfter(LARGE_CLUSTER_FROM)).toBe(true)
-  expect(await aliveAfter(LARGE_CLUSTER_FROM - 1)).toBe(false)
+  expect(await aliveAfter(LARGE_CLUSTER_MIN_MEMBERS)).toBe(true)
+  expect(await aliveAfter(LARGE_CLUSTER_MIN_MEMBERS - 1)).toBe(false)
 })
 
 describe('the cluster leader', () => {

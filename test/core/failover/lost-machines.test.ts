@@ -5,7 +5,7 @@ import {
   FAILOVER_END_MS,
   FAILOVER_FORGET_MS,
   PROBE_VALID_MS,
-  PROBED_MAX,
+  PROBED_MACHINES_MAX,
 } from '../../../src/core/base/timing.ts'
 import {
   failoverDeadlines,
@@ -240,7 +240,7 @@ test('in a large cluster, the leader asks only some agents to probe unreachable 
   const crowd = Array.from({ length: 100 }, (_, i) => ({ ...memberOf(agent), id: `crowd-${i}` as NodeId }))
   patchPlan(node.actor, { members: [...plan.members, ...crowd] })
   node.after(61_000)
-  expect([node.rounds.at(-1)?.nodes.length, node.sentTo(agent.id)]).toEqual([PROBED_MAX, []])
+  expect([node.rounds.at(-1)?.nodes.length, node.sentTo(agent.id)]).toEqual([PROBED_MACHINES_MAX, []])
 })
 
 test.each([

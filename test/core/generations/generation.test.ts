@@ -13,7 +13,7 @@ import {
 } from '../../../src/core/generations/generation.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { beginOs } from '../../../src/core/plan/changes/os.ts'
-import { DEFAULT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
 import type { CommittedPlan, Plan } from '../../../src/core/plan/plan.ts'
 import { decodeMessage, encodeMessage } from '../../../src/core/protocol.ts'
 import { atLeast } from '../../defined.ts'
@@ -55,7 +55,7 @@ describe('the first plan after a quorum recovery', () => {
     const { left } = await lostQuorum()
     const base = planIn(left)
     const os: OsRollout = {
-      ...beginOs(base.plan, { target: target('good-1'), policy: DEFAULT_POLICY }, null),
+      ...beginOs(base.plan, { target: target('good-1'), policy: DEFAULT_ROLLOUT_POLICY }, null),
       isBack: true,
       restore: { name: 'before', node: left.id, isBegun: false },
     }

@@ -4,10 +4,10 @@ import { randomFrom } from '../../../sim/engine/random.ts'
 import { type NodeRecord, type SignedRecord, signRecord } from '../../../src/core/base/record.ts'
 import {
   CLONE_GONE_MS,
-  LARGE_CLUSTER_FROM,
+  LARGE_CLUSTER_MIN_MEMBERS,
   RECORD_RENEW_MS,
   RECORD_REQUEST_INTERVAL_MS,
-  RECORD_SEQ_BLOCK,
+  RECORD_SEQ_BLOCK_SIZE,
   RECORDS_MAX,
 } from '../../../src/core/base/timing.ts'
 import { recordOf } from '../../../src/core/gossip/gossip.ts'
@@ -117,17 +117,18 @@ describe('gossip in a large cluster', () => {
     const world = await formed({ count: 2 })
     const strangers: SignedRecord[] = []
     const { genesisId } = world.actor(0).state
-    for (let i = 0; i < LARGE_CLUSTER_FROM + 30; i++) {
+    for (let i = 0; i < LARGE_CLUSTER_MIN_MEMBERS + 30; i++) {
       const keys = await keymaker(`other${i}`, randomFrom(8, `other ${i}`))
-      const genesis = i < LARGE_CLUSTER_FROM ? genesisId : null
+      const genesis = i < LARGE_CLUSTER_MIN_MEMBERS ? genesisId : null
       strangers.push(signRecord(keys.crypto, { ...template, id: keys.id, genesis }))
     }
     for (const { keys } of world.actors) keys.crypto.verify = () => true
     const [a, b] = [world.actor(0), world.actor(1)]
     for (const actor of world.actors) {
-      for (const signed of strangers.slice(0, LARGE_CLUSTER_FROM)) world.receive(actor, a.id, records(signed))
+      for (const signed of strangers.slice(0, LARGE_CLUSTER_MIN_MEMBERS))
+        world.receive(actor, a.id, records(signed))
     }
-    return { world, a, b, newcomers: strangers.slice(LARGE_CLUSTER_FROM) }
+    return { world, a, b, newcomers: strangers.slice(LARGE_CLUSTER_MIN_MEMBERS) }
   }
 
   test('makes a member republish its own node record at most once per renewal interval, however many new nodes appear', async () => {
@@ -211,9 +212,12 @@ describe('the sequence number of a node’s gossip record', () => {
   test('jumps ahead if a peer has a higher-numbered record from an earlier run of the node', async () => {
     const world = await createWorld({ count: 2, expect: 9 })
     const [a, b] = [world.actor(0), world.actor(1)]
-    world.receive(a, b.id, records(alter(a, { seq: 7 * RECORD_SEQ_BLOCK })))
-    expect(recordOf(a.state, a.id)).toMatchObject({ seq: 7 * RECORD_SEQ_BLOCK + 1, session: a.state.session })
-    expect(a.disk?.seq).toBeGreaterThan(7 * RECORD_SEQ_BLOCK)
+    world.receive(a, b.id, records(alter(a, { seq: 7 * RECORD_SEQ_BLOCK_SIZE })))
+    expect(recordOf(a.state, a.id)).toMatchObject({
+      seq: 7 * RECORD_SEQ_BLOCK_SIZE + 1,
+      session: a.state.session,
+    })
+    expect(a.disk?.seq).toBeGreaterThan(7 * RECORD_SEQ_BLOCK_SIZE)
     expect(a.state.blocked).toBeNull()
   })
 })

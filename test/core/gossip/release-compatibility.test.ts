@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
-import { LEVEL } from '../../../src/core/base/levels.ts'
-import { OLDEST } from '../../../src/core/gossip/release-compatibility.ts'
+import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
+import { OLDEST_FORMAT_LEVEL } from '../../../src/core/gossip/release-compatibility.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, formed, leaderOf, planIn, statusIn } from '../harness.ts'
 
@@ -26,7 +26,7 @@ describe('in a cluster with mixed muster releases, a server', () => {
   ])(
     'counts towards the quorum if its format level is %s that of the other servers',
     async (_level, step) => {
-      const { world, one, others } = await withServerAtLevel(LEVEL + step)
+      const { world, one, others } = await withServerAtLevel(MAX_FORMAT_LEVEL + step)
       const [a, b] = atLeast(2, others)
       world.switchOff(a)
       world.until(() => b.state.replication.role === 'leader' || one.state.replication.role === 'leader')
@@ -35,9 +35,9 @@ describe('in a cluster with mixed muster releases, a server', () => {
   )
 
   test.each([
-    ['below the oldest supported one', OLDEST - 1, 'release.too-old', 'there'],
-    ['one lower than that of the other servers', LEVEL - 1, 'release.below-level', 'there'],
-    ['two higher than that of the other servers', LEVEL + 2, 'release.too-new', 'here'],
+    ['below the oldest supported one', OLDEST_FORMAT_LEVEL - 1, 'release.too-old', 'there'],
+    ['one lower than that of the other servers', MAX_FORMAT_LEVEL - 1, 'release.below-level', 'there'],
+    ['two higher than that of the other servers', MAX_FORMAT_LEVEL + 2, 'release.too-new', 'here'],
   ])('does not count towards the quorum if its format level is %s', async (_, level, code, where) => {
     const { world, one, others } = await withServerAtLevel(level)
     const [a, b] = atLeast(2, others)

@@ -7,7 +7,7 @@ import {
   rolloutStepAgeMs,
 } from '../../../src/core/membership/membership-problems.ts'
 import { beginOs } from '../../../src/core/plan/changes/os.ts'
-import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../../src/core/plan/os.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, formed, leaderOf, planIn, type TestWorld } from '../harness.ts'
@@ -117,7 +117,7 @@ test('in an OS rollout, the status reports an agent’s overdue upgrade as a pro
     HOLDER_UNREACHABLE_MS,
   )
   const os = {
-    ...beginOs(plan, { target: target('good-1'), policy: DEFAULT_POLICY }, null),
+    ...beginOs(plan, { target: target('good-1'), policy: DEFAULT_ROLLOUT_POLICY }, null),
     under: [{ node: agent.id, attempt: 1 }],
   }
   expect(problemCodes(world, leader, { history, os })).toEqual([])

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { osProblems } from '../../../src/core/os/os-problems.ts'
-import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../../src/core/plan/os.ts'
 import type { Actor } from '../harness.ts'
 import { osOrderOf, reportSlots, type SlotWorld, slotCluster, upgrading } from '../os-harness.ts'
 
@@ -19,7 +19,7 @@ describe('a server that is blocked because its new OS image changed the machine 
 
   test('falls back to its previous image without the other servers’ permission when the trial boot times out', async () => {
     const { world, server } = await blocked()
-    world.pass(DEFAULT_POLICY.healthDeadlineMs - 60_000)
+    world.pass(DEFAULT_ROLLOUT_POLICY.healthDeadlineMs - 60_000)
     expect(stepOf(server)?.kind).not.toBe('rollback')
     world.pass(70_000)
     expect(stepOf(server)).toMatchObject({
@@ -32,7 +32,7 @@ describe('a server that is blocked because its new OS image changed the machine 
     const { world, server } = await blocked()
     const { distribution } = server.state
     world.dispatch(server, { kind: 'distribution', facts: { ...distribution, running: true } })
-    world.pass(2 * DEFAULT_POLICY.healthDeadlineMs)
+    world.pass(2 * DEFAULT_ROLLOUT_POLICY.healthDeadlineMs)
     expect(stepOf(server)?.kind).not.toBe('rollback')
     server.state.blocked = { code: 'plan.conflict', message: 'x', hint: 'x' }
     world.dispatch(server, { kind: 'distribution', facts: { ...distribution, running: false } })

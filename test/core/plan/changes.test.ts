@@ -3,7 +3,7 @@ import { digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import type { SignedRecord } from '../../../src/core/base/record.ts'
 import type { CommandChange } from '../../../src/core/plan/change-schema.ts'
 import { change } from '../../../src/core/plan/changes.ts'
-import { COMMAND_WINDOW, type Command } from '../../../src/core/plan/commands.ts'
+import { COMMAND_WINDOW_COMMITS, type Command } from '../../../src/core/plan/commands.ts'
 import { memberOf, type Plan, planSchema } from '../../../src/core/plan/plan.ts'
 import { defined } from '../../defined.ts'
 import { formed, leaderOf, planIn } from '../harness.ts'
@@ -124,8 +124,8 @@ describe('an operator’s command to change the cluster', () => {
     const { plan, agent, causeOf, result } = await setUp()
     const remove = (index: number) => causeOf({ verb: 'remove', node: agent.id }, [agent.id], [], index)
     expect(result(plan, remove(INDEX))).toHaveProperty('departed')
-    expect(result(plan, remove(INDEX - COMMAND_WINDOW))).toHaveProperty('departed')
-    expect(result(plan, remove(INDEX - COMMAND_WINDOW - 1))).toHaveProperty('refused')
+    expect(result(plan, remove(INDEX - COMMAND_WINDOW_COMMITS))).toHaveProperty('departed')
+    expect(result(plan, remove(INDEX - COMMAND_WINDOW_COMMITS - 1))).toHaveProperty('refused')
     expect(result(plan, remove(INDEX + 1))).toHaveProperty('refused')
   })
 
@@ -141,7 +141,7 @@ describe('an operator’s command to change the cluster', () => {
     expect(result({ ...once, members }, approve)).toMatchObject({
       refused: 'this command was already carried out',
     })
-    const late = INDEX + COMMAND_WINDOW
+    const late = INDEX + COMMAND_WINDOW_COMMITS
     const another = causeOf({ verb: 'remove', node: agent.id }, [agent.id], [], late)
     expect(executed(once, another, late).commands.map(({ index }) => index)).toEqual([INDEX, late])
     const later = { ...another, ordered: { ...another.ordered, index: late + 1 } }

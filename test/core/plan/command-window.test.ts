@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { manifestsOf } from '../../../src/core/kubernetes/settings.ts'
-import { COMMANDS_MAX } from '../../../src/core/plan/plan.ts'
+import { RECENT_COMMANDS_MAX } from '../../../src/core/plan/plan.ts'
 import { formed, leaderOf, planIn, runCommand, sendCommand, type TestWorld } from '../harness.ts'
 import { agentsOf, running } from '../k3s-harness.ts'
 
@@ -28,7 +28,7 @@ test.each([
   expect(answers.map((answer) => answer()?.ok)).toEqual([true, true, true])
   for (const agent of retired) world.switchOff(agent)
 
-  for (let number = 1; number <= COMMANDS_MAX + 5; number++)
+  for (let number = 1; number <= RECENT_COMMANDS_MAX + 5; number++)
     expect(release(world, number), `release ${number}`).toMatchObject({ ok: true })
   expect(runCommand(world, leaderOf(world), { verb: 'revoke', node: stolen.id })).toMatchObject({ ok: true })
 })
@@ -49,7 +49,7 @@ test('commands that arrive together after a burst has filled the command window 
     world.until(() => answers.every((answer) => answer() !== undefined))
     return answers.map((answer) => answer()).filter((answer) => !answer?.ok)
   }
-  for (const count of [1, COMMANDS_MAX - 1, 10, COMMANDS_MAX]) expect(burst(count)).toEqual([])
+  for (const count of [1, RECENT_COMMANDS_MAX - 1, 10, RECENT_COMMANDS_MAX]) expect(burst(count)).toEqual([])
   expect(new Set(planIn(leaderOf(world)).plan.history.map(({ cause }) => cause))).toEqual(
     new Set(['configured']),
   )

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import {
-  COMMAND_WINDOW,
+  COMMAND_WINDOW_COMMITS,
   type Command,
   commandStatement,
   type IdempotencyKey,
@@ -151,7 +151,7 @@ describe('an operator’s command to change the cluster', () => {
     })
     expect(planIn(leaderOf(world)).plan.settings.admission).toBe('open')
     expect(run(world, two, close, null, { ...once, name: 'generation 2' })).toMatchObject({ ok: true })
-    for (let i = 0; i <= COMMAND_WINDOW / 2; i++) {
+    for (let i = 0; i <= COMMAND_WINDOW_COMMITS / 2; i++) {
       expect(run(world, two, open)).toMatchObject({ ok: true })
       expect(run(world, two, close)).toMatchObject({ ok: true })
     }

@@ -5,7 +5,7 @@ import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import type { PlanChange } from '../../../src/core/plan/change-schema.ts'
 import { beginOs } from '../../../src/core/plan/changes/os.ts'
 import { applyChange } from '../../../src/core/plan/changes.ts'
-import { DEFAULT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
 import type { DepartedMember, DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
 import type { SettingsRollout } from '../../../src/core/plan/settings-rollout.ts'
 import { atLeast, defined } from '../../defined.ts'
@@ -61,7 +61,10 @@ export async function planFixture(): Promise<PlanFixture> {
     under: [],
     snapshot: null,
   }
-  const os = { ...beginOs(healthy, { target: target('good-1'), policy: DEFAULT_POLICY }, null), number: 4 }
+  const os = {
+    ...beginOs(healthy, { target: target('good-1'), policy: DEFAULT_ROLLOUT_POLICY }, null),
+    number: 4,
+  }
   return {
     plan: healthy,
     leader,

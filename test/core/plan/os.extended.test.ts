@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { DECLINE_MS, OS_ROLLOUT_STEP_MS, UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
-import { DEFAULT_POLICY, type RolloutPolicy } from '../../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY, type RolloutPolicy } from '../../../src/core/plan/os.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, followersOf, leaderOf, planIn, statusIn } from '../harness.ts'
 import { orderOf } from '../k3s-harness.ts'
@@ -297,7 +297,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
     const holder = world.actors.find(({ id }) => id === act?.node)
     if (holder === undefined || act === null) throw new Error('no holder')
     world.switchOff(holder)
-    world.pass(OS_ROLLOUT_STEP_MS + DEFAULT_POLICY.healthDeadlineMs + 60_000)
+    world.pass(OS_ROLLOUT_STEP_MS + DEFAULT_ROLLOUT_POLICY.healthDeadlineMs + 60_000)
     expect(osIn(world)?.state).toBe('halted')
     expect(planIn(leaderOf(world)).plan.act).toEqual(act)
     expect(command(world, leaderOf(world), { verb: 'act-break', attempt: act.attempt })).toBe('ok')
@@ -353,7 +353,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
 describe('a dry run of an operator’s command on the leader', () => {
   const dryRun = (world: SlotWorld, policy: Partial<RolloutPolicy> = {}) => {
     const { index } = planIn(leaderOf(world))
-    const wanted = { target: target('good-1'), policy: { ...DEFAULT_POLICY, ...policy } }
+    const wanted = { target: target('good-1'), policy: { ...DEFAULT_ROLLOUT_POLICY, ...policy } }
     const [server] = followersOf(world)
     const answer = answerTo(world, server ?? leaderOf(world), { verb: 'upgrade', ...wanted, dryRun: true })
     // A dry run does not change the plan.

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { encode } from '../../../src/core/base/codec.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
-import { LEVEL } from '../../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import { type NodeRecord, signRecord } from '../../../src/core/base/record.ts'
 import { type LockOutcome, outcomeStatement, type PlanChange } from '../../../src/core/plan/change-schema.ts'
 import { applyChange, applyChanges } from '../../../src/core/plan/changes.ts'
@@ -60,7 +60,7 @@ function recordOf(world: TestWorld, actor: Actor, changes: Partial<NodeRecord> =
     addresses: [],
     endpoints: [],
     version: 'test',
-    rules: LEVEL,
+    rules: MAX_FORMAT_LEVEL,
     ...changes,
   }
   expect(world.actors).toContain(actor)

@@ -2,7 +2,7 @@ import { beforeAll, describe, expect, test } from 'vitest'
 import { type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import { removeMember } from '../../../src/core/plan/changes/membership.ts'
 import { breakRolloutStep } from '../../../src/core/plan/changes/rollout.ts'
-import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../../src/core/plan/os.ts'
 import { DEPARTED_MAX, type DepartedMember, type Plan } from '../../../src/core/plan/plan.ts'
 import { defined } from '../../defined.ts'
 import { rolloutAfter } from '../os-harness.ts'
@@ -97,7 +97,7 @@ test('`muster rollout` refuses to resume a running rollout, abort an aborted rol
     rolloutAfter(
       image({ snapshot: { name: 'before', node: holder, generation: 0 } }),
       'rollback',
-      DEFAULT_POLICY,
+      DEFAULT_ROLLOUT_POLICY,
       true,
     )
   expect(rollBack(node)).toMatchObject({ isBack: true, restore: { node } })

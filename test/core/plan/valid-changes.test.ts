@@ -5,7 +5,7 @@
 import { beforeAll, describe, expect, test } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import { SERVERS_MAX } from '../../../src/core/plan/changes/membership.ts'
-import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../../src/core/plan/os.ts'
 import type { DepartedMember, Plan } from '../../../src/core/plan/plan.ts'
 import { type Case, DEPARTED, type PlanFixture, planFixture, withLock } from './full-plan.ts'
 
@@ -183,7 +183,7 @@ const CASES: Readonly<
         'a server': [image({}), { kind: 'os-turn', node: server }],
         'it boots the image': [image({ moved: [node] }), { kind: 'os-turn', node }],
         'it is mid-step': [
-          image({ under: [{ node, attempt: 1 }], policy: { ...DEFAULT_POLICY, maxUnavailable: 2 } }),
+          image({ under: [{ node, attempt: 1 }], policy: { ...DEFAULT_ROLLOUT_POLICY, maxUnavailable: 2 } }),
           { kind: 'os-turn', node },
         ],
         'too many are mid-step': [image({ under: [other] }), { kind: 'os-turn', node }],
@@ -195,7 +195,7 @@ const CASES: Readonly<
           image({
             under: [other],
             isCanaryPassed: false,
-            policy: { ...DEFAULT_POLICY, canary: 2, maxUnavailable: 2 },
+            policy: { ...DEFAULT_ROLLOUT_POLICY, canary: 2, maxUnavailable: 2 },
           }),
           { kind: 'os-turn', node },
         ],

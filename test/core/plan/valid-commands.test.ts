@@ -6,9 +6,9 @@ import type { CommandChange } from '../../../src/core/plan/change-schema.ts'
 import { SERVERS_MAX } from '../../../src/core/plan/changes/membership.ts'
 import { isRefusal } from '../../../src/core/plan/changes/refusal.ts'
 import { change } from '../../../src/core/plan/changes.ts'
-import { COMMAND_WINDOW, type Command, commandStatement } from '../../../src/core/plan/commands.ts'
-import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
-import { COMMANDS_MAX, type DepartedMember, type Plan } from '../../../src/core/plan/plan.ts'
+import { COMMAND_WINDOW_COMMITS, type Command, commandStatement } from '../../../src/core/plan/commands.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../../src/core/plan/os.ts'
+import { type DepartedMember, type Plan, RECENT_COMMANDS_MAX } from '../../../src/core/plan/plan.ts'
 import { target } from '../os-harness.ts'
 import { DEPARTED, type PlanFixture, planFixture, withLock } from './full-plan.ts'
 
@@ -101,13 +101,14 @@ describe('an administrative command', () => {
     const executeAfter = (commands: Plan['commands']): Plan | string =>
       execute({ ...plan, commands }, causeOf(CLOSE))
     expect(executeAfter([{ id: COMMAND_ID, index: AT - 1 }])).toBe('this command was already carried out')
-    for (const index of [AT + 1, AT - COMMAND_WINDOW - 1])
+    for (const index of [AT + 1, AT - COMMAND_WINDOW_COMMITS - 1])
       expect(execute(plan, causeOf(CLOSE, [], { ordered: { index } }))).toContain(
         `issued for revision ${index}`,
       )
-    const others = (index: number) => Array.from({ length: COMMANDS_MAX }, () => ({ id: OTHER, index }))
+    const others = (index: number) =>
+      Array.from({ length: RECENT_COMMANDS_MAX }, () => ({ id: OTHER, index }))
     expect(executeAfter(others(AT))).toMatch(/^too many commands: the cluster accepts at most \d+/)
-    expect(executeAfter(others(AT - COMMAND_WINDOW - 1))).toMatchObject({
+    expect(executeAfter(others(AT - COMMAND_WINDOW_COMMITS - 1))).toMatchObject({
       commands: [{ id: COMMAND_ID, index: AT }],
     })
   })
@@ -282,7 +283,7 @@ describe('a server that validates an operator’s command', () => {
 
   test('refuses an OS upgrade during a settings rollout, and a datastore restore during a server’s reboot', () => {
     const { plan, settings, image, agent, server: node } = fixture
-    const upgrade = causeOf({ verb: 'upgrade', target: target('good-2'), policy: DEFAULT_POLICY })
+    const upgrade = causeOf({ verb: 'upgrade', target: target('good-2'), policy: DEFAULT_ROLLOUT_POLICY })
     expect(execute(settings({}), upgrade)).toBe('a rollout of Kubernetes settings is under way')
     const rotated = plan.members.flatMap(({ id, role }) =>
       role === 'server' ? [{ node: id, sealed: new Uint8Array(4) }] : [],

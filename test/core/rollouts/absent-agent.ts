@@ -1,7 +1,7 @@
 /** A k3s cluster with A/B slots, one of whose agents is powered off, and the operations that an owner runs in it. */
 import type { KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
-import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../../src/core/plan/os.ts'
 import { nameOf, type Plan } from '../../../src/core/plan/plan.ts'
 import { ROLLOUT_KINDS, rolloutOf } from '../../../src/core/plan/rollout.ts'
 import type { ObservedDistributionState } from '../../../src/core/plan/specs.ts'
@@ -118,7 +118,7 @@ export const upgradeK3s = (site: Site, minor: number): Command =>
 export const upgradeOs = (image: string, canary = 0): Command => ({
   verb: 'upgrade',
   target: target(image),
-  policy: { ...DEFAULT_POLICY, canary },
+  policy: { ...DEFAULT_ROLLOUT_POLICY, canary },
 })
 
 export const runAll = (name: string): Extract<Command, { verb: 'run-all' }> => ({

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { CURRENT_CORE, coreOf } from '../../../sim/engine/releases.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import { DEFAULT_POLICY, type OsRelease } from '../../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY, type OsRelease } from '../../../src/core/plan/os.ts'
 import { leaderOf, planIn, runCommand, type TestWorld, type WorldOptions } from '../harness.ts'
 import { reconcile, running } from '../k3s-harness.ts'
 import { slotCluster } from '../os-harness.ts'
@@ -70,7 +70,11 @@ describe('an OS upgrade of machines with two architectures', () => {
   ])('is checked before it starts, given %s', async (_, images, refusal) => {
     const world = await slotCluster(MIXED)
     world.pass(10_000)
-    const command = { verb: 'upgrade', target: { version: '2', images }, policy: DEFAULT_POLICY } as const
+    const command = {
+      verb: 'upgrade',
+      target: { version: '2', images },
+      policy: DEFAULT_ROLLOUT_POLICY,
+    } as const
     expect(runCommand(world, leaderOf(world), command)).toMatchObject(
       refusal === null ? { ok: true } : { ok: false, message: expect.stringContaining(refusal) },
     )

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { coreOf } from '../../../sim/engine/releases.ts'
-import { LEVEL } from '../../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import type { Step } from '../../../src/core/base/step.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { localLock } from '../../../src/core/locks/permits.ts'
@@ -300,7 +300,7 @@ test('in a cluster with a server of 0.8.0, refusals name the absent agent and a 
   world.pass(30_000)
   site.bringBack(old)
   world.pass(30_000)
-  expect(site.plan().level).toBeLessThan(LEVEL)
+  expect(site.plan().level).toBeLessThan(MAX_FORMAT_LEVEL)
 
   for (const command of [runAll('update'), ROTATE, upgradeOs('good-1'), restore(site)])
     expect(site.send(command).hint).toContain(`\`muster node remove ${site.absentName}\``)

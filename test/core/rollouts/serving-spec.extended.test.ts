@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { machines, scheduleOf } from '../../../sim/engine/scenario.ts'
 import { runSchedule } from '../../../sim/engine/world.ts'
-import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../../src/core/plan/os.ts'
 import { publicStatus } from '../../../src/features/dashboard/core/public-view.ts'
 import { type Actor, leaderOf, planIn, sendCommand, statusIn, type TestWorld } from '../harness.ts'
 import { agentsOf, configure, orderOf, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
@@ -68,7 +68,7 @@ test.each([
 ] as const)(
   'an OS rollout in a %i-machine cluster with the distribution %s stops after the first machine, which returns to the previous image, if the new image fails a serving check',
   async (count, distribution) => {
-    const policy = { ...DEFAULT_POLICY, healthDeadlineMs: 60_000, acceptDowntime: count === 1 }
+    const policy = { ...DEFAULT_ROLLOUT_POLICY, healthDeadlineMs: 60_000, acceptDowntime: count === 1 }
     const faults = [{ kind: 'upgrade', at: 120_000, machine: 0, image: 'podless-1', policy } as const]
     const { violation, counts } = await runSchedule(
       scheduleOf({

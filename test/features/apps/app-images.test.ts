@@ -5,7 +5,7 @@ import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { packTar } from 'modern-tar'
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
-import { LEVEL } from '../../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { archivesInUse } from '../../../src/core/kubernetes/app-archives.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
@@ -126,7 +126,7 @@ async function apply(
 beforeEach(async () => {
   const { daemon } = lab()
   daemon.planSettings = { index: 4, settings }
-  daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: LEVEL } }
+  daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: MAX_FORMAT_LEVEL } }
   await lab().start()
 })
 

@@ -15,7 +15,7 @@ import { chartProgress } from '../../../src/features/apps/charts/helm-job.ts'
 import { CONFIG_HASH } from '../../../src/features/apps/charts/release.ts'
 import { templateFlags } from '../../../src/features/apps/cli/charts/preview.ts'
 import { wrapperObjects } from '../../../src/features/apps/cli/charts/release.ts'
-import { NO_OBJECTS_SHA256 } from '../../../src/features/apps/manifest-content.ts'
+import { EMPTY_MANIFEST_SHA256 } from '../../../src/features/apps/manifest-content.ts'
 import { PERMISSIONS } from '../../../src/host/api/remote-access.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
@@ -107,7 +107,7 @@ describe('on a computer without Helm,', () => {
   it('`muster app remove` prints an error for an already removed app whose Helm release still exists or cannot be read', async () => {
     const { daemon, socket } = lab()
     daemon.appsNow = [
-      { name: 'till', sha256: NO_OBJECTS_SHA256, state: 'applied', reason: null, objects: [] },
+      { name: 'till', sha256: EMPTY_MANIFEST_SHA256, state: 'applied', reason: null, objects: [] },
     ]
     const remove = async () => (await run(['app', 'remove', 'till', '--yes', '--socket', socket])).stderr
     release = { ...release, orphanNamespace: 'shop' }
@@ -140,7 +140,7 @@ describe('on a computer without Helm,', () => {
       code: 1,
       stderr: expect.stringContaining('cannot read the Helm release till'),
     })
-    expect(daemon.receivedManifests.map(({ text }) => sha256Hex(text))).toEqual([NO_OBJECTS_SHA256])
+    expect(daemon.receivedManifests.map(({ text }) => sha256Hex(text))).toEqual([EMPTY_MANIFEST_SHA256])
     expect(daemon.orders).toHaveLength(1)
   })
 

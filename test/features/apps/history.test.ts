@@ -4,8 +4,8 @@ import { describe, expect, it } from 'vitest'
 import type { AppArchive } from '../../../src/core/kubernetes/app-archives.ts'
 import {
   ageTrimReports,
+  EMPTY_APP_HISTORY,
   type History,
-  NO_HISTORY,
   type Observation,
   recordOutcome,
   recordRollback,
@@ -53,7 +53,7 @@ const plan = (
           },
         ],
 })
-const recorded = (...plans: Observation[]): History => plans.reduce(recordVersions, NO_HISTORY)
+const recorded = (...plans: Observation[]): History => plans.reduce(recordVersions, EMPTY_APP_HISTORY)
 const versionsOf = ({ apps }: History) => apps[0]?.versions ?? []
 const contentsOf = (history: History): string =>
   versionsOf(history)
@@ -112,7 +112,7 @@ function withOutcomes(outcomes: readonly (Outcome | number | null)[]): {
   history: History
   seen: Observation
 } {
-  let [history, seen] = [NO_HISTORY, NOW]
+  let [history, seen] = [EMPTY_APP_HISTORY, NOW]
   const uploads: AppArchive[] = []
   for (const [index, outcome] of outcomes.entries()) {
     const image = 'abcdefgh'.charAt(index)
@@ -261,9 +261,11 @@ describe('the stored app history', () => {
     const request: typeof api.request = (method, path, body) =>
       method === 'PATCH' ? Promise.reject(new Error('connection reset')) : api.request(method, path, body)
 
-    await expect(changeHistory({ request }, () => NO_HISTORY, manifest)).rejects.toThrow('connection reset')
+    await expect(changeHistory({ request }, () => EMPTY_APP_HISTORY, manifest)).rejects.toThrow(
+      'connection reset',
+    )
     expect([...api.objects.keys()]).toEqual(before)
-    await changeHistory(api, () => NO_HISTORY, manifest)
+    await changeHistory(api, () => EMPTY_APP_HISTORY, manifest)
     expect([...api.objects.keys()]).toEqual([PATH])
   })
 

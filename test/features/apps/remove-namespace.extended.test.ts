@@ -4,7 +4,7 @@ import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
 import type { AppReport } from '../../../src/features/apps/app-report.ts'
 import { noApiHere } from '../../../src/features/apps/apps.ts'
-import { NO_OBJECTS_SHA256 } from '../../../src/features/apps/manifest-content.ts'
+import { EMPTY_MANIFEST_SHA256 } from '../../../src/features/apps/manifest-content.ts'
 import { terminatingNamespaces } from '../../../src/features/apps/namespaces.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { useDaemon } from '../../cli/daemon.ts'
@@ -46,7 +46,7 @@ async function removeNotes(answers: (object[] | null)[], ...flags: string[]): Pr
   daemon.planSettings = { index: 4, settings: { ...CLUSTER, distribution: 'k3s', k3s: plainKubernetes() } }
   daemon.appsNow = [NOTES]
   daemon.onOrder = () => {
-    daemon.appsNow = [{ ...NOTES, sha256: NO_OBJECTS_SHA256, objects: [] }]
+    daemon.appsNow = [{ ...NOTES, sha256: EMPTY_MANIFEST_SHA256, objects: [] }]
   }
 
   async function answer({ names }: { readonly names: string }) {

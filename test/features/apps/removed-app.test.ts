@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import {
   type CurrentApp,
-  NO_HISTORY,
+  EMPTY_APP_HISTORY,
   recordOutcome,
   recordVersions,
   unusedArchives,
@@ -23,7 +23,7 @@ const appOf = (name: string, images: string[] = []): CurrentApp => ({
 })
 
 test.each([31, 32])('a long-running app can be brought back after %i other apps came and went', (count) => {
-  let history = NO_HISTORY
+  let history = EMPTY_APP_HISTORY
   const observe = (...apps: CurrentApp[]) => {
     const seen = { era: 'first', index: history.index + 1, apps, unread: [], archives }
     history = recordVersions(history, seen)

@@ -4,13 +4,13 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import { LEADER_TIMEOUT, yes } from '../../../src/core/plan/commands.ts'
+import { LEADER_TIMEOUT_ANSWER, yes } from '../../../src/core/plan/commands.ts'
 import { HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
 import { noApiHere } from '../../../src/features/apps/apps.ts'
 import { definitionsIn } from '../../../src/features/apps/cli/manifest-source.ts'
 import {
+  EMPTY_APP_HISTORY,
   type History,
-  NO_HISTORY,
   recordOutcome,
   recordRollback,
   recordVersions,
@@ -65,7 +65,7 @@ function record(text: string, outcome: Outcome, steadyMs = 0): void {
 
 beforeEach(async () => {
   const { daemon } = lab()
-  history = NO_HISTORY
+  history = EMPTY_APP_HISTORY
   canMark = true
   sinceRestartMs = 86_400_000
   crashingRevision = undefined
@@ -217,7 +217,7 @@ describe('muster app rollback', () => {
     ['with --to for a version that the rollback has pushed out of the history', ['--to', '1'], 'a'],
   ] as const)('does not undo itself if it is repeated %s after a timeout', async ([, flags, expected]) => {
     for (const price of 'abcde') record(manifestOf(price), 'steady')
-    lab().daemon.answer = LEADER_TIMEOUT
+    lab().daemon.answer = LEADER_TIMEOUT_ANSWER
     expect(await app('rollback', 'till', ...flags)).toMatchObject({
       code: 1,
       stderr: expect.stringContaining('To repeat this rollback, pass `--to'),

@@ -3,7 +3,7 @@ import { createHash, randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { digest } from '../../../src/core/base/ids.ts'
-import { LEVEL } from '../../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import { makeToken, type Token } from '../../../src/core/base/token.ts'
 import { type CheckedBackup, checkBackup, sealBackup } from '../../../src/features/backups/backup-file.ts'
 import type { SavedSettings } from '../../../src/features/backups/saved-settings.ts'
@@ -27,7 +27,7 @@ export async function backupIn(
   at = 1_000,
   bytes = 300_000,
   settings: SavedSettings | null = null,
-  level = LEVEL,
+  level = MAX_FORMAT_LEVEL,
 ): Promise<CheckedBackup & { path: string }> {
   const path = join(directory, `${name}.sealed`)
   const recorded = {

@@ -12,7 +12,7 @@ import { SimulatedServer } from '../../../sim/volumes/server.ts'
 import { CLAIM, FULL_BYTES, Host, World } from '../../../sim/volumes/world.ts'
 import { S3Destination, type S3Options } from '../../../src/features/backups/s3-destination.ts'
 import { copyOffSite } from '../../../src/features/volumes/backup-server/back-up.ts'
-import { type BackupServer, TOOLS } from '../../../src/features/volumes/backup-server/backup-server.ts'
+import { BACKUP_TOOLS, type BackupServer } from '../../../src/features/volumes/backup-server/backup-server.ts'
 import { bucketStore, directoryStore } from '../../../src/features/volumes/backup-server/stores.ts'
 import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
 import { changeRecord } from '../../../src/features/volumes/kubernetes/records.ts'
@@ -57,7 +57,7 @@ function scenario(weed: string): void {
     return {
       ...server,
       clock: SYSTEM_CLOCK,
-      tools: TOOLS,
+      tools: BACKUP_TOOLS,
       api: {
         ...server.api,
         request: async (method, path, body) => JSON.stringify(world.kubernetes.handle(method, path, body)),

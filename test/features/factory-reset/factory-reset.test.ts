@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, readdirSync, rmSync, symlinkSync } from 'node:fs
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { encodeToken, makeToken, pinToken, type Token } from '../../../src/core/base/token.ts'
-import { MARK_FORGOTTEN } from '../../../src/core/membership/factory-reset.ts'
+import { RESET_ID_UNKNOWN } from '../../../src/core/membership/factory-reset.ts'
 import {
   type FactoryReset,
   type FactoryResetOptions,
@@ -90,7 +90,7 @@ async function tokenOfNewMachine(configured = CONFIGURED): Promise<string | null
 describe('a machine with a pending factory reset', () => {
   it.each([
     ['mentions no factory reset', null],
-    ['no longer includes the reason', MARK_FORGOTTEN],
+    ['no longer includes the reason', RESET_ID_UNKNOWN],
     ['refers to a different factory reset', '12345678'],
   ] as const)('erases nothing if the cluster’s record of the machine’s removal %s', async (_, why) => {
     const reset = await start(MUSTER_IMAGE)
@@ -103,7 +103,7 @@ describe('a machine with a pending factory reset', () => {
   it('reports reset.failed if the machine has been removed but the cluster no longer records why', async () => {
     const reset = await start(MUSTER_IMAGE)
     await reset.prepare(MARK)
-    removedWith = MARK_FORGOTTEN
+    removedWith = RESET_ID_UNKNOWN
     await reset.reconcileOnce()
     expect(reset.problems()).toMatchObject([{ code: 'reset.failed' }])
   })

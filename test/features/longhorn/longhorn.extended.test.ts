@@ -8,7 +8,7 @@ import { readLonghornVolumes } from '../../../src/features/longhorn/longhorn-vol
 import { syncLonghornReplicas } from '../../../src/features/longhorn/synchronous-replicas.ts'
 import { volumesToDetach } from '../../../src/features/shutdown/apps.ts'
 import { markAsFailed } from '../../../src/host/distribution/failover/mark-failed.ts'
-import { UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
+import { UNREACHABLE_TAINT } from '../../../src/host/distribution/failover/movable-pods.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { findUnderReplicatedApps } from '../../../src/host/observe/health/short-apps.ts'
 
@@ -74,15 +74,29 @@ it('a rollout waits for a degraded Longhorn volume that is in use, but not for a
 })
 
 it.each([
-  ['the pod of a StatefulSet is moved to another machine', 'StatefulSet', ['till'], 'good', UNREACHABLE, 1],
-  ['the pod of a Deployment is moved to another machine', 'ReplicaSet', ['till'], 'good', UNREACHABLE, 1],
+  [
+    'the pod of a StatefulSet is moved to another machine',
+    'StatefulSet',
+    ['till'],
+    'good',
+    UNREACHABLE_TAINT,
+    1,
+  ],
+  [
+    'the pod of a Deployment is moved to another machine',
+    'ReplicaSet',
+    ['till'],
+    'good',
+    UNREACHABLE_TAINT,
+    1,
+  ],
   ['no pod is moved before Kubernetes has noticed the failure', 'ReplicaSet', ['till'], 'good', 'gpu', 0],
   [
     'a pod that also has a local volume is not moved',
     'ReplicaSet',
     ['till', 'local'],
     'good',
-    UNREACHABLE,
+    UNREACHABLE_TAINT,
     0,
   ],
   [
@@ -90,10 +104,10 @@ it.each([
     'ReplicaSet',
     ['till'],
     'rebuilding',
-    UNREACHABLE,
+    UNREACHABLE_TAINT,
     0,
   ],
-  ['a pod owned by a custom resource is not moved', 'Cluster', ['till'], 'good', UNREACHABLE, 0],
+  ['a pod owned by a custom resource is not moved', 'Cluster', ['till'], 'good', UNREACHABLE_TAINT, 0],
 ] as const)(
   'during the failover of a machine with Longhorn volumes, %s',
   async (_, kind, claims, other, key, count) => {

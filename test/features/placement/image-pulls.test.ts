@@ -3,7 +3,7 @@ import { fullImageName, hasSpaceForImages } from '../../../src/core/status/apps/
 import { risksOf } from '../../../src/core/status/apps/risks.ts'
 import {
   nextPull,
-  PULL_POD,
+  PULL_POD_NAME,
   postponePull,
   type TriedPulls,
 } from '../../../src/features/placement/core/image-pulls.ts'
@@ -102,7 +102,7 @@ it.each([
 ])(
   'while a helper pod pre-pulls a container image, muster %s',
   async (_, status, mayPull, unreachable, kind) => {
-    const pulling = pod('pull', 'rack-3', { status, metadata: { name: PULL_POD, ownerReferences: [] } })
+    const pulling = pod('pull', 'rack-3', { status, metadata: { name: PULL_POD_NAME, ownerReferences: [] } })
     const index = await indexOf({ ...TILL, pods: [...TILL.pods, pulling] }, ...unreachable)
     expect(nextPull(new Map(), index, mayPull, 0).action.kind).toBe(kind)
   },
@@ -139,7 +139,7 @@ it('the pod of a failed pre-pull is deleted without a grace period, and its erro
   const log = vi.fn()
   const failed = {
     namespace: 'shop',
-    name: PULL_POD,
+    name: PULL_POD_NAME,
     uid: '1',
     machine: 'rack-3',
     images: [],
@@ -148,7 +148,7 @@ it('the pod of a failed pre-pull is deleted without a grace period, and its erro
   await endPull({ request }, failed as never, log)
 
   expect(request.mock.calls).toMatchObject([
-    ['DELETE', `/api/v1/namespaces/shop/pods/${PULL_POD}`, { gracePeriodSeconds: 0 }],
+    ['DELETE', `/api/v1/namespaces/shop/pods/${PULL_POD_NAME}`, { gracePeriodSeconds: 0 }],
   ])
   expect(log).toHaveBeenCalledWith(
     'warn',

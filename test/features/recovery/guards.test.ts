@@ -9,7 +9,7 @@ import { recoveryFeature } from '../../../src/features/recovery/feature.ts'
 import { newestOfLostCluster } from '../../../src/features/recovery/lost-cluster.ts'
 import { NotRecovered } from '../../../src/features/recovery/not-recovered.ts'
 import { prepareRecovery } from '../../../src/features/recovery/prepare.ts'
-import { FILES_OF_MACHINE } from '../../../src/host/api/remote-access.ts'
+import { LOCAL_FILE_DENIED } from '../../../src/host/api/remote-access.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { testDirectory } from '../../directories.ts'
 
@@ -182,7 +182,7 @@ describe('the preview of a recovery', () => {
   it('opens a file on the server only for a local caller', async () => {
     const { prepare, openWithImages } = serveRecovery('127.0.0.1')
     const file = join(testDirectory(), 'lost.backup')
-    expect(await prepare(file, false)).toMatchObject({ ok: false, message: FILES_OF_MACHINE.message })
+    expect(await prepare(file, false)).toMatchObject({ ok: false, message: LOCAL_FILE_DENIED.message })
     expect(openWithImages).not.toHaveBeenCalled()
 
     expect(await prepare(file, true)).toMatchObject({ ok: true })

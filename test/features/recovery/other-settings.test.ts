@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { digest, nodeId } from '../../../src/core/base/ids.ts'
-import { LEVEL } from '../../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import { heartbeatSchema, webhookSchema } from '../../../src/features/alerts/api.ts'
 import { type NewCluster, restoreOtherSettings } from '../../../src/features/recovery/other-settings.ts'
 
@@ -17,7 +17,7 @@ const webhook: NewCluster['webhook'] = {
   changeTo: () => ({ name: 'webhook', replaces: null, value: { id: digest('1'.repeat(64)), copies: [] } }),
 }
 const NEW: NewCluster = {
-  plan: { level: LEVEL },
+  plan: { level: MAX_FORMAT_LEVEL },
   webhook,
   heartbeat: {
     name: 'heartbeat',

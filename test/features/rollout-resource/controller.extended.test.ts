@@ -8,9 +8,9 @@ import type { HistoryEntry, StatusDocument, StatusRollout } from '../../../src/c
 import { startRolloutController } from '../../../src/features/rollout-resource/controller.ts'
 import { type RolloutResource, resourceSchema } from '../../../src/features/rollout-resource/resource.ts'
 import {
-  DEFINITION,
-  DEFINITIONS_PATH,
-  REVISION_KEY,
+  CRD_REVISION_ANNOTATION,
+  CRDS_PATH,
+  ROLLOUT_CRD,
   ROLLOUTS_PATH,
 } from '../../../src/features/rollout-resource/resource-definition.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
@@ -162,20 +162,20 @@ describe('the Rollout controller', () => {
   })
 
   it.for([
-    ['replaces the CRD of an older release', '0', DEFINITION.metadata.annotations],
+    ['replaces the CRD of an older release', '0', ROLLOUT_CRD.metadata.annotations],
     ['keeps the CRD of a newer release', '9999', null],
   ] as const)('%s', async ([, revision, replaced], test) => {
     await using api = await ApiServerFake.start()
-    const annotations = { [REVISION_KEY]: revision }
-    await api.request('POST', DEFINITIONS_PATH, {
-      ...DEFINITION,
-      metadata: { ...DEFINITION.metadata, annotations },
+    const annotations = { [CRD_REVISION_ANNOTATION]: revision }
+    await api.request('POST', CRDS_PATH, {
+      ...ROLLOUT_CRD,
+      metadata: { ...ROLLOUT_CRD.metadata, annotations },
     })
 
     serverOf(new Cluster(), api, 'a', test)
     await create(api, 'os')
     await untilPhase(api, 'os', 'Running')
-    const { text } = await api.request('GET', `${DEFINITIONS_PATH}/${DEFINITION.metadata.name}`)
+    const { text } = await api.request('GET', `${CRDS_PATH}/${ROLLOUT_CRD.metadata.name}`)
     expect(JSON.parse(text).metadata.annotations).toEqual(replaced ?? annotations)
   })
 
@@ -214,7 +214,7 @@ describe('muster’s watch on Kubernetes objects', () => {
     const { server: url, credentials } = parseKubeconfig(server.kubeconfig())
     const api = connectKubernetes(url, credentials)
     onTestFinished(api.close)
-    await api.request('POST', DEFINITIONS_PATH, DEFINITION)
+    await api.request('POST', CRDS_PATH, ROLLOUT_CRD)
     const version: string = JSON.parse(await eventually(() => api.request('GET', ROLLOUTS_PATH))).metadata
       .resourceVersion
     await create(server, 'os')

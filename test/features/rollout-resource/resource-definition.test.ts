@@ -5,22 +5,25 @@ import * as z from 'zod'
 import { checkDefinition } from '../../../lab/kubernetes/custom-resources.ts'
 import { Kube } from '../../../lab/kubernetes/objects.ts'
 import { specSchema } from '../../../src/features/rollout-resource/resource.ts'
-import { API_VERSION, DEFINITION } from '../../../src/features/rollout-resource/resource-definition.ts'
+import {
+  ROLLOUT_API_VERSION,
+  ROLLOUT_CRD,
+} from '../../../src/features/rollout-resource/resource-definition.ts'
 
 const EXAMPLE = new URL('../../../config/kubernetes/rollout.yaml', import.meta.url)
 const example = z
   .looseObject({ apiVersion: z.string(), kind: z.string(), spec: z.looseObject({}) })
   .parse(parse(readFileSync(EXAMPLE, 'utf8')))
 
-const [{ schema }] = DEFINITION.spec.versions
+const [{ schema }] = ROLLOUT_CRD.spec.versions
 const { spec: structure } = schema.openAPIV3Schema.properties
 /** Validates against the CRD's schema only, as the API server does. */
 const asServer = z.fromJSONSchema(JSON.parse(JSON.stringify(structure)))
 
 describe('the Rollout CRD', () => {
   it('is accepted as a valid CustomResourceDefinition by the tests’ fake Kubernetes API server', () => {
-    expect(() => checkDefinition(Kube.parse(DEFINITION))).not.toThrow()
-    const { spec, ...rest } = DEFINITION
+    expect(() => checkDefinition(Kube.parse(ROLLOUT_CRD))).not.toThrow()
+    const { spec, ...rest } = ROLLOUT_CRD
     expect(() => checkDefinition(Kube.parse({ ...rest, spec: { ...spec, group: 'muster' } }))).toThrow(
       /group/,
     )
@@ -34,7 +37,7 @@ describe('the Rollout CRD', () => {
   })
 
   it('accepts the example resource', () => {
-    expect(example).toMatchObject({ apiVersion: API_VERSION, kind: DEFINITION.spec.names.kind })
+    expect(example).toMatchObject({ apiVersion: ROLLOUT_API_VERSION, kind: ROLLOUT_CRD.spec.names.kind })
     expect(specSchema.strict().parse(example.spec)).toMatchObject({ version: 'v2', canary: 1 })
     expect(asServer.parse(example.spec)).toMatchObject(example.spec)
   })

@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { S3_CREDENTIALS, S3_REGION } from '../../../lab/s3/bucket.ts'
-import { LEVEL } from '../../../src/core/base/levels.ts'
+import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import { keysOf } from '../../../src/features/backups/s3-target.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { type CliRunOptions, run } from '../../cli/run.ts'
@@ -20,7 +20,7 @@ const muster = (line: string, options?: CliRunOptions) =>
 async function startCluster(own: Parameters<typeof sealedCluster>[1] = {}) {
   const { daemon } = lab()
   const { self, cluster } = daemon.current
-  daemon.current = { ...daemon.current, cluster: { ...cluster, level: LEVEL, leader: self.id } }
+  daemon.current = { ...daemon.current, cluster: { ...cluster, level: MAX_FORMAT_LEVEL, leader: self.id } }
   const statusReads = { count: 0 }
   const started = await sealedCluster(() => {
     statusReads.count += 1

@@ -2,7 +2,10 @@ import { describe, expect, it } from 'vitest'
 import { startApps, stopApps } from '../../../src/features/shutdown/apps.ts'
 import { APPS_WAIT_MS, mayStartApps } from '../../../src/features/shutdown/core/return.ts'
 import type { KubernetesApi, KubernetesNode } from '../../../src/host/distribution/kubernetes/api.ts'
-import { CORDONED, SHUT_DOWN } from '../../../src/host/distribution/kubernetes/nodes/drain.ts'
+import {
+  CORDONED_ANNOTATION,
+  SHUTDOWN_ANNOTATION,
+} from '../../../src/host/distribution/kubernetes/nodes/drain.ts'
 import { type Pod, podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
 import { node, readyStatus } from '../../host/api/fixtures.ts'
 
@@ -38,7 +41,7 @@ describe('stopping and restarting apps for a cluster shutdown', () => {
     )
     expect(await stopApps(api, ['on', 'kept'], new Set())).toEqual(['the pod default/web on on'])
     const cordon = (mark: string) => ({
-      metadata: { annotations: { [SHUT_DOWN]: mark } },
+      metadata: { annotations: { [SHUTDOWN_ANNOTATION]: mark } },
       spec: { unschedulable: true },
     })
     expect(changes).toEqual([
@@ -70,10 +73,10 @@ describe('stopping and restarting apps for a cluster shutdown', () => {
 
   it('after power-on, muster leaves a Node cordoned if the Node was also cordoned for a drain', async () => {
     const { api, changes } = kubernetes(
-      [{ name: 'drained', annotations: { [SHUT_DOWN]: 'on', [CORDONED]: '' } }],
+      [{ name: 'drained', annotations: { [SHUTDOWN_ANNOTATION]: 'on', [CORDONED_ANNOTATION]: '' } }],
       {},
     )
     await startApps(api, await api.nodes())
-    expect(changes).toEqual([['drained', { metadata: { annotations: { [SHUT_DOWN]: null } } }]])
+    expect(changes).toEqual([['drained', { metadata: { annotations: { [SHUTDOWN_ANNOTATION]: null } } }]])
   })
 })

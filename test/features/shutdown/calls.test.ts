@@ -5,8 +5,8 @@ import {
   afterCall,
   answerToCall,
   mayRequestShutdown,
+  NOT_YET_CALLED,
   shutdownRequestFor,
-  UNCALLED,
 } from '../../../src/features/shutdown/core/calls.ts'
 import { ORDER, planWith, SHUTTING_DOWN, TIMEOUT_MS } from '../../core/shutdown/fixtures.ts'
 
@@ -21,8 +21,8 @@ test('a machine accepts a cluster shutdown request only from a server of its clu
 })
 
 test('the server that announces a cluster shutdown converts the deadline to each member’s clock before sending it', () => {
-  expect(shutdownRequestFor(UNCALLED, SHUTTING_DOWN)).toBeNull()
-  const { callee, againMs } = afterCall(UNCALLED, REPORT, 2_000)
+  expect(shutdownRequestFor(NOT_YET_CALLED, SHUTTING_DOWN)).toBeNull()
+  const { callee, againMs } = afterCall(NOT_YET_CALLED, REPORT, 2_000)
   expect([callee.answer, againMs]).toEqual(['awaited', 0])
   expect(shutdownRequestFor(callee, SHUTTING_DOWN)).toEqual({
     ...ORDER,

@@ -1,6 +1,11 @@
 import { describe, expect, it } from 'vitest'
 import { backupServerOf, homeFor, jobsNeedingDisk, nextJob } from '../../../src/features/volumes/core/jobs.ts'
-import { COMMAND, HOW, PAUSE, policyOf } from '../../../src/features/volumes/core/policy.ts'
+import {
+  BACKUP_ANNOTATION,
+  COMMAND_ANNOTATION,
+  PAUSE_ANNOTATION,
+  policyOf,
+} from '../../../src/features/volumes/core/policy.ts'
 import { stalledJobProblems, volumeProblems } from '../../../src/features/volumes/core/problems.ts'
 import { offSiteOf, otherServerOf } from '../../../src/features/volumes/core/protection.ts'
 import {
@@ -108,7 +113,7 @@ describe('a volume backup', () => {
 
   it('is not made if backups are disabled for the volume or the cluster, or if the volume’s machine is unreachable', () => {
     expect(
-      jobs(on('a', null, { [HOW]: 'none' })) +
+      jobs(on('a', null, { [BACKUP_ANNOTATION]: 'none' })) +
         jobs(on('d'), 'd') +
         jobs(on('a'), '', { everyMs: 0 }) +
         jobs(on('a'), '', { everyMs: null }),
@@ -186,12 +191,27 @@ it('when muster restores the volumes of lost machines, volumes that shared a mac
 
 it.each([
   ['pause the app for the default of at most 2 s for', {}, { kind: 'paused', pauseMs: 2_000 }, false],
-  ['pause the app for up to 10 s for', { [PAUSE]: '10s' }, { kind: 'paused', pauseMs: 10_000 }, false],
-  ['report an overlong pause setting for', { [PAUSE]: '1h' }, { kind: 'paused', pauseMs: 2_000 }, true],
-  ['report an unknown backup mode for', { [HOW]: 'false' }, { kind: 'paused', pauseMs: 2_000 }, true],
-  ['do not pause the app for', { [HOW]: 'Live\n' }, { kind: 'live' }, false],
-  ['run the dump command for', { [COMMAND]: 'dump' }, { kind: 'dump', command: 'dump' }, false],
-  ['skip', { [COMMAND]: 'dump', [HOW]: 'none' }, null, false],
+  [
+    'pause the app for up to 10 s for',
+    { [PAUSE_ANNOTATION]: '10s' },
+    { kind: 'paused', pauseMs: 10_000 },
+    false,
+  ],
+  [
+    'report an overlong pause setting for',
+    { [PAUSE_ANNOTATION]: '1h' },
+    { kind: 'paused', pauseMs: 2_000 },
+    true,
+  ],
+  [
+    'report an unknown backup mode for',
+    { [BACKUP_ANNOTATION]: 'false' },
+    { kind: 'paused', pauseMs: 2_000 },
+    true,
+  ],
+  ['do not pause the app for', { [BACKUP_ANNOTATION]: 'Live\n' }, { kind: 'live' }, false],
+  ['run the dump command for', { [COMMAND_ANNOTATION]: 'dump' }, { kind: 'dump', command: 'dump' }, false],
+  ['skip', { [COMMAND_ANNOTATION]: 'dump', [BACKUP_ANNOTATION]: 'none' }, null, false],
 ])('volume backups %s a PVC with the annotations %j', (_, annotations, method, isMistake) => {
   expect(policyOf(annotations)).toEqual({ method, annotationError: isMistake ? expect.any(String) : null })
 })
@@ -306,7 +326,7 @@ it('the status has a separate problem code for each kind of volume backup proble
     'muster volume restore shop/till',
   )
   const unfit = savedAgo(0, 'it is too large')
-  expect([codes(on('d', unfit)), codes(on('d', unfit, { [HOW]: 'live' }))]).toEqual([
+  expect([codes(on('d', unfit)), codes(on('d', unfit, { [BACKUP_ANNOTATION]: 'live' }))]).toEqual([
     ['volume.unfit.shop/till'],
     [],
   ])
@@ -325,7 +345,7 @@ it('the status has a separate problem code for each kind of volume backup proble
   expect(saved({ copies: [{ ...copy, fault }] })).toEqual(['volume.not-copied.shop/till'])
   expect(saved({ copies: [{ ...copy, damage: 'rot' }] })).toEqual(['volume.damaged.shop/till'])
   expect(saved({ cluster: 'burnt', fault })).toEqual(['volume.not-restored.shop/till'])
-  expect(codes(on('d', null, { [HOW]: 'lvie' }))).toEqual(['volume.annotation.shop/till'])
+  expect(codes(on('d', null, { [BACKUP_ANNOTATION]: 'lvie' }))).toEqual(['volume.annotation.shop/till'])
   expect(volumeProblems([], view('a', '', { everyMs: null }))).toEqual([])
 })
 

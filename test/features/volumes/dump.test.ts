@@ -1,6 +1,10 @@
 import { expect, it, vi } from 'vitest'
 import { dump } from '../../../src/features/volumes/backup-server/dump.ts'
-import { COMMAND, CONTAINER, policyOf } from '../../../src/features/volumes/core/policy.ts'
+import {
+  COMMAND_ANNOTATION,
+  CONTAINER_ANNOTATION,
+  policyOf,
+} from '../../../src/features/volumes/core/policy.ts'
 
 it('a volume backup runs the user’s database dump command in the container that an annotation on the PVC names', async () => {
   const containers = ['web', 'postgres'].map((name) => ({ name, volumeMounts: [{ name: 'data' }] }))
@@ -15,7 +19,7 @@ it('a volume backup runs the user’s database dump command in the container tha
     exec: vi.fn(async (_target: object) => 7),
   }
   const dumpIn = (container: string) => {
-    const { method } = policyOf({ [COMMAND]: 'pg_dump', [CONTAINER]: container })
+    const { method } = policyOf({ [COMMAND_ANNOTATION]: 'pg_dump', [CONTAINER_ANNOTATION]: container })
     return dump(
       server as never,
       'shop/till',

@@ -5,7 +5,7 @@ import { copyOffSite } from '../../../src/features/volumes/backup-server/back-up
 import { submitVolumeRequest } from '../../../src/features/volumes/backup-server/submit-request.ts'
 import { Unanswered } from '../../../src/features/volumes/calls.ts'
 import { requestSchema, type VolumeRequest } from '../../../src/features/volumes/core/listing.ts'
-import { HOW } from '../../../src/features/volumes/core/policy.ts'
+import { BACKUP_ANNOTATION } from '../../../src/features/volumes/core/policy.ts'
 import type { VolumeRecord } from '../../../src/features/volumes/core/record.ts'
 import { recordName } from '../../../src/features/volumes/kubernetes/records.ts'
 import { discardCopy } from '../../../src/features/volumes/leftovers.ts'
@@ -68,7 +68,7 @@ async function startCluster() {
       volume.spec.local.path = world.path
       kubernetes.put('persistentvolumes', volume)
       kubernetes.put('persistentvolumeclaims', {
-        metadata: { name: 'other', namespace: 'shop', annotations: { [HOW]: 'none' } },
+        metadata: { name: 'other', namespace: 'shop', annotations: { [BACKUP_ANNOTATION]: 'none' } },
       })
     },
 
@@ -301,7 +301,9 @@ it('a volume keeps its earlier backup as the newest if its machine reports a bac
 
 describe('a requested backup of a claim whose backups are disabled', () => {
   const disable = ({ setMetadata }: Cluster): void =>
-    setMetadata(`persistentvolumeclaims/${CLAIM.split('/')[1]}`, { annotations: { [HOW]: 'none' } })
+    setMetadata(`persistentvolumeclaims/${CLAIM.split('/')[1]}`, {
+      annotations: { [BACKUP_ANNOTATION]: 'none' },
+    })
 
   it('is refused', async () => {
     const cluster = await startCluster()

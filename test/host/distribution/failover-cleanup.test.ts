@@ -1,21 +1,21 @@
 import { expect, it, onTestFinished } from 'vitest'
-import { LOST } from '../../../src/core/kubernetes/tolerations.ts'
+import { LOST_NODE_TAINT } from '../../../src/core/kubernetes/tolerations.ts'
 import { startFailoverCleanup } from '../../../src/host/distribution/failover/aftercare.ts'
-import { RELEASED, replacePod } from '../../../src/host/distribution/failover/released-pods.ts'
+import { RELEASED_POD_KEY, replacePod } from '../../../src/host/distribution/failover/released-pods.ts'
 import { podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
 import { readyStatus } from '../api/fixtures.ts'
 import { answering, apiServer, type Routes } from './faults.ts'
 
 const DELETION = 'DELETE /api/v1/namespaces/shop/pods/web'
 const DETACHED = {
-  metadata: { name: 'web', namespace: 'shop', uid: 'lost', labels: { [RELEASED]: 'c84' } },
+  metadata: { name: 'web', namespace: 'shop', uid: 'lost', labels: { [RELEASED_POD_KEY]: 'c84' } },
   spec: { nodeName: 'lost' },
 }
 
 /** Starts the leader's cleanup in a cluster with one failed machine, whose detached pod has been replaced. */
 async function cleanUp(faults: Routes) {
   const routes: Routes = {
-    'GET /api/v1/nodes': { items: [{ metadata: { name: 'lost', labels: { [LOST]: 'true' } } }] },
+    'GET /api/v1/nodes': { items: [{ metadata: { name: 'lost', labels: { [LOST_NODE_TAINT]: 'true' } } }] },
     'GET /api/v1/pods': { items: [DETACHED] },
     [DELETION]: 200,
   }

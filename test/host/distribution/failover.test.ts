@@ -5,12 +5,12 @@ import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
-import { LOST } from '../../../src/core/kubernetes/tolerations.ts'
+import { LOST_NODE_TAINT } from '../../../src/core/kubernetes/tolerations.ts'
 import { endHelmPods } from '../../../src/host/distribution/failover/helm-pods.ts'
 import { isKubeletUnreachable } from '../../../src/host/distribution/failover/kubelet-probe.ts'
 import { untaintReturned } from '../../../src/host/distribution/failover/lost-taint.ts'
 import { markAsFailed } from '../../../src/host/distribution/failover/mark-failed.ts'
-import { mayMove, UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
+import { mayMove, UNREACHABLE_TAINT } from '../../../src/host/distribution/failover/movable-pods.ts'
 import { resolveReleasedPods } from '../../../src/host/distribution/failover/released-pods.ts'
 import { shortenConntrackTimeout } from '../../../src/host/distribution/failover/unanswered-connections.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
@@ -76,17 +76,17 @@ describe('a pod on a failed machine', () => {
     ],
     [
       'is not failed over if the pod tolerates an unreachable Node indefinitely',
-      { key: UNREACHABLE, effect: 'NoExecute' },
+      { key: UNREACHABLE_TAINT, effect: 'NoExecute' },
       false,
     ],
     [
       'is not failed over if the pod tolerates an unreachable Node for a custom time',
-      { key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 30 },
+      { key: UNREACHABLE_TAINT, effect: 'NoExecute', tolerationSeconds: 30 },
       false,
     ],
     [
       'is failed over if the pod tolerates an unreachable Node for the default 300 s',
-      { key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 300 },
+      { key: UNREACHABLE_TAINT, effect: 'NoExecute', tolerationSeconds: 300 },
       true,
     ],
     ['is failed over despite a NoSchedule toleration', { operator: 'Exists', effect: 'NoSchedule' }, true],
@@ -120,7 +120,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
 
   const TAINTED = {
     metadata: metadata('rack-1'),
-    spec: { taints: [{ key: 'gpu' }, { key: LOST, value: '7' }] },
+    spec: { taints: [{ key: 'gpu' }, { key: LOST_NODE_TAINT, value: '7' }] },
   }
   const leased = (resourceVersion: string) => ({
     'kube-node-lease/leases/rack-1': { metadata: { name: 'rack-1', resourceVersion } },
@@ -166,15 +166,15 @@ describe('the failover of an unreachable machine’s workloads', () => {
   const HELM = { labels: { 'helmcharts.helm.cattle.io/chart': 'till' } }
   const HOOK = { ownerReferences: [], annotations: { 'helm.sh/hook': 'pre-upgrade' } }
   it.each([
-    ['force-deletes the pod of a Helm install Job', HELM, UNREACHABLE, 0],
-    ['force-deletes the pod of a Helm hook', HOOK, UNREACHABLE, 0],
+    ['force-deletes the pod of a Helm install Job', HELM, UNREACHABLE_TAINT, 0],
+    ['force-deletes the pod of a Helm hook', HOOK, UNREACHABLE_TAINT, 0],
     [
       'keeps the pod of a Helm install Job if Kubernetes has not yet tainted the Node as unreachable',
       HELM,
-      LOST,
+      LOST_NODE_TAINT,
       undefined,
     ],
-    ['does not delete the pod of a Job that is unrelated to Helm', {}, UNREACHABLE, undefined],
+    ['does not delete the pod of a Job that is unrelated to Helm', {}, UNREACHABLE_TAINT, undefined],
   ])('%s', async (_, more, key, gracePeriodSeconds) => {
     const api = kubernetes({
       pods: { items: [podOf('Job', more)] },
@@ -220,7 +220,7 @@ describe('the failover of an unreachable machine’s workloads', () => {
   })
 
   it.each([
-    ['deletes', UNREACHABLE, ['DELETE pod']],
+    ['deletes', UNREACHABLE_TAINT, ['DELETE pod']],
     ['does not delete', 'gpu', []],
   ])('%s a pod that has a replicated volume if its Node’s only taint is "%s"', async (_, key, changes) => {
     const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }]

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { startDistribution } from '../../../src/host/distribution/distribution.ts'
-import { PATH } from '../../../src/host/distribution/kubernetes/paths.ts'
+import { SEARCH_PATH } from '../../../src/host/distribution/kubernetes/paths.ts'
 import { createService } from '../../../src/host/distribution/service/create-service.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 import { putScript, reconcilerFor, stubPath } from './faults.ts'
@@ -13,7 +13,7 @@ async function switchFromK3s(systemctl: string) {
   const root = testDirectory()
   const paths = pathsIn(root)
   const tool = putScript(join(root, 'bin/systemctl'), '')
-  stubPath(`${root}/bin:${PATH}`)
+  stubPath(`${root}/bin:${SEARCH_PATH}`)
   const service = createService('systemd', paths, root, {
     ...reconcilerFor(null).owner,
     exitProblem: () => null,

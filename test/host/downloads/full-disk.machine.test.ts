@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { SPACE_RESERVE } from '../../../src/host/downloads/store.ts'
+import { DISK_RESERVE_BYTES } from '../../../src/host/downloads/store.ts'
 import { eventually } from '../../eventually.ts'
 import { fillDisk, resizeDisk, smallDisk } from '../os/small-disk.ts'
 import { shortenSleeps } from './clocks.ts'
@@ -10,7 +10,7 @@ import { artefactOf, MEBIBYTE, randomContent, sha256, testNodes } from './nodes.
 
 const BYTES = randomContent(3 * MEBIBYTE)
 /** A disk of this size has room for one file, but not for two. */
-const DISK_MIB = SPACE_RESERVE / MEBIBYTE + 4
+const DISK_MIB = DISK_RESERVE_BYTES / MEBIBYTE + 4
 
 it('a download makes room by deleting files that nothing needs', async () => {
   const origin = await testNodes().origin(BYTES)

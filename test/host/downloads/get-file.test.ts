@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { SLICE_BYTES } from '../../../src/host/downloads/file-protocol.ts'
+import { DATA_FRAME_BYTES_MAX } from '../../../src/host/downloads/file-protocol.ts'
 import { FlowWindow } from '../../../src/host/downloads/get-file.ts'
 
 interface Link {
@@ -19,7 +19,7 @@ function simulateMinute({ bytesPerSecond, roundTripMs }: Link): {
     while (sender.allowed[0]?.upTo === sender.sent) sender.allowed.shift()
     const [grant] = sender.allowed
     if (grant === undefined) throw new Error('nothing more is allowed')
-    const bytes = Math.min(SLICE_BYTES, grant.upTo - sender.sent)
+    const bytes = Math.min(DATA_FRAME_BYTES_MAX, grant.upTo - sender.sent)
     sender.sent += bytes
     sender.freeAt = Math.max(sender.freeAt, grant.at) + (bytes / bytesPerSecond) * 1_000
     queueMs = Math.max(queueMs, sender.freeAt - grant.at)

@@ -8,8 +8,8 @@ import {
   answerSchema,
   FILE_PROTOCOL,
   FILE_REQUEST,
+  FILE_STREAMS_MAX,
   type FileRequest,
-  STREAMS_MAX,
 } from '../../../src/host/downloads/file-protocol.ts'
 import { getFile } from '../../../src/host/downloads/get-file.ts'
 import { type ServedFile, serveFiles, wholeFile } from '../../../src/host/downloads/serve-files.ts'
@@ -167,7 +167,7 @@ describe('a download falls back to the URL', () => {
 
   it('if a peer’s status is malformed, and bans that peer', async () => {
     const peer = await nodes.startMember()
-    await peer.network.streams.handle(FILE_PROTOCOL, STREAMS_MAX, (_id, stream) => {
+    await peer.network.streams.handle(FILE_PROTOCOL, FILE_STREAMS_MAX, (_id, stream) => {
       void new TypedStream(stream, FILE_REQUEST.codec).send({ bytes: 'many' })
     })
     const node = await startNode()
@@ -300,7 +300,12 @@ describe('a machine that serves a file', () => {
 
   async function openStream(): Promise<TypedStream> {
     const { signal } = new AbortController()
-    const stream = await client.peer.network.streams.open(holder.peer.id, FILE_PROTOCOL, STREAMS_MAX, signal)
+    const stream = await client.peer.network.streams.open(
+      holder.peer.id,
+      FILE_PROTOCOL,
+      FILE_STREAMS_MAX,
+      signal,
+    )
     return new TypedStream(stream, FILE_REQUEST.codec)
   }
 

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { FIRST_LEVEL, LEVEL } from '../../../src/core/base/levels.ts'
+import { FIRST_LEVEL, MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 
@@ -21,16 +21,16 @@ it('muster assumes that an OS image supports only the oldest format level until 
   const boot = (...digests: (string | null)[]) => trackSlotLevels(directory, false)(slots(...digests))
   expect(await boot(null, null)).toEqual({ fallback: FIRST_LEVEL, recovery: null })
   expect(await boot('a', null, null)).toEqual({ fallback: FIRST_LEVEL, recovery: FIRST_LEVEL })
-  expect(await boot('b', 'a', null)).toEqual({ fallback: LEVEL, recovery: FIRST_LEVEL })
-  expect(await boot('b', 'a', 'b')).toEqual({ fallback: LEVEL, recovery: LEVEL })
+  expect(await boot('b', 'a', null)).toEqual({ fallback: MAX_FORMAT_LEVEL, recovery: FIRST_LEVEL })
+  expect(await boot('b', 'a', 'b')).toEqual({ fallback: MAX_FORMAT_LEVEL, recovery: MAX_FORMAT_LEVEL })
 })
 
 it('muster assumes that the fallback and recovery images support the current format level if the current release installed the machine', async () => {
   const directory = testDirectory()
   await trackSlotLevels(directory, true)(slots(null, null, null))
   expect(await trackSlotLevels(directory, false)(slots('a', null, null))).toEqual({
-    fallback: LEVEL,
-    recovery: LEVEL,
+    fallback: MAX_FORMAT_LEVEL,
+    recovery: MAX_FORMAT_LEVEL,
   })
 })
 
@@ -39,5 +39,5 @@ it('muster reports the format levels of the OS slots even if it cannot save them
 
   const levels = await trackSlotLevels(notADirectory, false)(slots('a', null, 'a'))
 
-  expect(levels).toEqual({ fallback: FIRST_LEVEL, recovery: LEVEL })
+  expect(levels).toEqual({ fallback: FIRST_LEVEL, recovery: MAX_FORMAT_LEVEL })
 })

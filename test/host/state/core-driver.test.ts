@@ -8,7 +8,7 @@ import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { digest, type NodeId, term } from '../../../src/core/base/ids.ts'
 import { DISCOVERY_MS, ISOLATED_MS } from '../../../src/core/base/timing.ts'
 import type { NodeStart } from '../../../src/core/events.ts'
-import { DEFAULT_POLICY, type OsSpec } from '../../../src/core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY, type OsSpec } from '../../../src/core/plan/os.ts'
 import { isServer } from '../../../src/core/plan/plan.ts'
 import { decodeMessage } from '../../../src/core/protocol.ts'
 import type { Durable } from '../../../src/core/state.ts'
@@ -266,7 +266,7 @@ describe('the daemon’s consensus event loop', () => {
         durable,
         boot: 'another',
       })
-      driver.handle({ kind: 'os', facts: { ...facts, trialForMs: DEFAULT_POLICY.healthDeadlineMs } })
+      driver.handle({ kind: 'os', facts: { ...facts, trialForMs: DEFAULT_ROLLOUT_POLICY.healthDeadlineMs } })
       const codes = () => driver?.status().problems.map(({ code }) => code)
       await eventually(() => expect(codes()).toContain('store.failed'))
       expect(ordered).toEqual([])

@@ -5,7 +5,7 @@ import { assertNever, type NodeId } from '../../base/ids.ts'
 import { FIRST_LEVEL, has, levelOf } from '../../base/levels.ts'
 import type { SignedRecord } from '../../base/record.ts'
 import { PLAIN_SETTINGS, SETTINGS } from '../../base/setting-keys.ts'
-import { isKubernetes, KEYS_MAX, writtenKeys } from '../../base/settings.ts'
+import { AUTHORIZED_KEYS_MAX, isKubernetes, writtenKeys } from '../../base/settings.ts'
 import { heartbeatIn } from '../../kubernetes/etcd-heartbeat.ts'
 import {
   type KubernetesSettings,
@@ -26,7 +26,7 @@ import {
 import type { CommandChange, PlanChange } from '../change-schema.ts'
 import { authorityError } from '../command-authority.ts'
 import { type CommandRollout, formatRedactedCommand } from '../command-rollout.ts'
-import { COMMAND_WINDOW, type Command, changedSettings, levelOfCommand } from '../commands.ts'
+import { COMMAND_WINDOW_COMMITS, type Command, changedSettings, levelOfCommand } from '../commands.ts'
 import {
   blockingCommand,
   blockingHint,
@@ -40,12 +40,12 @@ import { laggingAgentsError } from '../lagging-agents.ts'
 import { countMissedRotation, missedRotationsError } from '../missed-rotations.ts'
 import { isOsUnderWay } from '../os.ts'
 import {
-  COMMANDS_MAX,
   departedOf,
   memberOf,
   type NextPlan,
   nameOf,
   type Plan,
+  RECENT_COMMANDS_MAX,
   revokedWithSecrets,
 } from '../plan.ts'
 import { kubernetesChangeError, restartError } from '../revisions.ts'
@@ -105,7 +105,7 @@ export function applyCommand(
   if (isRefusal(outcome)) return outcome
 
   const commands = plan.commands.filter(
-    (recentCommand) => currentIndex <= recentCommand.index + COMMAND_WINDOW,
+    (recentCommand) => currentIndex <= recentCommand.index + COMMAND_WINDOW_COMMITS,
   )
   commands.push({ id: request.id, index: request.index })
   return buildNextPlan({ ...outcome.changes, commands }, outcome.node, outcome.name)
@@ -116,8 +116,8 @@ export function applyCommand(
  * that index, because commands expire only as the index rises, and a refused command does not raise it.
  */
 export function firstIndexForCommand({ commands }: Plan): number {
-  if (commands.length < COMMANDS_MAX) return 0
-  return Math.min(...commands.map(({ index }) => index)) + COMMAND_WINDOW + 1
+  if (commands.length < RECENT_COMMANDS_MAX) return 0
+  return Math.min(...commands.map(({ index }) => index)) + COMMAND_WINDOW_COMMITS + 1
 }
 
 function replayOrExpiryError(
@@ -129,7 +129,7 @@ function replayOrExpiryError(
     return refusal('this command was already carried out', 'run `muster history` to see the result')
   }
 
-  if (request.index > currentIndex || currentIndex > request.index + COMMAND_WINDOW) {
+  if (request.index > currentIndex || currentIndex > request.index + COMMAND_WINDOW_COMMITS) {
     return refusal(
       `the command has expired or does not match the cluster state: it was issued for revision ${request.index} of that state, but the current revision is ${currentIndex}`,
       'check `muster status`, then repeat the command',
@@ -137,11 +137,11 @@ function replayOrExpiryError(
   }
 
   const recentCommands = plan.commands.filter(
-    (recentCommand) => currentIndex <= recentCommand.index + COMMAND_WINDOW,
+    (recentCommand) => currentIndex <= recentCommand.index + COMMAND_WINDOW_COMMITS,
   )
-  if (recentCommands.length < COMMANDS_MAX) return null
+  if (recentCommands.length < RECENT_COMMANDS_MAX) return null
   return refusal(
-    `too many commands: the cluster accepts at most ${COMMANDS_MAX} within ${COMMAND_WINDOW} revisions of its state`,
+    `too many commands: the cluster accepts at most ${RECENT_COMMANDS_MAX} within ${COMMAND_WINDOW_COMMITS} revisions of its state`,
     'try again later: older commands stop counting towards the limit as the cluster commits other changes',
   )
 }
@@ -585,9 +585,9 @@ function configure(plan: Plan, command: ConfigCommand): CommandOutcome {
     )
   }
 
-  if (writtenKeys(settings).length > KEYS_MAX) {
+  if (writtenKeys(settings).length > AUTHORIZED_KEYS_MAX) {
     return refusal(
-      `a cluster can have at most ${KEYS_MAX} operator and read-only keys in total`,
+      `a cluster can have at most ${AUTHORIZED_KEYS_MAX} operator and read-only keys in total`,
       'remove an existing key first',
     )
   }

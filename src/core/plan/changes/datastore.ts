@@ -7,7 +7,7 @@ import { assertNever, type NodeId } from '../../base/ids.ts'
 import { withoutBackup } from '../backup.ts'
 import type { Decline, LockOutcome } from '../change-schema.ts'
 import { isOsUnderWay } from '../os.ts'
-import { ABORTED_MAX, isServer, type NextPlan, type Plan } from '../plan.ts'
+import { ABORTED_JOINS_MAX, isServer, type NextPlan, type Plan } from '../plan.ts'
 import { snapshotToTake } from '../rollback-restore.ts'
 import { movedBy, withSnapshot } from './settings-rollout.ts'
 
@@ -140,7 +140,7 @@ export function declineLock(plan: Plan, decline: Decline, buildNextPlan: NextPla
 }
 
 export const abortedWith = ({ datastore }: Plan, node: NodeId): NodeId[] =>
-  [...datastore.aborted.filter((id) => id !== node), node].slice(-ABORTED_MAX)
+  [...datastore.aborted.filter((id) => id !== node), node].slice(-ABORTED_JOINS_MAX)
 
 export function abortJoin(plan: Plan, node: NodeId, lockId: number, buildNextPlan: NextPlan): Plan | null {
   const { act: lock, datastore } = plan

@@ -1,6 +1,6 @@
 /** Raises the plan's format level (base/levels.ts). The level is never lowered. */
 
-import { has, LEVEL, levelNeeded, levelOf } from '../../base/levels.ts'
+import { has, levelNeeded, levelOf, MAX_FORMAT_LEVEL } from '../../base/levels.ts'
 import { labelsInHistory } from '../../old-formats/key-labels.ts'
 import { fromOldPlan } from '../../old-formats/plan.ts'
 import type { PlanChange } from '../change-schema.ts'
@@ -15,9 +15,9 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
   if (level <= levelOf(plan)) {
     return refusal(`the cluster has format level ${levelOf(plan)} already`, 'nothing needs to be done')
   }
-  if (level > LEVEL) {
+  if (level > MAX_FORMAT_LEVEL) {
     return refusal(
-      `the leader’s muster version supports no format level above ${LEVEL}`,
+      `the leader’s muster version supports no format level above ${MAX_FORMAT_LEVEL}`,
       'update muster on the leader first',
     )
   }
@@ -57,7 +57,7 @@ export function beginAtLevel(
   { level, settings }: Extract<PlanChange['what'], { kind: 'level' }>,
 ): Plan | null {
   const isSupportedLevel =
-    level > levelOf(plan) && level <= LEVEL && levelNeeded('settings', settings) <= level
+    level > levelOf(plan) && level <= MAX_FORMAT_LEVEL && levelNeeded('settings', settings) <= level
   if (!isSupportedLevel || plan.level !== undefined || plan.commands.length > 0) return null
 
   const convertedPlan = fromOldPlan(plan)

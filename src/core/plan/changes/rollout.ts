@@ -6,7 +6,7 @@
  *     any ──▶ aborted                                    an operator aborted it
  */
 import type { NodeId } from '../../base/ids.ts'
-import { FAILED_MAX } from '../os-schema.ts'
+import { FAILED_STEPS_MAX } from '../os-schema.ts'
 import { type NextPlan, nameOf, type Plan } from '../plan.ts'
 import { withNewest } from '../revisions.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf, storeRollout } from '../rollout.ts'
@@ -90,7 +90,7 @@ export function failedAt(
   error: string,
 ): Rollout {
   const reason = `${nameOf(plan, node)}: ${error}`.slice(0, REASON_LENGTH_MAX)
-  const failed = [...rollout.failed, { node, attempt: stepId, reason }].slice(-FAILED_MAX)
+  const failed = [...rollout.failed, { node, attempt: stepId, reason }].slice(-FAILED_STEPS_MAX)
   return halted({ ...withoutRolloutStep(rollout, node), failed }, node, reason)
 }
 

@@ -5,7 +5,7 @@ import { type Context, withJson, withSocket } from '../../../cli/framework/conte
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { webhookError } from '../../../config/local/event-keys.ts'
 import { changeHelp, changeSetting } from '../../sealed-settings/cli/change.ts'
-import { SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
+import { SETTING_SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
 import type { HeartbeatSetting } from '../api.ts'
 import { readOrPromptUrl, readUrl, withUrlOption } from './secret-url.ts'
 
@@ -38,7 +38,7 @@ export function addEventsHeartbeat(events: Command, context: Context): void {
   withSocket(withJson(heartbeat.command('show')))
     .summary('show the host of the heartbeat URL')
     .description('Shows the host that each server pings while it is the leader.')
-    .addHelpText('after', SHOW_HELP)
+    .addHelpText('after', SETTING_SHOW_HELP)
     .action((_: unknown, command: Command) => showSetting('heartbeat', command.optsWithGlobals(), context))
 
   withYesOption(withCommandOptions(heartbeat.command('remove')))

@@ -7,7 +7,7 @@ import {
 } from '../../../cli/framework/cluster-command.ts'
 import { type Context, withJson, withSocket } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { EVENT_FORMATS, KEY_MIN, webhookError } from '../../../config/local/event-keys.ts'
+import { EVENT_FORMATS, SIGNING_KEY_LENGTH_MIN, webhookError } from '../../../config/local/event-keys.ts'
 import {
   type EventFormat,
   endpointAt,
@@ -17,7 +17,7 @@ import {
 } from '../../../config/local/events.ts'
 import { percentDecoded } from '../../../host/base/percent-decoded.ts'
 import { changeHelp, changeSetting } from '../../sealed-settings/cli/change.ts'
-import { SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
+import { SETTING_SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
 import type { WebhookSetting } from '../api.ts'
 import { lineIn, readOrPromptUrl, readUrl, withUrlOption } from './secret-url.ts'
 
@@ -75,7 +75,7 @@ export function addEventsWebhook(events: Command, context: Context): void {
     .description(
       'Shows the host of the cluster’s webhook, and whether a machine uses that webhook or the one in its own configuration.',
     )
-    .addHelpText('after', SHOW_HELP)
+    .addHelpText('after', SETTING_SHOW_HELP)
     .action((_: unknown, command: Command) => showSetting('webhook', command.optsWithGlobals(), context))
 
   withYesOption(withCommandOptions(webhook.command('remove')))
@@ -137,9 +137,9 @@ async function buildWebhookSetting(
         'for a self-hosted ntfy or a Slack-compatible receiver, add `--format ntfy` or `--format slack` (`format` in a fleet folder). Otherwise generate a key with `openssl rand -hex 32`, and name its file or set MUSTER_WEBHOOK_KEY',
     )
   }
-  if (key !== null && key.length < KEY_MIN) {
+  if (key !== null && key.length < SIGNING_KEY_LENGTH_MIN) {
     throw new UsageError(
-      `the webhook’s key has fewer than ${KEY_MIN} characters`,
+      `the webhook’s key has fewer than ${SIGNING_KEY_LENGTH_MIN} characters`,
       '`openssl rand -hex 32` generates a suitable key',
     )
   }

@@ -6,13 +6,13 @@ import { joinNames } from '../../../core/base/join-names.ts'
 import { fullName, groupBy, keyOf } from '../../../core/status/apps/workloads.ts'
 import {
   type ClusterEvent,
+  EVENT_MESSAGE_LENGTH_MAX,
   endOf,
-  MESSAGE_MAX,
   machinesInMaintenance,
 } from '../../../core/status/cluster-events.ts'
 import type { AppHealth } from '../../../core/status/health.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
-import { nameIn, OUTAGES_MAX, type Outage, subjectOf, TOGETHER_MAX } from './outages.ts'
+import { APPS_PER_OUTAGE_MAX, nameIn, OUTAGES_MAX, type Outage, subjectOf } from './outages.ts'
 
 /** The delay before warning that all pods of an app are on one machine. It gives muster time to spread them. */
 const RISK_DELAY_MS = 10 * 60_000
@@ -62,9 +62,9 @@ export function watchRisks(
   for (const [hint, appsWithSameHint] of groupBy(dueApps, ({ risk }) => [risk?.hint ?? ''])) {
     if (outages.length >= OPEN_RISKS_MAX) break
 
-    const groupedApps = appsWithSameHint.slice(0, TOGETHER_MAX)
+    const groupedApps = appsWithSameHint.slice(0, APPS_PER_OUTAGE_MAX)
     const names = groupedApps.map((app) => `${fullName(app)} on ${app.risk?.machine}`)
-    const message = `at risk, with only one machine: ${joinNames(names)}`.slice(0, MESSAGE_MAX)
+    const message = `at risk, with only one machine: ${joinNames(names)}`.slice(0, EVENT_MESSAGE_LENGTH_MAX)
     const id = `${status.cluster.era}:risk:${timestamp}:${outages.length}`
     const riskEvent: ClusterEvent = {
       id,
@@ -82,7 +82,7 @@ export function watchRisks(
 }
 
 function buildRiskEndedEvent({ apps, down }: Outage, timestamp: string): ClusterEvent {
-  const message = `${subjectOf(apps.map(nameIn))} no longer at risk`.slice(0, MESSAGE_MAX)
+  const message = `${subjectOf(apps.map(nameIn))} no longer at risk`.slice(0, EVENT_MESSAGE_LENGTH_MAX)
   return {
     id: endOf(down.id),
     at: timestamp,

@@ -11,8 +11,8 @@ import { fullName, keyOf } from '../../../core/status/apps/workloads.ts'
 import {
   type ClusterEvent,
   clusterEventSchema,
+  EVENT_MESSAGE_LENGTH_MAX,
   endOf,
-  MESSAGE_MAX,
   machinesInMaintenance,
 } from '../../../core/status/cluster-events.ts'
 import { type AppHealth, isDown } from '../../../core/status/health.ts'
@@ -32,11 +32,11 @@ const ENDED_OUTAGE_TTL_MS = 10 * 60_000
 /** If more apps than this go down at once, they share one event: probably a machine or the Ingress has failed. */
 const SEPARATE_EVENTS_MAX = 3
 /** The maximum number of apps in one outage, which must fit into one peer RPC frame. */
-export const TOGETHER_MAX = 100
+export const APPS_PER_OUTAGE_MAX = 100
 export const OUTAGES_MAX = 128
 
 export const outageSchema = z.object({
-  apps: z.array(z.string().max(600)).max(TOGETHER_MAX),
+  apps: z.array(z.string().max(600)).max(APPS_PER_OUTAGE_MAX),
   down: clusterEventSchema,
   up: clusterEventSchema.nullable(),
   /** Set if the apps are not down, but at risk because they run on a single machine (lasting-risks.ts). */
@@ -125,7 +125,7 @@ export function watchApps(
         wallMs - unexcusedSince >= DOWN_PATIENCE_MS || wallMs - since >= START_MS,
     )
     .map(({ app }) => app)
-  const appsPerEvent = dueApps.length > SEPARATE_EVENTS_MAX ? TOGETHER_MAX : 1
+  const appsPerEvent = dueApps.length > SEPARATE_EVENTS_MAX ? APPS_PER_OUTAGE_MAX : 1
   for (let offset = 0; offset < dueApps.length && outages.length < OUTAGES_MAX; offset += appsPerEvent) {
     const groupedApps = dueApps.slice(offset, offset + appsPerEvent)
     const id = `${status.cluster.era}:app:${timestamp}:${offset}`
@@ -145,7 +145,7 @@ function buildDownEvent(apps: readonly AppHealth[], id: string, timestamp: strin
   const reasonPrefix = explainedApp === undefined || apps.length === 1 ? ':' : `. ${fullName(explainedApp)}:`
   const reasonText = explainedApp?.why == null ? '' : `${reasonPrefix} ${explainedApp.why}`
 
-  const message = `${subjectOf(apps.map(fullName))} down${reasonText}`.slice(0, MESSAGE_MAX)
+  const message = `${subjectOf(apps.map(fullName))} down${reasonText}`.slice(0, EVENT_MESSAGE_LENGTH_MAX)
   const hint = '`muster status` shows each app that is not up, and why'
   return { id, at: timestamp, event: 'app.down', severity: 'error', message, hint, isShared: true }
 }
@@ -158,7 +158,7 @@ function buildUpEvent(
   const subject = subjectOf((recoveredKeys.length > 0 ? recoveredKeys : apps).map(nameIn))
   const message = `${subject} ${recoveredKeys.length > 0 ? 'up again' : 'deleted, or scaled to 0'}`.slice(
     0,
-    MESSAGE_MAX,
+    EVENT_MESSAGE_LENGTH_MAX,
   )
   const event = recoveredKeys.length > 0 ? 'app.up' : 'problem.gone'
   return { id: endOf(down.id), at: timestamp, event, severity: 'info', message, hint: '', isShared: true }

@@ -1,7 +1,11 @@
 /** Reads a chart app's Helm release from the Secrets in which Helm stores its revisions, and protects its data. */
 import { gunzipSync } from 'node:zlib'
 import * as z from 'zod'
-import { CHART_ATTEMPT, CHART_DIGEST, CHART_DOWNLOAD } from '../../../config/manifest/chart-manifest.ts'
+import {
+  CHART_ATTEMPT_ANNOTATION,
+  CHART_DIGEST_ANNOTATION,
+  CHART_DOWNLOAD_ANNOTATION,
+} from '../../../config/manifest/chart-manifest.ts'
 import { manifestObjects } from '../../../config.ts'
 import { artefactSchema } from '../../../core/file-sources.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
@@ -35,9 +39,10 @@ const chartSchema = z
     name: metadata.name,
     namespace: spec.targetNamespace || metadata.namespace,
     /** Undefined for a HelmChart that muster did not generate. */
-    digest: metadata.annotations[CHART_DIGEST],
-    attempt: metadata.annotations[CHART_ATTEMPT],
-    download: downloadSchema.safeParse(jsonOrNull(metadata.annotations[CHART_DOWNLOAD] ?? '')).data,
+    digest: metadata.annotations[CHART_DIGEST_ANNOTATION],
+    attempt: metadata.annotations[CHART_ATTEMPT_ANNOTATION],
+    download: downloadSchema.safeParse(jsonOrNull(metadata.annotations[CHART_DOWNLOAD_ANNOTATION] ?? ''))
+      .data,
     owner: metadata.annotations['objectset.rio.cattle.io/owner-name'],
     isDeleted: metadata.deletionTimestamp != null,
   }))

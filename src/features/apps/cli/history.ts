@@ -17,11 +17,11 @@ import type { DaemonClient } from '../../../host/api/client.ts'
 import { timeText } from '../../volumes/cli/text.ts'
 import { APP_ROUTES, HISTORY_ROUTES } from '../api.ts'
 import type { AppReport } from '../app-report.ts'
-import { VERSIONS_MAX, type Version } from '../core/history.ts'
+import { APP_VERSIONS_MAX, type Version } from '../core/history.ts'
 import type { OpenRollback, Outcome } from '../core/outcomes.ts'
-import { NO_OBJECTS_SHA256 } from '../manifest-content.ts'
+import { EMPTY_MANIFEST_SHA256 } from '../manifest-content.ts'
 
-export const NAME_HELP = 'the name of a current or removed app'
+export const APP_NAME_HELP = 'the name of a current or removed app'
 const EXIT_CODES = 'Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.'
 const HISTORY_HELP = `
 OUTCOME is ready, not-ready, refused, or applied if muster cannot check the app's readiness. A version that has stayed
@@ -39,14 +39,16 @@ export function versionNumber(arg: string): number {
 
 export function addAppHistory(app: CliCommand, context: Context): void {
   withSocket(withJson(app.command('history')))
-    .argument('<name>', NAME_HELP)
+    .argument('<name>', APP_NAME_HELP)
     .summary('list the kept versions of an app')
-    .description(`Lists up to ${VERSIONS_MAX} versions of an app, always including the last one that worked.`)
+    .description(
+      `Lists up to ${APP_VERSIONS_MAX} versions of an app, always including the last one that worked.`,
+    )
     .addHelpText('after', HISTORY_HELP)
     .action((name: string, options: JsonOption & SocketOption) => printHistory(name, options, context))
 
   withSocket(withJson(app.command('show')))
-    .argument('<name>', NAME_HELP)
+    .argument('<name>', APP_NAME_HELP)
     .option('--revision <number>', 'a version from `muster app history` (default: the newest)', versionNumber)
     .summary('print the stored manifest of an app')
     .description(
@@ -85,7 +87,7 @@ export async function historyOf(
   if (reply.kind === 'cannot-tell') throw reply.error
 
   const { versions, names, rollback } = reply.value
-  const app = apps.find((report) => report.name === name && report.sha256 !== NO_OBJECTS_SHA256)
+  const app = apps.find((report) => report.name === name && report.sha256 !== EMPTY_MANIFEST_SHA256)
   if (app !== undefined && app.sha256 !== versions.at(-1)?.sha256) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',

@@ -14,7 +14,7 @@ import { table } from '../../../cli/terminal/table.ts'
 import { isOldHelmFailure } from '../../../core/old-formats/sentences.ts'
 import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppReport } from '../app-report.ts'
-import { NO_OBJECTS_SHA256 } from '../manifest-content.ts'
+import { EMPTY_MANIFEST_SHA256 } from '../manifest-content.ts'
 import { releaseOf } from './charts/release.ts'
 import { objectsText, straysOf } from './deletions.ts'
 
@@ -87,7 +87,7 @@ function rowOf(app: AppReport) {
   const { name, sha256, state, reason } = app
   const missing = straysOf(app, 'deleted')
   if (missing.length === 0) {
-    return { name, sha256, state: sha256 === NO_OBJECTS_SHA256 ? 'removing' : state, reason }
+    return { name, sha256, state: sha256 === EMPTY_MANIFEST_SHA256 ? 'removing' : state, reason }
   }
   return {
     name,

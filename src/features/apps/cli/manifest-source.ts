@@ -8,9 +8,9 @@ import type { ManifestObject } from '../../../config/manifest/read-manifest.ts'
 import {
   exposureWarnings,
   MANIFEST_BYTES_MAX,
+  MANIFEST_TOO_LARGE,
   objectOf,
   readManifest,
-  TOO_LARGE,
   valuesOf,
 } from '../../../config/manifest/read-manifest.ts'
 import { decodeYaml } from '../../../host/base/files/text-encoding.ts'
@@ -63,7 +63,7 @@ export async function manifestFrom(
 
     joinedText += `${separatorAfter(joinedText)}${parsed.text}`
     if (Buffer.byteLength(joinedText) > MANIFEST_BYTES_MAX) {
-      throw new UsageError(`the app ${TOO_LARGE.message}`, 'split its files into several apps')
+      throw new UsageError(`the app ${MANIFEST_TOO_LARGE.message}`, 'split its files into several apps')
     }
     objectsByPart.push(parsed.objects)
     isDecrypted ||= secrets.length > 0

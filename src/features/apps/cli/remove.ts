@@ -17,7 +17,7 @@ import {
   withClaimBackups,
 } from '../../volumes/cli/claim-deletion.ts'
 import type { AppObject, AppReport } from '../app-report.ts'
-import { NO_OBJECTS, NO_OBJECTS_SHA256, wholeApp } from '../manifest-content.ts'
+import { EMPTY_MANIFEST, EMPTY_MANIFEST_SHA256, wholeApp } from '../manifest-content.ts'
 import { without } from '../object-identity.ts'
 import { dropAbandonedImages } from './app-images.ts'
 import { type AppOptions, sanitizeIndentedLine, warnAndConfirm, withAppOptions } from './app-options.ts'
@@ -78,8 +78,8 @@ async function removeApp(name: string, options: AppOptions, context: Context): P
 
   const removal = await readRemoval(app, apps, options, context)
   if (options.dryRun) {
-    if (app.sha256 !== NO_OBJECTS_SHA256) {
-      await requireManifestAccepted(name, NO_OBJECTS_SHA256, options, context)
+    if (app.sha256 !== EMPTY_MANIFEST_SHA256) {
+      await requireManifestAccepted(name, EMPTY_MANIFEST_SHA256, options, context)
     }
     return printResult(`${name} would be removed`, removal.deleted, removal.warnings)
   }
@@ -157,17 +157,17 @@ export async function executeRemoval(
   context: Context,
 ): Promise<string[] | null> {
   const { name, sha256, objects } = app
-  const hasBegun = sha256 === NO_OBJECTS_SHA256
+  const hasBegun = sha256 === EMPTY_MANIFEST_SHA256
   if (!hasBegun) {
     await withClaimBackups(claims, options, context, () =>
-      sendManifest(name, NO_OBJECTS, sha256, options, context),
+      sendManifest(name, EMPTY_MANIFEST, sha256, options, context),
     )
   }
 
   context.printNote(`Waiting for Kubernetes to delete the objects of ${name}.`)
   const operation = `deleted the objects of ${name}`
   const { state, reason } = await settled(
-    { name, sha256: NO_OBJECTS_SHA256, seen: sha256 },
+    { name, sha256: EMPTY_MANIFEST_SHA256, seen: sha256 },
     operation,
     options,
     context,
@@ -183,7 +183,7 @@ export async function executeRemoval(
 
   const mayBeChart = isChart || objects === null || hasBegun
   if (mayBeChart) await requireUninstalled(name, isChart, options, context)
-  await sendManifest(name, null, NO_OBJECTS_SHA256, options, context)
+  await sendManifest(name, null, EMPTY_MANIFEST_SHA256, options, context)
   await untilClaimsDeleted(claims, parseDuration(options.timeout), options, context)
   if (deleted === null || hasBegun) return null
   return await waitForNamespaces(deleted, options, context)

@@ -21,7 +21,7 @@ import { withAppOptions } from './app-options.ts'
 import { deploy } from './change-workflow.ts'
 import { identified } from './charts/chart-source.ts'
 import type { AppChange } from './compute-change.ts'
-import { historyOf, type KeptVersions, NAME_HELP, storedVersion, versionNumber } from './history.ts'
+import { APP_NAME_HELP, historyOf, type KeptVersions, storedVersion, versionNumber } from './history.ts'
 import { presentApps } from './manifest-requests.ts'
 import { appObjectOf } from './manifest-source.ts'
 import type { DeployOptions } from './types.ts'
@@ -46,7 +46,7 @@ type RollbackOptions = DeployOptions & { readonly to?: number }
 
 export function addAppRollback(app: CliCommand, context: Context): void {
   withAppOptions(app.command('rollback'))
-    .argument('<name>', NAME_HELP)
+    .argument('<name>', APP_NAME_HELP)
     .option(
       '--to <number>',
       'a version from `muster app history` (default: the last earlier one that worked)',

@@ -21,7 +21,7 @@ import {
   withOutcome,
 } from './outcomes.ts'
 
-export const VERSIONS_MAX = 5
+export const APP_VERSIONS_MAX = 5
 const REMOVED_APPS_MAX = 32
 /** How long the status reports deleted versions. */
 const TRIM_REPORT_DURATION_MS = 24 * 3_600_000
@@ -70,7 +70,7 @@ export const historySchema = z.object({
   apps: z.array(appHistorySchema),
 })
 export type History = z.infer<typeof historySchema>
-export const NO_HISTORY: History = { era: '', index: 0, apps: [] }
+export const EMPTY_APP_HISTORY: History = { era: '', index: 0, apps: [] }
 
 export interface CurrentApp extends Pick<Version, 'sha256' | 'content' | 'at' | 'who' | 'why'> {
   readonly name: string
@@ -167,7 +167,7 @@ function continuedVersion(
 
 /** Drops the oldest versions to make room for a new one. Failed attempts never push out the versions to return to. */
 function dropOldestVersions(versions: readonly Version[]): Version[] {
-  const excess = Math.max(0, versions.length + 1 - VERSIONS_MAX)
+  const excess = Math.max(0, versions.length + 1 - APP_VERSIONS_MAX)
   const fallbacks = fallbacksIn(versions)
   const droppable = versions.filter((version) => !fallbacks.includes(version))
   const dropped = droppable.slice(0, excess)

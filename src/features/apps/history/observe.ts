@@ -12,7 +12,7 @@ import type { Content } from '../../../host/downloads/content.ts'
 import { chartProgress } from '../charts/helm-job.ts'
 import { readHelmChart, renderedOf, revisionsOf } from '../charts/release.ts'
 import type { CurrentApp, Observation } from '../core/history.ts'
-import { imagesNamedIn, NO_OBJECTS_SHA256 } from '../manifest-content.ts'
+import { EMPTY_MANIFEST_SHA256, imagesNamedIn } from '../manifest-content.ts'
 import { readHistory } from './store.ts'
 
 type ManifestSummary = Pick<CurrentApp, 'content' | 'images'>
@@ -31,7 +31,7 @@ export function planObserver(find: Content['find']): (api: Requests, plan: Plan)
     const apps: CurrentApp[] = []
     const unread: string[] = []
     for (const { name, sha256 } of manifestsOf(settings.k3s)) {
-      if (sha256 === NO_OBJECTS_SHA256) continue
+      if (sha256 === EMPTY_MANIFEST_SHA256) continue
       const path = await find(sha256)
       if (path === null) {
         unread.push(name)

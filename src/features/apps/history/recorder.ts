@@ -21,9 +21,9 @@ import type { Readiness } from '../api.ts'
 import type { AppState } from '../app-report.ts'
 import {
   ageTrimReports,
+  EMPTY_APP_HISTORY,
   type History,
   missingArchives,
-  NO_HISTORY,
   neededArchives,
   type Observation,
   type ObservedOutcome,
@@ -72,7 +72,7 @@ export class HistoryRecorder {
   readonly #apps: AppObserver
   readonly #loop: ControllerLoop
   readonly #observe: ReturnType<typeof planObserver>
-  #history: History = NO_HISTORY
+  #history: History = EMPTY_APP_HISTORY
   #lastPass = { key: '', since: 0, until: 0 }
   #trimmedAt: number
 
@@ -204,7 +204,7 @@ export class HistoryRecorder {
   async #reconcile(): Promise<void> {
     const { clock } = this.#context
     const plan = this.#usablePlan()
-    if (plan === null) this.#history = NO_HISTORY
+    if (plan === null) this.#history = EMPTY_APP_HISTORY
 
     const hasApps =
       plan?.archives !== undefined ||

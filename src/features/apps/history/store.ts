@@ -14,7 +14,7 @@ import { hasStatus, nullOnStatus } from '../../../host/distribution/kubernetes/a
 import { patchObject, type Requests, readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import { PeerCallError } from '../../../host/net/rpc/protocol.ts'
-import { type History, historySchema, NO_HISTORY, type Version } from '../core/history.ts'
+import { EMPTY_APP_HISTORY, type History, historySchema, type Version } from '../core/history.ts'
 import { openRollbackSchema, outcomeSchema } from '../core/outcomes.ts'
 
 const CONFIG_MAP_NAME = 'muster-app-history'
@@ -53,7 +53,7 @@ const manifestsIn = ({ apps }: History): Map<string, { app: string; sha256: stri
 
 /** @throws if the history is damaged, because an empty history would make every kept image look unused */
 function parseHistory(stored: StoredHistory | null): History {
-  if (stored === null) return NO_HISTORY
+  if (stored === null) return EMPTY_APP_HISTORY
   const history = historySchema.safeParse(jsonOrNull(stored.data.history)).data
   if (history === undefined) {
     throw new PeerCallError(

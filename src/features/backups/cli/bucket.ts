@@ -12,7 +12,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import { isTemporary, keyIdEnd, parseKeys } from '../../../host/base/s3/s3-keys.ts'
 import { changeHelp, changeSetting, type DesiredSetting } from '../../sealed-settings/cli/change.ts'
 import { readSecretFile } from '../../sealed-settings/cli/secret-file.ts'
-import { SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
+import { SETTING_SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
 import type { Bucket } from '../api.ts'
 
 export interface SourcedBucket extends Bucket {
@@ -74,7 +74,7 @@ export function addSnapshotBucket(snapshot: Command, context: Context): void {
     .description(
       'Shows the cluster’s bucket, and whether a server uses it or the one in its own configuration.',
     )
-    .addHelpText('after', SHOW_HELP)
+    .addHelpText('after', SETTING_SHOW_HELP)
     .action((options: CommandOptions) => showSetting('bucket', options, context))
 
   withYesOption(withCommandOptions(bucket.command('remove')))

@@ -10,7 +10,7 @@ const DAY_MS = 86_400_000
  */
 const RETAINED_BY_TRIGGER = { 'before-change': 3, 'new-volume': 3, 'after-restore': 3 } as const
 export type Occasion = keyof typeof RETAINED_BY_TRIGGER
-export const OCCASIONS = Object.keys(RETAINED_BY_TRIGGER) as Occasion[]
+export const BACKUP_TRIGGERS = Object.keys(RETAINED_BY_TRIGGER) as Occasion[]
 
 /** What scheduling and retention need to know about a backup. `at` is in milliseconds since 1970. */
 export interface BackupSeen {
@@ -132,4 +132,4 @@ export function overdueMs(
 /**
  * The error shown when an agent tries to list the servers' backups. The CLI matches this text, also from old daemons.
  */
-export const ONLY_SERVERS = 'only servers are told: ask there'
+export const ONLY_SERVERS_REASON = 'only servers are told: ask there'

@@ -3,7 +3,7 @@ import { mkdir, rm, stat } from 'node:fs/promises'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Token } from '../../../core/base/token.ts'
 import { DatastoreError } from '../../../host/distribution/datastore-problems.ts'
-import { PATH } from '../../../host/distribution/kubernetes/paths.ts'
+import { SEARCH_PATH } from '../../../host/distribution/kubernetes/paths.ts'
 import { nodeName } from '../../../host/state/identity/claim.ts'
 import { BackupError } from '../backup-errors.ts'
 import { checkBackup, sealBackup } from '../backup-file.ts'
@@ -52,7 +52,7 @@ export async function backUpExisting(options: ExistingBackupOptions): Promise<Ex
   }
 
   try {
-    const snapshot = await snapshotExistingK3s({ ...options, work: workDirectory, path: PATH })
+    const snapshot = await snapshotExistingK3s({ ...options, work: workDirectory, path: SEARCH_PATH })
     const { cluster, version, status, serverArguments, isEncrypted, nodes } = snapshot
 
     const isComplete = serverArguments !== null

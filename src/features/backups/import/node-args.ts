@@ -8,7 +8,7 @@
 
 import { BinaryReader } from '@bufbuild/protobuf/wire'
 import * as z from 'zod'
-import { type Flag, RESERVED, reservedReason } from '../../../core/kubernetes/reserved-flags.ts'
+import { type Flag, RESERVED_NAMES, reservedReason } from '../../../core/kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 
 const NODE_ARGS_ANNOTATION = 'k3s.io/node-args'
@@ -98,7 +98,7 @@ function parseRecordedFlags(args: readonly string[]): Flag[] {
     const nextArg = args[i + 1]
     const name = arg.replace(/^-+/, '')
     flags.push({
-      name: RESERVED.k3s.shortFlags[name] ?? name,
+      name: RESERVED_NAMES.k3s.shortFlags[name] ?? name,
       value: nextArg === undefined || isName(nextArg) ? null : nextArg,
     })
   }

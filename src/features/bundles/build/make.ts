@@ -13,7 +13,13 @@ import { needSpace } from '../../../host/downloads/store.ts'
 import type { RegistrySettings } from '../../../host/os/images/registry/reference.ts'
 import { registryBlobs } from '../../../host/os/images/registry/registry.ts'
 import { SlotError } from '../../../host/os/slot-engine.ts'
-import { type BundleManifest, FILES_MAX, filesOf, MANIFEST, manifestSchema } from '../manifest.ts'
+import {
+  BUNDLE_FILES_MAX,
+  BUNDLE_MANIFEST_FILE,
+  type BundleManifest,
+  filesOf,
+  manifestSchema,
+} from '../manifest.ts'
 import { archiveContainer } from './container-archive.ts'
 import { packInstalled } from './muster-packages.ts'
 import type { BundlePart, PartSource } from './parts.ts'
@@ -123,7 +129,7 @@ function buildManifest(
   throw new ContentError(
     'MUSTER_E_CONTENT_FILE',
     `a bundle cannot contain ${subject}, because the field ${issue?.path.at(-1)?.toString()} is invalid: ${issue?.message}`,
-    `a name can have up to 200 characters, a file up to 16 GiB, and a bundle up to ${FILES_MAX} files`,
+    `a name can have up to 200 characters, a file up to 16 GiB, and a bundle up to ${BUNDLE_FILES_MAX} files`,
   )
 }
 
@@ -238,7 +244,7 @@ async function writeBundle(
   const sources: TarSource[] = [
     {
       type: 'content',
-      target: MANIFEST,
+      target: BUNDLE_MANIFEST_FILE,
       content: `${JSON.stringify(manifest, null, 2)}\n`,
       mtime,
       mode: 0o644,

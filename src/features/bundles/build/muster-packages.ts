@@ -11,7 +11,7 @@ import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
 import { packTar, type TarSource } from 'modern-tar/fs'
 import { hostArchitecture } from '../../../host/distribution/kubernetes/program/elf.ts'
-import { INSTALLED, prefixOf } from '../../../tools/system/installed-files.ts'
+import { INSTALLED_FILE_PATTERNS, prefixOf } from '../../../tools/system/installed-files.ts'
 import type { BundlePart } from './parts.ts'
 
 /** Maps GOARCH names to the architecture names of muster's tarballs. */
@@ -76,7 +76,7 @@ export async function packInstalled(
   signal: AbortSignal,
 ): Promise<void> {
   const sources: TarSource[] = []
-  for await (const entry of glob(INSTALLED, { cwd: prefix, withFileTypes: true })) {
+  for await (const entry of glob(INSTALLED_FILE_PATTERNS, { cwd: prefix, withFileTypes: true })) {
     const source = join(entry.parentPath, entry.name)
     // Make root the owner, because root runs these files on the target machine.
     const header = { target: join(name, source.slice(prefix.length + 1)), uid: 0, gid: 0 }

@@ -6,7 +6,7 @@ import { type Context, collectValues, type JsonOption, withJson } from '../../..
 import { EXIT, UsageError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
-import { ARCHES } from '../../../config/cluster/k3s.ts'
+import { RELEASE_ARCHITECTURES } from '../../../config/cluster/k3s.ts'
 import { inManual } from '../../../config/manual.ts'
 import { type NodeConfig, originOptionsOf, readConfig } from '../../../config.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
@@ -158,11 +158,11 @@ const FAT32_BYTES_MAX = 4 * 1024 ** 3 - 1024 ** 2
 
 const architecturesIn = ({ arch = [] }: Options): ReleaseArchitecture[] =>
   [...new Set(arch)].map((arg) => {
-    const architecture = ARCHES.find((candidate) => candidate === arg)
+    const architecture = RELEASE_ARCHITECTURES.find((candidate) => candidate === arg)
     if (architecture !== undefined) return architecture
     throw new UsageError(
       `unknown architecture --arch ${JSON.stringify(arg)}`,
-      `use ${ARCHES.join(', ')}: x86_64 is amd64, and aarch64 is arm64`,
+      `use ${RELEASE_ARCHITECTURES.join(', ')}: x86_64 is amd64, and aarch64 is arm64`,
     )
   })
 

@@ -11,7 +11,7 @@ import { NODE_COMMANDS } from '../../../cli/node/node-commands.ts'
 import { planUpgrade } from '../../../cli/rollout/plan-upgrade.ts'
 import { imageWarningLines, prepareTarget } from '../../../cli/rollout/resolve-target.ts'
 import { DOWNTIME_HELP, ROLLOUT_COMMANDS } from '../../../cli/rollout/rollout-commands.ts'
-import { ROLLBACK, settingsToRollBack } from '../../../cli/rollout/settings-rollback.ts'
+import { ROLLBACK_OPTIONS, settingsToRollBack } from '../../../cli/rollout/settings-rollback.ts'
 import { dryRun, PLACEHOLDER_IMAGE, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
 import {
   RETRY_HELP,
@@ -20,7 +20,7 @@ import {
   WINDOW_HELP,
 } from '../../../cli/rollout/upgrade-options.ts'
 import { upgradeOrderLines } from '../../../cli/rollout/upgrade-order.ts'
-import { DEFAULT_POLICY } from '../../../core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../../core/plan/os.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 import { saveBackup, savedText } from '../../backups/cli/save.ts'
 
@@ -105,14 +105,18 @@ const withSettingsRollback = (action: DashboardAction): DashboardAction => ({
     if (settingsRollback === null) return await action.prepare(formValues, options, context)
 
     const { current, desired } = settingsRollback
-    const effects = await effectLines(current, desired, { ...options, ...ROLLBACK }, context)
+    const effects = await effectLines(current, desired, { ...options, ...ROLLBACK_OPTIONS }, context)
     return {
       question: [...diffLines(changesBetween(current, desired)), ...effects],
       execute: (executeOptions) =>
         sendSettings(
           current,
           desired,
-          { ...executeOptions, ...ROLLBACK, ...(flags.has('accept-downtime') && { acceptDowntime: true }) },
+          {
+            ...executeOptions,
+            ...ROLLBACK_OPTIONS,
+            ...(flags.has('accept-downtime') && { acceptDowntime: true }),
+          },
           context,
         ),
     }
@@ -174,8 +178,8 @@ const upgradeAction: DashboardAction = {
       ...(formValues.has('snapshot') && { snapshot: true }),
       ...(formValues.has('retry') && { retry: true }),
       ...(formValues.has('accept-downtime') && { acceptDowntime: true }),
-      canary: Number(formValues.get('canary') || DEFAULT_POLICY.canary),
-      maxUnavailable: DEFAULT_POLICY.maxUnavailable,
+      canary: Number(formValues.get('canary') || DEFAULT_ROLLOUT_POLICY.canary),
+      maxUnavailable: DEFAULT_ROLLOUT_POLICY.maxUnavailable,
       healthDeadline: '10m',
     }
 

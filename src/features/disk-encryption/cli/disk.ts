@@ -13,14 +13,14 @@ import { readLine } from '../../../cli/terminal/stdin.ts'
 import { SCREEN_COLUMNS, wrapped } from '../../../cli/terminal/terminal.ts'
 import { EncryptionError } from '../../../host/os/encrypted-layout/errors.ts'
 import {
+  DATA_MAPPER_NAME,
   type EncryptedDiskPaths,
   encryptedDiskPaths,
   isEncrypted,
-  MAPPED_NAME,
 } from '../../../host/os/encrypted-layout/paths.ts'
 import { checkDisk, formatDisk, lockedDiskInfo, openByRecoveryKey, unlockWithServers } from '../unlock.ts'
 
-const MAPPED_DEVICE = `/dev/mapper/${MAPPED_NAME}`
+const MAPPED_DEVICE = `/dev/mapper/${DATA_MAPPER_NAME}`
 const POLL_INTERVAL_MS = 200
 
 const CHECK_HELP = `
@@ -113,7 +113,7 @@ async function open(
     ? promptUser('Recovery key:', io)
     : readLine(io.stdin, (line) => line.trim() !== ''))
 
-  await openByRecoveryKey(device, enteredKey, test ? null : MAPPED_NAME)
+  await openByRecoveryKey(device, enteredKey, test ? null : DATA_MAPPER_NAME)
   if (json) context.printJson({ ok: true })
   else context.print(test ? 'this key unlocks the disk' : 'the disk is unlocked')
 }
@@ -146,7 +146,8 @@ async function waitUntilUnlocked(seconds: number, { print }: Context): Promise<v
   }
 
   const end = (): void => ended.abort()
-  await Promise.all([showPrompt().finally(end), unlockWithServers(paths, MAPPED_NAME, ended.signal)]).finally(
-    end,
-  )
+  await Promise.all([
+    showPrompt().finally(end),
+    unlockWithServers(paths, DATA_MAPPER_NAME, ended.signal),
+  ]).finally(end)
 }

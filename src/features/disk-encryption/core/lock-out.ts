@@ -21,7 +21,7 @@ export const diskReportSchema = z.object({
 })
 export type DiskReport = z.infer<typeof diskReportSchema>
 
-export const CHECK_UNLOCK_SERVERS =
+export const CHECK_UNLOCK_SERVERS_HINT =
   'keep the machine powered on until one of its unlock servers is back, because a reboot would require the recovery key. To test the unlock servers, run `muster disk check` on the machine'
 
 /**
@@ -62,7 +62,7 @@ function unlockServerProblems(
 
   if (!unlockServers.some(({ opens }) => opens)) {
     const message = `${name} could not unlock its disk if it rebooted now: it needs one of ${names(unlockServers) || 'its unlock servers'}${errorSuffix}`
-    return [{ code: `disk.locked-out.${name}`, severity: 'error', message, hint: CHECK_UNLOCK_SERVERS }]
+    return [{ code: `disk.locked-out.${name}`, severity: 'error', message, hint: CHECK_UNLOCK_SERVERS_HINT }]
   }
 
   const failing = unlockServers.filter(

@@ -32,7 +32,7 @@ import {
 } from './report.ts'
 import { RemoteSite } from './site.ts'
 import { UrgentChanges } from './urgent-changes.ts'
-import { type Outcome, READS_MAX, type Wave, WaveRunner } from './waves.ts'
+import { CONCURRENT_READS_MAX, type Outcome, type Wave, WaveRunner } from './waves.ts'
 
 export async function applyFolder(path: string, options: FleetOptions, context: Context): Promise<void> {
   if (options.why !== undefined) validateReason(options.why)
@@ -95,7 +95,7 @@ class FleetRun {
   readonly #sites: readonly RemoteSite[]
   readonly #runner: WaveRunner
   readonly #urgentChanges: UrgentChanges
-  readonly #limitReads = limitConcurrency(READS_MAX)
+  readonly #limitReads = limitConcurrency(CONCURRENT_READS_MAX)
 
   constructor(
     folder: Folder,

@@ -20,7 +20,7 @@ import { levelNeeded, levelOf } from '../../../core/base/levels.ts'
 import { PLAIN_SETTINGS, SETTINGS } from '../../../core/base/setting-keys.ts'
 import { type ClusterSettings, writtenKeys } from '../../../core/base/settings.ts'
 import { changedSettings } from '../../../core/plan/commands.ts'
-import { DEFAULT_POLICY } from '../../../core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../../core/plan/os.ts'
 import { authorizedAmong, withoutKeys } from '../../../core/plan/revoked-keys.ts'
 import { levelOfSealed, type SealedName } from '../../../core/plan/sealed-settings.ts'
 import { rolloutOutcome } from '../../../core/status/rollout-outcome.ts'
@@ -214,7 +214,7 @@ export const compareImage: Compare = async ({ image, window, options: fleetOptio
   }
 
   const { release: target, files } = image
-  const policy = { ...DEFAULT_POLICY, window, acceptDowntime: options.acceptDowntime === true }
+  const policy = { ...DEFAULT_ROLLOUT_POLICY, window, acceptDowntime: options.acceptDowntime === true }
   const latestRollout = osRolloutOf(status)
   const plannedUpgrade: PlannedUpgrade = {
     target,

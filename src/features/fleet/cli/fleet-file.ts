@@ -10,7 +10,7 @@ import { ConfigDocument } from '../../../config/reading/document.ts'
 import { WrittenYaml } from '../../../config/reading/written-yaml.ts'
 import { durationMs } from '../../../core/base/duration.ts'
 import { nodeId } from '../../../core/base/ids.ts'
-import { LABEL_MAX } from '../../../core/base/settings.ts'
+import { KEY_LABEL_LENGTH_MAX } from '../../../core/base/settings.ts'
 import { windowSchema } from '../../../core/plan/os-schema.ts'
 import type { Allowance } from '../core/wave.ts'
 
@@ -108,7 +108,7 @@ const fleetSchema = mapOf({
   labels: z
     .record(
       publicKey,
-      text.max(LABEL_MAX, `must have at most ${LABEL_MAX} characters`),
+      text.max(KEY_LABEL_LENGTH_MAX, `must have at most ${KEY_LABEL_LENGTH_MAX} characters`),
       'must be a map from public keys to labels',
     )
     .default({}),

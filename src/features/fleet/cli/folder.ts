@@ -4,7 +4,7 @@ import { warningAdvice } from '../../../cli/config/change-settings.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import {
-  ARCHITECTURE,
+  ARCHITECTURE_PREFIX,
   type FileToSend,
   filesToSend,
   readSignatures,
@@ -273,7 +273,7 @@ async function loadSystemImage({ layers }: PlacedSite, reader: FolderReader): Pr
     if (imageRefs.some((imageRef) => imageRef.includes(':'))) throw unknownDigestError()
     const resolved = imageRefs.map(
       (imageRef) =>
-        `${ARCHITECTURE.exec(imageRef)?.[0] ?? ''}${reader.resolvePath(path, imageRef.replace(ARCHITECTURE, ''))}`,
+        `${ARCHITECTURE_PREFIX.exec(imageRef)?.[0] ?? ''}${reader.resolvePath(path, imageRef.replace(ARCHITECTURE_PREFIX, ''))}`,
     )
 
     const opened = await filesToSend(resolved, signatures, {})

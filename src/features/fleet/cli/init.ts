@@ -26,7 +26,7 @@ import {
   siteSpecificApps,
   siteSpecificSettings,
 } from './shared-keys.ts'
-import { READS_MAX } from './waves.ts'
+import { CONCURRENT_READS_MAX } from './waves.ts'
 
 interface SiteSnapshot {
   readonly name: string
@@ -68,7 +68,7 @@ export async function initFolder(folder: string, options: JsonOption, context: C
   const files = new FolderFiles()
 
   const warnings = [...invalidContexts].map(([name, { message }]) => `${name} is left out: ${message}`)
-  const limit = limitConcurrency(READS_MAX)
+  const limit = limitConcurrency(CONCURRENT_READS_MAX)
   const reads = [...validContexts].map(async ([name, saved]) => {
     const warn = (text: string): void => void warnings.push(`${name}: ${text}`)
     try {

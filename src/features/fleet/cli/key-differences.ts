@@ -2,7 +2,7 @@
 import { settingsFromFiles } from '../../../cli/config/apply.ts'
 import { sendSettings } from '../../../cli/config/change-settings.ts'
 import { keyRecords, refuseLockout } from '../../../cli/operator/allowed-keys.ts'
-import { has, SINCE } from '../../../core/base/levels.ts'
+import { FIELD_LEVELS, has } from '../../../core/base/levels.ts'
 import { labelsOfKeys } from '../../../core/plan/key-labels.ts'
 import { authorizedAmong, REVOKED_KEYS_MAX, withoutKeys } from '../../../core/plan/revoked-keys.ts'
 import { type Compare, levelProblem, optionsAt } from './differences.ts'
@@ -45,7 +45,7 @@ export const compareLabels: Compare = async (site, status) => {
   if (site.labels.length === 0) return null
   const options = optionsAt(site.options, status)
   if (!has(status.cluster, 'plan.labels')) {
-    site.omit('labels', levelProblem('labels', SINCE['plan.labels']))
+    site.omit('labels', levelProblem('labels', FIELD_LEVELS['plan.labels']))
     return null
   }
 

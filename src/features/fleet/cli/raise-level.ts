@@ -14,13 +14,13 @@ import { readContexts } from '../../../cli/sites/contexts-file.ts'
 import { existingContextsPath } from '../../../cli/sites/contexts-path.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
-import { LEVEL, levelOf } from '../../../core/base/levels.ts'
+import { levelOf, MAX_FORMAT_LEVEL } from '../../../core/base/levels.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { matches } from '../core/selection.ts'
 import { isAway, problemOf } from './problems.ts'
 import { countsText } from './progress.ts'
 import { groupedLines } from './report.ts'
-import { READS_MAX } from './waves.ts'
+import { CONCURRENT_READS_MAX } from './waves.ts'
 
 interface SiteLevel {
   readonly name: string
@@ -43,7 +43,7 @@ export async function raiseLevels(
   if (options.why !== undefined) validateReason(options.why)
   const { all: validContexts, invalidEntries: invalidContexts } = readContexts(existingContextsPath(io))
   const connections = new Connections(context)
-  const limit = limitConcurrency(READS_MAX)
+  const limit = limitConcurrency(CONCURRENT_READS_MAX)
 
   const check = async (name: string): Promise<SiteLevel | PossibleRaise> => {
     const saved = validContexts.get(name)
@@ -84,11 +84,14 @@ async function checkSite(
   context: Context,
 ): Promise<SiteLevel | PossibleRaise> {
   const { cluster, nodes } = await context.connect(options).status()
-  if (levelOf(cluster) >= LEVEL) return { name, state: 'current', reason: null }
+  if (levelOf(cluster) >= MAX_FORMAT_LEVEL) return { name, state: 'current', reason: null }
 
-  const supportedLevel = Math.min(LEVEL, ...nodes.filter(({ role }) => role !== 'pending').map(levelOf))
+  const supportedLevel = Math.min(
+    MAX_FORMAT_LEVEL,
+    ...nodes.filter(({ role }) => role !== 'pending').map(levelOf),
+  )
   // If the members support no higher level, the leader's refusal names those that need an update.
-  const level = supportedLevel > levelOf(cluster) ? supportedLevel : LEVEL
+  const level = supportedLevel > levelOf(cluster) ? supportedLevel : MAX_FORMAT_LEVEL
   const raised: SiteLevel = { name, state: 'raised', reason: null }
   return {
     name,

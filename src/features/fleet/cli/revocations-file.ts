@@ -1,9 +1,9 @@
 /** Extracts the revocations from a fleet.yaml that has a mistake elsewhere, or that cannot be decrypted. */
 import { parse } from 'yaml'
 import * as z from 'zod'
-import { NOWHERE } from '../../../config/config-error.ts'
+import { NO_LOCATION } from '../../../config/config-error.ts'
 import { CONFIG_BYTES_MAX, readBytes } from '../../../config/reading/config-files.ts'
-import { ALIASES_MAX } from '../../../config/reading/document.ts'
+import { YAML_ALIASES_MAX } from '../../../config/reading/document.ts'
 import { decrypt, type Environment } from '../../../config/reading/sops.ts'
 import { decodeText } from '../../../host/base/files/text-encoding.ts'
 import { type FleetFile, parseFleetFile } from './fleet-file.ts'
@@ -27,7 +27,7 @@ const withoutOtherKeys = (content: string): string =>
 
 /** Returns a file with only the revoked keys and the sites, null if it revokes nothing, or `unreadable`. */
 export function readRevocationsFile(file: string, env: Environment): FleetFile | 'unreadable' | null {
-  const storedFile = readBytes(file, [], NOWHERE, CONFIG_BYTES_MAX, { message: '', hint: '' })
+  const storedFile = readBytes(file, [], NO_LOCATION, CONFIG_BYTES_MAX, { message: '', hint: '' })
   if (storedFile === null) return null
 
   // Without the key, the values that SOPS has left in plain text are still readable.
@@ -39,7 +39,7 @@ export function readRevocationsFile(file: string, env: Environment): FleetFile |
     const options = {
       schema: 'failsafe',
       merge: true,
-      maxAliasCount: ALIASES_MAX,
+      maxAliasCount: YAML_ALIASES_MAX,
       logLevel: 'error',
     } as const
     const { waves, ...otherKeys } = revocationKeysSchema.parse(parse(withoutOtherKeys(content), options))

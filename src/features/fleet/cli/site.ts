@@ -12,7 +12,7 @@ import { ALL_APPS } from '../../apps/app-report.ts'
 import { RELEASE_ROUTES } from '../../apps/release-api.ts'
 import { retryAfterOf, retryIfBusy } from '../../sealed-settings/cli/busy-receiver.ts'
 import {
-  NO_RECORD,
+  EMPTY_RELEASE_RECORD,
   type RecordEntry,
   type RecordKey,
   type RecordUpdate,
@@ -163,7 +163,7 @@ export class RemoteSite implements SiteAccess {
       if (error instanceof ConfigError) this.mistakes.push(...error.faults)
       const refusal = error === null ? null : problemOf(error, this.site)
       if (refusal !== null && needsRetry(error)) {
-        failedImage = { problem: refusal, record: (await this.readRecord()) ?? NO_RECORD }
+        failedImage = { problem: refusal, record: (await this.readRecord()) ?? EMPTY_RELEASE_RECORD }
       } else if (difference !== null || refusal !== null) {
         changes.push({ part: difference?.part ?? part, sensitive: difference?.sensitive ?? [], refusal })
         lines.push(...(difference?.lines ?? []))

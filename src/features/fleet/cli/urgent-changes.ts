@@ -4,14 +4,14 @@ import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import type { Part } from '../core/parts.ts'
 import type { ChangeResult } from '../core/site-state.ts'
 import type { RemoteSite } from './site.ts'
-import { READS_MAX, type WaveRunner } from './waves.ts'
+import { CONCURRENT_READS_MAX, type WaveRunner } from './waves.ts'
 
 const URGENT_ATTEMPTS = 4
 const URGENT_RETRY_INTERVAL_MS = 2_000
 
 export class UrgentChanges {
   readonly #runner: Pick<WaveRunner, 'stateOf'>
-  readonly #limitReads = limitConcurrency(READS_MAX)
+  readonly #limitReads = limitConcurrency(CONCURRENT_READS_MAX)
   /** The sites at which a revoked key may still work. `failed` sites have answered, but kept the key. */
   readonly #unrevoked = new Map<RemoteSite, 'offline' | 'no-context' | 'failed'>()
 

@@ -4,8 +4,8 @@ import type { Clock } from '../../../host/base/clock.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import {
   baselineOf,
+  EMPTY_RELEASE_RECORD,
   isPart,
-  NO_RECORD,
   openingOf,
   type RecordKey,
   type RecordUpdate,
@@ -46,7 +46,7 @@ import {
 } from '../core/wave.ts'
 
 /** Each request is a new connection. These limits keep a run near the default connection rate of a rendezvous. */
-export const READS_MAX = 48
+export const CONCURRENT_READS_MAX = 48
 const POLL_INTERVAL_PER_SITE_MS = 100
 const POLL_INTERVAL_MS = 3_000
 const CONCURRENT_CHANGES_MAX = 16
@@ -94,7 +94,7 @@ export class WaveRunner {
   #hasSubstitute = false
   readonly #options: RunOptions
   readonly #states = new Map<SiteAccess, SiteState>()
-  readonly #limitReads = limitConcurrency(READS_MAX)
+  readonly #limitReads = limitConcurrency(CONCURRENT_READS_MAX)
   readonly #limitChanges = limitConcurrency(CONCURRENT_CHANGES_MAX)
   /** The sites that the records of the first wave mark as unconfirmed. */
   readonly #unconfirmedMarks = new Set<RecordKey>()
@@ -330,7 +330,11 @@ export class WaveRunner {
     const health = await site.checkHealth()
     const now = this.#options.clock.monotonic()
     if (health.kind === 'seen' && state.baseline === null) {
-      const observedSite = { ...state, faults: health.faults, record: (await site.readRecord()) ?? NO_RECORD }
+      const observedSite = {
+        ...state,
+        faults: health.faults,
+        record: (await site.readRecord()) ?? EMPTY_RELEASE_RECORD,
+      }
       state = { ...state, baseline: baselineOf(observedSite, rules.release) }
     }
     this.#setState(site, afterHealthCheck(state, health, now, rules))

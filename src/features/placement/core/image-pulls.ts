@@ -9,7 +9,7 @@
 import { type MissingImage, missingImagesOf } from '../../../core/status/apps/images.ts'
 import type { AppPod, WorkloadIndex } from '../../../core/status/apps/workloads.ts'
 
-export const PULL_POD = 'muster-image-pull'
+export const PULL_POD_NAME = 'muster-image-pull'
 /** The timeout for pre-pulling an image. It allows for several gigabytes on a slow uplink. */
 export const PULL_MS = 60 * 60_000
 const RETRY_DELAY_MS = 60 * 60_000
@@ -35,7 +35,9 @@ export function nextPull(
   now: number,
 ): { readonly tried: TriedPulls; readonly action: PullAction } {
   const tried = new Map([...previous].filter(([, retryAt]) => now < retryAt))
-  const pod = index.snapshot.placement?.pods.find(({ name, parent }) => name === PULL_POD && parent === null)
+  const pod = index.snapshot.placement?.pods.find(
+    ({ name, parent }) => name === PULL_POD_NAME && parent === null,
+  )
   if (pod !== undefined) {
     const isMachineUnavailable = index.workingNodes.every(({ name }) => name !== pod.machine)
     const isOver = !mayPull || isMachineUnavailable || pod.isTerminated || pod.failure !== null

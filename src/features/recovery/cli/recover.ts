@@ -27,7 +27,7 @@ import {
   restoreQuestion,
   versionStep,
 } from '../../backups/cli/restore.ts'
-import { KIND_TEXT, timeText } from '../../volumes/cli/text.ts'
+import { COPY_KIND_TEXT, timeText } from '../../volumes/cli/text.ts'
 import { RECOVERY_ROUTES, type RecoveryPreview } from '../api.ts'
 import type { Missing } from '../core/merge-settings.ts'
 import { missingLines, Progress } from './progress.ts'
@@ -191,7 +191,7 @@ function volumeLines(volumes: RecoveryPreview['volumes'], lostCluster: string, n
   const lines = volumes.flatMap(({ claim, backup, doubts, notes }) => [
     backup === null
       ? `  ${claim}: no backup`
-      : `  ${claim}: ${durationText(Math.max(0, now.getTime() - backup.at))} old (${timeText(backup.at)}), ${KIND_TEXT[backup.kind]}, from ${backup.machine} of ${backup.cluster === lostCluster ? 'the lost' : 'another'} cluster ${backup.cluster.slice(0, 8)}, in ${backup.place}`,
+      : `  ${claim}: ${durationText(Math.max(0, now.getTime() - backup.at))} old (${timeText(backup.at)}), ${COPY_KIND_TEXT[backup.kind]}, from ${backup.machine} of ${backup.cluster === lostCluster ? 'the lost' : 'another'} cluster ${backup.cluster.slice(0, 8)}, in ${backup.place}`,
     ...doubts.map((doubt) => `    waits for \`muster volume restore ${claim}\`: ${doubt}`),
     ...notes.map((note) => `    note: ${note}`),
   ])

@@ -8,7 +8,7 @@ import { tableText } from '../../../cli/terminal/table.ts'
 import type { SealedName } from '../../../core/plan/sealed-settings.ts'
 import { type InEffect, type Summary, sealedRoutes } from '../api.ts'
 
-export const SHOW_HELP = `
+export const SETTING_SHOW_HELP = `
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"cluster", "machines": [{"name",
 "source", "value"}]}. "source" is cluster, machine, none or unknown.`
 

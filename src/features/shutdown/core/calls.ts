@@ -29,7 +29,7 @@ export interface Callee extends Pick<ShutdownPeer, 'answer' | 'reported'> {
   readonly clock: { readonly boot: string; readonly aheadMs: number } | null
 }
 
-export const UNCALLED: Callee = { answer: 'awaited', reported: null, clock: null }
+export const NOT_YET_CALLED: Callee = { answer: 'awaited', reported: null, clock: null }
 
 export function shutdownRequestFor({ clock }: Callee, record: ShutdownRecord): ShutdownRequestMessage | null {
   const { phase, expected, failure, ...request } = record

@@ -9,10 +9,10 @@ import type { Inferred } from '../../../core/base/inferred.ts'
 import { majorityOf } from '../../../core/plan/quorum.ts'
 import {
   hasReached,
+  SHUTDOWN_WARNING_LENGTH_MAX,
   type ShutdownRecord,
   type ShutdownStage,
   stageSchema,
-  WARNING_MAX,
   warningsSchema,
 } from '../../../core/shutdown/request.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
@@ -41,7 +41,7 @@ export const shutdownReportSchema = z.object({
   /** True if the member is a healthy server, which can stop the apps and save a backup. */
   isServing: z.boolean(),
   /** Why the member rejected the shutdown request, or failed to power off. */
-  stays: z.string().max(WARNING_MAX).nullable(),
+  stays: z.string().max(SHUTDOWN_WARNING_LENGTH_MAX).nullable(),
 })
 export type ShutdownReport = Inferred<typeof shutdownReportSchema>
 
@@ -166,7 +166,10 @@ function appsSkipReason(view: ShutdownView, remainingMs: number): string | null 
   if (!hasQuorum(view)) return 'the apps are not stopped in advance: too few servers are on'
   if (remainingMs > 0) return null
   const example = view.appsLeft?.[0] === undefined ? '' : `, such as ${view.appsLeft[0]}`
-  return `not all apps stopped in time: the rest stop with their machines${example}`.slice(0, WARNING_MAX)
+  return `not all apps stopped in time: the rest stop with their machines${example}`.slice(
+    0,
+    SHUTDOWN_WARNING_LENGTH_MAX,
+  )
 }
 
 function backupSkipReason(view: ShutdownView, remainingMs: number): string | null {

@@ -13,7 +13,7 @@ import { readTemplate } from './repository-template.ts'
 import { lend } from './rest-server.ts'
 import type { Store } from './stores.ts'
 
-export const TOOLS = {
+export const BACKUP_TOOLS = {
   copySnapshots,
   forgetAndPrune,
   lend,
@@ -25,7 +25,7 @@ export const TOOLS = {
 }
 
 export interface BackupServer {
-  readonly tools: typeof TOOLS
+  readonly tools: typeof BACKUP_TOOLS
   readonly clock: Clock
   readonly api: Pick<KubernetesApi, 'request' | 'nodes'>
   readonly call: Call

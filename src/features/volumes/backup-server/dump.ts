@@ -1,5 +1,5 @@
 /** Runs a volume's dump command in a container of its app. */
-import { COMMAND, CONTAINER, type Method } from '../core/policy.ts'
+import { COMMAND_ANNOTATION, CONTAINER_ANNOTATION, type Method } from '../core/policy.ts'
 import { VolumeError } from '../errors.ts'
 import { podsUsing } from '../kubernetes/pods.ts'
 import type { BackupServer } from './backup-server.ts'
@@ -17,7 +17,7 @@ export async function dump(
   if (container === undefined) {
     throw new VolumeError(
       `no running container ${method.container ? `named ${method.container} ` : ''}can write a dump to the volume before the backup`,
-      `start the app, or ${method.container ? `correct the annotation ${CONTAINER}` : `remove the annotation ${COMMAND}`}`,
+      `start the app, or ${method.container ? `correct the annotation ${CONTAINER_ANNOTATION}` : `remove the annotation ${COMMAND_ANNOTATION}`}`,
     )
   }
   return { ...method, printedBytes: await exec(container, method.command, signal) }

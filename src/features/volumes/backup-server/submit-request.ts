@@ -6,7 +6,7 @@ import { backupsOfFreshVolume } from '../core/claims.ts'
 import type { DeletedVolume } from '../core/deleted-volumes.ts'
 import { backupServerOf, homeFor } from '../core/jobs.ts'
 import type { FoundBackups, Planned, VolumeRequest } from '../core/listing.ts'
-import { HOW } from '../core/policy.ts'
+import { BACKUP_ANNOTATION } from '../core/policy.ts'
 import { absence } from '../core/problems.ts'
 import {
   awaitsRecovery,
@@ -252,7 +252,7 @@ function requireData(kind: 'save' | 'move', volume: LocalVolume, view: ClusterVi
     throw new VolumeError(`${errorPrefix}: ${absenceReason.message}`, absenceReason.hint)
   if (kind === 'save' && volume.policy.method === null) {
     throw new VolumeError(
-      `${errorPrefix}: backups are disabled, because the claim has the annotation ${HOW}: none`,
+      `${errorPrefix}: backups are disabled, because the claim has the annotation ${BACKUP_ANNOTATION}: none`,
       'remove that annotation',
     )
   }

@@ -19,7 +19,7 @@ import { type FileLine, VOLUME_ROUTES } from '../api.ts'
 import {
   type BackupOptions,
   CLAIM_HELP,
-  KIND_TEXT,
+  COPY_KIND_TEXT,
   parseClaim,
   parseTime,
   timeText,
@@ -67,7 +67,7 @@ export function addVolumeGet(volume: Command, context: Context): void {
         context.printJson({ ok: true, output, backup })
       } else {
         context.print(
-          plain(`wrote ${output} from the backup of ${timeText(backup.at)} (${KIND_TEXT[backup.kind]})`),
+          plain(`wrote ${output} from the backup of ${timeText(backup.at)} (${COPY_KIND_TEXT[backup.kind]})`),
         )
       }
     })

@@ -16,7 +16,7 @@ import { VOLUME_ROUTES } from '../api.ts'
 import type { FoundBackups, ListedVolume, Listing, NamedReason } from '../core/listing.ts'
 import { hasShrunk, newestFirst } from '../core/snapshots.ts'
 import { accepted } from './follow.ts'
-import { CLAIM_HELP, KIND_TEXT, parseClaim, timeText } from './text.ts'
+import { CLAIM_HELP, COPY_KIND_TEXT, parseClaim, timeText } from './text.ts'
 
 const HELP = `
 A "consistent" backup has the files as they would be after a power failure. A "live" backup was made while the app was
@@ -108,7 +108,7 @@ function volumeLines({ volumes, unsaved, notCopied = [] }: Listing, now: number)
     isAlive ? machine : `${machine} (unreachable)`,
     backup === null ? '' : sizeText(backup.bytes),
     `${backup === null ? 'none' : agoText(now - backup.at)}${isScheduled ? '' : ', switched off'}`,
-    backup === null ? '' : KIND_TEXT[backup.kind],
+    backup === null ? '' : COPY_KIND_TEXT[backup.kind],
     locations.join(', '),
     offSiteText(offSite, now),
     request?.progress ?? '',
@@ -137,7 +137,7 @@ function backupLines({ backups, silent: unlisted }: FoundBackups, now: number): 
         timeText(backup.at),
         durationText(now - backup.at),
         `${sizeText(backup.bytes)}${hasShrunk(backup) ? ' (shrunk)' : ''}`,
-        KIND_TEXT[backup.kind],
+        COPY_KIND_TEXT[backup.kind],
         `${backup.machine}${backup.volume === sorted[0]?.volume ? '' : ' (earlier claim)'}`,
         [...new Set(copies.map(({ place }) => place))].join(', '),
       ]),

@@ -12,7 +12,7 @@ import { plain } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import { accepted, followRequest } from './follow.ts'
-import { CLAIM_HELP, KIND_TEXT, parseClaim } from './text.ts'
+import { CLAIM_HELP, COPY_KIND_TEXT, parseClaim } from './text.ts'
 
 type Options = JsonOption & SocketOption & { readonly acceptSize?: true }
 
@@ -49,7 +49,7 @@ async function save(claim: string, options: Options, context: Context): Promise<
   const summary =
     backup === null
       ? message
-      : `${message}: ${sizeText(backup.bytes)}, ${KIND_TEXT[backup.kind]}${pauseText}; on ${locations.join(', ')}`
+      : `${message}: ${sizeText(backup.bytes)}, ${COPY_KIND_TEXT[backup.kind]}${pauseText}; on ${locations.join(', ')}`
 
   if (problem !== undefined) {
     throw new CliError('MUSTER_E_REFUSED', `${summary}; but ${problem.message}`, problem.hint, { volume })

@@ -53,7 +53,7 @@ export function parseTime(text: string, now: Date): number {
 
 export const timeText = (timestamp: number): string => new Date(timestamp).toISOString().replace(/\.\d+/, '')
 
-export const KIND_TEXT: Readonly<Record<CopyKind, string>> = {
+export const COPY_KIND_TEXT: Readonly<Record<CopyKind, string>> = {
   consistent: 'consistent',
   dump: 'live, with a dump',
   live: 'live',

@@ -2,7 +2,7 @@
 
 import * as z from 'zod'
 import type { DepartedMember } from '../../../core/plan/plan.ts'
-import { HOW } from './policy.ts'
+import { BACKUP_ANNOTATION } from './policy.ts'
 import { awaitsRecovery, type ClusterView, claimSchema, damageOf, type LocalVolume } from './record.ts'
 import type { Snapshot } from './snapshots.ts'
 
@@ -79,7 +79,7 @@ export function awaitsFinalBackup(volume: LocalVolume, uid: string, view: Cluste
 
 export function heldClaimHint(claim: string): string {
   const [namespace, name] = claim.split('/')
-  return `muster keeps the claim, and keeps trying. To delete it without that backup, run \`muster kubectl annotate --overwrite -n ${namespace} pvc ${name} ${HOW}=none\` (on a server, plain kubectl)`
+  return `muster keeps the claim, and keeps trying. To delete it without that backup, run \`muster kubectl annotate --overwrite -n ${namespace} pvc ${name} ${BACKUP_ANNOTATION}=none\` (on a server, plain kubectl)`
 }
 
 const NEW_VOLUME_WINDOW_MS = 3_600_000

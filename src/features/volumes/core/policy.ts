@@ -3,11 +3,11 @@ import * as z from 'zod'
 import { durationMs } from '../../../core/base/duration.ts'
 import type { Inferred } from '../../../core/base/inferred.ts'
 
-export const HOW = 'muster.dev/backup'
-export const PAUSE = 'muster.dev/backup-pause'
-export const COMMAND = 'muster.dev/backup-command'
-export const CONTAINER = 'muster.dev/backup-container'
-export const DUMP_FILE = 'muster.dev/backup-file'
+export const BACKUP_ANNOTATION = 'muster.dev/backup'
+export const PAUSE_ANNOTATION = 'muster.dev/backup-pause'
+export const COMMAND_ANNOTATION = 'muster.dev/backup-command'
+export const CONTAINER_ANNOTATION = 'muster.dev/backup-container'
+export const DUMP_FILE_ANNOTATION = 'muster.dev/backup-file'
 
 /** The default limit for pausing an app during a backup. It is short, so that clients and probes tolerate the pause. */
 const DEFAULT_PAUSE_DURATION_MS = 2_000
@@ -37,21 +37,24 @@ export interface Policy {
 }
 
 export function policyOf(annotations: Readonly<Record<string, string>>): Policy {
-  const mode = annotations[HOW]?.trim().toLowerCase() ?? 'paused'
-  const command = annotations[COMMAND]?.trim() ?? ''
+  const mode = annotations[BACKUP_ANNOTATION]?.trim().toLowerCase() ?? 'paused'
+  const command = annotations[COMMAND_ANNOTATION]?.trim() ?? ''
   if (mode === 'none') return { method: null, annotationError: null }
 
-  const annotationError = mode === 'paused' || mode === 'live' ? null : `${HOW} must be paused, live or none`
-  const [container, file] = [CONTAINER, DUMP_FILE].map((key) => annotations[key]?.trim() || undefined)
+  const annotationError =
+    mode === 'paused' || mode === 'live' ? null : `${BACKUP_ANNOTATION} must be paused, live or none`
+  const [container, file] = [CONTAINER_ANNOTATION, DUMP_FILE_ANNOTATION].map(
+    (key) => annotations[key]?.trim() || undefined,
+  )
   if (command !== '') return { method: { kind: 'dump', command, container, file }, annotationError }
   if (mode === 'live') return { method: { kind: 'live' }, annotationError }
 
-  const pauseText = annotations[PAUSE]
+  const pauseText = annotations[PAUSE_ANNOTATION]
   const pauseMs = pauseText === undefined ? DEFAULT_PAUSE_DURATION_MS : (durationMs(pauseText.trim()) ?? 0)
   return pauseMs > 0 && pauseMs <= PAUSE_MAX_MS
     ? { method: { kind: 'paused', pauseMs }, annotationError }
     : {
         method: { kind: 'paused', pauseMs: DEFAULT_PAUSE_DURATION_MS },
-        annotationError: `${PAUSE} must be a duration of up to 60s, such as 5s`,
+        annotationError: `${PAUSE_ANNOTATION} must be a duration of up to 60s, such as 5s`,
       }
 }

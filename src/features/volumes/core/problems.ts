@@ -1,7 +1,13 @@
 /** Derives the status problems of volume backups. None is an error, because the cluster itself still works. */
 
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { COMMAND, DUMP_FILE, HOW, type Method, PAUSE } from './policy.ts'
+import {
+  BACKUP_ANNOTATION,
+  COMMAND_ANNOTATION,
+  DUMP_FILE_ANNOTATION,
+  type Method,
+  PAUSE_ANNOTATION,
+} from './policy.ts'
 import { isBackupOnOwnMachine, offSiteOf } from './protection.ts'
 import {
   awaitsRecovery,
@@ -133,7 +139,7 @@ function checkBackupContents(
     warn(
       `volume.unfit.${claim}`,
       `the backup of ${claim} contains no new database dump: ${backup.misfit}`,
-      `make ${COMMAND} write a file in the volume, and set ${DUMP_FILE} to its path relative to the volume`,
+      `make ${COMMAND_ANNOTATION} write a file in the volume, and set ${DUMP_FILE_ANNOTATION} to its path relative to the volume`,
     )
   }
 
@@ -141,7 +147,7 @@ function checkBackupContents(
     warn(
       `volume.unfit.${claim}`,
       `${claim} was backed up while its app was running, so a database in the backup may be inconsistent: ${backup.misfit}`,
-      `free up space on the volume’s disk, or allow a longer pause with \`${annotateCommand(claim)} ${PAUSE}=10s\`. To back up a database dump instead, annotate the claim with ${COMMAND}. If the volume has only plain files, use ${HOW}=live (docs/volumes.md)`,
+      `free up space on the volume’s disk, or allow a longer pause with \`${annotateCommand(claim)} ${PAUSE_ANNOTATION}=10s\`. To back up a database dump instead, annotate the claim with ${COMMAND_ANNOTATION}. If the volume has only plain files, use ${BACKUP_ANNOTATION}=live (docs/volumes.md)`,
     )
   }
 

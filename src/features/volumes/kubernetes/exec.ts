@@ -5,7 +5,7 @@ import * as z from 'zod'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { parseKubeconfig } from '../../../host/distribution/control-plane.ts'
 import { podPath } from '../../../host/distribution/kubernetes/pods.ts'
-import { COMMAND } from '../core/policy.ts'
+import { COMMAND_ANNOTATION } from '../core/policy.ts'
 import { VolumeError } from '../errors.ts'
 
 export interface Container {
@@ -44,7 +44,7 @@ export async function execInContainer(
   const dumpError = (reason: string) =>
     new VolumeError(
       `the volume’s pre-backup dump command failed in ${target.name}: ${reason}`,
-      `run the command from the annotation ${COMMAND} with \`kubectl exec\`, which shows its output`,
+      `run the command from the annotation ${COMMAND_ANNOTATION} with \`kubectl exec\`, which shows its output`,
     )
 
   const options = { ...credentials, maxPayload: MESSAGE_BYTES_MAX, perMessageDeflate: false }

@@ -18,7 +18,7 @@ import { DaemonApiError, NoDaemonError } from '../errors.ts'
 import type { ApiRequest, DaemonTransport } from '../transport.ts'
 import type { KeyCredentials } from './certificate.ts'
 import { connectRelayed, RelayError, relayFailure } from './relay-client.ts'
-import { BY_NAME, contextOf, describeSocketError, KEEP_ALIVE_MS } from './sockets.ts'
+import { contextOf, DNS_LOOKUP_OPTIONS, describeSocketError, KEEP_ALIVE_MS } from './sockets.ts'
 
 export interface MemberAddress extends HostPort {
   /** The cluster member to connect to, if this address is that of a rendezvous server that relays the connection. */
@@ -290,7 +290,7 @@ async function connectTls(
     const socket = connect({
       ...options,
       servername: '',
-      ...(relayedSocket ? { socket: relayedSocket } : { host, port, ...BY_NAME }),
+      ...(relayedSocket ? { socket: relayedSocket } : { host, port, ...DNS_LOOKUP_OPTIONS }),
     })
 
     const fail = (reason: string, who: AddressError['unexpectedPeer'] = null): void => {

@@ -12,13 +12,13 @@ import { ProxyError } from '../../base/outbound/proxies.ts'
 import { connectWithProxyFallback } from '../../base/outbound/proxy-connection.ts'
 import type { Variables } from '../../base/outbound/settings.ts'
 import type { KeyCredentials } from './certificate.ts'
-import { BY_NAME, contextOf, describeSocketError, KEEP_ALIVE_MS } from './sockets.ts'
+import { contextOf, DNS_LOOKUP_OPTIONS, describeSocketError, KEEP_ALIVE_MS } from './sockets.ts'
 
 export const RELAY_ALPN = 'muster-remote/1'
 export const HEARTBEAT_MS = 10_000
 export const HEARTBEAT_TIMEOUT_MS = 25_000
 /** The maximum number of a cluster's servers that a client tries to reach through a rendezvous server. */
-export const SERVERS_MAX = 8
+export const RELAYED_SERVERS_MAX = 8
 /** Timeouts for the rendezvous. They expire before the API request does, so that the error names the rendezvous. */
 const CONNECT_TIMEOUT_MS = 4_000
 export const ANSWER_MS = 8_000
@@ -70,7 +70,7 @@ export const answerSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('limit'), limit: z.string().regex(/^[\w -]{1,80}$/) }),
   z.object({
     kind: z.literal('servers'),
-    servers: z.array(z.object({ id: nodeIdSchema, proof: proofSchema })).max(SERVERS_MAX),
+    servers: z.array(z.object({ id: nodeIdSchema, proof: proofSchema })).max(RELAYED_SERVERS_MAX),
   }),
   z.object({ kind: z.literal('incoming'), ticket: ticketSchema, key: nodeIdSchema }),
 ])
@@ -171,7 +171,7 @@ function handshake(
     }
     const socket = connect({
       ...tlsOptions,
-      ...(tunnel === null ? { host, port, ...BY_NAME } : { socket: tunnel }),
+      ...(tunnel === null ? { host, port, ...DNS_LOOKUP_OPTIONS } : { socket: tunnel }),
     })
     const cancel = (): void => void socket.destroy()
     let timer: NodeJS.Timeout | undefined

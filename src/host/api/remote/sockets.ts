@@ -6,7 +6,7 @@ import { sharedLookup } from './shared-lookup.ts'
 /** The TCP keepalive delay. Keepalives detect a lost connection during a long stream, such as a followed log. */
 export const KEEP_ALIVE_MS = 15_000
 
-export const BY_NAME = { lookup: sharedLookup(), autoSelectFamily: true }
+export const DNS_LOOKUP_OPTIONS = { lookup: sharedLookup(), autoSelectFamily: true }
 const secureContexts = new WeakMap<KeyCredentials, SecureContext>()
 
 /** Returns the TLS context for a key and certificate. It is cached, so that OpenSSL parses each key only once. */

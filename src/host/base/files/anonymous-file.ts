@@ -8,16 +8,16 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 /** This directory is a tmpfs, so files can be created in it even when the disk is full. */
-export const MEMORY = '/dev/shm'
+export const SHARED_MEMORY_DIRECTORY = '/dev/shm'
 
 /** Creates an unlinked file that contains `text`. The file disappears when it is closed. */
 export async function anonymousFile(text = ''): Promise<FileHandle> {
   // Fall back to the temporary directory, because /dev/shm is missing, read-only or small in some containers.
-  return await createFileIn(MEMORY, text).catch(() => createFileIn(tmpdir(), text))
+  return await createFileIn(SHARED_MEMORY_DIRECTORY, text).catch(() => createFileIn(tmpdir(), text))
 }
 
 /** Like `anonymousFile`, but never on a disk, so it suits secrets. */
-export const memoryFile = (text: string): Promise<FileHandle> => createFileIn(MEMORY, text)
+export const memoryFile = (text: string): Promise<FileHandle> => createFileIn(SHARED_MEMORY_DIRECTORY, text)
 
 async function createFileIn(directory: string, text: string): Promise<FileHandle> {
   const file = await openUnlinkedFile(directory)

@@ -33,8 +33,8 @@ export async function readImageArchive<T>(
 }
 
 /** The annotations that name an image in an OCI index. */
-export const REF_NAME = 'org.opencontainers.image.ref.name'
-export const CONTAINERD_NAME = 'io.containerd.image.name'
+export const OCI_REF_NAME_ANNOTATION = 'org.opencontainers.image.ref.name'
+export const CONTAINERD_NAME_ANNOTATION = 'io.containerd.image.name'
 
 /** Parses Docker's manifest.json. Its paths become keys for the result of {@link readImageArchive}. */
 export const dockerManifestSchema = z.array(
@@ -86,7 +86,7 @@ export function imagesIn(files: ReadonlyMap<string, unknown>): { image: string; 
   }
 
   return indexSchema.parse(files.get('index.json')).manifests.map((entry) => ({
-    image: entry.annotations[CONTAINERD_NAME] ?? entry.annotations[REF_NAME] ?? '',
+    image: entry.annotations[CONTAINERD_NAME_ANNOTATION] ?? entry.annotations[OCI_REF_NAME_ANNOTATION] ?? '',
     configs: configsOf(entry, 1),
   }))
 }

@@ -4,7 +4,7 @@ import { closeSync, existsSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
-import { MEMORY } from '../files/anonymous-file.ts'
+import { SHARED_MEMORY_DIRECTORY } from '../files/anonymous-file.ts'
 import { writeDurablySync } from '../files/durable-file.ts'
 import { readTextOrNull } from '../files/read.ts'
 import { TemporaryDirectoryError } from '../files/temporary-directory.ts'
@@ -49,7 +49,7 @@ export function temporaryCaBundle(env: Variables): string {
 /** The file is unlinked, so that not even a killed process leaves it behind. */
 function writeTemporaryBundle(pem: string): string {
   let lastError: unknown
-  for (const directory of [MEMORY, tmpdir()]) {
+  for (const directory of [SHARED_MEMORY_DIRECTORY, tmpdir()]) {
     let descriptor: number | undefined
     try {
       const path = join(directory, `muster-${randomUUID()}`)

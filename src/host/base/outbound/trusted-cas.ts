@@ -8,7 +8,7 @@ import { decodeText } from '../files/text-encoding.ts'
 import { CA_FILE_VARIABLES, type Variables } from './settings.ts'
 
 /** The system's CA bundle on Debian, Alpine and Arch, on Fedora and RHEL, and on SUSE. */
-export const SYSTEM_BUNDLES = [
+export const SYSTEM_CA_BUNDLES = [
   '/etc/ssl/certs/ca-certificates.crt',
   '/etc/pki/tls/certs/ca-bundle.crt',
   '/etc/ssl/ca-bundle.pem',
@@ -46,7 +46,7 @@ export function trustedPem(env: Variables, caFile: string | null = null): string
   const directoryFiles = (env.SSL_CERT_DIR ?? DEFAULT_DIRECTORY)
     .split(delimiter)
     .flatMap((directory) => readDirectoryOrEmpty(directory).map((name) => join(directory, name)))
-  const paths = [...configuredFiles, ...SYSTEM_BUNDLES, DEFAULT_FILE, ...directoryFiles].flatMap(
+  const paths = [...configuredFiles, ...SYSTEM_CA_BUNDLES, DEFAULT_FILE, ...directoryFiles].flatMap(
     (path) => path || [],
   )
 

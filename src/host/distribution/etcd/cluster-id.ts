@@ -13,7 +13,7 @@ import { BinaryReader, BinaryWriter } from '@bufbuild/protobuf/wire'
 import { errorText } from '../../../core/base/error-text.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
 import type { Marker } from '../marker.ts'
-import { crc32c, frameOf, METADATA, parseSegment, type WalRecord } from './wal.ts'
+import { crc32c, frameOf, METADATA_RECORD, parseSegment, type WalRecord } from './wal.ts'
 
 /**
  * Rewrites the cluster ID in a freshly restored etcd data directory. After an interruption, repeat the whole restore.
@@ -29,7 +29,7 @@ export async function renewClusterId(directory: string, { genesis, epoch }: Mark
   let crc = 0
   for (const { name, records } of files) {
     const frames = records.map(({ type, data: originalData }) => {
-      const data = type === METADATA ? withClusterId(originalData, clusterId) : originalData
+      const data = type === METADATA_RECORD ? withClusterId(originalData, clusterId) : originalData
       crc = crc32c(crc, data)
       return frameOf({ type, crc, data })
     })
@@ -48,7 +48,7 @@ async function readVerifiedLog(walDirectory: string): Promise<{ name: string; re
   )
 
   const records = files.flatMap((file) => file.records)
-  if (!records.some(({ type }) => type === METADATA)) {
+  if (!records.some(({ type }) => type === METADATA_RECORD)) {
     throw new Error('etcd’s write-ahead log has no cluster ID')
   }
 

@@ -13,7 +13,7 @@ import {
   unknownEtcd,
   unusableEtcd,
 } from '../datastore-problems.ts'
-import { PATH } from '../kubernetes/paths.ts'
+import { SEARCH_PATH } from '../kubernetes/paths.ts'
 import { hostArchitecture, readBinaryFormat } from '../kubernetes/program/elf.ts'
 import { identity } from '../service/detached.ts'
 
@@ -75,6 +75,6 @@ export async function findEtcd(binary: string, dataDirectory: string): Promise<n
  * settings. On ARM, etcd 3.4 refuses to start without ETCD_UNSUPPORTED_ARCH.
  */
 export const ETCD_ENVIRONMENT: Readonly<Record<string, string>> = {
-  PATH,
+  PATH: SEARCH_PATH,
   ...(process.arch.startsWith('arm') ? { ETCD_UNSUPPORTED_ARCH: process.arch } : {}),
 }

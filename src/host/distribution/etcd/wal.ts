@@ -11,9 +11,9 @@ export interface WalRecord {
 }
 
 /** The type code of the record in etcd's write-ahead log that contains the cluster ID and member ID. */
-export const METADATA = 1
+export const METADATA_RECORD = 1
 /** The type code of the records in etcd's write-ahead log that contain the Raft term and commit index. */
-export const HARD_STATE = 3
+export const HARD_STATE_RECORD = 3
 
 /**
  * Parses one write-ahead log file. `rest` is the preallocated space after the last record, and is normally all zeros.
@@ -47,7 +47,7 @@ function parseRecord(bytes: Uint8Array): WalRecord {
 
 /** Returns the commit index of a hard state record (field 3 of raftpb.HardState), or 0 for any other record. */
 export function commitIndexOf({ type, data }: WalRecord): bigint {
-  if (type !== HARD_STATE) return 0n
+  if (type !== HARD_STATE_RECORD) return 0n
 
   const reader = new BinaryReader(data)
   while (reader.pos < reader.len) {

@@ -6,7 +6,7 @@ import { nodePath } from '../kubernetes/api.ts'
 import { type Requests, readObject } from '../kubernetes/objects.ts'
 import { deletePod, listPods } from '../kubernetes/pods.ts'
 import { nodeSchema, type Pod } from '../kubernetes/schemas.ts'
-import { UNREACHABLE } from './movable-pods.ts'
+import { UNREACHABLE_TAINT } from './movable-pods.ts'
 
 const runsHelm = ({ metadata, controller }: Pod): boolean =>
   controller?.kind === 'Job' && 'helmcharts.helm.cattle.io/chart' in metadata.labels
@@ -18,7 +18,7 @@ const isHook = ({ metadata, controller }: Pod): boolean =>
 export async function endHelmPods(api: Requests, machine: string): Promise<void> {
   const node = await readObject(api, nodePath(machine), nodeSchema)
   // Wait until Kubernetes has lost the Node too, so that a brief network outage does not interrupt Helm.
-  if (!node?.spec.taints.some(({ key }) => key === UNREACHABLE)) return
+  if (!node?.spec.taints.some(({ key }) => key === UNREACHABLE_TAINT)) return
 
   const pods = await listPods(api, { fieldSelector: `spec.nodeName=${machine}` })
   // Hooks go first. Helm 4 can take an old hook's terminating pod for its new one, and then waits until its timeout.

@@ -7,7 +7,7 @@
  * newly elected instance would mark all of the Node's pods as not ready, even pods that are reachable again. An
  * instance that was already running would skip its usual step of marking the Node's pods as not ready.
  */
-import { LOST } from '../../../core/kubernetes/tolerations.ts'
+import { LOST_NODE_TAINT } from '../../../core/kubernetes/tolerations.ts'
 import { nodePath } from '../kubernetes/api.ts'
 import { listObjects, patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
 import { leaseSchema, type NodeObject, nodeSchema } from '../kubernetes/schemas.ts'
@@ -21,7 +21,7 @@ export async function leaseOf(api: Requests, { metadata }: NodeObject): Promise<
 }
 
 const leaseVersionInTaint = ({ spec }: NodeObject): string | undefined =>
-  spec.taints.find(({ key }) => key === LOST)?.value
+  spec.taints.find(({ key }) => key === LOST_NODE_TAINT)?.value
 
 export const hasReportedSince = async (api: Requests, node: NodeObject): Promise<boolean> =>
   leaseVersionInTaint(node) !== undefined && leaseVersionInTaint(node) !== (await leaseOf(api, node))
@@ -34,7 +34,9 @@ export async function taintAsLost(api: Requests, node: NodeObject): Promise<void
 /** Removes the failover taint from Nodes whose kubelet is back. Returns the names of the Nodes that remain tainted. */
 export async function untaintReturned(api: Requests, isAlive: (name: string) => boolean): Promise<string[]> {
   const stillTainted: string[] = []
-  for (const node of await listObjects(api, '/api/v1/nodes', nodeSchema, { labelSelector: LOST })) {
+  for (const node of await listObjects(api, '/api/v1/nodes', nodeSchema, {
+    labelSelector: LOST_NODE_TAINT,
+  })) {
     const { name } = node.metadata
     const isBack =
       isAlive(name) &&
@@ -46,11 +48,14 @@ export async function untaintReturned(api: Requests, isAlive: (name: string) => 
 }
 
 async function setLostTaint(api: Requests, node: NodeObject, value: string | null): Promise<void> {
-  const otherTaints = node.spec.taints.filter(({ key }) => key !== LOST)
+  const otherTaints = node.spec.taints.filter(({ key }) => key !== LOST_NODE_TAINT)
   await patchObject(api, nodePath(node.metadata.name), node, {
-    metadata: { labels: { [LOST]: value === null ? null : 'true' } },
+    metadata: { labels: { [LOST_NODE_TAINT]: value === null ? null : 'true' } },
     spec: {
-      taints: value === null ? otherTaints : [...otherTaints, { key: LOST, value, effect: 'NoSchedule' }],
+      taints:
+        value === null
+          ? otherTaints
+          : [...otherTaints, { key: LOST_NODE_TAINT, value, effect: 'NoSchedule' }],
     },
   })
 }

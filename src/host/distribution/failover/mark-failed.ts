@@ -23,7 +23,7 @@ import {
 } from '../kubernetes/schemas.ts'
 import { disableEndpoints, lastPodsOn, readSlices } from './endpoints.ts'
 import { hasReportedSince, taintAsLost } from './lost-taint.ts'
-import { mayMove, mayMoveWithClaims, UNREACHABLE } from './movable-pods.ts'
+import { mayMove, mayMoveWithClaims, UNREACHABLE_TAINT } from './movable-pods.ts'
 import { replacePod } from './released-pods.ts'
 
 const LOST_MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
@@ -62,7 +62,7 @@ async function failOverPods(
   readVolumes: ReadReplicatedVolumes,
 ): Promise<void> {
   const { name } = node.metadata
-  const hasKubernetesNoticed = node.spec.taints.some(({ key }) => key === UNREACHABLE)
+  const hasKubernetesNoticed = node.spec.taints.some(({ key }) => key === UNREACHABLE_TAINT)
   const [pods, slices] = await Promise.all([
     listPods(api, { fieldSelector: `spec.nodeName=${name}` }),
     readSlices(api),

@@ -4,7 +4,7 @@
  */
 import type { Pod } from '../kubernetes/schemas.ts'
 
-export const UNREACHABLE = 'node.kubernetes.io/unreachable'
+export const UNREACHABLE_TAINT = 'node.kubernetes.io/unreachable'
 
 const REPLICA_CONTROLLERS = ['ReplicaSet', 'ReplicationController']
 /** The volume types that store no persistent data, plus the `name` field that every volume has. */
@@ -42,6 +42,6 @@ const isCustomToleration = ({
   effect,
   tolerationSeconds,
 }: Pod['spec']['tolerations'][number]): boolean =>
-  ['', UNREACHABLE].includes(key) &&
+  ['', UNREACHABLE_TAINT].includes(key) &&
   ['', 'NoExecute'].includes(effect) &&
-  !(key === UNREACHABLE && tolerationSeconds === DEFAULT_TOLERATION_SECONDS)
+  !(key === UNREACHABLE_TAINT && tolerationSeconds === DEFAULT_TOLERATION_SECONDS)

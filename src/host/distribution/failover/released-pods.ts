@@ -17,7 +17,7 @@ const TEMPLATE_HASH_LABEL = 'pod-template-hash'
  * The key of the label and the annotation on a pod that a failover detached from its ReplicaSet. The label stores the
  * pod's template hash, and the annotation stores the ReplicaSet's name.
  */
-export const RELEASED = 'muster.dev/released'
+export const RELEASED_POD_KEY = 'muster.dev/released'
 
 /**
  * Makes the pod's controller create a replacement by deleting the pod. The last pod of a Service (`isLast`) is detached
@@ -25,20 +25,20 @@ export const RELEASED = 'muster.dev/released'
  */
 export async function replacePod(api: Requests, pod: Pod, isLast: boolean): Promise<void> {
   const { labels } = pod.metadata
-  if (RELEASED in labels) return
+  if (RELEASED_POD_KEY in labels) return
   if (!isLast || !(TEMPLATE_HASH_LABEL in labels)) return await deletePod(api, pod.metadata)
 
   await patchObject(api, podPath(pod.metadata), pod, {
     metadata: {
-      labels: { [TEMPLATE_HASH_LABEL]: null, [RELEASED]: labels[TEMPLATE_HASH_LABEL] },
-      annotations: { [RELEASED]: pod.controller?.name },
+      labels: { [TEMPLATE_HASH_LABEL]: null, [RELEASED_POD_KEY]: labels[TEMPLATE_HASH_LABEL] },
+      annotations: { [RELEASED_POD_KEY]: pod.controller?.name },
     },
   })
 }
 
 /** Deletes or reattaches the pods that a failover detached from their ReplicaSet. Returns how many remain. */
 export async function resolveReleasedPods(api: Requests, isBack: (node: string) => boolean): Promise<number> {
-  const pods = (await listPods(api, { labelSelector: RELEASED })).filter((pod) => !pod.isTerminating)
+  const pods = (await listPods(api, { labelSelector: RELEASED_POD_KEY })).filter((pod) => !pod.isTerminating)
   if (pods.length === 0) return 0
 
   const slices = await readSlices(api)
@@ -58,7 +58,7 @@ async function reattachPod(api: Requests, pod: Pod): Promise<void> {
   const { namespace, labels, annotations } = pod.metadata
   const replicaSetPath = pathOf('/apis/apps/v1', 'replicasets', {
     namespace,
-    name: annotations[RELEASED] ?? '',
+    name: annotations[RELEASED_POD_KEY] ?? '',
   })
   // Delete the detached pod if its former ReplicaSet is gone. The pod has no owner, so Kubernetes would never delete
   // it.
@@ -66,8 +66,8 @@ async function reattachPod(api: Requests, pod: Pod): Promise<void> {
 
   await patchObject(api, podPath(pod.metadata), pod, {
     metadata: {
-      labels: { [TEMPLATE_HASH_LABEL]: labels[RELEASED], [RELEASED]: null },
-      annotations: { [RELEASED]: null },
+      labels: { [TEMPLATE_HASH_LABEL]: labels[RELEASED_POD_KEY], [RELEASED_POD_KEY]: null },
+      annotations: { [RELEASED_POD_KEY]: null },
     },
   })
 }

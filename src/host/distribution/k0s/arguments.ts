@@ -8,7 +8,7 @@ import { stringify } from 'yaml'
 import { ELECTION_HEARTBEATS } from '../../../core/kubernetes/etcd-heartbeat.ts'
 import { isForKubelet } from '../../../core/kubernetes/labels.ts'
 import { releasesWith } from '../../../core/kubernetes/releases.ts'
-import { parseFlags, RESERVED, splitKubeletArguments } from '../../../core/kubernetes/reserved-flags.ts'
+import { parseFlags, RESERVED_NAMES, splitKubeletArguments } from '../../../core/kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { environmentOf } from '../../../core/old-formats/settings.ts'
 import type { KubernetesSpec } from '../../../core/plan/specs.ts'
@@ -20,7 +20,7 @@ import { fileHeader } from '../kubernetes/program/binary-info.ts'
 import { K0S } from './binary.ts'
 import type { K0sPaths } from './paths.ts'
 
-export const HEADER = fileHeader(K0S)
+export const K0S_CONFIG_HEADER = fileHeader(K0S)
 
 /** Builds the ClusterConfig for k0s.yaml. It is identical on every controller, except for the name and address. */
 export function k0sClusterConfig(
@@ -99,7 +99,8 @@ function loadBalancerConfig({ artefacts }: KubernetesSettings, version: string |
   return hasTraefik ? { enabled: true, type: 'Traefik' } : { enabled: false }
 }
 
-export const k0sYaml = (config: object): string => `${HEADER}\n${stringify(config, { lineWidth: 0 })}`
+export const k0sYaml = (config: object): string =>
+  `${K0S_CONFIG_HEADER}\n${stringify(config, { lineWidth: 0 })}`
 
 /** Builds k0s' command line. With `isNewCluster`, the join token is omitted, so that k0s creates a new cluster. */
 export function k0sArguments(spec: KubernetesSpec, paths: K0sPaths, isNewCluster: boolean): string[] {
@@ -143,8 +144,9 @@ export function restartFingerprint(spec: KubernetesSpec, paths: K0sPaths, search
 
 /** Returns the last value of a k0s flag, ignoring the flags that are passed on to the kubelet. */
 const lastFlagValue = (args: readonly string[], name: string): string | null =>
-  parseFlags(splitKubeletArguments(args).k0s, RESERVED.k0s.shortFlags).findLast((flag) => flag.name === name)
-    ?.value ?? null
+  parseFlags(splitKubeletArguments(args).k0s, RESERVED_NAMES.k0s.shortFlags).findLast(
+    (flag) => flag.name === name,
+  )?.value ?? null
 
 export const hasNode = ({
   role,

@@ -29,7 +29,7 @@ import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { backUpUnmanagedFile, writeIfChanged } from '../kubernetes/managed-files.ts'
 import { DepartedNodes, type RemovedNode } from '../kubernetes/nodes/departed-nodes.ts'
 import { syncLabelsAndTaints } from '../kubernetes/nodes/sync-labels.ts'
-import { ETCD_CLIENT_PORT, PATH, type PathOptions, serverUrl } from '../kubernetes/paths.ts'
+import { ETCD_CLIENT_PORT, type PathOptions, SEARCH_PATH, serverUrl } from '../kubernetes/paths.ts'
 import { syncDropIn, writeSyncDropIn } from '../kubernetes/power-cut/synced-images.ts'
 import { kubernetesExitProblem } from '../kubernetes/problems/exit-problem.ts'
 import type { InstalledBinary } from '../kubernetes/program/binary.ts'
@@ -43,8 +43,8 @@ import type { ExitReason } from '../service/exit-reason.ts'
 import type { Launch } from '../service/service.ts'
 import { EVICT_AFTER_MS, UNSTARTED_MS } from '../timing.ts'
 import {
-  HEADER,
   hasNode,
+  K0S_CONFIG_HEADER,
   k0sArguments,
   k0sClusterConfig,
   k0sEnvironment,
@@ -135,12 +135,12 @@ class K0sDistro implements Distro {
     if (token !== null) await writeIfChanged(this.paths.joinToken, token)
     if (spec.role === 'agent') return
 
-    await backUpUnmanagedFile(this.paths.config, (text) => text.startsWith(HEADER))
+    await backUpUnmanagedFile(this.paths.config, (text) => text.startsWith(K0S_CONFIG_HEADER))
     await writeIfChanged(this.paths.config, k0sYaml(k0sClusterConfig(spec, { machine, version })))
   }
 
   restartFingerprint(spec: KubernetesSpec): string {
-    return restartFingerprint(spec, this.paths, PATH)
+    return restartFingerprint(spec, this.paths, SEARCH_PATH)
   }
 
   launch(spec: KubernetesSpec, { isNew, machine }: LaunchContext): Omit<Launch, 'binary'> {
@@ -148,13 +148,14 @@ class K0sDistro implements Distro {
       role: spec.role,
       args: k0sArguments(spec, this.paths, isNew),
       extra: [],
-      environment: withNoProxy(k0sEnvironment(spec, PATH), spec, machine),
+      environment: withNoProxy(k0sEnvironment(spec, SEARCH_PATH), spec, machine),
     }
   }
 
   reset(spec: KubernetesSpec, _context: StartContext, resetContext: ResetContext): Promise<void> {
-    if (spec.backup !== undefined) return restoreBackup(spec, spec.backup, this.paths, PATH, resetContext)
-    return forceNewK0sCluster(spec, this.paths, k0sEnvironment(spec, PATH), resetContext)
+    if (spec.backup !== undefined)
+      return restoreBackup(spec, spec.backup, this.paths, SEARCH_PATH, resetContext)
+    return forceNewK0sCluster(spec, this.paths, k0sEnvironment(spec, SEARCH_PATH), resetContext)
   }
 
   podNetworkState(): PodNetworkState {

@@ -9,7 +9,7 @@ import { expiryWarnings } from '../kubernetes/certificates/expiry.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import { movedFileWarnings, readIfExists } from '../kubernetes/managed-files.ts'
 import { noBalancer, oldNetwork, tooOld } from '../kubernetes/problems/warnings.ts'
-import { HEADER, k0sClusterConfig } from './arguments.ts'
+import { K0S_CONFIG_HEADER, k0sClusterConfig } from './arguments.ts'
 import type { K0sPaths } from './paths.ts'
 
 export async function k0sWarnings(
@@ -59,7 +59,7 @@ async function isNetworkOutdated(
   context: Pick<StartContext, 'machine' | 'version'>,
 ): Promise<boolean> {
   const text = await readIfExists(config)
-  if (text === null || !text.startsWith(HEADER)) return false
+  if (text === null || !text.startsWith(K0S_CONFIG_HEADER)) return false
 
   // An edit may have broken the file. That must not fail the reconcile pass, which goes on to rewrite the file.
   const currentConfig: unknown = parseDocument(text).toJS()

@@ -35,10 +35,10 @@ export interface K3sConfigInput extends StartContext {
 type ConfigValue = string | boolean | readonly string[]
 export type K3sConfig = Readonly<Record<string, ConfigValue>>
 
-export const HEADER = fileHeader(K3S)
+export const K3S_CONFIG_HEADER = fileHeader(K3S)
 
 export const configYaml = memoize(
-  (configuration: K3sConfig): string => `${HEADER}\n${stringify(configuration, { lineWidth: 0 })}`,
+  (configuration: K3sConfig): string => `${K3S_CONFIG_HEADER}\n${stringify(configuration, { lineWidth: 0 })}`,
 )
 
 export function k3sConfig(spec: KubernetesSpec, input: K3sConfigInput): K3sConfig {

@@ -13,7 +13,7 @@ import { foreignData, noData } from '../datastore-problems.ts'
 import { renewClusterId } from '../etcd/cluster-id.ts'
 import { noteKeptClusterId } from '../etcd/kept-cluster-id.ts'
 import type { ResetContext, StartContext } from '../kubernetes/distro.ts'
-import { PATH } from '../kubernetes/paths.ts'
+import { SEARCH_PATH } from '../kubernetes/paths.ts'
 import { addressMissing } from '../kubernetes/problems/kubernetes-problems.ts'
 import { resetFailed } from '../kubernetes/problems/restore-problems.ts'
 import { isEarlierEpoch, writeMarker } from '../marker.ts'
@@ -75,7 +75,7 @@ export async function resetDatastore(
   const flags = ['--cluster-reset', '--alsologtostderr', ...restoreFlags]
   const result = await runProgram(binary, k3sArguments(spec, paths, flags), {
     timeoutMs: RESET_MS,
-    env: { ...k3sEnvironment(spec, PATH), ...paths.program.environment(paths) },
+    env: { ...k3sEnvironment(spec, SEARCH_PATH), ...paths.program.environment(paths) },
     isEnvWhole: true,
     signal: loop.stopped,
   })

@@ -6,7 +6,7 @@ import type { KubernetesSpec } from '../../../core/plan/specs.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import { backUpUnmanagedFile, writeIfChanged } from '../kubernetes/managed-files.ts'
-import { configYaml, HEADER, type K3sConfig } from './arguments.ts'
+import { configYaml, K3S_CONFIG_HEADER, type K3sConfig } from './arguments.ts'
 import { writeKubeVip } from './kube-vip.ts'
 import { writeKubeletDefaults } from './kubelet-defaults.ts'
 import type { K3sPaths } from './paths.ts'
@@ -20,7 +20,7 @@ export async function writeFiles(
   paths: K3sPaths,
   { machine, version }: Pick<StartContext, 'machine' | 'version'>,
 ): Promise<void> {
-  await backUpUnmanagedFile(paths.config, (text) => text.startsWith(HEADER))
+  await backUpUnmanagedFile(paths.config, (text) => text.startsWith(K3S_CONFIG_HEADER))
   await writeTokens(spec, paths)
   await writeIfChanged(paths.config, configYaml(configuration))
   await writeMirrors(spec.settings, paths, version)
@@ -34,7 +34,7 @@ export async function writeFiles(
 /** Returns the URL of the external datastore from the config.yaml that muster has written, or null if it has none. */
 export function writtenEndpoint({ config }: K3sPaths): string | null {
   const text = readTextOrNull(config)
-  if (!text?.startsWith(HEADER)) return null
+  if (!text?.startsWith(K3S_CONFIG_HEADER)) return null
   // Unlike `parse`, this does not throw if an edit has broken the file, so that muster goes on to rewrite the file.
   const endpoint = parseDocument(text).get('datastore-endpoint')
   return typeof endpoint === 'string' ? endpoint : null

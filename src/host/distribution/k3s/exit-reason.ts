@@ -6,7 +6,7 @@ import {
   type ExitReason,
   findExitReason,
   shortened,
-  WEBHOOK,
+  WEBHOOK_ERROR_PATTERN,
 } from '../service/exit-reason.ts'
 
 /** Log patterns and the exit causes that they indicate, with the most specific first. */
@@ -67,7 +67,7 @@ export function k3sExitReason(output: string): ExitReason {
   if (bootstrapReason.cause === 'never-began') return bootstrapReason
 
   // Check for a webhook first, because its error quotes a network or certificate error that matches other causes.
-  const webhookError = fatalLineIn(latestRun)?.match(WEBHOOK)?.[0]
+  const webhookError = fatalLineIn(latestRun)?.match(WEBHOOK_ERROR_PATTERN)?.[0]
   if (webhookError !== undefined) {
     return { cause: 'webhook', text: shortened(webhookError.replaceAll(/\\+(?=")|[\\"]+$/g, '')) }
   }

@@ -22,7 +22,7 @@ import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { readIfExists } from '../kubernetes/managed-files.ts'
 import { DepartedNodes, type RemovedNode } from '../kubernetes/nodes/departed-nodes.ts'
 import { setExternalIp, syncLabelsAndTaints } from '../kubernetes/nodes/sync-labels.ts'
-import { ETCD_CLIENT_PORT, PATH, type PathOptions, serverUrl } from '../kubernetes/paths.ts'
+import { ETCD_CLIENT_PORT, type PathOptions, SEARCH_PATH, serverUrl } from '../kubernetes/paths.ts'
 import { kubernetesExitProblem } from '../kubernetes/problems/exit-problem.ts'
 import { formerTokenHere, noEndpoint } from '../kubernetes/problems/kubernetes-problems.ts'
 import { isTokenError, STILL_RUNS } from '../kubernetes/problems/output-errors.ts'
@@ -158,7 +158,7 @@ class K3sDistro implements Distro {
   }
 
   restartFingerprint(spec: KubernetesSpec, context: StartContext): string {
-    return restartFingerprint(spec, this.#buildConfig(spec, context), k3sEnvironment(spec, PATH))
+    return restartFingerprint(spec, this.#buildConfig(spec, context), k3sEnvironment(spec, SEARCH_PATH))
   }
 
   async createAuthorities(): Promise<void> {
@@ -173,7 +173,7 @@ class K3sDistro implements Distro {
       extra: isNew ? ['--cluster-init'] : [],
       environment: {
         ...iptablesMode(this.#root),
-        ...withNoProxy(k3sEnvironment(spec, PATH), spec, machine),
+        ...withNoProxy(k3sEnvironment(spec, SEARCH_PATH), spec, machine),
         ...K3S.environment(this.paths),
       },
     }

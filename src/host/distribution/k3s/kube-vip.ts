@@ -7,7 +7,7 @@ import { stringify } from 'yaml'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { removeManagedFile, writeIfChanged } from '../kubernetes/managed-files.ts'
 import { API_PORT } from '../kubernetes/paths.ts'
-import { HEADER } from './arguments.ts'
+import { K3S_CONFIG_HEADER } from './arguments.ts'
 import type { K3sPaths } from './paths.ts'
 import { flagValues } from './user-flags.ts'
 
@@ -28,14 +28,14 @@ export async function writeKubeVip(
   for (const mode of ['manifest', 'static-pod'] as const) {
     if (kubevip?.mode === mode) {
       await writeIfChanged(files[mode], renderManifest(kubevip, kubeconfig, lanInterface))
-    } else await removeManagedFile(files[mode], (text) => text.includes(HEADER))
+    } else await removeManagedFile(files[mode], (text) => text.includes(K3S_CONFIG_HEADER))
   }
 }
 
 function renderManifest(kubevip: Kubevip, kubeconfig: string, lanInterface: string | null): string {
   const documents =
     kubevip.mode === 'manifest' ? daemonSet(kubevip) : [staticPod(kubevip, kubeconfig, lanInterface)]
-  return `${HEADER}\n${documents.map((document) => stringify(document)).join('---\n')}`
+  return `${K3S_CONFIG_HEADER}\n${documents.map((document) => stringify(document)).join('---\n')}`
 }
 
 const NAME = 'kube-vip'

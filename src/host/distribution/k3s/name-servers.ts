@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import ipaddr from 'ipaddr.js'
 import type { KubernetesApi } from '../kubernetes/api.ts'
 import { readIfExists, writeIfChanged } from '../kubernetes/managed-files.ts'
-import { HEADER } from './arguments.ts'
+import { K3S_CONFIG_HEADER } from './arguments.ts'
 
 /** The host's resolver files, in the order k3s tries them. The second lists systemd-resolved's upstream servers. */
 const HOST_RESOLVER_FILES = ['etc/resolv.conf', 'run/systemd/resolve/resolv.conf']
@@ -46,7 +46,7 @@ export class PodNameServers {
     // The servers that CoreDNS started with are kept on disk, so that a restart of muster misses no change. k3s writes
     // its file anew at each start, and CoreDNS may have started with that.
     const recordPath = join(this.#etcDirectory, 'muster-name-servers')
-    const isFromK3s = path === generatedPath && !text.startsWith(HEADER)
+    const isFromK3s = path === generatedPath && !text.startsWith(K3S_CONFIG_HEADER)
     const previousServers = (isFromK3s ? null : await readIfExists(recordPath)) ?? serversIn(text)
     await writeIfChanged(recordPath, previousServers, 0o644)
 
@@ -69,7 +69,7 @@ export class PodNameServers {
     for (const file of HOST_RESOLVER_FILES) {
       const lines = usableLines((await readIfExists(join(this.#root, file))) ?? '')
       if (!lines.some((line) => line.startsWith('nameserver'))) continue
-      const text = [HEADER, ...lines, ''].join('\n')
+      const text = [K3S_CONFIG_HEADER, ...lines, ''].join('\n')
       await writeIfChanged(path, text, 0o644)
       return text
     }

@@ -4,10 +4,10 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { readIfExists, removeManagedFile, writeIfChanged } from '../kubernetes/managed-files.ts'
 import { noMirrors } from '../kubernetes/problems/warnings.ts'
-import { HEADER, sharesImages } from './arguments.ts'
+import { K3S_CONFIG_HEADER, sharesImages } from './arguments.ts'
 import type { K3sPaths } from './paths.ts'
 
-const isManaged = (text: string): boolean => text.startsWith(HEADER)
+const isManaged = (text: string): boolean => text.startsWith(K3S_CONFIG_HEADER)
 
 export async function writeMirrors(
   settings: KubernetesSettings,
@@ -19,7 +19,7 @@ export async function writeMirrors(
 
   if (!sharesImages(settings, version)) await removeManagedFile(registries, isManaged)
   // With an empty mirror entry, k3s tries the other nodes first, and then the upstream registry.
-  else await writeIfChanged(registries, `${HEADER}\n${stringify({ mirrors: { '*': {} } })}`)
+  else await writeIfChanged(registries, `${K3S_CONFIG_HEADER}\n${stringify({ mirrors: { '*': {} } })}`)
 }
 
 export async function mirrorsMissing(registries: string): Promise<HostProblem | null> {

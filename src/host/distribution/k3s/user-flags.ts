@@ -1,7 +1,7 @@
 /** Parses the user-supplied k3s flags that affect muster's own behaviour. */
-import { type Flag, parseFlags as parse, RESERVED } from '../../../core/kubernetes/reserved-flags.ts'
+import { type Flag, parseFlags as parse, RESERVED_NAMES } from '../../../core/kubernetes/reserved-flags.ts'
 
-const { shortFlags: letters, flags: reservedFlags } = RESERVED.k3s
+const { shortFlags: letters, flags: reservedFlags } = RESERVED_NAMES.k3s
 
 export const parseFlags = (args: readonly string[]): Flag[] => parse(args, letters)
 

@@ -35,7 +35,7 @@ import { findExistingCluster } from './machine/existing-cluster.ts'
 import { readMachineNetwork } from './machine/machine-network.ts'
 import { isNodeDeleted, restartToRegister } from './nodes/deleted-node.ts'
 import { localDrainer } from './nodes/drain.ts'
-import { type KubernetesPaths, PATH, serverUrl } from './paths.ts'
+import { type KubernetesPaths, SEARCH_PATH, serverUrl } from './paths.ts'
 import { removeBlankCniState } from './power-cut/torn-files.ts'
 import { beginBootstrap, finishBootstrap, isBootstrapUnfinished } from './power-cut/unfinished-bootstrap.ts'
 import { addressMissing, isBootstrapBroken, notServingYet, wrongCa } from './problems/kubernetes-problems.ts'
@@ -183,7 +183,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
       configuredBinary: binary,
       store: content,
       checksums: this.#checksums,
-      searchPath: PATH,
+      searchPath: SEARCH_PATH,
       ask,
     }
     this.#supply =
@@ -651,7 +651,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
   async save(spec: KubernetesSpec, directory: string): Promise<DatastoreSnapshot> {
     const program = spec.settings.external ? null : this.#binaryFor(spec)
     if (program === null) throw nothingToSave()
-    return this.#distro.save(spec, program, directory, PATH)
+    return this.#distro.save(spec, program, directory, SEARCH_PATH)
   }
 
   async checkBackup(backup: OpenedBackup): Promise<void> {
@@ -828,6 +828,6 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesSpec, Desir
     if (snapshot === null || settings.external || program === null) return
     // Skip the backup during a token rotation, because a k3s backup from that time could not be restored.
     if (spec.renews && readSnapshot(this.#paths.state) !== snapshot) await this.#options.backUp?.(snapshot)
-    await this.#distro.ensureSnapshot(snapshot, program, PATH)
+    await this.#distro.ensureSnapshot(snapshot, program, SEARCH_PATH)
   }
 }

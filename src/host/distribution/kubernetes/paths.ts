@@ -7,7 +7,7 @@ export const ETCD_CLIENT_PORT = 2379
 export const ETCD_PEER_PORT = 2380
 export const KUBELET_PORT = 10_250
 
-export const PATH = process.env.PATH ?? '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
+export const SEARCH_PATH = process.env.PATH ?? '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
 export const DEFAULT_DATA_DIRECTORY: Readonly<Record<KubernetesKind, string>> = {
   k3s: '/var/lib/rancher/k3s',

@@ -6,7 +6,7 @@
  */
 import { MANIFEST_LEASE_MS } from '../../../core/base/timing.ts'
 import { startProgram } from '../../base/start-program.ts'
-import { PATH } from '../kubernetes/paths.ts'
+import { SEARCH_PATH } from '../kubernetes/paths.ts'
 import { type ManifestDirectory, WITHDRAW_SCRIPT } from './files.ts'
 
 export interface ManifestGuard {
@@ -33,7 +33,7 @@ export function startManifestGuard({ kind, path }: ManifestDirectory): ManifestG
     ['-c', `${WAIT_SCRIPT}\n${WITHDRAW_SCRIPT[kind]}`, 'manifest-guard', path],
     {
       stdio: ['pipe', 'ignore', 'ignore'],
-      env: { PATH },
+      env: { PATH: SEARCH_PATH },
       cwd: '/',
       detached: true,
     },

@@ -66,7 +66,7 @@ export const DISK_CAUSES: readonly (readonly [RegExp, ExitCause])[] = [
 ]
 
 /** Matches the error for a request that an admission webhook has denied or not answered, and captures its name. */
-export const WEBHOOK = /(?:failed calling|admission) webhook \\*"([\w.-]+).*/
+export const WEBHOOK_ERROR_PATTERN = /(?:failed calling|admission) webhook \\*"([\w.-]+).*/
 
 export type CausePatterns = readonly (readonly [RegExp, ExitCause])[]
 

@@ -5,7 +5,15 @@
  */
 import { type FileHandle, open } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
-import { BLOCK_BYTES, blocksOf, ID_BYTES, ID_OF_ZEROS, idOf, PartialChunk, STEP_BLOCKS } from './blocks.ts'
+import {
+  BLOCK_BYTES,
+  BLOCK_ID_BYTES,
+  BLOCKS_PER_STEP,
+  blocksOf,
+  idOf,
+  PartialChunk,
+  ZERO_BLOCK_ID,
+} from './blocks.ts'
 
 /**
  * The size of the hash table of local OS image blocks. It takes 32 MiB, and indexes at most 12 GiB of distinct blocks.
@@ -38,10 +46,10 @@ export class BlockIndex {
   /** Builds the index by reading the files. If the signal aborts, returns the partial index. */
   static async of(paths: readonly string[], signal?: AbortSignal): Promise<BlockIndex> {
     const index = new BlockIndex(paths)
-    const readBuffer = Buffer.alloc(STEP_BLOCKS * BLOCK_BYTES)
+    const readBuffer = Buffer.alloc(BLOCKS_PER_STEP * BLOCK_BYTES)
 
     await index.#forEachFile(async (file, baseLocation) => {
-      for (let blockNumber = 0; signal?.aborted !== true; blockNumber += STEP_BLOCKS) {
+      for (let blockNumber = 0; signal?.aborted !== true; blockNumber += BLOCKS_PER_STEP) {
         const { bytesRead } = await file.read(readBuffer, 0, readBuffer.length, blockNumber * BLOCK_BYTES)
         if (bytesRead === 0) return
         for (const [i, block] of blocksOf(readBuffer.subarray(0, bytesRead)).entries()) {
@@ -58,11 +66,11 @@ export class BlockIndex {
    * has one hash per block. Returns null if the number of hashes does not match `length`.
    */
   async assembleChunk(ids: Buffer, length: number): Promise<PartialChunk | null> {
-    if (length <= 0 || ids.length !== Math.ceil(length / BLOCK_BYTES) * ID_BYTES) return null
+    if (length <= 0 || ids.length !== Math.ceil(length / BLOCK_BYTES) * BLOCK_ID_BYTES) return null
 
     const bytes = Buffer.alloc(length)
-    const idAt = (i: number): Buffer => ids.subarray(i * ID_BYTES, (i + 1) * ID_BYTES)
-    const gaps = new Set(blocksOf(bytes).flatMap((_, i) => (ID_OF_ZEROS.equals(idAt(i)) ? [] : i)))
+    const idAt = (i: number): Buffer => ids.subarray(i * BLOCK_ID_BYTES, (i + 1) * BLOCK_ID_BYTES)
+    const gaps = new Set(blocksOf(bytes).flatMap((_, i) => (ZERO_BLOCK_ID.equals(idAt(i)) ? [] : i)))
 
     const runs: BlockRun[] = []
     for (const firstBlock of gaps) {
@@ -72,7 +80,7 @@ export class BlockIndex {
         run !== undefined &&
         firstBlock - run.firstBlock === run.count &&
         location - run.location === run.count
-      if (continuesRun && run.count < STEP_BLOCKS) run.count += 1
+      if (continuesRun && run.count < BLOCKS_PER_STEP) run.count += 1
       else if (location !== 0) runs.push({ firstBlock, location, count: 1 })
     }
 

@@ -14,21 +14,22 @@ import { crc32 } from 'node:zlib'
 
 export const BLOCK_BYTES = 4096
 /** A block ID is a CRC-32 (for fast indexing) plus 8 bytes of the SHA-256. The IDs total 0.3 % of an image. */
-export const ID_BYTES = 12
+export const BLOCK_ID_BYTES = 12
 /** The number of blocks to hash before yielding to the event loop, so that heartbeats are not delayed. */
-export const STEP_BLOCKS = 256
+export const BLOCKS_PER_STEP = 256
 
 const ZERO_BLOCK = Buffer.alloc(BLOCK_BYTES)
 
 function computeId(block: Uint8Array): Buffer {
-  const id = hash('sha256', block, 'buffer').subarray(0, ID_BYTES)
+  const id = hash('sha256', block, 'buffer').subarray(0, BLOCK_ID_BYTES)
   id.writeUInt32BE(crc32(block))
   return id
 }
 
-export const ID_OF_ZEROS = computeId(ZERO_BLOCK)
+export const ZERO_BLOCK_ID = computeId(ZERO_BLOCK)
 
-export const idOf = (block: Uint8Array): Buffer => (ZERO_BLOCK.equals(block) ? ID_OF_ZEROS : computeId(block))
+export const idOf = (block: Uint8Array): Buffer =>
+  ZERO_BLOCK.equals(block) ? ZERO_BLOCK_ID : computeId(block)
 
 /** Splits a chunk of an OS image into fixed-size blocks for delta transfer. The last block may be shorter. */
 export const blocksOf = (chunk: Uint8Array): Uint8Array[] =>
@@ -38,7 +39,7 @@ export const blocksOf = (chunk: Uint8Array): Uint8Array[] =>
 
 export async function idsOf(chunk: Uint8Array): Promise<Buffer> {
   const ids: Buffer[] = []
-  for (const block of blocksOf(chunk)) if (ids.push(idOf(block)) % STEP_BLOCKS === 0) await breathe()
+  for (const block of blocksOf(chunk)) if (ids.push(idOf(block)) % BLOCKS_PER_STEP === 0) await breathe()
   return Buffer.concat(ids)
 }
 
@@ -83,7 +84,7 @@ export class PartialChunk {
     while (this.#yieldedBytes < end) {
       const slice = this.#bytes.subarray(
         this.#yieldedBytes,
-        Math.min(end, this.#yieldedBytes + STEP_BLOCKS * BLOCK_BYTES),
+        Math.min(end, this.#yieldedBytes + BLOCKS_PER_STEP * BLOCK_BYTES),
       )
       this.#yieldedBytes += slice.length
       yield slice

@@ -4,7 +4,7 @@
  */
 
 /** WireGuard's keepalive interval. It is below the 30 s for which NATs usually keep an idle UDP mapping. */
-export const KEEPALIVE_S = 25
+export const KEEPALIVE_INTERVAL_S = 25
 /**
  * The path to a peer counts as working if its last WireGuard handshake is more recent than this. The value is the
  * longest gap on an idle path: the key lifetime (180 s), one keepalive interval (25 s) and one handshake retry (5 s).
@@ -55,7 +55,7 @@ export const MTU_DEFAULT = 1_420
 export const MTU_MIN = 1_280
 
 /** The size of a TCP tunnel's send queue (0.1 s at 20 Mbit/s). On overflow the oldest datagrams are dropped. */
-export const QUEUE_BYTES_MAX = 256 * 1024
+export const TUNNEL_QUEUE_BYTES_MAX = 256 * 1024
 /**
  * The maximum size of one write to a TCP tunnel, chosen to fit in one 64 KiB frame of libp2p's Noise and yamux layers.
  */
@@ -63,9 +63,9 @@ export const TUNNEL_WRITE_BYTES_MAX = 60 * 1024
 /** How long a TCP tunnel batches datagrams before writing them, because each write has a high fixed CPU cost. */
 export const WRITE_BATCH_MS = 2
 /** The receive buffer size requested for UDP sockets. The kernel usually caps it at net.core.rmem_max. */
-export const RECEIVED_BYTES = 1024 * 1024
+export const UDP_RECEIVE_BUFFER_BYTES = 1024 * 1024
 /** The limit on the datagrams that a TCP tunnel buffers during hole punching. */
-export const HELD_BYTES_MAX = 512 * 1024
+export const PUNCH_BUFFER_BYTES_MAX = 512 * 1024
 /** A TCP tunnel counts as unused after this long without datagrams, including WireGuard's keepalives. */
 export const TUNNEL_IDLE_MS = 60_000
 export const TUNNEL_RETRY_MIN_MS = 1_000
@@ -82,12 +82,12 @@ export const TUNNEL_OPEN_MS = 5_000
 
 export const UDP_PING_MS = 500
 /** After this many missed pings through the UDP relay, datagrams fall back to the TCP stream. */
-export const UDP_MISSED_MAX = 4
+export const UDP_MISSED_PINGS_MAX = 4
 /**
  * How many pings are sent to a peer through a UDP relay before UDP counts as blocked. The number is high, because pings
  * are lost until the peer has registered with the same relay.
  */
-export const UDP_TRIES = 12
+export const UDP_INITIAL_PINGS_MAX = 12
 export const UDP_RELAY_MS = 3_000
 export const UDP_RETRY_MIN_MS = 1_000
 export const UDP_RETRY_MAX_MS = 300_000
@@ -99,7 +99,7 @@ export const UDP_STABLE_MS = 10_000
  */
 export const PUNCH_PROBE_MS = 10
 /** How often, and at what interval, hole punching checks whether the peer's packet has arrived directly. */
-export const PUNCH_LISTENS = 4
+export const PUNCH_CHECKS_MAX = 4
 export const PUNCH_LISTEN_MS = 40
 /** The timeout for one side's step in hole punching. It allows for a round trip and several `wg` calls under load. */
 export const PUNCH_STEP_MS = 2_000

@@ -5,7 +5,7 @@
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import { nodeIdSchema } from '../../../core/base/record.ts'
-import { KEEPALIVE_S } from './mesh-timing.ts'
+import { KEEPALIVE_INTERVAL_S } from './mesh-timing.ts'
 
 export interface WireguardPeer {
   readonly endpoint: string | null
@@ -134,7 +134,8 @@ function peerArguments(desired: PeerSpec, actual: WireguardPeer | undefined): st
   // Enable keepalives only after the endpoint is set, because enabling them triggers a handshake. Without an endpoint
   // that handshake is lost, and WireGuard waits five seconds before it retries.
   const hasEndpoint = desired.endpoint !== null || (actual?.endpoint ?? null) !== null
-  if (hasEndpoint && actual?.keepaliveS !== KEEPALIVE_S) args.push('persistent-keepalive', `${KEEPALIVE_S}`)
+  if (hasEndpoint && actual?.keepaliveS !== KEEPALIVE_INTERVAL_S)
+    args.push('persistent-keepalive', `${KEEPALIVE_INTERVAL_S}`)
   return args.length === 0 ? [] : ['peer', desired.publicKey, ...args]
 }
 
@@ -158,7 +159,7 @@ export function endpointArguments(
     'peer',
     publicKey,
     'persistent-keepalive',
-    `${KEEPALIVE_S}`,
+    `${KEEPALIVE_INTERVAL_S}`,
   ]
   return sendsImmediately ? [...args, ...keepaliveToggle] : args
 }
@@ -169,7 +170,9 @@ export function endpointArguments(
  */
 export const beaconArguments = (publicKey: string, endpoint: string | null): string[] => [
   ...['peer', publicKey],
-  ...(endpoint === null ? ['remove'] : ['endpoint', endpoint, 'persistent-keepalive', `${KEEPALIVE_S}`]),
+  ...(endpoint === null
+    ? ['remove']
+    : ['endpoint', endpoint, 'persistent-keepalive', `${KEEPALIVE_INTERVAL_S}`]),
 ]
 
 /**

@@ -9,7 +9,7 @@ import { type AccessRevocation, startAccessRevocation } from './admission/access
 import { BLOCKED_MS } from './admission/blocked-peers.ts'
 import { createGatekeeper, type Gatekeeper } from './admission/connection-gater.ts'
 import { trackConnectedPeers } from './connections/connected-peers.ts'
-import { CONNECTIONS_KEPT, limitConnections } from './connections/connection-limit.ts'
+import { limitConnections, TARGET_CONNECTIONS } from './connections/connection-limit.ts'
 import { type Connections, watchConnections } from './connections/connections.ts'
 import { closeIdleConnections } from './connections/idle-connections.ts'
 import { pingConnection } from './connections/yamux.ts'
@@ -215,7 +215,7 @@ function createMdnsListener(
       dialling.recordAnnouncement(peer, addresses)
       // Two large groups that each have enough connections would otherwise never meet, and would form two clusters.
       const isUnknown = knownWhileForming()?.has(nodeId(peer)) === false
-      if (isUnknown && connections.peers().length >= CONNECTIONS_KEPT) dialling.want(peer)
+      if (isUnknown && connections.peers().length >= TARGET_CONNECTIONS) dialling.want(peer)
     },
     peerCount: () => connections.peers().length,
     isConnected: (peer) => connections.directConnectionTo(peer) !== null,

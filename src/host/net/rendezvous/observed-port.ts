@@ -12,7 +12,7 @@ import { backOffMs } from '../../../core/base/back-off.ts'
 import { RENDEZVOUS } from '../../../core/plan/specs.ts'
 import { keyText } from '../../state/identity/wireguard-keys.ts'
 import type { Mesh } from '../mesh/mesh.ts'
-import { KEEPALIVE_S } from '../mesh/mesh-timing.ts'
+import { KEEPALIVE_INTERVAL_S } from '../mesh/mesh-timing.ts'
 import type { ObservedAddressWatch } from '../mesh/nat-traversal/observed-address.ts'
 import { endpointAt } from '../mesh/nat-traversal/observed-endpoints.ts'
 import { relayRequest, textSchema } from '../p2p/relay/relay-requests.ts'
@@ -22,7 +22,7 @@ import { PORT_MS, PORT_PROTOCOL } from './protocol.ts'
 
 const PORT_REQUEST = { ...relayRequest(PORT_PROTOCOL), timeoutMs: PORT_MS }
 const POLL_INTERVAL_MS = 1_000
-const BACKOFF_MIN_MS = KEEPALIVE_S * 1_000
+const BACKOFF_MIN_MS = KEEPALIVE_INTERVAL_S * 1_000
 /**
  * The maximum backoff between failed attempts to learn our public WireGuard port from a rendezvous server. It is long,
  * because a firewall may block UDP permanently.

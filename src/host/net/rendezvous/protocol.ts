@@ -19,15 +19,15 @@ export const groupRegistrationSchema = z.object({ table: idSchema, seat: idSchem
 export type GroupRegistration = z.infer<typeof groupRegistrationSchema>
 
 /** The maximum number of machines that a rendezvous server lists for a client. Clients connect to fewer than this. */
-export const OTHERS_MAX = 32
-export const OTHERS_BYTES_MAX = 2 * 1024
+export const LISTED_MACHINES_MAX = 32
+export const MACHINE_LIST_BYTES_MAX = 2 * 1024
 /**
  * A rendezvous server's list of the other machines with the same token. `others` is null if the server refuses this
  * machine because it has too many clients, in total or for this token. Since muster 0.4.0, `limit` says which limit was
  * reached.
  */
 export const othersSchema = z.object({
-  others: z.array(idSchema).max(OTHERS_MAX).nullable(),
+  others: z.array(idSchema).max(LISTED_MACHINES_MAX).nullable(),
   limit: z
     .string()
     .regex(/^[\w -]{1,80}$/)

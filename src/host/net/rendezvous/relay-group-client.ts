@@ -18,7 +18,7 @@ import { asError } from '../../base/as-error.ts'
 import { shuffled } from '../../base/shuffled.ts'
 import type { Mesh } from '../mesh/mesh.ts'
 import { type RelayTicket, requestTicket } from '../mesh/nat-traversal/udp-relay-tickets.ts'
-import { RELAYED_MAX } from '../p2p/relay/relay-budget.ts'
+import { RELAY_CONNECTIONS_MAX } from '../p2p/relay/relay-budget.ts'
 import type { RendezvousRelay } from '../p2p/relay/relay-dialling.ts'
 import {
   acceptOrReject,
@@ -32,7 +32,7 @@ import type { Network } from '../p2p/types.ts'
 import { requestObservedPort } from './observed-port.ts'
 import {
   type GroupRegistration,
-  OTHERS_BYTES_MAX,
+  MACHINE_LIST_BYTES_MAX,
   othersSchema,
   RELAY_GROUP_PROTOCOL,
   SESSION_KEEPALIVE_INTERVAL_MS,
@@ -251,7 +251,7 @@ class RelayGroup {
       })
     }
 
-    await node.handle(RELAYED_PROTOCOL, acceptRelayed, { maxInboundStreams: RELAYED_MAX })
+    await node.handle(RELAYED_PROTOCOL, acceptRelayed, { maxInboundStreams: RELAY_CONNECTIONS_MAX })
     return node
   }
 }
@@ -306,7 +306,7 @@ class ServerSession {
   async reach(machineId: string): Promise<Stream> {
     const connection = this.#requireConnection()
     try {
-      return await requestRelay(machineId, connection, RELAYED_MAX)
+      return await requestRelay(machineId, connection, RELAY_CONNECTIONS_MAX)
     } catch (error) {
       // The rendezvous server did not answer, so a NAT may have dropped our connection to it. Test the connection by
       // requesting the list of other machines. If that request fails too, the client reconnects.
@@ -393,7 +393,7 @@ class ServerSession {
 
     const session: OpenSession = {
       connection,
-      conversation: new TypedStream(stream, { ...RELAY_CODEC, frameBytesMax: OTHERS_BYTES_MAX }),
+      conversation: new TypedStream(stream, { ...RELAY_CODEC, frameBytesMax: MACHINE_LIST_BYTES_MAX }),
       onLost: () => undefined,
     }
     connection.addEventListener('close', () => {

@@ -19,8 +19,8 @@ import {
   type Workload,
 } from '../../../core/status/apps/workloads.ts'
 import { mayRunElsewhere } from '../../distribution/failover/movable-pods.ts'
-import { RELEASED } from '../../distribution/failover/released-pods.ts'
-import { CORDONED, SHUT_DOWN } from '../../distribution/kubernetes/nodes/drain.ts'
+import { RELEASED_POD_KEY } from '../../distribution/failover/released-pods.ts'
+import { CORDONED_ANNOTATION, SHUTDOWN_ANNOTATION } from '../../distribution/kubernetes/nodes/drain.ts'
 import {
   type Conditions,
   conditionOf,
@@ -35,7 +35,7 @@ import {
   time,
 } from '../../distribution/kubernetes/schemas.ts'
 
-export const NOT_SPREAD_NOTE = 'muster.dev/not-spread'
+export const NOT_SPREAD_ANNOTATION = 'muster.dev/not-spread'
 
 const optionalText = z.string().nullish()
 const optionalCount = z.number().int().min(0).nullish()
@@ -121,16 +121,16 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
   ...identityOf(metadata),
   uid: metadata.uid,
   owner: ownerKeyOf(metadata.namespace, pod.controller ?? formerControllerOf(metadata)),
-  ...(RELEASED in metadata.labels && { isDetached: true }),
+  ...(RELEASED_POD_KEY in metadata.labels && { isDetached: true }),
   parent:
     metadata.ownerReferences.find(({ kind }) => kind !== 'Node')?.name ??
-    metadata.annotations[RELEASED] ??
+    metadata.annotations[RELEASED_POD_KEY] ??
     null,
   machine: spec.nodeName || null,
   isReady: pod.isReady,
   changedAt: readinessChangedAt(status.conditions) ?? metadata.creationTimestamp ?? 0,
   isMovable: mayRunElsewhere(spec),
-  notSpread: NOT_SPREAD.find((reason) => reason === metadata.annotations[NOT_SPREAD_NOTE]) ?? null,
+  notSpread: NOT_SPREAD.find((reason) => reason === metadata.annotations[NOT_SPREAD_ANNOTATION]) ?? null,
   isTerminating: pod.isTerminating,
   ...(metadata.deletionTimestamp != null && { graceEndsAt: Date.parse(metadata.deletionTimestamp) }),
   isTerminated: pod.isFinished,
@@ -165,7 +165,7 @@ function formerControllerOf({
   name,
   annotations,
 }: Pod['metadata']): Pick<NonNullable<Pod['controller']>, 'kind' | 'name'> {
-  const replicaSet = annotations[RELEASED]
+  const replicaSet = annotations[RELEASED_POD_KEY]
   return replicaSet === undefined ? { kind: 'Pod', name } : { kind: 'ReplicaSet', name: replicaSet }
 }
 
@@ -270,8 +270,8 @@ function crashText(lastExit: NonNullable<ContainerStatus['state']['terminated']>
 const EVICTING_TAINTS = ['node.kubernetes.io/unreachable', 'node.kubernetes.io/not-ready']
 
 function cordonOf({ annotations }: Metadata): AppNode['cordon'] {
-  if (CORDONED in annotations) return 'drain'
-  return SHUT_DOWN in annotations ? 'shutdown' : 'owner'
+  if (CORDONED_ANNOTATION in annotations) return 'drain'
+  return SHUTDOWN_ANNOTATION in annotations ? 'shutdown' : 'owner'
 }
 
 export const appNodeSchema = nodeSchema.transform(

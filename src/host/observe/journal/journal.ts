@@ -5,7 +5,7 @@ import type { Log } from '../../base/log/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { journalReader } from './journald.ts'
 import { clipped, type LogLine, type ProgramLogSource } from './log-line.ts'
-import { type LogReader, lastOf, SLICE } from './log-reader.ts'
+import { LINES_PER_YIELD, type LogReader, lastOf } from './log-reader.ts'
 import { startLogRingBuffer } from './log-ring-buffer.ts'
 import { outputReader } from './output-reader.ts'
 import { Redactor } from './redactor.ts'
@@ -64,7 +64,7 @@ export function startJournal({ log, unit, program, secrets }: JournalOptions): J
 
       const redact = async (line: LogLine): Promise<LogLine> => {
         lineCount += 1
-        if (lineCount % SLICE === 0) await breathe()
+        if (lineCount % LINES_PER_YIELD === 0) await breathe()
         return {
           ...line,
           text: clipped(redactor.redactLine(line.source, line.text)),

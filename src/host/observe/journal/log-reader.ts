@@ -18,7 +18,7 @@ export const lastOf = <T>(items: readonly T[], count: number): T[] =>
   items.slice(Math.max(0, items.length - count))
 
 /** The number of lines to process before yielding to the event loop, which is about a millisecond of work. */
-export const SLICE = 32
+export const LINES_PER_YIELD = 32
 
 export async function linesOf(
   texts: readonly string[],
@@ -26,7 +26,7 @@ export async function linesOf(
 ): Promise<LogLine[]> {
   const lines: LogLine[] = []
   for (const [index, text] of texts.entries()) {
-    if (index % SLICE === 0) await breathe()
+    if (index % LINES_PER_YIELD === 0) await breathe()
     const line = parseLine(text)
     if (line !== null) lines.push(line)
   }

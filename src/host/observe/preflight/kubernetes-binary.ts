@@ -10,7 +10,7 @@ import { k0sPaths as placesOfK0s } from '../../distribution/k0s/paths.ts'
 import { readData as readDataOfK3s } from '../../distribution/k3s/data.ts'
 import { k3sPaths as placesOfK3s } from '../../distribution/k3s/paths.ts'
 import { findExistingCluster } from '../../distribution/kubernetes/machine/existing-cluster.ts'
-import { DEFAULT_DATA_DIRECTORY, PATH } from '../../distribution/kubernetes/paths.ts'
+import { DEFAULT_DATA_DIRECTORY, SEARCH_PATH } from '../../distribution/kubernetes/paths.ts'
 import { findBinary } from '../../distribution/kubernetes/program/binary.ts'
 import { ChecksumCache } from '../../distribution/kubernetes/program/fetch.ts'
 import { mayDownload } from '../../distribution/kubernetes/program/k3s-supply.ts'
@@ -68,7 +68,7 @@ export async function checkKubernetesBinary(
     configuredBinary: kubernetes.binary,
     store: null,
     checksums: new ChecksumCache(),
-    searchPath: PATH,
+    searchPath: SEARCH_PATH,
   }
   const findOptions = { signal: AbortSignal.timeout(60_000), onProblem: () => undefined }
 

@@ -7,7 +7,7 @@ import * as z from 'zod'
 import { readLimited } from '../../base/read-limited.ts'
 
 export const NEIGHBOUR_PROTOCOL = '/muster/neighbour/1'
-export const STREAMS_MAX = 2
+export const NEIGHBOUR_STREAMS_MAX = 2
 const REPORT_BYTES_MAX = 16 * 1024
 
 /** The network paths that are probed: WireGuard's UDP port, and traffic inside the mesh tunnel. */

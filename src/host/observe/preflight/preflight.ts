@@ -19,10 +19,10 @@ import { type PreflightResult, runCheck, runChecks } from './checks.ts'
 import type { PreflightConfig } from './environment.ts'
 import {
   NEIGHBOUR_PROTOCOL,
+  NEIGHBOUR_STREAMS_MAX,
   type NeighbourPath,
   type NeighbourReport,
   readReport,
-  STREAMS_MAX,
   sendReport,
 } from './neighbour-protocol.ts'
 import { Neighbours } from './neighbours.ts'
@@ -223,7 +223,7 @@ class PeerChecks {
 
   /** Starts answering the reports of peers. */
   async serve(network: PeerNetwork): Promise<void> {
-    await network.streams.handle(NEIGHBOUR_PROTOCOL, STREAMS_MAX, (from, stream) => {
+    await network.streams.handle(NEIGHBOUR_PROTOCOL, NEIGHBOUR_STREAMS_MAX, (from, stream) => {
       const answer = async (): Promise<void> => {
         const report = await readReport(stream)
         this.#recordReport(from, report)
@@ -293,7 +293,7 @@ class PeerChecks {
 
   async #exchangeReports(peer: NodeId, network: PeerNetwork, stopSignal: AbortSignal): Promise<void> {
     const signal = AbortSignal.any([stopSignal, AbortSignal.timeout(EXCHANGE_TIMEOUT_MS)])
-    const stream = await network.streams.open(peer, NEIGHBOUR_PROTOCOL, STREAMS_MAX, signal)
+    const stream = await network.streams.open(peer, NEIGHBOUR_PROTOCOL, NEIGHBOUR_STREAMS_MAX, signal)
     signal.addEventListener('abort', () => stream.abort(new Error('no answer in time')), { once: true })
 
     await sendReport(stream, this.#buildReport(peer))

@@ -7,7 +7,7 @@ import type { DiskHealth } from '../../../core/status/health.ts'
 import { noexecMountOf, readMounts } from '../../base/files/declared-disks.ts'
 import { mountOf, withoutLinks } from '../../base/files/mounts.ts'
 import { readOnlyEtc } from '../../distribution/datastore-problems.ts'
-import { DEFAULT_DATA_DIRECTORY, IMAGE_FOLDER, PATH } from '../../distribution/kubernetes/paths.ts'
+import { DEFAULT_DATA_DIRECTORY, IMAGE_FOLDER, SEARCH_PATH } from '../../distribution/kubernetes/paths.ts'
 import { usedOf } from '../health/machine.ts'
 import type { DaemonPaths } from '../left-running.ts'
 import type { PreflightConfig } from './environment.ts'
@@ -50,7 +50,7 @@ export function noexecProblems(
   const downloadDirectory = k3s.binDirectory ?? join(stateDirectory, kind, 'bin')
   const installedBinary =
     k3s.bin ??
-    PATH.split(delimiter)
+    SEARCH_PATH.split(delimiter)
       .map((directory) => join(directory, kind))
       .find(existsSync)
   // A machine with its own binary needs a download only when the cluster changes to another version.

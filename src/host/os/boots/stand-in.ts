@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { StandIn } from '../../../core/state.ts'
-import { MAPPED_NAME } from '../encrypted-layout/paths.ts'
+import { DATA_MAPPER_NAME } from '../encrypted-layout/paths.ts'
 import { fallbackTriggerOf } from '../engines/kairos/boot-counting.ts'
 import { bootedSlot, type FallbackTrigger, parseFallbackTrigger } from '../engines/kairos/booted-slot.ts'
 import { parseEnvBlock } from '../engines/kairos/grub-env.ts'
@@ -113,7 +113,7 @@ function recoveryHint(isAutomaticFallback: boolean, partitions: readonly Partiti
 
   const restoreHint = '`muster boot restore`, which reinstalls the system and keeps all data'
   if (partitions.some(({ state }) => state === 'shut')) {
-    return `log in, unlock the disk with \`muster disk open\` and the recovery key, and check it with \`e2fsck /dev/mapper/${MAPPED_NAME}\`. If the system does not start, run ${restoreHint}`
+    return `log in, unlock the disk with \`muster disk open\` and the recovery key, and check it with \`e2fsck /dev/mapper/${DATA_MAPPER_NAME}\`. If the system does not start, run ${restoreHint}`
   }
   return isAutomaticFallback
     ? `log in, and run ${restoreHint}; then \`reboot\``

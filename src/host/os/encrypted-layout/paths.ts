@@ -5,7 +5,7 @@ import { join } from 'node:path'
 /** The directory on the COS_OEM partition whose presence marks the disk as encrypted. */
 const ENCRYPTED_FOLDER = 'encrypted'
 /** The name of the unlocked data partition in /dev/mapper. */
-export const MAPPED_NAME = 'muster-data'
+export const DATA_MAPPER_NAME = 'muster-data'
 /** The port of the unlock server: TCP for tang requests, and UDP for discovery. */
 export const UNLOCK_SERVER_PORT = 7945
 

@@ -12,7 +12,7 @@ import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../sl
 import { withLayout } from './oci-layout.ts'
 import { deploymentOf } from './ostree.ts'
 import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
-import { deploymentFailure, GREENBOOT } from './rpm-ostree.ts'
+import { deploymentFailure, GREENBOOT_PATH } from './rpm-ostree.ts'
 import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
@@ -48,7 +48,7 @@ export class BootcTool implements SlotTool {
   }
 
   static async start(shell: Shell): Promise<BootcTool> {
-    return new BootcTool(shell, await shell.has(GREENBOOT))
+    return new BootcTool(shell, await shell.has(GREENBOOT_PATH))
   }
 
   async observe(): Promise<ObservedToolState> {

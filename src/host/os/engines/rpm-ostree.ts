@@ -28,7 +28,7 @@ type DeployCommand = readonly ['deploy' | 'rebase', ...string[]]
 
 const statusSchema = z.object({ deployments: z.array(deploymentSchema) })
 const COMMIT_HASH = /^[0-9a-f]{64}$/
-export const GREENBOOT = '/usr/libexec/greenboot/greenboot'
+export const GREENBOOT_PATH = '/usr/libexec/greenboot/greenboot'
 const BYPASS_DRIVER_FLAG = '--bypass-driver'
 const FINALIZE_FAILURE_STAMP = '/boot/ostree/finalize-failure.stamp'
 
@@ -49,7 +49,7 @@ export class RpmOstreeTool implements SlotTool {
     shell: Shell,
     command: readonly [string, ...string[]] = ['rpm-ostree'],
   ): Promise<RpmOstreeTool> {
-    return new RpmOstreeTool(shell, command, await shell.has(GREENBOOT))
+    return new RpmOstreeTool(shell, command, await shell.has(GREENBOOT_PATH))
   }
 
   async observe(): Promise<ObservedToolState> {
@@ -207,7 +207,7 @@ export async function deploymentFailure(
     }
   }
 
-  return (await shell.has(GREENBOOT))
+  return (await shell.has(GREENBOOT_PATH))
     ? {
         reason: 'died',
         evidence: 'greenboot went back to the previous deployment; its journal says which check failed',

@@ -4,7 +4,7 @@ import { opendir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { freeBytes, inMebibytes } from '../../base/files/free-space.ts'
 import { runProgram } from '../../base/run-program.ts'
-import { LABELS } from '../engines/kairos/layout.ts'
+import { SLOT_LABELS } from '../engines/kairos/layout.ts'
 import { SlotError } from '../slot-engine.ts'
 
 const BLOCK_BYTES = 4_096
@@ -40,7 +40,7 @@ export async function makeFileSystem(tree: string, path: string, signal?: AbortS
     '-N',
     String(inodeCount),
     '-L',
-    LABELS.active,
+    SLOT_LABELS.active,
   ]
   const result = await runProgram('mke2fs', ['-q', '-F', ...options, '-d', tree, path, `${sizeMiB}M`], {
     env: { LC_ALL: 'C' },

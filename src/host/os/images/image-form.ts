@@ -4,7 +4,7 @@ import { readRange } from '../../base/files/file-part.ts'
 export type ImageForm = 'file-system' | 'container' | 'disk' | 'gzip' | 'zstd' | 'text' | 'other'
 
 /** The number of bytes needed to detect the format. The furthest magic number is that of ext, at offset 1,080. */
-export const FORM_BYTES = 2_048
+export const FORMAT_HEADER_BYTES = 2_048
 
 export function imageFormOf(head: Buffer): ImageForm {
   const hasMagic = (offset: number, magic: string): boolean =>
@@ -22,5 +22,5 @@ export function imageFormOf(head: Buffer): ImageForm {
 }
 
 export async function imageFormAt(path: string): Promise<ImageForm> {
-  return imageFormOf(await readRange(path, 0, FORM_BYTES))
+  return imageFormOf(await readRange(path, 0, FORMAT_HEADER_BYTES))
 }

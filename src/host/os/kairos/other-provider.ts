@@ -8,7 +8,7 @@ import * as z from 'zod'
 import { readDirectoryOrEmpty } from '../../base/files/read.ts'
 
 /** The directories in which kairos-agent searches for providers. */
-export const DIRECTORIES: readonly string[] = [
+export const PROVIDER_DIRECTORIES: readonly string[] = [
   ...['system/providers', 'usr/local/system/providers'],
   ...['usr/local/sbin', 'usr/local/bin', 'usr/sbin', 'usr/bin', 'sbin', 'bin'],
 ]
@@ -21,7 +21,7 @@ export type CloudConfig = Readonly<Record<string, unknown>>
 export const CLUSTER_BLOCKS: readonly string[] = ['muster', 'p2p', ...DISTRIBUTIONS, 'kubevip', 'cluster']
 
 const providersIn = (root: string): readonly string[] =>
-  DIRECTORIES.flatMap((directory) =>
+  PROVIDER_DIRECTORIES.flatMap((directory) =>
     readDirectoryOrEmpty(join(root, directory)).map((name) => `${directory}/${name}`),
   )
 

@@ -8,7 +8,7 @@ import { uptime } from 'node:os'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../../core/base/error-text.ts'
-import { DEFAULT_POLICY } from '../../../core/plan/os.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../../core/plan/os.ts'
 import { detectSlots, engineOf } from '../engines/detect.ts'
 import { systemShell } from '../shell.ts'
 import type { SlotEngine } from '../slot-engine.ts'
@@ -86,9 +86,9 @@ export async function judgeFailedStart(
     const isLeaving = trial === null && fallback !== null && fallback.from === booted.digest
     if (!isLeaving && trial?.isBooted !== true) return null
 
-    if (!isLeaving && uptimeMs < DEFAULT_POLICY.healthDeadlineMs) {
+    if (!isLeaving && uptimeMs < DEFAULT_ROLLOUT_POLICY.healthDeadlineMs) {
       await sleep(retryDelayMs)
-      const minutes = DEFAULT_POLICY.healthDeadlineMs / 60_000
+      const minutes = DEFAULT_ROLLOUT_POLICY.healthDeadlineMs / 60_000
       const message = `the new OS image is on trial, and has ${minutes} minutes from its boot to become healthy`
       return new OnTrialError(message, { cause: error })
     }

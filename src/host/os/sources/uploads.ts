@@ -17,7 +17,7 @@ import { PartialChunk } from '../../downloads/blocks/blocks.ts'
 import type { Content } from '../../downloads/content.ts'
 import { ContentError, diskError } from '../../downloads/errors.ts'
 import type { PartialFile } from '../../downloads/partial-file.ts'
-import { ContentStore, SPACE_RESERVE } from '../../downloads/store.ts'
+import { ContentStore, DISK_RESERVE_BYTES } from '../../downloads/store.ts'
 import { type Compared, UPLOAD_CHUNK_BYTES, type UploadChunk, type UploadRequest } from './upload-requests.ts'
 
 /** How long an upload is kept, so that the user can still resume it the next morning. */
@@ -249,13 +249,13 @@ export class Uploads {
   async #ensureFreeSpace(upload: Upload, neededBytes: number): Promise<void> {
     const measureFreeBytes = (): Promise<number> =>
       (this.#options.freeBytes ?? freeBytes)(this.#partialStore.directory)
-    if (neededBytes <= 0 || (await measureFreeBytes()) >= neededBytes + SPACE_RESERVE) return
+    if (neededBytes <= 0 || (await measureFreeBytes()) >= neededBytes + DISK_RESERVE_BYTES) return
 
     await this.#saveUploads([upload])
-    if ((await measureFreeBytes()) >= neededBytes + SPACE_RESERVE) return
+    if ((await measureFreeBytes()) >= neededBytes + DISK_RESERVE_BYTES) return
     throw new ContentError(
       'MUSTER_E_CONTENT_SPACE',
-      `the file needs ${inMebibytes(neededBytes + SPACE_RESERVE)} in ${this.#options.directory}, but only ${inMebibytes(await measureFreeBytes())} are free`,
+      `the file needs ${inMebibytes(neededBytes + DISK_RESERVE_BYTES)} in ${this.#options.directory}, but only ${inMebibytes(await measureFreeBytes())} are free`,
       FREE_SPACE_HINT,
     )
   }

@@ -20,7 +20,7 @@ import {
   type ForceNewClusterOptions,
   forceNewCluster,
 } from '../../../../src/host/distribution/etcd/force-new-cluster.ts'
-import { PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
+import { SEARCH_PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
 import { RESET_MS } from '../../../../src/host/distribution/timing.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
@@ -39,7 +39,7 @@ function recover(script: string, isAlone: () => Promise<boolean>): Promise<void>
     dataDirectory: etcdDirectory(root),
     binary: putScript(binary, script),
     args: [],
-    environment: { PATH },
+    environment: { PATH: SEARCH_PATH },
     log: join(root, 'etcd.log'),
     isAlone,
     toError: ({ text }) => forceNewClusterFailed(text),

@@ -12,7 +12,7 @@ import { forceNewK0sCluster } from '../../../../src/host/distribution/k0s/force-
 import { k0sDistro } from '../../../../src/host/distribution/k0s/k0s.ts'
 import { k0sPaths } from '../../../../src/host/distribution/k0s/paths.ts'
 import { KubernetesBackend } from '../../../../src/host/distribution/kubernetes/kubernetes.ts'
-import { PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
+import { SEARCH_PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
 import { readSnapshot } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
 import { DatastoreReconciler } from '../../../../src/host/distribution/reconciler/reconciler.ts'
@@ -37,7 +37,7 @@ describe('a k0s restore', () => {
     const reconciler = reconcilerFor(order)
     const loop = { ...reconciler.loop, throwIfSuperseded }
     const install = async () => putScript(binary, script)
-    return restoreBackup(order, BACKUP, paths, PATH, { ...reconciler, loop, install })
+    return restoreBackup(order, BACKUP, paths, SEARCH_PATH, { ...reconciler, loop, install })
   }
 
   /** Stops the restore after k0s has written all data, but before muster has written the marker. */
@@ -126,7 +126,8 @@ describe('a k0s restore', () => {
 
 describe('the k0s backup before a rollout', () => {
   const NAME = 'muster-1-0123abcd'
-  const backUp = (script: string): Promise<void> => ensureBackup(NAME, putScript(binary, script), paths, PATH)
+  const backUp = (script: string): Promise<void> =>
+    ensureBackup(NAME, putScript(binary, script), paths, SEARCH_PATH)
 
   it.each([
     ['fails', ': >"$3/tmp"; echo no leader >&2; exit 1', 'no leader'],

@@ -4,7 +4,7 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import {
-  HEADER,
+  K3S_CONFIG_HEADER,
   type K3sConfigInput,
   k3sArguments,
   k3sConfig,
@@ -143,7 +143,7 @@ describe('the k3s configuration and token files that muster writes', () => {
     for (const path of [paths.config, paths.serverToken, paths.agentToken]) {
       expect(statSync(path).mode & 0o777).toBe(0o600)
     }
-    expect(read(paths.config).startsWith(HEADER)).toBe(true)
+    expect(read(paths.config).startsWith(K3S_CONFIG_HEADER)).toBe(true)
     expect(parse(read(paths.config))).toMatchObject({ 'node-name': 'ada' })
   })
 

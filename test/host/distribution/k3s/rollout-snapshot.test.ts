@@ -2,7 +2,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { ensureSnapshot } from '../../../../src/host/distribution/k3s/snapshot.ts'
-import { PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
+import { SEARCH_PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
 import { readSnapshot } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { SNAPSHOT_MS } from '../../../../src/host/distribution/timing.ts'
 import { useEmptyDirectory } from '../../../directories.ts'
@@ -13,7 +13,7 @@ const root = useEmptyDirectory()
 const paths = pathsIn(root)
 const binary = join(root, 'k3s')
 const save = (script: string): Promise<void> =>
-  ensureSnapshot('muster-1', putScript(binary, script), paths, PATH)
+  ensureSnapshot('muster-1', putScript(binary, script), paths, SEARCH_PATH)
 
 it.each([
   ['fails', 'echo no leader >&2; exit 1', 'no leader'],

@@ -2,7 +2,7 @@
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
+import { SEARCH_PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
 import { createService } from '../../../../src/host/distribution/service/create-service.ts'
 import type { Launch, Service, ServiceManager } from '../../../../src/host/distribution/service/service.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
@@ -27,7 +27,7 @@ const calls = (): string[] => linesOf(join(root, 'calls'))
 
 beforeEach(() => {
   for (const name of ['systemctl', 'journalctl', 'rc-service', 'rc-update']) tool(name, '')
-  stubPath(`${root}/bin:${PATH}`)
+  stubPath(`${root}/bin:${SEARCH_PATH}`)
 })
 
 describe('under systemd', () => {
@@ -121,7 +121,7 @@ describe('without a service manager', () => {
 
   it('a log file that cannot be opened is not blamed on the binary, and a later start succeeds', async () => {
     const service = serviceOf('own')
-    const launch = { ...LAUNCH, binary: tool('k3s', 'exec sleep 600'), environment: { PATH } }
+    const launch = { ...LAUNCH, binary: tool('k3s', 'exec sleep 600'), environment: { PATH: SEARCH_PATH } }
     putFile(join(paths.log, 'in-the-way'), '')
     await expect(service.start(launch)).rejects.toMatchObject({ code: 'EISDIR' })
 

@@ -3,7 +3,7 @@ import { createInterface } from 'node:readline'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
 import type { MeshSpec } from '../../../../src/core/plan/specs.ts'
 import { type Mesh, startMesh } from '../../../../src/host/net/mesh/mesh.ts'
-import { PROBE } from '../../../../src/host/net/mesh/preferred-path/endpoint-probes.ts'
+import { ENDPOINT_PROBE_REQUEST } from '../../../../src/host/net/mesh/preferred-path/endpoint-probes.ts'
 import { startNetwork } from '../../../../src/host/net/p2p/network.ts'
 import { sendRequest, viaPeer } from '../../../../src/host/net/rpc/exchange.ts'
 
@@ -84,7 +84,10 @@ if (process.argv[1] === import.meta.filename) {
     } else if (command.kind === 'submit-probe-key') {
       const request = { key: command.hexKey, reached: null }
       const response =
-        network && (await sendRequest(viaPeer(network.streams, command.to), PROBE, request).catch(() => null))
+        network &&
+        (await sendRequest(viaPeer(network.streams, command.to), ENDPOINT_PROBE_REQUEST, request).catch(
+          () => null,
+        ))
       if (response !== null) emit({ event: 'probe-key.accepted' })
     } else {
       await mesh?.stop(command.keep)

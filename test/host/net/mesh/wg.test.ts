@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { KEEPALIVE_S } from '../../../../src/host/net/mesh/mesh-timing.ts'
+import { KEEPALIVE_INTERVAL_S } from '../../../../src/host/net/mesh/mesh-timing.ts'
 import {
   parseDump,
   parseEndpoint,
@@ -90,7 +90,7 @@ describe('the generated `wg set` command', () => {
           const actual = after.peers.get(each.publicKey)
           expect(actual?.allowedIps).toEqual([`${each.address}/32`, ...each.podRanges])
           if (each.endpoint !== null) expect(actual?.endpoint).toBe(each.endpoint)
-          if ((actual?.endpoint ?? null) !== null) expect(actual?.keepaliveS).toBe(KEEPALIVE_S)
+          if ((actual?.endpoint ?? null) !== null) expect(actual?.keepaliveS).toBe(KEEPALIVE_INTERVAL_S)
         }
         expect(wgSetArguments(want, after)).toEqual({ args: [], needsKey: false })
       }),
@@ -104,17 +104,17 @@ describe('the generated `wg set` command', () => {
       ...UNKNOWN,
       endpoint: '192.0.2.1:51871',
       allowedIps: ['10.86.0.2/32'],
-      keepaliveS: KEEPALIVE_S,
+      keepaliveS: KEEPALIVE_INTERVAL_S,
     }
     const before = { publicKey: 'O', listenPort: 1, peers: new Map([['A', actual]]) }
     const { args } = wgSetArguments({ publicKey: 'O', listenPort: 1, peers: [want] }, before)
     expect(args.join(' ')).toBe(
-      `peer A remove peer A allowed-ips 10.86.0.2/32 endpoint ${endpoint} persistent-keepalive ${KEEPALIVE_S}`,
+      `peer A remove peer A allowed-ips 10.86.0.2/32 endpoint ${endpoint} persistent-keepalive ${KEEPALIVE_INTERVAL_S}`,
     )
   })
 
   it('removes a temporary peer for public port discovery only once that peer is no longer needed', () => {
-    const beacon = { ...UNKNOWN, endpoint: '192.0.2.7:4001', keepaliveS: KEEPALIVE_S }
+    const beacon = { ...UNKNOWN, endpoint: '192.0.2.7:4001', keepaliveS: KEEPALIVE_INTERVAL_S }
     const peers = new Map([
       ['B', beacon],
       ['C', beacon],

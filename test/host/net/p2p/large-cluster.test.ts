@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { CONNECTIONS_KEPT } from '../../../../src/host/net/p2p/connections/connection-limit.ts'
+import { TARGET_CONNECTIONS } from '../../../../src/host/net/p2p/connections/connection-limit.ts'
 import { choosePeers } from '../../../../src/host/net/p2p/dialling/redial.ts'
 import { nextPauseMs, shouldAnswer } from '../../../../src/host/net/p2p/discovery/mdns.ts'
 import { pauseMs } from '../../../../src/host/net/p2p/relay/relay-dialling.ts'
@@ -43,7 +43,7 @@ describe('in a large cluster,', () => {
   it('only about six machines answer each mDNS query', () => {
     const seed = Array.from({ length: 1_000 }, (_, i) => i / 1_000)
     const answering = (on: number, members = on): number => {
-      const peers = Math.min(on, CONNECTIONS_KEPT)
+      const peers = Math.min(on, TARGET_CONNECTIONS)
       return (seed.filter((each) => shouldAnswer(peers, members, each)).length * on) / seed.length
     }
     expect([2, 16, 20, 100, 1_000].map((on) => answering(on))).toEqual([2, 6, 6, 6, 6])

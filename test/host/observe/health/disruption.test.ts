@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { drainPass } from '../../../../src/core/rollouts/drain-pass.ts'
 import { holdsOn } from '../../../../src/core/status/apps/disruption.ts'
-import { CORDONED } from '../../../../src/host/distribution/kubernetes/nodes/drain.ts'
+import { CORDONED_ANNOTATION } from '../../../../src/host/distribution/kubernetes/nodes/drain.ts'
 import { findUnderReplicatedApps } from '../../../../src/host/observe/health/short-apps.ts'
 import {
   apiOf,
@@ -23,7 +23,7 @@ const UNSCHEDULABLE = { conditions: [{ type: 'PodScheduled', status: 'False' }] 
 
 const cordoned = (name: string, by: 'muster' | 'owner') => ({
   ...kubernetesNode(name),
-  metadata: { name, annotations: by === 'muster' ? { [CORDONED]: 'for a reboot' } : {} },
+  metadata: { name, annotations: by === 'muster' ? { [CORDONED_ANNOTATION]: 'for a reboot' } : {} },
   spec: { unschedulable: true },
 })
 

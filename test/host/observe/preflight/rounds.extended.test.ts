@@ -6,7 +6,10 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { CLUSTER } from '../../../../sim/engine/defaults.ts'
 import { runChecks } from '../../../../src/host/observe/preflight/checks.ts'
 import type { PreflightConfig } from '../../../../src/host/observe/preflight/environment.ts'
-import { NEIGHBOUR_PROTOCOL, STREAMS_MAX } from '../../../../src/host/observe/preflight/neighbour-protocol.ts'
+import {
+  NEIGHBOUR_PROTOCOL,
+  NEIGHBOUR_STREAMS_MAX,
+} from '../../../../src/host/observe/preflight/neighbour-protocol.ts'
 import { type PreflightOptions, startPreflight } from '../../../../src/host/observe/preflight/preflight.ts'
 import { eventually } from '../../../eventually.ts'
 import { formingStatus } from '../../api/fixtures.ts'
@@ -76,7 +79,9 @@ it('a failed preflight check is repeated, and stops delaying the bootstrap once 
 it('a peer that never sends its preflight report is given up after five seconds, and asked again', async () => {
   const { own, other } = await twoPeers()
   const streams: Stream[] = []
-  await other.network.streams.handle(NEIGHBOUR_PROTOCOL, STREAMS_MAX, (_, stream) => streams.push(stream))
+  await other.network.streams.handle(NEIGHBOUR_PROTOCOL, NEIGHBOUR_STREAMS_MAX, (_, stream) =>
+    streams.push(stream),
+  )
   useFakeClock()
   await start().join(own.network)
   await eventually(() => expect(streams).toHaveLength(1))
@@ -95,7 +100,7 @@ it('the stream of a peer that sends an invalid preflight report is reset', async
   const stream = await other.network.streams.open(
     own.id,
     NEIGHBOUR_PROTOCOL,
-    STREAMS_MAX,
+    NEIGHBOUR_STREAMS_MAX,
     new AbortController().signal,
   )
   stream.send(bytes('{"name":'))

@@ -2,7 +2,7 @@
 
 import { BootcTool } from '../../../../src/host/os/engines/bootc.ts'
 import { OstreeTool } from '../../../../src/host/os/engines/ostree.ts'
-import { GREENBOOT, RpmOstreeTool } from '../../../../src/host/os/engines/rpm-ostree.ts'
+import { GREENBOOT_PATH, RpmOstreeTool } from '../../../../src/host/os/engines/rpm-ostree.ts'
 import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
@@ -105,7 +105,7 @@ export class RpmOstreeFake extends Deployments {
     super()
     this.#command = command
     this.source = command.length === 1 ? 'image' : 'branch'
-    this.files.set(GREENBOOT, '')
+    this.files.set(GREENBOOT_PATH, '')
     this.programs = {
       'rpm-ostree': (args) => this.#run(args),
       [command[0]]: (args) => this.#run(args.slice(command.length - 1)),
@@ -201,7 +201,7 @@ export class BootcFake extends Deployments {
   constructor(by: 'ostree' | 'composefs' = 'ostree') {
     super()
     this.#by = by
-    this.files.set(GREENBOOT, '')
+    this.files.set(GREENBOOT_PATH, '')
     this.files.set('/proc/1/comm', 'systemd\n')
     if (by === 'ostree') this.files.set('/run/ostree-booted', '')
   }

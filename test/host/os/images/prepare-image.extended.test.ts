@@ -14,7 +14,10 @@ import {
   type PrepareRequest,
   prepareImage,
 } from '../../../../src/host/os/images/prepare-image.ts'
-import { PLAIN_REGISTRY, type RegistrySettings } from '../../../../src/host/os/images/registry/reference.ts'
+import {
+  DEFAULT_REGISTRY_SETTINGS,
+  type RegistrySettings,
+} from '../../../../src/host/os/images/registry/reference.ts'
 import { atLeast, defined } from '../../../defined.ts'
 import { putFile } from '../../../directories.ts'
 import {
@@ -379,7 +382,7 @@ describe('pulling an OS image from a container registry over TLS', () => {
     { host, caFile }: Registry,
     access: Partial<RegistrySettings> = {},
   ): Partial<PrepareOptions> => ({
-    registries: new Map([[host, { ...PLAIN_REGISTRY, caFile, ...access }]]),
+    registries: new Map([[host, { ...DEFAULT_REGISTRY_SETTINGS, caFile, ...access }]]),
   })
   const source = ({ host }: Registry, tag = ':v1'): PrepareRequest => wanted(`oci:${host}/os/test${tag}`)
 

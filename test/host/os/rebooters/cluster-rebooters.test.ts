@@ -1,8 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import {
-  DEFINITION,
-  DEFINITIONS_PATH,
-} from '../../../../src/features/rollout-resource/resource-definition.ts'
+import { CRDS_PATH, ROLLOUT_CRD } from '../../../../src/features/rollout-resource/resource-definition.ts'
 import {
   findClusterRebooters,
   watchClusterRebooters,
@@ -64,10 +61,10 @@ it.each(['muster run', 'muster act run'])(
 
 it('the leader reports Kubernetes controllers and systemd services that reboot machines without asking muster, and suggests commands to disable them', async () => {
   await using api = await ApiServerFake.start()
-  const { spec } = DEFINITION
+  const { spec } = ROLLOUT_CRD
   const names = { plural: 'plans', singular: 'plan', kind: 'Plan', listKind: 'PlanList' }
-  const plans = { ...DEFINITION, metadata: { name: 'plans.upgrade.cattle.io' } }
-  await api.request('POST', DEFINITIONS_PATH, {
+  const plans = { ...ROLLOUT_CRD, metadata: { name: 'plans.upgrade.cattle.io' } }
+  await api.request('POST', CRDS_PATH, {
     ...plans,
     spec: { ...spec, group: 'upgrade.cattle.io', names },
   })

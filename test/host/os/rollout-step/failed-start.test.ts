@@ -1,12 +1,12 @@
 import { beforeEach, expect, test } from 'vitest'
 import { failureOf } from '../../../../src/cli/framework/failure.ts'
-import { ConfigError, NOWHERE } from '../../../../src/config/config-error.ts'
-import { DEFAULT_POLICY } from '../../../../src/core/plan/os.ts'
+import { ConfigError, NO_LOCATION } from '../../../../src/config/config-error.ts'
+import { DEFAULT_ROLLOUT_POLICY } from '../../../../src/core/plan/os.ts'
 import { judgeFailedStart } from '../../../../src/host/os/rollout-step/failed-start.ts'
 import { NEW, TwoSlotMachine } from '../two-slots.ts'
 
-const UNKNOWN = new ConfigError([{ ...NOWHERE, key: 'muster.remote', message: 'unknown key', hint: 'x' }])
-const LATE_MS = DEFAULT_POLICY.healthDeadlineMs
+const UNKNOWN = new ConfigError([{ ...NO_LOCATION, key: 'muster.remote', message: 'unknown key', hint: 'x' }])
+const LATE_MS = DEFAULT_ROLLOUT_POLICY.healthDeadlineMs
 
 let machine: TwoSlotMachine
 beforeEach(() => {

@@ -3,7 +3,10 @@ import { mkdtemp, readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { PLAIN_REGISTRY, parseReference } from '../../../../src/host/os/images/registry/reference.ts'
+import {
+  DEFAULT_REGISTRY_SETTINGS,
+  parseReference,
+} from '../../../../src/host/os/images/registry/reference.ts'
 import type { SlotError } from '../../../../src/host/os/slot-engine.ts'
 import type { SlotKind } from '../../../../src/host/os/slot-settings.ts'
 import { fetchForSystem, fetchImage } from '../../../../src/host/os/sources/fetch-image.ts'
@@ -56,7 +59,7 @@ const options = (more: Partial<OfferOptions> = {}): OfferOptions => ({
   kind: 'kairos',
   directory: work,
   keys: [],
-  registries: new Map([[registry.host, { ...PLAIN_REGISTRY, caFile: registry.caFile }]]),
+  registries: new Map([[registry.host, { ...DEFAULT_REGISTRY_SETTINGS, caFile: registry.caFile }]]),
   env: {},
   conversions: noConversions(),
   content: {

@@ -8,7 +8,7 @@ import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import type { Chart, ChartReference } from '../../../../config/manifest/chart-manifest.ts'
 import { isDecrypted, withoutDecrypted } from '../../../../config/manifest/helm-values.ts'
 import { errorCode } from '../../../../core/base/error-text.ts'
-import { MEMORY, memoryFile } from '../../../../host/base/files/anonymous-file.ts'
+import { memoryFile, SHARED_MEMORY_DIRECTORY } from '../../../../host/base/files/anonymous-file.ts'
 import {
   inTemporaryDirectory,
   TemporaryDirectoryError,
@@ -117,7 +117,7 @@ export async function renderChart(
 
   const writeMemoryFile = async (text: string): Promise<string> => {
     const file = await memoryFile(text).catch((error: unknown) => {
-      throw new TemporaryDirectoryError(errorCode(error), MEMORY)
+      throw new TemporaryDirectoryError(errorCode(error), SHARED_MEMORY_DIRECTORY)
     })
     return `/proc/${process.pid}/fd/${openFiles.use(file).fd}`
   }

@@ -3,7 +3,7 @@
 import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import { queryDaemon } from '../../../../cli/framework/query-daemon.ts'
 import { isDaemonAway } from '../../../../cli/status/daemon-away.ts'
-import { NEEDS_K3S } from '../../../../config/manifest/chart-manifest.ts'
+import { CHARTS_NEED_K3S } from '../../../../config/manifest/chart-manifest.ts'
 import { withoutDecrypted } from '../../../../config/manifest/helm-values.ts'
 import type { DaemonClient } from '../../../../host/api/client.ts'
 import { CHART_ROUTES } from '../../api.ts'
@@ -49,7 +49,7 @@ export async function installableRelease(
     throw new CliError(
       'MUSTER_E_REFUSED',
       'the Helm controller of this k3s is disabled, or is too old to retry a failed upgrade without deleting data',
-      `upgrade to k3s v1.36.3+k3s1 or later, or ${NEEDS_K3S.hint}`,
+      `upgrade to k3s v1.36.3+k3s1 or later, or ${CHARTS_NEED_K3S.hint}`,
     )
   }
   if (release.isNameTaken) {

@@ -2,7 +2,7 @@
 import type { Context } from '../../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import { parseDuration } from '../../../../cli/terminal/duration.ts'
-import { chartManifest, NEEDS_K3S } from '../../../../config/manifest/chart-manifest.ts'
+import { CHARTS_NEED_K3S, chartManifest } from '../../../../config/manifest/chart-manifest.ts'
 import { ciphertextError } from '../../../../config/manifest/ciphertext.ts'
 import { hasValues, secretsIn } from '../../../../config/manifest/helm-values.ts'
 import { exposureWarnings, valuesOf } from '../../../../config/manifest/read-manifest.ts'
@@ -38,7 +38,7 @@ export async function chartTarget(
 ): Promise<Target> {
   const client = context.connect(options)
   if ((await client.settings()).settings.distribution === 'k0s') {
-    throw new CliError('MUSTER_E_REFUSED', NEEDS_K3S.message, NEEDS_K3S.hint)
+    throw new CliError('MUSTER_E_REFUSED', CHARTS_NEED_K3S.message, CHARTS_NEED_K3S.hint)
   }
 
   const release = await installableRelease({ name, namespace: options.namespace }, client)

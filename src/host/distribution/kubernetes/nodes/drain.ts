@@ -13,9 +13,9 @@ import { type KubernetesApi, KubernetesApiError, type KubernetesNode, versionPre
 import type { Distro } from '../distro.ts'
 import { type EvictionOptions, Evictions } from './evictions.ts'
 
-export const CORDONED = 'muster.dev/cordoned'
+export const CORDONED_ANNOTATION = 'muster.dev/cordoned'
 /** Marks a Node that a shutdown cordoned. The value is `on` if the machine took part, and `absent` otherwise. */
-export const SHUT_DOWN = 'muster.dev/shutdown'
+export const SHUTDOWN_ANNOTATION = 'muster.dev/shutdown'
 
 export interface DrainOptions extends EvictionOptions {
   connect(): Promise<KubernetesApi | null>
@@ -129,9 +129,9 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
     },
     uncordon: async () => {
       await withNode(async (api, node) => {
-        if (!(CORDONED in node.annotations)) return
+        if (!(CORDONED_ANNOTATION in node.annotations)) return
         await api.patchNode(node.name, {
-          metadata: { annotations: { [CORDONED]: null }, ...versionPrecondition(node) },
+          metadata: { annotations: { [CORDONED_ANNOTATION]: null }, ...versionPrecondition(node) },
           spec: { unschedulable: null },
         })
         log('info', 'drain.uncordoned', { node: node.name })
@@ -143,7 +143,7 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
 async function cordon(api: KubernetesApi, node: KubernetesNode, log: DrainOptions['log']): Promise<void> {
   if (node.isCordoned) return
   await api.patchNode(node.name, {
-    metadata: { annotations: { [CORDONED]: 'for a reboot' }, ...versionPrecondition(node) },
+    metadata: { annotations: { [CORDONED_ANNOTATION]: 'for a reboot' }, ...versionPrecondition(node) },
     spec: { unschedulable: true },
   })
   log('info', 'drain.cordoned', { node: node.name })

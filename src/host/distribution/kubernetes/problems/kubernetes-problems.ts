@@ -4,7 +4,7 @@ import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { UNREADY_REASONS, type UnreadyPart } from '../../../../core/plan/vocabulary.ts'
-import { SHARED_TEXT_MAX } from '../../../../core/status/shared-problems.ts'
+import { SHARED_TEXT_LENGTH_MAX } from '../../../../core/status/shared-problems.ts'
 import { installHint } from '../../../base/system/packages.ts'
 import type { ContentError } from '../../../downloads/errors.ts'
 import { conflictText, type RangeConflict } from '../../../net/ranges/conflicts.ts'
@@ -15,7 +15,7 @@ import {
   RESTORE_HINT,
   type ServerAndPeers,
 } from '../../datastore-problems.ts'
-import { type ExitReason, WEBHOOK } from '../../service/exit-reason.ts'
+import { type ExitReason, WEBHOOK_ERROR_PATTERN } from '../../service/exit-reason.ts'
 
 // --- Problems with the binary ---
 
@@ -327,7 +327,7 @@ export const webhookBlocks = (kind: KubernetesKind, output: string): HostProblem
   failure(
     `${kind}.webhook`,
     `an admission webhook keeps ${kind} from starting: ${output}`,
-    `repair the webhook ${WEBHOOK.exec(output)?.[1] ?? 'in this error'}, exempt Nodes and CustomResourceDefinitions from it, or delete its configuration: see \`kubectl describe validatingwebhookconfigurations,mutatingwebhookconfigurations\`. If no server is up, see "k3s does not start" in the troubleshooting guide`,
+    `repair the webhook ${WEBHOOK_ERROR_PATTERN.exec(output)?.[1] ?? 'in this error'}, exempt Nodes and CustomResourceDefinitions from it, or delete its configuration: see \`kubectl describe validatingwebhookconfigurations,mutatingwebhookconfigurations\`. If no server is up, see "k3s does not start" in the troubleshooting guide`,
   ).problem
 
 export const noCgroups = (kind: KubernetesKind, output: string): HostProblem =>
@@ -402,7 +402,7 @@ export const newerFiles = (kind: KubernetesKind, output: string, cluster: Server
   const remoteAdvice = `. If you cannot log in there, ${howToRejoin(cluster) ?? RESTORE_HINT}`
   // Pick the most detailed wording of the hint that fits the length limit for status text sent to other machines.
   const hint = [hintWithFiles + remoteAdvice, hintWithFiles, hintWithoutFiles + remoteAdvice].find(
-    ({ length }) => length <= SHARED_TEXT_MAX,
+    ({ length }) => length <= SHARED_TEXT_LENGTH_MAX,
   )
 
   return failure(

@@ -7,7 +7,7 @@
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
 import { type KubernetesApi, type KubernetesNode, nodePath } from '../api.ts'
 import { nullOnStatus } from '../api-error.ts'
-import { CORDONED } from '../nodes/drain.ts'
+import { CORDONED_ANNOTATION } from '../nodes/drain.ts'
 import { nullOnApiError } from '../observe-etcd.ts'
 import { deletePod } from '../pods.ts'
 
@@ -15,7 +15,7 @@ import { deletePod } from '../pods.ts'
  * The annotation that marks a Node as restored from a backup. Its value starts as `unchecked`, and becomes `lost` when
  * muster deletes the Node's pods because the Node's machine no longer exists.
  */
-export const RESTORED = 'muster.dev/restored'
+export const RESTORED_ANNOTATION = 'muster.dev/restored'
 
 /**
  * After a restore, how long muster waits for all machines to be ready before it reschedules the pods of machines that
@@ -66,22 +66,25 @@ export class RestoredNodes {
     if (machines === undefined) return []
 
     const lostNodes: KubernetesNode[] = []
-    for (const node of nodes.filter(({ annotations }) => RESTORED in annotations)) {
+    for (const node of nodes.filter(({ annotations }) => RESTORED_ANNOTATION in annotations)) {
       if (machines.includes(node.name)) await nullOnApiError(setAnnotation(node, null, api))
       else lostNodes.push(node)
     }
     if (lostNodes.length === 0) return []
 
     if (this.#waiting?.epoch !== epoch) this.#waiting = { epoch, since: now }
-    const hasBegun = lostNodes.some(({ annotations }) => annotations[RESTORED] === 'lost')
+    const hasBegun = lostNodes.some(({ annotations }) => annotations[RESTORED_ANNOTATION] === 'lost')
     const isDue = hasBegun || areAllReady(spec, nodes, this.#hasNode(spec))
     if (!isDue && now - this.#waiting.since < SPREAD_TIMEOUT_MS) return []
 
     // Cordon the Nodes whose machines no longer exist before deleting their pods, or the scheduler could place the
     // replacements there. Ignore API errors: these Nodes are deleted next, and Kubernetes removes any remaining pods
     // about a minute later.
-    const newlyLostNodes = lostNodes.filter(({ annotations }) => annotations[RESTORED] !== 'lost')
-    const patch = { metadata: { annotations: { [RESTORED]: 'lost' } }, spec: { unschedulable: true } }
+    const newlyLostNodes = lostNodes.filter(({ annotations }) => annotations[RESTORED_ANNOTATION] !== 'lost')
+    const patch = {
+      metadata: { annotations: { [RESTORED_ANNOTATION]: 'lost' } },
+      spec: { unschedulable: true },
+    }
     for (const { name } of newlyLostNodes) await nullOnApiError(api.patchNode(name, patch))
     for (const { name } of newlyLostNodes) {
       for (const { metadata } of (await nullOnApiError(api.pods(name))) ?? []) {
@@ -95,10 +98,15 @@ export class RestoredNodes {
 
 async function annotateAll(api: KubernetesApi): Promise<void> {
   const nodes = await api.nodes()
-  for (const node of nodes) if (!(RESTORED in node.annotations)) await setAnnotation(node, 'unchecked', api)
+  for (const node of nodes)
+    if (!(RESTORED_ANNOTATION in node.annotations)) await setAnnotation(node, 'unchecked', api)
 
-  const uncordon = { metadata: { annotations: { [CORDONED]: null } }, spec: { unschedulable: null } }
-  for (const { name, annotations } of nodes) if (CORDONED in annotations) await api.patchNode(name, uncordon)
+  const uncordon = {
+    metadata: { annotations: { [CORDONED_ANNOTATION]: null } },
+    spec: { unschedulable: null },
+  }
+  for (const { name, annotations } of nodes)
+    if (CORDONED_ANNOTATION in annotations) await api.patchNode(name, uncordon)
 }
 
 /**
@@ -110,7 +118,7 @@ async function setAnnotation(
   value: string | null,
   api: KubernetesApi,
 ): Promise<void> {
-  const patch = { metadata: { annotations: { [RESTORED]: value } } }
+  const patch = { metadata: { annotations: { [RESTORED_ANNOTATION]: value } } }
   await nullOnStatus(404, api.request('PATCH', `${nodePath(name)}/status`, patch))
 }
 

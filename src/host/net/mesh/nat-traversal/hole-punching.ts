@@ -15,9 +15,9 @@
 
 import { SerialQueue } from '../../../base/serial-queue.ts'
 import {
+  PUNCH_CHECKS_MAX,
   PUNCH_INTERVAL_MIN_MS,
   PUNCH_LISTEN_MS,
-  PUNCH_LISTENS,
   PUNCH_SETTLE_MS,
   PUNCH_STEP_MS,
 } from '../mesh-timing.ts'
@@ -130,7 +130,7 @@ export class HolePunching {
   async #takeTurn(turn: number, peerReceived: boolean): Promise<void> {
     // If the peer's hole punching packet got through, WireGuard now shows the peer's real address as its endpoint. Do
     // not check in the first step of the exchange, because the peer has not sent a packet yet.
-    const hasReceived = turn > 1 && (await this.#receivedDirectly(peerReceived ? PUNCH_LISTENS : 1))
+    const hasReceived = turn > 1 && (await this.#receivedDirectly(peerReceived ? PUNCH_CHECKS_MAX : 1))
     if (!this.isInProgress) return
 
     this.#anyPacketArrived ||= hasReceived || peerReceived

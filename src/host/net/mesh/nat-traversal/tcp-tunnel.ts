@@ -7,12 +7,12 @@ import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import type { Stream, StreamMessageEvent } from '@libp2p/interface'
 import {
-  HELD_BYTES_MAX,
-  QUEUE_BYTES_MAX,
-  RECEIVED_BYTES,
+  PUNCH_BUFFER_BYTES_MAX,
   TUNNEL_GRACE_MS,
   TUNNEL_IDLE_MS,
+  TUNNEL_QUEUE_BYTES_MAX,
   TUNNEL_WRITE_BYTES_MAX,
+  UDP_RECEIVE_BUFFER_BYTES,
   WRITE_BATCH_MS,
 } from '../mesh-timing.ts'
 import {
@@ -178,7 +178,7 @@ export class TcpTunnel {
   #enqueue(frame: Uint8Array): void {
     this.#queue.push(frame)
     this.#queuedBytes += frame.length
-    while (this.#queuedBytes > QUEUE_BYTES_MAX) {
+    while (this.#queuedBytes > TUNNEL_QUEUE_BYTES_MAX) {
       this.#queuedBytes -= this.#queue.shift()?.length ?? 0
       this.#options.count('mesh.relay.dropped')
     }
@@ -236,7 +236,7 @@ export class TcpTunnel {
     this.#lastUsedAt = performance.now()
     if (this.#heldDatagrams === null) {
       this.#socket.send(frame)
-    } else if (this.#heldBytes + frame.length <= HELD_BYTES_MAX) {
+    } else if (this.#heldBytes + frame.length <= PUNCH_BUFFER_BYTES_MAX) {
       // Copy the frame, because a view would keep the whole received buffer in memory.
       this.#heldDatagrams.push(new Uint8Array(frame))
       this.#heldBytes += frame.length
@@ -246,7 +246,7 @@ export class TcpTunnel {
 
 /** Opens a loopback UDP socket that is connected to WireGuard's port, so it ignores all other senders. */
 async function connectToWireguard(wireguardPort: number): Promise<Socket> {
-  const socket = createSocket({ type: 'udp4', recvBufferSize: RECEIVED_BYTES })
+  const socket = createSocket({ type: 'udp4', recvBufferSize: UDP_RECEIVE_BUFFER_BYTES })
   try {
     socket.bind(0, LOOPBACK)
     await once(socket, 'listening')

@@ -11,14 +11,14 @@ import { backOffMs } from '../../../../core/base/back-off.ts'
 import { errorCode } from '../../../../core/base/error-text.ts'
 import { coalescedSleep } from '../../../base/shared-timer.ts'
 import {
-  RECEIVED_BYTES,
-  UDP_MISSED_MAX,
+  UDP_INITIAL_PINGS_MAX,
+  UDP_MISSED_PINGS_MAX,
   UDP_PING_MS,
+  UDP_RECEIVE_BUFFER_BYTES,
   UDP_RELAY_MS,
   UDP_RETRY_MAX_MS,
   UDP_RETRY_MIN_MS,
   UDP_STABLE_MS,
-  UDP_TRIES,
 } from '../mesh-timing.ts'
 import { isWireguardMessage } from './tunnel-frames.ts'
 import { UDP_QUIET_MS } from './udp-relay.ts'
@@ -137,7 +137,10 @@ export class UdpRelayClient {
 
     this.#options.onAttempt()
     let lastPingAt = Number.NEGATIVE_INFINITY
-    while (session.missed < (session.openedAt === null ? UDP_TRIES : UDP_MISSED_MAX) && !signal.aborted) {
+    while (
+      session.missed < (session.openedAt === null ? UDP_INITIAL_PINGS_MAX : UDP_MISSED_PINGS_MAX) &&
+      !signal.aborted
+    ) {
       const now = performance.now()
       const isOpen = session.openedAt !== null
       if (!isOpen || session.missed > 0 || this.#hasSentData || now - lastPingAt >= UDP_QUIET_MS) {
@@ -159,7 +162,10 @@ export class UdpRelayClient {
 /** Opens a UDP socket that is connected to the relay, so it ignores all other senders. */
 async function connectToRelay({ host, port }: RelayTicket): Promise<Socket> {
   const { address, family } = await lookup(host)
-  const socket = createSocket({ type: family === 6 ? 'udp6' : 'udp4', recvBufferSize: RECEIVED_BYTES })
+  const socket = createSocket({
+    type: family === 6 ? 'udp6' : 'udp4',
+    recvBufferSize: UDP_RECEIVE_BUFFER_BYTES,
+  })
   try {
     socket.connect(port, address)
     // `once` rejects if the socket emits an `error` event.

@@ -11,7 +11,7 @@ import type { HostProblem } from '../../../../core/base/problem.ts'
 import { SerialQueue } from '../../../base/serial-queue.ts'
 import { ipOf, isLinkLocal, portOf } from '../../p2p/addresses/addresses.ts'
 import { type Interfaces, isPodInterface } from '../../p2p/addresses/interfaces.ts'
-import { RECEIVED_BYTES } from '../mesh-timing.ts'
+import { UDP_RECEIVE_BUFFER_BYTES } from '../mesh-timing.ts'
 import { isWireguardMessage } from './tunnel-frames.ts'
 import type { UdpAddress, UdpRelay } from './udp-relay.ts'
 import { pingKind, ticketIn } from './udp-relay-pings.ts'
@@ -128,7 +128,7 @@ const newSocket = (type: 'udp4' | 'udp6'): Socket =>
   createSocket({
     type,
     ipv6Only: type === 'udp6',
-    recvBufferSize: RECEIVED_BYTES,
+    recvBufferSize: UDP_RECEIVE_BUFFER_BYTES,
     lookup: (address, _options, callback) => callback(null, address, type === 'udp6' ? 6 : 4),
   })
 

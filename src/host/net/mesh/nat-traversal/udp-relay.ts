@@ -3,10 +3,10 @@
  * receives datagrams at the address from which it last sent that ticket.
  */
 import { randomBytes } from 'node:crypto'
-import { RELAYED_MAX, type RelayBudget, type RelayShare } from '../../p2p/relay/relay-budget.ts'
+import { RELAY_CONNECTIONS_MAX, type RelayBudget, type RelayShare } from '../../p2p/relay/relay-budget.ts'
 import { TICKET_BYTES } from './udp-relay-pings.ts'
 
-const CLIENTS_MAX = 2 * RELAYED_MAX
+const CLIENTS_MAX = 2 * RELAY_CONNECTIONS_MAX
 /**
  * The UDP relay stops forwarding to a client after this long without a ping, as its address may have been reassigned.
  */

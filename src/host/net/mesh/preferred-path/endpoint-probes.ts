@@ -26,7 +26,10 @@ const keySchema = z.hex().length(64)
 /** `reached` is the receiver's endpoint that has answered. It asks for a probe in the other direction. */
 const requestSchema = z.object({ key: keySchema, reached: z.string().max(64).nullable() })
 const responseSchema = z.object({ key: keySchema, isReachedBack: z.boolean() })
-export const PROBE: RequestType<z.infer<typeof requestSchema>, z.infer<typeof responseSchema>> = {
+export const ENDPOINT_PROBE_REQUEST: RequestType<
+  z.infer<typeof requestSchema>,
+  z.infer<typeof responseSchema>
+> = {
   protocol: '/muster/endpoint-probe/1',
   codec: jsonCodec({ frameBytesMax: 512 }),
   request: requestSchema,
@@ -54,16 +57,20 @@ export class EndpointProbes {
   }
 
   async serve({ streams }: TunnelNetwork, peerOf: (id: NodeId) => UsablePeer | undefined): Promise<void> {
-    await streams.handle(PROBE.protocol, PROBE.streamsMax, (from, stream) => {
-      void respond(stream, PROBE, async ({ key, reached: reachedEndpoint }) => {
-        const peer = peerOf(from)
-        if (peer === undefined) throw new Error('not a member of the mesh')
+    await streams.handle(
+      ENDPOINT_PROBE_REQUEST.protocol,
+      ENDPOINT_PROBE_REQUEST.streamsMax,
+      (from, stream) => {
+        void respond(stream, ENDPOINT_PROBE_REQUEST, async ({ key, reached: reachedEndpoint }) => {
+          const peer = peerOf(from)
+          if (peer === undefined) throw new Error('not a member of the mesh')
 
-        this.#acceptKey(from, key)
-        const isReachedBack = reachedEndpoint !== null && (await this.#probeBack(peer, reachedEndpoint))
-        return { key: publicKeyHex(this.#reverseKeys), isReachedBack }
-      })
-    })
+          this.#acceptKey(from, key)
+          const isReachedBack = reachedEndpoint !== null && (await this.#probeBack(peer, reachedEndpoint))
+          return { key: publicKeyHex(this.#reverseKeys), isReachedBack }
+        })
+      },
+    )
   }
 
   /** Returns the first endpoint whose network works in both directions. Releases up to 0.7.0 never answer. */
@@ -75,7 +82,7 @@ export class EndpointProbes {
     if (network.routeTo(peer.id) === null) network.dial(peer.id, [])
 
     const sendProbeRequest = (reachedEndpoint: string | null) =>
-      sendRequest(viaPeer(network.streams, peer.id), PROBE, {
+      sendRequest(viaPeer(network.streams, peer.id), ENDPOINT_PROBE_REQUEST, {
         key: publicKeyHex(this.#keys),
         reached: reachedEndpoint,
       }).catch(() => null)

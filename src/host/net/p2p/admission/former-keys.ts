@@ -7,7 +7,7 @@ import { readJsonFile } from '../../../base/files/json.ts'
 
 const FILE_NAME = 'former-keys.json'
 /** The number of old tokens' keys to keep. It is small, because an incoming connection may be tested against each. */
-export const KEYS_MAX = MISSED_ROTATIONS_MAX + 1
+export const FORMER_KEYS_MAX = MISSED_ROTATIONS_MAX + 1
 
 export interface NetworkKey {
   /** The secret 32-byte pre-shared key of the libp2p private network. */
@@ -30,6 +30,6 @@ export function readFormerKeys(directory: string): NetworkKey[] {
 
 export async function saveFormerKeys(directory: string, keys: readonly NetworkKey[]): Promise<void> {
   const tagsByPsk = new Map(keys.map(({ psk, mdnsTag }) => [Buffer.from(psk).toString('hex'), mdnsTag]))
-  const newestKeys = [...tagsByPsk].map(([psk, mdnsTag]) => ({ psk, mdnsTag })).slice(-KEYS_MAX)
+  const newestKeys = [...tagsByPsk].map(([psk, mdnsTag]) => ({ psk, mdnsTag })).slice(-FORMER_KEYS_MAX)
   await writeDurably(join(directory, FILE_NAME), JSON.stringify(newestKeys))
 }

@@ -84,7 +84,7 @@ const recentIps = (
  * Reports that the configured token has been replaced by a rotation. This is only informational, because the configured
  * token is needed only if the machine rejoins after a reset.
  */
-export const FORMER_TOKEN: HostProblem = {
+export const FORMER_TOKEN_PROBLEM: HostProblem = {
   code: 'token.former',
   severity: 'info',
   message: 'the network’s token was rotated, but this machine’s configuration still has the old token',

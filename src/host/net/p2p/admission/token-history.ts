@@ -5,8 +5,8 @@ import type { HostProblem } from '../../../../core/base/problem.ts'
 import { deriveKeys, encodeToken, rotatedToken, type Token } from '../../../../core/base/token.ts'
 import type { Effect } from '../../../../core/events.ts'
 import type { Network, NetworkOptions } from '../types.ts'
-import { KEYS_MAX, type NetworkKey, readFormerKeys, saveFormerKeys } from './former-keys.ts'
-import { FORMER_TOKEN } from './former-token.ts'
+import { FORMER_KEYS_MAX, type NetworkKey, readFormerKeys, saveFormerKeys } from './former-keys.ts'
+import { FORMER_TOKEN_PROBLEM } from './former-token.ts'
 
 type Rotation = Omit<Extract<Effect, { kind: 'network-secret' }>, 'kind'>
 type KeyedNetwork = Pick<Network, 'renew' | 'markTokenOutdated'>
@@ -30,7 +30,7 @@ export class TokenHistory {
     const storedKeys = readFormerKeys(stateDirectory)
     this.#formerKeys = [...storedKeys, keyOf(configured)]
     // The configured token may be older than all stored keys, so it must not displace one of them.
-    this.#keysToStore = storedKeys.length < KEYS_MAX ? [...this.#formerKeys] : storedKeys
+    this.#keysToStore = storedKeys.length < FORMER_KEYS_MAX ? [...this.#formerKeys] : storedKeys
   }
 
   newest(): Token | null {
@@ -69,7 +69,7 @@ export class TokenHistory {
   problems(): HostProblem[] {
     const isFormer =
       Buffer.compare(this.newestKnown().secret.reveal(), this.#configuredToken.secret.reveal()) !== 0
-    return isFormer ? [FORMER_TOKEN] : []
+    return isFormer ? [FORMER_TOKEN_PROBLEM] : []
   }
 
   async #applyRotation(): Promise<void> {

@@ -10,7 +10,7 @@ export interface ConnectionCounter {
  * How many connections a node opens proactively. It is limited, because connection setup dominates the cost of forming
  * a large cluster.
  */
-export const CONNECTIONS_KEPT = 32
+export const TARGET_CONNECTIONS = 32
 /**
  * The number of connections allowed in addition to one per member. A limit is needed, because anyone with the token can
  * create any number of peer IDs.

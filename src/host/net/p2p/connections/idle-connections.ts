@@ -6,18 +6,18 @@ import type { Connection } from '@libp2p/interface'
 import { pollEvery } from '../../../base/shared-timer.ts'
 import { shuffled } from '../../../base/shuffled.ts'
 import { CONNECTION_REQUEST_TTL_MS, type PeerStore } from '../dialling/peer-store.ts'
-import { RELAYED_KEPT } from '../relay/relay-dialling.ts'
+import { TARGET_RELAYED_CONNECTIONS } from '../relay/relay-dialling.ts'
 import { MESSAGE_PROTOCOLS } from '../streams/messages.ts'
-import { CONNECTIONS_KEPT } from './connection-limit.ts'
+import { TARGET_CONNECTIONS } from './connection-limit.ts'
 import { type Connections, closeGracefully } from './connections.ts'
 
 const CHECK_INTERVAL_MS = 30_000
 /**
  * Idle direct connections are closed only while a node has more than this many. A node dials new peers when it has
- * fewer than CONNECTIONS_KEPT, so the gap between the two limits prevents a cycle of closing and redialling.
+ * fewer than TARGET_CONNECTIONS, so the gap between the two limits prevents a cycle of closing and redialling.
  */
-const DIRECT_CONNECTIONS_MAX = 2 * CONNECTIONS_KEPT
-const RELAYED_CONNECTIONS_MAX = 2 * RELAYED_KEPT
+const DIRECT_CONNECTIONS_MAX = 2 * TARGET_CONNECTIONS
+const RELAYED_CONNECTIONS_MAX = 2 * TARGET_RELAYED_CONNECTIONS
 
 interface IdleConnectionsOptions {
   readonly self: string

@@ -7,7 +7,7 @@ import { isIP } from 'node:net'
 import type { Connection, Libp2p } from '@libp2p/interface'
 import { shuffled } from '../../../base/shuffled.ts'
 import { withoutPeerId } from '../addresses/addresses.ts'
-import { CONNECTIONS_KEPT } from '../connections/connection-limit.ts'
+import { TARGET_CONNECTIONS } from '../connections/connection-limit.ts'
 import type { Connections } from '../connections/connections.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
 import { type AdaptivePolling, startAdaptivePolling } from './adaptive-polling.ts'
@@ -173,7 +173,7 @@ class Redialler implements Redial {
 
     const unreachedTargets = dueTargets.filter((target) => !this.#isReached(target))
     const chosenTargets = choosePeers(unreachedTargets, {
-      freeSlots: CONNECTIONS_KEPT - this.#connections.peers().length - this.#activeDials,
+      freeSlots: TARGET_CONNECTIONS - this.#connections.peers().length - this.#activeDials,
       freeUpgradeSlots: CONCURRENT_UPGRADE_DIALS_MAX - this.#activeDials,
       isRelayed: (target) => this.#peerStore.isConnected(target),
       now,

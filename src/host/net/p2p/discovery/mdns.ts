@@ -9,7 +9,7 @@ import type { MulticastDNS } from 'multicast-dns'
 import { nextBackOffMs } from '../../../../core/base/back-off.ts'
 import { isOnLocalNetwork } from '../addresses/addresses.ts'
 import type { IsClusterInternal } from '../addresses/cluster-internal.ts'
-import { CONNECTIONS_KEPT } from '../connections/connection-limit.ts'
+import { TARGET_CONNECTIONS } from '../connections/connection-limit.ts'
 import { type MulticastInterfaces, multicastInterfaces, sendFromEach } from './mdns-interfaces.ts'
 import { mdnsGroupOn, openIpv6Mdns } from './mdns-ipv6.ts'
 
@@ -75,7 +75,7 @@ const NO_LISTENER: MdnsListener = {
  * connections that it has stopped opening more.
  */
 export const shouldAnswer = (peers: number, members: number, random: number): boolean =>
-  random * (peers < CONNECTIONS_KEPT ? peers : members) < TARGET_ANSWERS
+  random * (peers < TARGET_CONNECTIONS ? peers : members) < TARGET_ANSWERS
 
 export function nextPauseMs(intervalMs: number, peers: number, isForming: boolean): number {
   if (isForming && peers > 0) return nextBackOffMs(intervalMs, FORMING_QUERY_INTERVAL_MS)

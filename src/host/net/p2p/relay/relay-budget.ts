@@ -3,7 +3,7 @@ import { RateLimit } from '../../../base/rate-limit.ts'
 import { CpuCost } from './cpu-cost.ts'
 
 /** The maximum number of connections that one relay carries. An idle connection costs a few kilobytes. */
-export const RELAYED_MAX = 256
+export const RELAY_CONNECTIONS_MAX = 256
 /** The CPU time per second that relaying may use. The rest is reserved for this machine's heartbeats and consensus. */
 const CPU_MS_PER_SECOND = 500
 const CPU_BURST_MS = 50

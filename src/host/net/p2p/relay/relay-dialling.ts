@@ -5,7 +5,7 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { RelayTicket } from '../../mesh/nat-traversal/udp-relay-tickets.ts'
 import { ipOf } from '../addresses/addresses.ts'
-import { CONNECTIONS_KEPT } from '../connections/connection-limit.ts'
+import { TARGET_CONNECTIONS } from '../connections/connection-limit.ts'
 import { startAdaptivePolling } from '../dialling/adaptive-polling.ts'
 import type { PeerStore, StoredPeer } from '../dialling/peer-store.ts'
 import { type RelayNeighbours, relayCandidates } from './relay-candidates.ts'
@@ -38,7 +38,7 @@ const BACKOFF_PER_TARGET_MS = 5_000
  */
 const BACKOFF_CEILING_MS = 5 * 60_000
 /** How many relayed connections a node opens proactively. Without a limit, relay load would grow quadratically. */
-export const RELAYED_KEPT = 8
+export const TARGET_RELAYED_CONNECTIONS = 8
 const CONCURRENT_DIALS_MAX = 8
 
 export interface RelayDialling {
@@ -97,7 +97,8 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
     if (connected.length === 0 && !relay.hasRendezvous) return
 
     const relayedCount = connected.filter((peer) => connections.directConnectionTo(peer) === null).length
-    const freeSlots = Math.min(RELAYED_KEPT - relayedCount, CONNECTIONS_KEPT - connected.length) - activeDials
+    const freeSlots =
+      Math.min(TARGET_RELAYED_CONNECTIONS - relayedCount, TARGET_CONNECTIONS - connected.length) - activeDials
     const dueTargets = targets.all().filter((target) => isDue(target, now))
     const requestedTargets = dueTargets.filter(({ requestedUntil: wantedUntil }) => wantedUntil > now)
     const otherTargets = dueTargets

@@ -4,7 +4,7 @@ import { asError } from '../../../base/as-error.ts'
 import { startRequest, viaConnection } from '../../rpc/exchange.ts'
 import { keepWindowSmall } from '../connections/yamux.ts'
 import { TypedStream } from '../streams/typed-stream.ts'
-import { RELAYED_MAX, type RelayShare } from './relay-budget.ts'
+import { RELAY_CONNECTIONS_MAX, type RelayShare } from './relay-budget.ts'
 import { ANSWER_MS, RELAY_CODEC, relayRequest, textSchema } from './relay-requests.ts'
 import { closeTogether, splice } from './splice.ts'
 
@@ -47,7 +47,7 @@ export async function relayStream(
     if (typeof target === 'string') return target
 
     const targetStream = await target.to
-      .newStream(RELAYED_PROTOCOL, { signal, maxOutboundStreams: RELAYED_MAX })
+      .newStream(RELAYED_PROTOCOL, { signal, maxOutboundStreams: RELAY_CONNECTIONS_MAX })
       .catch(() => null)
     if (targetStream === null) {
       target.onEnded()

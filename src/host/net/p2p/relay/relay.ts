@@ -17,7 +17,7 @@ import { streamLimits } from '../../rpc/exchange.ts'
 import type { PeerStore } from '../dialling/peer-store.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
 import type { Swarm } from '../swarm.ts'
-import { RELAYED_MAX, RelayBudget } from './relay-budget.ts'
+import { RELAY_CONNECTIONS_MAX, RelayBudget } from './relay-budget.ts'
 import type { RelayNeighbours } from './relay-candidates.ts'
 import { type Relay, type RelayDialling, type RendezvousRelay, startRelayDialling } from './relay-dialling.ts'
 import { startRelayLatency } from './relay-latency.ts'
@@ -81,8 +81,8 @@ class RelayService implements Relay {
       maxOutboundStreams: STREAMS_MAX,
     })
     await node.handle(RELAYED_PROTOCOL, (stream, relay) => this.#acceptRelayed(stream, relay), {
-      maxInboundStreams: RELAYED_MAX,
-      maxOutboundStreams: RELAYED_MAX,
+      maxInboundStreams: RELAY_CONNECTIONS_MAX,
+      maxOutboundStreams: RELAY_CONNECTIONS_MAX,
     })
     await node.handle(
       TICKET_REQUEST.protocol,
@@ -149,7 +149,7 @@ class RelayService implements Relay {
     const isCarried = await relayStream(stream, (peerId) => {
       const target = from.direct ? connections.directConnectionTo(peerIdFromString(peerId).toString()) : null
       if (target === null) return 'absent'
-      if (this.#carriedCount >= RELAYED_MAX) return 'full'
+      if (this.#carriedCount >= RELAY_CONNECTIONS_MAX) return 'full'
 
       this.#carriedCount += 1
       const pair = [from.remotePeer, target.remotePeer].map(String).sort().join()

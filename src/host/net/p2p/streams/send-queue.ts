@@ -1,7 +1,7 @@
 /** Queues outgoing frames for one peer. On overflow it drops the oldest, because newer messages supersede them. */
 
-export const FRAMES_MAX = 256
-export const BYTES_MAX = 4 * 1024 * 1024
+export const SEND_QUEUE_FRAMES_MAX = 256
+export const SEND_QUEUE_BYTES_MAX = 4 * 1024 * 1024
 /** Queued frames expire after this time, when the message has either been resent or is no longer needed. */
 export const AGE_MAX_MS = 5_000
 
@@ -18,7 +18,10 @@ export class SendQueue {
     this.#queuedBytes += bytes.length
 
     let droppedCount = 0
-    while (this.#frames.length > FRAMES_MAX || (this.#queuedBytes > BYTES_MAX && this.#frames.length > 1)) {
+    while (
+      this.#frames.length > SEND_QUEUE_FRAMES_MAX ||
+      (this.#queuedBytes > SEND_QUEUE_BYTES_MAX && this.#frames.length > 1)
+    ) {
       this.#shift()
       droppedCount += 1
     }

@@ -30,7 +30,7 @@ import type { BootedSlot } from './booted-slot.ts'
 import { type BootState, fallbackOf } from './fallback.ts'
 import { GrubConfigUpdate } from './grub-config-update.ts'
 import { changeEnvBlock, formatEnvBlock, type GrubEnv, parseEnvBlock } from './grub-env.ts'
-import { type KairosLayout, type KairosSlot, LABELS } from './layout.ts'
+import { type KairosLayout, type KairosSlot, SLOT_LABELS } from './layout.ts'
 import { formatRecord, parseRecord, type SlotRecord, withImage } from './record.ts'
 import type { SlotDisk } from './slot-disk.ts'
 import { type KairosStages, NO_STAGES } from './stages.ts'
@@ -410,7 +410,7 @@ export class KairosEngine implements SlotEngine {
       await this.#discardStaged(state.record)
       await this.#checkSpace((await this.#disk.size(recovery.image)) ?? 0)
       await this.#disk.copy(recovery.image, transition)
-      await this.#disk.seal(transition, { label: LABELS[slot], uuid: recoverySuperblock.uuid })
+      await this.#disk.seal(transition, { label: SLOT_LABELS[slot], uuid: recoverySuperblock.uuid })
       await this.#disk.move(transition, this.#layout[slot])
       await this.#updateEnv(path, assessment.uncounted())
     })
@@ -439,7 +439,7 @@ export class KairosEngine implements SlotEngine {
       const size = (await this.#disk.size(active)) ?? 0
       await this.#checkSpace(size, dirname(recovery.copy))
       await this.#disk.copy(active, recovery.copy)
-      await this.#disk.seal(recovery.copy, { label: LABELS.recovery, uuid: image.uuid })
+      await this.#disk.seal(recovery.copy, { label: SLOT_LABELS.recovery, uuid: image.uuid })
       await this.#disk.move(recovery.copy, recovery.image)
       await this.#disk.remove(recovery.squashed)
       return true
@@ -498,7 +498,7 @@ export class KairosEngine implements SlotEngine {
   async #copyRunning(uuid: string): Promise<void> {
     const { active, copy, passive } = this.#layout
     await this.#disk.copy(active, copy)
-    await this.#disk.seal(copy, { label: LABELS.passive, uuid })
+    await this.#disk.seal(copy, { label: SLOT_LABELS.passive, uuid })
     await this.#disk.move(copy, passive)
   }
 
@@ -522,7 +522,7 @@ export class KairosEngine implements SlotEngine {
   async #sealAndRecord(image: SlotRecord['images'][number]): Promise<void> {
     const { transition, record: path } = this.#layout
     const { uuid, digest } = image
-    await this.#disk.seal(transition, { label: LABELS.active, uuid })
+    await this.#disk.seal(transition, { label: SLOT_LABELS.active, uuid })
     const sealed = await this.#disk.digest(transition)
 
     const record = parseRecord(path, await this.#disk.read(path))

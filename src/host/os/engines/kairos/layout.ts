@@ -6,7 +6,7 @@ import { join } from 'node:path'
 
 export type KairosSlot = 'active' | 'passive' | 'recovery'
 
-export const LABELS = { active: 'COS_ACTIVE', passive: 'COS_PASSIVE', recovery: 'COS_SYSTEM' } as const
+export const SLOT_LABELS = { active: 'COS_ACTIVE', passive: 'COS_PASSIVE', recovery: 'COS_SYSTEM' } as const
 
 export interface KairosLayout {
   readonly state: string

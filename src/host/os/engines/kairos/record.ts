@@ -60,7 +60,7 @@ export type SlotRecord = z.infer<typeof recordSchema>
 /** How many OS images are listed in slots.json, enough for those in all slots and several earlier ones. */
 const IMAGES_MAX = 16
 
-export const EMPTY_RECORD: SlotRecord = {
+export const EMPTY_SLOT_RECORD: SlotRecord = {
   version: 1,
   images: [],
   staged: null,
@@ -70,7 +70,9 @@ export const EMPTY_RECORD: SlotRecord = {
 }
 
 export const parseRecord = (path: string, bytes: Uint8Array | null): SlotRecord =>
-  bytes === null ? EMPTY_RECORD : parseSlotRecord(path, Buffer.from(bytes).toString('utf8'), recordSchema)
+  bytes === null
+    ? EMPTY_SLOT_RECORD
+    : parseSlotRecord(path, Buffer.from(bytes).toString('utf8'), recordSchema)
 
 export const formatRecord = (record: SlotRecord): Uint8Array =>
   Buffer.from(`${JSON.stringify(record, null, 2)}\n`)

@@ -9,11 +9,11 @@ import { jsonOrNull } from '../../../base/files/json.ts'
 import { isWithoutTls, reasonOf } from '../../../base/outbound/failure-reason.ts'
 import { sendRequest } from '../../../base/outbound/http-request.ts'
 import { readLimited } from '../../../base/read-limited.ts'
-import { FINAL_STATUS, redactedUrl } from '../../../downloads/origin.ts'
+import { PERMANENT_HTTP_STATUSES, redactedUrl } from '../../../downloads/origin.ts'
 import { retryAfterMs, retryAfterText } from '../../../downloads/retry-after.ts'
 import { DOCUMENT_BYTES_MAX } from '../oci.ts'
 import { parseChallenges } from './challenges.ts'
-import { PLAIN_REGISTRY, type RegistryPasswords, type RegistrySettings } from './reference.ts'
+import { DEFAULT_REGISTRY_SETTINGS, type RegistryPasswords, type RegistrySettings } from './reference.ts'
 
 const REDIRECTS_MAX = 8
 const REDIRECT_STATUSES: readonly number[] = [301, 302, 303, 307, 308]
@@ -133,7 +133,7 @@ export class RegistryClient {
       if (statusCode === 429) throw httpError(response)
       if (basic === null && [401, 403].includes(statusCode)) throw this.#loginRequiredError(host)
       const reason = `${redactedUrl(url.href)} did not return an access token (HTTP status ${statusCode})`
-      throw new RegistryError(reason, FINAL_STATUS.has(statusCode))
+      throw new RegistryError(reason, PERMANENT_HTTP_STATUSES.has(statusCode))
     }
 
     const token = tokenSchema.safeParse(jsonOrNull((await readBounded(response)).toString('utf8')))
@@ -215,7 +215,7 @@ export function settingsOf(registries: LoginOptions['registries'], host: string)
     const scheme = settings.isPlainHttp ? 'http' : 'https'
     if (new URL(`${scheme}://${configuredHost}`).host === new URL(`${scheme}://${host}`).host) return settings
   }
-  return PLAIN_REGISTRY
+  return DEFAULT_REGISTRY_SETTINGS
 }
 
 const noTlsError = (host: string): RegistryError =>
@@ -252,7 +252,7 @@ function httpError({ statusCode: status = 0, headers }: IncomingMessage): Regist
 
   const retryDelayMs = retryAfterMs(headers['retry-after'], Date.now())
   const description = `${reasons[status] ?? `HTTP status ${status}`}${retryAfterText(retryDelayMs)}`
-  return new RegistryError(description, FINAL_STATUS.has(status), {
+  return new RegistryError(description, PERMANENT_HTTP_STATUSES.has(status), {
     retryDelayMs,
     isRateLimited: status === 429,
   })

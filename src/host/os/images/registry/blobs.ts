@@ -3,7 +3,7 @@ import { readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorText } from '../../../../core/base/error-text.ts'
 import { sha256Of } from '../../../base/files/checksum.ts'
-import { CONTAINERD_NAME, REF_NAME } from '../../../base/files/image-archive.ts'
+import { CONTAINERD_NAME_ANNOTATION, OCI_REF_NAME_ANNOTATION } from '../../../base/files/image-archive.ts'
 import { SlotError } from '../../slot-engine.ts'
 import { DOCUMENT_BYTES_MAX, type OciDescriptor, parseDocument } from '../oci.ts'
 
@@ -42,7 +42,8 @@ export function taggedRoot(index: Uint8Array, tag: string, name: string): Uint8A
   const allManifests = document.kind === 'index' ? document.manifests : []
   const manifests = allManifests.filter(
     ({ annotations }) =>
-      annotations?.[REF_NAME] === tag || annotations?.[CONTAINERD_NAME]?.endsWith(`:${tag}`) === true,
+      annotations?.[OCI_REF_NAME_ANNOTATION] === tag ||
+      annotations?.[CONTAINERD_NAME_ANNOTATION]?.endsWith(`:${tag}`) === true,
   )
   if (manifests.length > 0) return Buffer.from(JSON.stringify({ manifests }))
 

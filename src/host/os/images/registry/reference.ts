@@ -30,7 +30,7 @@ export interface RegistrySettings {
   readonly isPlainHttp?: true
 }
 
-export const PLAIN_REGISTRY: RegistrySettings = {
+export const DEFAULT_REGISTRY_SETTINGS: RegistrySettings = {
   mirror: null,
   username: null,
   passwords: null,

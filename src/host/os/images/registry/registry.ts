@@ -15,7 +15,12 @@ import { SlotError } from '../../slot-engine.ts'
 import { hexDigestOf, type OciDescriptor } from '../oci.ts'
 import { RegistryClient, RegistryError, readBounded, settingsOf } from './authentication.ts'
 import { checkFile, damaged, type ImageBlobs, requireSmall } from './blobs.ts'
-import { DOCKER_HUB, type ImageReference, PLAIN_REGISTRY, type RegistrySettings } from './reference.ts'
+import {
+  DEFAULT_REGISTRY_SETTINGS,
+  DOCKER_HUB,
+  type ImageReference,
+  type RegistrySettings,
+} from './reference.ts'
 
 export interface RegistryOptions {
   readonly reference: ImageReference
@@ -63,7 +68,7 @@ class RegistryBlobs implements ImageBlobs {
   constructor(options: RegistryOptions) {
     const { reference, registries, env, signal } = options
     const { registry, repository, target, digest } = reference
-    const { mirror, caFile } = registries.get(registry) ?? PLAIN_REGISTRY
+    const { mirror, caFile } = registries.get(registry) ?? DEFAULT_REGISTRY_SETTINGS
 
     this.name = `${registry}/${repository}${digest === null ? `:${target}` : `@${digest}`}`
     this.#options = options

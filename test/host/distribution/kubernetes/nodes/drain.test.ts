@@ -6,7 +6,7 @@ import {
   type KubernetesNode,
 } from '../../../../../src/host/distribution/kubernetes/api.ts'
 import {
-  CORDONED,
+  CORDONED_ANNOTATION,
   type DrainOptions,
   nodeDrainer,
 } from '../../../../../src/host/distribution/kubernetes/nodes/drain.ts'
@@ -66,7 +66,7 @@ class Cluster {
           ...plainNode(name, false),
           resourceVersion: String(version),
           isCordoned,
-          annotations: mark === null ? {} : { [CORDONED]: mark },
+          annotations: mark === null ? {} : { [CORDONED_ANNOTATION]: mark },
         }
       },
       patchNode: async (_: string, patch: object) => {
@@ -82,7 +82,7 @@ class Cluster {
         this.node = {
           version: this.node.version + 1,
           isCordoned: spec.unschedulable === true,
-          mark: metadata.annotations[CORDONED] ?? null,
+          mark: metadata.annotations[CORDONED_ANNOTATION] ?? null,
         }
       },
       pods: async () => {

@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
 import type { SkewContext } from '../../../../../src/core/kubernetes/version-skew.ts'
-import { PATH } from '../../../../../src/host/distribution/kubernetes/paths.ts'
+import { SEARCH_PATH } from '../../../../../src/host/distribution/kubernetes/paths.ts'
 import { noBinary } from '../../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
 import {
   type BinarySources,
@@ -58,7 +58,7 @@ const sourcesOf = (store: ArtefactStore | null, more: Partial<BinarySources> = {
   configuredBinary: local,
   store,
   checksums: new ChecksumCache(),
-  searchPath: PATH,
+  searchPath: SEARCH_PATH,
   ...more,
 })
 

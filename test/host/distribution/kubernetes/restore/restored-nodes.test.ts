@@ -5,7 +5,7 @@ import {
   type KubernetesNode,
 } from '../../../../../src/host/distribution/kubernetes/api.ts'
 import {
-  RESTORED,
+  RESTORED_ANNOTATION,
   RestoredNodes,
 } from '../../../../../src/host/distribution/kubernetes/restore/restored-nodes.ts'
 import { podSchema } from '../../../../../src/host/distribution/kubernetes/schemas.ts'
@@ -14,7 +14,7 @@ import { k3sOrder, plainNode } from '../../k3s/fixtures.ts'
 
 const restored = (name: string): KubernetesNode => ({
   ...plainNode(name, false),
-  annotations: { [RESTORED]: 'unchecked' },
+  annotations: { [RESTORED_ANNOTATION]: 'unchecked' },
 })
 const [ADA, BOB, OLD] = [plainNode('ada', true), plainNode('bob', false), restored('old')]
 const LEADER = k3sOrder({ epoch: 2, machines: ['ada', 'bob'] })
@@ -81,7 +81,7 @@ it('after a datastore restore, a lost Node is released although it cannot be cor
 })
 
 it('a datastore restore uncordons the Node that muster had cordoned at the time of the backup, but not a user’s', async () => {
-  const annotations = { [RESTORED]: 'unchecked' }
+  const annotations = { [RESTORED_ANNOTATION]: 'unchecked' }
   const items = [
     {
       metadata: { name: 'rebooting', annotations: { ...annotations, 'muster.dev/cordoned': 'for a reboot' } },

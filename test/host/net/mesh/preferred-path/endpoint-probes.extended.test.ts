@@ -2,7 +2,10 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { afterEach, expect, it, onTestFinished } from 'vitest'
 import { freePort } from '../../../../../lab/machines/free-port.ts'
-import { EndpointProbes, PROBE } from '../../../../../src/host/net/mesh/preferred-path/endpoint-probes.ts'
+import {
+  ENDPOINT_PROBE_REQUEST,
+  EndpointProbes,
+} from '../../../../../src/host/net/mesh/preferred-path/endpoint-probes.ts'
 import { respond } from '../../../../../src/host/net/rpc/exchange.ts'
 import { keyText, wireguardKeys } from '../../../../../src/host/state/identity/wireguard-keys.ts'
 import { eventually } from '../../../../eventually.ts'
@@ -40,8 +43,11 @@ it('endpoint probes skip a closed port, a silent endpoint and a network that wor
   const silent = await openEndpoint(false)
   const oneWay = await openEndpoint(true)
   const working = await openEndpoint(true)
-  await other.network.streams.handle(PROBE.protocol, 8, (_, stream) => {
-    void respond(stream, PROBE, ({ reached }) => ({ key: '0'.repeat(64), isReachedBack: reached !== oneWay }))
+  await other.network.streams.handle(ENDPOINT_PROBE_REQUEST.protocol, 8, (_, stream) => {
+    void respond(stream, ENDPOINT_PROBE_REQUEST, ({ reached }) => ({
+      key: '0'.repeat(64),
+      isReachedBack: reached !== oneWay,
+    }))
   })
 
   expect(await probe([closed, silent, oneWay, working])).toBe(working)

@@ -4,7 +4,7 @@ import { digest } from '../../../../../src/core/base/ids.ts'
 import { Secret } from '../../../../../src/core/base/secret.ts'
 import { deriveKeys, encodeToken, makeToken, rotatedToken } from '../../../../../src/core/base/token.ts'
 import { readFormerKeys, saveFormerKeys } from '../../../../../src/host/net/p2p/admission/former-keys.ts'
-import { FORMER_TOKEN } from '../../../../../src/host/net/p2p/admission/former-token.ts'
+import { FORMER_TOKEN_PROBLEM } from '../../../../../src/host/net/p2p/admission/former-token.ts'
 import { TokenHistory } from '../../../../../src/host/net/p2p/admission/token-history.ts'
 import { putFile, testDirectory, useEmptyDirectory } from '../../../../directories.ts'
 import { eventually } from '../../../../eventually.ts'
@@ -37,7 +37,7 @@ it('after a network token rotation, the old token’s key is kept so that member
   token.rotate({ generation: 1, genesis, secret: new Secret(secret) })
   expect(token.newest()).toEqual(second)
   expect(token.describeRotation()).toEqual({ generation: 1, token: encodeToken(second) })
-  expect(token.problems()).toEqual([FORMER_TOKEN])
+  expect(token.problems()).toEqual([FORMER_TOKEN_PROBLEM])
   const { psk, mdnsTag } = deriveKeys(second)
   await eventually(() => expect(network.renew).toHaveBeenCalledWith(psk.reveal(), mdnsTag))
   const tags = [first, second].map((one) => deriveKeys(one).mdnsTag)

@@ -2,14 +2,16 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   AGE_MAX_MS,
-  BYTES_MAX,
-  FRAMES_MAX,
+  SEND_QUEUE_BYTES_MAX,
+  SEND_QUEUE_FRAMES_MAX,
   SendQueue,
 } from '../../../../../src/host/net/p2p/streams/send-queue.ts'
 
 describe('the send queue of a peer', () => {
   it('is limited in message count and bytes, and keeps the newest messages in order when it overflows', () => {
-    const sizes = fc.array(fc.integer({ min: 1, max: Math.floor(BYTES_MAX / 3) }), { maxLength: 400 })
+    const sizes = fc.array(fc.integer({ min: 1, max: Math.floor(SEND_QUEUE_BYTES_MAX / 3) }), {
+      maxLength: 400,
+    })
     fc.assert(
       fc.property(sizes, (all) => {
         const outbox = new SendQueue()
@@ -18,8 +20,8 @@ describe('the send queue of a peer', () => {
         const left: number[] = []
         for (let frame = outbox.take(); frame !== undefined; frame = outbox.take()) left.push(frame.length)
         expect(left).toEqual(all.slice(dropped))
-        expect(left.length).toBeLessThanOrEqual(FRAMES_MAX)
-        expect(left.reduce((sum, size) => sum + size, 0)).toBeLessThanOrEqual(BYTES_MAX)
+        expect(left.length).toBeLessThanOrEqual(SEND_QUEUE_FRAMES_MAX)
+        expect(left.reduce((sum, size) => sum + size, 0)).toBeLessThanOrEqual(SEND_QUEUE_BYTES_MAX)
         expect(left.length > 0 || all.length === 0).toBe(true)
       }),
       { numRuns: 30 },

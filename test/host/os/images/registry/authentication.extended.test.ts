@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import type { ImageBlobs } from '../../../../../src/host/os/images/registry/blobs.ts'
 import {
-  PLAIN_REGISTRY,
+  DEFAULT_REGISTRY_SETTINGS,
   parseReference,
   type RegistrySettings,
 } from '../../../../../src/host/os/images/registry/reference.ts'
@@ -47,7 +47,7 @@ function connect(accesses: Readonly<Record<string, Partial<RegistrySettings>>>):
   const registries = new Map(
     Object.entries({ [registry.host]: {}, ...accesses }).map(([host, access]) => [
       host,
-      { ...PLAIN_REGISTRY, caFile, ...access },
+      { ...DEFAULT_REGISTRY_SETTINGS, caFile, ...access },
     ]),
   )
   const { signal } = new AbortController()

@@ -7,7 +7,7 @@ import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { listenOnLoopback } from '../../../../../lab/machines/free-port.ts'
 import type { ImageBlobs } from '../../../../../src/host/os/images/registry/blobs.ts'
 import {
-  PLAIN_REGISTRY,
+  DEFAULT_REGISTRY_SETTINGS,
   type RegistrySettings,
 } from '../../../../../src/host/os/images/registry/reference.ts'
 import { registryBlobs } from '../../../../../src/host/os/images/registry/registry.ts'
@@ -63,7 +63,7 @@ beforeEach(async () => {
 })
 
 function blobs(mirror: Server | null = null): ImageBlobs {
-  const plain = { ...PLAIN_REGISTRY, isPlainHttp: true } as const
+  const plain = { ...DEFAULT_REGISTRY_SETTINGS, isPlainHttp: true } as const
   const registries = new Map<string, RegistrySettings>([
     [registry.host, { ...plain, mirror: mirror?.host ?? null }],
   ])

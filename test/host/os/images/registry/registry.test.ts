@@ -1,5 +1,8 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { PLAIN_REGISTRY, parseReference } from '../../../../../src/host/os/images/registry/reference.ts'
+import {
+  DEFAULT_REGISTRY_SETTINGS,
+  parseReference,
+} from '../../../../../src/host/os/images/registry/reference.ts'
 import { registryBlobs } from '../../../../../src/host/os/images/registry/registry.ts'
 import { useSharedDirectory } from '../../../../directories.ts'
 import { type Registry, startRegistry } from '../containers.ts'
@@ -15,7 +18,7 @@ afterAll(() => registry?.[Symbol.asyncDispose]())
 function ask(image = `${registry.host}/os/test:v1`, mirror: string | null = null): Promise<Uint8Array> {
   const reference = parseReference(image)
   if (reference === null) throw new Error('no reference')
-  const access = { ...PLAIN_REGISTRY, mirror, caFile: registry.caFile }
+  const access = { ...DEFAULT_REGISTRY_SETTINGS, mirror, caFile: registry.caFile }
   const registries = new Map([[reference.registry, access]])
   const { signal } = new AbortController()
   return registryBlobs({
