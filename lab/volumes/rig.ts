@@ -8,9 +8,9 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmdirSync, rmSync } f
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { lend } from '../../src/features/volumes/backup-server/rest-server.ts'
+import { serveRepository } from '../../src/features/volumes/backup-server/rest-server.ts'
 import { directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
-import type { Method } from '../../src/features/volumes/core/policy.ts'
+import type { BackupMethod } from '../../src/features/volumes/core/policy.ts'
 import { VolumeMachine } from '../../src/features/volumes/machine/volume-machine.ts'
 import { cgroupRoot } from '../../src/host/base/cgroups.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
@@ -61,7 +61,7 @@ export async function createRig({
   async function fetch(snapshot: string, to: string): Promise<string> {
     const order = randomUUID()
     await machine.handlers.clear({ path: to, bytes: 0 }, PACE.signal)
-    await lend(repository, { ...SERVE_OPTIONS, mayAppend: false }, (lent, signal) =>
+    await serveRepository(repository, { ...SERVE_OPTIONS, mayAppend: false }, (lent, signal) =>
       machine.handlers.fetch({ path: to, repository: lent, snapshot, order }, signal),
     )
     return order
@@ -98,9 +98,9 @@ export async function createRig({
     },
 
     /** Takes a backup. The default pause limit is long enough for a very busy host. */
-    async save(method: Method = { kind: 'paused', pauseMs: 60_000 }) {
+    async save(method: BackupMethod = { kind: 'paused', pauseMs: 60_000 }) {
       const about = { at: Date.now(), machine: 'rack-1', volume: 'pvc-1', cluster: 'shop-12' }
-      const { given, snapshot } = await lend(repository, SERVE_OPTIONS, (lent, signal) =>
+      const { given, snapshot } = await serveRepository(repository, SERVE_OPTIONS, (lent, signal) =>
         machine.handlers.save({ path, repository: lent, method, about, isUrgent: true }, signal),
       )
       return { ...given, snapshot: snapshot ?? '' }

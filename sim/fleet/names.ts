@@ -4,7 +4,7 @@ import { UsageError } from '../../src/cli/framework/errors.ts'
 import type { ClusterContexts } from '../../src/cli/sites/contexts-file.ts'
 import { ConfigError } from '../../src/config/config-error.ts'
 import { parseFleetFile } from '../../src/features/fleet/cli/fleet-file.ts'
-import { checkLayout, layoutOf } from '../../src/features/fleet/cli/layout.ts'
+import { buildLayout, checkLayout } from '../../src/features/fleet/cli/layout.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
 import { VIOLATIONS } from './violations.ts'
 
@@ -75,7 +75,7 @@ function isAccepted(text: string): boolean {
   const refusal = new ConfigError([{ ...file.document.locationOf([]), message: 'refused', hint: '' }])
   const reader = { file, configError: () => refusal }
   try {
-    checkLayout(layoutOf(reader, CONTEXTS), reader, CONTEXTS)
+    checkLayout(buildLayout(reader, CONTEXTS), reader, CONTEXTS)
     return true
   } catch (error) {
     if (error !== refusal) throw error

@@ -1,5 +1,5 @@
 /** One seed of the fleet simulation: 200 sites get good and bad releases from the production wave runner. */
-import { type Outcome, WaveRunner } from '../../src/features/fleet/cli/waves.ts'
+import { type RunOutcome, WaveRunner } from '../../src/features/fleet/cli/waves.ts'
 import type { Part } from '../../src/features/fleet/core/parts.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
 import { VirtualClock } from './clock.ts'
@@ -186,7 +186,7 @@ export class Scenario {
     limitMs: number,
     exitsIfScheduled = false,
     waveCount = WAVE_SIZES.length,
-  ): Promise<Outcome | null> {
+  ): Promise<RunOutcome | null> {
     const folder: Folder = new Map(this.#folder)
     const waves = this.#allowed.slice(0, waveCount).map((amount, index) => ({
       name: String(index),
@@ -241,7 +241,7 @@ export class Scenario {
     return victims.filter((site) => site.versionOf(part)?.harm === version.harm).length
   }
 
-  #requireDelivered(sites: readonly Site[], parts: readonly Part[], outcome: Outcome | null): void {
+  #requireDelivered(sites: readonly Site[], parts: readonly Part[], outcome: RunOutcome | null): void {
     const lacking = sites.find((site) =>
       parts.some((part) => site.versionOf(part) !== this.#folder.get(part)),
     )

@@ -3,7 +3,7 @@ import type { SiteAccess } from '../../src/features/fleet/cli/waves.ts'
 import type { RecordEntry, RecordKey } from '../../src/features/fleet/core/baseline.ts'
 import { appHealth, type Fault, type Health } from '../../src/features/fleet/core/health.ts'
 import type { Part } from '../../src/features/fleet/core/parts.ts'
-import type { Change, Look, Unreachable } from '../../src/features/fleet/core/site-state.ts'
+import type { HealthCheck, SiteChange, Unreachable } from '../../src/features/fleet/core/site-state.ts'
 import type { VirtualClock } from './clock.ts'
 
 export const MINUTE = 60_000
@@ -134,7 +134,7 @@ export class Site {
     this.outage = { from: this.#now, until: Number.POSITIVE_INFINITY }
   }
 
-  #look(): Look {
+  #look(): HealthCheck {
     const { surprise } = this
     this.surprise = null
     if (surprise === 'closes') this.close()
@@ -183,7 +183,7 @@ export class Site {
     return since === null ? null : { kind: 'unreachable', why: 'offline', lastSeenMs: this.#now - since }
   }
 
-  #changeOf(part: Part, folder: Folder): Change | null {
+  #changeOf(part: Part, folder: Folder): SiteChange | null {
     if (this.versionOf(part) === folder.get(part)) return null
     const refusal = this.localFault === 'refuses' ? { reason: 'refused', hint: null } : null
     return { part, sensitive: [], refusal }

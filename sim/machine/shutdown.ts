@@ -27,8 +27,8 @@ import {
 } from '../../src/features/shutdown/core/calls.ts'
 import { areAllBack } from '../../src/features/shutdown/core/return.ts'
 import {
-  advance,
-  isWorker,
+  advanceShutdown,
+  isShutdownWorker,
   mayStopApps,
   type ShutdownReport,
   type ShutdownView,
@@ -198,11 +198,14 @@ export class ShutdownPart {
       hasDatastore: settings?.distribution !== 'none',
     }
     const { now } = this.#uptime()
-    const record = advance(before, view, now)
+    const record = advanceShutdown(before, view, now)
     this.#change(record)
     const { stage } = record
     if (stage === 'off') this.#once(stage, () => this.#powerOff(record))
-    else if ((stage === 'apps' && mayStopApps(record, view, now)) || (stage === 'backup' && isWorker(view)))
+    else if (
+      (stage === 'apps' && mayStopApps(record, view, now)) ||
+      (stage === 'backup' && isShutdownWorker(view))
+    )
       this.#once(stage, () =>
         this.#after(this.#random.pick(WORK_MS), (then) =>
           this.#change({ ...then, remarks: { ...then.remarks, [stage]: 'done' } }),

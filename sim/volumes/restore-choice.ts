@@ -2,7 +2,7 @@
  * Checks rule 19. The simulated world decides which backup is right, and whether an exception applies. Of muster's
  * answer, only the chosen backup counts, and whether there was any warning.
  */
-import type { Planned } from '../../src/features/volumes/core/listing.ts'
+import type { PlannedOperation } from '../../src/features/volumes/core/listing.ts'
 import { BUCKET, type Host, hasData, isNewer, MINUTE, type StoredSnapshot, type World } from './world.ts'
 
 /** How long a recreated claim counts as new: an hour from its first backup, which faults can delay. */
@@ -26,7 +26,7 @@ export class RestoreChoice {
   }
 
   /** Notes the world as a restore command begins on `server`, and returns the check of that command's answer. */
-  begin(server: Host): (planned: Planned) => void {
+  begin(server: Host): (planned: PlannedOperation) => void {
     const world = this.#world
     const { volume, now: began } = world
     const stored = [...world.repositories].map(([place, backups]) => ({ place, backups: [...backups] }))

@@ -4,7 +4,7 @@
  */
 import { errorText } from '../../src/core/base/error-text.ts'
 import { submitVolumeRequest } from '../../src/features/volumes/backup-server/submit-request.ts'
-import { listed, requestSchema, type VolumeRequest } from '../../src/features/volumes/core/listing.ts'
+import { requestSchema, toListedVolume, type VolumeRequest } from '../../src/features/volumes/core/listing.ts'
 import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
 import { randomFrom } from '../engine/random.ts'
 import { ClaimDeletion } from './claim-deletion.ts'
@@ -267,7 +267,7 @@ export class Scenario {
   #reported(): (number | undefined)[] {
     return [...this.#servers.values()].map(({ server, scheduler }) => {
       const volume = scheduler.volumes?.find(({ name }) => name === this.world.volume)
-      return volume && listed(volume, server.view()).offSite?.at
+      return volume && toListedVolume(volume, server.view()).offSite?.at
     })
   }
 

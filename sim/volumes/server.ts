@@ -1,11 +1,11 @@
 /** Runs the real scheduler and jobs of one server, with fakes for restic, peer calls and the volumes' machines. */
 import { AppBackups } from '../../src/features/volumes/backup-server/app-backups.ts'
 import type { BackupServer } from '../../src/features/volumes/backup-server/backup-server.ts'
-import { backupsHere } from '../../src/features/volumes/backup-server/find-backups.ts'
+import { listLocalBackups } from '../../src/features/volumes/backup-server/find-backups.ts'
 import { HeldClaims } from '../../src/features/volumes/backup-server/held-claims.ts'
 import { IDLE_MS, Scheduler } from '../../src/features/volumes/backup-server/scheduler.ts'
-import type { Store } from '../../src/features/volumes/backup-server/stores.ts'
-import { type Call, type CallHandlers, Unanswered } from '../../src/features/volumes/calls.ts'
+import type { BackupStore } from '../../src/features/volumes/backup-server/stores.ts'
+import { type CallHandlers, type CallMachine, NoResponseError } from '../../src/features/volumes/calls.ts'
 import type { ClusterView } from '../../src/features/volumes/core/record.ts'
 import { NoSpaceError } from '../../src/features/volumes/free-space.ts'
 import { DamagedRepository } from '../../src/features/volumes/restic.ts'
@@ -160,11 +160,11 @@ export class SimulatedServer {
     return answer
   }
 
-  readonly #call: Call = async (to, name, asked, signal) => {
+  readonly #call: CallMachine = async (to, name, asked, signal) => {
     const host = this.#world.host(to.name)
     const travel = async (): Promise<Host> => {
       await this.#clock.sleep(this.#world.random.between(1, 200), signal)
-      if (host === undefined || !this.#world.reaches(this.#host, host)) throw new Unanswered(to.name)
+      if (host === undefined || !this.#world.reaches(this.#host, host)) throw new NoResponseError(to.name)
       return host
     }
     if (name === 'swap') this.#world.atCriticalStep(this.#host)
@@ -232,10 +232,10 @@ export class SimulatedServer {
       },
       backups: async (asked, signal) => {
         const peer = this.#peers.get(host)
-        const timeout = this.#clock.sleep(45_000).then(() => Promise.reject(new Unanswered(host.name)))
+        const timeout = this.#clock.sleep(45_000).then(() => Promise.reject(new NoResponseError(host.name)))
         return await (peer === undefined
           ? timeout
-          : Promise.race([timeout, backupsHere(peer.server, asked, signal)]))
+          : Promise.race([timeout, listLocalBackups(peer.server, asked, signal)]))
       },
       wake: async () => {
         this.#peers.get(host)?.scheduler.expectRequest()
@@ -250,7 +250,7 @@ export class SimulatedServer {
     while (addresses.includes(BUCKET) && !this.#world.isBucketUp)
   }
 
-  #store(kind: Store['kind'], address: string): Store {
+  #store(kind: BackupStore['kind'], address: string): BackupStore {
     const { repositories } = this.#world
     const repository = { address, password: '' }
     const find = async () => {

@@ -2,7 +2,7 @@
 import type { CliFeature } from '../cli/framework/context.ts'
 
 export const CLI_FEATURES: readonly CliFeature[] = [
-  { commands: { dashboard: async () => (await import('./dashboard/cli/dashboard.ts')).addDashboard } },
+  { commands: { dashboard: async () => (await import('./dashboard/cli/dashboard.ts')).addDashboardCommand } },
   {
     commands: { app: async () => (await import('./apps/cli/app.ts')).addApp },
     settingsEffects: async (...change) =>
@@ -10,11 +10,11 @@ export const CLI_FEATURES: readonly CliFeature[] = [
   },
   {
     commands: {
-      kubeconfig: async () => (await import('./access/cli/kubeconfig.ts')).addKubeconfig,
-      kubectl: async () => (await import('./access/cli/kubectl.ts')).addKubectl,
-      'exec-credential': async () => (await import('./access/cli/plugin.ts')).addCredential,
-      'api-proxy': async () => (await import('./access/cli/plugin.ts')).addProxy,
-      forward: async () => (await import('./access/cli/forward.ts')).addForward,
+      kubeconfig: async () => (await import('./access/cli/kubeconfig.ts')).addKubeconfigCommand,
+      kubectl: async () => (await import('./access/cli/kubectl.ts')).addKubectlCommand,
+      'exec-credential': async () => (await import('./access/cli/plugin.ts')).addCredentialCommand,
+      'api-proxy': async () => (await import('./access/cli/plugin.ts')).addProxyCommand,
+      forward: async () => (await import('./access/cli/forward.ts')).addForwardCommand,
     },
   },
   { commands: { sites: async () => (await import('./fleet/cli/sites-commands.ts')).addSitesCommands } },
@@ -25,7 +25,7 @@ export const CLI_FEATURES: readonly CliFeature[] = [
     commands: { volume: async () => (await import('./volumes/cli/volume.ts')).addVolume },
     beforeDeparture: async (...args) => (await import('./volumes/cli/offer-move.ts')).offerMove(...args),
   },
-  { commands: { events: async () => (await import('./alerts/cli/events.ts')).addEvents } },
+  { commands: { events: async () => (await import('./alerts/cli/events.ts')).addEventsCommand } },
   { commands: { disk: async () => (await import('./disk-encryption/cli/disk.ts')).addDisk } },
   { commands: { shutdown: async () => (await import('./shutdown/cli/shutdown.ts')).addShutdown } },
   { commands: { node: async () => (await import('./factory-reset/cli/node-reset.ts')).addNodeReset } },

@@ -14,7 +14,7 @@ import { TangKeys } from '../../src/features/disk-encryption/tang-keys.ts'
 import {
   checkDisk,
   formatDisk,
-  openByRecoveryKey,
+  unlockWithRecoveryKey,
   unlockWithServers,
 } from '../../src/features/disk-encryption/unlock.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
@@ -98,7 +98,7 @@ it('an encrypted disk still unlocks after a power cut at each step of binding th
       expect(await slots()).toBe(2)
     }
   }
-  await openByRecoveryKey(places.device, KEY, null)
+  await unlockWithRecoveryKey(places.device, KEY, null)
 })
 
 it('an encrypted disk that is bound to two Tang servers unlocks even if one Tang server hangs', async () => {
@@ -148,7 +148,7 @@ it('if the LUKS key slot of the recovery key is damaged, muster reports a proble
   const problems = async () => diskProblems('a', await binder.reconcile(), new Set())
   expect(await problems()).toEqual([])
   await damage(0)
-  await expect(openByRecoveryKey(places.device, KEY, null)).rejects.toThrow('No key available')
+  await expect(unlockWithRecoveryKey(places.device, KEY, null)).rejects.toThrow('No key available')
   vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 24 * 3_600_000)
   expect(await problems()).toMatchObject([{ code: 'disk.recovery-fails.a' }])
   expect(await unlocks()).toBe(true)
@@ -201,6 +201,6 @@ it('a new disk is not formatted while its recovery key cannot be used, and after
   const key = newRecoveryKey()
   writeFileSync(places.recovery, recoveryPair(key).publicHalf)
   await formatDisk(places)
-  await openByRecoveryKey(places.device, key, null)
+  await unlockWithRecoveryKey(places.device, key, null)
   expect(await unlocks()).toBe(true)
 })

@@ -7,9 +7,9 @@ import { until } from '../../lab/machines/until.ts'
 import { Clevis } from '../../src/features/disk-encryption/clevis.ts'
 import { Luks } from '../../src/features/disk-encryption/luks.ts'
 import { TangKeys } from '../../src/features/disk-encryption/tang-keys.ts'
-import { checkDisk, openByRecoveryKey } from '../../src/features/disk-encryption/unlock.ts'
+import { checkDisk, unlockWithRecoveryKey } from '../../src/features/disk-encryption/unlock.ts'
 import { directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
-import { listSnapshots, readBack, restoreSnapshot } from '../../src/features/volumes/restic.ts'
+import { checkRepository, listSnapshots, restoreSnapshot } from '../../src/features/volumes/restic.ts'
 import { encryptedDiskPaths, UNLOCK_SERVER_PORT } from '../../src/host/os/encrypted-layout/paths.ts'
 import { testDirectory } from '../directories.ts'
 
@@ -30,7 +30,7 @@ it('the current release can list, verify and restore volume backups made by must
   const key = readFileSync(join(root, 'volumes/key'), 'utf8')
   const store = directoryStore('server', root, () => 'node-2')
   const repository = (await store.find(key, 'default/till')) ?? expect.fail('the repository was not found')
-  await readBack(repository, 100, pace)
+  await checkRepository(repository, 100, pace)
   const snapshots = await listSnapshots(repository, pace)
   const tags = {
     kind: 'consistent',
@@ -70,7 +70,7 @@ it('a disk encrypted by muster 0.3.0 can still be unlocked with its recovery key
   cpSync(join(FIXTURE, 'disk/tang'), places.tang, { recursive: true })
   cpSync(join(FIXTURE, 'disk/header.gz'), `${places.device}.gz`)
   await execa('gunzip', [`${places.device}.gz`])
-  await openByRecoveryKey(places.device, readFileSync(join(FIXTURE, 'disk/recovery-key'), 'utf8'), null)
+  await unlockWithRecoveryKey(places.device, readFileSync(join(FIXTURE, 'disk/recovery-key'), 'utf8'), null)
 
   const { key } = await new TangKeys(places).offerFor('a')
   expect((await new Luks(places.device).read()).bindings).toMatchObject([{ owner: 'a', key }])

@@ -4,11 +4,11 @@ import { createRig, PACE } from '../../lab/volumes/rig.ts'
 import { missingDumpReason } from '../../src/features/volumes/machine/check-dump.ts'
 import { requireDisks } from '../../src/features/volumes/machine/mounted-disks.ts'
 import {
+  checkRepository,
   copySnapshots,
   createRepository,
   DamagedRepository,
   listSnapshots,
-  readBack,
   requireRestic,
 } from '../../src/features/volumes/restic.ts'
 
@@ -78,7 +78,7 @@ it('a volume backup reports an error if the database dump is empty, or if a rest
   )
 
   const other = { ...repository, address: `${rig.scratch}/other` }
-  await expect(readBack(other, 5, PACE)).rejects.toMatchObject({ name: 'ToolError' })
+  await expect(checkRepository(other, 5, PACE)).rejects.toMatchObject({ name: 'ToolError' })
   await createRepository(other, PACE)
   // Each copy gets its own target, because restic fails if another process removes a lock that it has just listed.
   const third = { ...repository, address: `${rig.scratch}/third` }
@@ -86,7 +86,7 @@ it('a volume backup reports an error if the database dump is empty, or if a rest
   await rig.sh(`truncate -s 100 snapshots/${second.snapshot}`, repository.address)
   await Promise.all([
     expect(listSnapshots(repository, PACE)).rejects.toMatchObject({ readable: [{ id: first.snapshot }] }),
-    expect(readBack(repository, 5, PACE)).rejects.toThrow(DamagedRepository),
+    expect(checkRepository(repository, 5, PACE)).rejects.toThrow(DamagedRepository),
     expect(copySnapshots(repository, other, [], PACE)).rejects.toThrow('load snapshot'),
     expect(copySnapshots(repository, third, [second.snapshot], PACE)).rejects.toThrow('load snapshot'),
   ])

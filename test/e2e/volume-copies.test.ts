@@ -6,7 +6,7 @@ import { execa } from 'execa'
 import { describe, expect, it } from 'vitest'
 import { createRig, PACE, type Rig, SERVE_OPTIONS } from '../../lab/volumes/rig.ts'
 import { SQLITE_CHECK, sqliteOf, sqliteWriter } from '../../lab/volumes/sqlite.ts'
-import { lend } from '../../src/features/volumes/backup-server/rest-server.ts'
+import { serveRepository } from '../../src/features/volumes/backup-server/rest-server.ts'
 import { writersOf } from '../../src/features/volumes/machine/writers.ts'
 import { forgetAndPrune, listSnapshots } from '../../src/features/volumes/restic.ts'
 import { cgroupRoot } from '../../src/host/base/cgroups.ts'
@@ -151,7 +151,7 @@ it('the temporary restic credentials with which a machine uploads a volume backu
   await using rig = await createRig({ size: '64M' })
   writeFileSync(join(rig.path, 'books'), '1')
   const { snapshot } = await rig.save()
-  const run = lend(rig.repository, SERVE_OPTIONS, async ({ address }) => {
+  const run = serveRepository(rig.repository, SERVE_OPTIONS, async ({ address }) => {
     const { origin, password } = new URL(address.replace('rest:', ''))
     const ask = async (method: string, path: string, secret = password) => {
       const headers = { authorization: `Basic ${btoa(`muster:${secret}`)}` }

@@ -4,7 +4,7 @@ import { execa } from 'execa'
 import { expect, it } from 'vitest'
 import { PACE } from '../../lab/volumes/rig.ts'
 import { bucketStore, directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
-import { DamagedRepository, readBack, saveDirectory } from '../../src/features/volumes/restic.ts'
+import { checkRepository, DamagedRepository, saveDirectory } from '../../src/features/volumes/restic.ts'
 import { testDirectory } from '../directories.ts'
 import { bucketWith } from '../features/volumes/served-repository.ts'
 
@@ -45,11 +45,11 @@ it('verifying a volume backup of 300 directories takes fewer than 50 S3 requests
   await saveDirectory(await repositoryIn(root), volume, tags, { ...PACE, distrustsTimes: false })
   const { bucket, s3 } = await bucketWith(root)
   const repository = (await bucketStore({ ...s3, ...PACE }).find('key', CLAIM)) ?? expect.fail()
-  await readBack(repository, 5, PACE)
+  await checkRepository(repository, 5, PACE)
   expect(bucket.requests.length).toBeLessThan(50)
 
   for (const [key, { bytes }] of bucket.objects) if (key.includes('/snapshots/')) bytes.fill(0)
-  await expect(readBack(repository, 5, PACE)).rejects.toThrow(DamagedRepository)
+  await expect(checkRepository(repository, 5, PACE)).rejects.toThrow(DamagedRepository)
   await once(bucket.server.close(), 'close')
-  await expect(readBack(repository, 5, PACE)).rejects.toMatchObject({ name: 'ToolError' })
+  await expect(checkRepository(repository, 5, PACE)).rejects.toMatchObject({ name: 'ToolError' })
 })

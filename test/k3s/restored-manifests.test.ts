@@ -9,7 +9,7 @@ import * as z from 'zod'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { parseToken } from '../../src/core/base/token.ts'
-import { checkBackup, openBackup, sealBackup } from '../../src/features/backups/backup-file.ts'
+import { checkBackup, encryptBackup, openBackup } from '../../src/features/backups/backup-file.ts'
 import { type Cluster, historyOf, replaceMachines, startAll, statusOf } from '../e2e/cluster.ts'
 import { createK3sCluster, machineOf, serversOf } from './clusters.ts'
 import { TIMEOUT_MS } from './machines.ts'
@@ -117,7 +117,7 @@ describe('restoring a datastore backup', () => {
       const token = parseToken(cluster.token)
       const { about } = await checkBackup(shared('last.backup'))
       const opened = await openBackup(shared('last.backup'), [token], shared('opened'), 'last')
-      await sealBackup({ ...opened, settings: null }, about, token, shared('older.backup'))
+      await encryptBackup({ ...opened, settings: null }, about, token, shared('older.backup'))
       await apply('one', ONE)
       await first().until('the initial manifest has deleted the claim', async () => (await claim()) === null)
 

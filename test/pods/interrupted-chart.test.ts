@@ -7,7 +7,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { eventually, outputOf } from '../../lab/recovery/site.ts'
 import { LOST_NODE_TAINT } from '../../src/core/kubernetes/tolerations.ts'
-import type { Listing } from '../../src/features/volumes/core/listing.ts'
+import type { VolumeListing } from '../../src/features/volumes/core/listing.ts'
 import { createCluster, statusOf } from '../e2e/cluster.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { TILL_FILES, writeChart } from '../k3s/till-chart.ts'
@@ -41,7 +41,9 @@ async function scheduleOn(only: LabHost): Promise<void> {
 }
 
 async function otherServer(): Promise<string | null | undefined> {
-  const { volumes }: Listing = JSON.parse((await appServer().muster(['volume', 'list', '--json'])).stdout)
+  const { volumes }: VolumeListing = JSON.parse(
+    (await appServer().muster(['volume', 'list', '--json'])).stdout,
+  )
   return volumes.find(({ claim }) => claim === CLAIM)?.otherServer
 }
 

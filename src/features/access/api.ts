@@ -10,13 +10,13 @@ const dnsLabelSchema = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/)
 const portSchema = z.coerce.number<number>().int().min(1).max(65_535)
 
 /** A forwarding target is always a name. The server looks up the address, so a client cannot choose an IP address. */
-export const targetSchema = z.union([
+export const forwardTargetSchema = z.union([
   z.object({ machine: boundedText(253), port: portSchema }),
   z.object({ service: dnsLabelSchema, namespace: dnsLabelSchema, port: portSchema }),
 ])
-export type ForwardTarget = z.output<typeof targetSchema>
+export type ForwardTarget = z.output<typeof forwardTargetSchema>
 
-export const targetText = (target: ForwardTarget): string =>
+export const formatForwardTarget = (target: ForwardTarget): string =>
   `${'machine' in target ? target.machine : `${target.namespace}/svc/${target.service}`}:${target.port}`
 
 /**
@@ -50,7 +50,7 @@ export const ACCESS_ROUTES = {
   }),
   forward: get('/v1/forward', 'forward', {
     ...SERVER_ROUTE_OPTIONS,
-    request: targetSchema.and(callerSchema),
+    request: forwardTargetSchema.and(callerSchema),
     isTunnel: true,
   }),
 } satisfies RouteTable

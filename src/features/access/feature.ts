@@ -8,9 +8,9 @@ import { parseKubeconfig, withLocalApi } from '../../host/distribution/control-p
 import { DatastoreError } from '../../host/distribution/datastore-problems.ts'
 import { KubernetesApiError } from '../../host/distribution/kubernetes/api-error.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../../host/distribution/kubernetes/paths.ts'
-import { ACCESS_ROUTES, targetText } from './api.ts'
-import { ensureBinding, groupOf } from './roles.ts'
-import { connectToFirst, machineAddress, serviceAddresses, TargetError } from './targets.ts'
+import { ACCESS_ROUTES, formatForwardTarget } from './api.ts'
+import { ensureRoleBinding, kubernetesGroupOf } from './roles.ts'
+import { connectToFirst, resolveMachineAddress, resolveServiceAddresses, TargetError } from './targets.ts'
 
 interface AccessContext
   extends Pick<FeatureContext, 'self' | 'peerClient' | 'distribution' | 'kubeconfig' | 'clock' | 'log'> {
@@ -48,7 +48,7 @@ export function accessFeature(context: AccessContext): Feature {
       // Issue the certificate even if the ClusterRoleBinding cannot be checked because the local API server is down.
       // The binding usually exists already, and the client can use another server's API.
       const warning = await withLocalApi(context, (api) =>
-        ensureBinding(api, role).then(
+        ensureRoleBinding(api, role).then(
           () => null,
           (error: unknown) =>
             `the server could not check your role with its Kubernetes API: ${errorText(error)}`,
@@ -63,7 +63,7 @@ export function accessFeature(context: AccessContext): Feature {
       const { issueCertificate } = await import('./certificate.ts')
 
       context.log('info', 'access.credential', { key: id, by, role })
-      const subject = { user: `muster:${id}:${by}`, groups: [groupOf(role), `muster:${id}`] }
+      const subject = { user: `muster:${id}:${by}`, groups: [kubernetesGroupOf(role), `muster:${id}`] }
       return { ...(await issueCertificate(caPath, subject, context.clock.now())), warning }
     }),
     kubernetesTunnel: forRemoteClient(async ({ id: key }, { by }) => {
@@ -80,12 +80,12 @@ export function accessFeature(context: AccessContext): Feature {
       return connectToFirst('the Kubernetes API', servers)
     }),
     forward: forRemoteClient(async ({ id }, { by, ...target }) => {
-      context.log('info', 'access.forward', { key: id, by, target: targetText(target) })
+      context.log('info', 'access.forward', { key: id, by, target: formatForwardTarget(target) })
       const addresses =
         'machine' in target
-          ? [machineAddress(context.peerClient(), target.machine, target.port)]
-          : await withLocalApi(context, (api) => serviceAddresses(api, target))
-      return connectToFirst(targetText(target), addresses)
+          ? [resolveMachineAddress(context.peerClient(), target.machine, target.port)]
+          : await withLocalApi(context, (api) => resolveServiceAddresses(api, target))
+      return connectToFirst(formatForwardTarget(target), addresses)
     }),
   })
   return { routes }

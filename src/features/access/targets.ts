@@ -21,7 +21,11 @@ export class TargetError extends HintedError {
   }
 }
 
-export function machineAddress(members: readonly ClusterMember[], name: string, port: number): HostPort {
+export function resolveMachineAddress(
+  members: readonly ClusterMember[],
+  name: string,
+  port: number,
+): HostPort {
   const member = members.find((candidate) => candidate.name === name)
   if (member === undefined) {
     throw new TargetError(
@@ -49,7 +53,7 @@ const serviceSchema = z.object({
  * Returns the addresses of a Service's ready pods. The cluster IP is never used, because a custom EndpointSlice can
  * route it to any address, even if the Service has a selector.
  */
-export async function serviceAddresses(
+export async function resolveServiceAddresses(
   api: Requests,
   { service: name, namespace, port }: Extract<ForwardTarget, { service: string }>,
 ): Promise<HostPort[]> {

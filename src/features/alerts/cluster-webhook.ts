@@ -17,7 +17,7 @@ import { readJsonFile } from '../../host/base/files/json.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import { firstResponse, itemFrom, liveServers } from '../../host/net/rpc/collect.ts'
-import type { InEffect } from '../sealed-settings/api.ts'
+import type { EffectiveSetting } from '../sealed-settings/api.ts'
 import { SealedSetting } from '../sealed-settings/sealed-setting.ts'
 import { type WebhookSetting, webhookSchema } from './api.ts'
 import { receiverHost, type Webhook } from './webhook.ts'
@@ -95,12 +95,12 @@ export class ClusterWebhook {
     return webhook
   }
 
-  inEffect(): InEffect {
+  inEffect(): EffectiveSetting {
     const webhook = this.current()
     if (webhook === null) return { source: 'none', value: null }
     return {
       source: webhook === this.#machineWebhook ? 'machine' : 'cluster',
-      value: summaryOfWebhook(webhook),
+      value: summarizeWebhook(webhook),
     }
   }
 
@@ -147,7 +147,7 @@ export class ClusterWebhook {
   }
 }
 
-export const summaryOfWebhook = (webhook: Webhook) => ({
+export const summarizeWebhook = (webhook: Webhook) => ({
   host: receiverHost(webhook),
   format: webhook.format,
 })

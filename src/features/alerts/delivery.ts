@@ -13,10 +13,10 @@ import type { HistoryEntry } from '../../core/status/status.ts'
 import { coalescedSleep } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { TestError } from '../sealed-settings/serve.ts'
-import { openAlerts } from './core/open-alerts.ts'
-import { newClusterEventsOf, type Outage } from './core/outages.ts'
+import { openAlertIds } from './core/open-alerts.ts'
+import { newOutageEvents, type Outage } from './core/outages.ts'
 import { type ClusterEventOutbox, type OutboxEntry, openClusterEventOutbox } from './outbox.ts'
-import { type ReceiverAnswer, refusalIn, testResult } from './receiver.ts'
+import { describeTestResult, type ReceiverAnswer, receiverRefusalReason } from './receiver.ts'
 import { postEvent, receiverHost, receiverId, type Webhook } from './webhook.ts'
 import type { EventDocument } from './webhook-payload.ts'
 
@@ -152,7 +152,7 @@ class EventDeliveryLoop implements EventDelivery {
       hint: '',
       message: `this is a test: ${name} can send you its events`,
     })
-    return await testResult(receiverHost(webhook), this.#post(webhook, document), REFUSED_HINT)
+    return await describeTestResult(receiverHost(webhook), this.#post(webhook, document), REFUSED_HINT)
   }
 
   problems(): HostProblem[] {
@@ -205,13 +205,13 @@ class EventDeliveryLoop implements EventDelivery {
 
     const outages = this.#options.outages()
     const recordedIds = new Set(outbox.entries.map(({ notice }) => notice.id))
-    const appEvents = newClusterEventsOf(outbox.outages, outages).filter(({ id }) => !recordedIds.has(id))
+    const appEvents = newOutageEvents(outbox.outages, outages).filter(({ id }) => !recordedIds.has(id))
     const events = [...update.events, ...appEvents]
 
     await outbox.add({ ...update, events }, outages, webhook !== null)
     await outbox.setReceiver(
       webhook && receiverId(webhook),
-      openAlerts(this.recent(), update.told, outages, status),
+      openAlertIds(this.recent(), update.told, outages, status),
     )
 
     for (const event of events) {
@@ -292,7 +292,7 @@ class EventDeliveryLoop implements EventDelivery {
       }
 
       retryAfterMs = Math.min(answer.retryAfterMs ?? 0, this.#timings.retryMaxMs)
-      const refusal = refusalIn(answer)
+      const refusal = receiverRefusalReason(answer)
       if (refusal !== null) throw new Error(refusal)
     } catch (error) {
       this.#recordFailure(notice, error, retryAfterMs)

@@ -13,7 +13,7 @@ import { remindOnRevoke } from '../sealed-settings/revocation.ts'
 import { serveSetting, TestError } from '../sealed-settings/serve.ts'
 import type { Shutdown } from '../shutdown/shutdown.ts'
 import { EVENT_ROUTES } from './api.ts'
-import { type ClusterWebhook, summaryOfWebhook } from './cluster-webhook.ts'
+import { type ClusterWebhook, summarizeWebhook } from './cluster-webhook.ts'
 import type { Outage } from './core/outages.ts'
 import { DELIVERED_CALL, deliveredByOthers } from './delivered-events.ts'
 import { type EventDelivery, startEventDelivery } from './delivery.ts'
@@ -59,7 +59,7 @@ export function alertsFeature(
     setting: webhook.setting,
     localConfigKey: 'events.webhook',
     isForAgents: true,
-    summaryOf: (value) => summaryOfWebhook(webhook.webhookOf(value)),
+    summaryOf: (value) => summarizeWebhook(webhook.webhookOf(value)),
     inEffect: () => webhook.inEffect(),
     test: async (value) => [await sendTestEvent(webhook.webhookOf(value))],
   })

@@ -5,7 +5,13 @@ import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { SealedSetting } from '../sealed-settings/sealed-setting.ts'
 import { serveSetting } from '../sealed-settings/serve.ts'
 import { type HeartbeatSetting, heartbeatSchema } from './api.ts'
-import { type ReceiverAnswer, refusalIn, refuseInDrill, sendToReceiver, testResult } from './receiver.ts'
+import {
+  describeTestResult,
+  type ReceiverAnswer,
+  receiverRefusalReason,
+  refuseInDrill,
+  sendToReceiver,
+} from './receiver.ts'
 
 /** Shorter than Uptime Kuma's default interval of 60 s, and within Healthchecks' limit of five pings a minute. */
 const PING_INTERVAL_MS = 50_000
@@ -30,7 +36,7 @@ export function heartbeatFeature(
       if (value === null || config.backups.isDrill) return intervalMs
 
       const { self, cluster } = status()
-      const refusal = cluster.leader === self.id ? refusalIn(await ping(value, signal)) : null
+      const refusal = cluster.leader === self.id ? receiverRefusalReason(await ping(value, signal)) : null
       if (refusal !== null) throw new Error(refusal)
       return intervalMs
     },
@@ -51,7 +57,7 @@ export function heartbeatFeature(
     async test(value, signal) {
       refuseInDrill(config.backups)
       const hint = 'copy the ping URL from the monitoring service, and check that this site can reach it'
-      return [await testResult(summaryOf(value).host, ping(value, signal), hint)]
+      return [await describeTestResult(summaryOf(value).host, ping(value, signal), hint)]
     },
   })
 

@@ -9,12 +9,12 @@ import { firstResponse, itemsFrom, liveServers } from '../../host/net/rpc/collec
 import { APPS_CALL, APPS_MAX } from '../../host/observe/health/health-poller.ts'
 import { type RiskState, watchRisks } from './core/lasting-risks.ts'
 import {
+  initialOutageState,
   mergeOutages,
   OUTAGES_MAX,
   type Outage,
   type OutageState,
   outageSchema,
-  outageStateOf,
   watchApps,
 } from './core/outages.ts'
 
@@ -81,7 +81,7 @@ class OutageTracker {
 
   constructor(options: OutageWatchOptions) {
     this.#options = options
-    this.#state = outageStateOf(options.stored)
+    this.#state = initialOutageState(options.stored)
   }
 
   get outages(): readonly Outage[] {
@@ -93,7 +93,7 @@ class OutageTracker {
     const { peerClient: members, pollMs = POLL_INTERVAL_MS } = this.#options
     const status = this.#options.status()
     const { self, cluster } = status
-    if (self.role !== 'server') this.#state = outageStateOf([])
+    if (self.role !== 'server') this.#state = initialOutageState([])
     if (self.role !== 'server' || cluster.leader === null || !hasKubernetes(status)) return pollMs
 
     if (cluster.leader === self.id) await this.#pollAsLeader(signal)
@@ -155,7 +155,7 @@ class OutageTracker {
     // Replace this server's list of app outages with the leader's list. Right after a leader election, merge the two
     // lists instead, because the new leader may not know all outages yet.
     const { term } = this.#options.status().cluster
-    this.#state = outageStateOf(
+    this.#state = initialOutageState(
       this.#followedTerm === term ? leaderOutages : mergeOutages([...this.#state.outages, ...leaderOutages]),
     )
     this.#followedTerm = term
@@ -163,7 +163,7 @@ class OutageTracker {
 
   /** Keeps these outages, and restarts the timers of all apps that have not caused an alert yet. */
   #resetTo(outages: readonly Outage[]): void {
-    this.#state = outageStateOf(outages)
+    this.#state = initialOutageState(outages)
     this.#unreportedRisks = new Map()
   }
 }

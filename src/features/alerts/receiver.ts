@@ -44,7 +44,7 @@ export async function sendToReceiver(
 }
 
 /** Returns null if the receiver has accepted the request. Healthchecks answers with 200 even for an unknown check. */
-export function refusalIn({ status, text }: ReceiverAnswer): string | null {
+export function receiverRefusalReason({ status, text }: ReceiverAnswer): string | null {
   if (text === 'OK (not found)') return 'it does not know this URL'
   if (status >= 200 && status < 300) return null
   return `it answers with ${status}${status >= 300 && status < 400 ? ', a redirect, which muster does not follow' : ''}`
@@ -54,7 +54,7 @@ export function refusalIn({ status, text }: ReceiverAnswer): string | null {
  * Returns a sentence with the receiver's answer, because some receivers report a failure only in the text.
  * @throws TestError unless the receiver accepts the request
  */
-export async function testResult(
+export async function describeTestResult(
   host: string,
   request: Promise<ReceiverAnswer>,
   hint: string,
@@ -65,7 +65,7 @@ export async function testResult(
 
   const { status, text, retryAfterMs } = response
   const message = `${host} answers with ${status}${text && `: ${text}`}`
-  if (refusalIn(response) === null) return message
+  if (receiverRefusalReason(response) === null) return message
 
   throw new TestError(
     message,

@@ -26,7 +26,7 @@ const NTFY_BYTES_MAX = 4_096
 /** The maximum number of characters in a chat message. Discord rejects longer messages. */
 const CHAT_LENGTH_MAX = 2_000
 
-export function webhookPayload(format: EventFormat, event: EventDocument): WebhookPayload {
+export function buildWebhookPayload(format: EventFormat, event: EventDocument): WebhookPayload {
   switch (format) {
     case 'json':
       return { headers: { 'content-type': 'application/json' }, body: JSON.stringify(event) }

@@ -11,7 +11,7 @@ import type { EventSettings } from '../../config/local/events.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
 import { type ReceiverAnswer, sendToReceiver } from './receiver.ts'
-import { type EventDocument, webhookPayload } from './webhook-payload.ts'
+import { buildWebhookPayload, type EventDocument } from './webhook-payload.ts'
 
 export interface Webhook extends EventSettings {
   readonly origin: OriginOptions
@@ -39,7 +39,7 @@ export async function postEvent(
   const key = webhook.key?.current
   if (key === null) throw new Error('the file in events.key_file is unusable, so the event cannot be signed')
 
-  const { headers: formatHeaders, body } = webhookPayload(webhook.format, event)
+  const { headers: formatHeaders, body } = buildWebhookPayload(webhook.format, event)
   const headers = {
     ...formatHeaders,
     ...(key && { 'muster-signature': signBody(key.reveal(), body, now) }),

@@ -103,10 +103,10 @@ export const releaseReportSchema = z.object({
 })
 export type ReleaseReport = z.infer<typeof releaseReportSchema>
 
-export const groupOf = (apiVersion: string): string =>
+export const apiGroupOf = (apiVersion: string): string =>
   apiVersion.slice(0, Math.max(0, apiVersion.indexOf('/')))
 
-export const objectText = ({ kind, namespace, name }: Omit<AppObject, 'group'>): string =>
+export const formatAppObject = ({ kind, namespace, name }: Omit<AppObject, 'group'>): string =>
   `${kind} ${namespace === null ? '' : `${namespace}/`}${name}`
 
 /** Whether the object is a custom resource other than a HelmChart. muster cannot check the readiness of those. */

@@ -3,7 +3,7 @@
  */
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import type { ManifestContent } from './manifest-content.ts'
-import type { Verdict } from './refusals.ts'
+import type { ApplyVerdict } from './refusals.ts'
 
 /** The inputs for checking whether k3s or k0s has applied a manifest file that this server has written. */
 export interface ManifestCheck {
@@ -23,7 +23,7 @@ export interface ManifestCheck {
   touch(): Promise<void>
 }
 
-export type ReadApplier = (check: ManifestCheck) => Promise<Verdict>
+export type ReadApplyVerdict = (check: ManifestCheck) => Promise<ApplyVerdict>
 
 /** Limits the dry runs per check, because each one is an API request and only the first errors are shown. */
 export const DRY_RUNS_MAX = 20

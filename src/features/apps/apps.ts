@@ -35,7 +35,7 @@ import {
 import { releaseReport } from './charts/release-report.ts'
 import { stackHasObjects } from './k0s-stacks.ts'
 import { addonHasObjects } from './k3s-addons.ts'
-import { type PlannedManifest, ReadBack, type ReadBackOptions } from './read-back.ts'
+import { ManifestTracker, type ManifestTrackerOptions, type PlannedManifest } from './read-back.ts'
 
 export interface Apps {
   /**
@@ -97,7 +97,9 @@ const LEFTOVERS_CALL = peerCall({
 
 const HAS_OBJECTS = { k3s: addonHasObjects, k0s: stackHasObjects } as const
 
-export const noApiHere = (message = 'the machine does not run the Kubernetes API'): PeerCallError =>
+export const noKubernetesApiError = (
+  message = 'the machine does not run the Kubernetes API',
+): PeerCallError =>
   new PeerCallError(
     'MUSTER_E_NO_KUBERNETES',
     message,
@@ -107,11 +109,11 @@ export const noApiHere = (message = 'the machine does not run the Kubernetes API
 /** Rethrows a Kubernetes API error as a PeerCallError, so that the CLI receives its message and a hint. */
 export function rethrowForClient(error: unknown): never {
   throw error instanceof KubernetesApiError
-    ? noApiHere(`Kubernetes: ${error.message.slice(0, REASON_LENGTH_MAX)}`)
+    ? noKubernetesApiError(`Kubernetes: ${error.message.slice(0, REASON_LENGTH_MAX)}`)
     : error
 }
 
-type AppsOptions = FeatureContext & ReadBackOptions
+type AppsOptions = FeatureContext & ManifestTrackerOptions
 
 export function startApps(options: AppsOptions): Apps {
   const monitor = new AppMonitor(options)
@@ -129,7 +131,7 @@ export function startApps(options: AppsOptions): Apps {
 /** Caches the state of each app, and refreshes it from the local Kubernetes API or from a server. See `Apps`. */
 class AppMonitor {
   readonly #options: AppsOptions
-  readonly #tracker: ReadBack
+  readonly #tracker: ManifestTracker
   #cachedStates: readonly AppState[] = []
   #lastQueriedAt = Number.NEGATIVE_INFINITY
   #refreshing: Promise<void> | null = null
@@ -137,7 +139,7 @@ class AppMonitor {
 
   constructor(options: AppsOptions) {
     this.#options = options
-    this.#tracker = new ReadBack(options)
+    this.#tracker = new ManifestTracker(options)
   }
 
   async list(withObjects: boolean, checked?: string): Promise<AppReport[]> {
@@ -178,7 +180,7 @@ class AppMonitor {
   }
 
   async release(request: ReleaseRequest): Promise<ReleaseReport> {
-    if (!this.#isServer()) throw noApiHere()
+    if (!this.#isServer()) throw noKubernetesApiError()
     return await withLocalApi(this.#options, (api) =>
       releaseReport(api, request, this.#tracker.helmErrorOf(request.name)),
     ).catch(rethrowForClient)
@@ -289,7 +291,7 @@ class AppMonitor {
   }
 
   async *#streamList(withObjects: boolean, checked?: string): AsyncGenerator<ListFrame> {
-    if (!withObjects && !runsControlPlane(this.#options)) throw noApiHere()
+    if (!withObjects && !runsControlPlane(this.#options)) throw noKubernetesApiError()
     if (runsControlPlane(this.#options)) await this.#refreshBriefly()
     this.#tracker.track(this.#manifests())
 
@@ -354,7 +356,7 @@ class AppMonitor {
 
   async #withApi<T>(use: (kind: KubernetesKind, api: Requests) => Promise<T>): Promise<T> {
     const kind = this.#options.distribution()?.kind ?? 'none'
-    if (!isKubernetes(kind) || !runsControlPlane(this.#options)) throw noApiHere()
+    if (!isKubernetes(kind) || !runsControlPlane(this.#options)) throw noKubernetesApiError()
     return await withLocalApi(this.#options, (api) => use(kind, api))
   }
 }

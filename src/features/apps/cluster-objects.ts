@@ -6,9 +6,9 @@ import { KubernetesApiError } from '../../host/distribution/kubernetes/api.ts'
 import { hasStatus } from '../../host/distribution/kubernetes/api-error.ts'
 import { listObjects, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
-import { objectText, type ServedKind } from './app-report.ts'
+import { formatAppObject, type ServedKind } from './app-report.ts'
 import type { DesiredObject } from './manifest-content.ts'
-import type { Refusal } from './refusals.ts'
+import type { ApplyRefusal } from './refusals.ts'
 
 const resourceSchema = z.object({
   name: z.string(),
@@ -83,8 +83,8 @@ export class ClusterObjects {
    * Applies an object as a server-side dry run. Returns Kubernetes' error, or null if the object would be accepted.
    * @param previous the previously applied version; fields that only this version has are removed
    */
-  async dryRunApply(object: DesiredObject, previous: unknown = null): Promise<Refusal | null> {
-    const label = objectText(object)
+  async dryRunApply(object: DesiredObject, previous: unknown = null): Promise<ApplyRefusal | null> {
+    const label = formatAppObject(object)
     const paths = await this.#apiPathsOf(object)
     if ('reason' in paths) return { ...paths, reason: `${label}: ${paths.reason}` }
 
@@ -131,7 +131,7 @@ export class ClusterObjects {
         const items = await listObjects(this.#api, path, storedObjectSchema, { labelSelector: label })
         const unowned = items.find(({ metadata }) => metadata.ownerReferences.length === 0)?.metadata
         if (unowned !== undefined) {
-          return objectText({ kind, namespace: unowned.namespace || null, name: unowned.name })
+          return formatAppObject({ kind, namespace: unowned.namespace || null, name: unowned.name })
         }
       }
     }
@@ -143,7 +143,7 @@ export class ClusterObjects {
     kind,
     namespace,
     name,
-  }: ObjectName): Promise<{ readonly list: string; readonly object: string } | Refusal> {
+  }: ObjectName): Promise<{ readonly list: string; readonly object: string } | ApplyRefusal> {
     const resource = (await this.#resourcesOf(apiVersion)).find((candidate) => candidate.kind === kind)
     if (resource === undefined) return { reason: `no matches for kind "${kind}" in version "${apiVersion}"` }
 

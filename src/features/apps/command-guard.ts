@@ -10,9 +10,9 @@ import { type DeletedObject, mayOwnClaims } from '../volumes/core/claims.ts'
 import type { AppObject } from './app-report.ts'
 import type { Apps } from './apps.ts'
 import type { HistoryRecorder } from './history/recorder.ts'
-import { contentOf, type DesiredObject, wholeApp } from './manifest-content.ts'
-import { explainNeeds, neededObjects } from './needed-objects.ts'
-import { objectKey, without } from './object-identity.ts'
+import { type DesiredObject, parseManifestContent, wholeAppPlaceholder } from './manifest-content.ts'
+import { explainNeededObjects, neededObjects } from './needed-objects.ts'
+import { objectKey, withoutObjects } from './object-identity.ts'
 
 export interface ClaimProtection {
   /** Keeps the claims that these deletions destroy until their volumes are backed up. Throws if it cannot. */
@@ -35,7 +35,7 @@ interface ManifestChange {
   readonly after: readonly DesiredObject[]
 }
 
-export function guardCommands(dependencies: GuardDependencies): Required<Feature>['aroundCommand'] {
+export function guardAppCommands(dependencies: GuardDependencies): Required<Feature>['aroundCommand'] {
   const { context, history } = dependencies
 
   // A gap in the history does not stop the command, which may be the one that repairs Kubernetes.
@@ -125,7 +125,7 @@ async function storedObjects(
 ): Promise<readonly DesiredObject[] | null> {
   const path = await context.content.find(sha256)
   if (path === null) return null
-  const { objects, parseError } = await contentOf(await readFile(path), manifestObjects)
+  const { objects, parseError } = await parseManifestContent(await readFile(path), manifestObjects)
   return parseError === null ? objects : null
 }
 
@@ -137,7 +137,7 @@ async function currentObjects(
   if (stored !== null) return stored
   const reports = await dependencies.apps.list(true)
   const report = reports.find(({ name, sha256 }) => name === manifest.name && sha256 === manifest.sha256)
-  return report?.objects ?? wholeApp(manifest.name)
+  return report?.objects ?? wholeAppPlaceholder(manifest.name)
 }
 
 /** Refuses a manifest that deletes what its own objects need. */
@@ -155,7 +155,7 @@ async function refusalOfBreakage(
     const needs = suspectedNeeds.filter(({ object }) => !strays.has(objectKey(object)))
 
     if (needs.length === 0) continue
-    const { message, hint } = explainNeeds(name, needs)
+    const { message, hint } = explainNeededObjects(name, needs)
     return no(message, hint)
   }
   return null
@@ -188,7 +188,7 @@ async function objectsDeletedBy(
 ): Promise<readonly AppObject[]> {
   if (before === null) {
     const hasLeftovers = await apps.hasLeftovers(name)
-    return hasLeftovers === false ? [] : wholeApp(name)
+    return hasLeftovers === false ? [] : wholeAppPlaceholder(name)
   }
-  return without(before, after)
+  return withoutObjects(before, after)
 }

@@ -15,12 +15,12 @@ import { manifestDirectory, manifestPath, ownerOf } from '../../host/distributio
 import { handleCall } from '../../host/net/rpc/call.ts'
 import { platformArchitecture } from '../../host/os/images/oci.ts'
 import { APP_ROUTES, CHART_ROUTES, HISTORY_ROUTES } from './api.ts'
-import { type Apps, noApiHere, rethrowForClient, startApps } from './apps.ts'
+import { type Apps, noKubernetesApiError, rethrowForClient, startApps } from './apps.ts'
 import { chartSupplier } from './charts/archives.ts'
-import { type ClaimProtection, guardCommands } from './command-guard.ts'
+import { type ClaimProtection, guardAppCommands } from './command-guard.ts'
 import { HistoryRecorder } from './history/recorder.ts'
-import { readHistory, readVersion } from './history/store.ts'
-import { IMAGES_CALL, imageReports, isDiskLow } from './image-reports.ts'
+import { readHistory, readVersionManifest } from './history/store.ts'
+import { collectImageReports, IMAGES_CALL, isDiskLow } from './image-reports.ts'
 import { AppImages } from './images/app-images.ts'
 import { localContainerd } from './images/containerd.ts'
 import { releaseRoutes } from './release-routes.ts'
@@ -69,18 +69,19 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
   })
 
   const withApi = async <T>(use: (api: Requests) => Promise<T>): Promise<T> => {
-    if (context.status().self.role !== 'server' || context.settings().k3s === null) throw noApiHere()
+    if (context.status().self.role !== 'server' || context.settings().k3s === null)
+      throw noKubernetesApiError()
     return await withLocalApi(context, use).catch(rethrowForClient)
   }
 
   const diskPaths = [config.stateDirectory, dataDirectory ?? Object.values(DEFAULT_DATA_DIRECTORY)].flat()
   return {
-    aroundCommand: guardCommands({ context, apps, history, volumes }),
+    aroundCommand: guardAppCommands({ context, apps, history, volumes }),
     stop: () => Promise.all([history.stop(), apps.stop(), images.stop(), workloads.stop()]),
     problems: () => [...apps.problems(), ...images.problems(), ...history.problems()],
     routes: appRoutes(apps, async ({ machines }) => ({
       archives: driver.plan()?.archives ?? [],
-      machines: machines ? await imageReports(context) : [],
+      machines: machines ? await collectImageReports(context) : [],
     })).concat(
       workloads.routes,
       bindRoutes(CHART_ROUTES, apps),
@@ -132,6 +133,6 @@ const historyRoutes = (
         const version = (await readHistory(api)).apps
           .find(({ name }) => name === app)
           ?.versions.find((keptVersion) => keptVersion.number === number)
-        return { text: version === undefined ? null : await readVersion(api, app, version) }
+        return { text: version === undefined ? null : await readVersionManifest(api, app, version) }
       }),
   })

@@ -17,7 +17,7 @@ export const IMAGES_CALL = peerCall({
 const MONITORED_MACHINES_MAX = 32
 
 /** Asks the reachable members which images they have imported. A member's report is null if it does not respond. */
-export function imageReports({
+export function collectImageReports({
   peerClient: members,
   ask,
 }: FeatureContext): Promise<{ name: string; report: ImageReport | null }[]> {

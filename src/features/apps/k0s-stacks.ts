@@ -9,7 +9,7 @@ import { DRY_RUNS_MAX, type ManifestCheck } from './applier.ts'
 import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
 import type { DesiredObject } from './manifest-content.ts'
 import { objectKey } from './object-identity.ts'
-import type { Verdict } from './refusals.ts'
+import type { ApplyVerdict } from './refusals.ts'
 
 export const K0S_STACK_LABEL = 'k0s.k0sproject.io/stack'
 const LAST_APPLIED_ANNOTATION = 'k0s.k0sproject.io/last-applied-configuration'
@@ -18,7 +18,7 @@ const LAST_APPLIED_ANNOTATION = 'k0s.k0sproject.io/last-applied-configuration'
  */
 const STALLED_AFTER_MS = 8_000
 
-export async function readStack(check: ManifestCheck): Promise<Verdict> {
+export async function readStackVerdict(check: ManifestCheck): Promise<ApplyVerdict> {
   const { objects, parseError } = await check.content()
   if (parseError !== null) return { kind: 'missing', reason: 'k0s cannot read it' }
 

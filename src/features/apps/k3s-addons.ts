@@ -8,7 +8,7 @@ import { listObjects, type Requests, readObject } from '../../host/distribution/
 import { eventSchema, metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 import { DRY_RUNS_MAX, type ManifestCheck } from './applier.ts'
 import { ClusterObjects } from './cluster-objects.ts'
-import type { Refusal, Verdict } from './refusals.ts'
+import type { ApplyRefusal, ApplyVerdict } from './refusals.ts'
 
 const ADDONS_PATH = '/apis/k3s.cattle.io/v1/namespaces/kube-system/addons'
 const KINDS_ANNOTATION = 'addon.k3s.cattle.io/gvks'
@@ -24,7 +24,7 @@ const addonSchema = z.object({
 })
 type Addon = z.infer<typeof addonSchema>
 
-export async function readAddon(check: ManifestCheck): Promise<Verdict> {
+export async function readAddonVerdict(check: ManifestCheck): Promise<ApplyVerdict> {
   const addon = await readObject(check.api, `${ADDONS_PATH}/${check.owner}`, addonSchema)
   if (addon?.spec.checksum === check.sha256) return { kind: 'applied' }
 
@@ -42,7 +42,7 @@ export async function readAddon(check: ManifestCheck): Promise<Verdict> {
  * Returns k3s' latest error for a manifest. Only events from this server that are newer than the manifest file count,
  * because an event does not say which version of the file it is about.
  */
-async function lastFailure({ api, owner, node, writtenAt }: ManifestCheck): Promise<Refusal | null> {
+async function lastFailure({ api, owner, node, writtenAt }: ManifestCheck): Promise<ApplyRefusal | null> {
   const fieldSelector = `involvedObject.kind=Addon,involvedObject.name=${owner}`
   const path = '/api/v1/namespaces/kube-system/events'
   const recentEvents = (await listObjects(api, path, eventSchema, { fieldSelector }))
@@ -62,7 +62,7 @@ async function lastFailure({ api, owner, node, writtenAt }: ManifestCheck): Prom
   return { reason: failure.message.replace(/^.*? manifest at "[^"]*" failed: /, '') }
 }
 
-async function dryRun({ api, content }: ManifestCheck): Promise<Refusal | null> {
+async function dryRun({ api, content }: ManifestCheck): Promise<ApplyRefusal | null> {
   const { objects, parseError } = await content()
   if (parseError !== null) return { reason: 'k3s cannot read it' }
 
@@ -116,7 +116,7 @@ async function recordPartialApply(
 }
 
 /** Clears the Addon's checksum, so that k3s applies the same manifest again. The objects are not affected. */
-export async function forgetAddon(api: Requests, owner: string, sha256: string): Promise<void> {
+export async function clearAddonChecksum(api: Requests, owner: string, sha256: string): Promise<void> {
   const addon = await readObject(api, `${ADDONS_PATH}/${owner}`, addonSchema)
   if (addon?.spec.checksum !== sha256) return
   const { resourceVersion } = addon.metadata

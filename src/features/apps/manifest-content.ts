@@ -4,7 +4,7 @@ import * as z from 'zod'
 import { fullImageName } from '../../core/status/apps/images.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
 import { ownerOf } from '../../host/distribution/manifests/files.ts'
-import { type AppObject, groupOf } from './app-report.ts'
+import { type AppObject, apiGroupOf } from './app-report.ts'
 
 /** Yields each object of a manifest, and then returns the parse error, or null if there is none. */
 export type ReadObjects = (bytes: Uint8Array) => AsyncGenerator<unknown, string | null, undefined>
@@ -29,7 +29,10 @@ const objectHeaderSchema = z.object({
     .catch({ name: '', namespace: '' }),
 })
 
-export async function contentOf(bytes: Uint8Array, readObjects: ReadObjects): Promise<ManifestContent> {
+export async function parseManifestContent(
+  bytes: Uint8Array,
+  readObjects: ReadObjects,
+): Promise<ManifestContent> {
   const objects: DesiredObject[] = []
   const values = readObjects(bytes)
   for (;;) {
@@ -37,7 +40,7 @@ export async function contentOf(bytes: Uint8Array, readObjects: ReadObjects): Pr
     if (done === true) return { objects: value === null ? objects : [], parseError: value }
     const { apiVersion, kind, metadata } = objectHeaderSchema.parse(value)
     const { name, namespace } = metadata
-    const group = groupOf(apiVersion)
+    const group = apiGroupOf(apiVersion)
     objects.push({ apiVersion, group, kind, name, namespace: namespace || null, value: Object(value) })
   }
 }
@@ -47,7 +50,7 @@ export const EMPTY_MANIFEST = '# This app is being removed.\napiVersion: v1\nkin
 export const EMPTY_MANIFEST_SHA256 = sha256Hex(EMPTY_MANIFEST)
 
 /** Stands for all objects of an app whose manifest is unknown. */
-export const wholeApp = (name: string): AppObject[] => [
+export const wholeAppPlaceholder = (name: string): AppObject[] => [
   { group: 'k3s.cattle.io', kind: 'Addon', namespace: 'kube-system', name: ownerOf(name) },
   { group: 'helm.cattle.io', kind: 'HelmChart', namespace: 'kube-system', name },
 ]

@@ -2,19 +2,22 @@
 import { at, POD_SPEC_PATHS } from '../../config/manifest/object-checks.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { Explanation } from '../../core/base/problem.ts'
-import { type AppObject, isCustomResource, objectText } from './app-report.ts'
+import { type AppObject, formatAppObject, isCustomResource } from './app-report.ts'
 import { objectKey } from './object-identity.ts'
 
 export type DefinedObject = AppObject & { readonly value: unknown }
 
-export interface Need {
+export interface NeededObject {
   /** The object that would be deleted. */
   readonly object: AppObject
   readonly neededBy: AppObject
 }
 
 /** @param dropped the objects that the change deletes. Any that `desired` still defines are ignored. */
-export function neededObjects(dropped: readonly AppObject[], desired: readonly DefinedObject[]): Need[] {
+export function neededObjects(
+  dropped: readonly AppObject[],
+  desired: readonly DefinedObject[],
+): NeededObject[] {
   const definedKeys = new Set(desired.map(objectKey))
   const usersByKey = new Map<string, AppObject>()
   for (const user of desired) {
@@ -24,7 +27,7 @@ export function neededObjects(dropped: readonly AppObject[], desired: readonly D
   // An operator or a chart may take over a Secret or ConfigMap, as when a SealedSecret replaces a Secret.
   const hasGenerator = desired.some((object) => isCustomResource(object) || object.kind === 'HelmChart')
 
-  const needs: Need[] = []
+  const needs: NeededObject[] = []
   for (const object of dropped) {
     const neededBy = usersByKey.get(objectKey(object))
     const mayBeGenerated = hasGenerator && GENERATED_KINDS.includes(object.kind)
@@ -35,8 +38,10 @@ export function neededObjects(dropped: readonly AppObject[], desired: readonly D
   return needs
 }
 
-export function explainNeeds(app: string, needs: readonly Need[]): Explanation {
-  const texts = needs.map(({ object, neededBy }) => `${objectText(object)} (for ${objectText(neededBy)})`)
+export function explainNeededObjects(app: string, needs: readonly NeededObject[]): Explanation {
+  const texts = needs.map(
+    ({ object, neededBy }) => `${formatAppObject(object)} (for ${formatAppObject(neededBy)})`,
+  )
   return {
     message: `the new manifest of ${app} would delete what it needs: ${joinNames(texts)}`,
     hint: `nothing was changed. Keep these objects in the manifest, or first move them to another app. \`muster app show ${app}\` prints their definitions`,

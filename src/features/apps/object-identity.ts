@@ -14,10 +14,15 @@ export function objectKey({ group, kind, namespace, name }: AppObject): string {
   return [group, kind, scope, name].join('/')
 }
 
-export function without(objects: readonly AppObject[], otherObjects: readonly AppObject[]): AppObject[] {
+export function withoutObjects(
+  objects: readonly AppObject[],
+  otherObjects: readonly AppObject[],
+): AppObject[] {
   const keys = new Set(otherObjects.map(objectKey))
   return objects.filter((object) => !keys.has(objectKey(object)))
 }
 
-export const inBoth = (objects: readonly AppObject[], otherObjects: readonly AppObject[]): AppObject[] =>
-  without(objects, without(objects, otherObjects))
+export const commonObjects = (
+  objects: readonly AppObject[],
+  otherObjects: readonly AppObject[],
+): AppObject[] => withoutObjects(objects, withoutObjects(objects, otherObjects))

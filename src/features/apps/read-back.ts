@@ -7,22 +7,22 @@ import type { Clock } from '../../host/base/clock.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { ChecksumCache } from '../../host/distribution/kubernetes/program/fetch.ts'
 import type { AppObject, AppState, Stray } from './app-report.ts'
-import type { ManifestCheck, ReadApplier } from './applier.ts'
+import type { ManifestCheck, ReadApplyVerdict } from './applier.ts'
 import type { SupplyChart } from './charts/archives.ts'
 import { chartProgress } from './charts/helm-job.ts'
-import { dataObjects, readHelmChart, releaseObjects } from './charts/release.ts'
-import { readStack } from './k0s-stacks.ts'
-import { forgetAddon, readAddon } from './k3s-addons.ts'
-import { contentOf, type ManifestContent, type ReadObjects } from './manifest-content.ts'
-import { mayPass, redactApplyError } from './refusals.ts'
-import { findStrays, type KnownObject, knownObjectOf } from './strays.ts'
+import { listDataObjects, readHelmChart, releaseObjects } from './charts/release.ts'
+import { readStackVerdict } from './k0s-stacks.ts'
+import { clearAddonChecksum, readAddonVerdict } from './k3s-addons.ts'
+import { type ManifestContent, parseManifestContent, type ReadObjects } from './manifest-content.ts'
+import { mayBeTransient, redactApplyError } from './refusals.ts'
+import { type AppliedObject, appliedObjectOf, findStrays } from './strays.ts'
 
 export interface PlannedManifest {
   readonly name: string
   readonly sha256: string
 }
 
-export interface ReadBackOptions {
+export interface ManifestTrackerOptions {
   readonly readObjects: ReadObjects
   /** Returns the path of a manifest in this machine's content store. */
   find(sha256: string): Promise<string | null>
@@ -32,14 +32,17 @@ export interface ReadBackOptions {
   readonly clock: Clock
 }
 
-export interface ReadingServer {
+export interface CheckingServer {
   readonly kind: KubernetesKind
   readonly api: Requests
   readonly node: string
   readonly isLeader: boolean
 }
 
-const APPLIERS: Readonly<Record<KubernetesKind, ReadApplier>> = { k3s: readAddon, k0s: readStack }
+const APPLIERS: Readonly<Record<KubernetesKind, ReadApplyVerdict>> = {
+  k3s: readAddonVerdict,
+  k0s: readStackVerdict,
+}
 /** How often a manifest is checked, by state. Unapplied manifests are checked often, because a user may be waiting. */
 const CHECK_INTERVAL_MS = { pending: 900, refused: 4_000, applied: 60_000 } as const
 /** The delay after which an unapplied manifest is checked less often, because each check can take many API requests. */
@@ -75,7 +78,7 @@ interface TrackedApp extends PlannedManifest {
   touchedAt: number
   /** The parsed manifest. To save memory, it is reset to null once the manifest is applied. */
   content: Promise<ManifestContent> | null
-  objects: readonly KnownObject[] | null
+  objects: readonly AppliedObject[] | null
   /** True if a user asked to reapply the manifest, and k3s or k0s has not been triggered yet. */
   isWantedAgain: boolean
   /** Helm's last error for this version of a chart app. It may quote secret values, so the public status omits it. */
@@ -118,7 +121,7 @@ function verdictOfError(
   content: ManifestContent,
   isOverdue: boolean,
 ): AppVerdict {
-  const state = mayPass(reason, content) && !isOverdue ? 'pending' : 'refused'
+  const state = mayBeTransient(reason, content) && !isOverdue ? 'pending' : 'refused'
   return { state, reason: redactApplyError(reason, content), ...(omission && { omission }) }
 }
 
@@ -130,14 +133,14 @@ function verdictWithoutError(previous: AppVerdict, kind: KubernetesKind, isOverd
 }
 
 /** Tracks the manifests of the plan, and whether k3s or k0s has applied each of them. */
-export class ReadBack {
-  readonly #options: ReadBackOptions
+export class ManifestTracker {
+  readonly #options: ManifestTrackerOptions
   readonly #checksums = new ChecksumCache()
   #tracked: readonly TrackedApp[] = []
   /** The manifests that were removed from the plan since the last check. */
   #removed: readonly PlannedManifest[] = []
 
-  constructor(options: ReadBackOptions) {
+  constructor(options: ManifestTrackerOptions) {
     this.#options = options
   }
 
@@ -168,7 +171,7 @@ export class ReadBack {
     const manifestObjects = (await this.#knownObjects(name)) ?? []
     const chart = kind === 'k3s' ? await readHelmChart(api, name) : null
     const releasedObjects =
-      chart?.digest === undefined ? [] : (await releaseObjects(api, chart)).map(knownObjectOf)
+      chart?.digest === undefined ? [] : (await releaseObjects(api, chart)).map(appliedObjectOf)
     return await findStrays(api, kind, this.#options.locationOf(kind, name).owner, [
       ...manifestObjects,
       ...releasedObjects,
@@ -193,19 +196,19 @@ export class ReadBack {
     return this.#tracked.find((tracked) => tracked.name === name && tracked.sha256 === sha256)
   }
 
-  async #knownObjects(name: string): Promise<readonly KnownObject[] | null> {
+  async #knownObjects(name: string): Promise<readonly AppliedObject[] | null> {
     const app = this.#tracked.find((tracked) => tracked.name === name)
     if (app === undefined || app.objects !== null) return app?.objects ?? null
 
     const path = await this.#options.find(app.sha256)
     if (path === null) return null
     const { objects, parseError } = await (app.content ?? this.#read(path))
-    if (parseError === null) app.objects = objects.map(knownObjectOf)
+    if (parseError === null) app.objects = objects.map(appliedObjectOf)
     return app.objects
   }
 
   /** Checks all due manifests, and then throws the first API error. A failed check keeps the previous state. */
-  async check(server: ReadingServer): Promise<void> {
+  async check(server: CheckingServer): Promise<void> {
     const { clock, locationOf } = this.#options
     const errors: unknown[] = []
     const recordError = (error: unknown): void => void errors.push(error)
@@ -214,7 +217,7 @@ export class ReadBack {
     this.#removed = []
     if (server.kind === 'k3s') {
       for (const { name, sha256 } of removedManifests) {
-        await forgetAddon(server.api, locationOf('k3s', name).owner, sha256).catch(recordError)
+        await clearAddonChecksum(server.api, locationOf('k3s', name).owner, sha256).catch(recordError)
       }
     }
 
@@ -226,7 +229,7 @@ export class ReadBack {
     if (errors.length > 0) throw errors[0]
   }
 
-  async #checkApp(app: TrackedApp, server: ReadingServer): Promise<void> {
+  async #checkApp(app: TrackedApp, server: CheckingServer): Promise<void> {
     const { kind } = server
     // Applied manifests are not rechecked on k0s, because that takes one request per object.
     if (kind === 'k0s' && app.verdict.state === 'applied') return
@@ -270,8 +273,9 @@ export class ReadBack {
     return (await this.#checksums.sha256(this.#options.locationOf(kind, name).path)) === sha256
   }
 
-  async #triggerApply(app: TrackedApp, { kind, api }: ReadingServer): Promise<void> {
-    if (kind === 'k3s') await forgetAddon(api, this.#options.locationOf(kind, app.name).owner, app.sha256)
+  async #triggerApply(app: TrackedApp, { kind, api }: CheckingServer): Promise<void> {
+    if (kind === 'k3s')
+      await clearAddonChecksum(api, this.#options.locationOf(kind, app.name).owner, app.sha256)
     await this.#touch(app, kind)
     app.isWantedAgain = false
     resetTimeouts(app)
@@ -287,7 +291,7 @@ export class ReadBack {
   async #manifestCheck(
     app: TrackedApp,
     storedPath: string,
-    { kind, ...server }: ReadingServer,
+    { kind, ...server }: CheckingServer,
   ): Promise<ManifestCheck> {
     const { path, owner } = this.#options.locationOf(kind, app.name)
     return {
@@ -331,12 +335,12 @@ export class ReadBack {
 
     const hasFailed = progress.kind === 'failed'
     const isNewResult = app.verdict.state !== (hasFailed ? 'refused' : 'applied')
-    if (isNewResult) await dataObjects(check.api, chart, true)
+    if (isNewResult) await listDataObjects(check.api, chart, true)
     app.helmError = hasFailed ? progress.message : null
     return hasFailed ? HELM_FAILED : null
   }
 
   async #read(path: string): Promise<ManifestContent> {
-    return await contentOf(await readFile(path), this.#options.readObjects)
+    return await parseManifestContent(await readFile(path), this.#options.readObjects)
   }
 }

@@ -28,7 +28,7 @@ import {
 } from '../../host/distribution/kubernetes/schemas.ts'
 import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
 import { type Readiness, workloadKindSchema } from './api.ts'
-import { type AppObject, isCustomResource, objectText } from './app-report.ts'
+import { type AppObject, formatAppObject, isCustomResource } from './app-report.ts'
 import { formatPodLocation } from './charts/helm-job.ts'
 import { CONFIG_HASH, releaseObjects, revisionsOf } from './charts/release.ts'
 import { readCronJobRuns } from './cron-jobs.ts'
@@ -63,7 +63,11 @@ const keyOf = (kind: string, { namespace, name }: Pick<AppObject, 'namespace' | 
   indexKeyOf({ kind, namespace: namespace ?? 'default', name })
 
 /** Reads the cluster's state once for all apps. */
-export async function readCluster(server: Requests, { nodes, cluster }: StatusDocument, wallMs: number) {
+export async function readClusterForReadiness(
+  server: Requests,
+  { nodes, cluster }: StatusDocument,
+  wallMs: number,
+) {
   const responses = new Map<string, string>()
   const api: Requests = {
     async request(method, path) {
@@ -100,7 +104,7 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
   }
 }
 
-type ClusterState = Awaited<ReturnType<typeof readCluster>>
+type ClusterState = Awaited<ReturnType<typeof readClusterForReadiness>>
 
 const helmJobOf = ({ namespace, name }: LiveObject['metadata']): string =>
   keyOf('Job', { namespace, name: `helm-install-${name}` })
@@ -206,7 +210,7 @@ function blockerOf(object: LiveObject, cluster: ClusterState): Blocker | null {
     ...blocker,
     isFinal,
     object: { kind: object.kind, namespace: object.metadata.namespace, name: object.metadata.name },
-    reason: `${objectText({ ...object.metadata, kind: object.kind })}: ${blocker.reason}`,
+    reason: `${formatAppObject({ ...object.metadata, kind: object.kind })}: ${blocker.reason}`,
   }
 }
 
@@ -220,7 +224,7 @@ function missingWorkloads(manifest: readonly AppObject[], cluster: ClusterState)
         !cluster.health.has(keyOf(object.kind, object)),
     )
     .map((object) => ({
-      reason: `${objectText(object)}: it does not exist`,
+      reason: `${formatAppObject(object)}: it does not exist`,
       object: { kind: object.kind, namespace: object.namespace ?? 'default', name: object.name },
     }))
 }

@@ -5,12 +5,12 @@ import { type AppState, REASON_LENGTH_MAX } from './app-report.ts'
 import type { DesiredObject, ManifestContent } from './manifest-content.ts'
 
 /** Whether k3s or k0s has applied the current version of a manifest. */
-export type Verdict =
+export type ApplyVerdict =
   | { readonly kind: 'applied' }
   /** The manifest is not applied. The reason is null if no error is known yet. */
   | { readonly kind: 'missing'; readonly reason: string | null; readonly omission?: AppState['omission'] }
 
-export interface Refusal extends Pick<AppState, 'omission'> {
+export interface ApplyRefusal extends Pick<AppState, 'omission'> {
   /** Kubernetes' unredacted error. */
   readonly reason: string
 }
@@ -27,7 +27,7 @@ const UNKNOWN_KIND_ERROR = /could not find the requested resource|no matches for
  * Whether an error from applying a manifest may be transient. Examples are a missing Namespace that the same manifest
  * creates, and a component that is still starting.
  */
-export function mayPass(reason: string, { objects }: ManifestContent): boolean {
+export function mayBeTransient(reason: string, { objects }: ManifestContent): boolean {
   if (/ is invalid: |cannot be handled as/.test(reason)) return false
 
   const hasObject = (kind: string, name?: string): boolean =>

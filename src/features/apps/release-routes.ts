@@ -12,7 +12,7 @@ import { stringMap } from '../../host/distribution/kubernetes/schemas.ts'
 import { readHelmChart, releaseObjects } from './charts/release.ts'
 import { ClusterObjects } from './cluster-objects.ts'
 import { driftedFields } from './core/drift.ts'
-import { contentOf, type DesiredObject } from './manifest-content.ts'
+import { type DesiredObject, parseManifestContent } from './manifest-content.ts'
 import { type Drift, RELEASE_ROUTES, type ReleaseRecord, recordEntrySchema } from './release-api.ts'
 
 const CONFIG_MAPS_PATH = '/api/v1/namespaces/kube-system/configmaps'
@@ -25,7 +25,7 @@ export const releaseRoutes = (
 ): BoundRoute[] =>
   bindRoutes(RELEASE_ROUTES, {
     drift: () => withApi((api) => readDrift(api, context)),
-    releaseRecord: async () => ({ record: await withApi(readRecord) }),
+    releaseRecord: async () => ({ record: await withApi(readReleaseRecord) }),
     async recordRelease({ entries }) {
       await withApi((api) => writeRecord(api, entries))
       return {}
@@ -63,7 +63,7 @@ async function readDesiredObjects(
   if (chart?.digest !== undefined) return await releaseObjects(api, chart)
 
   if (path === null) return null
-  const { objects, parseError } = await contentOf(await readFile(path), manifestObjects)
+  const { objects, parseError } = await parseManifestContent(await readFile(path), manifestObjects)
   return parseError === null ? objects : null
 }
 
@@ -78,7 +78,7 @@ function asStored({ kind, value }: DesiredObject): Record<string, unknown> {
   return { ...fields, data: { ...Object(fields.data), ...Object.fromEntries(encoded) } }
 }
 
-export async function readRecord(api: Requests): Promise<ReleaseRecord> {
+export async function readReleaseRecord(api: Requests): Promise<ReleaseRecord> {
   const stored = await readObject(api, RECORD_PATH, z.object({ data: stringMap }))
   const entries = Object.entries(stored?.data ?? {}).flatMap(([part, text]) => {
     const entry = recordEntrySchema.safeParse(jsonOrNull(text)).data

@@ -10,14 +10,14 @@ import { K0S_STACK_LABEL } from './k0s-stacks.ts'
 import type { DesiredObject } from './manifest-content.ts'
 
 /** The details of an applied Kubernetes object that are needed to check later whether it still exists. */
-export interface KnownObject {
+export interface AppliedObject {
   readonly object: AppObject
   readonly apiVersion: string
   /** True for a Job with `ttlSecondsAfterFinished`, which Kubernetes deletes by itself. */
   readonly isTransient: boolean
 }
 
-export const knownObjectOf = ({ apiVersion, value, ...object }: DesiredObject): KnownObject => ({
+export const appliedObjectOf = ({ apiVersion, value, ...object }: DesiredObject): AppliedObject => ({
   object,
   apiVersion,
   isTransient: 'ttlSecondsAfterFinished' in Object(Reflect.get(value, 'spec')),
@@ -32,7 +32,7 @@ export async function findStrays(
   api: Requests,
   kind: KubernetesKind,
   owner: string,
-  knownObjects: readonly KnownObject[],
+  knownObjects: readonly AppliedObject[],
 ): Promise<Stray[]> {
   const cluster = new ClusterObjects(api, 'default')
   const strays: Stray[] = []

@@ -18,10 +18,10 @@ import {
   WORKLOAD_ROUTES,
 } from './api.ts'
 import { ALL_APPS, REASON_LENGTH_MAX, servedKindSchema } from './app-report.ts'
-import { type Apps, noApiHere, rethrowForClient } from './apps.ts'
+import { type Apps, noKubernetesApiError, rethrowForClient } from './apps.ts'
 import { ClusterObjects } from './cluster-objects.ts'
 import { terminatingNamespaces } from './namespaces.ts'
-import { readCluster, readinessOf } from './readiness.ts'
+import { readClusterForReadiness, readinessOf } from './readiness.ts'
 import { replaceStuckPods, restartIfUsing } from './rollback-pods.ts'
 
 const PLAN_POLL_INTERVAL_MS = 10_000
@@ -72,10 +72,12 @@ export function workloadRoutes(
   })
 
   async function* readLocalReadiness({ app }: { readonly app: string }): AsyncGenerator<Readiness> {
-    if (!runsControlPlane(context)) throw noApiHere()
+    if (!runsControlPlane(context)) throw noKubernetesApiError()
 
     const reports = await apps.list(true)
-    const cluster = await withApi((api) => readCluster(api, context.status(), context.clock.now()))
+    const cluster = await withApi((api) =>
+      readClusterForReadiness(api, context.status(), context.clock.now()),
+    )
 
     for (const { name, sha256, objects } of reports) {
       if (objects === null || (app !== name && app !== ALL_APPS)) continue
@@ -127,7 +129,7 @@ function bindWorkloadRoutes(
     servedKinds: async () => ({ kinds: (await itemsFromAnyServer(context, KINDS_CALL, {})) ?? [] }),
     async terminatingNamespaces(request) {
       const [answer] = (await itemsFromAnyServer(context, NAMESPACES_CALL, request)) ?? []
-      if (answer === undefined) throw noApiHere('no server can list the namespaces')
+      if (answer === undefined) throw noKubernetesApiError('no server can list the namespaces')
       return answer
     },
     async containerLog({ namespace, pod, container, previous }) {

@@ -16,7 +16,7 @@ export const backupRoutes = (backups: Pick<Backups, 'list' | 'save' | 'open'>): 
       const { backups: listedBackups, silent, unreadable } = await backups.list()
       return {
         apiVersion: 'muster/v1' as const,
-        backups: listedBackups.map(backupDocumentOf),
+        backups: listedBackups.map(toBackupDocument),
         silent,
         unreadable,
       }
@@ -34,7 +34,7 @@ export const backupRoutes = (backups: Pick<Backups, 'list' | 'save' | 'open'>): 
 
 const toIsoTime = (at: number | null): string | null => (at === null ? null : new Date(at).toISOString())
 
-export function backupDocumentOf({ id, about, bytes, places }: ListedBackup): BackupDocument {
+export function toBackupDocument({ id, about, bytes, places }: ListedBackup): BackupDocument {
   const { name, at, kind, version, cluster, network, node, status, isScheduled: scheduled } = about
   return {
     id,
@@ -58,7 +58,7 @@ async function runAndRespond(
 ): Promise<PartOf<typeof BACKUP_ROUTES.saveBackup, 'answer', 'input'>> {
   try {
     const { missing, takeover, ...backup } = await work()
-    return { ok: true, backup: backupDocumentOf(backup), missing, ...(takeover && { takeover }) }
+    return { ok: true, backup: toBackupDocument(backup), missing, ...(takeover && { takeover }) }
   } catch (error) {
     const refusal = refusalOf(error)
     if (refusal === null) throw error

@@ -13,13 +13,13 @@ export class BackupError extends HintedError {
 export const asBackupError = (error: unknown): BackupError =>
   error instanceof BackupError ? error : new BackupError(errorText(error), 'fix that error')
 
-export const damaged = (backupLabel: string, reason: string): BackupError =>
+export const damagedBackupError = (backupLabel: string, reason: string): BackupError =>
   new BackupError(
     `${backupLabel} is damaged, or not a muster backup: ${reason}`,
     'use another copy of the backup: see `muster snapshot list`',
   )
 
-export const unreadable = (backupLabel: string, error: unknown): BackupError =>
+export const unreadableBackupError = (backupLabel: string, error: unknown): BackupError =>
   errorCode(error) === 'ENOENT'
     ? new BackupError(
         `there is no file ${backupLabel}`,
@@ -41,12 +41,12 @@ const unpackWriteError = (backupLabel: string, reason: string): BackupError =>
  * Builds the error for a backup that failed to unpack. A failed system call is reported as a disk problem, and any
  * other error as a damaged backup.
  */
-export const unopened = (backupLabel: string, error: unknown): BackupError => {
+export const unpackError = (backupLabel: string, error: unknown): BackupError => {
   const isSystemCallError = error instanceof Error && 'syscall' in error
-  return (isSystemCallError ? unpackWriteError : damaged)(backupLabel, errorText(error))
+  return (isSystemCallError ? unpackWriteError : damagedBackupError)(backupLabel, errorText(error))
 }
 
-export const otherToken = (backupLabel: string): BackupError =>
+export const unknownTokenError = (backupLabel: string): BackupError =>
   new BackupError(
     `${backupLabel} is encrypted with a token that this machine does not know`,
     'pass the token that was in use when the backup was created, with --token-file FILE',

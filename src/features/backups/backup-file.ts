@@ -32,7 +32,7 @@ import {
   type DatastoreSnapshot,
   type OpenedBackup,
 } from '../../host/distribution/opened-backup.ts'
-import { damaged, otherToken, unopened, unreadable } from './backup-errors.ts'
+import { damagedBackupError, unknownTokenError, unpackError, unreadableBackupError } from './backup-errors.ts'
 import { type SavedSettings, savedSettingsSchema } from './saved-settings.ts'
 
 const MAGIC = 'muster backup 2\n'
@@ -109,7 +109,7 @@ export function parseHeader(
   const text = Buffer.from(bytes.subarray(0, HEADER_BYTES_MAX)).toString('latin1')
   const length = text.indexOf('\n', MAGIC.length) + 1
   if (![MAGIC, OLD_MAGIC].includes(text.slice(0, MAGIC.length)) || length === 0) {
-    throw damaged(backupLabel, 'it does not start with a backup header')
+    throw damagedBackupError(backupLabel, 'it does not start with a backup header')
   }
 
   const headerBytes = bytes.subarray(0, length)
@@ -119,11 +119,11 @@ export function parseHeader(
     )
     return { about: header, id: digest(sha256OfParts(headerBytes).toString('hex')), length }
   } catch (error) {
-    throw damaged(backupLabel, errorText(error).slice(0, 200))
+    throw damagedBackupError(backupLabel, errorText(error).slice(0, 200))
   }
 }
 
-export async function sealBackup(
+export async function encryptBackup(
   { path: snapshot, secrets, settings }: Pick<DatastoreSnapshot, 'path' | 'secrets'> & WithSettings,
   fields: Omit<BackupHeader, 'salt' | 'lock'>,
   token: Token,
@@ -192,7 +192,8 @@ export async function checkBackup(path: string, backupLabel = path): Promise<Che
     const actualHash = await hashFile('sha256', file, { bytes: size - CHECKSUM_BYTES })
     const expectedChecksum = await readBytesAt(file, size - CHECKSUM_BYTES, CHECKSUM_BYTES)
 
-    if (!actualHash.digest().equals(expectedChecksum)) throw damaged(backupLabel, 'its checksum is wrong')
+    if (!actualHash.digest().equals(expectedChecksum))
+      throw damagedBackupError(backupLabel, 'its checksum is wrong')
     return { id, about: header, bytes: size }
   } finally {
     await file.close()
@@ -215,9 +216,9 @@ async function openRegularFile(path: string, backupLabel: string): Promise<FileH
     // Open only regular files, because opening a FIFO would block until another process writes to it.
     if ((await stat(path)).isFile()) return await open(path, 'r')
   } catch (error) {
-    throw unreadable(backupLabel, error)
+    throw unreadableBackupError(backupLabel, error)
   }
-  throw damaged(backupLabel, 'it is not a file')
+  throw damagedBackupError(backupLabel, 'it is not a file')
 }
 
 const readHeader = async (file: FileHandle, backupLabel: string): Promise<ReturnType<typeof parseHeader>> =>
@@ -238,7 +239,7 @@ export async function openBackup(
 ): Promise<OpenedBackup & WithSettings> {
   const { about: header, bytes } = await checkBackup(path, backupLabel)
   const token = tokens.find((candidate) => isEncryptedWith(candidate, header))
-  if (token === undefined) throw otherToken(backupLabel)
+  if (token === undefined) throw unknownTokenError(backupLabel)
 
   const file = await open(path, 'r')
   try {
@@ -281,7 +282,7 @@ export async function openBackup(
     return { path: join(directory, 'snapshot'), secrets: parsedSecrets, settings }
   } catch (error) {
     await rm(directory, { recursive: true, force: true })
-    throw unopened(backupLabel, error)
+    throw unpackError(backupLabel, error)
   } finally {
     await file.close()
   }

@@ -10,7 +10,7 @@ import { ImageCopies } from './image-copies.ts'
 import { type BackupListing, listBackups } from './list-backups.ts'
 import { BackupPeer } from './peers.ts'
 import { S3Destination } from './s3-destination.ts'
-import { perTarget } from './s3-target.ts'
+import { cachePerTarget } from './s3-target.ts'
 import type { BackupCluster, BackupOptions } from './types.ts'
 
 export class BackupLocations {
@@ -33,7 +33,7 @@ export class BackupLocations {
     const folder = settings.folder === null ? null : new BackupFolder(settings.folder, settings.folder, false)
     this.images = new ImageCopies(options)
 
-    this.#currentDestinations = perTarget(options.bucket, (target) => {
+    this.#currentDestinations = cachePerTarget(options.bucket, (target) => {
       const s3 = target && new S3Destination({ ...target, origin, signal: stopped })
       const offSite = [folder, s3].filter((destination) => destination !== null)
       const writable = settings.isDrill ? [] : offSite

@@ -22,9 +22,9 @@ import { BackupError } from './backup-errors.ts'
 import { BackupLocations } from './backup-locations.ts'
 import { DefaultSchedule } from './default-schedule.ts'
 import type { BackupListing } from './list-backups.ts'
-import { holdOpened, openForRestore } from './open-for-restore.ts'
+import { openForRestore, retainUnpackedBackup } from './open-for-restore.ts'
 import { PeerCopies } from './peer-copies.ts'
-import { BackupSaver, nameFor } from './save-backup.ts'
+import { BackupSaver, backupNameFor } from './save-backup.ts'
 import { ScheduledBackups } from './scheduled-backups.ts'
 import type { BackupOptions, RecoverableBackup, RestorableBackup, SavedBackup } from './types.ts'
 
@@ -118,10 +118,10 @@ export function startBackups(options: BackupOptions): Backups {
       locations.jobs.run(() => openForRestore(from, token, locations, options, true)),
     beforeRestore: (backup, index) => afterRestore.recordRequest(backup, index),
     isDueAfterRestore: () => afterRestore.isDue,
-    retainUnpacked: (id) => holdOpened(id, options),
+    retainUnpacked: (id) => retainUnpackedBackup(id, options),
     beforeChange: (rollout) => saver.beforeChange(rollout),
     beforeShutdown: () => saver.save(null, true),
-    afterAppChange: () => saver.save(nameFor('new-volume-or-app', options.clock.now()), true),
+    afterAppChange: () => saver.save(backupNameFor('new-volume-or-app', options.clock.now()), true),
     async completeCopies(id) {
       const backup = (await locations.list(options.cluster())).backups.find((listed) => listed.id === id)
       if (backup === undefined) return null

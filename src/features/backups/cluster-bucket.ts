@@ -4,7 +4,7 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
 import { isTemporary, keyIdEnd } from '../../host/base/s3/s3-keys.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
-import type { InEffect, Summary } from '../sealed-settings/api.ts'
+import type { EffectiveSetting, SettingSummary } from '../sealed-settings/api.ts'
 import { SealedSetting } from '../sealed-settings/sealed-setting.ts'
 import type { ServedSetting } from '../sealed-settings/serve.ts'
 import { type Bucket, bucketSchema } from './api.ts'
@@ -29,7 +29,7 @@ const toS3Target = ({ url, region, keys }: Bucket): S3Target => ({
   keys: new Secret(keys),
 })
 
-function summaryOfTarget(target: S3Target): Summary {
+function summaryOfTarget(target: S3Target): SettingSummary {
   const location = { url: target.address, region: target.region }
   try {
     const keys = keysOf(target)
@@ -62,9 +62,9 @@ export class ClusterBucket implements ServedSetting<Bucket> {
     return target
   }
 
-  summaryOf = (bucket: Bucket): Summary => summaryOfTarget(toS3Target(bucket))
+  summaryOf = (bucket: Bucket): SettingSummary => summaryOfTarget(toS3Target(bucket))
 
-  inEffect(): InEffect {
+  inEffect(): EffectiveSetting {
     const target = this.target()
     if (target === null) return { source: 'none', value: null }
     return { source: target === this.#localTarget ? 'machine' : 'cluster', value: summaryOfTarget(target) }

@@ -5,7 +5,7 @@ import type { Digest } from '../../core/base/ids.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { asBackupError, BackupError } from './backup-errors.ts'
 import type { CheckedBackup } from './backup-file.ts'
-import { sendsBackup } from './core/schedule.ts'
+import { isBackupUploader } from './core/schedule.ts'
 import type { BackupDestination, BackupFolder } from './destination.ts'
 import type { ImageCopies } from './image-copies.ts'
 import { backupsOfCluster, beyondRetention } from './list-backups.ts'
@@ -83,7 +83,7 @@ export class ExternalCopies {
     try {
       const backupsToUpload = backupsOfCluster(cluster.id, await this.#local.list()).filter(
         ({ about, verifiedAt }) =>
-          verifiedAt !== null && sendsBackup(about.node, cluster.self.name, cluster.servers),
+          verifiedAt !== null && isBackupUploader(about.node, cluster.self.name, cluster.servers),
       )
 
       const names = new Set(backupsToUpload.map(({ about }) => about.name))

@@ -11,7 +11,7 @@ import { backupKey, type Token } from '../../core/base/token.ts'
 import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import { needSpace } from '../../host/downloads/store.ts'
-import { type BackupHeader, checkBackup, isEncryptedWith, openBackup, sealBackup } from './backup-file.ts'
+import { type BackupHeader, checkBackup, encryptBackup, isEncryptedWith, openBackup } from './backup-file.ts'
 import { type UploadedImage, uploadedImagesOf } from './core/setup.ts'
 import type { BackupDestination, Subfolder } from './destination.ts'
 import type { BackupOptions } from './types.ts'
@@ -60,7 +60,7 @@ export class ImageCopies {
         const { size: bytes } = await stat(path)
         // Require space for two copies of the image: the encrypted file to upload, and a download that verifies it.
         await needSpace(workDirectory, 2 * bytes, image.name)
-        await sealBackup(
+        await encryptBackup(
           { path, secrets: {}, settings: null },
           { ...header, name, bytes, status: null },
           token,

@@ -2,7 +2,7 @@
 import { errorText } from '../../core/base/error-text.ts'
 import type { Digest } from '../../core/base/ids.ts'
 import type { CheckedBackup } from './backup-file.ts'
-import { BACKUP_TRIGGERS, type BackupSeen, ONLY_SERVERS_REASON, outdatedBackups } from './core/schedule.ts'
+import { BACKUP_TRIGGERS, type BackupSummary, ONLY_SERVERS_REASON, outdatedBackups } from './core/schedule.ts'
 import type { UnreadableBackup } from './core/unreadable.ts'
 import type { BackupSource, StoredBackup } from './destination.ts'
 
@@ -70,12 +70,12 @@ export const withListTimeout = <T>(answer: Promise<T>): Promise<T> => {
 const retentionCategoryOf = ({
   isScheduled,
   name,
-}: CheckedBackup['about']): Pick<BackupSeen, 'isScheduled' | 'occasion'> => ({
+}: CheckedBackup['about']): Pick<BackupSummary, 'isScheduled' | 'occasion'> => ({
   isScheduled,
   occasion: BACKUP_TRIGGERS.find((trigger) => isScheduled && name.startsWith(`${trigger}-`)),
 })
 
-export const scheduleViewOfStored = ({ id, about, verifiedAt }: StoredBackup): BackupSeen => ({
+export const scheduleViewOfStored = ({ id, about, verifiedAt }: StoredBackup): BackupSummary => ({
   id,
   at: about.at,
   ...retentionCategoryOf(about),
@@ -91,7 +91,7 @@ export const beyondRetention = (
   now: number,
 ): string[] => outdatedBackups(storedBackups.map(scheduleViewOfStored), retainCount, now)
 
-export const scheduleView = ({ id, about, places }: ListedBackup): BackupSeen => ({
+export const scheduleView = ({ id, about, places }: ListedBackup): BackupSummary => ({
   id,
   at: about.at,
   ...retentionCategoryOf(about),

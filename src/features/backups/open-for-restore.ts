@@ -9,10 +9,10 @@ import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { openedBackupPath } from '../../host/distribution/opened-backup.ts'
 import { needSpace } from '../../host/downloads/store.ts'
 import { locateAddress } from '../../host/net/shared-address/network-interface.ts'
-import { BackupError, otherToken } from './backup-errors.ts'
+import { BackupError, unknownTokenError } from './backup-errors.ts'
 import { checkBackup, isEncryptedWith, openBackup } from './backup-file.ts'
 import { type BackupLocations, isServer } from './backup-locations.ts'
-import { type Setup, uploadedImagesOf } from './core/setup.ts'
+import { type ClusterSetup, uploadedImagesOf } from './core/setup.ts'
 import { BackupFolder } from './destination.ts'
 import { findBackup } from './find-backup.ts'
 import { adoptManifests, imageWarnings, setupWarnings, takeoverOf, unpackManifests } from './takeover.ts'
@@ -54,7 +54,7 @@ export async function openForRestore(
     }
 
     const token = tokens.find((candidate) => isEncryptedWith(candidate, about))
-    if (token === undefined) throw otherToken(from)
+    if (token === undefined) throw unknownTokenError(from)
 
     await makeDirectoryDurably(directory)
     await needSpace(directory, about.bytes, from)
@@ -115,7 +115,7 @@ export async function openForRestore(
  * Refuses a test restore (`backups.drill`) if the backup uses kube-vip with an IP address in this machine's network.
  * The restored kube-vip pods would take that address away from the production cluster.
  */
-async function refuseKubeVip(setup: Setup | null): Promise<void> {
+async function refuseKubeVip(setup: ClusterSetup | null): Promise<void> {
   const address = setup?.settings.k3s?.kubevip?.eip
   if (address !== undefined && (await locateAddress(address)).kind !== 'none') {
     throw new BackupError(
@@ -125,7 +125,10 @@ async function refuseKubeVip(setup: Setup | null): Promise<void> {
   }
 }
 
-export async function holdOpened(id: Digest, options: BackupOptions): Promise<readonly Manifest[] | null> {
+export async function retainUnpackedBackup(
+  id: Digest,
+  options: BackupOptions,
+): Promise<readonly Manifest[] | null> {
   const unpackDirectory = openedBackupPath(options.directory, id)
   if (!existsSync(join(unpackDirectory, 'snapshot'))) return null
 

@@ -18,7 +18,7 @@ import {
   VERIFIED_EXTENSION,
 } from './destination.ts'
 import type { BucketClient, BucketObject, BucketPage } from './s3-client.ts'
-import { isArchived, isRefusal, statusOf, toBackupError } from './s3-errors.ts'
+import { httpStatusOf, isArchived, isRefusal, toBackupError } from './s3-errors.ts'
 import { keysOf, type S3Target } from './s3-target.ts'
 
 const RETENTION_HINT =
@@ -332,7 +332,7 @@ export class S3Destination implements BackupDestination {
       return header
     } catch (error) {
       if (!(error instanceof BackupError) && !isRefusal(error)) throw error
-      if (statusOf(error) === 404) return 'deleted'
+      if (httpStatusOf(error) === 404) return 'deleted'
       if (isRefusal(error)) this.#refused.set(key, { size, error })
       return null
     }

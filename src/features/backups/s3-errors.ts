@@ -15,7 +15,7 @@ interface SdkError extends Error {
   readonly $metadata: { readonly httpStatusCode?: number }
 }
 
-export function statusOf(error: unknown): number | null {
+export function httpStatusOf(error: unknown): number | null {
   return error instanceof Error && '$metadata' in error
     ? ((error as SdkError).$metadata.httpStatusCode ?? null)
     : null
@@ -23,7 +23,7 @@ export function statusOf(error: unknown): number | null {
 
 /** Whether S3 rejected the request permanently, so that a retry cannot succeed. */
 export const isRefusal = (error: unknown): boolean => {
-  const status = statusOf(error)
+  const status = httpStatusOf(error)
   return status !== null && status >= 300 && status < 500 && status !== 408 && status !== 429
 }
 
@@ -74,7 +74,7 @@ export function toBackupError(error: unknown, request: RequestContext): BackupEr
   if (error instanceof BackupError) return error
   if (error instanceof ProxyError) return new BackupError(error.message, PROXY_HINT)
 
-  const status = statusOf(error)
+  const status = httpStatusOf(error)
   if (status === null || !(error instanceof Error)) {
     const reason = asError(error).name === 'TimeoutError' ? 'no answer' : reasonOf(asError(error))
     const isUntrusted = /CERT|LEAF_SIGNATURE/.test(errorCode(error) ?? '')

@@ -25,7 +25,10 @@ export function settingNames(target: S3Target): Record<'keysFile' | 'region' | '
 }
 
 /** Returns a function that gives the object for the current bucket, and builds a new one after the bucket has changed. */
-export function perTarget<T>(current: () => S3Target | null, build: (target: S3Target | null) => T): () => T {
+export function cachePerTarget<T>(
+  current: () => S3Target | null,
+  build: (target: S3Target | null) => T,
+): () => T {
   let cached: { readonly target: S3Target | null; readonly built: T } | null = null
   return () => {
     const target = current()

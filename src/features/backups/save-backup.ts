@@ -6,9 +6,9 @@ import type { Digest } from '../../core/base/ids.ts'
 import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { needSpace } from '../../host/downloads/store.ts'
 import { BackupError } from './backup-errors.ts'
-import { BACKUP_NAME, type CheckedBackup, sealBackup } from './backup-file.ts'
+import { BACKUP_NAME, type CheckedBackup, encryptBackup } from './backup-file.ts'
 import type { BackupLocations } from './backup-locations.ts'
-import type { Occasion } from './core/schedule.ts'
+import type { BackupTrigger } from './core/schedule.ts'
 import { uploadedImagesOf } from './core/setup.ts'
 import { applyRetention } from './external-copies.ts'
 import { imageName } from './image-copies.ts'
@@ -51,7 +51,7 @@ export class BackupSaver {
     if (rollout === this.#backedUpFor) return
 
     const creation = this.#locations.jobs.run(() =>
-      this.#create(nameFor('before-change', this.#options.clock.now()), true),
+      this.#create(backupNameFor('before-change', this.#options.clock.now()), true),
     )
     // Copy the backup to the other locations in the background, so that the rollout is not delayed.
     void this.#replicate(creation).catch((error: unknown) =>
@@ -122,7 +122,7 @@ export class BackupSaver {
       const { version, status } = snapshot
       const { size: bytes } = await stat(snapshot.path)
       await needSpace(workDirectory, bytes, name)
-      await sealBackup(
+      await encryptBackup(
         { ...snapshot, settings: { ...savedSettings, volumes, other: this.#options.otherSettings?.() } },
         { ...header, version, status, bytes },
         token,
@@ -224,7 +224,8 @@ const invalidNameError = (name: string): BackupError =>
 const nameTakenError = (name: string): BackupError =>
   new BackupError(`there is already a backup called ${name}`, 'choose another name')
 
-export const nameFor = (trigger: `${Occasion}${string}`, now: number): string => `${trigger}-${timeText(now)}`
+export const backupNameFor = (trigger: `${BackupTrigger}${string}`, now: number): string =>
+  `${trigger}-${timeText(now)}`
 
 /** Formats a time in UTC, such as 20261220-073018. */
 const timeText = (timestamp: number): string =>

@@ -10,7 +10,7 @@ import { MANIFESTS_MAX, manifestListSchema } from '../../core/kubernetes/setting
 import { keyLabelsSchema } from '../../core/plan/key-labels.ts'
 import { revokedKeysSchema } from '../../core/plan/revoked-keys.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
-import { type Setup, setupSchema } from './core/setup.ts'
+import { type ClusterSetup, setupSchema } from './core/setup.ts'
 
 /** The local volumes in a datastore backup, from which a recovery can be previewed without starting that datastore. */
 const volumeIndexSchema = z.object({
@@ -58,7 +58,7 @@ export const savedSettingsSchema = z.object({
 })
 export type SavedSettings = z.infer<typeof savedSettingsSchema>
 
-export const setupOf = ({ settings, config, driver }: FeatureContext): Setup => ({
+export const setupOf = ({ settings, config, driver }: FeatureContext): ClusterSetup => ({
   settings: settings(),
   configured: withDefaults(config.settings.cluster),
   archives: driver.plan()?.archives ?? [],
@@ -71,7 +71,7 @@ export const fixedFlagsOf = (args: readonly string[]): SavedSettings['fixed'] =>
  * Collects the cluster settings and manifests for a backup. `find` returns the path of the file with a given checksum.
  */
 export async function settingsToSave(
-  setup: Setup,
+  setup: ClusterSetup,
   find: (sha256: string) => Promise<string | null>,
 ): Promise<SavedSettings> {
   const { k3s, distribution: kind } = setup.settings

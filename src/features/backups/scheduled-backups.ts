@@ -7,7 +7,13 @@ import type { Clock } from '../../host/base/clock.ts'
 import type { BackupError } from './backup-errors.ts'
 import { type BackupLocations, isServer } from './backup-locations.ts'
 import { backupProblems, UNSCHEDULED_PROBLEM } from './backup-problems.ts'
-import { type BackupSeen, dueSince, isLocalBackupWindow, newestBackup, overdueMs } from './core/schedule.ts'
+import {
+  type BackupSummary,
+  dueSince,
+  isLocalBackupWindow,
+  newestBackup,
+  overdueMs,
+} from './core/schedule.ts'
 import { DAILY_SCHEDULE, type DefaultSchedule } from './default-schedule.ts'
 import { backupsOfCluster, type ListedBackup, scheduleView, scheduleViewOfStored } from './list-backups.ts'
 import { deleteStaleUnpacked } from './open-for-restore.ts'
@@ -20,7 +26,7 @@ const CATCH_UP_INTERVAL_MS = 10 * 60_000
 const RETRY_DELAY_MS = 5 * 60_000
 
 interface ScheduleState {
-  readonly seen: readonly BackupSeen[]
+  readonly seen: readonly BackupSummary[]
   /** The error of this server's last scheduled backup, or null if that backup did not fail. */
   readonly failure: string | null
   readonly schedule: BackupSchedule | null
@@ -147,13 +153,13 @@ export class ScheduledBackups {
     }
   }
 
-  async #localSummaries({ id }: BackupCluster): Promise<BackupSeen[]> {
+  async #localSummaries({ id }: BackupCluster): Promise<BackupSummary[]> {
     return backupsOfCluster(id, await this.#locations.local.list()).map(scheduleViewOfStored)
   }
 
   #updateState(
     cluster: BackupCluster,
-    summaries: readonly BackupSeen[],
+    summaries: readonly BackupSummary[],
     failure: string | null,
   ): ScheduleState {
     const { settings } = this.#options

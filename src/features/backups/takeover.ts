@@ -25,7 +25,7 @@ import { fullImageName } from '../../core/status/apps/images.ts'
 import { writeDurably } from '../../host/base/files/durable-file.ts'
 import type { Content } from '../../host/downloads/content.ts'
 import { BackupError } from './backup-errors.ts'
-import { differingSettings, type Setup } from './core/setup.ts'
+import { type ClusterSetup, differingSettings } from './core/setup.ts'
 import { fixedFlagsOf, type SavedSettings } from './saved-settings.ts'
 
 export interface Takeover {
@@ -134,7 +134,7 @@ function argumentWarnings(saved: readonly string[], { kind, settings }: Restorin
 }
 
 /** Warns about the cluster settings and uploaded images in a backup that a datastore-only restore leaves out. */
-export function setupWarnings(saved: Setup, current: Setup, backupLabel: string): string[] {
+export function setupWarnings(saved: ClusterSetup, current: ClusterSetup, backupLabel: string): string[] {
   const notRestored = new Set([
     ...differingSettings(saved.settings, current.settings).map((name) => SETTINGS[name].keys[0]),
     ...saved.archives
@@ -150,7 +150,7 @@ export function setupWarnings(saved: Setup, current: Setup, backupLabel: string)
 /** Names the images of each manifest that are not among the backup's uploads. 0.4.0 could lose an upload unnoticed. */
 export async function imageWarnings(
   { manifests }: Pick<SavedSettings, 'manifests'>,
-  archives: Setup['archives'],
+  archives: ClusterSetup['archives'],
 ): Promise<string[]> {
   const uploaded = new Set(archives.flatMap(({ images }) => images))
   const warnings: string[] = []

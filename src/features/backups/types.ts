@@ -8,7 +8,7 @@ import type { Distribution } from '../../host/distribution/reconciler/reconciler
 import type { Content } from '../../host/downloads/content.ts'
 import type { CheckedBackup } from './backup-file.ts'
 import type { LastRestore } from './core/last-restore.ts'
-import type { Setup, UploadedImage } from './core/setup.ts'
+import type { ClusterSetup, UploadedImage } from './core/setup.ts'
 import type { ListedBackup } from './list-backups.ts'
 import type { S3Target } from './s3-target.ts'
 import type { OtherSettings, VolumeIndex } from './saved-settings.ts'
@@ -19,7 +19,7 @@ export interface BackupCluster {
   readonly network: string
   readonly kind: 'etcd' | 'k3s' | 'k0s'
   readonly self: { readonly id: NodeId; readonly name: string }
-  readonly setup: Setup
+  readonly setup: ClusterSetup
   readonly lastRestore: LastRestore | null
   /** The plan's format level. */
   readonly level?: number | undefined
@@ -63,7 +63,7 @@ export interface RestorableBackup extends CheckedBackup {
 
 export interface RecoverableBackup extends RestorableBackup {
   /** The cluster settings and list of uploaded images at the time of the backup. Null for backups of 0.3.0 or older. */
-  readonly setup: Setup | null
+  readonly setup: ClusterSetup | null
   readonly other: OtherSettings
   readonly volumes?: VolumeIndex | undefined
   /** The container image archives of the backup that could not be copied to this machine, each with the reason. */

@@ -4,7 +4,7 @@ import { html } from 'hono/html'
 export type Html = ReturnType<typeof html>
 
 /** Renders the backtick-quoted parts of a message as `<code>` elements. */
-export const withCode = (text: string): Html =>
+export const renderWithCode = (text: string): Html =>
   html`${text.split(/`([^`]+)`/).map((part, index) => (index % 2 === 0 ? part : html`<code>${part}</code>`))}`
 
 /** Matches an HTTP(S) URL without credentials, a wildcard host, or a path that is a regular expression. */

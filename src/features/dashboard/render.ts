@@ -38,8 +38,8 @@ import {
   statusFigures,
   waitingText,
 } from '../../host/api/status-text.ts'
-import type { Listing } from '../volumes/core/listing.ts'
-import { endpointLink, type Html, withCode } from './markup.ts'
+import type { VolumeListing } from '../volumes/core/listing.ts'
+import { endpointLink, type Html, renderWithCode } from './markup.ts'
 import { networkDiagram } from './network-diagram.ts'
 import { volumeTable } from './volume-table.ts'
 
@@ -69,7 +69,7 @@ export interface DashboardContent {
   readonly health: ClusterHealth | null
   readonly history: readonly HistoryEntry[]
   /** The cluster's volumes. Null or absent if they could not be listed. */
-  readonly volumes?: Listing | null
+  readonly volumes?: VolumeListing | null
   readonly onBug?: OnBug
 }
 
@@ -170,8 +170,8 @@ const renderProblem = (
   now: Date,
   actions: DashboardActions,
 ): Html => html`<li class="${PROBLEM_TONES[severity]}">
-<p><strong>${severity}</strong> ${withCode(message)} <small>for ${ageText(since, now)}, <code>${code}</code></small></p>
-${hint === '' ? '' : html`<p>${withCode(hint)}</p>${actions.forHint(hint)}`}</li>`
+<p><strong>${severity}</strong> ${renderWithCode(message)} <small>for ${ageText(since, now)}, <code>${code}</code></small></p>
+${hint === '' ? '' : html`<p>${renderWithCode(hint)}</p>${actions.forHint(hint)}`}</li>`
 
 const renderProblemList = (problemItems: readonly Html[]): Html =>
   html`<section id="problems" aria-live="polite" aria-labelledby="problems-title"${problemItems.length === 0 ? html` hidden` : ''}>
@@ -196,7 +196,7 @@ function renderWorkInProgress(
 <h2 id="work-title">In progress</h2>
 ${lock === null ? '' : html`<p>${lock.node}: ${lockLabel(lock.kind)}, for ${durationText(lock.ageMs)}</p>${actions.forLock(lock)}`}
 ${rollouts.map((displayedRollout) => renderRollout(displayedRollout, actions))}
-<ul>${otherRollouts.map((other) => html`<li>${rolloutSummary(other)}</li>`)}${waitingFor.map((text) => html`<li>waiting for ${withCode(waitingText(text, now))}</li>`)}</ul></section>`
+<ul>${otherRollouts.map((other) => html`<li>${rolloutSummary(other)}</li>`)}${waitingFor.map((text) => html`<li>waiting for ${renderWithCode(waitingText(text, now))}</li>`)}</ul></section>`
 }
 
 function rolloutSummary(rollout: StatusRollout): string {
@@ -219,7 +219,7 @@ function renderRollout(rollout: StatusRollout, actions: DashboardActions): Html 
 ${reason === null ? '' : html`<p class="warn">${reason}</p>`}
 ${actions.forRollout(rollout)}<details id="rollout-${kind}-machines"><summary>Machines</summary><ul>${nodes.map(
     ({ name, state: nodeState, detail }) =>
-      html`<li>${name}: ${nodeState}${detail === null ? '' : withCode(`, ${detail}`)}</li>`,
+      html`<li>${name}: ${nodeState}${detail === null ? '' : renderWithCode(`, ${detail}`)}</li>`,
   )}</ul></details></div>`
 }
 
@@ -256,7 +256,7 @@ function renderWarnings(status: StatusDocument, health: ClusterHealth, showsName
   }
 
   const card = (tone: string, label: string) => (text: string) =>
-    html`<li class="${tone}"><p><strong>${label}</strong> ${withCode(text)}</p></li>`
+    html`<li class="${tone}"><p><strong>${label}</strong> ${renderWithCode(text)}</p></li>`
 
   const cards = [
     ...unanswered.map(card('warn', 'no answer')),
@@ -315,14 +315,14 @@ function appBadge(app: AppHealth): { readonly tone: string; readonly state: stri
 function renderAppCard(app: AppHealth): Html {
   const { tone, state } = appBadge(app)
   return html`<li class="${tone}"><strong>${app.name}</strong> <span class="${tone}">${state}</span>
-<div class="note">${app.namespace}, ${formatReplicaCount(app)}</div>${app.why === null ? '' : html`<p>${withCode(app.why)}</p>`}
+<div class="note">${app.namespace}, ${formatReplicaCount(app)}</div>${app.why === null ? '' : html`<p>${renderWithCode(app.why)}</p>`}
 ${app.endpoints?.map((endpoint) => html`<p>${endpointLink(endpoint)}</p>`)}</li>`
 }
 
 const formatReplicaCount = ({ ready, wanted: desired }: AppHealth): string =>
   desired === 0 ? 'scaled to 0' : `${ready} of ${desired} ready`
 
-function renderVolumes(status: StatusDocument, listing: Listing | null, now: Date): Html {
+function renderVolumes(status: StatusDocument, listing: VolumeListing | null, now: Date): Html {
   const isVisible =
     listing === null ? hasKubernetes(status) : listing.volumes.length + listing.unsaved.length > 0
   return html`<section id="volumes" aria-labelledby="volumes-title"${isVisible ? '' : html` hidden`}>

@@ -1,14 +1,14 @@
 /** Renders each volume's latest backup and latest off-site copy. */
 import { html } from 'hono/html'
 import { agoText } from '../../host/api/status-text.ts'
-import type { ListedVolume, Listing } from '../volumes/core/listing.ts'
-import { type Html, withCode } from './markup.ts'
+import type { ListedVolume, VolumeListing } from '../volumes/core/listing.ts'
+import { type Html, renderWithCode } from './markup.ts'
 
 const NEVER = html`<strong class="bad">never</strong>`
 const UNKNOWN = html`<span class="warn">unknown</span>`
 
 /** Renders the table of volumes. `listing` is null if the daemon could not list them. */
-export function volumeTable(listing: Listing | null, now: Date): Html {
+export function volumeTable(listing: VolumeListing | null, now: Date): Html {
   if (listing === null) {
     return html`<p>The state of the volume backups is ${UNKNOWN}. Run <code>muster volume list</code> on a server.</p>`
   }
@@ -27,11 +27,11 @@ export function volumeTable(listing: Listing | null, now: Date): Html {
   const rows = listing.volumes.map((volume) => {
     const { claim, machine, isScheduled, backup, problems } = volume
     const note = html`on ${machine}${isScheduled ? '' : '; scheduled backups are off'}
-${problems.map(({ message }) => html`<p class="warn">${withCode(message)}</p>`)}`
+${problems.map(({ message }) => html`<p class="warn">${renderWithCode(message)}</p>`)}`
     return renderRow(claim, note, backup === null ? NEVER : renderAge(backup.at), renderOffSiteCopy(volume))
   })
   const unmanagedRows = listing.unsaved.map(({ name, why: reason }) =>
-    renderRow(name, withCode(reason), html`not by muster`, UNKNOWN),
+    renderRow(name, renderWithCode(reason), html`not by muster`, UNKNOWN),
   )
 
   return html`<table><thead><tr><th scope="col">volume</th><th scope="col">last backup</th><th scope="col">last off-site copy</th></tr></thead>

@@ -5,14 +5,14 @@ import { errorText } from '../../core/base/error-text.ts'
 import type { Clock } from '../../host/base/clock.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import type { EncryptedDiskPaths } from '../../host/os/encrypted-layout/paths.ts'
-import { Clevis, type Offer } from './clevis.ts'
+import { Clevis, type TangOffer } from './clevis.ts'
 import type { DiskReport } from './core/lock-out.ts'
 import {
   type Binding,
   type ClusterView,
   desiredUnlockServers,
   isTang,
-  settle,
+  planHeaderUpdate,
   type UnlockServer,
 } from './core/unlock-servers.ts'
 import { Luks, newPassphrase, RECOVERY_SLOT, type StoredBinding } from './luks.ts'
@@ -30,7 +30,7 @@ export interface BinderOptions {
    * keeps its current servers.
    */
   tang(): readonly UnlockServer[] | null
-  requestOffer(id: string): Promise<Offer>
+  requestOffer(id: string): Promise<TangOffer>
   readonly signal: AbortSignal
   readonly clock: Clock
   readonly log: WriteLog
@@ -74,7 +74,7 @@ export class Binder {
 
     // Read the member list again, because an unlock server may have left the cluster during the unlock tests above.
     const disk = { bindings, hasClearKey: clearKey !== undefined }
-    const { hasClearKey, drop } = settle({ ...clusterView(), tang }, disk, working)
+    const { hasClearKey, drop } = planHeaderUpdate({ ...clusterView(), tang }, disk, working)
     await this.#changeKeySlots(drop, clearKey?.slot, hasClearKey)
 
     const remainingBindings = bindings.filter((binding) => !drop.includes(binding))

@@ -16,7 +16,7 @@ export const offerSchema = z.object({
   /** The Tang server's signed list of its public keys. */
   advertisement: z.looseObject({ payload: z.string().max(4_096) }),
 })
-export type Offer = z.infer<typeof offerSchema>
+export type TangOffer = z.infer<typeof offerSchema>
 
 /**
  * The placeholder URL that Clevis stores when a cluster member acts as the Tang server. At unlock time, curl maps the
@@ -35,14 +35,14 @@ export class Clevis {
     this.#signal = signal
   }
 
-  async fetchOffer({ id: url }: UnlockServer): Promise<Offer> {
+  async fetchOffer({ id: url }: UnlockServer): Promise<TangOffer> {
     const text = await this.#run('curl', ['--silent', '--show-error', '--fail', '--globoff', `${url}/adv`])
     const { data: advertisement } = offerSchema.shape.advertisement.safeParse(jsonOrNull(text))
     if (advertisement === undefined) throw new EncryptionError('the response is not a Tang advertisement')
     return { key: hash('sha256', advertisement.payload), advertisement }
   }
 
-  encrypt(passphrase: string, server: UnlockServer, { advertisement: adv }: Offer): Promise<string> {
+  encrypt(passphrase: string, server: UnlockServer, { advertisement: adv }: TangOffer): Promise<string> {
     const { id, thumbprint: thp } = server
     const pin = { url: isTang(server) ? id : MEMBER_URL, adv, thp }
     return this.#run('clevis', ['encrypt', 'tang', JSON.stringify(pin)], passphrase)

@@ -3,7 +3,7 @@
 import * as z from 'zod'
 import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
 import type { DedicatedCall } from '../../host/net/rpc/call.ts'
-import { type Offer, offerSchema } from './clevis.ts'
+import { offerSchema, type TangOffer } from './clevis.ts'
 import { diskReportSchema } from './core/lock-out.ts'
 
 /**
@@ -16,7 +16,7 @@ const LIMITS = {
   rate: { perSecond: 1, burst: 20 },
 }
 
-export const TANG_OFFER_CALL: DedicatedCall<object, Offer> = {
+export const TANG_OFFER_CALL: DedicatedCall<object, TangOffer> = {
   ...LIMITS,
   protocol: '/muster/disk-key/1',
   request: z.object({}),

@@ -22,7 +22,7 @@ import {
   lockOutRefusal,
   type MemberDisk,
 } from './core/lock-out.ts'
-import { type ClusterView, forgetsKey, isTang } from './core/unlock-servers.ts'
+import { type ClusterView, isTang, mustDeleteTangKey } from './core/unlock-servers.ts'
 import { DISK_STATE_CALL, TANG_OFFER_CALL } from './disk-requests.ts'
 import { TangKeys } from './tang-keys.ts'
 import { unlockWithServers } from './unlock.ts'
@@ -97,7 +97,7 @@ export class EncryptedDisk {
         pollLoop.wake()
       }
 
-      for (const owner of this.#keys.owners().filter((keyOwner) => forgetsKey(view, keyOwner))) {
+      for (const owner of this.#keys.owners().filter((keyOwner) => mustDeleteTangKey(view, keyOwner))) {
         await this.#keys.deleteKeysOf(owner)
         options.log('info', 'disk.key-deleted', { peer: owner })
       }

@@ -11,7 +11,7 @@ import { removeDurably, writeDurably } from '../../host/base/files/durable-file.
 import { jsonOrNull } from '../../host/base/files/json.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { EncryptedDiskPaths } from '../../host/os/encrypted-layout/paths.ts'
-import { type Offer, offerSchema } from './clevis.ts'
+import { offerSchema, type TangOffer } from './clevis.ts'
 import { runTool, withTempDirectory } from './tools.ts'
 
 /**
@@ -38,7 +38,7 @@ export class TangKeys {
    * Returns the Tang advertisement (the public keys) for a member's disk. The key pair is created only once, because
    * replacing it could leave the member unable to unlock its disk.
    */
-  offerFor(owner: string): Promise<Offer> {
+  offerFor(owner: string): Promise<TangOffer> {
     return this.#queue.run(async () => {
       const key = (await this.#completeKeyOf(owner)) ?? (await this.#generateKey(owner))
       return await withTempDirectory(this.#paths.run, async (folder) => {

@@ -56,7 +56,7 @@ export async function unlockWithServers(
 }
 
 /** Unlocks the disk as /dev/mapper/NAME, or only tests the key if `name` is null. @throws EncryptionError */
-export async function openByRecoveryKey(
+export async function unlockWithRecoveryKey(
   device: string,
   enteredKey: string,
   name: string | null,

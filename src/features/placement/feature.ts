@@ -1,7 +1,7 @@
 /** Spreads the pods and images of apps and add-ons across machines, so that they survive the loss of one machine. */
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import type { Shutdown } from '../shutdown/shutdown.ts'
-import { startSpreading } from './spread-add-ons.ts'
+import { startSpreadingAddOns } from './spread-add-ons.ts'
 import { startSpreadingApps } from './spread-apps.ts'
 
 export function placementFeature(
@@ -11,6 +11,6 @@ export function placementFeature(
   const isEnabled = (): boolean =>
     (context.settings().failoverAfterMs ?? 0) > 0 && !shutdown.suppressesAlerts('machines')
 
-  const loops = [startSpreading(context), startSpreadingApps(context, isEnabled)]
+  const loops = [startSpreadingAddOns(context), startSpreadingApps(context, isEnabled)]
   return { stop: () => Promise.all(loops.map((loop) => loop.stop())) }
 }

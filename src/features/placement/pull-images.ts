@@ -12,7 +12,7 @@ import { HEALTH_CALL } from '../../host/observe/health/health-poller.ts'
 import { PULL_MS, PULL_POD_NAME } from './core/image-pulls.ts'
 
 /** Returns why no image may be pre-pulled onto the machine now, or null if one may. */
-export async function obstacleOn(machine: string, ask: FeatureContext['ask']): Promise<string | null> {
+export async function pullObstacleOn(machine: string, ask: FeatureContext['ask']): Promise<string | null> {
   const health = await itemFrom(ask, machine, HEALTH_CALL, {})
   if (health === null) return 'the machine does not report its disk usage'
   return hasSpaceForImages(health) ? null : 'the machine’s disk for images is too full'

@@ -19,7 +19,7 @@ import type { KubernetesNode } from '../../host/distribution/kubernetes/api.ts'
 import { patchObject, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { API_PORT } from '../../host/distribution/kubernetes/paths.ts'
 import { type Metadata, metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
-import { letBalancersTolerate, repellingKeys } from './tolerant-balancers.ts'
+import { addBalancerTolerations, untoleratedTaintKeys } from './tolerant-balancers.ts'
 
 const WRITTEN_ANNOTATION = 'muster.dev/written'
 
@@ -29,7 +29,7 @@ const RECHECK_INTERVAL_MS = 5 * 60_000
 /** How often to look for new LoadBalancer Services while servers are tainted. Each Service then needs tolerations. */
 const TAINTED_RECHECK_INTERVAL_MS = 15_000
 
-export function startSpreading(context: FeatureContext): ControllerLoop {
+export function startSpreadingAddOns(context: FeatureContext): ControllerLoop {
   const { clock } = context
   let lastPass = { index: -1, until: 0 }
 
@@ -50,8 +50,8 @@ export function startSpreading(context: FeatureContext): ControllerLoop {
         for (const fields of await spread(api, nodes)) context.log('info', 'add-on.spread', fields)
       }
 
-      const taintKeys = address ? repellingKeys(serversOf(nodes)) : []
-      for (const service of await letBalancersTolerate(api, taintKeys)) {
+      const taintKeys = address ? untoleratedTaintKeys(serversOf(nodes)) : []
+      for (const service of await addBalancerTolerations(api, taintKeys)) {
         context.log('info', 'balancer.tolerates', { service, taints: taintKeys.join() })
       }
 

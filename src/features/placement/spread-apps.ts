@@ -17,7 +17,7 @@ import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
 import { NOT_SPREAD_ANNOTATION } from '../../host/observe/health/workload-schemas.ts'
 import { nextPull, postponePull, type TriedPulls } from './core/image-pulls.ts'
 import { isSpreading, mayRebalance, NOT_SPREADING, type SpreadAction, spreadApps } from './core/spreading.ts'
-import { beginPull, endPull, obstacleOn } from './pull-images.ts'
+import { beginPull, endPull, pullObstacleOn } from './pull-images.ts'
 
 const POLL_INTERVAL_MS = { idle: 30_000, spreading: 3_000 } as const
 /** The minimum delay between pod rebalancing checks, as a multiple of a check's duration. It limits the API load. */
@@ -62,7 +62,7 @@ export function startSpreadingApps(context: FeatureContext, isEnabled: () => boo
   const pullOrPostpone = async (api: KubernetesApi, missing: MissingImage): Promise<void> => {
     const { machine, image } = missing
     const previous = obstacles.get(machine)
-    const obstacle = await obstacleOn(machine, context.ask)
+    const obstacle = await pullObstacleOn(machine, context.ask)
     obstacles.set(machine, obstacle)
     if (obstacle === null) return await beginPull(api, missing, log)
 

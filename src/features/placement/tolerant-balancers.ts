@@ -30,7 +30,7 @@ const serviceSchema = z.object({
 })
 
 /** Returns the keys of the servers' taints that the pods of k3s' load balancer (ServiceLB) do not tolerate. */
-export function repellingKeys(servers: readonly { readonly taints: readonly Taint[] }[]): string[] {
+export function untoleratedTaintKeys(servers: readonly { readonly taints: readonly Taint[] }[]): string[] {
   const untolerated = servers
     .flatMap(({ taints }) => taints)
     .filter((taint) => !acceptsPod({ taints: [taint] }, K3S_TOLERATIONS))
@@ -41,7 +41,7 @@ export function repellingKeys(servers: readonly { readonly taints: readonly Tain
  * Adds tolerations for the given taint keys to all LoadBalancer Services, and returns the Services that changed. It
  * does nothing if `keys` is empty, because removing obsolete tolerations would restart the load balancer pods.
  */
-export async function letBalancersTolerate(api: Requests, keys: readonly string[]): Promise<string[]> {
+export async function addBalancerTolerations(api: Requests, keys: readonly string[]): Promise<string[]> {
   if (keys.length === 0) return []
 
   const desired = JSON.stringify(keys.map((key) => ({ key, operator: 'Exists' })))

@@ -3,16 +3,16 @@ import { join } from 'node:path'
 import { writeDurably } from '../../host/base/files/durable-file.ts'
 import { readJsonFile } from '../../host/base/files/json.ts'
 import { missingSchema } from './api.ts'
-import type { Missing } from './core/merge-settings.ts'
+import type { UnrestoredItem } from './core/merge-settings.ts'
 
-const UNKNOWN_SETUP: Missing = {
+const UNKNOWN_SETUP: UnrestoredItem = {
   what: 'possibly some settings, keys or images',
   why: 'only the server on which `muster snapshot recover` began the restore knows which were skipped; run the command there',
 }
 
 export class NotRecovered {
   /** The list of each previewed backup, by backup ID. It stays in memory, because a preview must not write state. */
-  readonly previews = new Map<string, readonly Missing[]>()
+  readonly previews = new Map<string, readonly UnrestoredItem[]>()
   readonly #path: string
 
   constructor(stateDirectory: string) {
@@ -20,7 +20,7 @@ export class NotRecovered {
   }
 
   /** Returns the list of the last recovery that was begun. */
-  read(): Missing[] {
+  read(): UnrestoredItem[] {
     return readJsonFile(this.#path, missingSchema) ?? [UNKNOWN_SETUP]
   }
 

@@ -7,7 +7,7 @@ import { levelOfSealed } from '../../core/plan/sealed-settings.ts'
 import type { HeartbeatSetting, WebhookSetting } from '../alerts/api.ts'
 import type { OtherSettings } from '../backups/saved-settings.ts'
 import type { SealedSetting } from '../sealed-settings/sealed-setting.ts'
-import type { Missing } from './core/merge-settings.ts'
+import type { UnrestoredItem } from './core/merge-settings.ts'
 
 type Restorable<Value> = Pick<SealedSetting<Value>, 'name' | 'schema' | 'value' | 'changeTo'>
 
@@ -22,7 +22,7 @@ export interface NewCluster {
 
 interface Restored {
   readonly commands: Command[]
-  readonly missing: Missing[]
+  readonly missing: UnrestoredItem[]
 }
 
 export function restoreOtherSettings(saved: OtherSettings, cluster: NewCluster): Restored {
@@ -39,7 +39,10 @@ export function restoreOtherSettings(saved: OtherSettings, cluster: NewCluster):
   }
 }
 
-function restoreLabels({ labels = [] }: OtherSettings, { plan }: NewCluster): Command | Missing | null {
+function restoreLabels(
+  { labels = [] }: OtherSettings,
+  { plan }: NewCluster,
+): Command | UnrestoredItem | null {
   const missingLabels = labels.filter(({ key }) => !plan.labels?.some((label) => label.key === key))
   if (missingLabels.length === 0) return null
   if (has(plan, 'plan.labels')) {
@@ -54,7 +57,7 @@ function restoreLabels({ labels = [] }: OtherSettings, { plan }: NewCluster): Co
 function restoreRevocations(
   { revokedKeys = [] }: OtherSettings,
   { plan }: NewCluster,
-): Command | Missing | null {
+): Command | UnrestoredItem | null {
   const revoke = revokedKeys.filter((key) => !plan.revokedKeys?.includes(key))
   if (revoke.length === 0) return null
   if (has(plan, 'plan.revokedKeys')) return { verb: 'config', settings: {}, acceptDowntime: false, revoke }
@@ -68,10 +71,10 @@ function restoreReceiver<Value>(
   saved: unknown,
   setting: Restorable<Value>,
   cluster: NewCluster,
-): Command | Missing | null {
+): Command | UnrestoredItem | null {
   const { name } = setting
   if (saved === undefined || isDeepStrictEqual(saved, setting.value())) return null
-  const missing = (reason: string): Missing => ({ what: `the ${name}`, why: reason })
+  const missing = (reason: string): UnrestoredItem => ({ what: `the ${name}`, why: reason })
   if (cluster.isDrill) return missing('a drill sends no alerts')
   if (cluster.keepsSettings) return missing('--keep-settings was given')
   if (setting.value() !== null) return missing(`this cluster has a different ${name}, which takes precedence`)
@@ -86,7 +89,10 @@ function restoreReceiver<Value>(
 }
 
 /** A backup has no credentials for the bucket, because the network token decrypts it, and agents know that token. */
-function checkBucket({ bucketUrl }: OtherSettings, { hasBucket, isDrill }: NewCluster): Missing | null {
+function checkBucket(
+  { bucketUrl }: OtherSettings,
+  { hasBucket, isDrill }: NewCluster,
+): UnrestoredItem | null {
   if (bucketUrl === undefined || hasBucket || isDrill) return null
   return {
     what: 'the bucket',

@@ -10,16 +10,16 @@ import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
 import { locateAddress, resolveMacAddress } from '../../host/net/shared-address/network-interface.ts'
-import { backupDocumentOf } from '../backups/backup-answers.ts'
+import { toBackupDocument } from '../backups/backup-answers.ts'
 import { BackupError } from '../backups/backup-errors.ts'
 import type { Backups } from '../backups/backups.ts'
-import { differingSettings, type Setup } from '../backups/core/setup.ts'
+import { type ClusterSetup, differingSettings } from '../backups/core/setup.ts'
 import { unreadableText } from '../backups/core/unreadable.ts'
 import { setupOf } from '../backups/saved-settings.ts'
 import type { BackupOptions, RecoverableBackup } from '../backups/types.ts'
 import type { VolumePreviewer } from '../volumes/recovery-preview.ts'
 import type { RecoveryPreview, RecoveryRequest } from './api.ts'
-import { type MergeInputs, type Missing, mergeSettings } from './core/merge-settings.ts'
+import { type MergeInputs, mergeSettings, type UnrestoredItem } from './core/merge-settings.ts'
 import { hasRestored, newestOfLostCluster } from './lost-cluster.ts'
 import type { NotRecovered } from './not-recovered.ts'
 import { type NewCluster, restoreOtherSettings } from './other-settings.ts'
@@ -29,7 +29,7 @@ export type RecoveryBackups = Pick<Backups, 'list' | 'openWithImages' | 'isDueAf
 
 export const DRILL_CALL = peerCall({ about: 'drill', request: z.object({}), item: z.boolean() })
 
-const NO_SETUP: Missing = {
+const NO_SETUP: UnrestoredItem = {
   what: 'the settings, the shared address, operator keys and uploaded images',
   why: 'this backup does not record them; use `muster config set`, `muster operator add` and `muster app apply --image`',
 }
@@ -40,7 +40,7 @@ export async function prepareRecovery(
   notRecovered: NotRecovered,
   request: RecoveryRequest,
   signal: AbortSignal,
-): Promise<{ preview: RecoveryPreview | null; missing: Missing[] }> {
+): Promise<{ preview: RecoveryPreview | null; missing: UnrestoredItem[] }> {
   const { self, cluster } = context.status()
   requireServer(self.role)
 
@@ -99,7 +99,7 @@ export async function prepareRecovery(
     opened.volumes === undefined && about.cluster !== cluster.id && isKubernetes(desired.distribution)
 
   const preview = {
-    backup: backupDocumentOf({ ...opened, places: [] }),
+    backup: toBackupDocument({ ...opened, places: [] }),
     takeover: opened.takeover,
     current: current.settings,
     wanted: desired,
@@ -125,7 +125,10 @@ function requireServer(role: string): void {
   )
 }
 
-const describeLostImage = ({ name, why: reason }: RecoverableBackup['lostImages'][number]): Missing => ({
+const describeLostImage = ({
+  name,
+  why: reason,
+}: RecoverableBackup['lostImages'][number]): UnrestoredItem => ({
   what: `the image ${name}`,
   why: `${reason}; upload it with \`muster app apply FILE --image ARCHIVE\``,
 })
@@ -146,7 +149,7 @@ function volumeWarnings(volumes: RecoveryPreview['volumes'] | string, lacksVolum
 }
 
 /** Warns about the keys that the cluster will have after the recovery, but that are not in the backup. */
-function extraKeyWarnings(desired: Setup['settings'], savedSetup: Setup | null): string[] {
+function extraKeyWarnings(desired: ClusterSetup['settings'], savedSetup: ClusterSetup | null): string[] {
   return writtenKeys(desired)
     .filter((key) => savedSetup === null || !writtenKeys(savedSetup.settings).includes(key))
     .map((key) => `the key ${key} stays authorized, although the backup does not list it`)
@@ -172,7 +175,7 @@ async function requireUniformDrill({ peerClient: members, ask, config }: Feature
 
 async function obstaclesTo(
   context: FeatureContext,
-  { settings }: Setup,
+  { settings }: ClusterSetup,
   { lostImages }: RecoverableBackup,
   { keepsSettings }: RecoveryRequest,
 ): Promise<MergeInputs['obstacles']> {

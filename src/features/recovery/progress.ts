@@ -9,14 +9,14 @@ import { itemFrom, itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
 import { APPS_CALL } from '../../host/observe/health/health-poller.ts'
 import { CHECK_NOW_CALL } from '../../host/serving/serving.ts'
 import { type LastRestore, lastRestore } from '../backups/core/last-restore.ts'
-import type { Missing } from './core/merge-settings.ts'
+import type { UnrestoredItem } from './core/merge-settings.ts'
 import type { RecoveryBackups } from './prepare.ts'
 
 export async function recoveryProgress(
   context: FeatureContext,
   backups: RecoveryBackups,
   runId: string,
-): Promise<{ state: LastRestore['state']; waiting: Missing[] }> {
+): Promise<{ state: LastRestore['state']; waiting: UnrestoredItem[] }> {
   const plan = context.driver.plan()
   const state = (plan && lastRestore(plan))?.state ?? 'done'
   if (state === 'cancelled') return { state, waiting: [] }
@@ -45,15 +45,17 @@ export async function recoveryProgress(
     waiting.push({ what: `the shared address ${cluster.address.address}`, why: 'no server holds it' })
   }
 
-  const machineChecks = context.peerClient().map(async ({ id, name, alive, stage }): Promise<Missing[]> => {
-    const what = `the machine ${name}`
-    if (!alive || stage !== 'ready') return [{ what, why: alive ? 'it is not ready' : 'it is unreachable' }]
-    if (!hasKubernetes(status)) return []
-    const { failure } = (await itemFrom(context.ask, id, CHECK_NOW_CALL, { run: runId })) ?? {
-      failure: 'it did not run the serving checks, which need muster 0.4.0 or later',
-    }
-    return failure === null ? [] : [{ what, why: failure }]
-  })
+  const machineChecks = context
+    .peerClient()
+    .map(async ({ id, name, alive, stage }): Promise<UnrestoredItem[]> => {
+      const what = `the machine ${name}`
+      if (!alive || stage !== 'ready') return [{ what, why: alive ? 'it is not ready' : 'it is unreachable' }]
+      if (!hasKubernetes(status)) return []
+      const { failure } = (await itemFrom(context.ask, id, CHECK_NOW_CALL, { run: runId })) ?? {
+        failure: 'it did not run the serving checks, which need muster 0.4.0 or later',
+      }
+      return failure === null ? [] : [{ what, why: failure }]
+    })
 
   const checkResults = await Promise.all([
     hasKubernetes(status) ? awaitedApps(context) : [],
@@ -62,7 +64,7 @@ export async function recoveryProgress(
   return { state, waiting: [...waiting, ...checkResults.flat()] }
 }
 
-async function awaitedApps(context: FeatureContext): Promise<Missing[]> {
+async function awaitedApps(context: FeatureContext): Promise<UnrestoredItem[]> {
   try {
     // Do not trust pod readiness while the restored datastore still lists a destroyed machine's Node as Ready, because
     // the pods on that Node also still appear ready.

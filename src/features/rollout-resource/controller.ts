@@ -33,7 +33,7 @@ import {
   reconcileRollout,
   type StepOutcomes,
 } from './reconcile.ts'
-import { type RolloutResource, type RolloutStatus, resourceSchema } from './resource.ts'
+import { type RolloutResource, type RolloutStatus, rolloutResourceSchema } from './resource.ts'
 import {
   CRD_REVISION_ANNOTATION,
   CRDS_PATH,
@@ -124,7 +124,7 @@ class LeaderTerm {
   }
 
   #updateCache(type: string, object: unknown): void {
-    const parsed = resourceSchema.safeParse(object)
+    const parsed = rolloutResourceSchema.safeParse(object)
     if (!parsed.success) return
 
     const { name } = parsed.data.metadata

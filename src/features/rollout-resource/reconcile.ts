@@ -18,8 +18,8 @@ import {
   type RolloutResource,
   type RolloutSpec,
   type RolloutStatus,
+  rolloutSpecSchema,
   STATUS_NODES_MAX,
-  specSchema,
 } from './resource.ts'
 
 export interface RolloutClusterState {
@@ -78,7 +78,7 @@ export function reconcileRollout(
   const pendingStatus = (message: string, extraFields: Partial<RolloutStatus> = {}): RolloutStatus =>
     withConditions({ ...status, ...extraFields, phase: 'Pending', message }, clusterState.at)
 
-  const parsed = specSchema.safeParse(resource.spec)
+  const parsed = rolloutSpecSchema.safeParse(resource.spec)
   if (!parsed.success) return refuse(z.prettifyError(parsed.error))
   const spec = parsed.data
 

@@ -1,6 +1,6 @@
 /** The CustomResourceDefinition of Rollout. Its schema comes from resource.ts. */
 import * as z from 'zod'
-import { rolloutStatusSchema, specSchema } from './resource.ts'
+import { rolloutSpecSchema, rolloutStatusSchema } from './resource.ts'
 
 const GROUP = 'cluster.muster'
 const VERSION = 'v1alpha1'
@@ -35,7 +35,7 @@ export const ROLLOUT_CRD = {
             description: 'A rollout of the operating system, as `muster upgrade` starts it.',
             required: ['spec'],
             properties: {
-              spec: structuralSchemaOf(specSchema),
+              spec: structuralSchemaOf(rolloutSpecSchema),
               status: structuralSchemaOf(rolloutStatusSchema),
             },
           },

@@ -10,7 +10,7 @@ const IMAGE_REFERENCE =
 const STATES = ['Running', 'Paused', 'Aborted', 'RolledBack'] as const
 
 /** The spec of a Rollout. The API server enforces this schema, and `kubectl explain` shows its descriptions. */
-export const specSchema = z
+export const rolloutSpecSchema = z
   .object({
     images: z
       .array(z.string().regex(IMAGE_REFERENCE))
@@ -88,7 +88,7 @@ export const specSchema = z
   .describe(
     'Upgrades the operating system of all machines, one after another. Whoever may create this can reboot all machines.',
   )
-export type RolloutSpec = z.infer<typeof specSchema>
+export type RolloutSpec = z.infer<typeof rolloutSpecSchema>
 
 /** The status lists at most this many machines, at up to 1 KiB each. The `done` count still covers all machines. */
 export const STATUS_NODES_MAX = 500
@@ -154,7 +154,7 @@ export const rolloutStatusSchema = z.object({
 })
 export type RolloutStatus = z.infer<typeof rolloutStatusSchema>
 
-export const resourceSchema = z.object({
+export const rolloutResourceSchema = z.object({
   metadata: z.object({
     name: z.string().min(1).max(253),
     uid: z.string().min(1).max(64),
@@ -165,4 +165,4 @@ export const resourceSchema = z.object({
   spec: z.unknown(),
   status: rolloutStatusSchema.catch({}).default({}),
 })
-export type RolloutResource = z.infer<typeof resourceSchema>
+export type RolloutResource = z.infer<typeof rolloutResourceSchema>

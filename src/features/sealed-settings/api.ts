@@ -7,14 +7,14 @@ import { outcomeOf } from '../../host/base/outcome.ts'
 
 /** The parts of a setting that every key may see, such as the bucket's URL or the webhook's host. */
 const summarySchema = z.record(z.string().max(32), z.string().max(2_048))
-export type Summary = Inferred<typeof summarySchema>
+export type SettingSummary = Inferred<typeof summarySchema>
 
-export const inEffectSchema = z.object({
+export const effectiveSettingSchema = z.object({
   /** `machine` is the machine's own configuration. `unknown` means that the machine has not answered. */
   source: z.enum(['cluster', 'machine', 'none', 'unknown']),
   value: summarySchema.nullable(),
 })
-export type InEffect = Inferred<typeof inEffectSchema>
+export type EffectiveSetting = Inferred<typeof effectiveSettingSchema>
 
 /** The handler validates the value, so that it can name the mistake without quoting a secret. */
 const objectSchema = z.custom<object>((value) => typeof value === 'object')
@@ -27,7 +27,7 @@ const preparedSchema = z.object({
   notes: z.array(z.string()),
   change: sealedChangeSchema,
 })
-export type Prepared = z.infer<typeof preparedSchema>
+export type PreparedSettingChange = z.infer<typeof preparedSchema>
 
 /** How long to wait for a busy receiver that names no time. */
 export const DEFAULT_RETRY_MS = 5_000
@@ -46,7 +46,7 @@ export const sealedRoutes = (name: SealedName) => ({
     answer: outcomeOf(
       z.object({
         cluster: summarySchema.nullable(),
-        machines: z.array(inEffectSchema.extend({ name: z.string() })),
+        machines: z.array(effectiveSettingSchema.extend({ name: z.string() })),
       }),
     ),
     timeoutMs: COMMAND_MS,

@@ -12,7 +12,7 @@ import { jsonOrNull } from '../../host/base/files/json.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 
 /** One value of a setting, encrypted for one machine. */
-export interface Copy {
+export interface SealedCopy {
   readonly id: Digest
   readonly sealed: Uint8Array
 }
@@ -75,13 +75,13 @@ export class SealedSetting<Value> {
   }
 
   /** Returns null if the copy is for another machine, or is not a valid value. */
-  open({ id, sealed }: Copy): Value | null {
+  open({ id, sealed }: SealedCopy): Value | null {
     const bytes = this.#context.crypto.open(sealedContext(this.name, id), sealed)
     if (bytes === null) return null
     return this.schema.safeParse(jsonOrNull(Buffer.from(bytes).toString())).data ?? null
   }
 
-  #localCopy(): Copy | undefined {
+  #localCopy(): SealedCopy | undefined {
     const { driver, self } = this.#context
     return driver.plan()?.secrets.find(({ node }) => node === self)?.copies?.[this.name]
   }

@@ -9,7 +9,7 @@ import { bindRoutes } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
-import { type InEffect, inEffectSchema, type Summary, sealedRoutes } from './api.ts'
+import { type EffectiveSetting, effectiveSettingSchema, type SettingSummary, sealedRoutes } from './api.ts'
 import type { SealedSetting } from './sealed-setting.ts'
 
 export interface ServedSetting<Value> {
@@ -17,8 +17,8 @@ export interface ServedSetting<Value> {
   /** The key with which a machine's own configuration overrides the cluster's value. */
   readonly localConfigKey?: string
   readonly isForAgents: boolean
-  summaryOf(value: Value): Summary
-  inEffect(): InEffect
+  summaryOf(value: Value): SettingSummary
+  inEffect(): EffectiveSetting
   /**
    * Tries a value out, and returns notes for the operator.
    * @throws HintedError if the value does not work
@@ -39,7 +39,7 @@ export class TestError extends HintedError {
   }
 }
 
-const UNKNOWN: InEffect = { source: 'unknown', value: null }
+const UNKNOWN: EffectiveSetting = { source: 'unknown', value: null }
 
 const refused = ({ message, hint }: Explanation) => ({ ok: false as const, message, hint })
 
@@ -49,8 +49,13 @@ export function serveSetting<Value>(
 ): Required<Pick<Feature, 'routes' | 'peerCalls'>> {
   const { setting } = served
   const { name } = setting
-  const inEffectCall = peerCall({ about: `${name}-in-effect`, request: z.object({}), item: inEffectSchema })
-  const summaryOf = (value: Value | null): Summary | null => (value === null ? null : served.summaryOf(value))
+  const inEffectCall = peerCall({
+    about: `${name}-in-effect`,
+    request: z.object({}),
+    item: effectiveSettingSchema,
+  })
+  const summaryOf = (value: Value | null): SettingSummary | null =>
+    value === null ? null : served.summaryOf(value)
   const servers = () => context.peerClient().filter(({ role }) => role === 'server')
 
   const serverError = (): Explanation | null => {
@@ -67,7 +72,7 @@ export function serveSetting<Value>(
     }
   }
 
-  const queryMachines = (): Promise<(InEffect & { name: string })[]> =>
+  const queryMachines = (): Promise<(EffectiveSetting & { name: string })[]> =>
     Promise.all(
       (served.isForAgents ? context.peerClient() : servers()).map(async (member) => {
         const answer = member.alive ? await itemFrom(context.ask, member.id, inEffectCall, {}) : null

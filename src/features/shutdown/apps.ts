@@ -91,7 +91,7 @@ export async function stopApps(
   )
 }
 
-export const markedNodes = async (api: KubernetesApi): Promise<KubernetesNode[]> =>
+export const nodesCordonedByShutdown = async (api: KubernetesApi): Promise<KubernetesNode[]> =>
   (await api.nodes()).filter(({ annotations }) => SHUTDOWN_ANNOTATION in annotations)
 
 export async function startApps(

@@ -2,12 +2,12 @@
 
 import { hasKubernetes } from '../../core/status/status.ts'
 import { SHUTDOWN_ANNOTATION } from '../../host/distribution/kubernetes/nodes/drain.ts'
-import { markedNodes, startApps } from './apps.ts'
+import { nodesCordonedByShutdown, startApps } from './apps.ts'
 import { mayStartApps } from './core/return.ts'
 import { isServing, otherMembers } from './going-down.ts'
 import type { ShutdownMachine } from './machine.ts'
 
-export class ComingBack {
+export class RestartAfterShutdown {
   readonly #machine: ShutdownMachine
   /** This server's uptime when it first saw Nodes that are still cordoned from a cluster shutdown. */
   #cordonedSince: number | null = null
@@ -42,7 +42,7 @@ export class ComingBack {
     }
 
     await withApi(async (api) => {
-      const cordonedNodes = await markedNodes(api)
+      const cordonedNodes = await nodesCordonedByShutdown(api)
       this.#cordonedSince = cordonedNodes.length === 0 ? null : (this.#cordonedSince ?? uptime().now)
       if (this.#cordonedSince === null) return
 

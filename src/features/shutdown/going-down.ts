@@ -8,8 +8,8 @@ import { hasKubernetes, type StatusDocument } from '../../core/status/status.ts'
 import { stopApps } from './apps.ts'
 import { mayRequestShutdown } from './core/calls.ts'
 import {
-  advance,
-  isWorker,
+  advanceShutdown,
+  isShutdownWorker,
   mayStopApps,
   type ShutdownProgress,
   type ShutdownView,
@@ -42,7 +42,7 @@ export const isServing = (status: StatusDocument): boolean =>
 export const otherMembers = (machine: ShutdownMachine): ClusterMember[] =>
   machine.peerClient().filter(({ id }) => id !== machine.id)
 
-export class GoingDown {
+export class ShutdownSequence {
   readonly #machine: ShutdownMachine
   readonly #record: StoredShutdown
   readonly #calls: MemberCalls
@@ -74,13 +74,13 @@ export class GoingDown {
   step(): void {
     const view = this.#view()
     const { now } = this.#machine.uptime()
-    const record = advance(this.#record.current(), view, now)
+    const record = advanceShutdown(this.#record.current(), view, now)
     this.#record.change(record)
 
     const { stage } = record
     if (stage === 'off') this.#runOnce(stage, () => this.#powerOff())
     else if (stage === 'apps' && mayStopApps(record, view, now)) this.#runOnce(stage, () => this.#stopApps())
-    else if (stage === 'backup' && isWorker(view)) this.#runOnce(stage, () => this.#backUp())
+    else if (stage === 'backup' && isShutdownWorker(view)) this.#runOnce(stage, () => this.#backUp())
   }
 
   progress(): ShutdownProgress {

@@ -17,11 +17,11 @@ import {
 } from '../../core/shutdown/request.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
-import { ComingBack } from './coming-back.ts'
+import { RestartAfterShutdown } from './coming-back.ts'
 import { answerToCall, mayRequestShutdown } from './core/calls.ts'
 import { areAllBack, type RestartView, shutdownProblems } from './core/return.ts'
 import type { ShutdownProgress, ShutdownReport } from './core/stages.ts'
-import { GoingDown, isServing, otherMembers } from './going-down.ts'
+import { isServing, otherMembers, ShutdownSequence } from './going-down.ts'
 import type { ShutdownMachine } from './machine.ts'
 
 export type ShutdownRequest = Pick<ShutdownRequestMessage, 'who' | 'why' | 'timeoutMs'>
@@ -38,10 +38,10 @@ const APPS_START_GRACE_MS = 5 * 60_000
 
 export class Shutdown {
   readonly #machine: ShutdownMachine
-  readonly #restart: ComingBack
+  readonly #restart: RestartAfterShutdown
   readonly #loop: ControllerLoop
   #record: ShutdownRecord | null
-  #sequence: GoingDown | null = null
+  #sequence: ShutdownSequence | null = null
   readonly #writes = new SerialQueue()
   /** The cluster state, cached for `problems()`. That method cannot call `status()`, because `status()` calls it. */
   #restartView: RestartView | null = null
@@ -55,7 +55,7 @@ export class Shutdown {
   constructor(machine: ShutdownMachine, record: ShutdownRecord | null) {
     this.#machine = machine
     this.#record = record
-    this.#restart = new ComingBack(machine)
+    this.#restart = new RestartAfterShutdown(machine)
     if (record?.phase === 'returning') this.#save(record)
     this.#loop = new ControllerLoop({
       reconcile: (woken) => this.#reconcile(woken),
@@ -133,7 +133,7 @@ export class Shutdown {
     if (this.#record !== null) this.#updateRecord(recordAt(this.#record, this.#machine.uptime()))
   }
 
-  async *#streamProgress(sequence: GoingDown): AsyncGenerator<ShutdownProgress> {
+  async *#streamProgress(sequence: ShutdownSequence): AsyncGenerator<ShutdownProgress> {
     let lastProgress: ShutdownProgress | null = null
     for (;;) {
       const isOver = sequence.isPoweringOff || sequence !== this.#sequence || this.#loop.stopped.aborted
@@ -179,8 +179,8 @@ export class Shutdown {
       .catch(() => undefined)
   }
 
-  #ensureSequence(): GoingDown {
-    this.#sequence ??= new GoingDown(this.#machine, {
+  #ensureSequence(): ShutdownSequence {
+    this.#sequence ??= new ShutdownSequence(this.#machine, {
       current: () => {
         if (this.#record === null) throw new Error('there is no shutdown')
         return this.#record

@@ -14,7 +14,7 @@ import {
   requestSchema,
 } from './core/listing.ts'
 import { claimSchema } from './core/record.ts'
-import { foundSchema } from './core/snapshots.ts'
+import { locatedSnapshotSchema } from './core/snapshots.ts'
 
 const fileRequestSchema = requestSchema
   .pick({ claim: true, at: true, live: true })
@@ -22,7 +22,7 @@ const fileRequestSchema = requestSchema
 export type FileRequest = Inferred<typeof fileRequestSchema>
 const fileLineSchema = z.union([
   z.object({ data: z.string() }),
-  z.object({ backup: foundSchema, warnings: z.array(z.string()), tarDepth: z.int().nullable() }),
+  z.object({ backup: locatedSnapshotSchema, warnings: z.array(z.string()), tarDepth: z.int().nullable() }),
 ])
 export type FileLine = Inferred<typeof fileLineSchema>
 

@@ -82,17 +82,20 @@ const CALLS = {
   wake: { asks: z.null(), gives: z.null() },
 }
 type CallName = keyof typeof CALLS
-export type Asks<N extends CallName> = DeepReadonly<z.infer<(typeof CALLS)[N]['asks']>>
-export type Gives<N extends CallName> = DeepReadonly<z.infer<(typeof CALLS)[N]['gives']>>
+export type VolumeCallRequest<N extends CallName> = DeepReadonly<z.infer<(typeof CALLS)[N]['asks']>>
+export type VolumeCallResult<N extends CallName> = DeepReadonly<z.infer<(typeof CALLS)[N]['gives']>>
 export type CallHandlers = {
-  readonly [N in CallName]: (request: Asks<N>, signal: AbortSignal) => Promise<Gives<N>>
+  readonly [N in CallName]: (
+    request: VolumeCallRequest<N>,
+    signal: AbortSignal,
+  ) => Promise<VolumeCallResult<N>>
 }
-export type Call = <N extends CallName>(
+export type CallMachine = <N extends CallName>(
   to: Machine,
   name: N,
-  request: Asks<N>,
+  request: VolumeCallRequest<N>,
   signal: AbortSignal,
-) => Promise<Gives<N>>
+) => Promise<VolumeCallResult<N>>
 
 const requestSchema = z.object({ name: z.enum(Object.keys(CALLS) as CallName[]), asked: z.unknown() })
 const replySchema = z.discriminatedUnion('kind', [
@@ -112,7 +115,7 @@ const VOLUME_CALL: DedicatedCall<z.infer<typeof requestSchema>, z.infer<typeof r
 }
 
 /** The error for a call that got no response, so the machine may or may not have executed the request. */
-export class Unanswered extends VolumeError {
+export class NoResponseError extends VolumeError {
   override readonly name = 'Unanswered'
 
   constructor(machine: string) {
@@ -132,11 +135,11 @@ export const volumeCallHandler = (handlers: CallHandlers): PeerCallHandler =>
   })
 
 export const volumeCaller =
-  (send: PeerClient['send']): Call =>
+  (send: PeerClient['send']): CallMachine =>
   async (to, name, request, signal) => {
     const reply = await send(to.id, VOLUME_CALL, { name, asked: request }, signal).catch((error: unknown) => {
       signal.throwIfAborted()
-      if (!isUnsupportedCall(error)) throw new Unanswered(to.name)
+      if (!isUnsupportedCall(error)) throw new NoResponseError(to.name)
       throw new VolumeError(
         `the muster version on ${to.name} does not support volume backups`,
         `update muster on ${to.name}`,
@@ -144,5 +147,5 @@ export const volumeCaller =
     })
     signal.throwIfAborted()
     if (reply.kind === 'failed') throw new VolumeError(`on ${to.name}, ${reply.message}`, reply.hint)
-    return CALLS[name].gives.parse(reply.given) as Gives<typeof name>
+    return CALLS[name].gives.parse(reply.given) as VolumeCallResult<typeof name>
   }

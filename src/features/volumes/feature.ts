@@ -12,7 +12,7 @@ import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { departureHandler, departureVeto } from './departure-veto.ts'
 import { errorOf } from './errors.ts'
 import { CLAIMS_CALL, FinalBackups } from './final-backups.ts'
-import { getFile, lendHandler } from './get-file.ts'
+import { getFile, serveRepositoryHandler } from './get-file.ts'
 import { deletedClaims, discardCopy, leftoverHandlers, setAsideCopies } from './leftovers.ts'
 import { previewVolumes, type VolumePreviewer } from './recovery-preview.ts'
 import { Volumes, type VolumesOptions } from './volumes.ts'
@@ -66,7 +66,7 @@ export function volumesFeature(
     peerCalls: [
       handleCall(CLAIMS_CALL, () => finalBackups.claims()),
       ...volumes.peerCalls,
-      lendHandler(volumes),
+      serveRepositoryHandler(volumes),
       departureHandler(volumes),
       ...leftoverHandlers(volumes),
     ],

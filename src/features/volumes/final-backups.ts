@@ -12,14 +12,14 @@ import { listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
-import { failureOf, HeldClaims } from './backup-server/held-claims.ts'
+import { finalBackupFailureOf, HeldClaims } from './backup-server/held-claims.ts'
 import { BUSY_MS, IDLE_MS } from './backup-server/scheduler.ts'
 import { type ClaimState, claimStateSchema, claimsDeletedWith, type DeletedObject } from './core/claims.ts'
 import { policyOf } from './core/policy.ts'
 import { errorOf } from './errors.ts'
 import { parentsOf, readAncestors, readClaims, setHeld } from './kubernetes/claims.ts'
 import { readInventory } from './kubernetes/inventory.ts'
-import { placedPodNames, podsUsing } from './kubernetes/pods.ts'
+import { podsUsing, scheduledPodNames } from './kubernetes/pods.ts'
 import type { Volumes } from './volumes.ts'
 
 export const CLAIMS_CALL = peerCall({
@@ -110,8 +110,8 @@ export class FinalBackups {
           parents: parentsOf(storedClaim, ancestors),
           isDeleted,
           isInUse: pods.some(({ machine, isLeaving }) => machine !== null && !isLeaving),
-          pod: placedPodNames(pods)[0],
-          error: failureOf(volume, metadata.uid),
+          pod: scheduledPodNames(pods)[0],
+          error: finalBackupFailureOf(volume, metadata.uid),
         })
       }
       return states

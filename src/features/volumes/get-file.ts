@@ -7,10 +7,15 @@ import type { AskPeer } from '../../host/net/rpc/peers.ts'
 import type { FileLine, FileRequest } from './api.ts'
 import type { BackupServer } from './backup-server/backup-server.ts'
 import { findBackups } from './backup-server/find-backups.ts'
-import { lend } from './backup-server/rest-server.ts'
+import { serveRepository } from './backup-server/rest-server.ts'
 import { repositorySchema } from './calls.ts'
 import { claimSchema } from './core/record.ts'
-import { alternativesTo, chooseSnapshot, type Found, foundSchema } from './core/snapshots.ts'
+import {
+  alternativesTo,
+  chooseSnapshot,
+  type LocatedSnapshot,
+  locatedSnapshotSchema,
+} from './core/snapshots.ts'
 import { forwardError, VolumeError } from './errors.ts'
 import { findInSnapshot, type Repository, readFromSnapshot } from './restic.ts'
 import type { Volumes } from './volumes.ts'
@@ -23,7 +28,7 @@ const SERVE_REPOSITORY_CALL = peerCall({
   about: 'volume-repository',
   request: z.object({
     claim: claimSchema,
-    store: foundSchema.shape.store.exclude(['bucket']),
+    store: locatedSnapshotSchema.shape.store.exclude(['bucket']),
     follow: z.literal(true),
   }),
   item: repositorySchema,
@@ -33,7 +38,7 @@ const SERVE_REPOSITORY_CALL = peerCall({
 async function localRepository(
   { localStore, offSiteStores: external, key }: BackupServer,
   claim: string,
-  store: Found['store'],
+  store: LocatedSnapshot['store'],
 ): Promise<Repository> {
   const repository = await [localStore, ...external]
     .find(({ kind }) => kind === store)
@@ -45,16 +50,20 @@ async function localRepository(
   )
 }
 
-export const lendHandler = (volumes: Volumes): PeerCallHandler =>
+export const serveRepositoryHandler = (volumes: Volumes): PeerCallHandler =>
   handleCall(SERVE_REPOSITORY_CALL, async function* ({ claim, store }, signal) {
     const { promise: servedRepository, resolve, reject } = Promise.withResolvers<Repository>()
     const serving = volumes
       .withServer(async (server) => {
         const accessOptions = { host: server.host(), mayAppend: false, signal, onBytes: () => undefined }
-        await lend(await localRepository(server, claim, store), accessOptions, async (repository) => {
-          resolve(repository)
-          if (!signal.aborted) await once(signal, 'abort')
-        })
+        await serveRepository(
+          await localRepository(server, claim, store),
+          accessOptions,
+          async (repository) => {
+            resolve(repository)
+            if (!signal.aborted) await once(signal, 'abort')
+          },
+        )
       })
       .catch(reject)
     yield await servedRepository.catch(forwardError)

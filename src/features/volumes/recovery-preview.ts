@@ -8,7 +8,7 @@ import {
 } from '../../host/distribution/control-plane.ts'
 import type { VolumeIndex } from '../backups/saved-settings.ts'
 import type { BackupServer } from './backup-server/backup-server.ts'
-import { backupsHere } from './backup-server/find-backups.ts'
+import { listLocalBackups } from './backup-server/find-backups.ts'
 import type { VolumePreview } from './core/listing.ts'
 import { alternativesTo, chooseSnapshot } from './core/snapshots.ts'
 import { readInventory } from './kubernetes/inventory.ts'
@@ -48,7 +48,7 @@ export function previewVolumes(
       }
     }
 
-    const { backups, silent: unlisted } = await backupsHere(
+    const { backups, silent: unlisted } = await listLocalBackups(
       { ...server, key: async () => key },
       { claim, isLocal: false },
       signal,

@@ -6,7 +6,7 @@ import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import { type Snapshot, snapshotSchema } from './core/snapshots.ts'
 import { VolumeError } from './errors.ts'
-import { type Pace, runTool, streamTool, ToolError, type ToolOptions } from './tools.ts'
+import { type JobOptions, runTool, streamTool, ToolError, type ToolOptions } from './tools.ts'
 
 export interface Repository {
   readonly address: string
@@ -43,7 +43,7 @@ const NETWORK_ERROR_PATTERN =
   /dial tcp|connection (refused|reset|timed out)|timeout|no such host|unreachable|no route|Service Unavailable|Bad Gateway|reduce your request|Access Denied/i
 
 /** Throws unless restic 0.14 or later is installed. restic can restore sparse files from 0.15 on. */
-export async function requireRestic(jobOptions: Pace): Promise<{ restoresSparse: boolean }> {
+export async function requireRestic(jobOptions: JobOptions): Promise<{ restoresSparse: boolean }> {
   const [version, minor = '15'] =
     /^restic 0\.(\d+)/.exec(await runTool('restic', ['version'], jobOptions)) ?? []
   if (Number(minor) < 14) {
@@ -59,7 +59,7 @@ export async function requireRestic(jobOptions: Pace): Promise<{ restoresSparse:
  * Builds restic's flags and environment. A remote repository gets a temporary cache, because restic would otherwise
  * send one request per backed-up directory.
  */
-async function prepareInvocation({ address, password, args, env }: Repository, { isUrgent }: Pace) {
+async function prepareInvocation({ address, password, args, env }: Repository, { isUrgent }: JobOptions) {
   const isRemote = args !== undefined || address.startsWith('rest:')
   const cache = isRemote ? await mkdtempDisposable(join(tmpdir(), 'muster-restic-')).catch(() => null) : null
   return {
@@ -104,7 +104,7 @@ async function runRestic(
  */
 export const createRepository = (
   repository: Repository,
-  jobOptions: Pace,
+  jobOptions: JobOptions,
   template?: Omit<Repository, 'password'>,
 ) =>
   runRestic(
@@ -118,7 +118,7 @@ export function saveDirectory(
   repository: Repository,
   path: string,
   { at, machine, ...tags }: Omit<Snapshot, 'id'>,
-  jobOptions: Pace & { readonly distrustsTimes: boolean },
+  jobOptions: JobOptions & { readonly distrustsTimes: boolean },
 ) {
   const time = new Date(at).toISOString().slice(0, 19).replace('T', ' ')
   const args = [
@@ -149,7 +149,7 @@ export async function restoreSnapshot(
   repository: Repository,
   id: string,
   target: string,
-  jobOptions: Pace,
+  jobOptions: JobOptions,
 ): Promise<void> {
   const { restoresSparse } = await requireRestic(jobOptions)
   await runRestic(
@@ -178,7 +178,7 @@ export async function findInSnapshot(
   repository: Repository,
   id: string,
   path: string,
-  jobOptions: Pace,
+  jobOptions: JobOptions,
 ): Promise<z.infer<typeof nodeSchema> | null> {
   const firstNode = async (...args: string[]) => {
     const [, line] = (
@@ -200,7 +200,7 @@ export async function* readFromSnapshot(
   repository: Repository,
   id: string,
   path: string,
-  jobOptions: Pace,
+  jobOptions: JobOptions,
 ): AsyncGenerator<Uint8Array> {
   await using invocation = await prepareInvocation(repository, jobOptions)
   yield* streamTool('restic', [...invocation.flags, 'dump', '--no-lock', id, path], {
@@ -222,7 +222,7 @@ const listSchema = z.array(
 /** Lists the snapshots that muster made. Other snapshots are neither restored nor pruned. @throws IncompleteListing */
 export function listSnapshots(
   repository: Repository,
-  jobOptions: Pace,
+  jobOptions: JobOptions,
   ids: readonly string[] = [],
 ): Promise<Snapshot[]> {
   return runRestic(repository, ['snapshots', '--no-lock', '--json', ...ids], {
@@ -255,7 +255,12 @@ function parseSnapshots(json: string): Snapshot[] {
  * Copies restic snapshots between repositories. An empty `ids` copies all snapshots. Both repositories must have the
  * same password, and at most one may be in S3.
  */
-export const copySnapshots = (from: Repository, to: Repository, ids: readonly string[], jobOptions: Pace) =>
+export const copySnapshots = (
+  from: Repository,
+  to: Repository,
+  ids: readonly string[],
+  jobOptions: JobOptions,
+) =>
   runRestic({ ...from, ...to }, ['copy', '--no-lock', '--from-repo', from.address, ...ids], {
     ...jobOptions,
     // `restic copy` skips an unreadable snapshot with only a warning. Fail on that warning if the snapshot was
@@ -273,14 +278,14 @@ export async function forgetAndPrune(
   repository: Repository,
   ids: readonly string[],
   isLowOnSpace: boolean,
-  jobOptions: Pace,
+  jobOptions: JobOptions,
 ): Promise<void> {
   if (ids.length > 0) await runRestic(repository, ['forget', ...ids], jobOptions)
   await runRestic(repository, ['prune', `--max-repack-size=${isLowOnSpace ? '0' : '1G'}`], jobOptions)
 }
 
 /** Checks the repository's structure, and reads a random sample of at least one pack file. */
-export const readBack = (repository: Repository, percent: number, jobOptions: Pace) =>
+export const checkRepository = (repository: Repository, percent: number, jobOptions: JobOptions) =>
   runRestic(repository, ['check', '--no-lock', `--read-data-subset=${percent}%`], jobOptions).catch(
     (error: unknown) => {
       const stderr = error instanceof ToolError ? error.outcome.stderr : ''

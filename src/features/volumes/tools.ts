@@ -10,13 +10,15 @@ import { isFromBusyBox } from '../../host/base/system/busybox.ts'
 import { installHint } from '../../host/base/system/packages.ts'
 import { VolumeError } from './errors.ts'
 
-export interface Pace {
+export interface JobOptions {
   readonly signal: AbortSignal
   /** True if an app or an operator is waiting. Other work runs at low CPU and I/O priority. */
   readonly isUrgent: boolean
 }
 
-export interface ToolOptions extends Pace, Pick<RunProgramOptions, 'cwd' | 'env' | 'input' | 'encoding'> {
+export interface ToolOptions
+  extends JobOptions,
+    Pick<RunProgramOptions, 'cwd' | 'env' | 'input' | 'encoding'> {
   /** Set this if an app is still writing to the files. Errors about files that vanish during the run are ignored. */
   readonly isLive?: boolean
   /** Matches warnings on standard error that count as a failure even if the tool exits with 0. */
@@ -98,7 +100,7 @@ export async function* streamTool(
 export async function sizeOf(
   path: string,
   kind: 'apparent' | 'allocated',
-  jobOptions: Pace,
+  jobOptions: JobOptions,
 ): Promise<number> {
   const args = [kind === 'apparent' ? '-sb' : '-sB1', path]
   return Number.parseInt(await runTool('du', args, { ...jobOptions, isLive: true }), 10)

@@ -27,11 +27,11 @@ import {
 import type { OriginOptions } from '../../host/downloads/origin.ts'
 import type { PeerCallHandler } from '../../host/net/rpc/call.ts'
 import type { BackupSettings } from '../backups/backups.ts'
-import { perTarget, type S3Target } from '../backups/s3-target.ts'
+import { cachePerTarget, type S3Target } from '../backups/s3-target.ts'
 import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { AppBackups } from './backup-server/app-backups.ts'
 import { BACKUP_TOOLS, type BackupServer } from './backup-server/backup-server.ts'
-import { backupsHere, findBackups } from './backup-server/find-backups.ts'
+import { findBackups, listLocalBackups } from './backup-server/find-backups.ts'
 import { BUSY_MS, IDLE_MS, Scheduler } from './backup-server/scheduler.ts'
 import { bucketStore, directoryStore } from './backup-server/stores.ts'
 import { submitVolumeRequest } from './backup-server/submit-request.ts'
@@ -40,10 +40,10 @@ import { removedMachines } from './core/claims.ts'
 import { deletedVolumeProblems } from './core/deleted-volumes.ts'
 import {
   type FoundBackups,
-  type Listing,
-  listed,
   listedNotCopied,
-  type Planned,
+  type PlannedOperation,
+  toListedVolume,
+  type VolumeListing,
   type VolumeRequest,
 } from './core/listing.ts'
 import { isLate, volumeProblems } from './core/problems.ts'
@@ -137,7 +137,7 @@ export class Volumes {
 
     const localStore = directoryStore('server', stateDirectory, () => status().self.name)
     const folders = folder === null ? [] : [directoryStore('folder', folder, () => folder)]
-    this.#stores = perTarget(options.bucket, (target) => {
+    this.#stores = cachePerTarget(options.bucket, (target) => {
       const buckets =
         target === null ? [] : [bucketStore({ ...target, origin, signal: schedulerLoop.stopped })]
       return { localStore, offSiteStores: [...folders, ...buckets] }
@@ -145,7 +145,7 @@ export class Volumes {
 
     const jobCalls = volumeCallHandler({
       ...this.machine.handlers,
-      backups: (request, signal) => this.withServer((server) => backupsHere(server, request, signal)),
+      backups: (request, signal) => this.withServer((server) => listLocalBackups(server, request, signal)),
       wake: async () => {
         this.#scheduler.expectRequest()
         return null
@@ -155,7 +155,7 @@ export class Volumes {
   }
 
   /** Lists the volumes. `isBrief` omits hostPath volumes, because finding them requires reading all pods. */
-  list(isBrief: boolean): Promise<Listing> {
+  list(isBrief: boolean): Promise<VolumeListing> {
     return this.withServer(async ({ api }) => {
       const { volumes, unsaved, deleted } = await readInventory(api)
       const view = this.#view()
@@ -163,7 +163,7 @@ export class Volumes {
       this.#scheduler.deleted = deleted
       this.#updateLastSeen()
       return {
-        volumes: volumes.map((volume) => listed(volume, view)),
+        volumes: volumes.map((volume) => toListedVolume(volume, view)),
         unsaved: [...unsaved, ...(isBrief ? [] : await hostPaths(api))],
         notCopied: listedNotCopied(deleted, view),
       }
@@ -174,7 +174,7 @@ export class Volumes {
     return this.withServer((server) => findBackups(server, claim, signal))
   }
 
-  submitRequest(request: VolumeRequest, signal: AbortSignal): Promise<Planned> {
+  submitRequest(request: VolumeRequest, signal: AbortSignal): Promise<PlannedOperation> {
     return this.withServer((server) => submitVolumeRequest(server, request, signal))
   }
 

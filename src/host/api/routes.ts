@@ -126,7 +126,7 @@ export const ROUTES = {
       source: boundedText(1_024),
       architectures: z.array(boundedText(32)).max(8).default([]),
       signature: z.string().max(1_024).nullable().default(null),
-      // Converts a container image that has failed before. Send it only after `needsRetry`, because 0.6.0 rejects it.
+      // Converts a container image that has failed before. Send it only after `needsRetryFlag`, because 0.6.0 rejects it.
       retry: z.literal(true).optional(),
     }),
     answer: z.discriminatedUnion('ok', [

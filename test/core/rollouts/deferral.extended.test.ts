@@ -12,7 +12,7 @@ import { clusterEventsOf } from '../../../src/core/status/cluster-events.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
 import { rolloutOutcome } from '../../../src/core/status/rollout-outcome.ts'
 import { publicStatus } from '../../../src/features/dashboard/core/public-view.ts'
-import { isBusy } from '../../../src/features/fleet/core/guards.ts'
+import { isSiteBusy } from '../../../src/features/fleet/core/guards.ts'
 import { defined } from '../../defined.ts'
 import { leaderOf } from '../harness.ts'
 import { orderOf } from '../k3s-harness.ts'
@@ -244,7 +244,7 @@ describe('beside a deferred rollout, the status and `muster rollout`', () => {
   test('select a later OS upgrade', async () => {
     const site = await siteWithAbsentAgent()
     site.complete(addArgument(site, '--debug'))
-    expect(isBusy(site.status())).toBe(false)
+    expect(isSiteBusy(site.status())).toBe(false)
     site.send(upgradeOs('good-1', 1))
     site.until(() => site.plan().os?.state === 'paused')
     expect(site.status()).toMatchObject({

@@ -4,9 +4,9 @@ import type { AppHealth } from '../../../src/core/status/health.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { type RiskState, watchRisks } from '../../../src/features/alerts/core/lasting-risks.ts'
 import {
-  newClusterEventsOf,
+  initialOutageState,
+  newOutageEvents,
   outageSchema,
-  outageStateOf,
   watchApps,
 } from '../../../src/features/alerts/core/outages.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
@@ -16,7 +16,7 @@ const TILL: AppHealth = { ...STOCK, name: 'till' }
 
 class Leader {
   status: StatusDocument = readyStatus()
-  state = outageStateOf([])
+  state = initialOutageState([])
   untold: RiskState['unreportedSince'] = new Map()
   now = Date.UTC(2026, 0, 2)
   readonly events: ClusterEvent[] = []
@@ -29,7 +29,7 @@ class Leader {
       const down = watchApps(this.state, ...seen)
       const next = { ...down, ...watchRisks({ ...down, unreportedSince: this.untold }, ...seen) }
       this.untold = next.unreportedSince
-      this.events.push(...newClusterEventsOf(this.state.outages, next.outages))
+      this.events.push(...newOutageEvents(this.state.outages, next.outages))
       this.state = { ...next, outages: next.outages.map((outage) => outageSchema.parse(outage)) }
     }
     return this.events.slice(before).map(({ event, message }) => `${event}: ${message}`)

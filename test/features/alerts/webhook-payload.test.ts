@@ -10,7 +10,7 @@ import type { EventFormat } from '../../../src/config/local/events.ts'
 import { Secret } from '../../../src/core/base/secret.ts'
 import { no, yes } from '../../../src/core/plan/commands.ts'
 import { startEventDelivery } from '../../../src/features/alerts/delivery.ts'
-import { type EventDocument, webhookPayload } from '../../../src/features/alerts/webhook-payload.ts'
+import { buildWebhookPayload, type EventDocument } from '../../../src/features/alerts/webhook-payload.ts'
 import type { TestError } from '../../../src/features/sealed-settings/serve.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { testDirectory } from '../../directories.ts'
@@ -162,7 +162,7 @@ describe('a test alert', () => {
 describe('untrusted text in an alert', () => {
   it('is truncated to 2,000 characters for a Slack webhook', () => {
     const textOf = (changes: Partial<EventDocument>): string =>
-      JSON.parse(webhookPayload('slack', event(changes)).body).text
+      JSON.parse(buildWebhookPayload('slack', event(changes)).body).text
     expect(textOf({ message: '&lt;', hint: '`a && b`' })).toContain('&amp;lt;\n`a && b`')
     for (const piece of ['x', '<', '𝄞']) {
       const text = textOf({ message: piece.repeat(2_048) })
@@ -172,7 +172,7 @@ describe('untrusted text in an alert', () => {
   })
 
   it('cannot inject ntfy headers, and is truncated at a character boundary', () => {
-    const { headers, body } = webhookPayload(
+    const { headers, body } = buildWebhookPayload(
       'ntfy',
       event({ message: 'ü'.repeat(4_000), cluster: { id: null, network: 'Käse\r\nX-Email: a@b' } }),
     )
@@ -185,7 +185,7 @@ describe('untrusted text in an alert', () => {
   })
 
   it('cannot create links or mentions in a chat message', () => {
-    const { text } = JSON.parse(webhookPayload('slack', event()).body)
+    const { text } = JSON.parse(buildWebhookPayload('slack', event()).body)
     expect(text).toBe(
       'shop-12: rollout halted\nrack-2 failed: &lt;!channel&gt; a & b @\u200bhere\nX-Priority: 5\nsee `muster rollout status`',
     )

@@ -10,7 +10,7 @@ import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { archivesInUse } from '../../../src/core/kubernetes/app-archives.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { HISTORY_ROUTES } from '../../../src/features/apps/api.ts'
-import { noApiHere } from '../../../src/features/apps/apps.ts'
+import { noKubernetesApiError } from '../../../src/features/apps/apps.ts'
 import { openArchive } from '../../../src/features/apps/cli/image-archive.ts'
 import { checkImages } from '../../../src/features/apps/cli/image-checks.ts'
 import { AppImages } from '../../../src/features/apps/images/app-images.ts'
@@ -393,7 +393,7 @@ describe('for an app that has only uploaded images, `app remove`', () => {
       machines: [],
     })
     const appHistory = () => {
-      if (!isHistoryReadable) throw noApiHere()
+      if (!isHistoryReadable) throw noKubernetesApiError()
       return { versions: [{ ...VERSION, archives: [FORMER] }], names: ['shop'] }
     }
     const routes = [

@@ -3,8 +3,12 @@ import { extraValuesFiles } from '../../../src/config/manifest/chart-archive.ts'
 import { chartManifest, chartOfManifest } from '../../../src/config/manifest/chart-manifest.ts'
 import type { AppObject, AppReport } from '../../../src/features/apps/app-report.ts'
 import { refuseMistakenName } from '../../../src/features/apps/cli/app-name.ts'
-import { neutralValues, packChart, unreadValues } from '../../../src/features/apps/cli/charts/chart-files.ts'
-import { inNamespace, scoped } from '../../../src/features/apps/cli/namespace.ts'
+import {
+  neutralValues,
+  packChart,
+  unreadValuesFiles,
+} from '../../../src/features/apps/cli/charts/chart-files.ts'
+import { setManifestNamespace, withEffectiveNamespace } from '../../../src/features/apps/cli/namespace.ts'
 
 describe('given a manifest file that is named like an existing app, `muster app apply`', () => {
   const objectsOf = (list: string): AppObject[] =>
@@ -65,9 +69,12 @@ describe('given a manifest file that is named like an existing app, `muster app 
 it('`app apply --namespace` adds no namespace to objects whose kind the cluster reports as cluster-scoped', () => {
   const kinds = [{ apiVersion: 'example.org/v1', kind: 'ClusterIssuer', namespaced: false }]
   const text = 'apiVersion: example.org/v1\nkind: ClusterIssuer\nmetadata: {name: acme, namespace: other}\n'
-  expect(inNamespace(text, 'web', kinds).text).toBe(text)
+  expect(setManifestNamespace(text, 'web', kinds).text).toBe(text)
   expect(
-    scoped({ group: 'example.org', kind: 'ClusterIssuer', name: 'acme', namespace: 'web' }, kinds).namespace,
+    withEffectiveNamespace(
+      { group: 'example.org', kind: 'ClusterIssuer', name: 'acme', namespace: 'web' },
+      kinds,
+    ).namespace,
   ).toBeNull()
 })
 
@@ -93,7 +100,7 @@ describe('when it prepares a Helm chart for upload, muster', () => {
       'crds/secret.yaml',
     ]
     expect(
-      unreadValues(
+      unreadValuesFiles(
         filesOf({
           'templates/a.yaml': template,
           ...Object.fromEntries(others.map((path) => [path, 'a: 1'])),

@@ -9,12 +9,12 @@ import { chartManifest } from '../../../src/config/manifest/chart-manifest.ts'
 import { readManifest, valuesOf } from '../../../src/config/manifest/read-manifest.ts'
 import { CHART_ROUTES } from '../../../src/features/apps/api.ts'
 import type { ReleaseReport } from '../../../src/features/apps/app-report.ts'
-import { noApiHere } from '../../../src/features/apps/apps.ts'
+import { noKubernetesApiError } from '../../../src/features/apps/apps.ts'
 import { chartSupplier } from '../../../src/features/apps/charts/archives.ts'
 import { chartProgress } from '../../../src/features/apps/charts/helm-job.ts'
 import { CONFIG_HASH } from '../../../src/features/apps/charts/release.ts'
 import { templateFlags } from '../../../src/features/apps/cli/charts/preview.ts'
-import { wrapperObjects } from '../../../src/features/apps/cli/charts/release.ts'
+import { chartWrapperObjects } from '../../../src/features/apps/cli/charts/release.ts'
 import { EMPTY_MANIFEST_SHA256 } from '../../../src/features/apps/manifest-content.ts'
 import { PERMISSIONS } from '../../../src/host/api/remote-access.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
@@ -112,16 +112,16 @@ describe('on a computer without Helm,', () => {
     const remove = async () => (await run(['app', 'remove', 'till', '--yes', '--socket', socket])).stderr
     release = { ...release, orphanNamespace: 'shop' }
     expect(await remove()).toContain('could not uninstall')
-    readRelease.mockRejectedValueOnce(noApiHere('no answer'))
+    readRelease.mockRejectedValueOnce(noKubernetesApiError('no answer'))
     expect(await remove()).toContain('cannot read the Helm release')
     expect(daemon.orders).toEqual([])
   })
 
   it('`muster app remove` changes nothing if it cannot read which objects a chart’s release has', async () => {
     const { daemon, socket } = lab()
-    const objects = wrapperObjects('till')
+    const objects = chartWrapperObjects('till')
     daemon.appsNow = [{ name: 'till', sha256: sha256Hex('till'), state: 'applied', reason: null, objects }]
-    readRelease.mockRejectedValueOnce(noApiHere('no answer'))
+    readRelease.mockRejectedValueOnce(noKubernetesApiError('no answer'))
 
     expect(await run(['app', 'remove', 'till', '--yes', '--socket', socket])).toMatchObject({
       code: 1,
@@ -132,9 +132,9 @@ describe('on a computer without Helm,', () => {
 
   it('`muster app remove` keeps a chart in the plan if it cannot check that Helm has uninstalled it', async () => {
     const { daemon, socket } = lab()
-    const objects = wrapperObjects('till')
+    const objects = chartWrapperObjects('till')
     daemon.appsNow = [{ name: 'till', sha256: sha256Hex('till'), state: 'applied', reason: null, objects }]
-    readRelease.mockResolvedValueOnce(release).mockRejectedValueOnce(noApiHere('no answer'))
+    readRelease.mockResolvedValueOnce(release).mockRejectedValueOnce(noKubernetesApiError('no answer'))
 
     expect(await run(['app', 'remove', 'till', '--yes', '--socket', socket])).toMatchObject({
       code: 1,
@@ -158,7 +158,7 @@ describe('on a computer without Helm,', () => {
         sha256: sha256Hex(''),
         state: 'applied',
         reason: null,
-        objects: wrapperObjects('till'),
+        objects: chartWrapperObjects('till'),
       },
     ]
     release = { ...release, chartName: 'postgresql' }

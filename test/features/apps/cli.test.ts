@@ -8,7 +8,7 @@ import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
 import type { AppObject, AppReport } from '../../../src/features/apps/app-report.ts'
-import { noApiHere } from '../../../src/features/apps/apps.ts'
+import { noKubernetesApiError } from '../../../src/features/apps/apps.ts'
 import { appNameOf } from '../../../src/features/apps/cli/app-name.ts'
 import { manifestWarnings } from '../../../src/features/apps/cli/manifest-warnings.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
@@ -255,7 +255,7 @@ describe('muster app apply', () => {
     const createNamespace = vi
       .fn(() => ({ isNew: true }))
       .mockImplementationOnce(() => {
-        throw noApiHere()
+        throw noKubernetesApiError()
       })
     const routes = [
       ...daemon.featureRoutes(),

@@ -5,8 +5,8 @@ import { manifestObjects } from '../../../src/config.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { yes } from '../../../src/core/plan/commands.ts'
 import type { Stray } from '../../../src/features/apps/app-report.ts'
-import { guardCommands } from '../../../src/features/apps/command-guard.ts'
-import { contentOf, wholeApp } from '../../../src/features/apps/manifest-content.ts'
+import { guardAppCommands } from '../../../src/features/apps/command-guard.ts'
+import { parseManifestContent, wholeAppPlaceholder } from '../../../src/features/apps/manifest-content.ts'
 import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 
@@ -49,7 +49,7 @@ async function change(
   }
   const holdClaimsOf = vi.fn(reachKubernetes)
   const send = vi.fn(async () => yes('done'))
-  const guard = guardCommands({
+  const guard = guardAppCommands({
     context: {
       content: {
         find: async (sha256: string) =>
@@ -95,7 +95,7 @@ describe('while Kubernetes is unreachable, the daemon', () => {
 
   it('assumes that a new app replaces all objects of an earlier app with its name', async () => {
     expect((await change(null, MENU, { isKubernetesDown: true })).holdClaimsOf).toHaveBeenCalledWith(
-      wholeApp('cafe'),
+      wholeAppPlaceholder('cafe'),
     )
   })
 })
@@ -145,7 +145,7 @@ describe('a manifest change from an API client', () => {
   })
 
   it('may drop a mounted claim that another app has taken over', async () => {
-    const { objects } = await contentOf(Buffer.from(ORDERS), manifestObjects)
+    const { objects } = await parseManifestContent(Buffer.from(ORDERS), manifestObjects)
     const strays = objects.map((taken): Stray => ({ object: taken, fate: 'taken' }))
     expect(await change(ORDERS + MOUNTS_ORDERS, MOUNTS_ORDERS, { strays })).toMatchObject({ ok: true })
   })
@@ -153,7 +153,7 @@ describe('a manifest change from an API client', () => {
 
 it('a server that lacks an app’s current manifest protects all of the app’s claims', async () => {
   const { holdClaimsOf } = await change(MENU + ORDERS, ORDERS, { lacksManifest: true })
-  expect(holdClaimsOf).toHaveBeenCalledWith(wholeApp('cafe'))
+  expect(holdClaimsOf).toHaveBeenCalledWith(wholeAppPlaceholder('cafe'))
 })
 
 it.for<[string, () => Promise<ReadonlySet<string> | null>, number]>([
@@ -162,7 +162,7 @@ it.for<[string, () => Promise<ReadonlySet<string> | null>, number]>([
   ['is ignored if Kubernetes is unreachable', () => Promise.reject(new Error('connection refused')), 0],
   ['is passed on if nothing needs the image', async () => new Set<string>(), 1],
 ])('an older client’s request to delete an uploaded image %s', async ([, needed, deletions]) => {
-  const guard = guardCommands({ context: { log: () => undefined }, history: { needed } } as never)
+  const guard = guardAppCommands({ context: { log: () => undefined }, history: { needed } } as never)
   const send = vi.fn(async () => yes('done'))
   const by = { who: 'test', why: null, operator: null }
   const answer = await guard({ verb: 'archives', app: 'cafe', add: null, drop: ['upload'] }, by, send)

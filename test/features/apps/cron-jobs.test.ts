@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { readCluster, readinessOf } from '../../../src/features/apps/readiness.ts'
+import { readClusterForReadiness, readinessOf } from '../../../src/features/apps/readiness.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
 import { apiOf, named, waiting } from '../../host/observe/health/kubernetes.ts'
 
@@ -36,7 +36,7 @@ it.for<[string, object[], object[]]>([
   ],
 ])('the readiness check of an app %s', async ([, jobs, failingCronJobs]) => {
   const api = apiOf({ cronjobs: [CRON_JOB], jobs, pods: [STUCK_POD] })
-  const cluster = await readCluster(api, readyStatus(), Date.now())
+  const cluster = await readClusterForReadiness(api, readyStatus(), Date.now())
   const manifest = [{ group: 'batch', kind: 'CronJob', namespace: 'shop', name: 'report' }]
   expect(readinessOf(manifest, cluster)).toMatchObject({ blockers: [], failingCronJobs })
 })

@@ -6,7 +6,7 @@ import {
   ageTrimReports,
   EMPTY_APP_HISTORY,
   type History,
-  type Observation,
+  type ObservedPlanApps,
   recordOutcome,
   recordRollback,
   recordVersions,
@@ -14,7 +14,7 @@ import {
   unusedArchives,
 } from '../../../src/features/apps/core/history.ts'
 import { type Outcome, outcomeOf, rollbackTarget } from '../../../src/features/apps/core/outcomes.ts'
-import { changeHistory, readHistory, readVersion } from '../../../src/features/apps/history/store.ts'
+import { changeHistory, readHistory, readVersionManifest } from '../../../src/features/apps/history/store.ts'
 import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
 import { fakeKubeSystem } from './kube-system.ts'
 
@@ -30,8 +30,8 @@ const plan = (
   index: number,
   image: string | null,
   archives: AppArchive[],
-  changes: Partial<Observation['apps'][number]> = {},
-): Observation => ({
+  changes: Partial<ObservedPlanApps['apps'][number]> = {},
+): ObservedPlanApps => ({
   era: 'era',
   index,
   unread: [],
@@ -53,7 +53,7 @@ const plan = (
           },
         ],
 })
-const recorded = (...plans: Observation[]): History => plans.reduce(recordVersions, EMPTY_APP_HISTORY)
+const recorded = (...plans: ObservedPlanApps[]): History => plans.reduce(recordVersions, EMPTY_APP_HISTORY)
 const versionsOf = ({ apps }: History) => apps[0]?.versions ?? []
 const contentsOf = (history: History): string =>
   versionsOf(history)
@@ -74,7 +74,7 @@ describe('an uploaded container image', () => {
     expect(unusedArchives(SIX, NOW, ['a'])).toEqual([])
   })
 
-  it.for<[string, Observation]>([
+  it.for<[string, ObservedPlanApps]>([
     ['its app was just removed', plan(6, null, UPLOADS.slice(1))],
     ['its app has not been applied yet', plan(6, 'f', [...UPLOADS.slice(1), upload('g')], { index: 5 })],
     ['its app’s Helm chart is not deployed yet', plan(6, 'g', UPLOADS, { images: null })],
@@ -110,7 +110,7 @@ it('muster trims an app’s version history oldest first, but keeps the last two
 /** Applies the images a, b, c and so on. Each has the given outcome while it is current, or stays ready for that time. */
 function withOutcomes(outcomes: readonly (Outcome | number | null)[]): {
   history: History
-  seen: Observation
+  seen: ObservedPlanApps
 } {
   let [history, seen] = [EMPTY_APP_HISTORY, NOW]
   const uploads: AppArchive[] = []
@@ -282,7 +282,7 @@ it('an app’s version history splits a large manifest across Secrets, and retur
     () => recorded(plan(1, text, [], { content: '' })),
     async () => Buffer.from(text),
   )
-  const read = () => readVersion(api, 'shop', versionsOf(history)[0] ?? expect.fail())
+  const read = () => readVersionManifest(api, 'shop', versionsOf(history)[0] ?? expect.fail())
   expect((await read()) === text).toBe(true)
   api.objects.delete([...api.objects.keys()][1] ?? '')
   expect(await read()).toBeNull()
@@ -300,9 +300,9 @@ it.for([1, 2, 3, 4, 5, 6, 7, 8])(
       for (let turns = below(3); turns > 0; turns--) await setImmediate()
       if (isFaulty && below(12) === 0) throw crash
     })
-    const plans: Observation[] = []
+    const plans: ObservedPlanApps[] = []
     let archives: AppArchive[] = []
-    const serve = async (seen: Observation): Promise<void> => {
+    const serve = async (seen: ObservedPlanApps): Promise<void> => {
       const history = await changeHistory(
         api,
         (old) => recordVersions(old, seen),
@@ -324,7 +324,7 @@ it.for([1, 2, 3, 4, 5, 6, 7, 8])(
       let previous = -1
       for (const version of versionsOf(await readHistory(api))) {
         expect(Number(version.content)).toBeGreaterThan(previous)
-        expect(await readVersion(api, 'shop', version)).toBe(version.content)
+        expect(await readVersionManifest(api, 'shop', version)).toBe(version.content)
         expect(archives).toContainEqual(upload(version.content))
         previous = Number(version.content)
       }

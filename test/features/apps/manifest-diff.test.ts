@@ -1,14 +1,14 @@
 import { expect, it } from 'vitest'
 import {
-  changedLines,
-  discardedValues,
+  diffManifests,
+  discardedValuesLines,
   type HiddenValues,
 } from '../../../src/features/apps/cli/manifest-diff.ts'
 
 const manifest = (spec: unknown, apiVersion = 'example.com/v1'): string =>
   `# A test object\n${JSON.stringify({ apiVersion, kind: 'Till', metadata: { name: 'till' }, spec })}\n`
 const diffOf = (from: unknown, to: unknown, hidden: HiddenValues = 'secrets'): string[] =>
-  changedLines(manifest(from), manifest(to), hidden)
+  diffManifests(manifest(from), manifest(to), hidden)
     .slice(1)
     .map((line) => line.trim())
 const [A, B] = [{ name: 'a' }, { name: 'b' }]
@@ -99,15 +99,15 @@ it('--show-secrets prints the changed lines of a text with a password, and of a 
 
   const secret = (pin: string) =>
     JSON.stringify({ apiVersion: 'v1', kind: 'Secret', metadata: { name: 'till' }, stringData: { pin } })
-  expect(changedLines(secret('1'), secret('2'), 'secrets')).toContain('  ~ stringData.pin: [secret]')
-  expect(changedLines(secret('1'), secret('2'), 'none')).toContain('  + stringData.pin: 2')
+  expect(diffManifests(secret('1'), secret('2'), 'secrets')).toContain('  ~ stringData.pin: [secret]')
+  expect(diffManifests(secret('1'), secret('2'), 'none')).toContain('  + stringData.pin: 2')
 })
 
 it('--diff tells objects apart that differ only in their API group', () => {
   const other = manifest(1, 'example.org/v1')
-  expect(changedLines(`${manifest(1)}---\n${other}`, other, 'secrets')).toEqual(['- Till till'])
+  expect(diffManifests(`${manifest(1)}---\n${other}`, other, 'secrets')).toEqual(['- Till till'])
 })
 
 it('an empty map in a Helm release’s values does not count as a discarded value', () => {
-  expect(discardedValues(['resources: {}'], ['replicas: 2'], 'secrets', true)).toEqual([])
+  expect(discardedValuesLines(['resources: {}'], ['replicas: 2'], 'secrets', true)).toEqual([])
 })

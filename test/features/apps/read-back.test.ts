@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { manifestObjects } from '../../../src/config.ts'
 import type { KubernetesKind } from '../../../src/core/base/settings.ts'
-import { contentOf } from '../../../src/features/apps/manifest-content.ts'
-import { ReadBack } from '../../../src/features/apps/read-back.ts'
+import { parseManifestContent } from '../../../src/features/apps/manifest-content.ts'
+import { ManifestTracker } from '../../../src/features/apps/read-back.ts'
 import { redactApplyError } from '../../../src/features/apps/refusals.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
@@ -35,7 +35,7 @@ function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<s
     throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', answer ?? 'not found', answer ? 422 : 404)
   }
   let now = 0
-  const readBack = new ReadBack({
+  const readBack = new ManifestTracker({
     ...{
       readObjects: manifestObjects,
       find: async () => path,
@@ -203,7 +203,7 @@ describe('muster redacts Secret values', () => {
       "yaml: unknown anchor 'sesame' referenced",
     ],
   ])('from an error message that quotes %s', async ([, text = '', reason = '']) => {
-    const shown = redactApplyError(reason, await contentOf(Buffer.from(text), manifestObjects))
+    const shown = redactApplyError(reason, await parseManifestContent(Buffer.from(text), manifestObjects))
     expect(shown).not.toMatch(/sesa|c2Vz|simsim/)
     expect(shown).toContain(reason.slice(0, 6))
   })

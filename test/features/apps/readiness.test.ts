@@ -2,8 +2,8 @@ import { gzipSync } from 'node:zlib'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Context } from '../../../src/cli/framework/context.ts'
 import type { Readiness } from '../../../src/features/apps/api.ts'
-import { untilReady } from '../../../src/features/apps/cli/wait-ready.ts'
-import { readCluster, readinessOf } from '../../../src/features/apps/readiness.ts'
+import { waitUntilAppReady } from '../../../src/features/apps/cli/wait-ready.ts'
+import { readClusterForReadiness, readinessOf } from '../../../src/features/apps/readiness.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
 import {
   apiOf,
@@ -23,7 +23,7 @@ const RUNNING = pod('till', 'rack-1')
 
 /** Returns why an app is not ready. Its manifest has one object of this kind, named shop/till. */
 async function reasons(lists: Lists, kind = 'Deployment'): Promise<string> {
-  const cluster = await readCluster(
+  const cluster = await readClusterForReadiness(
     apiOf({ deployments: [TILL], pods: [RUNNING], ...lists }),
     readyStatus(),
     Date.now(),
@@ -63,7 +63,11 @@ describe('the readiness check of an app', () => {
     ['the updated revision', [RUNNING, updated(CRASHING)], undefined],
     ['no revision', [RUNNING, updated(PENDING)], undefined],
   ])('tells a rollback whose pods crash, if those of %s do', async ([, pods, expected]) => {
-    const cluster = await readCluster(apiOf({ deployments: [TILL], pods }), readyStatus(), Date.now())
+    const cluster = await readClusterForReadiness(
+      apiOf({ deployments: [TILL], pods }),
+      readyStatus(),
+      Date.now(),
+    )
     const till = { group: 'apps', kind: 'Deployment', namespace: 'shop', name: 'till' }
     expect(readinessOf([till], cluster).crashingRevision).toBe(expected)
   })
@@ -76,7 +80,7 @@ describe('the readiness check of an app', () => {
     }
     const leases = [{ metadata: { name: 'rack-1' }, spec: { renewTime: at(50) } }]
     const api = apiOf({ deployments: [TILL], pods: [pod('till', 'rack-1', { status })], leases })
-    const cluster = await readCluster(api, readyStatus(), Date.now())
+    const cluster = await readClusterForReadiness(api, readyStatus(), Date.now())
     const till = { group: 'apps', kind: 'Deployment', namespace: 'shop', name: 'till' }
     expect([60_000, 5_000].map((ms) => readinessOf([till], cluster, ms).steadyMs)).toEqual([20_000, 5_000])
   })
@@ -116,15 +120,16 @@ describe('the readiness check of an app', () => {
     const request: typeof lists.request = async (method, path) =>
       path.endsWith('/v1') ? '{"resources": []}' : lists.request(method, path)
     const chart = { group: 'helm.cattle.io', kind: 'HelmChart', namespace: 'shop', name: 'till' }
-    expect(readinessOf([chart], await readCluster({ request }, readyStatus(), 0))).toMatchObject({
+    expect(readinessOf([chart], await readClusterForReadiness({ request }, readyStatus(), 0))).toMatchObject({
       isUnknown,
       isUnreadable: false,
     })
     const failing: typeof request = (method, path) =>
       path.includes('/secrets') ? Promise.reject(new Error('timed out')) : request(method, path)
-    expect(readinessOf([chart], await readCluster({ request: failing }, readyStatus(), 0)).isUnreadable).toBe(
-      true,
-    )
+    expect(
+      readinessOf([chart], await readClusterForReadiness({ request: failing }, readyStatus(), 0))
+        .isUnreadable,
+    ).toBe(true)
   })
 
   it('reports an unready Deployment that belongs to the app’s Helm release, and ignores an unrelated Deployment', async () => {
@@ -165,7 +170,7 @@ describe('muster app apply --wait', () => {
       printNote: write,
       io: { stderr: { write }, timeout: () => over.signal },
     }
-    const result = untilReady(READY, { timeout: '1m' }, context as unknown as Context).catch(String)
+    const result = waitUntilAppReady(READY, { timeout: '1m' }, context as unknown as Context).catch(String)
     await vi.runAllTimersAsync()
     return { result: await result, lines }
   }

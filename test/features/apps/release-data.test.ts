@@ -4,9 +4,9 @@ import { describe, expect, it } from 'vitest'
 import { FakeKubernetes } from '../../../sim/volumes/kubernetes.ts'
 import { manifestObjects } from '../../../src/config.ts'
 import { chartProgress } from '../../../src/features/apps/charts/helm-job.ts'
-import { dataObjects, releaseObjects } from '../../../src/features/apps/charts/release.ts'
-import { readAddon } from '../../../src/features/apps/k3s-addons.ts'
-import { contentOf } from '../../../src/features/apps/manifest-content.ts'
+import { listDataObjects, releaseObjects } from '../../../src/features/apps/charts/release.ts'
+import { readAddonVerdict } from '../../../src/features/apps/k3s-addons.ts'
+import { parseManifestContent } from '../../../src/features/apps/manifest-content.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api-error.ts'
 import type { Requests } from '../../../src/host/distribution/kubernetes/objects.ts'
 
@@ -36,9 +36,9 @@ describe('before a Helm upgrade, muster', () => {
     put('persistentvolumeclaims', 'menu', 'shop', { ...RELEASE, name: 'cafe' })
     put('persistentvolumeclaims', 'namesake', 'branch', { ...RELEASE, namespace: 'branch' })
 
-    expect(await dataObjects(apiOf(kubernetes), RELEASE, false)).toHaveLength(3)
+    expect(await listDataObjects(apiOf(kubernetes), RELEASE, false)).toHaveLength(3)
     expect(kept()).toEqual([])
-    await dataObjects(apiOf(kubernetes), RELEASE, true)
+    await listDataObjects(apiOf(kubernetes), RELEASE, true)
     expect(kept()).toEqual(['books', 'disk', 'tills.shop.example'])
   })
 
@@ -91,7 +91,7 @@ it('after a half-applied manifest, k3s may prune its kinds and all earlier kinds
     return await apiOf(kubernetes).request(method, path, body)
   }
 
-  await readAddon({
+  await readAddonVerdict({
     api: { request },
     node: 'rack-1',
     isLeader: true,
@@ -99,7 +99,10 @@ it('after a half-applied manifest, k3s may prune its kinds and all earlier kinds
     sha256: 'new',
     writtenAt: 0,
     content: () =>
-      contentOf(Buffer.from('apiVersion: v1\nkind: ConfigMap\nmetadata: {name: menu}'), manifestObjects),
+      parseManifestContent(
+        Buffer.from('apiVersion: v1\nkind: ConfigMap\nmetadata: {name: menu}'),
+        manifestObjects,
+      ),
     stalledMs: () => 0,
     touch: async () => undefined,
   })

@@ -3,7 +3,7 @@ import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
 import type { AppReport } from '../../../src/features/apps/app-report.ts'
-import { noApiHere } from '../../../src/features/apps/apps.ts'
+import { noKubernetesApiError } from '../../../src/features/apps/apps.ts'
 import { EMPTY_MANIFEST_SHA256 } from '../../../src/features/apps/manifest-content.ts'
 import { terminatingNamespaces } from '../../../src/features/apps/namespaces.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
@@ -52,7 +52,7 @@ async function removeNotes(answers: (object[] | null)[], ...flags: string[]): Pr
   async function answer({ names }: { readonly names: string }) {
     const namespaces = answers.shift()
     if (namespaces === undefined) timeout.abort()
-    if (!namespaces) throw noApiHere()
+    if (!namespaces) throw noKubernetesApiError()
     return { namespaces: await terminatingNamespaces(apiOf({ namespaces }), names.split(',')) }
   }
   const routes = [

@@ -6,7 +6,7 @@ import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { LEADER_TIMEOUT_ANSWER, yes } from '../../../src/core/plan/commands.ts'
 import { HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
-import { noApiHere } from '../../../src/features/apps/apps.ts'
+import { noKubernetesApiError } from '../../../src/features/apps/apps.ts'
 import { definitionsIn } from '../../../src/features/apps/cli/manifest-source.ts'
 import {
   EMPTY_APP_HISTORY,
@@ -108,14 +108,14 @@ beforeEach(async () => {
       },
       {
         finishRollback() {
-          throw noApiHere()
+          throw noKubernetesApiError()
         },
         appHistory: () => ({ versions: versions(), names: ['till'], rollback: history.apps[0]?.rollback }),
         appManifest: ({ number }) => ({
           text: texts.get(versions().find((each) => each.number === number)?.sha256 ?? '') ?? null,
         }),
         markRollback({ rollback }) {
-          if (!canMark) throw noApiHere()
+          if (!canMark) throw noKubernetesApiError()
           history = recordRollback(history, 'till', rollback)
           return {}
         },

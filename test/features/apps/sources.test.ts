@@ -3,8 +3,8 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Context } from '../../../src/cli/framework/context.ts'
 import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
 import { appSourceOf, type SourceOptions } from '../../../src/features/apps/cli/app-source.ts'
-import { manifestFrom } from '../../../src/features/apps/cli/manifest-source.ts'
-import { inNamespace, namespaceName } from '../../../src/features/apps/cli/namespace.ts'
+import { loadManifest } from '../../../src/features/apps/cli/manifest-source.ts'
+import { parseNamespaceName, setManifestNamespace } from '../../../src/features/apps/cli/namespace.ts'
 import { readApp } from '../../../src/features/apps/cli/read-app.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 
@@ -23,7 +23,7 @@ async function read(files: Record<string, string>, paths = ['.'], options: Sourc
   const env = { PATH: root, MUSTER_CONFIG: join(root, 'missing.yaml') }
   const context = { io: { env }, printNote: (note: string) => notes.push(note) } as unknown as Context
   const sources = paths.map((path) => appSourceOf(pathOf(path), options)).filter((source) => !source.isChart)
-  const given = await manifestFrom(sources, options, context)
+  const given = await loadManifest(sources, options, context)
   return { ...given, notes, names: given.objects.map(({ name }) => name) }
 }
 
@@ -143,12 +143,14 @@ describe('app apply --namespace', () => {
     ['a List of two objects', `apiVersion: v1\nkind: List\nitems:\n- ${json('a')}\n- ${json('a')}`],
   ] as const)('sets metadata.namespace, and changes no other field, in a manifest with %s', ([, text]) => {
     const expected = { apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'a', namespace: 'no' } }
-    expect(valuesOf(inNamespace(text, 'no').text)).toEqual(valuesOf(text).map(() => expected))
+    expect(valuesOf(setManifestNamespace(text, 'no').text)).toEqual(valuesOf(text).map(() => expected))
   })
 
   it('leaves octal numbers and comments in a YAML manifest unchanged, and keeps a JSON manifest valid JSON', () => {
-    expect(inNamespace(`${map('a')}mode: 0644 # shop:1\n`, 'dns').text).toContain('mode: 0644 # shop:1\n')
-    expect(JSON.parse(inNamespace(json('a'), 'dns').text).metadata.namespace).toBe('dns')
+    expect(setManifestNamespace(`${map('a')}mode: 0644 # shop:1\n`, 'dns').text).toContain(
+      'mode: 0644 # shop:1\n',
+    )
+    expect(JSON.parse(setManifestNamespace(json('a'), 'dns').text).metadata.namespace).toBe('dns')
   })
 
   it('adds no namespace to a CRD or to a cluster-scoped custom resource', () => {
@@ -161,13 +163,13 @@ apiVersion: shop.example/v1
 kind: Till
 metadata: {name: a}
 `
-    expect(inNamespace(text, 'dns').text).toBe(text)
+    expect(setManifestNamespace(text, 'dns').text).toBe(text)
   })
 
   it('fails if an object in the manifest names a different namespace, or if the option’s value is not a valid namespace name', () => {
-    expect(() => inNamespace(`${map('a')}  namespace: shop`, 'dns')).toThrow(
+    expect(() => setManifestNamespace(`${map('a')}  namespace: shop`, 'dns')).toThrow(
       'ConfigMap shop/a does not match',
     )
-    expect(() => namespaceName('My "shop"')).toThrow('cannot be named')
+    expect(() => parseNamespaceName('My "shop"')).toThrow('cannot be named')
   })
 })

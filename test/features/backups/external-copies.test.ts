@@ -2,7 +2,7 @@ import { mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { backupProblems } from '../../../src/features/backups/backup-problems.ts'
-import { sendsBackup } from '../../../src/features/backups/core/schedule.ts'
+import { isBackupUploader } from '../../../src/features/backups/core/schedule.ts'
 import { BackupFolder } from '../../../src/features/backups/destination.ts'
 import { ExternalCopies } from '../../../src/features/backups/external-copies.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
@@ -83,7 +83,7 @@ it('an unreachable server’s datastore backups are copied off site by the reach
     { name: 'rack-1', alive: false },
   ]
   const senders = (maker: string) =>
-    servers.filter(({ name }) => sendsBackup(maker, name, servers)).map(({ name }) => name)
+    servers.filter(({ name }) => isBackupUploader(maker, name, servers)).map(({ name }) => name)
   expect([senders('rack-3'), senders('rack-1'), senders('gone')]).toEqual([
     ['rack-3'],
     ['rack-2'],

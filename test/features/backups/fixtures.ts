@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { digest } from '../../../src/core/base/ids.ts'
 import { MAX_FORMAT_LEVEL } from '../../../src/core/base/levels.ts'
 import { makeToken, type Token } from '../../../src/core/base/token.ts'
-import { type CheckedBackup, checkBackup, sealBackup } from '../../../src/features/backups/backup-file.ts'
+import { type CheckedBackup, checkBackup, encryptBackup } from '../../../src/features/backups/backup-file.ts'
 import type { SavedSettings } from '../../../src/features/backups/saved-settings.ts'
 
 export const token = (seed = 1): Token => makeToken(new Uint8Array(32).fill(seed), 3, 'shop-12', null)
@@ -42,7 +42,7 @@ export async function backupIn(
     status: null,
     isScheduled: false,
   } as const
-  await sealBackup(
+  await encryptBackup(
     { path: snapshotIn(directory, bytes), secrets: SECRETS, settings },
     recorded,
     token(),

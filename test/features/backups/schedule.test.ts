@@ -3,10 +3,10 @@ import { nodeId } from '../../../src/core/base/ids.ts'
 import {
   BACKUP_LATE_MS,
   BACKUP_WINDOW_MS,
-  type BackupSeen,
+  type BackupSummary,
   dueSince,
   isLocalBackupWindow,
-  lastDue,
+  lastDueTime,
   outdatedBackups,
   overdueMs,
 } from '../../../src/features/backups/core/schedule.ts'
@@ -14,7 +14,7 @@ import {
 const HOUR = 3_600_000
 const NIGHTLY = { everyMs: 24 * HOUR, atMs: 3 * HOUR }
 const at = (text: string): number => Date.parse(`2026-12-${text}:00Z`)
-const backup = (time: string, more: Partial<BackupSeen> = {}): BackupSeen => ({
+const backup = (time: string, more: Partial<BackupSummary> = {}): BackupSummary => ({
   id: time,
   at: at(time),
   isScheduled: true,
@@ -24,11 +24,11 @@ const backup = (time: string, more: Partial<BackupSeen> = {}): BackupSeen => ({
 
 describe('a scheduled datastore backup', () => {
   it('is due at the configured time of day, and then repeats at the configured interval', () => {
-    expect(lastDue(NIGHTLY, at('20T02:59'))).toBe(at('19T03:00'))
-    expect(lastDue(NIGHTLY, at('20T03:00'))).toBe(at('20T03:00'))
+    expect(lastDueTime(NIGHTLY, at('20T02:59'))).toBe(at('19T03:00'))
+    expect(lastDueTime(NIGHTLY, at('20T03:00'))).toBe(at('20T03:00'))
     const sixHourly = { everyMs: 6 * HOUR, atMs: 21 * HOUR }
-    expect(lastDue(sixHourly, at('20T14:00'))).toBe(at('20T09:00'))
-    expect(lastDue({ everyMs: 48 * HOUR, atMs: 3 * HOUR }, at('20T14:00'))).toBeLessThanOrEqual(
+    expect(lastDueTime(sixHourly, at('20T14:00'))).toBe(at('20T09:00'))
+    expect(lastDueTime({ everyMs: 48 * HOUR, atMs: 3 * HOUR }, at('20T14:00'))).toBeLessThanOrEqual(
       at('20T03:00'),
     )
   })

@@ -1,7 +1,7 @@
 /** A k3s cluster with apps and volumes in every state that the dashboard distinguishes. */
 import type { ClusterHealth } from '../../../src/core/status/health.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
-import { type Listing, listingSchema } from '../../../src/features/volumes/core/listing.ts'
+import { listingSchema, type VolumeListing } from '../../../src/features/volumes/core/listing.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
 import { healthOf, STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 
@@ -46,7 +46,7 @@ export const shopHealth = (now: Date): ClusterHealth => ({
   },
 })
 
-export function shopVolumes(now: Date): Listing {
+export function shopVolumes(now: Date): VolumeListing {
   const place = 's3://shop-backups/muster'
   const volume = {
     machine: 'rack-1',

@@ -8,8 +8,8 @@ import {
   type Binding,
   type ClusterView,
   desiredUnlockServers,
-  forgetsKey,
-  settle,
+  mustDeleteTangKey,
+  planHeaderUpdate,
 } from '../../../src/features/disk-encryption/core/unlock-servers.ts'
 
 const TANG = { id: 'http://router', name: 'http://router' }
@@ -54,9 +54,9 @@ describe('an encrypted disk', () => {
 
   it('keeps its plain-text key until a test unlock has succeeded through an unlock server that is still a cluster member', () => {
     const header = { bindings: [B], hasClearKey: true }
-    expect(settle(around(), header, []).hasClearKey).toBe(true)
-    expect(settle(around(left('b', 'removed')), header, [B]).hasClearKey).toBe(true)
-    expect(settle(around(), header, [B]).hasClearKey).toBe(false)
+    expect(planHeaderUpdate(around(), header, []).hasClearKey).toBe(true)
+    expect(planHeaderUpdate(around(left('b', 'removed')), header, [B]).hasClearKey).toBe(true)
+    expect(planHeaderUpdate(around(), header, [B]).hasClearKey).toBe(false)
   })
 
   const OLD = bound(11, 'c', 'former self')
@@ -122,7 +122,10 @@ describe('an encrypted disk', () => {
       false,
     ],
   ])('%s', (_, more, bindings, best, drop, hasClearKey) => {
-    expect(settle(around(more), { bindings, hasClearKey: false }, best)).toEqual({ drop, hasClearKey })
+    expect(planHeaderUpdate(around(more), { bindings, hasClearKey: false }, best)).toEqual({
+      drop,
+      hasClearKey,
+    })
   })
 })
 
@@ -135,7 +138,14 @@ it('an unlock server deletes the key for another machine’s disk if that machin
     left('a', 'dead'),
     {},
   ]
-  expect(cases.map((more) => forgetsKey(around(more), 'b'))).toEqual([true, true, false, false, false, false])
+  expect(cases.map((more) => mustDeleteTangKey(around(more), 'b'))).toEqual([
+    true,
+    true,
+    false,
+    false,
+    false,
+    false,
+  ])
 })
 
 const report = (opens: Record<string, boolean>, hasClearKey = false) => ({

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { readContexts } from '../../../src/cli/sites/contexts-file.ts'
 import { WrittenYaml } from '../../../src/config/reading/written-yaml.ts'
-import { readFolder } from '../../../src/features/fleet/cli/folder.ts'
+import { readFleetFolder } from '../../../src/features/fleet/cli/folder.ts'
 import { documentOf, Screen } from '../../cli/run.ts'
 import { putFile } from '../../directories.ts'
 import { APP, commandsOf, exits, FLEET, setUp } from './fake-fleet.ts'
@@ -115,8 +115,10 @@ it('a shared bucket gets a prefix for each site, and two sites cannot have the s
   const env = { AWS_ACCESS_KEY_ID: 'id', AWS_SECRET_ACCESS_KEY: 'secret' }
   const fleet = `${FLEET.replace('[b]', '[b, c]')}bucket: {url: 'https://s3.example.org/backups/'}\n`
   write('fleet.yaml', `${fleet}sites: {b: {bucket: {url: 'https://s3.example.org/own'}}, c: {bucket: none}}`)
-  const context = { io: { env }, printNote: () => undefined } as unknown as Parameters<typeof readFolder>[2]
-  const { waves } = await readFolder(folder, readContexts(join(folder, 'contexts.yaml')), context)
+  const context = { io: { env }, printNote: () => undefined } as unknown as Parameters<
+    typeof readFleetFolder
+  >[2]
+  const { waves } = await readFleetFolder(folder, readContexts(join(folder, 'contexts.yaml')), context)
   expect(waves.flatMap(({ sites }) => sites.map(({ bucket }) => bucket?.url ?? bucket))).toEqual([
     'https://s3.example.org/backups/a',
     'https://s3.example.org/own',

@@ -3,20 +3,20 @@ import { expect, it } from 'vitest'
 import { appHealth, type ObservedReadiness } from '../../../src/features/fleet/core/health.ts'
 import {
   NEW_SOAK,
-  type Observation,
   observationOf,
+  type SoakObservation,
   soakAfter,
 } from '../../../src/features/fleet/core/soak.ts'
 
 const APP = { name: 'till', sha256: 'a', state: 'applied', reason: null } as const
-const seen = (more: Partial<ObservedReadiness> = {}, unchecked: string[] = []): Observation =>
+const seen = (more: Partial<ObservedReadiness> = {}, unchecked: string[] = []): SoakObservation =>
   observationOf(
     appHealth([APP], [{ ...APP, blockers: [], restarts: 0, isUnknown: false, ...more }], unchecked),
   )
 const [READY, UNREADY, UNKNOWN] = [seen(), seen({ blockers: [{ reason: 'down' }] }), seen({ sha256: 'old' })]
 const RULES = { soakMs: 3, timeoutMs: 5, hasChanges: true }
 
-it.for<[string, Observation[], string, boolean?]>([
+it.for<[string, SoakObservation[], string, boolean?]>([
   ['the site passes at once if the apps were already ready for that long', [seen({ steadyMs: 3 })], 'passed'],
   [
     'the wait continues if the apps have been ready for only part of that duration',

@@ -1,6 +1,9 @@
 import { expect, it } from 'vitest'
 import { merge } from '../../../lab/kubernetes/objects.ts'
-import { letBalancersTolerate, repellingKeys } from '../../../src/features/placement/tolerant-balancers.ts'
+import {
+  addBalancerTolerations,
+  untoleratedTaintKeys,
+} from '../../../src/features/placement/tolerant-balancers.ts'
 
 const TOLERATIONS = 'svccontroller.k3s.cattle.io/tolerations'
 
@@ -13,7 +16,7 @@ it('muster adds tolerations to k3s’ load balancer for custom Node taints, but 
     'db',
     'db',
   ]
-  expect(repellingKeys(keys.map((key) => ({ taints: [{ key, effect: 'NoExecute' }] })))).toEqual([
+  expect(untoleratedTaintKeys(keys.map((key) => ({ taints: [{ key, effect: 'NoExecute' }] })))).toEqual([
     'db',
     'witness',
   ])
@@ -35,9 +38,9 @@ it('muster annotates a LoadBalancer Service with tolerations for the Nodes’ ta
       return JSON.stringify({ items: [...services.values()] })
     },
   }
-  expect(await letBalancersTolerate(api, ['db'])).toEqual(['shop/web'])
-  expect(await letBalancersTolerate(api, ['db'])).toEqual([])
-  expect(await letBalancersTolerate(api, ['gpu'])).toEqual(['shop/web'])
+  expect(await addBalancerTolerations(api, ['db'])).toEqual(['shop/web'])
+  expect(await addBalancerTolerations(api, ['db'])).toEqual([])
+  expect(await addBalancerTolerations(api, ['gpu'])).toEqual(['shop/web'])
   expect([...services.values()][0]).toMatchObject({
     metadata: { annotations: { [TOLERATIONS]: '[{"key":"gpu","operator":"Exists"}]' } },
   })

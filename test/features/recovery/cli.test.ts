@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
-import { backupDocumentOf } from '../../../src/features/backups/backup-answers.ts'
+import { toBackupDocument } from '../../../src/features/backups/backup-answers.ts'
 import { RECOVERY_ROUTES, type RecoveryPreview } from '../../../src/features/recovery/api.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { useDaemon } from '../../cli/daemon.ts'
@@ -35,7 +35,7 @@ async function recover(preview: RecoveryPreview | null, options: CliRunOptions =
 }
 
 const preview = async (): Promise<RecoveryPreview> => ({
-  backup: backupDocumentOf({ ...(await backupIn(testDirectory())), places: [] }),
+  backup: toBackupDocument({ ...(await backupIn(testDirectory())), places: [] }),
   takeover: null,
   current: CLUSTER,
   wanted: { ...CLUSTER, address: '192.0.2.10' },

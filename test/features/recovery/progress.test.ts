@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { Progress } from '../../../src/features/recovery/cli/progress.ts'
+import { RecoveryProgress } from '../../../src/features/recovery/cli/progress.ts'
 
 const MINUTE = 60_000
 
@@ -27,7 +27,7 @@ it('`snapshot recover` does not count the time spent restoring a volume towards 
   }
   const client = { routes: () => routes, status: async () => ({ distribution: { kind: 'k3s' } }) }
   const context = { io: { timeout }, printNote: () => undefined }
-  const broken = new Progress(client as never, context as never, 10 * MINUTE).untilRecovered()
+  const broken = new RecoveryProgress(client as never, context as never, 10 * MINUTE).untilRecovered()
   await vi.advanceTimersByTimeAsync(32 * MINUTE)
   expect(await broken).toEqual([])
 })

@@ -6,7 +6,10 @@ import { until } from '../../../lab/machines/until.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import type { HistoryEntry, StatusDocument, StatusRollout } from '../../../src/core/status/status.ts'
 import { startRolloutController } from '../../../src/features/rollout-resource/controller.ts'
-import { type RolloutResource, resourceSchema } from '../../../src/features/rollout-resource/resource.ts'
+import {
+  type RolloutResource,
+  rolloutResourceSchema,
+} from '../../../src/features/rollout-resource/resource.ts'
 import {
   CRD_REVISION_ANNOTATION,
   CRDS_PATH,
@@ -108,7 +111,7 @@ async function untilPhase(api: ApiServerFake, name: string, phase: string): Prom
   let last = ''
   const look = async (): Promise<RolloutResource | null> => {
     last = (await api.request('GET', `${ROLLOUTS_PATH}/${name}`)).text
-    const resource = resourceSchema.parse(JSON.parse(last))
+    const resource = rolloutResourceSchema.parse(JSON.parse(last))
     const { metadata, status } = resource
     return status.phase === phase && status.observedGeneration === metadata.generation ? resource : null
   }
@@ -291,7 +294,7 @@ describe('the tests’ fake Kubernetes API server', () => {
     expect((await api.request('PATCH', path, stale)).status).toBe(409)
     // A patch of the main resource must not change the status subresource.
     const both = await api.request('PATCH', path, { spec: { canary: 2 }, status: { phase: 'Done' } })
-    const changed = resourceSchema.parse(JSON.parse(both.text))
+    const changed = rolloutResourceSchema.parse(JSON.parse(both.text))
     expect(changed.metadata.generation).toBe(2)
     expect(changed.status.phase).not.toBe('Done')
   })

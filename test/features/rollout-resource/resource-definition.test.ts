@@ -4,7 +4,7 @@ import { parse } from 'yaml'
 import * as z from 'zod'
 import { checkDefinition } from '../../../lab/kubernetes/custom-resources.ts'
 import { Kube } from '../../../lab/kubernetes/objects.ts'
-import { specSchema } from '../../../src/features/rollout-resource/resource.ts'
+import { rolloutSpecSchema } from '../../../src/features/rollout-resource/resource.ts'
 import {
   ROLLOUT_API_VERSION,
   ROLLOUT_CRD,
@@ -33,12 +33,12 @@ describe('the Rollout CRD', () => {
     const { properties } = z
       .object({ properties: z.record(z.string(), z.looseObject({ description: z.string() })) })
       .parse(structure)
-    expect(Object.keys(properties).sort()).toEqual(Object.keys(specSchema.shape).sort())
+    expect(Object.keys(properties).sort()).toEqual(Object.keys(rolloutSpecSchema.shape).sort())
   })
 
   it('accepts the example resource', () => {
     expect(example).toMatchObject({ apiVersion: ROLLOUT_API_VERSION, kind: ROLLOUT_CRD.spec.names.kind })
-    expect(specSchema.strict().parse(example.spec)).toMatchObject({ version: 'v2', canary: 1 })
+    expect(rolloutSpecSchema.strict().parse(example.spec)).toMatchObject({ version: 'v2', canary: 1 })
     expect(asServer.parse(example.spec)).toMatchObject(example.spec)
   })
 
@@ -53,6 +53,6 @@ describe('the Rollout CRD', () => {
   ])('rejects a spec that has %s, as does the controller’s validation', (_, wrong) => {
     const spec = { ...example.spec, ...wrong }
     expect(asServer.safeParse(spec).success).toBe(false)
-    expect(specSchema.safeParse(spec).success).toBe(false)
+    expect(rolloutSpecSchema.safeParse(spec).success).toBe(false)
   })
 })

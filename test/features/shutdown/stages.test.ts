@@ -2,8 +2,8 @@
 import { describe, expect, test } from 'vitest'
 import type { ShutdownStage } from '../../../src/core/shutdown/request.ts'
 import {
-  advance,
-  isWorker,
+  advanceShutdown,
+  isShutdownWorker,
   mayStopApps,
   type ShutdownPeer,
   type ShutdownView,
@@ -32,7 +32,7 @@ const viewOf = (peers: ShutdownPeer[], changes: Partial<ShutdownView> = {}): Shu
   ...changes,
 })
 const from = (stage: ShutdownStage, seconds: number, ...view: Parameters<typeof viewOf>) =>
-  advance({ ...SHUTTING_DOWN, stage }, viewOf(...view), 1_000 * seconds)
+  advanceShutdown({ ...SHUTTING_DOWN, stage }, viewOf(...view), 1_000 * seconds)
 
 test.each<[string, string, Partial<ShutdownPeer>]>([
   ['has not yet acknowledged the shutdown request', 'on', NOT_ACKNOWLEDGED],
@@ -105,9 +105,9 @@ test('in a cluster shutdown, an agent powers off once the phase that stops the a
 describe('in a cluster shutdown,', () => {
   test('the task of stopping the apps goes to the participating server with the lowest ID whose Kubernetes API is up', () => {
     const unfit = [{ id: 'z' }, { answer: 'none' } as const, STAYS, reported('apps', { isServing: false })]
-    expect(isWorker(viewOf(unfit.map(server)))).toBe(true)
-    expect(isWorker(viewOf([server()]))).toBe(false)
-    expect(isWorker(viewOf([], { self: { id: 'm', role: 'server', isServing: false } }))).toBe(false)
+    expect(isShutdownWorker(viewOf(unfit.map(server)))).toBe(true)
+    expect(isShutdownWorker(viewOf([server()]))).toBe(false)
+    expect(isShutdownWorker(viewOf([], { self: { id: 'm', role: 'server', isServing: false } }))).toBe(false)
   })
 
   test('the apps keep running until all machines have acknowledged the shutdown request or a tenth of the shutdown timeout has passed', () => {

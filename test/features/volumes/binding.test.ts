@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { FakeKubernetes } from '../../../sim/volumes/kubernetes.ts'
 import { recordSchema } from '../../../src/features/volumes/core/record.ts'
-import { withdrawVolume } from '../../../src/features/volumes/kubernetes/binding.ts'
+import { deleteVolumeObject } from '../../../src/features/volumes/kubernetes/binding.ts'
 import { dropRecord, recordName } from '../../../src/features/volumes/kubernetes/records.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api-error.ts'
 
@@ -15,7 +15,7 @@ it('muster’s deletion of a PersistentVolume succeeds if the object disappears 
     if (methods.push(method) === 1) return JSON.stringify(terminating)
     throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'not found', 404)
   }
-  await withdrawVolume({ request }, terminating, async () => undefined)
+  await deleteVolumeObject({ request }, terminating, async () => undefined)
   expect(methods).toEqual(['GET', 'PATCH', 'GET'])
 })
 
@@ -35,7 +35,7 @@ it.for([
       if (method === 'GET') return JSON.stringify(volume)
       throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'refused', status)
     }
-    await expect(withdrawVolume({ request }, volume, async () => undefined)).rejects.toThrow(message)
+    await expect(deleteVolumeObject({ request }, volume, async () => undefined)).rejects.toThrow(message)
     expect([...methods]).toEqual(['GET', 'PATCH'])
   },
 )

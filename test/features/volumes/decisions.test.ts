@@ -1,5 +1,10 @@
 import { describe, expect, it } from 'vitest'
-import { backupServerOf, homeFor, jobsNeedingDisk, nextJob } from '../../../src/features/volumes/core/jobs.ts'
+import {
+  backupServerOf,
+  defaultTargetFor,
+  jobsNeedingDisk,
+  nextJob,
+} from '../../../src/features/volumes/core/jobs.ts'
 import {
   BACKUP_ANNOTATION,
   COMMAND_ANNOTATION,
@@ -171,7 +176,7 @@ it.each([
 it('when muster restores the volumes of lost machines, volumes that shared a machine are placed on the same new machine', () => {
   const [second, other] = [on('x'), on('y')]
   const all = [on('a', { cameFrom: 'x' }), second, other]
-  expect([second, other].map((one) => homeFor(one, all, ['a', 'b']))).toEqual(['a', 'b'])
+  expect([second, other].map((one) => defaultTargetFor(one, all, ['a', 'b']))).toEqual(['a', 'b'])
   // The volume is being moved from x. It shared machine y with the other volume only in the past.
   const order: StoredVolumeRequest = {
     id: '',
@@ -185,8 +190,8 @@ it('when muster restores the volumes of lost machines, volumes that shared a mac
     object: {},
     progress: '',
   }
-  expect(homeFor(other, [on('x', { cameFrom: 'y', order }), other], ['a', 'b'])).toBe('b')
-  expect(homeFor(on('a'), [], ['a'])).toBeNull()
+  expect(defaultTargetFor(other, [on('x', { cameFrom: 'y', order }), other], ['a', 'b'])).toBe('b')
+  expect(defaultTargetFor(on('a'), [], ['a'])).toBeNull()
 })
 
 it.each([

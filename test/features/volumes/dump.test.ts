@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest'
-import { dump } from '../../../src/features/volumes/backup-server/dump.ts'
+import { runDumpCommand } from '../../../src/features/volumes/backup-server/dump.ts'
 import {
   COMMAND_ANNOTATION,
   CONTAINER_ANNOTATION,
@@ -20,7 +20,7 @@ it('a volume backup runs the user’s database dump command in the container tha
   }
   const dumpIn = (container: string) => {
     const { method } = policyOf({ [COMMAND_ANNOTATION]: 'pg_dump', [CONTAINER_ANNOTATION]: container })
-    return dump(
+    return runDumpCommand(
       server as never,
       'shop/till',
       method?.kind === 'dump' ? method : expect.fail(),

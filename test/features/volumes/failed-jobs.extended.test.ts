@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { BUCKET, CLAIM, FULL_BYTES, MINUTE } from '../../../sim/volumes/world.ts'
 import { copyOffSite } from '../../../src/features/volumes/backup-server/back-up.ts'
 import { submitVolumeRequest } from '../../../src/features/volumes/backup-server/submit-request.ts'
-import { Unanswered } from '../../../src/features/volumes/calls.ts'
+import { NoResponseError } from '../../../src/features/volumes/calls.ts'
 import { requestSchema, type VolumeRequest } from '../../../src/features/volumes/core/listing.ts'
 import { BACKUP_ANNOTATION } from '../../../src/features/volumes/core/policy.ts'
 import type { VolumeRecord } from '../../../src/features/volumes/core/record.ts'
@@ -186,7 +186,7 @@ describe('a restore is undone, and the app continues with its data,', () => {
 
 it('a move is undone if the target does not answer the request to put the data in place', async () => {
   const cluster = await startCluster()
-  cluster.intercept('swap', () => Promise.reject(new Unanswered('c')))
+  cluster.intercept('swap', () => Promise.reject(new NoResponseError('c')))
   await cluster.order({ kind: 'move', to: 'c' })
   expectUndone(cluster, 'c does not answer')
 })
@@ -197,7 +197,7 @@ it('a restore in place is completed, not undone, if the response to its director
   intercept('swap', async (call) => {
     const aside = await call()
     swaps += 1
-    if (swaps === 1) throw new Unanswered('d')
+    if (swaps === 1) throw new NoResponseError('d')
     return aside
   })
 

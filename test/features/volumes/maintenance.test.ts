@@ -3,7 +3,10 @@ import { randomFrom } from '../../../sim/engine/random.ts'
 import { SimulatedServer } from '../../../sim/volumes/server.ts'
 import { BUCKET, Host, World } from '../../../sim/volumes/world.ts'
 import type { BackupServer } from '../../../src/features/volumes/backup-server/backup-server.ts'
-import { maintain, withPruneOnFullDisk } from '../../../src/features/volumes/backup-server/repositories.ts'
+import {
+  checkAndPrune,
+  withPruneOnFullDisk,
+} from '../../../src/features/volumes/backup-server/repositories.ts'
 import { DAY_MS, type Snapshot } from '../../../src/features/volumes/core/snapshots.ts'
 import { NoSpaceError } from '../../../src/features/volumes/free-space.ts'
 import { DamagedRepository, IncompleteListing } from '../../../src/features/volumes/restic.ts'
@@ -11,7 +14,7 @@ import { DamagedRepository, IncompleteListing } from '../../../src/features/volu
 /** Runs the daily check and pruning of the bucket, in the cluster `first`. */
 function maintainBucket(tools: Partial<BackupServer['tools']>) {
   const { server } = new SimulatedServer(new World(randomFrom(1, '')), new Host('a', true), new Map())
-  return maintain(
+  return checkAndPrune(
     { ...server, tools: { ...server.tools, readBack: async () => '', ...tools } },
     server.offSiteStores[0] ?? expect.fail(),
     { address: BUCKET, password: '' },

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { readHistory } from '../../../src/features/apps/history/store.ts'
-import { readRecord } from '../../../src/features/apps/release-routes.ts'
+import { readReleaseRecord } from '../../../src/features/apps/release-routes.ts'
 import { readRecords } from '../../../src/features/volumes/kubernetes/records.ts'
 import { REACHED_MEMBERS_FILE } from '../../../src/host/state/auxiliary-files.ts'
 import { openFixtureState } from './fixture-state.ts'
@@ -46,7 +46,7 @@ it('an app history of release 0.6.0 has a version’s outcome and an open rollba
 })
 
 it('a site’s release record of 0.6.0 has earlier faults, an unconfirmed site, and the digest of a change that has passed', async () => {
-  expect(await readRecord(apiWith('release-record.json'))).toEqual({
+  expect(await readReleaseRecord(apiWith('release-record.json'))).toEqual({
     'app.shop': { faultsBefore: ['machine.node-2'] },
     'site.shop-4': { unconfirmed: true },
     settings: { passed: 'b'.repeat(64) },

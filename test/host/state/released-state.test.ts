@@ -14,7 +14,7 @@ import { settingsOf } from '../../../src/core/old-formats/plan.ts'
 import { genesisRoot, verifyCommittedPlan } from '../../../src/core/plan/plan.ts'
 import { baselineSchema } from '../../../src/core/serving/verdict.ts'
 import { openClusterEventOutbox } from '../../../src/features/alerts/outbox.ts'
-import { readHistory, readVersion } from '../../../src/features/apps/history/store.ts'
+import { readHistory, readVersionManifest } from '../../../src/features/apps/history/store.ts'
 import { openBackup } from '../../../src/features/backups/backup-file.ts'
 import { DefaultSchedule } from '../../../src/features/backups/default-schedule.ts'
 import { imageName } from '../../../src/features/backups/image-copies.ts'
@@ -377,7 +377,8 @@ describe('the current muster release', () => {
       Promise.reject(new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'not found', 404))
     const history = await readHistory({ request })
     expect(history).toEqual(JSON.parse(JSON.parse(await request('GET', 'muster-app-history')).data.history))
-    const texts = history.apps[0]?.versions.map((each) => readVersion({ request }, 'shop', each)) ?? []
+    const texts =
+      history.apps[0]?.versions.map((each) => readVersionManifest({ request }, 'shop', each)) ?? []
     expect((await Promise.all(texts)).join()).toMatch(/day: monday.*day: tuesday/s)
   })
 })

@@ -8,7 +8,7 @@ import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import { joinSockets } from '../../../host/api/tunnel.ts'
-import { ACCESS_ROUTES, type ForwardTarget, targetSchema } from '../api.ts'
+import { ACCESS_ROUTES, type ForwardTarget, forwardTargetSchema } from '../api.ts'
 import { remoteClusterName, requestAccess, withRemoteCluster } from './remote.ts'
 
 interface ForwardOptions {
@@ -26,7 +26,7 @@ Examples:
   muster --cluster shop-12 forward rack-2:22 --port 2222
   muster --cluster shop-12 forward svc/grafana:80 --namespace monitoring`
 
-export function addForward(program: Command, context: Context): void {
+export function addForwardCommand(program: Command, context: Context): void {
   withRemoteCluster(program.command('forward'))
     .helpGroup(HELP_GROUPS.access)
     .summary('forward a local port to a machine or Service')
@@ -42,7 +42,7 @@ export function addForward(program: Command, context: Context): void {
 
 function parseTarget(targetArgument: string, namespace: string): ForwardTarget {
   const [, prefix, name, port] = /^(svc\/|service\/)?([^/:]+):(\d+)$/.exec(targetArgument) ?? []
-  const { data, success } = targetSchema.safeParse(
+  const { data, success } = forwardTargetSchema.safeParse(
     prefix ? { service: name, namespace, port } : { machine: name, port },
   )
   if (success) return data

@@ -10,7 +10,7 @@ import {
 } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
-import { execKubeconfig } from './plugin.ts'
+import { buildExecKubeconfig } from './plugin.ts'
 
 interface KubeconfigOptions extends JsonOption, SocketOption {
   readonly address?: string
@@ -37,7 +37,7 @@ Examples:
   muster kubeconfig > ~/.kube/config
   ssh rack-1 muster kubeconfig --address api.shop-12.example > shop-12.yaml`
 
-export function addKubeconfig(program: CliCommand, context: Context): void {
+export function addKubeconfigCommand(program: CliCommand, context: Context): void {
   withSocket(withJson(program.command('kubeconfig')))
     .helpGroup(HELP_GROUPS.access)
     .summary('print a kubeconfig for kubectl, helm or k9s')
@@ -50,7 +50,7 @@ export function addKubeconfig(program: CliCommand, context: Context): void {
 
 async function printKubeconfig(options: KubeconfigOptions, context: Context): Promise<void> {
   const text = await (options.exec
-    ? execKubeconfig(context, options.address ?? null)
+    ? buildExecKubeconfig(context, options.address ?? null)
     : fetchAdminKubeconfig(options, context))
   if (options.json) context.printJson({ kubeconfig: text })
   else context.print(text.trimEnd())

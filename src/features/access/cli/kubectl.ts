@@ -9,7 +9,7 @@ import { errorCode } from '../../../core/base/error-text.ts'
 import { inTemporaryDirectory, temporaryDirectory } from '../../../host/base/files/temporary-directory.ts'
 import { selfCommandLine } from '../../../host/base/self-command-line.ts'
 import { startProgram } from '../../../host/base/start-program.ts'
-import { execKubeconfig } from './plugin.ts'
+import { buildExecKubeconfig } from './plugin.ts'
 import { withRemoteCluster } from './remote.ts'
 
 const HELP = `
@@ -23,7 +23,7 @@ Examples:
   muster --cluster shop-12 kubectl get pods
   muster --cluster shop-12 kubectl exec -it deploy/shop -- sh`
 
-export function addKubectl(program: Command, context: Context): void {
+export function addKubectlCommand(program: Command, context: Context): void {
   withRemoteCluster(program.command('kubectl'))
     .helpGroup(HELP_GROUPS.access)
     .summary('run kubectl against a remote cluster')
@@ -46,7 +46,7 @@ async function runKubectl(args: readonly string[], context: Context): Promise<vo
   }
 
   const [musterBinary = '', ...musterArgs] = selfCommandLine()
-  const kubeconfig = await execKubeconfig(context, null, [resolve(musterBinary), ...musterArgs])
+  const kubeconfig = await buildExecKubeconfig(context, null, [resolve(musterBinary), ...musterArgs])
   const { path: directory } = await temporaryDirectory('muster-kubectl-')
   try {
     const env = { ...context.io.env, KUBECONFIG: join(directory, 'config') }

@@ -19,7 +19,7 @@ const apiVersion = 'client.authentication.k8s.io/v1'
  * server could make kubectl run any program.
  * @param address the address for a direct connection to the API server, or null to use the local proxy
  */
-export async function execKubeconfig(
+export async function buildExecKubeconfig(
   context: Context,
   address: string | null,
   [command, ...args]: readonly string[] = ['muster'],
@@ -69,7 +69,7 @@ function requireLoopbackHost(host: string): string {
   )
 }
 
-export function addCredential(program: Command, context: Context): void {
+export function addCredentialCommand(program: Command, context: Context): void {
   withRemoteCluster(program.command('exec-credential', { hidden: true }))
     .argument('[host]', 'the address of the local proxy', requireLoopbackHost)
     .action(async (host: string | undefined) => {
@@ -92,7 +92,7 @@ export function addCredential(program: Command, context: Context): void {
     })
 }
 
-export function addProxy(program: Command, context: Context): void {
+export function addProxyCommand(program: Command, context: Context): void {
   withRemoteCluster(program.command('api-proxy', { hidden: true }))
     .argument('<host>', 'the address to listen on', requireLoopbackHost)
     .action((host: string, _: unknown, command: Command) => {

@@ -42,7 +42,7 @@ interface EventsOptions extends JsonOption, SocketOption {
   readonly follow?: true
 }
 
-export function addEvents(program: Command, context: Context): void {
+export function addEventsCommand(program: Command, context: Context): void {
   const command = withSocket(withJson(program.command('events')))
   command
     .helpGroup(HELP_GROUPS.monitoring)

@@ -37,15 +37,15 @@ export async function readOrPromptUrl(
   const { urlFile } = command.opts<{ urlFile?: string }>()
   const { stdin, env } = context.io
   const shouldPrompt = urlFile === undefined && !env[variable] && stdin.isTTY === true
-  return shouldPrompt ? await promptUser(prompt, context.io) : await readUrl(name, urlFile, context)
+  return shouldPrompt ? await promptUser(prompt, context.io) : await readSecretUrl(name, urlFile, context)
 }
 
-export async function readUrl(
+export async function readSecretUrl(
   name: SettingName,
   file: string | undefined,
   context: Context,
 ): Promise<string> {
-  if (file !== undefined) return bareValue(await lineIn(file, `the ${name}’s URL`, context))
+  if (file !== undefined) return bareValue(await readSecretLine(file, `the ${name}’s URL`, context))
 
   const { variable } = URL_SOURCES[name]
   const url = context.io.env[variable]?.trim()
@@ -58,7 +58,7 @@ export async function readUrl(
 }
 
 /** Reads a secret from a file that must contain a single line. `description` names the secret in error messages. */
-export async function lineIn(file: string, description: string, context: Context): Promise<string> {
+export async function readSecretLine(file: string, description: string, context: Context): Promise<string> {
   const { label, text, wasEncrypted } = await readSecretFile(file, description, context)
   const line = secretOf(text)
   if (line === null)

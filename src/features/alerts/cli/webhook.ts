@@ -16,10 +16,10 @@ import {
   unsupportedAt,
 } from '../../../config/local/events.ts'
 import { percentDecoded } from '../../../host/base/percent-decoded.ts'
-import { changeHelp, changeSetting } from '../../sealed-settings/cli/change.ts'
+import { changeSetting, settingChangeHelp } from '../../sealed-settings/cli/change.ts'
 import { SETTING_SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
 import type { WebhookSetting } from '../api.ts'
-import { lineIn, readOrPromptUrl, readUrl, withUrlOption } from './secret-url.ts'
+import { readOrPromptUrl, readSecretLine, readSecretUrl, withUrlOption } from './secret-url.ts'
 
 export type { WebhookSetting }
 
@@ -35,7 +35,7 @@ The URL is a secret, so it cannot be an argument. Without --url-file and $MUSTER
 The files may be encrypted with SOPS.
 
 A server first sends a test event. If the receiver does not accept it, the previous setting stays. Nothing restarts.
-${changeHelp('webhook')}
+${settingChangeHelp('webhook')}
 
 Examples:
   muster events webhook set
@@ -81,14 +81,14 @@ export function addEventsWebhook(events: Command, context: Context): void {
   withYesOption(withCommandOptions(webhook.command('remove')))
     .summary('stop sending alerts')
     .description('Removes the cluster’s webhook from all machines.')
-    .addHelpText('after', changeHelp('webhook'))
+    .addHelpText('after', settingChangeHelp('webhook'))
     .action((_: unknown, command: Command) =>
       changeSetting({ name: 'webhook', value: null }, command.optsWithGlobals(), context),
     )
 }
 
 export const readWebhook = async (input: WebhookInput, context: Context): Promise<WebhookSetting> =>
-  buildWebhookSetting(await readUrl('webhook', input.urlFile, context), input, context)
+  buildWebhookSetting(await readSecretUrl('webhook', input.urlFile, context), input, context)
 
 /** Moves the user name and password of an ntfy URL into `?auth=`, which is the Authorization header in base64url. */
 function withNtfyAuth(pastedUrl: string, format: EventFormat | undefined): string {
@@ -120,7 +120,7 @@ async function buildWebhookSetting(
   const key =
     input.keyFile === undefined
       ? context.io.env.MUSTER_WEBHOOK_KEY?.trim() || null
-      : await lineIn(input.keyFile, 'the webhook’s key', context)
+      : await readSecretLine(input.keyFile, 'the webhook’s key', context)
   const format = input.format ?? formatAt(url, key !== null)
   if (isNtfyTopicMissing(url, format)) {
     throw new UsageError(

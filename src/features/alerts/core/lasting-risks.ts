@@ -12,7 +12,13 @@ import {
 } from '../../../core/status/cluster-events.ts'
 import type { AppHealth } from '../../../core/status/health.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
-import { APPS_PER_OUTAGE_MAX, nameIn, OUTAGES_MAX, type Outage, subjectOf } from './outages.ts'
+import {
+  APPS_PER_OUTAGE_MAX,
+  appNameFromKey,
+  formatAppsSubject,
+  OUTAGES_MAX,
+  type Outage,
+} from './outages.ts'
 
 /** The delay before warning that all pods of an app are on one machine. It gives muster time to spread them. */
 const RISK_DELAY_MS = 10 * 60_000
@@ -82,7 +88,10 @@ export function watchRisks(
 }
 
 function buildRiskEndedEvent({ apps, down }: Outage, timestamp: string): ClusterEvent {
-  const message = `${subjectOf(apps.map(nameIn))} no longer at risk`.slice(0, EVENT_MESSAGE_LENGTH_MAX)
+  const message = `${formatAppsSubject(apps.map(appNameFromKey))} no longer at risk`.slice(
+    0,
+    EVENT_MESSAGE_LENGTH_MAX,
+  )
   return {
     id: endOf(down.id),
     at: timestamp,

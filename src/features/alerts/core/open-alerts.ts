@@ -4,7 +4,7 @@ import type { StatusDocument } from '../../../core/status/status.ts'
 import type { Outage } from './outages.ts'
 
 /** Returns the IDs of the alerts whose problems have not ended. */
-export function openAlerts(
+export function openAlertIds(
   events: readonly ClusterEvent[],
   { standing }: DeliveredEvents,
   outages: readonly Outage[],

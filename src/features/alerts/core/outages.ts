@@ -56,7 +56,7 @@ export interface OutageState {
 }
 
 /** Creates the initial state for tracking app outages, from the outages that were already reported. */
-export const outageStateOf = (outages: readonly Outage[]): OutageState => ({
+export const initialOutageState = (outages: readonly Outage[]): OutageState => ({
   outages,
   suspects: new Map(),
   recovering: new Map(),
@@ -145,7 +145,10 @@ function buildDownEvent(apps: readonly AppHealth[], id: string, timestamp: strin
   const reasonPrefix = explainedApp === undefined || apps.length === 1 ? ':' : `. ${fullName(explainedApp)}:`
   const reasonText = explainedApp?.why == null ? '' : `${reasonPrefix} ${explainedApp.why}`
 
-  const message = `${subjectOf(apps.map(fullName))} down${reasonText}`.slice(0, EVENT_MESSAGE_LENGTH_MAX)
+  const message = `${formatAppsSubject(apps.map(fullName))} down${reasonText}`.slice(
+    0,
+    EVENT_MESSAGE_LENGTH_MAX,
+  )
   const hint = '`muster status` shows each app that is not up, and why'
   return { id, at: timestamp, event: 'app.down', severity: 'error', message, hint, isShared: true }
 }
@@ -155,7 +158,7 @@ function buildUpEvent(
   recoveredKeys: readonly string[],
   timestamp: string,
 ): ClusterEvent {
-  const subject = subjectOf((recoveredKeys.length > 0 ? recoveredKeys : apps).map(nameIn))
+  const subject = formatAppsSubject((recoveredKeys.length > 0 ? recoveredKeys : apps).map(appNameFromKey))
   const message = `${subject} ${recoveredKeys.length > 0 ? 'up again' : 'deleted, or scaled to 0'}`.slice(
     0,
     EVENT_MESSAGE_LENGTH_MAX,
@@ -164,9 +167,9 @@ function buildUpEvent(
   return { id: endOf(down.id), at: timestamp, event, severity: 'info', message, hint: '', isShared: true }
 }
 
-export const nameIn = (key: string): string => key.replace(/ .*/, '')
+export const appNameFromKey = (key: string): string => key.replace(/ .*/, '')
 
-export const subjectOf = (names: readonly string[]): string =>
+export const formatAppsSubject = (names: readonly string[]): string =>
   `${joinNames(names)} ${names.length === 1 ? 'is' : 'are'}`
 
 /** Merges the outage lists of several servers. An ended copy of an outage wins over an open copy. */
@@ -176,7 +179,7 @@ export function mergeOutages(outages: readonly Outage[]): Outage[] {
   return [...merged.values()].slice(0, OUTAGES_MAX)
 }
 
-export function newClusterEventsOf(before: readonly Outage[], after: readonly Outage[]): ClusterEvent[] {
+export function newOutageEvents(before: readonly Outage[], after: readonly Outage[]): ClusterEvent[] {
   const clusterEventsIn = (outages: readonly Outage[]): ClusterEvent[] =>
     outages.flatMap(({ down, up }) => (up === null ? [down] : [down, up]))
 

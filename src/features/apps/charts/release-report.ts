@@ -9,12 +9,12 @@ import { ownerOf } from '../../../host/distribution/manifests/files.ts'
 import { appObjectSchema, type ReleaseReport, type ReleaseRequest } from '../app-report.ts'
 import { chartProgress } from './helm-job.ts'
 import {
-  dataObjects,
   isKeptOnUninstall,
+  listDataObjects,
   orphanNamespace,
   readHelmChart,
   releaseObjects,
-  renderedOf,
+  renderedYamlOf,
   revisionsOf,
 } from './release.ts'
 
@@ -61,8 +61,8 @@ export async function releaseReport(
     error: progress?.kind === 'failed' ? progress.message : lastError,
     objects: objects.map((object) => appObjectSchema.parse(object)),
     keptOnUninstall: objects.filter(isKeptOnUninstall).map((object) => appObjectSchema.parse(object)),
-    withData: await dataObjects(api, release, protect),
-    rendered: currentRevision === undefined ? null : renderedOf(currentRevision),
+    withData: await listDataObjects(api, release, protect),
+    rendered: currentRevision === undefined ? null : renderedYamlOf(currentRevision),
     chartName: currentRevision?.chart.metadata.name,
     hasValues: Object.keys(currentRevision?.config ?? {}).length > 0,
     values: valuesFiles.length > 0 ? valuesFiles : [JSON.stringify(currentRevision?.config ?? {})],

@@ -21,7 +21,7 @@ import {
 import { listOf, metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import type { AppObject } from '../app-report.ts'
 import { ClusterObjects } from '../cluster-objects.ts'
-import { contentOf, type DesiredObject } from '../manifest-content.ts'
+import { type DesiredObject, parseManifestContent } from '../manifest-content.ts'
 import { objectKey } from '../object-identity.ts'
 
 /**
@@ -81,7 +81,7 @@ const revisionSchema = z
 type Revision = z.infer<typeof revisionSchema>
 
 /** Returns the YAML of a revision's objects and hooks. */
-export const renderedOf = (content: z.infer<typeof contentSchema>): string =>
+export const renderedYamlOf = (content: z.infer<typeof contentSchema>): string =>
   [content, ...content.hooks].map(({ manifest }) => manifest).join('\n---\n')
 
 /** Lists the revisions that are not superseded, newest first. */
@@ -121,7 +121,7 @@ export async function releaseObjects(api: Requests, release: ObjectName): Promis
     ({ status }, index) => index === 0 || status === 'deployed',
   )
   const yaml = revisions.map((revision) => revision.content().manifest).join('\n---\n')
-  const { objects, parseError } = await contentOf(Buffer.from(yaml), manifestObjects)
+  const { objects, parseError } = await parseManifestContent(Buffer.from(yaml), manifestObjects)
   // An empty list would hide the release's claims. The parser's error is left out, because it can quote a Secret.
   if (parseError !== null) throw new Error(`muster cannot parse the manifest of the release ${release.name}`)
 
@@ -163,7 +163,7 @@ const DATA_KINDS = {
  * revisions. With `protect`, also annotates them with `helm.sh/resource-policy: keep`, so that no upgrade deletes them.
  * `helm uninstall` still deletes them, because it reads that annotation only from the chart.
  */
-export async function dataObjects(
+export async function listDataObjects(
   api: Requests,
   release: ObjectName,
   protect: boolean,

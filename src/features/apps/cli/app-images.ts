@@ -27,7 +27,7 @@ import { type AppOptions, warnAndConfirm } from './app-options.ts'
 import type { AppChange } from './compute-change.ts'
 import { type OpenedArchive, openArchive } from './image-archive.ts'
 import { checkImages } from './image-checks.ts'
-import { changedMeanwhile, readArchives } from './manifest-requests.ts'
+import { concurrentChangeError, readArchives } from './manifest-requests.ts'
 
 /** The polling interval. Each machine answers at most one request per second. */
 const POLL_INTERVAL_MS = 1_500
@@ -47,7 +47,7 @@ const archivesCommand = (
  * Opens the image archives, and rejects any that no pod of the manifest could use. `manifest` is null for a Helm chart
  * that could not be rendered. All images then count as used, so only their architectures are checked.
  */
-export async function archivesFor(
+export async function openImageArchives(
   paths: readonly string[],
   manifest: string | null,
   isUpdate: boolean,
@@ -89,7 +89,7 @@ export async function archivesFor(
   return openedArchives
 }
 
-export const archiveLine = ({ archive: { images, size } }: OpenedArchive): string =>
+export const formatArchiveUpload = ({ archive: { images, size } }: OpenedArchive): string =>
   `${joinNames(images)} would be copied to all machines: ${inMebibytes(size)}`
 
 export async function requireUploadsAccepted(
@@ -100,7 +100,7 @@ export async function requireUploadsAccepted(
   for (const { archive } of uploads) await requireAccepted(archivesCommand(name, archive), options, context)
 }
 
-export async function bringImages(
+export async function distributeImages(
   { name: app, uploads, reinstated }: AppChange,
   options: AppOptions,
   context: Context,
@@ -189,7 +189,7 @@ export async function requireImagesKept(
 
   const { archives } = await context.connect(options).routes(APP_ROUTES).appImages({})
   if (!uploads.every(({ archive }) => archives.some(({ sha256 }) => sha256 === archive.sha256))) {
-    throw changedMeanwhile(name)
+    throw concurrentChangeError(name)
   }
 }
 

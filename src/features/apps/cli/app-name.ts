@@ -4,10 +4,10 @@ import { UsageError } from '../../../cli/framework/errors.ts'
 import { manifestName } from '../../../config/cluster/manifests.ts'
 import { omissionInOldReason } from '../../../core/old-formats/sentences.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
-import { type AppObject, type AppReport, objectText } from '../app-report.ts'
-import { inBoth, without } from '../object-identity.ts'
-import { objectsText, unknownDeletions } from './deletions.ts'
-import type { Present, Target } from './types.ts'
+import { type AppObject, type AppReport, formatAppObject } from '../app-report.ts'
+import { commonObjects, withoutObjects } from '../object-identity.ts'
+import { formatAppObjects, unknownDeletionsWarning } from './deletions.ts'
+import type { AppTarget, InstalledAppState } from './types.ts'
 
 const VERSION_SUFFIX = /[-_.]v?\d+(\.\d+)+([-+.][\w.+-]*)?$/i
 
@@ -66,19 +66,20 @@ function differentAppReason(
   installedObjects: readonly AppObject[],
   desiredObjects: readonly AppObject[],
 ): string | null {
-  const common = inBoth(installedObjects, desiredObjects)
-  const dropped = without(installedObjects, desiredObjects)
-  const added = without(desiredObjects, installedObjects)
+  const common = commonObjects(installedObjects, desiredObjects)
+  const dropped = withoutObjects(installedObjects, desiredObjects)
+  const added = withoutObjects(desiredObjects, installedObjects)
   const changes = { common, dropped, added }
 
   if (dropped.length === 0) return null
   if (common.length === 0) return 'has no objects in common with this manifest'
-  if (sharesOnlyGenericObjects(changes)) return `has only ${objectsText(common)} in common with this manifest`
+  if (sharesOnlyGenericObjects(changes))
+    return `has only ${formatAppObjects(common)} in common with this manifest`
   if (replacesData(changes)) {
-    return `has ${objectsText(dropped.filter(isDistinctive))}, which this manifest lacks`
+    return `has ${formatAppObjects(dropped.filter(isDistinctive))}, which this manifest lacks`
   }
   if (replacesObject(changes, isWorkload) && !mayBeRenamedWorkload(changes)) {
-    return `has ${objectsText(dropped.filter(isWorkload))} instead of ${objectsText(added.filter(isWorkload))}`
+    return `has ${formatAppObjects(dropped.filter(isWorkload))} instead of ${formatAppObjects(added.filter(isWorkload))}`
   }
   return null
 }
@@ -132,7 +133,7 @@ function wasNeverCreated({
   return objects.every(isNamespaceMissing)
 }
 
-function mistakenAppReason(installedApp: AppReport, { objects, chart }: Target): string | null {
+function mistakenAppReason(installedApp: AppReport, { objects, chart }: AppTarget): string | null {
   const installedObjects = installedApp.objects
   if (installedObjects?.length === 0) return null
   if (chart?.release.chartName && chart.release.chartName !== chart.name) {
@@ -147,12 +148,12 @@ function mistakenAppReason(installedApp: AppReport, { objects, chart }: Target):
 
 /** Throws if a derived name would replace a different app, or make a second app of an existing one. */
 export function refuseMistakenName(
-  { name, installedApp: old, otherApps: others }: Present,
-  target: Target,
+  { name, installedApp: old, otherApps: others }: InstalledAppState,
+  target: AppTarget,
 ): void {
   if (old?.objects === null && old.sha256 !== sha256Hex(target.text)) {
     throw new UsageError(
-      unknownDeletions(name),
+      unknownDeletionsWarning(name),
       `if this manifest is an update of that app, pass \`--name ${name}\``,
     )
   }
@@ -165,24 +166,25 @@ export function refuseMistakenName(
     )
   }
 
-  const owner = old === undefined ? others.find((app) => sharedWith(app, target.objects) !== null) : undefined
+  const owner =
+    old === undefined ? others.find((app) => sharedObjectsWarning(app, target.objects) !== null) : undefined
   if (owner !== undefined) {
     throw new UsageError(
-      `${sharedWith(owner, target.objects)}`,
+      `${sharedObjectsWarning(owner, target.objects)}`,
       `\`--name ${owner.name}\` updates that app; \`--name ${name}\` adds a second one anyway`,
     )
   }
 }
 
 /** Warns if another app defines the same objects. Namespace objects do not count, because apps often share them. */
-export function sharedWith(
+export function sharedObjectsWarning(
   { name, objects }: Pick<AppReport, 'name' | 'objects'>,
   desiredObjects: readonly AppObject[],
 ): string | null {
-  const [firstShared, ...otherShared] = inBoth(desiredObjects, objects ?? []).filter(
+  const [firstShared, ...otherShared] = commonObjects(desiredObjects, objects ?? []).filter(
     ({ kind }) => kind !== 'Namespace',
   )
   if (firstShared === undefined) return null
   const suffix = otherShared.length === 0 ? '' : ` and ${otherShared.length} more of these objects`
-  return `the app ${name} already has ${objectText(firstShared)}${suffix}: two apps would overwrite each other`
+  return `the app ${name} already has ${formatAppObject(firstShared)}${suffix}: two apps would overwrite each other`
 }

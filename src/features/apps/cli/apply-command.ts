@@ -10,8 +10,8 @@ import { appNameOf } from './app-name.ts'
 import { withAppOptions } from './app-options.ts'
 import { appSourceOf, type SourceOptions } from './app-source.ts'
 import { deploy } from './change-workflow.ts'
-import { presentApps } from './manifest-requests.ts'
-import { namespaceName } from './namespace.ts'
+import { fetchInstalledApps } from './manifest-requests.ts'
+import { parseNamespaceName } from './namespace.ts'
 import { readApp } from './read-app.ts'
 import type { DeployOptions } from './types.ts'
 
@@ -67,7 +67,7 @@ export function addAppApply(app: CliCommand, context: Context): void {
     .option(
       '-n, --namespace <name>',
       'the namespace for objects that specify none; created if missing',
-      namespaceName,
+      parseNamespaceName,
     )
     .option('-R, --recursive', 'also read the manifests in subfolders')
     .option('--wait', 'wait until the app is ready, and print its URLs')
@@ -98,7 +98,7 @@ async function apply(args: readonly string[], options: ApplyOptions, context: Co
   const source = await readApp(sources, options, context)
 
   await retryIfOutdated(context, async () => {
-    const apps = await presentApps(options, context)
+    const apps = await fetchInstalledApps(options, context)
     const name =
       'text' in source
         ? appNameOf(

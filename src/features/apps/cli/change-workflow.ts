@@ -12,21 +12,26 @@ import {
   restoreHints,
 } from '../../volumes/cli/claim-deletion.ts'
 import type { AppReport, ServedKind } from '../app-report.ts'
-import { archiveLine, archivesFor, requireUploadsAccepted } from './app-images.ts'
+import { formatArchiveUpload, openImageArchives, requireUploadsAccepted } from './app-images.ts'
 import { refuseMistakenName } from './app-name.ts'
 import { sanitizeIndentedLine, warnAndConfirm } from './app-options.ts'
 import type { LoadedChart } from './charts/chart-source.ts'
 import { chartTarget } from './charts/target.ts'
 import { type AppChange, computeChange } from './compute-change.ts'
-import { objectsText } from './deletions.ts'
+import { formatAppObjects } from './deletions.ts'
 import { executeChange } from './execute-change.ts'
-import { currentManifest } from './history.ts'
-import { keepNeeded } from './keep-needed.ts'
-import { checked, readArchives, readLeftovers, requireManifestAccepted } from './manifest-requests.ts'
+import { fetchCurrentManifest } from './history.ts'
+import { keepNeededNamespaces } from './keep-needed.ts'
+import { readArchives, readLeftovers, requireManifestAccepted, withStrays } from './manifest-requests.ts'
 import { appObjectOf, type LoadedManifest } from './manifest-source.ts'
-import { inNamespace, scoped, scopedApp, servedKinds } from './namespace.ts'
-import type { DeployOptions, Target } from './types.ts'
-import { readyLines, untilReady } from './wait-ready.ts'
+import {
+  fetchServedKinds,
+  setManifestNamespace,
+  withEffectiveNamespace,
+  withEffectiveNamespaces,
+} from './namespace.ts'
+import type { AppTarget, DeployOptions } from './types.ts'
+import { readyLines, waitUntilAppReady } from './wait-ready.ts'
 
 interface Deployment {
   readonly name: string
@@ -68,7 +73,7 @@ export async function deploy(
   if (options.dryRun) {
     if (!isSameManifest) await requireManifestAccepted(name, sha256, options, context)
     await requireUploadsAccepted(change, options, context)
-    return printResult([...warnings, ...change.uploads.map(archiveLine), ...hints])
+    return printResult([...warnings, ...change.uploads.map(formatArchiveUpload), ...hints])
   }
 
   if (change.warnings.length > 0) await warnAndConfirm(warnings, options, context)
@@ -76,7 +81,7 @@ export async function deploy(
 
   await deployment.beforeChange?.(change)
   const objects = await executeChange(change, claims, options, context)
-  const urls = options.wait && (await untilReady(change, options, context))
+  const urls = options.wait && (await waitUntilAppReady(change, options, context))
   printResult(urls ? readyLines(name, urls, objects) : [], urls)
 }
 
@@ -104,14 +109,14 @@ export async function readChange(
   context: Context,
 ): Promise<AppChange> {
   const client = context.connect(options)
-  const kinds = await servedKinds(client)
+  const kinds = await fetchServedKinds(client)
   const listedApp = apps.find((app) => app.name === name)
-  const old = listedApp && scopedApp(await checked(listedApp, options, context), kinds)
+  const old = listedApp && withEffectiveNamespaces(await withStrays(listedApp, options, context), kinds)
 
   const present = {
     name,
     installedApp: old,
-    otherApps: apps.filter((app) => app !== listedApp).map((app) => scopedApp(app, kinds)),
+    otherApps: apps.filter((app) => app !== listedApp).map((app) => withEffectiveNamespaces(app, kinds)),
     hasLeftovers: old === undefined && (await readLeftovers(name, client)),
     archives: await readArchives(client),
   }
@@ -124,11 +129,11 @@ export async function readChange(
 
   // A rollback also undoes the labels that the newer version has given a Namespace.
   const readCurrent = async () =>
-    old === undefined || options.isRollback ? '' : await currentManifest(old, client)
+    old === undefined || options.isRollback ? '' : await fetchCurrentManifest(old, client)
 
-  const target = await keepNeeded(present, requestedTarget, readCurrent)
+  const target = await keepNeededNamespaces(present, requestedTarget, readCurrent)
   const rendered = target.chart ? target.chart.rendered : target.text
-  const uploads = await archivesFor(options.image ?? [], rendered, old !== undefined, options, context)
+  const uploads = await openImageArchives(options.image ?? [], rendered, old !== undefined, options, context)
   return computeChange(present, target, { uploads, stored })
 }
 
@@ -136,10 +141,10 @@ function manifestTarget(
   manifest: Pick<LoadedManifest, 'text' | 'objects'>,
   { namespace }: DeployOptions,
   kinds: readonly ServedKind[],
-): Target {
-  const namespaced = namespace === undefined ? null : inNamespace(manifest.text, namespace, kinds)
+): AppTarget {
+  const namespaced = namespace === undefined ? null : setManifestNamespace(manifest.text, namespace, kinds)
   const objects = (namespaced?.objects.map(appObjectOf) ?? manifest.objects).map((object) =>
-    scoped(object, kinds),
+    withEffectiveNamespace(object, kinds),
   )
   return {
     text: (namespaced ?? manifest).text,
@@ -158,9 +163,9 @@ export function resultText(
   if (isChanged) return `is applied: ${target.summary}`
 
   if (missing.length > 0 && isPreview) {
-    return `is unchanged, and applying it would recreate ${objectsText(missing)}`
+    return `is unchanged, and applying it would recreate ${formatAppObjects(missing)}`
   }
-  if (missing.length > 0) return `is applied, and got back ${objectsText(missing)}`
+  if (missing.length > 0) return `is applied, and got back ${formatAppObjects(missing)}`
   const result = isPreview ? 'is unchanged' : 'is applied, and is unchanged'
   return target.chart ? `${result}: ${target.summary}` : result
 }

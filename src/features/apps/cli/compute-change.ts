@@ -2,21 +2,29 @@
 import { type Archive, archivesInUse } from '../../../core/kubernetes/app-archives.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import type { AppObject } from '../app-report.ts'
-import { wholeApp } from '../manifest-content.ts'
-import { without } from '../object-identity.ts'
-import { sharedWith } from './app-name.ts'
-import { droppedObjectsHeading, fateOf, leftoverDeletions, straysOf, unknownDeletions } from './deletions.ts'
+import { wholeAppPlaceholder } from '../manifest-content.ts'
+import { withoutObjects } from '../object-identity.ts'
+import { sharedObjectsWarning } from './app-name.ts'
+import {
+  droppedObjectsHeading,
+  leftoverDeletionsWarning,
+  predictDeletions,
+  straysOf,
+  unknownDeletionsWarning,
+} from './deletions.ts'
 import type { OpenedArchive } from './image-archive.ts'
-import type { Present, Target } from './types.ts'
+import type { AppTarget, InstalledAppState } from './types.ts'
 
-export interface Images {
+export interface ChangeImages {
   readonly uploads: readonly OpenedArchive[]
   /** The archives of the version to which a rollback returns. */
   readonly stored: readonly Archive[]
 }
 
-export interface AppChange extends Pick<Present, 'name' | 'installedApp'>, Pick<Images, 'uploads'> {
-  readonly target: Target
+export interface AppChange
+  extends Pick<InstalledAppState, 'name' | 'installedApp'>,
+    Pick<ChangeImages, 'uploads'> {
+  readonly target: AppTarget
   readonly sha256: string
   readonly isSameManifest: boolean
   readonly hasNewImages: boolean
@@ -33,7 +41,11 @@ export interface AppChange extends Pick<Present, 'name' | 'installedApp'>, Pick<
   readonly warnings: readonly string[]
 }
 
-export function computeChange(present: Present, target: Target, images: Images): AppChange {
+export function computeChange(
+  present: InstalledAppState,
+  target: AppTarget,
+  images: ChangeImages,
+): AppChange {
   const { name, installedApp } = present
   const sha256 = sha256Hex(target.text)
   const isSameManifest = installedApp?.sha256 === sha256
@@ -68,8 +80,8 @@ export function computeChange(present: Present, target: Target, images: Images):
 
 /** Returns the objects that Kubernetes has under the app's name, or null if they are unknown. */
 function objectsBefore(
-  { installedApp, hasLeftovers }: Present,
-  target: Target,
+  { installedApp, hasLeftovers }: InstalledAppState,
+  target: AppTarget,
   isSameManifest: boolean,
 ): readonly AppObject[] | null {
   if (hasLeftovers !== false) return null
@@ -81,12 +93,12 @@ function objectsBefore(
 function addedObjects(
   existingObjects: readonly AppObject[] | null,
   missing: readonly AppObject[],
-  { chart, objects }: Target,
+  { chart, objects }: AppTarget,
 ): readonly AppObject[] | null {
   if (chart !== undefined) return chart.added
   if (existingObjects === null) return null
-  const existing = without(existingObjects, missing)
-  return without(objects, existing)
+  const existing = withoutObjects(existingObjects, missing)
+  return withoutObjects(objects, existing)
 }
 
 interface Deletions extends Pick<AppChange, 'deleted' | 'atRisk'> {
@@ -95,33 +107,35 @@ interface Deletions extends Pick<AppChange, 'deleted' | 'atRisk'> {
 
 /** Determines what Kubernetes deletes because the new manifest lacks it. */
 function manifestDeletions(
-  { name, installedApp, otherApps: others, hasLeftovers }: Present,
+  { name, installedApp, otherApps: others, hasLeftovers }: InstalledAppState,
   existingObjects: readonly AppObject[] | null,
-  target: Target,
+  target: AppTarget,
 ): Deletions {
   if (existingObjects === null) {
     const line =
-      hasLeftovers === false ? unknownDeletions(name) : leftoverDeletions(name, hasLeftovers === true)
-    return { deleted: null, atRisk: wholeApp(name), lines: [line] }
+      hasLeftovers === false
+        ? unknownDeletionsWarning(name)
+        : leftoverDeletionsWarning(name, hasLeftovers === true)
+    return { deleted: null, atRisk: wholeAppPlaceholder(name), lines: [line] }
   }
 
-  const dropped = without(existingObjects, target.objects)
-  const { deleted, lines } = fateOf(dropped, installedApp, others, droppedObjectsHeading(name))
+  const dropped = withoutObjects(existingObjects, target.objects)
+  const { deleted, lines } = predictDeletions(dropped, installedApp, others, droppedObjectsHeading(name))
   return { deleted, atRisk: deleted, lines }
 }
 
 /** Adds what Helm deletes from the release. */
-function withChartDeletions(deletions: Deletions, { chart }: Target): Deletions {
+function withChartDeletions(deletions: Deletions, { chart }: AppTarget): Deletions {
   if (chart === undefined) return deletions
   const atRisk = [...deletions.atRisk, ...chart.atRisk]
   if (deletions.deleted === null || chart.deleted === null) return { ...deletions, deleted: null, atRisk }
   return { ...deletions, deleted: [...deletions.deleted, ...chart.deleted], atRisk }
 }
 
-const sharingWarnings = ({ otherApps: others }: Present, { objects }: Target): string[] =>
-  others.flatMap((app) => sharedWith(app, objects) ?? [])
+const sharingWarnings = ({ otherApps: others }: InstalledAppState, { objects }: AppTarget): string[] =>
+  others.flatMap((app) => sharedObjectsWarning(app, objects) ?? [])
 
-function chartWarnings({ name, installedApp }: Present, { chart }: Target): readonly string[] {
+function chartWarnings({ name, installedApp }: InstalledAppState, { chart }: AppTarget): readonly string[] {
   if (chart === undefined) return []
   const isTakeover = installedApp === undefined && chart.release.rendered !== null
   if (!isTakeover) return chart.warnings
@@ -131,7 +145,7 @@ function chartWarnings({ name, installedApp }: Present, { chart }: Target): read
   ]
 }
 
-function lostImageWarnings({ archives }: Present, stored: readonly Archive[]): string[] {
+function lostImageWarnings({ archives }: InstalledAppState, stored: readonly Archive[]): string[] {
   const lostArchives = stored.filter((archive) => !hasArchive(archives, archive))
   return lostArchives.map(
     ({ images }) => `The cluster no longer has this version’s upload of ${images.join(', ')}.`,
@@ -141,16 +155,17 @@ function lostImageWarnings({ archives }: Present, stored: readonly Archive[]): s
 const hasArchive = (archives: readonly Archive[], archive: Archive): boolean =>
   archives.some(({ sha256 }) => sha256 === archive.sha256)
 
-const archivesOfApp = ({ name, archives }: Present): Archive[] => archives.filter(({ app }) => app === name)
+const archivesOfApp = ({ name, archives }: InstalledAppState): Archive[] =>
+  archives.filter(({ app }) => app === name)
 
-function archivesToReinstate(present: Present, stored: readonly Archive[]): Archive[] {
+function archivesToReinstate(present: InstalledAppState, stored: readonly Archive[]): Archive[] {
   const appArchives = archivesOfApp(present)
   const available = stored.filter((archive) => hasArchive(appArchives, archive))
   return areInEffect(available, present) ? [] : available
 }
 
 /** Whether the app already has these archives, and no other archive has taken one of their tags. */
-function areInEffect(desiredArchives: readonly Archive[], present: Present): boolean {
+function areInEffect(desiredArchives: readonly Archive[], present: InstalledAppState): boolean {
   const appArchives = archivesOfApp(present)
   for (const archive of desiredArchives) {
     if (!hasArchive(appArchives, archive)) return false

@@ -2,40 +2,41 @@
 
 import { plain } from '../../../cli/terminal/plain.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
-import { type AppObject, type AppReport, objectText, type Stray } from '../app-report.ts'
-import { inBoth, without } from '../object-identity.ts'
+import { type AppObject, type AppReport, formatAppObject, type Stray } from '../app-report.ts'
+import { commonObjects, withoutObjects } from '../object-identity.ts'
 
 export const straysOf = (app: Pick<AppReport, 'strays'> | undefined, fate: Stray['fate']): AppObject[] =>
   (app?.strays ?? []).flatMap((stray) => (stray.fate === fate ? [stray.object] : []))
 
-export const objectsText = (objects: readonly AppObject[]): string => joinNames(objects.map(objectText))
+export const formatAppObjects = (objects: readonly AppObject[]): string =>
+  joinNames(objects.map(formatAppObject))
 
 /**
  * Determines which Kubernetes objects are deleted when they are removed from an app's manifest. Objects that now belong
  * to another app are kept.
  */
-export function fateOf(
+export function predictDeletions(
   dropped: readonly AppObject[],
   app: AppReport | undefined,
   otherApps: readonly AppReport[],
   heading: string,
 ): { readonly deleted: AppObject[]; readonly lines: string[] } {
-  const takenOver = inBoth(dropped, straysOf(app, 'taken'))
+  const takenOver = commonObjects(dropped, straysOf(app, 'taken'))
   const deletedNamespaces = new Set(
-    without(dropped, takenOver).flatMap(({ kind, name }) => (kind === 'Namespace' ? name : [])),
+    withoutObjects(dropped, takenOver).flatMap(({ kind, name }) => (kind === 'Namespace' ? name : [])),
   )
 
   // Objects in a deleted Namespace are deleted with it, even if another app owns them.
   const keptObjects = takenOver.filter(
     ({ namespace }) => namespace === null || !deletedNamespaces.has(namespace),
   )
-  const deleted = without(dropped, keptObjects)
+  const deleted = withoutObjects(dropped, keptObjects)
 
   const lines = [
     ...(deleted.length === 0 ? [] : [heading, ...deletionLines(deleted, otherApps)]),
     ...(keptObjects.length === 0
       ? []
-      : [`Kubernetes keeps what another app has taken over: ${plain(objectsText(keptObjects))}.`]),
+      : [`Kubernetes keeps what another app has taken over: ${plain(formatAppObjects(keptObjects))}.`]),
   ]
   return { deleted, lines }
 }
@@ -59,7 +60,7 @@ const HARMLESS_OBJECTS_LISTED_MAX = 20
 /** Lists the objects to delete, and notes which of the remaining apps still use them. */
 export function deletionLines(deleted: readonly AppObject[], otherApps: readonly AppReport[]): string[] {
   const isUsedBy = (object: AppObject, { objects }: AppReport): boolean =>
-    inBoth([object], objects ?? []).length > 0 ||
+    commonObjects([object], objects ?? []).length > 0 ||
     (object.kind === 'Namespace' && (objects ?? []).some(({ namespace }) => namespace === object.name))
 
   const formatDeletion = (object: AppObject): string => {
@@ -68,11 +69,11 @@ export function deletionLines(deleted: readonly AppObject[], otherApps: readonly
       userNames.length === 0
         ? []
         : [`although ${userNames.join(' and ')} ${userNames.length === 1 ? 'uses' : 'use'} it`]
-    return `  ${plain([objectText(object), DATA_LOSS_BY_KIND.get(object.kind) ?? [], usageNote].flat().join(', '))}`
+    return `  ${plain([formatAppObject(object), DATA_LOSS_BY_KIND.get(object.kind) ?? [], usageNote].flat().join(', '))}`
   }
 
   const destructive = deleted.filter(({ kind }) => DATA_LOSS_BY_KIND.has(kind))
-  const harmless = without(deleted, destructive)
+  const harmless = withoutObjects(deleted, destructive)
   const overflowLines =
     harmless.length > HARMLESS_OBJECTS_LISTED_MAX
       ? [`  and ${harmless.length - HARMLESS_OBJECTS_LISTED_MAX} more`]
@@ -83,11 +84,11 @@ export function deletionLines(deleted: readonly AppObject[], otherApps: readonly
   ]
 }
 
-export const unknownDeletions = (name: string): string =>
+export const unknownDeletionsWarning = (name: string): string =>
   `No server can tell which objects ${name} has now. Objects missing from the new manifest are deleted, with their volumes.`
 
 /** @param isCertain false if no server can tell whether there are leftovers */
-export function leftoverDeletions(name: string, isCertain: boolean): string {
+export function leftoverDeletionsWarning(name: string, isCertain: boolean): string {
   const finding = isCertain
     ? `Kubernetes still has objects of an earlier app named ${name}, whose manifest muster does not have.`
     : `No server can tell whether Kubernetes still has objects of an earlier app named ${name}.`

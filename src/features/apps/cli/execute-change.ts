@@ -9,16 +9,16 @@ import { errorText } from '../../../core/base/error-text.ts'
 import { untilClaimsDeleted, withClaimBackups } from '../../volumes/cli/claim-deletion.ts'
 import { APP_ROUTES, WORKLOAD_ROUTES, workloadKindSchema } from '../api.ts'
 import type { AppObject, AppReport, ReleaseReport } from '../app-report.ts'
-import { without } from '../object-identity.ts'
-import { archivesFor, bringImages, requireImagesKept } from './app-images.ts'
+import { withoutObjects } from '../object-identity.ts'
+import { distributeImages, openImageArchives, requireImagesKept } from './app-images.ts'
 import type { AppOptions } from './app-options.ts'
-import { releaseOf } from './charts/release.ts'
+import { fetchRelease } from './charts/release.ts'
 import { HELM_TIMEOUT_MS } from './charts/target.ts'
 import type { AppChange } from './compute-change.ts'
-import { objectsText, straysOf } from './deletions.ts'
-import { checked, sendManifest } from './manifest-requests.ts'
-import type { DeployOptions, Target } from './types.ts'
-import { settled } from './wait-applied.ts'
+import { formatAppObjects, straysOf } from './deletions.ts'
+import { sendManifest, withStrays } from './manifest-requests.ts'
+import type { AppTarget, DeployOptions } from './types.ts'
+import { waitUntilAppliedOrRefused } from './wait-applied.ts'
 import { explainFailure } from './wait-ready.ts'
 
 /** How much longer than Helm's timeout the command waits, so that it can show Helm's error about a hook that hangs. */
@@ -55,13 +55,13 @@ const addsClaim = ({ added }: AppChange): boolean =>
 /** Provides the images and namespaces that the new version needs, and protects a Helm release's data. */
 async function prepareChange(change: AppChange, options: DeployOptions, context: Context): Promise<void> {
   const { name, target, isSameManifest } = change
-  await bringImages(change, { ...options, basis: basisOf(change) }, context)
+  await distributeImages(change, { ...options, basis: basisOf(change) }, context)
 
   for (const namespace of namespacesToCreate(target, options)) {
     await createNamespace(namespace, options, context)
   }
   if (target.chart && !isSameManifest) {
-    await releaseOf(
+    await fetchRelease(
       { name, namespace: target.chart.release.namespace, protect: true },
       context.connect(options),
     )
@@ -92,7 +92,7 @@ async function waitUntilManifestApplied(
   if (!isSameManifest) context.printNote(`Waiting for Kubernetes to apply ${name}.`)
   else if (installedApp) await applyAgain(installedApp, options, context)
 
-  const app = await settled(
+  const app = await waitUntilAppliedOrRefused(
     { name, sha256, seen: reviewedChecksum(change) },
     `applied ${name}`,
     options,
@@ -104,7 +104,7 @@ async function waitUntilManifestApplied(
 
 async function waitUntilChartDeployed(
   change: AppChange,
-  chart: Required<Target>['chart'],
+  chart: Required<AppTarget>['chart'],
   options: DeployOptions,
   context: Context,
 ): Promise<readonly AppObject[]> {
@@ -114,12 +114,16 @@ async function waitUntilChartDeployed(
 
   const marginMs = parseDuration(options.timeout) >= HELM_TIMEOUT_MS ? HELM_TIMEOUT_MARGIN_MS : 0
   const sentManifest = { name, sha256, seen: reviewedChecksum(change) }
-  const app = await settled(sentManifest, `applied ${name}`, options, context, marginMs).catch(
-    async (error: unknown) => {
-      if (options.wait) await explainFailure(name, options, context)
-      throw error
-    },
-  )
+  const app = await waitUntilAppliedOrRefused(
+    sentManifest,
+    `applied ${name}`,
+    options,
+    context,
+    marginMs,
+  ).catch(async (error: unknown) => {
+    if (options.wait) await explainFailure(name, options, context)
+    throw error
+  })
 
   if (options.wait && app.state === 'refused') await explainFailure(name, options, context)
   const objects = await deployedObjects(app, chart, options, context)
@@ -165,11 +169,11 @@ async function finishRollback(
 
 async function deployedObjects(
   app: AppReport,
-  { release, rendered }: Required<Target>['chart'],
+  { release, rendered }: Required<AppTarget>['chart'],
   options: DeployOptions,
   context: Context,
 ): Promise<AppObject[]> {
-  const deployedRelease = await releaseOf(
+  const deployedRelease = await fetchRelease(
     { name: app.name, namespace: release.namespace },
     context.connect(options),
   )
@@ -177,13 +181,13 @@ async function deployedObjects(
 
   // If the chart could not be rendered locally, check the --image archives against the objects that Helm deployed.
   if (rendered === null) {
-    await archivesFor(options.image ?? [], deployedRelease.rendered, false, options, context)
+    await openImageArchives(options.image ?? [], deployedRelease.rendered, false, options, context)
   }
 
-  const unusedDataObjects = without(deployedRelease.withData, deployedRelease.objects)
+  const unusedDataObjects = withoutObjects(deployedRelease.withData, deployedRelease.objects)
   if (unusedDataObjects.length > 0) {
     context.printNote(
-      `The chart no longer has ${objectsText(unusedDataObjects)}. muster keeps the data until you delete it with kubectl.`,
+      `The chart no longer has ${formatAppObjects(unusedDataObjects)}. muster keeps the data until you delete it with kubectl.`,
     )
   }
   return deployedRelease.objects
@@ -213,7 +217,7 @@ function requireDeployed({ name, state, reason }: AppReport, { isDeployed, error
 
 /** A stored manifest does not say whether it was applied with --namespace, so a rollback creates all that it uses. */
 function namespacesToCreate(
-  { namespace, objects, chart }: Target,
+  { namespace, objects, chart }: AppTarget,
   { isRollback }: DeployOptions,
 ): Set<string> {
   if (!isRollback || chart !== undefined) return new Set(namespace === undefined ? [] : [namespace])
@@ -250,7 +254,7 @@ async function applyAgain(app: AppReport, options: AppOptions, context: Context)
   const cause = reply.kind === 'cannot-tell' ? reply.error : undefined
   throw new CliError(
     'MUSTER_E_REFUSED',
-    `${name} is missing ${objectsText(missing)}, and this machine cannot reapply it${cause ? `: ${cause.message}` : ''}`,
+    `${name} is missing ${formatAppObjects(missing)}, and this machine cannot reapply it${cause ? `: ${cause.message}` : ''}`,
     'run the command on a server, or with --cluster and an operator’s key',
     {},
     cause,
@@ -268,11 +272,11 @@ async function requireAppliedAndComplete(
   context: Context,
 ): Promise<void> {
   const { name, state, reason } = app
-  const missing = mayMissObjects ? straysOf(await checked(app, options, context), 'deleted') : []
+  const missing = mayMissObjects ? straysOf(await withStrays(app, options, context), 'deleted') : []
   if (missing.length > 0) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
-      `the app ${name} is still missing ${objectsText(missing)}, which Kubernetes has not finished deleting`,
+      `the app ${name} is still missing ${formatAppObjects(missing)}, which Kubernetes has not finished deleting`,
       'run the command again after the deletion has finished; Kubernetes deletes a PersistentVolumeClaim only when no pod uses it, so delete that pod. `muster volume restore` then brings the data back',
     )
   }

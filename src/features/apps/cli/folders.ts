@@ -21,7 +21,7 @@ const SOPS_RULES_FILE = /^\.sops\.ya?ml$/
 const RENAMED_BY_ENCRYPTION = /\.(ya?ml|json)\.(enc|encrypted|sops|age|gpg|asc|secret|vault)$/
 
 /** Expands a folder into the manifests that it contains. Other sources are passed on without being validated. */
-export async function expand(
+export async function expandManifestSource(
   source: ManifestSource,
   options: SourceOptions,
   context: Context,

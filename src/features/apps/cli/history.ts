@@ -17,7 +17,7 @@ import type { DaemonClient } from '../../../host/api/client.ts'
 import { timeText } from '../../volumes/cli/text.ts'
 import { APP_ROUTES, HISTORY_ROUTES } from '../api.ts'
 import type { AppReport } from '../app-report.ts'
-import { APP_VERSIONS_MAX, type Version } from '../core/history.ts'
+import { APP_VERSIONS_MAX, type AppVersion } from '../core/history.ts'
 import type { OpenRollback, Outcome } from '../core/outcomes.ts'
 import { EMPTY_MANIFEST_SHA256 } from '../manifest-content.ts'
 
@@ -32,7 +32,7 @@ first. "outcome", "at", "who" and "why" are null if unknown.
 
 ${EXIT_CODES}`
 
-export function versionNumber(arg: string): number {
+export function parseVersionNumber(arg: string): number {
   if (/^\d{1,9}$/.test(arg)) return Number(arg)
   throw new UsageError(`${JSON.stringify(arg)} is not a version number`, 'see `muster app history NAME`')
 }
@@ -49,7 +49,11 @@ export function addAppHistory(app: CliCommand, context: Context): void {
 
   withSocket(withJson(app.command('show')))
     .argument('<name>', APP_NAME_HELP)
-    .option('--revision <number>', 'a version from `muster app history` (default: the newest)', versionNumber)
+    .option(
+      '--revision <number>',
+      'a version from `muster app history` (default: the newest)',
+      parseVersionNumber,
+    )
     .summary('print the stored manifest of an app')
     .description(
       'Prints a stored manifest, including its Secrets. Run it on a server, or with an operator’s key.',
@@ -57,8 +61,8 @@ export function addAppHistory(app: CliCommand, context: Context): void {
     .addHelpText('after', `\nJSON output: {"name", "version", "manifest"}.\n\n${EXIT_CODES}`)
     .action(async (name: string, options: JsonOption & SocketOption & { readonly revision?: number }) => {
       const client = context.connect(options)
-      const { versions } = await historyOf(name, await client.routes(APP_ROUTES).apps({}), client)
-      const { number, text } = await storedVersion(
+      const { versions } = await fetchAppHistory(name, await client.routes(APP_ROUTES).apps({}), client)
+      const { number, text } = await fetchStoredVersion(
         name,
         versions,
         options.revision ?? versions.at(-1)?.number,
@@ -71,13 +75,13 @@ export function addAppHistory(app: CliCommand, context: Context): void {
 }
 
 export interface KeptVersions {
-  readonly versions: readonly Version[]
+  readonly versions: readonly AppVersion[]
   /** Undefined if the app is removed. */
-  readonly current: Version | undefined
+  readonly current: AppVersion | undefined
   readonly rollback: OpenRollback | undefined
 }
 
-export async function historyOf(
+export async function fetchAppHistory(
   name: string,
   apps: readonly AppReport[],
   client: DaemonClient,
@@ -104,12 +108,12 @@ export async function historyOf(
   )
 }
 
-export async function storedVersion(
+export async function fetchStoredVersion(
   name: string,
-  versions: readonly Version[],
+  versions: readonly AppVersion[],
   number: number | undefined,
   client: DaemonClient,
-): Promise<Version & { readonly text: string }> {
+): Promise<AppVersion & { readonly text: string }> {
   const version = versions.find((keptVersion) => keptVersion.number === number)
   const text =
     version && (await client.routes(HISTORY_ROUTES).appManifest({ app: name, number: version.number })).text
@@ -124,7 +128,7 @@ export async function storedVersion(
 }
 
 /** Returns the manifest that an app has now, or null if the daemon cannot provide it. */
-export async function currentManifest(
+export async function fetchCurrentManifest(
   { name, sha256 }: AppReport,
   client: DaemonClient,
 ): Promise<string | null> {
@@ -148,7 +152,7 @@ async function printHistory(
   context: Context,
 ): Promise<void> {
   const client = context.connect(options)
-  const history = await historyOf(name, await client.routes(APP_ROUTES).apps({}), client)
+  const history = await fetchAppHistory(name, await client.routes(APP_ROUTES).apps({}), client)
   const versions = history.versions.map(({ number, outcome, sha256, at, who, why: reason, archives }) => ({
     version: number,
     current: number === history.current?.number,

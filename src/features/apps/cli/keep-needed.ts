@@ -2,24 +2,24 @@
 import { CliError } from '../../../cli/framework/errors.ts'
 import { at } from '../../../config/manifest/object-checks.ts'
 import type { AppObject } from '../app-report.ts'
-import { type DefinedObject, explainNeeds, neededObjects } from '../needed-objects.ts'
-import { objectKey, without } from '../object-identity.ts'
-import { objectsText, straysOf } from './deletions.ts'
+import { type DefinedObject, explainNeededObjects, neededObjects } from '../needed-objects.ts'
+import { objectKey, withoutObjects } from '../object-identity.ts'
+import { formatAppObjects, straysOf } from './deletions.ts'
 import { definitionsIn } from './manifest-source.ts'
-import type { Present, Target } from './types.ts'
+import type { AppTarget, InstalledAppState } from './types.ts'
 
 /**
  * Adds the Namespaces that the app has and still needs to the new manifest.
  * @param readCurrent returns the manifest from which they keep their labels and annotations, or null if it is unknown
  * @throws CliError if the change would delete any other object that it needs
  */
-export async function keepNeeded(
-  { name, installedApp }: Present,
-  target: Target,
+export async function keepNeededNamespaces(
+  { name, installedApp }: InstalledAppState,
+  target: AppTarget,
   readCurrent: () => Promise<string | null>,
-): Promise<Target> {
+): Promise<AppTarget> {
   const notOwned = [...straysOf(installedApp, 'taken'), ...straysOf(installedApp, 'deleted')]
-  const dropped = without(installedApp?.objects ?? [], [...target.objects, ...notOwned])
+  const dropped = withoutObjects(installedApp?.objects ?? [], [...target.objects, ...notOwned])
   if (dropped.length === 0) return target
 
   const desiredObjects = [...definitionsIn(target.text), ...releaseDefinitions(target)]
@@ -31,7 +31,7 @@ export async function keepNeeded(
     ({ object }) => object.kind !== 'Namespace' || target.chart !== undefined,
   )
   if (unkeepableNeeds.length > 0) {
-    const { message, hint } = explainNeeds(name, unkeepableNeeds)
+    const { message, hint } = explainNeededObjects(name, unkeepableNeeds)
     throw new CliError('MUSTER_E_REFUSED', message, hint)
   }
 
@@ -48,18 +48,18 @@ export async function keepNeeded(
     text: [...manifests, target.text].join('---\n'),
     warnings: currentManifest === null ? [unknownLabelsWarning(name, namespaces)] : [],
     objects: [...namespaces, ...target.objects],
-    summary: `${target.summary}, keeping ${objectsText(namespaces)} for them`,
+    summary: `${target.summary}, keeping ${formatAppObjects(namespaces)} for them`,
   }
 }
 
-function releaseDefinitions({ chart }: Target): DefinedObject[] {
+function releaseDefinitions({ chart }: AppTarget): DefinedObject[] {
   if (chart === undefined) return []
   const objects = definitionsIn(chart.rendered ?? '')
   return objects.map((object) => ({ ...object, namespace: object.namespace ?? chart.release.namespace }))
 }
 
 const unknownLabelsWarning = (app: string, namespaces: readonly AppObject[]): string =>
-  `muster cannot read the current manifest of ${app} here, so the labels and annotations that it gave ${objectsText(namespaces)} are removed. To keep them, define the Namespace in the new manifest.`
+  `muster cannot read the current manifest of ${app} here, so the labels and annotations that it gave ${formatAppObjects(namespaces)} are removed. To keep them, define the Namespace in the new manifest.`
 
 function namespaceManifest({ name }: AppObject, definition: unknown): string {
   const fields = [`name: ${JSON.stringify(name)}`]

@@ -15,8 +15,8 @@ import { isOldHelmFailure } from '../../../core/old-formats/sentences.ts'
 import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppReport } from '../app-report.ts'
 import { EMPTY_MANIFEST_SHA256 } from '../manifest-content.ts'
-import { releaseOf } from './charts/release.ts'
-import { objectsText, straysOf } from './deletions.ts'
+import { fetchRelease } from './charts/release.ts'
+import { formatAppObjects, straysOf } from './deletions.ts'
 
 const HELP = `
 An app's state is applied, pending, refused, removing or incomplete. "applied" means that all its objects exist in
@@ -55,7 +55,7 @@ export function addAppList(app: CliCommand, context: Context): void {
       for (const app of apps.filter(({ name }) => helmFailures.some((failure) => failure.name === name))) {
         // Fetch Helm's own error message for the failed chart. If that is not permitted (with a read-only key, or on an
         // agent), keep the generic message.
-        const release = await releaseOf({ name: app.name }, client).catch(() => null)
+        const release = await fetchRelease({ name: app.name }, client).catch(() => null)
         app.reason = release?.error ?? app.reason
       }
 
@@ -93,6 +93,6 @@ function rowOf(app: AppReport) {
     name,
     sha256,
     state: 'incomplete',
-    reason: `the app lacks ${objectsText(missing)}: apply the app again`,
+    reason: `the app lacks ${formatAppObjects(missing)}: apply the app again`,
   }
 }

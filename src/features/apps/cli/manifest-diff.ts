@@ -7,7 +7,7 @@ import microdiff from 'microdiff'
 import { valuesOf } from '../../../config/manifest/read-manifest.ts'
 import { REDACTED, redactSecrets } from '../../../core/base/redact.ts'
 import { isRecord } from '../../../host/base/files/json.ts'
-import { objectText } from '../app-report.ts'
+import { formatAppObject } from '../app-report.ts'
 import { objectKey } from '../object-identity.ts'
 import { definitionsIn } from './manifest-source.ts'
 
@@ -34,7 +34,7 @@ const SECRET_WORD =
   /secret|passw|passphrase|(?<!proxy_)pass(?![a-z])|pwd|psk|token|credential|auth(?!or(?!i[sz]))|keys?(?![a-z])|valuesContent/i
 
 /** Names the values of a Helm release that the new files omit or replace. `showsValues` adds the old and new values. */
-export function discardedValues(
+export function discardedValuesLines(
   deployed: readonly string[],
   desired: readonly string[],
   hidden: HiddenValues,
@@ -53,7 +53,7 @@ export function discardedValues(
 }
 
 /** Compares two manifests field by field. Unless `hidden` is `none`, all values of a Secret are hidden. */
-export function changedLines(before: string, after: string, hidden: HiddenValues): string[] {
+export function diffManifests(before: string, after: string, hidden: HiddenValues): string[] {
   const objectsIn = (text: string) =>
     new Map(definitionsIn(text).map((definition) => [objectKey(definition), definition]))
   const oldObjects = objectsIn(before)
@@ -65,11 +65,11 @@ export function changedLines(before: string, after: string, hidden: HiddenValues
     const hiddenInObject = hidden === 'secrets' && object.kind === 'Secret' ? 'all' : hidden
     const lines = changes.flatMap((change) => fieldLines(change, hiddenInObject))
     if (lines.length === 0) return []
-    return [`${oldObject ? '~' : '+'} ${objectText(object)}`, ...lines]
+    return [`${oldObject ? '~' : '+'} ${formatAppObject(object)}`, ...lines]
   })
 
   const deleted = [...oldObjects].flatMap(([key, object]) =>
-    newObjects.has(key) ? [] : `- ${objectText(object)}`,
+    newObjects.has(key) ? [] : `- ${formatAppObject(object)}`,
   )
   return [...changed, ...deleted]
 }

@@ -11,7 +11,10 @@ import type { AppReport } from '../app-report.ts'
 import type { AppOptions } from './app-options.ts'
 
 /** Returns the cluster's apps. It also rejects invalid options and read-only keys before any prompt. */
-export async function presentApps(options: AppOptions, context: Context): Promise<readonly AppReport[]> {
+export async function fetchInstalledApps(
+  options: AppOptions,
+  context: Context,
+): Promise<readonly AppReport[]> {
   parseDuration(options.timeout)
   reasonAndKeyOf(options, context)
 
@@ -26,7 +29,7 @@ export async function presentApps(options: AppOptions, context: Context): Promis
 }
 
 /** Returns the app's report, extended with the objects that were deleted or taken over by another app. */
-export async function checked(app: AppReport, options: AppOptions, context: Context): Promise<AppReport> {
+export async function withStrays(app: AppReport, options: AppOptions, context: Context): Promise<AppReport> {
   const apps = await context.connect(options).routes(APP_ROUTES).apps({ check: app.name })
   const checkedApp = apps.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
   return { ...app, strays: checkedApp?.strays }
@@ -86,7 +89,7 @@ export const requireManifestAccepted = (
   context: Context,
 ): Promise<void> => requireAccepted({ verb: 'manifest', name, file: { url: null, sha256 } }, options, context)
 
-export const changedMeanwhile = (name: string): CliError =>
+export const concurrentChangeError = (name: string): CliError =>
   new CliError(
     'MUSTER_E_REFUSED',
     `somebody else changed ${name} in the meantime`,

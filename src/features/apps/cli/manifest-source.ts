@@ -14,10 +14,10 @@ import {
   valuesOf,
 } from '../../../config/manifest/read-manifest.ts'
 import { decodeYaml } from '../../../host/base/files/text-encoding.ts'
-import { type AppObject, groupOf } from '../app-report.ts'
+import { type AppObject, apiGroupOf } from '../app-report.ts'
 import type { DefinedObject } from '../needed-objects.ts'
 import { type ManifestSource, optionName, type SourceOptions } from './app-source.ts'
-import { expand, type ManifestPart } from './folders.ts'
+import { expandManifestSource, type ManifestPart } from './folders.ts'
 import { renderKustomization } from './kustomize.ts'
 import { fileNameIn, readUserFile, type UserFile } from './user-file.ts'
 
@@ -31,12 +31,14 @@ export interface LoadedManifest {
 }
 
 /** Joins the sources into one manifest. The text of a single file stays unchanged, and so does its checksum. */
-export async function manifestFrom(
+export async function loadManifest(
   sources: readonly ManifestSource[],
   options: SourceOptions,
   context: Context,
 ): Promise<LoadedManifest> {
-  const parts = (await Promise.all(sources.map((source) => expand(source, options, context)))).flat()
+  const parts = (
+    await Promise.all(sources.map((source) => expandManifestSource(source, options, context)))
+  ).flat()
   const checksumOption = optionName('checksum', options)
   if (options.checksum !== undefined && parts.length > 1) {
     throw new UsageError(
@@ -103,7 +105,7 @@ export const appObjectOf = ({
   apiVersion,
   ...identity
 }: Omit<AppObject, 'group'> & { readonly apiVersion: string }): AppObject => ({
-  group: groupOf(apiVersion),
+  group: apiGroupOf(apiVersion),
   ...identity,
 })
 

@@ -12,20 +12,20 @@ import type { DaemonClient } from '../../../host/api/client.ts'
 import { backupLines, claimsToBackUp, withClaimBackups } from '../../volumes/cli/claim-deletion.ts'
 import { APP_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppObject, type AppReport } from '../app-report.ts'
-import { wholeApp } from '../manifest-content.ts'
-import { inBoth, without } from '../object-identity.ts'
+import { wholeAppPlaceholder } from '../manifest-content.ts'
+import { commonObjects, withoutObjects } from '../object-identity.ts'
 import { unknownPreview } from './charts/preview.ts'
-import { installableRelease } from './charts/release.ts'
+import { fetchInstallableRelease } from './charts/release.ts'
 import {
   deletionLines,
   droppedObjectsHeading,
-  fateOf,
-  leftoverDeletions,
-  unknownDeletions,
+  leftoverDeletionsWarning,
+  predictDeletions,
+  unknownDeletionsWarning,
 } from './deletions.ts'
 import { readLeftovers } from './manifest-requests.ts'
 import { appObjectOf } from './manifest-source.ts'
-import { scoped, servedKinds } from './namespace.ts'
+import { fetchServedKinds, withEffectiveNamespace } from './namespace.ts'
 
 /** What a change of the manifests may delete, and the warnings that the user must confirm. */
 interface ManifestEffect {
@@ -78,7 +78,7 @@ export async function manifestWarnings(
   ]
   if (changedManifests.length === 0) return mergeEffects(effects)
 
-  const kinds = await servedKinds(client)
+  const kinds = await fetchServedKinds(client)
   const apps = await fetchAppsWithStrays(client)
 
   const objectsOf = (sha256: string): readonly AppObject[] | null => {
@@ -88,7 +88,7 @@ export async function manifestWarnings(
       parsed?.kind === 'manifest'
         ? parsed.objects.map(appObjectOf)
         : apps.find((app) => app.sha256 === sha256)?.objects
-    return objects?.map((object) => scoped(object, kinds)) ?? null
+    return objects?.map((object) => withEffectiveNamespace(object, kinds)) ?? null
   }
 
   const unchangedApps = apps.filter(
@@ -107,7 +107,7 @@ export async function manifestWarnings(
     const renamed = addedManifests.find(
       (manifest) =>
         withoutVersionSuffix(manifest.name) === withoutVersionSuffix(name) ||
-        inBoth(oldObjects ?? [], objectsOf(manifest.sha256) ?? []).length > 0,
+        commonObjects(oldObjects ?? [], objectsOf(manifest.sha256) ?? []).length > 0,
     )
     if (renamed !== undefined) {
       const hint = `If ${renamed.name} is the next version of ${name}, set \`name: ${name}\` in its entry.`
@@ -132,7 +132,10 @@ async function leftoverEffects(
   for (const { name } of addedManifests) {
     const hasLeftovers = isKubernetes(current.distribution) && (await readLeftovers(name, client))
     if (hasLeftovers === false) continue
-    effects.push({ warnings: [leftoverDeletions(name, hasLeftovers === true)], atRisk: wholeApp(name) })
+    effects.push({
+      warnings: [leftoverDeletionsWarning(name, hasLeftovers === true)],
+      atRisk: wholeAppPlaceholder(name),
+    })
   }
   return effects
 }
@@ -148,7 +151,7 @@ async function chartUpgradeEffects(
     const isUnchanged = current.k3s?.manifests?.some((manifest) => manifest.sha256 === sha256)
     if (chart === undefined || isUnchanged) continue
 
-    const release = await installableRelease({ name, namespace: chart.namespace }, client)
+    const release = await fetchInstallableRelease({ name, namespace: chart.namespace }, client)
     if (release.rendered === null) continue
 
     const warnings = [
@@ -173,14 +176,15 @@ function updateEffect(
   app: AppReport | undefined,
   unchangedApps: readonly AppReport[],
 ): ManifestEffect {
-  if (oldObjects === null) return { warnings: [unknownDeletions(name)], atRisk: wholeApp(name) }
+  if (oldObjects === null)
+    return { warnings: [unknownDeletionsWarning(name)], atRisk: wholeAppPlaceholder(name) }
   if (newObjects === null) {
     const warning = `Objects that are no longer in the manifest ${name} will be deleted, with their volumes.`
     return { warnings: [warning], atRisk: [...oldObjects] }
   }
 
-  const dropped = without(oldObjects, newObjects)
-  const { deleted, lines } = fateOf(dropped, app, unchangedApps, droppedObjectsHeading(name))
+  const dropped = withoutObjects(oldObjects, newObjects)
+  const { deleted, lines } = predictDeletions(dropped, app, unchangedApps, droppedObjectsHeading(name))
   return { warnings: lines, atRisk: deleted }
 }
 
@@ -199,7 +203,7 @@ function removalEffect(
   const heading = `The manifest ${name} is removed, and k0s deletes its objects${oldObjects === null ? ', with their volumes.' : ':'}`
   return {
     warnings: [heading, ...deletionLines(oldObjects ?? [], unchangedApps)],
-    atRisk: [...(oldObjects ?? wholeApp(name))],
+    atRisk: [...(oldObjects ?? wholeAppPlaceholder(name))],
   }
 }
 

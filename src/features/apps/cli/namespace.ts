@@ -7,11 +7,17 @@ import { at } from '../../../config/manifest/object-checks.ts'
 import { type ManifestObject, objectOf, valuesOf } from '../../../config/manifest/read-manifest.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { WORKLOAD_ROUTES } from '../api.ts'
-import { type AppObject, type AppReport, groupOf, objectText, type ServedKind } from '../app-report.ts'
+import {
+  type AppObject,
+  type AppReport,
+  apiGroupOf,
+  formatAppObject,
+  type ServedKind,
+} from '../app-report.ts'
 import { isKnownClusterScoped } from '../object-identity.ts'
 
 /** Returns the kinds that the cluster serves, or none if it cannot tell. */
-export async function servedKinds(client: DaemonClient): Promise<readonly ServedKind[]> {
+export async function fetchServedKinds(client: DaemonClient): Promise<readonly ServedKind[]> {
   const reply = await queryDaemon(() => client.routes(WORKLOAD_ROUTES).servedKinds())
   if (reply.kind === 'too-old') return []
   if (reply.kind === 'cannot-tell') throw reply.error
@@ -19,20 +25,20 @@ export async function servedKinds(client: DaemonClient): Promise<readonly Served
 }
 
 const hasNamespace = (group: string, kind: string, kinds: readonly ServedKind[]): boolean =>
-  kinds.find((served) => served.kind === kind && groupOf(served.apiVersion) === group)?.namespaced ??
+  kinds.find((served) => served.kind === kind && apiGroupOf(served.apiVersion) === group)?.namespaced ??
   !isKnownClusterScoped(group, kind)
 
 /** Removes the namespace of a cluster-scoped object, which Kubernetes ignores. */
-export const scoped = (object: AppObject, kinds: readonly ServedKind[]): AppObject =>
+export const withEffectiveNamespace = (object: AppObject, kinds: readonly ServedKind[]): AppObject =>
   hasNamespace(object.group, object.kind, kinds) ? object : { ...object, namespace: null }
 
-export const scopedApp = (app: AppReport, kinds: readonly ServedKind[]): AppReport => ({
+export const withEffectiveNamespaces = (app: AppReport, kinds: readonly ServedKind[]): AppReport => ({
   ...app,
-  objects: app.objects?.map((object) => scoped(object, kinds)) ?? null,
-  strays: app.strays?.map((stray) => ({ ...stray, object: scoped(stray.object, kinds) })),
+  objects: app.objects?.map((object) => withEffectiveNamespace(object, kinds)) ?? null,
+  strays: app.strays?.map((stray) => ({ ...stray, object: withEffectiveNamespace(stray.object, kinds) })),
 })
 
-export function namespaceName(name: string): string {
+export function parseNamespaceName(name: string): string {
   if (/^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/.test(name)) return name
   throw new UsageError(
     `a namespace cannot be named ${JSON.stringify(name)}`,
@@ -41,7 +47,7 @@ export function namespaceName(name: string): string {
 }
 
 /** Sets the namespace of each object that has none. Throws if an object specifies a different namespace. */
-export function inNamespace(
+export function setManifestNamespace(
   text: string,
   namespace: string,
   kinds: readonly ServedKind[] = [],
@@ -53,7 +59,7 @@ export function inNamespace(
     .map((value) => `${at(value, 'spec', 'group')}/${at(value, 'spec', 'names', 'kind')}`)
 
   const isNamespaced = (value: unknown): boolean => {
-    const group = groupOf(String(at(value, 'apiVersion')))
+    const group = apiGroupOf(String(at(value, 'apiVersion')))
     const kind = String(at(value, 'kind'))
     return hasNamespace(group, kind, kinds) && !clusterScopedKinds.includes(`${group}/${kind}`)
   }
@@ -63,7 +69,7 @@ export function inNamespace(
   const mismatch = objects.find((object) => isNamespaced(object) && object.namespace !== namespace)
   if (mismatch === undefined) return { text: namespacedText, objects }
   throw new UsageError(
-    `${objectText(mismatch)} does not match --namespace ${namespace}`,
+    `${formatAppObject(mismatch)} does not match --namespace ${namespace}`,
     'omit --namespace, or set the object’s metadata.namespace to the same value',
   )
 }

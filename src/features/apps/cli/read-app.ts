@@ -2,8 +2,8 @@
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { type AppSource, optionName, type SourceOptions } from './app-source.ts'
-import { chartFrom, type LoadedChart } from './charts/chart-source.ts'
-import { type LoadedManifest, manifestFrom } from './manifest-source.ts'
+import { type LoadedChart, loadChart } from './charts/chart-source.ts'
+import { type LoadedManifest, loadManifest } from './manifest-source.ts'
 
 const CHART_FORMS_HINT =
   'pass one chart: a .tgz archive, a folder with Chart.yaml, an oci:// URL, REPOSITORY/CHART, or a name with --repo'
@@ -34,7 +34,7 @@ export async function readApp(
     )
   }
 
-  if (chart !== undefined) return await chartFrom(chart, options, context)
+  if (chart !== undefined) return await loadChart(chart, options, context)
   if (options.values !== undefined) {
     throw new UsageError(
       '--values is only for Helm charts',
@@ -42,5 +42,5 @@ export async function readApp(
     )
   }
   const manifests = sources.filter((source) => !source.isChart)
-  return await manifestFrom(manifests, options, context)
+  return await loadManifest(manifests, options, context)
 }

@@ -17,14 +17,14 @@ import {
   withClaimBackups,
 } from '../../volumes/cli/claim-deletion.ts'
 import type { AppObject, AppReport } from '../app-report.ts'
-import { EMPTY_MANIFEST, EMPTY_MANIFEST_SHA256, wholeApp } from '../manifest-content.ts'
-import { without } from '../object-identity.ts'
+import { EMPTY_MANIFEST, EMPTY_MANIFEST_SHA256, wholeAppPlaceholder } from '../manifest-content.ts'
+import { withoutObjects } from '../object-identity.ts'
 import { dropAbandonedImages } from './app-images.ts'
 import { type AppOptions, sanitizeIndentedLine, warnAndConfirm, withAppOptions } from './app-options.ts'
-import { isChartApp, releaseOf } from './charts/release.ts'
-import { fateOf } from './deletions.ts'
-import { checked, presentApps, requireManifestAccepted, sendManifest } from './manifest-requests.ts'
-import { settled } from './wait-applied.ts'
+import { fetchRelease, isChartApp } from './charts/release.ts'
+import { predictDeletions } from './deletions.ts'
+import { fetchInstalledApps, requireManifestAccepted, sendManifest, withStrays } from './manifest-requests.ts'
+import { waitUntilAppliedOrRefused } from './wait-applied.ts'
 import { waitForNamespaces } from './wait-namespaces.ts'
 
 const HELP = `
@@ -68,7 +68,7 @@ async function removeApp(name: string, options: AppOptions, context: Context): P
       ? context.printJson({ ok: true, message, name, deleted })
       : context.print([message, ...extraLines].map(sanitizeIndentedLine).join('\n'))
 
-  const apps = await presentApps(options, context)
+  const apps = await fetchInstalledApps(options, context)
   const app = apps.find((report) => report.name === name)
   if (app === undefined) {
     const message = await dropAbandonedImages(name, options, context)
@@ -118,7 +118,7 @@ export async function readRemoval(
 ): Promise<Removal> {
   const { name, objects } = app
   if (objects === null) {
-    const claims = await claimsToBackUp(wholeApp(name), options, context)
+    const claims = await claimsToBackUp(wholeAppPlaceholder(name), options, context)
     const lossWarning = `No server can tell which objects ${name} has. Kubernetes deletes all of them, with their volumes.`
     return {
       app,
@@ -129,13 +129,13 @@ export async function readRemoval(
     }
   }
 
-  const release = isChartApp(app) ? await releaseOf({ name }, context.connect(options)) : null
-  const releaseObjects = release === null ? [] : without(release.objects, release.keptOnUninstall)
+  const release = isChartApp(app) ? await fetchRelease({ name }, context.connect(options)) : null
+  const releaseObjects = release === null ? [] : withoutObjects(release.objects, release.keptOnUninstall)
   // For a chart, skip the check for objects that another app now owns, because `helm uninstall` deletes those too.
-  const report = release === null ? await checked(app, options, context) : app
+  const report = release === null ? await withStrays(app, options, context) : app
   const otherApps = apps.filter((report) => report.name !== name)
   const heading = `Kubernetes deletes the objects of ${name}:`
-  const { deleted, lines } = fateOf([...releaseObjects, ...objects], report, otherApps, heading)
+  const { deleted, lines } = predictDeletions([...releaseObjects, ...objects], report, otherApps, heading)
 
   const claims = await claimsToBackUp(deleted, options, context)
   return {
@@ -166,7 +166,7 @@ export async function executeRemoval(
 
   context.printNote(`Waiting for Kubernetes to delete the objects of ${name}.`)
   const operation = `deleted the objects of ${name}`
-  const { state, reason } = await settled(
+  const { state, reason } = await waitUntilAppliedOrRefused(
     { name, sha256: EMPTY_MANIFEST_SHA256, seen: sha256 },
     operation,
     options,
@@ -197,7 +197,7 @@ async function requireUninstalled(
   context: Context,
 ): Promise<void> {
   const client = context.connect(options)
-  const release = await releaseOf({ name }, client).catch(async (error: unknown) => {
+  const release = await fetchRelease({ name }, client).catch(async (error: unknown) => {
     if (isChart || !(error instanceof CliError)) throw error
     // Agents and older daemons cannot read releases, but must still be able to remove a plain manifest.
     if (error.code !== 'MUSTER_E_OLDER' && (await client.status()).self.role === 'server') throw error

@@ -8,10 +8,10 @@ import { chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
 import { readManifest } from '../../../config/manifest/read-manifest.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../api.ts'
-import type { Version } from '../core/history.ts'
+import type { AppVersion } from '../core/history.ts'
 import {
   failingVersions,
-  isResultOf,
+  isResultOfRollback,
   isSameContent,
   type OpenRollback,
   rollbackTarget,
@@ -19,10 +19,16 @@ import {
 } from '../core/outcomes.ts'
 import { withAppOptions } from './app-options.ts'
 import { deploy } from './change-workflow.ts'
-import { identified } from './charts/chart-source.ts'
+import { withChartIdentity } from './charts/chart-source.ts'
 import type { AppChange } from './compute-change.ts'
-import { APP_NAME_HELP, historyOf, type KeptVersions, storedVersion, versionNumber } from './history.ts'
-import { presentApps } from './manifest-requests.ts'
+import {
+  APP_NAME_HELP,
+  fetchAppHistory,
+  fetchStoredVersion,
+  type KeptVersions,
+  parseVersionNumber,
+} from './history.ts'
+import { fetchInstalledApps } from './manifest-requests.ts'
 import { appObjectOf } from './manifest-source.ts'
 import type { DeployOptions } from './types.ts'
 
@@ -50,7 +56,7 @@ export function addAppRollback(app: CliCommand, context: Context): void {
     .option(
       '--to <number>',
       'a version from `muster app history` (default: the last earlier one that worked)',
-      versionNumber,
+      parseVersionNumber,
     )
     .option('--wait', 'wait until the app is ready, and print its URLs')
     .summary('return an app to an earlier version, or bring a removed app back')
@@ -61,12 +67,12 @@ export function addAppRollback(app: CliCommand, context: Context): void {
 
 async function rollBack(name: string, options: RollbackOptions, context: Context): Promise<void> {
   const client = context.connect(options)
-  const apps = await presentApps(options, context)
+  const apps = await fetchInstalledApps(options, context)
 
   // With --to, the current version need not be recorded. It never is if no server can download its manifest.
-  const history = await historyOf(name, options.to === undefined ? apps : [], client)
+  const history = await fetchAppHistory(name, options.to === undefined ? apps : [], client)
   const { number, storedAs } = await chooseVersion(name, history, options, context)
-  const { text, archives } = await storedVersion(name, history.versions, storedAs, client)
+  const { text, archives } = await fetchStoredVersion(name, history.versions, storedAs, client)
 
   const parsed = readManifest(Buffer.from(text), `version ${number} of ${name}`)
   if (parsed.kind === 'error') {
@@ -74,7 +80,7 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
   }
 
   const chart = chartOfManifest(name, text)
-  const source = chart ? await identified(chart) : { text, objects: parsed.objects.map(appObjectOf) }
+  const source = chart ? await withChartIdentity(chart) : { text, objects: parsed.objects.map(appObjectOf) }
   const reason = options.why ?? `rollback to version ${number}`
   context.printNote(`${name} ${options.dryRun ? 'would return' : 'returns'} to version ${number}.`)
 
@@ -133,7 +139,12 @@ async function chooseVersion(
 ): Promise<VersionChoice> {
   const { to } = options
   const newest = versions.at(-1)
-  if (rollback && newest && isResultOf(rollback, newest) && (to === undefined || to === rollback.to)) {
+  if (
+    rollback &&
+    newest &&
+    isResultOfRollback(rollback, newest) &&
+    (to === undefined || to === rollback.to)
+  ) {
     context.printNote(`Continuing the unfinished rollback of ${name}. To choose another version, pass --to.`)
     const isKept = versions.some(({ number }) => number === rollback.to)
     return { number: rollback.to, storedAs: isKept ? rollback.to : newest.number }
@@ -158,7 +169,11 @@ async function fetchReadiness(name: string, client: DaemonClient): Promise<Readi
   return reply.kind === 'answered' ? reply.value.apps[0] : undefined
 }
 
-function skipReason(version: Version, current: Version | undefined, failing: readonly Version[]): string {
+function skipReason(
+  version: AppVersion,
+  current: AppVersion | undefined,
+  failing: readonly AppVersion[],
+): string {
   if (version.outcome === 'refused') return 'was refused'
   if (current !== undefined && isSameContent(version, current)) return 'is the same as the current version'
   if (failing.some((failingVersion) => isSameContent(version, failingVersion))) return 'is crashing now'

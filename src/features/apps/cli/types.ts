@@ -5,7 +5,7 @@ import type { AppOptions } from './app-options.ts'
 import type { ChartPreview } from './charts/preview.ts'
 
 /** What the cluster has under an app's name. */
-export interface Present {
+export interface InstalledAppState {
   readonly name: string
   readonly installedApp: AppReport | undefined
   readonly otherApps: readonly AppReport[]
@@ -15,7 +15,7 @@ export interface Present {
 }
 
 /** What an app is to become. */
-export interface Target {
+export interface AppTarget {
   readonly text: string
   readonly objects: readonly AppObject[]
   /** Describes the content for the result, such as "3 objects". */

@@ -13,13 +13,13 @@ import { durationText } from '../../../host/api/status-text.ts'
 import { APP_ROUTES } from '../api.ts'
 import { type AppReport, STALLED_HINT } from '../app-report.ts'
 import type { AppOptions } from './app-options.ts'
-import { changedMeanwhile } from './manifest-requests.ts'
+import { concurrentChangeError } from './manifest-requests.ts'
 
 /** The polling interval, which matches how often members refresh app states from a server. */
 const POLL_INTERVAL_MS = 750
 
 /** Waits until Kubernetes applies or rejects the manifest. `operation` describes the work in the timeout error. */
-export async function settled(
+export async function waitUntilAppliedOrRefused(
   {
     name,
     sha256,
@@ -50,7 +50,7 @@ export async function settled(
       // A member that lags behind lists the version from before the command, but never a third version.
       const isBehind = lastReport === null && (app?.sha256 ?? null) === reviewedSha256
       if (isBehind) continue
-      throw changedMeanwhile(name)
+      throw concurrentChangeError(name)
     }
 
     if (app.isStalled) {

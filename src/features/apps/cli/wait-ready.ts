@@ -15,8 +15,8 @@ import { type Readiness, WORKLOAD_ROUTES } from '../api.ts'
 import type { AppObject, AppReport } from '../app-report.ts'
 import { isCustomResource } from '../app-report.ts'
 import { type AppOptions, sanitizeIndentedLine } from './app-options.ts'
-import { objectsText } from './deletions.ts'
-import { changedMeanwhile } from './manifest-requests.ts'
+import { formatAppObjects } from './deletions.ts'
+import { concurrentChangeError } from './manifest-requests.ts'
 
 const POLL_INTERVAL_MS = 2_000
 /**
@@ -26,7 +26,7 @@ const POLL_INTERVAL_MS = 2_000
 const STABLE_POLLS = 4
 
 /** Waits until the app is ready, and returns its URLs. Each reason for waiting is printed once, when it appears. */
-export async function untilReady(
+export async function waitUntilAppReady(
   { name, sha256 }: Pick<AppReport, 'name' | 'sha256'>,
   options: AppOptions,
   context: Context,
@@ -57,7 +57,7 @@ export async function untilReady(
 
     const [app] = reply.value.apps
     if (app !== undefined && app.sha256 !== sha256 && lastReadiness !== undefined) {
-      throw changedMeanwhile(name)
+      throw concurrentChangeError(name)
     }
     if (app?.sha256 !== sha256) continue
 
@@ -122,7 +122,9 @@ async function printBlockers(
 export function readyLines(name: string, urls: readonly string[], objects: readonly AppObject[]): string[] {
   const customResources = objects.filter(isCustomResource)
   const uncheckedLines =
-    customResources.length === 0 ? [] : [`Custom resources were not checked: ${objectsText(customResources)}`]
+    customResources.length === 0
+      ? []
+      : [`Custom resources were not checked: ${formatAppObjects(customResources)}`]
   return [
     `${name} is ready${urls.length === 0 ? '' : ' at:'}`,
     ...urls.map((url) => `  ${url}`),

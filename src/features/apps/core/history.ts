@@ -8,11 +8,11 @@ import {
   archivesInUse,
 } from '../../../core/kubernetes/app-archives.ts'
 import {
-  fallbacksIn,
+  fallbackVersions,
   hasFailed,
   hasWorked,
   isProven,
-  longestReady,
+  longestReadyVersion,
   type OpenRollback,
   type Outcome,
   openRollbackSchema,
@@ -44,7 +44,7 @@ export const versionSchema = z.object({
   /** The longest time for which the version has stayed ready, up to an hour. Releases up to 0.6.0 record none. */
   readyMs: z.number().optional(),
 })
-export type Version = z.infer<typeof versionSchema>
+export type AppVersion = z.infer<typeof versionSchema>
 
 const appHistorySchema = z.object({
   name: z.string(),
@@ -72,7 +72,7 @@ export const historySchema = z.object({
 export type History = z.infer<typeof historySchema>
 export const EMPTY_APP_HISTORY: History = { era: '', index: 0, apps: [] }
 
-export interface CurrentApp extends Pick<Version, 'sha256' | 'content' | 'at' | 'who' | 'why'> {
+export interface CurrentApp extends Pick<AppVersion, 'sha256' | 'content' | 'at' | 'who' | 'why'> {
   readonly name: string
   /** The plan index of the command that last applied the app, or 0 if it is unknown. */
   readonly index: number
@@ -81,7 +81,7 @@ export interface CurrentApp extends Pick<Version, 'sha256' | 'content' | 'at' | 
 }
 
 /** The apps and archives of one plan. */
-export interface Observation extends Pick<History, 'era' | 'index'> {
+export interface ObservedPlanApps extends Pick<History, 'era' | 'index'> {
   readonly apps: readonly CurrentApp[]
   /** The apps whose manifest this server does not have yet. */
   readonly unread: readonly string[]
@@ -90,22 +90,22 @@ export interface Observation extends Pick<History, 'era' | 'index'> {
 
 const checksumsOf = (archives: readonly Archive[]): string[] => archives.map(({ sha256 }) => sha256)
 
-export const missingArchives = ({ archives }: Version, present: readonly Archive[]): Archive[] =>
+export const missingArchives = ({ archives }: AppVersion, present: readonly Archive[]): Archive[] =>
   archives.filter(({ sha256 }) => !checksumsOf(present).includes(sha256))
 
-export const isOutdated = (observed: Observation, history: History): boolean =>
+export const isObservationOutdated = (observed: ObservedPlanApps, history: History): boolean =>
   observed.era === history.era && observed.index < history.index
 
 /** Adds the observed versions to the history. The observation of a server that lags behind changes nothing. */
-export function recordVersions(history: History, observed: Observation): History {
-  if (isOutdated(observed, history)) return history
+export function recordVersions(history: History, observed: ObservedPlanApps): History {
+  if (isObservationOutdated(observed, history)) return history
   const names = new Set([...history.apps, ...observed.apps].map(({ name }) => name))
   const recorded = [...names].map((name) => recordApp(name, history, observed))
   const apps = expireRemovedApps(recorded).filter(isWorthListing)
   return { era: observed.era, index: observed.index, apps }
 }
 
-function recordApp(name: string, history: History, observed: Observation): AppHistory {
+function recordApp(name: string, history: History, observed: ObservedPlanApps): AppHistory {
   const recordedApp = history.apps.find((app) => app.name === name)
   const appChecksums = checksumsOf(archivesUploadedFor(name, observed))
   const stillDeletable = appChecksums.filter((checksum) => recordedApp?.deletable.includes(checksum))
@@ -146,11 +146,11 @@ function recordApp(name: string, history: History, observed: Observation): AppHi
 
 /** Returns the last version in its updated form, or null if the observed app is a new version. */
 function continuedVersion(
-  lastVersion: Version,
+  lastVersion: AppVersion,
   current: CurrentApp,
   history: History,
-  observed: Observation,
-): Version | null {
+  observed: ObservedPlanApps,
+): AppVersion | null {
   const { sha256, content, images } = current
   if (content !== lastVersion.content) return null
   if (images === null) return { ...lastVersion, sha256 }
@@ -166,9 +166,9 @@ function continuedVersion(
 }
 
 /** Drops the oldest versions to make room for a new one. Failed attempts never push out the versions to return to. */
-function dropOldestVersions(versions: readonly Version[]): Version[] {
+function dropOldestVersions(versions: readonly AppVersion[]): AppVersion[] {
   const excess = Math.max(0, versions.length + 1 - APP_VERSIONS_MAX)
-  const fallbacks = fallbacksIn(versions)
+  const fallbacks = fallbackVersions(versions)
   const droppable = versions.filter((version) => !fallbacks.includes(version))
   const dropped = droppable.slice(0, excess)
   return versions.filter((version) => !dropped.includes(version))
@@ -190,20 +190,20 @@ const isWorthListing = ({ versions, deletable, isTrimmed }: AppHistory): boolean
 
 const nextSequence = ({ apps }: History): number => 1 + Math.max(0, ...apps.map(sequenceOf))
 
-const archivesUploadedFor = (name: string, observed: Observation): AppArchive[] =>
+const archivesUploadedFor = (name: string, observed: ObservedPlanApps): AppArchive[] =>
   observed.archives.filter(({ app }) => app === name)
 
-const allArchives = (observed: Observation): Archive[] =>
+const allArchives = (observed: ObservedPlanApps): Archive[] =>
   observed.archives.map(({ app: _, ...archive }) => archive)
 
 /** Returns the archives that now provide an app's images. An app with unknown images may need any of its uploads. */
-function archivesOfApp({ name, images }: CurrentApp, observed: Observation): Archive[] {
+function archivesOfApp({ name, images }: CurrentApp, observed: ObservedPlanApps): Archive[] {
   const uploaded = archivesUploadedFor(name, observed).flatMap((archive) => archive.images)
   return archivesInUse(allArchives(observed), images ?? new Set(uploaded))
 }
 
 /** What a server has observed of an app's current version. */
-export interface ObservedOutcome extends Pick<Version, 'number' | 'sha256'> {
+export interface ObservedOutcome extends Pick<AppVersion, 'number' | 'sha256'> {
   readonly name: string
   readonly outcome: Outcome
   /** How long the app has been ready without interruption. */
@@ -242,7 +242,7 @@ const changeApp = (history: History, name: string, change: (app: AppHistory) => 
 
 /** A version keeps its archives although newer ones have the same tags, and takes others only for images that it lacks. */
 function archivesOfVersion(
-  version: Version,
+  version: AppVersion,
   available: readonly Archive[],
   images: ReadonlySet<string>,
 ): Archive[] {
@@ -254,7 +254,7 @@ function archivesOfVersion(
 /** Returns the checksums of the archives that a kept version or a pod needs. */
 export function neededArchives(
   { apps }: History,
-  observed: Observation,
+  observed: ObservedPlanApps,
   podImages: readonly string[],
 ): Set<string> {
   const versions = apps.flatMap((app) => app.versions)
@@ -271,10 +271,10 @@ export function neededArchives(
 
 export function unusedArchives(
   history: History,
-  observed: Observation,
+  observed: ObservedPlanApps,
   podImages: readonly string[],
 ): AppArchive[] {
-  if (isOutdated(observed, history)) return []
+  if (isObservationOutdated(observed, history)) return []
   const needed = neededArchives(history, observed, podImages)
 
   const isDeletable = ({ app, sha256 }: AppArchive): boolean =>
@@ -289,7 +289,7 @@ export function unusedArchives(
  */
 export function trimOldest(
   history: History,
-  observed: Observation,
+  observed: ObservedPlanApps,
   podImages: readonly string[],
   readyApps: readonly string[],
 ): History {
@@ -312,10 +312,10 @@ export function trimOldest(
 }
 
 /** The app that was removed last keeps the version to which a rollback returns. */
-function trimmableOfRemoved(app: AppHistory, { apps }: History): Version[] {
+function trimmableOfRemoved(app: AppHistory, { apps }: History): AppVersion[] {
   const isLastRemoved = !apps.some((other) => other.isRemoved && sequenceOf(other) > sequenceOf(app))
   const keptVersions = isLastRemoved
-    ? [rollbackTarget(app.versions, undefined, undefined), longestReady(app.versions)]
+    ? [rollbackTarget(app.versions, undefined, undefined), longestReadyVersion(app.versions)]
     : []
   return app.versions.filter((version) => !keptVersions.includes(version))
 }
@@ -324,15 +324,15 @@ function trimmableOfRemoved(app: AppHistory, { apps }: History): Version[] {
  * An app keeps its current version, the last that worked, and the one that was ready for longest. If it may need a
  * rollback, it keeps more.
  */
-function trimmableVersions({ versions }: AppHistory, isReady: boolean): Version[] {
+function trimmableVersions({ versions }: AppHistory, isReady: boolean): AppVersion[] {
   const current = versions.at(-1)
   if (current === undefined) return []
   const earlier = versions.slice(0, -1)
 
-  const keptVersions = [versions.findLast(hasWorked), longestReady(versions)]
+  const keptVersions = [versions.findLast(hasWorked), longestReadyVersion(versions)]
   const isOnProbation = current.outcome === 'ready'
   if (!isReady || hasFailed(current) || isOnProbation) {
-    keptVersions.push(earlier.at(-1), ...fallbacksIn(earlier))
+    keptVersions.push(earlier.at(-1), ...fallbackVersions(earlier))
   }
   return earlier.filter((version) => !keptVersions.includes(version))
 }
@@ -340,8 +340,8 @@ function trimmableVersions({ versions }: AppHistory, isReady: boolean): Version[
 /** Removes `dropped`, and the older versions of the same apps that are in `trimmable`. */
 function withoutVersions(
   history: History,
-  dropped: readonly Version[],
-  trimmable: readonly Version[],
+  dropped: readonly AppVersion[],
+  trimmable: readonly AppVersion[],
 ): History {
   const apps = history.apps.map((app) => {
     const newestDropped = app.versions.findLastIndex((version) => dropped.includes(version))

@@ -84,16 +84,16 @@ const isFailing = (readiness: ReadinessState): boolean =>
   readiness.blockers.length > 0 || hasJustRestarted(readiness)
 
 /** Returns the version that has stayed ready for longest. Among equals, it returns the newest. */
-export function longestReady<V extends VersionOutcome>(versions: readonly V[]): V | undefined {
+export function longestReadyVersion<V extends VersionOutcome>(versions: readonly V[]): V | undefined {
   const longestMs = Math.max(0, ...versions.map(readyMsOf))
   return longestMs === 0 ? undefined : versions.findLast((version) => readyMsOf(version) === longestMs)
 }
 
 /** Returns the versions to which a failed app could return. */
-export function fallbacksIn<V extends VersionOutcome>(versions: readonly V[]): V[] {
+export function fallbackVersions<V extends VersionOutcome>(versions: readonly V[]): V[] {
   const notFailed = versions.findLast((version) => !hasFailed(version))
   const fallbacks = [
-    longestReady(versions),
+    longestReadyVersion(versions),
     versions.findLast(isFinal),
     versions.findLast(hasWorked),
     notFailed,
@@ -187,7 +187,7 @@ export const openRollbackSchema = z.object({
 export type OpenRollback = z.infer<typeof openRollbackSchema>
 
 /** Whether the newest version is the result of this rollback, so that another rollback would undo it. */
-export const isResultOf = (
+export const isResultOfRollback = (
   rollback: OpenRollback,
   newest: { readonly number: number; readonly sha256: string },
 ): boolean => newest.sha256 === rollback.sha256 && newest.number <= rollback.from + 1

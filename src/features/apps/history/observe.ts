@@ -10,15 +10,17 @@ import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import type { Requests } from '../../../host/distribution/kubernetes/objects.ts'
 import type { Content } from '../../../host/downloads/content.ts'
 import { chartProgress } from '../charts/helm-job.ts'
-import { readHelmChart, renderedOf, revisionsOf } from '../charts/release.ts'
-import type { CurrentApp, Observation } from '../core/history.ts'
+import { readHelmChart, renderedYamlOf, revisionsOf } from '../charts/release.ts'
+import type { CurrentApp, ObservedPlanApps } from '../core/history.ts'
 import { EMPTY_MANIFEST_SHA256, imagesNamedIn } from '../manifest-content.ts'
 import { readHistory } from './store.ts'
 
 type ManifestSummary = Pick<CurrentApp, 'content' | 'images'>
 
 /** Returns a function that observes a plan. It caches each manifest's summary, because manifests can be large. */
-export function planObserver(find: Content['find']): (api: Requests, plan: Plan) => Promise<Observation> {
+export function createPlanObserver(
+  find: Content['find'],
+): (api: Requests, plan: Plan) => Promise<ObservedPlanApps> {
   let cachedSummaries = new Map<string, ManifestSummary>()
   return async (api, { era: generation, settings, history, archives = [] }) => {
     // The history also lists the archives that an app needs but the plan has lost.
@@ -100,5 +102,5 @@ async function readDeployedYaml(api: Requests, name: string, manifest: string): 
   const [newest] = await revisionsOf(api, chart)
   const { kind } = await chartProgress(chart, { api, isLeader: false, stalledMs: () => 0 })
   const isStable = newest !== undefined && newest.number === (await revisionsOf(api, chart))[0]?.number
-  return kind === 'deployed' && isStable ? renderedOf(newest.content()) : null
+  return kind === 'deployed' && isStable ? renderedYamlOf(newest.content()) : null
 }

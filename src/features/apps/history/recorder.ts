@@ -25,8 +25,8 @@ import {
   type History,
   missingArchives,
   neededArchives,
-  type Observation,
   type ObservedOutcome,
+  type ObservedPlanApps,
   recordOutcome,
   recordRollback,
   recordVersions,
@@ -35,9 +35,9 @@ import {
   unusedArchives,
 } from '../core/history.ts'
 import { type OpenRollback, outcomeOf } from '../core/outcomes.ts'
-import { imageReports } from '../image-reports.ts'
+import { collectImageReports } from '../image-reports.ts'
 import { readyApps } from '../workload-routes.ts'
-import { planObserver } from './observe.ts'
+import { createPlanObserver } from './observe.ts'
 import { changeHistory } from './store.ts'
 
 const POLL_INTERVAL_MS = 2_000
@@ -71,7 +71,7 @@ export class HistoryRecorder {
   readonly #context: FeatureContext
   readonly #apps: AppObserver
   readonly #loop: ControllerLoop
-  readonly #observe: ReturnType<typeof planObserver>
+  readonly #observe: ReturnType<typeof createPlanObserver>
   #history: History = EMPTY_APP_HISTORY
   #lastPass = { key: '', since: 0, until: 0 }
   #trimmedAt: number
@@ -79,7 +79,7 @@ export class HistoryRecorder {
   constructor(context: FeatureContext, apps: AppObserver) {
     this.#apps = apps
     this.#context = context
-    this.#observe = planObserver(context.content.find)
+    this.#observe = createPlanObserver(context.content.find)
     this.#trimmedAt = context.clock.monotonic()
     this.#loop = new ControllerLoop({
       reconcile: () => this.#reconcile().then(() => POLL_INTERVAL_MS),
@@ -169,7 +169,7 @@ export class HistoryRecorder {
     })
   }
 
-  async #record(api: Requests, plan: Plan): Promise<Observation> {
+  async #record(api: Requests, plan: Plan): Promise<ObservedPlanApps> {
     const observed = await this.#observe(api, plan)
     const { self, clock } = this.#context
     await this.#updateHistory(api, (history) =>
@@ -234,13 +234,13 @@ export class HistoryRecorder {
     })
   }
 
-  #nextPassDelayMs({ unread }: Observation, unchangedMs: number): number {
+  #nextPassDelayMs({ unread }: ObservedPlanApps, unchangedMs: number): number {
     if (unread.length > 0) return POLL_INTERVAL_MS
     const isObserving = unchangedMs < NEW_VERSION_WINDOW_MS && undecidedVersions(this.#history).length > 0
     return isObserving && leadsControlPlane(this.#context) ? OBSERVE_INTERVAL_MS : RECHECK_INTERVAL_MS
   }
 
-  async #prune(api: Requests, plan: Plan, observed: Observation): Promise<void> {
+  async #prune(api: Requests, plan: Plan, observed: ObservedPlanApps): Promise<void> {
     const { clock, driver } = this.#context
     const sinceTrimMs = clock.monotonic() - this.#trimmedAt
     const hasUnused = unusedArchives(this.#history, observed, []).length > 0
@@ -283,8 +283,8 @@ export class HistoryRecorder {
     )
   }
 
-  async #isSpaceLow({ archives }: Observation): Promise<boolean> {
+  async #isSpaceLow({ archives }: ObservedPlanApps): Promise<boolean> {
     if (JSON.stringify(archives).length > 0.75 * ARCHIVES_CHARACTERS_MAX) return true
-    return (await imageReports(this.#context)).some(({ report }) => report?.isDiskLow)
+    return (await collectImageReports(this.#context)).some(({ report }) => report?.isDiskLow)
   }
 }

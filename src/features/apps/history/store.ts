@@ -14,7 +14,7 @@ import { hasStatus, nullOnStatus } from '../../../host/distribution/kubernetes/a
 import { patchObject, type Requests, readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import { PeerCallError } from '../../../host/net/rpc/protocol.ts'
-import { EMPTY_APP_HISTORY, type History, historySchema, type Version } from '../core/history.ts'
+import { type AppVersion, EMPTY_APP_HISTORY, type History, historySchema } from '../core/history.ts'
 import { openRollbackSchema, outcomeSchema } from '../core/outcomes.ts'
 
 const CONFIG_MAP_NAME = 'muster-app-history'
@@ -40,7 +40,7 @@ const progressSchema = z.array(
 )
 const chunkSchema = z.object({ data: section({ part: text }) })
 
-const secretPrefixOf = (app: string, { number, sha256 }: Version): string =>
+const secretPrefixOf = (app: string, { number, sha256 }: AppVersion): string =>
   `muster-app-version.${sha256Hex(`${app} ${number} ${sha256}`).slice(0, 32)}`
 const manifestsIn = ({ apps }: History): Map<string, { app: string; sha256: string }> =>
   new Map(
@@ -153,7 +153,11 @@ async function deleteChunks(api: Requests, prefix: string): Promise<void> {
 }
 
 /** Returns a version's manifest, or null if its Secrets were deleted or changed. */
-export async function readVersion(api: Requests, app: string, version: Version): Promise<string | null> {
+export async function readVersionManifest(
+  api: Requests,
+  app: string,
+  version: AppVersion,
+): Promise<string | null> {
   const chunks: Buffer[] = []
   for (const path of chunkPaths(secretPrefixOf(app, version))) {
     const secret = await readObject(api, path, chunkSchema)

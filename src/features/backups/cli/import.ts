@@ -17,7 +17,7 @@ import { plain } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { configuredToken, tokenOfFile } from '../../../cli/token/read-token.ts'
 import { k3sVersion } from '../../../core/kubernetes/settings.ts'
-import { backUpExisting, type ExistingBackup } from '../import/backup.ts'
+import { backUpExistingK3s, type ExistingBackup } from '../import/backup.ts'
 
 interface Options extends ConfigOption, JsonOption {
   readonly dataDir: string
@@ -75,7 +75,7 @@ async function importK3s(
   const file = resolve(requestedFile ?? `${name}.backup`)
   if (existsSync(file)) throw new UsageError(`${file} already exists`, 'name another file')
 
-  const backup = await backUpExisting({
+  const backup = await backUpExistingK3s({
     file,
     name,
     node,

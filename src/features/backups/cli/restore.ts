@@ -87,7 +87,7 @@ async function restore(from: string, options: Options, context: Context): Promis
   const { backup, takeover } = answer
   const status = await client.status()
   const { self, distribution } = status
-  const versionWarning = versionStep(backup.version, distribution.version)
+  const versionWarning = backupVersionWarning(backup.version, distribution.version)
   if (versionWarning !== null) context.printNote(`warning: ${versionWarning}`)
 
   const keepsManifests = options.keepManifests === true
@@ -134,7 +134,10 @@ const FOLLOW_HINT =
   'Follow the restore with `muster status --watch`, or wait for it with `muster status --wait ready --timeout 15m`.'
 
 /** Returns a warning if the running Kubernetes version cannot read the backup, and otherwise null. */
-export function versionStep(backupVersion: string | null, runningVersion: string | null): string | null {
+export function backupVersionWarning(
+  backupVersion: string | null,
+  runningVersion: string | null,
+): string | null {
   if (backupVersion === null || runningVersion === null || stepError(backupVersion, runningVersion) === null)
     return null
   const isNewer = (k3sVersion(backupVersion)?.minor ?? 0) > (k3sVersion(runningVersion)?.minor ?? 0)

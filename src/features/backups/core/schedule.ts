@@ -9,16 +9,16 @@ const DAY_MS = 86_400_000
  * backups reach back past a bad change, an attempted fix and a rollback.
  */
 const RETAINED_BY_TRIGGER = { 'before-change': 3, 'new-volume': 3, 'after-restore': 3 } as const
-export type Occasion = keyof typeof RETAINED_BY_TRIGGER
-export const BACKUP_TRIGGERS = Object.keys(RETAINED_BY_TRIGGER) as Occasion[]
+export type BackupTrigger = keyof typeof RETAINED_BY_TRIGGER
+export const BACKUP_TRIGGERS = Object.keys(RETAINED_BY_TRIGGER) as BackupTrigger[]
 
 /** What scheduling and retention need to know about a backup. `at` is in milliseconds since 1970. */
-export interface BackupSeen {
+export interface BackupSummary {
   readonly id: string
   readonly at: number
   readonly isScheduled: boolean
   /** The event that triggered the backup, if muster saved it outside the schedule. */
-  readonly occasion?: Occasion | undefined
+  readonly occasion?: BackupTrigger | undefined
   /** True if the backup was read back and its checksum matched. */
   readonly isVerified: boolean
 }
@@ -30,30 +30,30 @@ export const BACKUP_WINDOW_MS = 5 * 60_000
 /** The grace period before a scheduled backup is reported as overdue. It gives each server one or two attempts. */
 export const BACKUP_LATE_MS = 6 * BACKUP_WINDOW_MS
 
-export function lastDue({ everyMs, atMs }: BackupSchedule, now: number): number {
+export function lastDueTime({ everyMs, atMs }: BackupSchedule, now: number): number {
   // Align the backup schedule to the Unix epoch, so that all servers compute the same due times.
   const firstDueAt = atMs % Math.min(everyMs, DAY_MS)
   return firstDueAt + Math.floor((now - firstDueAt) / everyMs) * everyMs
 }
 
 /** Returns the verified backups, except those that a wrong clock dated in the future. */
-const validBackups = (backups: readonly BackupSeen[], now: number): BackupSeen[] =>
+const validBackups = (backups: readonly BackupSummary[], now: number): BackupSummary[] =>
   backups.filter(({ isVerified, at }) => isVerified && at <= now + BACKUP_WINDOW_MS)
 
-const newestBackupTime = (backups: readonly BackupSeen[], now: number): number =>
+const newestBackupTime = (backups: readonly BackupSummary[], now: number): number =>
   Math.max(...validBackups(backups, now).map(({ at }) => at), Number.NEGATIVE_INFINITY)
 
-export function newestBackup(backups: readonly BackupSeen[], now: number): number | null {
+export function newestBackup(backups: readonly BackupSummary[], now: number): number | null {
   const at = newestBackupTime(backups, now)
   return at === Number.NEGATIVE_INFINITY ? null : at
 }
 
 export function dueSince(
   schedule: BackupSchedule,
-  backups: readonly BackupSeen[],
+  backups: readonly BackupSummary[],
   now: number,
 ): number | null {
-  const due = lastDue(schedule, now)
+  const due = lastDueTime(schedule, now)
   // No scheduled backup is needed if any backup, even a manual one, was saved after the scheduled time.
   return newestBackupTime(backups, now) >= due ? null : due
 }
@@ -82,7 +82,7 @@ export function isLocalBackupWindow(
  * Whether this server is responsible for uploading a backup. Normally the server that saved the backup uploads it. If
  * that server is unreachable, the first reachable server in name order takes over.
  */
-export function sendsBackup(
+export function isBackupUploader(
   creator: string,
   self: string,
   servers: readonly { readonly name: string; readonly alive: boolean }[],
@@ -97,7 +97,7 @@ export function sendsBackup(
  * backups.
  * @param backups may list a backup once for each location that has it
  */
-export function outdatedBackups(backups: readonly BackupSeen[], keep: number, now: number): string[] {
+export function outdatedBackups(backups: readonly BackupSummary[], keep: number, now: number): string[] {
   // Deduplicate the backups by ID, preferring verified copies. They are sorted last, as a Map keeps the last value.
   const verifiedLast = [...backups].sort((a, b) => Number(a.isVerified) - Number(b.isVerified))
   const uniqueBackups = [...new Map(verifiedLast.map((backup) => [backup.id, backup])).values()]
@@ -118,13 +118,13 @@ export function outdatedBackups(backups: readonly BackupSeen[], keep: number, no
 /** Returns the age of the newest backup (Infinity if there is none) if a backup is overdue, and null otherwise. */
 export function overdueMs(
   schedule: BackupSchedule,
-  backups: readonly BackupSeen[],
+  backups: readonly BackupSummary[],
   startedAt: number,
   now: number,
 ): number | null {
   // Find the latest backup that should have finished by now, allowing for the grace period. A backup that became due
   // more recently cannot be overdue yet.
-  const due = lastDue(schedule, now - BACKUP_LATE_MS)
+  const due = lastDueTime(schedule, now - BACKUP_LATE_MS)
   const newest = newestBackupTime(backups, now)
   return newest >= due || now - startedAt < BACKUP_LATE_MS ? null : now - newest
 }

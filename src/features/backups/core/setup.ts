@@ -12,7 +12,7 @@ export const setupSchema = z.object({
   configured: clusterSettingsSchema,
   archives: appArchivesSchema,
 })
-export type Setup = z.infer<typeof setupSchema>
+export type ClusterSetup = z.infer<typeof setupSchema>
 
 export interface UploadedImage {
   readonly name: string
@@ -20,7 +20,7 @@ export interface UploadedImage {
 }
 
 /** Lists the container image archives that have no URL from which a new cluster could download them. */
-export const uploadedImagesOf = ({ settings, archives }: Setup): UploadedImage[] => [
+export const uploadedImagesOf = ({ settings, archives }: ClusterSetup): UploadedImage[] => [
   ...archives.map(({ images, sha256 }) => ({ name: images.join(', '), sha256 })),
   ...(settings.k3s?.images.filter(({ url }) => url === null) ?? []),
 ]
@@ -28,7 +28,7 @@ export const uploadedImagesOf = ({ settings, archives }: Setup): UploadedImage[]
 export const settingOf = (settings: ClusterSettings, name: SettingName): unknown =>
   name.split('.').reduce<unknown>((value, key) => Object(value)[key], settings)
 
-export const agreeOn = (name: SettingName, a: ClusterSettings, b: ClusterSettings): boolean =>
+export const agreeOnSetting = (name: SettingName, a: ClusterSettings, b: ClusterSettings): boolean =>
   sameBytes(encode(settingOf(a, name) ?? null), encode(settingOf(b, name) ?? null))
 
 /**
@@ -36,5 +36,5 @@ export const agreeOn = (name: SettingName, a: ClusterSettings, b: ClusterSetting
  */
 export const differingSettings = (a: ClusterSettings, b: ClusterSettings): SettingName[] =>
   settingsWhere(() => true).filter(
-    (name) => !['k3s.server', 'k3s.agent', 'k3s.manifests'].includes(name) && !agreeOn(name, a, b),
+    (name) => !['k3s.server', 'k3s.agent', 'k3s.manifests'].includes(name) && !agreeOnSetting(name, a, b),
   )

@@ -6,10 +6,10 @@ import { DatastoreError } from '../../../host/distribution/datastore-problems.ts
 import { SEARCH_PATH } from '../../../host/distribution/kubernetes/paths.ts'
 import { nodeName } from '../../../host/state/identity/claim.ts'
 import { BackupError } from '../backup-errors.ts'
-import { checkBackup, sealBackup } from '../backup-file.ts'
+import { checkBackup, encryptBackup } from '../backup-file.ts'
 import { fixedFlagsOf, type SavedSettings } from '../saved-settings.ts'
 import { type ExistingK3s, type K3sSnapshot, snapshotExistingK3s } from './existing-k3s.ts'
-import { filesNamed, type NeededSettings, neededSettings } from './node-args.ts'
+import { filesNamedInArgs, type NeededSettings, neededSettings } from './node-args.ts'
 
 export interface ExistingBackupOptions extends Omit<ExistingK3s, 'work' | 'path'> {
   /** The output file. Temporary files are created next to it. */
@@ -38,7 +38,7 @@ export interface ExistingBackup extends Pick<K3sSnapshot, 'version'> {
 
 const FORMER_NETWORK_NAME = 'its former cluster'
 
-export async function backUpExisting(options: ExistingBackupOptions): Promise<ExistingBackup> {
+export async function backUpExistingK3s(options: ExistingBackupOptions): Promise<ExistingBackup> {
   const { file, name, node, at, token } = options
   const workDirectory = `${file}.work`
   try {
@@ -71,7 +71,7 @@ export async function backUpExisting(options: ExistingBackupOptions): Promise<Ex
       node,
       kind: 'k3s',
     } as const
-    await sealBackup(
+    await encryptBackup(
       { ...snapshot, settings },
       { ...header, version, bytes: size, status, isScheduled: false },
       token,
@@ -86,7 +86,7 @@ export async function backUpExisting(options: ExistingBackupOptions): Promise<Ex
       keys: status.keys,
       needed: requiredSettings,
       isComplete,
-      files: filesNamed(args),
+      files: filesNamedInArgs(args),
       renamed,
     }
   } catch (error) {

@@ -80,7 +80,7 @@ export function neededSettings(serverArgs: readonly string[], isEncrypted: boole
 }
 
 /** Returns the file paths in k3s' command-line arguments, such as an audit policy, except for logs and sockets. */
-export const filesNamed = (args: readonly string[]): string[] => [
+export const filesNamedInArgs = (args: readonly string[]): string[] => [
   ...new Set(
     args.flatMap((arg) => (/log-path=|\.sock$/.test(arg) ? [] : (/=(\/[^=,]+)$/.exec(arg)?.[1] ?? []))),
   ),

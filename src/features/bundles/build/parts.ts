@@ -39,7 +39,7 @@ export interface PlannedBundle {
 }
 
 /** @param architectures the architectures to include; empty means all those in the configuration */
-export function partsOf(
+export function planBundleParts(
   { distribution: kind, k3s }: ClusterSettings,
   etcd: EtcdArchives,
   architectures: readonly string[],
@@ -164,7 +164,7 @@ const missingArchitectureWarnings = (
     .map((arch) => `${kind} for ${arch} is missing: distribution.download has no entry for that architecture`)
 
 /** Parses an OS image argument, which is a local path or any form that `muster upgrade` accepts. */
-export function systemPart(arg: string, architectures: readonly string[]): BundlePart | null {
+export function parseOsImagePart(arg: string, architectures: readonly string[]): BundlePart | null {
   const image = imageOf(arg, null)
   if (image !== null && image.source !== null) {
     const { arch, digest: sha256, source } = image

@@ -14,7 +14,13 @@ import type { ReleaseArchitecture } from '../../../core/kubernetes/k3s-release.t
 import { withRelease } from '../../../tools/system/k3s-release.ts'
 import { makeBundle } from '../build/make.ts'
 import { musterParts, type PackageSearch } from '../build/muster-packages.ts'
-import { architecturesOf, type BundlePart, chartParts, partsOf, systemPart } from '../build/parts.ts'
+import {
+  architecturesOf,
+  type BundlePart,
+  chartParts,
+  parseOsImagePart,
+  planBundleParts,
+} from '../build/parts.ts'
 import type { BundleManifest } from '../manifest.ts'
 import { bundleBytes, bundleTable } from './bundle-text.ts'
 
@@ -173,11 +179,11 @@ function partsToBundle(
   search: Omit<PackageSearch, 'architectures'>,
 ): { parts: BundlePart[]; remarks: readonly string[] } {
   const architectures = arch.length > 0 ? arch : architecturesOf(cluster, etcd)
-  const configured = partsOf(cluster, etcd, arch)
+  const configured = planBundleParts(cluster, etcd, arch)
   const charts = chartParts(manifests)
   const muster = musterParts({ ...search, architectures })
   const osImages = os.map((arg) => {
-    const part = systemPart(arg, architectures)
+    const part = parseOsImagePart(arg, architectures)
     if (part !== null) return part
     throw new UsageError(
       `--os ${JSON.stringify(arg)} is not an image`,

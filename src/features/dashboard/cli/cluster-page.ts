@@ -23,9 +23,9 @@ import { plain } from '../../../cli/terminal/plain.ts'
 import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../../volumes/api.ts'
-import type { Listing } from '../../volumes/core/listing.ts'
+import type { VolumeListing } from '../../volumes/core/listing.ts'
 import { SCRIPT, STYLE } from '../assets.ts'
-import { type Html, withCode } from '../markup.ts'
+import { type Html, renderWithCode } from '../markup.ts'
 import { renderDashboard } from '../render.ts'
 import { actionLinks, formPath } from './action-links.ts'
 import { type ActionField, DASHBOARD_ACTIONS, type DashboardAction, type PreparedAction } from './actions.ts'
@@ -58,10 +58,10 @@ export interface ClusterPage {
 const VOLUMES_CACHE_TTL_MS = 10_000
 /** The timeout for listing volumes. Keep it below 5 s, because a slower refresh shows the daemon as unreachable. */
 const VOLUMES_TIMEOUT_MS = 4_000
-const volumesByCluster = new Map<string, Promise<Listing | null>>()
+const volumesByCluster = new Map<string, Promise<VolumeListing | null>>()
 
 /** Lists a cluster's volumes. Returns null on failure, so that the rest of the dashboard is still shown. */
-function listVolumes(client: DaemonClient, base: string): Promise<Listing | null> {
+function listVolumes(client: DaemonClient, base: string): Promise<VolumeListing | null> {
   const cached = volumesByCluster.get(base)
   if (cached !== undefined) return cached
 
@@ -215,7 +215,7 @@ const renderEntryForm = (
   formValues: URLSearchParams,
   path: string,
   nodes: readonly StatusNode[],
-): Html => html`<section><p>${withCode(description)}</p>
+): Html => html`<section><p>${renderWithCode(description)}</p>
 <form action="${path}">
 ${fields.map((field) => renderInput(field, formValues.get(field.name)))}
 <datalist id="machines">${nodes.map(({ name, role }) => html`<option value="${name}">${role}</option>`)}</datalist>
@@ -225,11 +225,11 @@ function renderInput({ name, label, kind, isOptional }: ActionField, value: stri
   if (kind === 'flag') return renderCheckbox(name, label, value !== null)
   const listAttribute = kind === 'machine' ? html` list="machines"` : ''
   const requiredAttribute = isOptional ? '' : html` required`
-  return html`<label>${name} <small>${withCode(label)}</small><input name="${name}" value="${value ?? ''}" autocomplete="off"${listAttribute}${requiredAttribute}></label>`
+  return html`<label>${name} <small>${renderWithCode(label)}</small><input name="${name}" value="${value ?? ''}" autocomplete="off"${listAttribute}${requiredAttribute}></label>`
 }
 
 const renderCheckbox = (name: string, label: string, isChosen: boolean): Html =>
-  html`<label><input type="checkbox" name="${name}" value="on"${isChosen ? html` checked` : ''}> ${name} <small>${withCode(label)}</small></label>`
+  html`<label><input type="checkbox" name="${name}" value="on"${isChosen ? html` checked` : ''}> ${name} <small>${renderWithCode(label)}</small></label>`
 
 interface FormTarget {
   readonly path: string
@@ -264,7 +264,7 @@ const renderConfirmationForm = (
   const fixedFields = fields.some(({ isOptional }) => !isOptional) ? fields : []
   const editableFields = fixedFields.length === 0 ? fields : []
 
-  return html`<section><p>${withCode(description)}</p>
+  return html`<section><p>${renderWithCode(description)}</p>
 <dl><dt><small>cluster</small></dt><dd>${cluster}</dd>${fixedFields.flatMap(({ name }) => (formValues.get(name) ? [html`<dt><small>${name}</small></dt><dd>${formValues.get(name)}</dd>`] : []))}</dl>
 ${question.length === 0 ? '' : html`<pre id="question">${question.join('\n')}</pre>`}
 <form method="post" action="${path}">

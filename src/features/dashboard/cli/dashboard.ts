@@ -40,7 +40,7 @@ To use the dashboard from another machine, forward the port: ssh -t -L 8080:127.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
-export function addDashboard(program: Command, context: Context): void {
+export function addDashboardCommand(program: Command, context: Context): void {
   withSocket(program.command('dashboard'))
     .helpGroup(HELP_GROUPS.monitoring)
     .summary('open the cluster in your browser, with buttons for actions')

@@ -18,7 +18,7 @@ import {
   encryptedDiskPaths,
   isEncrypted,
 } from '../../../host/os/encrypted-layout/paths.ts'
-import { checkDisk, formatDisk, lockedDiskInfo, openByRecoveryKey, unlockWithServers } from '../unlock.ts'
+import { checkDisk, formatDisk, lockedDiskInfo, unlockWithRecoveryKey, unlockWithServers } from '../unlock.ts'
 
 const MAPPED_DEVICE = `/dev/mapper/${DATA_MAPPER_NAME}`
 const POLL_INTERVAL_MS = 200
@@ -113,7 +113,7 @@ async function open(
     ? promptUser('Recovery key:', io)
     : readLine(io.stdin, (line) => line.trim() !== ''))
 
-  await openByRecoveryKey(device, enteredKey, test ? null : DATA_MAPPER_NAME)
+  await unlockWithRecoveryKey(device, enteredKey, test ? null : DATA_MAPPER_NAME)
   if (json) context.printJson({ ok: true })
   else context.print(test ? 'this key unlocks the disk' : 'the disk is unlocked')
 }

@@ -92,7 +92,7 @@ export interface HeaderUpdate {
  * Decides which Clevis bindings to remove from a LUKS2 disk, and whether its key must be stored unencrypted to boot.
  * @param verified one working binding for each unlock server that has just passed an unlock test
  */
-export function settle(
+export function planHeaderUpdate(
   view: ClusterView,
   { bindings, hasClearKey }: { readonly bindings: readonly Binding[]; readonly hasClearKey: boolean },
   verified: readonly Binding[],
@@ -133,5 +133,5 @@ export function settle(
  * - `owner` was revoked. A normal removal does not count, because `owner` must still boot to reset or rejoin.
  * - This machine has left the cluster permanently, so it would not learn of a later revocation.
  */
-export const forgetsKey = (view: Pick<ClusterView, 'self' | 'departed'>, owner: string): boolean =>
+export const mustDeleteTangKey = (view: Pick<ClusterView, 'self' | 'departed'>, owner: string): boolean =>
   departureReason(view, owner) === 'revoked' || (departureReason(view, view.self) ?? 'dead') !== 'dead'

@@ -2,21 +2,21 @@
 import { CliError } from '../../../cli/framework/errors.ts'
 import { ConfigError } from '../../../config/config-error.ts'
 import type { AppObject, AppReport } from '../../apps/app-report.ts'
-import { sharedWith } from '../../apps/cli/app-name.ts'
+import { sharedObjectsWarning } from '../../apps/cli/app-name.ts'
 import type { AppOptions } from '../../apps/cli/app-options.ts'
 import { readChange, resultText } from '../../apps/cli/change-workflow.ts'
 import { HelmError } from '../../apps/cli/charts/helm.ts'
-import { isChartApp, releaseOf } from '../../apps/cli/charts/release.ts'
-import { objectsText, straysOf } from '../../apps/cli/deletions.ts'
+import { fetchRelease, isChartApp } from '../../apps/cli/charts/release.ts'
+import { formatAppObjects, straysOf } from '../../apps/cli/deletions.ts'
 import { executeChange } from '../../apps/cli/execute-change.ts'
-import { presentApps, requireManifestAccepted } from '../../apps/cli/manifest-requests.ts'
+import { fetchInstalledApps, requireManifestAccepted } from '../../apps/cli/manifest-requests.ts'
 import { executeRemoval, readRemoval } from '../../apps/cli/remove.ts'
-import { wholeApp } from '../../apps/manifest-content.ts'
-import { inBoth, without } from '../../apps/object-identity.ts'
+import { wholeAppPlaceholder } from '../../apps/manifest-content.ts'
+import { commonObjects, withoutObjects } from '../../apps/object-identity.ts'
 import { backupLines, claimsToBackUp } from '../../volumes/cli/claim-deletion.ts'
 import { mayOwnVolume } from '../core/guards.ts'
 import { replacementLines } from './changed-lines.ts'
-import type { Compare, Site } from './differences.ts'
+import type { ComparePart, Site } from './differences.ts'
 import { type DesiredApp, RENAME_HINT } from './folder-apps.ts'
 
 /** A longer timeout would become part of a chart's manifest, and so count as a difference. */
@@ -27,7 +27,11 @@ const takenFrom = (app: AppReport | undefined): AppObject[] =>
   straysOf(app, 'taken').filter(({ kind }) => kind !== 'Namespace')
 
 /** Tells from the site's list of apps whether an app may differ. A full comparison takes about six more requests. */
-export function mayDiffer(desiredApp: DesiredApp, installedApps: readonly AppReport[], site: Site): boolean {
+export function mayAppDiffer(
+  desiredApp: DesiredApp,
+  installedApps: readonly AppReport[],
+  site: Site,
+): boolean {
   const app = installedApps.find(({ name }) => name === desiredApp.name)
   if (app?.sha256 !== desiredApp.sha256 || app.state === 'refused') return true
 
@@ -35,7 +39,7 @@ export function mayDiffer(desiredApp: DesiredApp, installedApps: readonly AppRep
   return (
     hasStrays ||
     otherAppsAfterRun(desiredApp, installedApps, site).some(
-      (otherApp) => sharedWith(otherApp, desiredApp.objects) !== null,
+      (otherApp) => sharedObjectsWarning(otherApp, desiredApp.objects) !== null,
     )
   )
 }
@@ -66,9 +70,9 @@ async function refuseSharing(
 ): Promise<void> {
   for (const otherApp of otherApps) {
     const release = isChartApp(otherApp)
-      ? await releaseOf({ name: otherApp.name }, site.context.connect({}))
+      ? await fetchRelease({ name: otherApp.name }, site.context.connect({}))
       : null
-    const sharingWarning = sharedWith(
+    const sharingWarning = sharedObjectsWarning(
       release === null ? otherApp : { ...otherApp, objects: release.objects },
       objects,
     )
@@ -87,7 +91,7 @@ function refuseVolumeLoss(
   if (volumeOwners.length === 0 || site.options.deleteVolumes) return
   throw new CliError(
     'MUSTER_E_REFUSED',
-    `the app ${name} may lose ${objectsText(volumeOwners)}, and the data of its volumes`,
+    `the app ${name} may lose ${formatAppObjects(volumeOwners)}, and the data of its volumes`,
     unknownReason === null
       ? 'keep these objects in an app, or add --delete-volumes'
       : `${unknownReason} Fix that so that muster can tell, or add --delete-volumes`,
@@ -96,13 +100,13 @@ function refuseVolumeLoss(
 }
 
 export const compareApp =
-  (app: DesiredApp): Compare =>
+  (app: DesiredApp): ComparePart =>
   async (site) => {
     const { name, namespace, source, location } = app
     const { context } = site
     const options = { ...appOptions(site), namespace }
 
-    const apps = await presentApps(options, context)
+    const apps = await fetchInstalledApps(options, context)
     const change = await readChange({ name, source, apps }, { ...options, dryRun: true }, context).catch(
       (error: unknown) => {
         // Rendering needs the site's Kubernetes version and APIs, so reading the folder cannot find this mistake.
@@ -116,16 +120,18 @@ export const compareApp =
     const objects = target.chart?.desiredObjects ?? target.objects
     const otherApps = otherAppsAfterRun(app, apps, site)
     const takenObjects = target.chart ? [] : takenFrom(change.installedApp)
-    const isShared = otherApps.some((otherApp) => sharedWith(otherApp, objects) !== null)
+    const isShared = otherApps.some((otherApp) => sharedObjectsWarning(otherApp, objects) !== null)
     if (isSameManifest && missing.length + takenObjects.length === 0 && !isShared) return null
 
     const claims = await claimsToBackUp(atRisk, options, context)
     // The guard below decides about shared objects, and allows them for a rename.
-    const sharingWarnings = apps.map((other) => sharedWith(other, target.objects))
+    const sharingWarnings = apps.map((other) => sharedObjectsWarning(other, target.objects))
     return {
       lines: [
         `app ${name} ${resultText(change, true)}`,
-        ...(takenObjects.length === 0 ? [] : [`another app has taken over ${objectsText(takenObjects)}`]),
+        ...(takenObjects.length === 0
+          ? []
+          : [`another app has taken over ${formatAppObjects(takenObjects)}`]),
         ...warnings.filter((line) => !sharingWarnings.includes(line)),
         ...backupLines(claims, options),
         ...(isSameManifest ? [] : await replacementLines(app, change, site)),
@@ -140,21 +146,21 @@ export const compareApp =
   }
 
 /** A site gets its apps first, so they have taken over the objects that they share with a retired app. */
-export const compareRetired =
-  (name: string): Compare =>
+export const compareRetiredApp =
+  (name: string): ComparePart =>
   async (site) => {
     const { context } = site
     const options = appOptions(site)
-    const apps = await presentApps(options, context)
+    const apps = await fetchInstalledApps(options, context)
     const app = apps.find((candidate) => candidate.name === name)
     if (app === undefined) return null
 
     const removal = await readRemoval(app, apps, options, context)
     const neededObjects = site.apps.flatMap(({ objects }) => objects)
-    const atRisk = removal.deleted ?? wholeApp(name)
-    const lostObjects = without(atRisk, neededObjects)
+    const atRisk = removal.deleted ?? wholeAppPlaceholder(name)
+    const lostObjects = withoutObjects(atRisk, neededObjects)
     const isKnown = removal.deleted !== null
-    const losses = isKnown ? objectsText(lostObjects) : 'all its objects'
+    const losses = isKnown ? formatAppObjects(lostObjects) : 'all its objects'
     const claims = await claimsToBackUp(lostObjects, options, context)
 
     return {
@@ -165,11 +171,11 @@ export const compareRetired =
       guard: () =>
         refuseVolumeLoss(name, lostObjects, isKnown ? null : 'No server can list the app’s objects.', site),
       async send() {
-        const stillOwned = inBoth(atRisk, neededObjects)
+        const stillOwned = commonObjects(atRisk, neededObjects)
         if (stillOwned.length > 0) {
           throw new CliError(
             'MUSTER_E_REFUSED',
-            `removing the app ${name} would delete ${objectsText(stillOwned)}, which the folder’s apps need`,
+            `removing the app ${name} would delete ${formatAppObjects(stillOwned)}, which the folder’s apps need`,
             'change the app that needs them, for example by adding a comment, so that it takes them over',
           )
         }

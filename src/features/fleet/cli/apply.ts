@@ -14,25 +14,25 @@ import { ConfigError, REPORTED_KEYS_MAX } from '../../../config/config-error.ts'
 import { SYSTEM_CLOCK } from '../../../host/base/clock.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { sanitizeIndentedLine } from '../../apps/cli/app-options.ts'
-import { isApp } from '../core/parts.ts'
-import { selects } from '../core/selection.ts'
+import { isAppPart } from '../core/parts.ts'
+import { selectsSite } from '../core/selection.ts'
 import { withOmissions } from '../core/site-state.ts'
 import { wasSeenRecently } from '../core/wave.ts'
 import type { FleetOptions } from './differences.ts'
-import { type DesiredSite, type Folder, readFolder, readRevocations } from './folder.ts'
+import { type DesiredSite, type FleetFolder, readFleetFolder, readRevocations } from './folder.ts'
 import { Progress } from './progress.ts'
 import {
   groupedLines,
   haltError,
-  inState,
   previewLines,
   refusalError,
   resultLines,
   type SiteReport,
+  sitesInState,
 } from './report.ts'
 import { RemoteSite } from './site.ts'
 import { UrgentChanges } from './urgent-changes.ts'
-import { CONCURRENT_READS_MAX, type Outcome, type Wave, WaveRunner } from './waves.ts'
+import { CONCURRENT_READS_MAX, type RunOutcome, type Wave, WaveRunner } from './waves.ts'
 
 export async function applyFolder(path: string, options: FleetOptions, context: Context): Promise<void> {
   if (options.why !== undefined) validateReason(options.why)
@@ -42,7 +42,7 @@ export async function applyFolder(path: string, options: FleetOptions, context: 
 
   let run: FleetRun
   try {
-    const folder = await readFolder(path, contexts, context)
+    const folder = await readFleetFolder(path, contexts, context)
     run = new FleetRun(folder, buildSiteFilter(folder, options), connections, options, context)
     await run.preview()
   } catch (error) {
@@ -65,12 +65,12 @@ export async function applyFolder(path: string, options: FleetOptions, context: 
 
 /** Returns whether --only and --skip select a site. */
 function buildSiteFilter(
-  { waves, groups }: Folder,
+  { waves, groups }: FleetFolder,
   { only, skip = [] }: FleetOptions,
 ): (name: string) => boolean {
   const names = waves.flatMap(({ sites }) => sites.map(({ name }) => name))
   for (const selector of [...(only ?? []), ...skip]) {
-    if (!names.some((name) => selects(selector, name, groups))) {
+    if (!names.some((name) => selectsSite(selector, name, groups))) {
       throw new UsageError(
         `${selector || 'an empty name'} matches no site in the folder’s waves`,
         nearest(selector, names, 'sites'),
@@ -79,7 +79,7 @@ function buildSiteFilter(
   }
 
   const matchesAny = (selectors: readonly string[], name: string): boolean =>
-    selectors.some((selector) => selects(selector, name, groups))
+    selectors.some((selector) => selectsSite(selector, name, groups))
 
   const isSelected = (name: string): boolean => matchesAny(only ?? ['*'], name) && !matchesAny(skip, name)
   if (names.some(isSelected)) return isSelected
@@ -98,7 +98,7 @@ class FleetRun {
   readonly #limitReads = limitConcurrency(CONCURRENT_READS_MAX)
 
   constructor(
-    folder: Folder,
+    folder: FleetFolder,
     isSelected: (name: string) => boolean,
     connections: Connections,
     options: FleetOptions,
@@ -180,13 +180,13 @@ class FleetRun {
 
     if (site.isSkipped && site.site.revoked.length > 0) await site.scan()
     if (!this.#isInRun(site) || state.phase === 'offline') return
-    if (this.#options.dryRun || state.pending.some(isApp)) await site.inspect()
+    if (this.#options.dryRun || state.pending.some(isAppPart)) await site.inspect()
   }
 
   finishDryRun(): void {
     const sites = this.#reports()
     const [firstWave] = this.#runner.waves
-    if (firstWave === undefined || inState(sites, 'failed').length > 0) throw refusalError(sites)
+    if (firstWave === undefined || sitesInState(sites, 'failed').length > 0) throw refusalError(sites)
     if (firstWave.sites.every((site) => this.#runner.stateOf(site).phase === 'offline')) {
       throw haltError({ kind: 'unreachable', wave: firstWave.name }, sites)
     }
@@ -243,7 +243,7 @@ class FleetRun {
     return this.#runner.waves.some(({ sites }) => sites.includes(site))
   }
 
-  #finish(outcome: Outcome): void {
+  #finish(outcome: RunOutcome): void {
     const sites = this.#reports()
     const states = this.#sites.map((site) => this.#runner.stateOf(site))
     for (const { name, oldFaults, failedImage, phase } of states) {

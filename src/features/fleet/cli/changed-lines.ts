@@ -3,8 +3,8 @@ import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { isDecrypted } from '../../../config/manifest/helm-values.ts'
 import { HISTORY_ROUTES } from '../../apps/api.ts'
 import type { AppChange } from '../../apps/cli/compute-change.ts'
-import { currentManifest } from '../../apps/cli/history.ts'
-import { changedLines, discardedValues } from '../../apps/cli/manifest-diff.ts'
+import { fetchCurrentManifest } from '../../apps/cli/history.ts'
+import { diffManifests, discardedValuesLines } from '../../apps/cli/manifest-diff.ts'
 import type { Site } from './differences.ts'
 import type { DesiredApp } from './folder-apps.ts'
 
@@ -29,13 +29,15 @@ export async function replacementLines(app: DesiredApp, change: AppChange, site:
   const hidden = site.options.showSecrets ? 'none' : hiddenByDefault
   const isAdoption = installedApp === undefined && target.chart?.release.rendered != null
   if (isAdoption) {
-    lines.push(...discardedValues(deployedValues, desiredValues, hidden, site.options.diff === true))
+    lines.push(...discardedValuesLines(deployedValues, desiredValues, hidden, site.options.diff === true))
   }
   if (!site.options.diff) return lines
 
   const readCurrentYaml = async (): Promise<string | null> => {
     if (target.chart) return target.chart.release.rendered ?? ''
-    return installedApp === undefined ? '' : await currentManifest(installedApp, site.context.connect({}))
+    return installedApp === undefined
+      ? ''
+      : await fetchCurrentManifest(installedApp, site.context.connect({}))
   }
 
   const currentYaml = await readCurrentYaml()
@@ -43,5 +45,5 @@ export async function replacementLines(app: DesiredApp, change: AppChange, site:
   if (currentYaml === null || desiredYaml === null) {
     return [...lines, 'muster cannot show the changed lines of this app']
   }
-  return [...lines, ...changedLines(currentYaml, desiredYaml, hidden)]
+  return [...lines, ...diffManifests(currentYaml, desiredYaml, hidden)]
 }

@@ -31,7 +31,7 @@ import { requireFinalBackupsCopied } from '../../volumes/cli/claim-deletion.ts'
 import { imageState, needsDowntime } from '../core/guards.ts'
 import type { OpenRollout } from '../core/health.ts'
 import type { Part } from '../core/parts.ts'
-import type { Problem } from '../core/site-state.ts'
+import type { SiteProblem } from '../core/site-state.ts'
 import type { DesiredSite } from './folder.ts'
 
 export interface FleetOptions extends ChangeOptions, TemporaryOption {
@@ -52,7 +52,7 @@ export interface Site extends DesiredSite {
   /** Reports something that a run neither changes nor fails for. */
   note(text: string): void
   /** Reports a difference that the site cannot get. The site still gets the other parts. */
-  omit(part: Part, problem: Problem): void
+  omit(part: Part, problem: SiteProblem): void
 }
 
 export interface Difference {
@@ -72,9 +72,9 @@ export interface Difference {
 }
 
 /** Changes nothing. Returns null if the site matches the folder in this part. */
-export type Compare = (site: Site, status: StatusDocument) => Promise<Difference | null>
+export type ComparePart = (site: Site, status: StatusDocument) => Promise<Difference | null>
 
-export const optionsAt = (
+export const optionsForSite = (
   { acceptDowntime, ...otherOptions }: FleetOptions,
   status: StatusDocument,
 ): FleetOptions => ({
@@ -82,7 +82,7 @@ export const optionsAt = (
   ...(acceptDowntime && needsDowntime(status) && { acceptDowntime }),
 })
 
-export const levelProblem = (key: string, level: number): Problem => ({
+export const formatLevelProblem = (key: string, level: number): SiteProblem => ({
   reason: `\`${key}\` is left out, because it needs format level ${level}`,
   hint: 'update muster at the site, and run `muster sites raise-level`',
 })
@@ -105,7 +105,7 @@ async function omittedSettings(
   for (const name of PLAIN_SETTINGS.filter((setting) => setting in change)) {
     const level = levelNeeded('settings', { [name]: change[name] })
     if (level <= levelOf(status.cluster)) continue
-    site.omit('settings', levelProblem(SETTINGS[name].keys[0], level))
+    site.omit('settings', formatLevelProblem(SETTINGS[name].keys[0], level))
     omitted.push(name)
   }
 
@@ -118,11 +118,11 @@ async function omittedSettings(
   return [...omitted, 'operators', 'readers']
 }
 
-export const compareSettings: Compare = async (site, status) => {
+export const compareSettings: ComparePart = async (site, status) => {
   const { settings: settingsFiles, revoked, secrets, context } = site
   if (settingsFiles === null) return null
 
-  const options = { ...optionsAt(site.options, status), secrets }
+  const options = { ...optionsForSite(site.options, status), secrets }
   if (settingsFiles.token !== null) await refuseForeignToken(settingsFiles.token, options, context)
   const { settings: current } = await context.connect(options).settings()
 
@@ -173,14 +173,14 @@ export const compareSettings: Compare = async (site, status) => {
 }
 
 export const compareSealed =
-  (name: SealedName): Compare =>
+  (name: SealedName): ComparePart =>
   async (site, { cluster }) => {
     const { bucket = null, options, context } = site
     const value = site[name]
     if (value === undefined) return null
 
     if (levelOf(cluster) < levelOfSealed(name)) {
-      if (value !== null) site.omit(name, levelProblem(name, levelOfSealed(name)))
+      if (value !== null) site.omit(name, formatLevelProblem(name, levelOfSealed(name)))
       return null
     }
 
@@ -202,12 +202,15 @@ export const compareSealed =
     }
   }
 
-/** Throws an error with `needsRetry` in its data if the image has already failed at the site. */
-export const compareImage: Compare = async ({ image, window, options: fleetOptions, context }, status) => {
+/** Throws an error with `needsRetryFlag` in its data if the image has already failed at the site. */
+export const compareImage: ComparePart = async (
+  { image, window, options: fleetOptions, context },
+  status,
+) => {
   const state = image && imageState(status, image.release)
   if (image === null || state === 'runs' || state === 'under way') return null
 
-  const options = optionsAt(fleetOptions, status)
+  const options = optionsForSite(fleetOptions, status)
   if (state === 'failed' && !options.retry) {
     const hint = 'if the folder’s image was not the cause, add --retry'
     throw new CliError('MUSTER_E_REFUSED', rolloutOutcome(status, 'os').text, hint, { needsRetry: true })

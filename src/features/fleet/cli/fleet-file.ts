@@ -12,7 +12,7 @@ import { durationMs } from '../../../core/base/duration.ts'
 import { nodeId } from '../../../core/base/ids.ts'
 import { KEY_LABEL_LENGTH_MAX } from '../../../core/base/settings.ts'
 import { windowSchema } from '../../../core/plan/os-schema.ts'
-import type { Allowance } from '../core/wave.ts'
+import type { FailureAllowance } from '../core/wave.ts'
 
 const EXAMPLE_HINT = 'see the example in docs/fleet.md'
 
@@ -36,7 +36,10 @@ const publicKey = text
 const allowance = text
   .regex(/^(\d{1,6}|(100|\d\d?(\.\d+)?) ?%)$/, 'must be a number of sites, or a share such as 5%')
   .transform(
-    (value): Allowance => ({ unit: value.endsWith('%') ? 'percent' : 'sites', amount: parseFloat(value) }),
+    (value): FailureAllowance => ({
+      unit: value.endsWith('%') ? 'percent' : 'sites',
+      amount: parseFloat(value),
+    }),
   )
 
 /** For an unknown key, the message is the suggestion that `issuesOf` shows as the hint. */

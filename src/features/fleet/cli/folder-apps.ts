@@ -7,15 +7,15 @@ import type { KeyPath } from '../../../config/reading/written-yaml.ts'
 import { withoutUndefined } from '../../../core/base/without-undefined.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import type { AppObject } from '../../apps/app-report.ts'
-import { sharedWith } from '../../apps/cli/app-name.ts'
+import { sharedObjectsWarning } from '../../apps/cli/app-name.ts'
 import { type AppSource, appSourceOf, isChartName } from '../../apps/cli/app-source.ts'
-import { type LoadedChart, pathInChart, valuesFrom } from '../../apps/cli/charts/chart-source.ts'
+import { type LoadedChart, loadValuesFile, pathInChart } from '../../apps/cli/charts/chart-source.ts'
 import { appObjectOf, type LoadedManifest } from '../../apps/cli/manifest-source.ts'
-import { inNamespace, namespaceName, scoped } from '../../apps/cli/namespace.ts'
+import { parseNamespaceName, setManifestNamespace, withEffectiveNamespace } from '../../apps/cli/namespace.ts'
 import { readApp } from '../../apps/cli/read-app.ts'
 import type { AppEntry } from './fleet-file.ts'
 import type { FolderReader } from './folder-reader.ts'
-import type { PlacedSite } from './layout.ts'
+import type { LayoutSite } from './layout.ts'
 
 export interface DesiredApp {
   readonly name: string
@@ -41,7 +41,7 @@ interface AppLayer {
 export const RENAME_HINT =
   'keep each object in one app. To rename an app, list it under `apps` with its new name, and add `retire: [OLD-NAME]`: the new app takes over the objects, and then the old app is removed. A Helm chart must keep its name'
 
-export async function appsOf({ layers }: PlacedSite, reader: FolderReader): Promise<DesiredApps> {
+export async function loadSiteApps({ layers }: LayoutSite, reader: FolderReader): Promise<DesiredApps> {
   const entries = new Map<string, AppLayer[]>()
   const excluded = new Set<string>()
   const retired = new Set<string>()
@@ -62,7 +62,7 @@ export async function appsOf({ layers }: PlacedSite, reader: FolderReader): Prom
   for (const [name, appLayers] of entries) {
     if (excluded.has(name) || retired.has(name)) continue
     const app = await loadApp(name, appLayers, reader)
-    const [sharingWarning] = apps.flatMap((other) => sharedWith(other, app.objects) ?? [])
+    const [sharingWarning] = apps.flatMap((other) => sharedObjectsWarning(other, app.objects) ?? [])
     if (sharingWarning !== undefined) {
       throw reader.configError(appLayers.at(-1)?.path ?? [], sharingWarning, RENAME_HINT)
     }
@@ -97,7 +97,7 @@ async function loadApp(name: string, layers: readonly AppLayer[], reader: Folder
     throw reader.configError(lastPath, 'has no source', 'add `source`, or correct the app’s name')
   }
   if (namespace !== undefined) {
-    await reader.load(keyPathOf('namespace'), namespace, () => namespaceName(namespace))
+    await reader.load(keyPathOf('namespace'), namespace, () => parseNamespaceName(namespace))
   }
 
   const options = { ...withoutUndefined(keys), directory: reader.directory }
@@ -138,8 +138,10 @@ function namespacedManifest(
   namespace: string | undefined,
 ): Pick<DesiredApp, 'source' | 'sha256' | 'objects'> {
   const source = { ...loaded, text: withLineFeeds(loaded.text) }
-  const namespaced = namespace === undefined ? null : inNamespace(source.text, namespace)
-  const objects = (namespaced?.objects.map(appObjectOf) ?? loaded.objects).map((object) => scoped(object, []))
+  const namespaced = namespace === undefined ? null : setManifestNamespace(source.text, namespace)
+  const objects = (namespaced?.objects.map(appObjectOf) ?? loaded.objects).map((object) =>
+    withEffectiveNamespace(object, []),
+  )
   return { source, sha256: sha256Hex((namespaced ?? source).text), objects }
 }
 
@@ -171,7 +173,7 @@ async function loadValues(
       const message = `${file.path} is inside the chart, which every site gets`
       throw reader.configError(itemPath, message, 'move the file out of the chart’s folder')
     }
-    texts.push(withLineFeeds(await reader.load(itemPath, file, () => valuesFrom(file, reader.context))))
+    texts.push(withLineFeeds(await reader.load(itemPath, file, () => loadValuesFile(file, reader.context))))
   }
   return texts
 }

@@ -21,15 +21,15 @@ import { measure } from '../../../tools/disk-images/image-file.ts'
 import { type HeartbeatSetting, readHeartbeat } from '../../alerts/cli/heartbeat.ts'
 import { readWebhook, type WebhookSetting } from '../../alerts/cli/webhook.ts'
 import { readBucket, type SourcedBucket } from '../../backups/cli/bucket.ts'
-import { releaseOf } from '../core/guards.ts'
+import { namedOsRelease } from '../core/guards.ts'
 import { readFleetFile, type SiteEntry } from './fleet-file.ts'
-import { appsOf, type DesiredApps } from './folder-apps.ts'
+import { type DesiredApps, loadSiteApps } from './folder-apps.ts'
 import { FolderReader } from './folder-reader.ts'
-import { checkLayout, type Layer, type Layout, layoutOf, type PlacedSite } from './layout.ts'
+import { buildLayout, checkLayout, type Layer, type Layout, type LayoutSite } from './layout.ts'
 import { readRevocationsFile } from './revocations-file.ts'
 import type { Wave } from './waves.ts'
 
-export interface DesiredSite extends Pick<PlacedSite, 'name' | 'savedContext'>, DesiredApps {
+export interface DesiredSite extends Pick<LayoutSite, 'name' | 'savedContext'>, DesiredApps {
   /** Null if the site's entry could not be read. The site then gets only the revocations. */
   readonly network: string | null
   readonly revoked: readonly NodeId[]
@@ -46,27 +46,31 @@ export interface DesiredSite extends Pick<PlacedSite, 'name' | 'savedContext'>, 
   readonly unchecked: readonly string[]
 }
 
-export interface Folder extends Omit<Layout, 'waves'> {
+export interface FleetFolder extends Omit<Layout, 'waves'> {
   readonly waves: readonly Wave<DesiredSite>[]
 }
 
 const fleetFileIn = (path: string): string => (/\.ya?ml$/.test(path) ? path : join(path, 'fleet.yaml'))
 
-export async function readFolder(path: string, contexts: ClusterContexts, context: Context): Promise<Folder> {
+export async function readFleetFolder(
+  path: string,
+  contexts: ClusterContexts,
+  context: Context,
+): Promise<FleetFolder> {
   const file = decrypting(context.io.env, () => readFleetFile(fleetFileIn(path)))
   const reader = new FolderReader(file.result, file.secrets, context)
-  const layout = layoutOf(reader, contexts)
+  const layout = buildLayout(reader, contexts)
   const unmatched = checkLayout(layout, reader, contexts)
   for (const selector of unmatched) context.printNote(`warning: no context matches ${selector}`)
   return await loadFolder(layout, reader)
 }
 
-/** Reads only the revocations of a folder for which `readFolder` fails. Returns null if there are none. */
+/** Reads only the revocations of a folder for which `readFleetFolder` fails. Returns null if there are none. */
 export async function readRevocations(
   path: string,
   contexts: ClusterContexts,
   context: Context,
-): Promise<Folder | null> {
+): Promise<FleetFolder | null> {
   const file = readRevocationsFile(fleetFileIn(path), context.io.env)
   if (file === 'unreadable') {
     context.printNote(
@@ -76,7 +80,7 @@ export async function readRevocations(
   if (file === 'unreadable' || file === null || file.fleet.revoked.length === 0) return null
 
   const reader = new FolderReader(file, [], context)
-  const folder = await loadFolder(layoutOf(reader, contexts), reader)
+  const folder = await loadFolder(buildLayout(reader, contexts), reader)
   const withoutNetwork = (site: DesiredSite): DesiredSite => ({ ...site, network: null })
   return {
     ...folder,
@@ -84,7 +88,7 @@ export async function readRevocations(
   }
 }
 
-async function loadFolder(layout: Layout, reader: FolderReader): Promise<Folder> {
+async function loadFolder(layout: Layout, reader: FolderReader): Promise<FleetFolder> {
   const { context } = reader
   const { env } = context.io
   const allSites = layout.waves.flatMap(({ sites }) => sites)
@@ -97,13 +101,13 @@ async function loadFolder(layout: Layout, reader: FolderReader): Promise<Folder>
   const heartbeatUsers = new Map<string, string>()
   const bucketUsers = new Map<string, string>()
 
-  const loadSite = async (site: PlacedSite): Promise<DesiredSite> => ({
+  const loadSite = async (site: LayoutSite): Promise<DesiredSite> => ({
     name: site.name,
     savedContext: site.savedContext,
     revoked,
     labels,
     secrets,
-    ...(await appsOf(site, reader)),
+    ...(await loadSiteApps(site, reader)),
     network: lastLayerWith(site.layers, 'network')?.entry.network ?? site.name,
     window: lastLayerWith(site.layers, 'window')?.entry.window ?? null,
     unchecked: site.layers.flatMap(({ entry }) => entry.unchecked),
@@ -126,7 +130,7 @@ async function loadFolder(layout: Layout, reader: FolderReader): Promise<Folder>
 const lastLayerWith = (layers: readonly Layer[], key: keyof SiteEntry): Layer | undefined =>
   layers.findLast(({ entry }) => entry[key] !== undefined)
 
-function loadSettings({ layers }: PlacedSite, reader: FolderReader): ClusterFiles | null {
+function loadSettings({ layers }: LayoutSite, reader: FolderReader): ClusterFiles | null {
   const { document, written } = reader.file
   const inlinePaths = new Map<string, KeyPath>()
   const files = layers.flatMap(({ entry, path: layerPath }) =>
@@ -184,7 +188,7 @@ function mergeSections<Keys extends object>(
 
 /** A URL that several sites share gets the site's name as a prefix. `sitesByUrl` has the URLs in use. */
 async function loadBucket(
-  { name, layers }: PlacedSite,
+  { name, layers }: LayoutSite,
   reader: FolderReader,
   sitesByUrl: Map<string, string>,
 ): Promise<DesiredSite['bucket']> {
@@ -211,7 +215,7 @@ async function loadBucket(
   return { ...bucket, url: siteUrl }
 }
 
-async function loadWebhook({ layers }: PlacedSite, reader: FolderReader): Promise<DesiredSite['webhook']> {
+async function loadWebhook({ layers }: LayoutSite, reader: FolderReader): Promise<DesiredSite['webhook']> {
   const keys = mergeSections(layers.map(({ entry }) => entry.webhook))
   if (keys === null || keys === undefined) return keys
 
@@ -225,7 +229,7 @@ async function loadWebhook({ layers }: PlacedSite, reader: FolderReader): Promis
 
 /** A shared URL would hide an offline site behind the pings of the others. `sitesByUrl` has the URLs in use. */
 async function loadHeartbeat(
-  { name, layers }: PlacedSite,
+  { name, layers }: LayoutSite,
   reader: FolderReader,
   sitesByUrl: Map<string, string>,
 ): Promise<DesiredSite['heartbeat']> {
@@ -249,7 +253,7 @@ async function loadHeartbeat(
   return { url }
 }
 
-async function loadSystemImage({ layers }: PlacedSite, reader: FolderReader): Promise<DesiredSite['image']> {
+async function loadSystemImage({ layers }: LayoutSite, reader: FolderReader): Promise<DesiredSite['image']> {
   const layer = lastLayerWith(layers, 'image')
   const imageRefs = layer?.entry.image ?? []
   const [firstRef] = imageRefs
@@ -268,7 +272,7 @@ async function loadSystemImage({ layers }: PlacedSite, reader: FolderReader): Pr
     const downloads = imageRefs.flatMap(
       (imageRef, index) => imageOf(imageRef, signatures[index] ?? null) ?? [],
     )
-    if (downloads.length === imageRefs.length) return { release: releaseOf(name, downloads), files: [] }
+    if (downloads.length === imageRefs.length) return { release: namedOsRelease(name, downloads), files: [] }
 
     if (imageRefs.some((imageRef) => imageRef.includes(':'))) throw unknownDigestError()
     const resolved = imageRefs.map(
@@ -289,7 +293,7 @@ async function loadSystemImage({ layers }: PlacedSite, reader: FolderReader): Pr
       signature,
       source: null,
     }))
-    return { release: releaseOf(name, images), files }
+    return { release: namedOsRelease(name, images), files }
   })
 }
 

@@ -20,21 +20,21 @@ import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { HISTORY_ROUTES } from '../../apps/api.ts'
 import {
-  type Keys,
   sharedApps,
   sharedSettings,
   siteSpecificApps,
   siteSpecificSettings,
+  type YamlMap,
 } from './shared-keys.ts'
 import { CONCURRENT_READS_MAX } from './waves.ts'
 
 interface SiteSnapshot {
   readonly name: string
   readonly network: string
-  readonly settings: Keys
+  readonly settings: YamlMap
   /** A file with the `distribution` settings, if they contain secrets. */
   readonly secretSettings: string | null
-  readonly apps: Readonly<Record<string, Keys>>
+  readonly apps: Readonly<Record<string, YamlMap>>
 }
 
 /** The folder's files by path. Sites with the same content share one file. */
@@ -114,7 +114,7 @@ async function snapshotSite(name: string, files: FolderFiles, context: Context):
   const { settings } = await client.settings()
 
   const routes = client.routes(HISTORY_ROUTES)
-  const apps: Record<string, Keys> = {}
+  const apps: Record<string, YamlMap> = {}
   for (const { name: app, sha256 } of manifestsOf(settings.k3s)) {
     const version = (await routes.appHistory({ app })).versions.findLast(
       (keptVersion) => keptVersion.sha256 === sha256,
@@ -129,7 +129,7 @@ async function snapshotSite(name: string, files: FolderFiles, context: Context):
   }
 
   const { distribution, ...otherSettings } = clusterKeys(settings, (value) => value)
-  const { manifests: _, ...distributionSettings }: Keys = Object(distribution)
+  const { manifests: _, ...distributionSettings }: YamlMap = Object(distribution)
   const hasSecrets = settings.k3s !== null && [settings.k3s.server, settings.k3s.agent].some(holdsSecrets)
   if (!hasSecrets) {
     return {
@@ -147,7 +147,7 @@ async function snapshotSite(name: string, files: FolderFiles, context: Context):
 }
 
 /** Returns null if reading the files back would give another manifest. A folder's files always get Unix line endings. */
-function appEntry(app: string, text: string, site: string, files: FolderFiles): Keys | null {
+function appEntry(app: string, text: string, site: string, files: FolderFiles): YamlMap | null {
   const chart = chartOfManifest(app, text)
   if (chart === null) {
     return text.includes('\r\n') ? null : { source: files.add(`apps/${app}`, site, '.yaml', text) }
@@ -163,7 +163,7 @@ function appEntry(app: string, text: string, site: string, files: FolderFiles): 
   }
 }
 
-function defaultSettings(): Keys {
+function defaultSettings(): YamlMap {
   const { cluster } = readClusterFiles(['defaults'], {}, new Map([['defaults', 'muster: {}']]))
   return clusterKeys(withDefaults(cluster), (value) => value)
 }

@@ -5,13 +5,16 @@ import { keyRecords, refuseLockout } from '../../../cli/operator/allowed-keys.ts
 import { FIELD_LEVELS, has } from '../../../core/base/levels.ts'
 import { labelsOfKeys } from '../../../core/plan/key-labels.ts'
 import { authorizedAmong, REVOKED_KEYS_MAX, withoutKeys } from '../../../core/plan/revoked-keys.ts'
-import { type Compare, levelProblem, optionsAt } from './differences.ts'
+import { type ComparePart, formatLevelProblem, optionsForSite } from './differences.ts'
 
 /** A site also records the keys that it has never authorized, because an older folder may list them. */
-export const compareRevoked: Compare = async ({ revoked, options: fleetOptions, context, note }, status) => {
+export const compareRevoked: ComparePart = async (
+  { revoked, options: fleetOptions, context, note },
+  status,
+) => {
   if (revoked.length === 0) return null
 
-  const options = optionsAt(fleetOptions, status)
+  const options = optionsForSite(fleetOptions, status)
   const client = context.connect(options)
   const { settings: current } = await client.settings()
   const stillAuthorized = authorizedAmong(current, revoked)
@@ -40,12 +43,12 @@ export const compareRevoked: Compare = async ({ revoked, options: fleetOptions, 
 }
 
 /** A site gets its settings first, so the preview includes the labels of the keys that the settings add. */
-export const compareLabels: Compare = async (site, status) => {
+export const compareLabels: ComparePart = async (site, status) => {
   const { settings: files, context } = site
   if (site.labels.length === 0) return null
-  const options = optionsAt(site.options, status)
+  const options = optionsForSite(site.options, status)
   if (!has(status.cluster, 'plan.labels')) {
-    site.omit('labels', levelProblem('labels', FIELD_LEVELS['plan.labels']))
+    site.omit('labels', formatLevelProblem('labels', FIELD_LEVELS['plan.labels']))
     return null
   }
 

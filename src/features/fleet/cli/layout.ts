@@ -5,7 +5,7 @@ import { CliError } from '../../../cli/framework/errors.ts'
 import { nearest } from '../../../cli/framework/nearest.ts'
 import type { ClusterContext, ClusterContexts } from '../../../cli/sites/contexts-file.ts'
 import type { KeyPath } from '../../../config/reading/written-yaml.ts'
-import { type Groups, isPattern, selects, sitesByWave } from '../core/selection.ts'
+import { type Groups, isPattern, selectsSite, sitesByWave } from '../core/selection.ts'
 import type { SiteEntry } from './fleet-file.ts'
 import type { FolderReader } from './folder-reader.ts'
 import type { Wave } from './waves.ts'
@@ -16,7 +16,7 @@ export interface Layer {
   readonly path: KeyPath
 }
 
-export interface PlacedSite {
+export interface LayoutSite {
   readonly name: string
   /** The site's context, or the reason why it has none. */
   readonly savedContext: ClusterContext | Error
@@ -25,7 +25,7 @@ export interface PlacedSite {
 }
 
 export interface Layout {
-  readonly waves: readonly Wave<PlacedSite>[]
+  readonly waves: readonly Wave<LayoutSite>[]
   readonly groups: Groups
   /** The contexts that are in no wave. */
   readonly unplaced: readonly string[]
@@ -33,7 +33,7 @@ export interface Layout {
 
 type LayoutReader = Pick<FolderReader, 'file' | 'configError'>
 
-export function layoutOf(
+export function buildLayout(
   reader: LayoutReader,
   { all: validContexts, invalidEntries: invalidContexts }: ClusterContexts,
 ): Layout {
@@ -50,9 +50,9 @@ export function layoutOf(
   const names = sitesByWave(selectors, [...new Set([...contexts, ...namedSites])], groups)
   const sitesInWaves = names.flat()
 
-  const siteOf = (name: string): PlacedSite => {
+  const siteOf = (name: string): LayoutSite => {
     const saved = validContexts.get(name) ?? noContextError(name, invalidContexts.get(name))
-    const sharedKeys = entries.filter((key) => key !== name && selects(key, name, groups))
+    const sharedKeys = entries.filter((key) => key !== name && selectsSite(key, name, groups))
     const keys = entries.includes(name) ? [...sharedKeys, name] : sharedKeys
     const siteLayers = keys.flatMap((key) =>
       fleet.sites[key] ? [{ entry: fleet.sites[key], path: ['sites', key] }] : [],
@@ -108,7 +108,7 @@ export function checkLayout(
 }
 
 const selectsAny = (selector: string, names: readonly string[], groups: Groups): boolean =>
-  groups.has(selector) || names.some((name) => selects(selector, name, groups))
+  groups.has(selector) || names.some((name) => selectsSite(selector, name, groups))
 
 function checkGroups(groups: Groups, contexts: readonly string[], reader: LayoutReader): void {
   for (const [group, members] of groups) {

@@ -3,12 +3,12 @@ import { EXIT } from '../../../cli/framework/errors.ts'
 import { failureOf } from '../../../cli/framework/failure.ts'
 import { isNoAccess } from '../../../cli/sites/site-problems.ts'
 import { RelayError } from '../../../host/api/remote/relay-client.ts'
-import type { Problem } from '../core/site-state.ts'
+import type { SiteProblem } from '../core/site-state.ts'
 import type { Site } from './differences.ts'
 import { withKeyNames } from './folder-reader.ts'
 
 /** Rethrows an unexpected error. */
-export function problemOf(error: unknown, { options }: Pick<Site, 'options'>): Problem {
+export function problemOf(error: unknown, { options }: Pick<Site, 'options'>): SiteProblem {
   const failure = failureOf(error)
   if (failure === null) throw error
 
@@ -23,9 +23,9 @@ export function problemOf(error: unknown, { options }: Pick<Site, 'options'>): P
   return { reason, hint, cause: failure.data.isMissing === true ? 'no-context' : 'no-access' }
 }
 
-export const isAway = (error: unknown): boolean => failureOf(error)?.exitCode === EXIT.noDaemon
+export const isSiteUnreachable = (error: unknown): boolean => failureOf(error)?.exitCode === EXIT.noDaemon
 
-export const needsRetry = (error: unknown): boolean => failureOf(error)?.data.needsRetry === true
+export const needsRetryFlag = (error: unknown): boolean => failureOf(error)?.data.needsRetry === true
 
 /** Whether a guard refused only because the site could not tell what the change would delete. */
 export const isUncertain = (error: unknown): boolean => failureOf(error)?.data.isUncertain === true

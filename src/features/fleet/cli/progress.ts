@@ -6,7 +6,7 @@ import { terminalOf, truncated } from '../../../cli/terminal/terminal.ts'
 import { durationText } from '../../../host/api/status-text.ts'
 import type { SiteState } from '../core/site-state.ts'
 
-export const countsText = (states: readonly string[]): string =>
+export const formatStateCounts = (states: readonly string[]): string =>
   [...Map.groupBy(states, (state) => state)]
     .map(([state, { length }]) => `${length} ${state === 'differs' && length > 1 ? 'differ' : state}`)
     .join(', ')
@@ -68,7 +68,7 @@ export class Progress {
       .map(({ soak: soakNote }) => soakMs - soakNote.steadyMs)
     const soakNote =
       remainingMs.length === 0 ? '' : `; ${durationText(Math.max(...remainingMs))} of the soak left`
-    return plain(`${title}: ${countsText(sites.map(({ phase }) => phase))}${soakNote}`)
+    return plain(`${title}: ${formatStateCounts(sites.map(({ phase }) => phase))}${soakNote}`)
   }
 
   #write(lines: string): void {

@@ -16,9 +16,9 @@ import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { levelOf, MAX_FORMAT_LEVEL } from '../../../core/base/levels.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
-import { matches } from '../core/selection.ts'
-import { isAway, problemOf } from './problems.ts'
-import { countsText } from './progress.ts'
+import { matchesPattern } from '../core/selection.ts'
+import { isSiteUnreachable, problemOf } from './problems.ts'
+import { formatStateCounts } from './progress.ts'
 import { groupedLines } from './report.ts'
 import { CONCURRENT_READS_MAX } from './waves.ts'
 
@@ -66,16 +66,18 @@ export async function raiseLevels(
   const sites = await Promise.all(checkedSites.map((site) => ('send' in site ? limit(site.send) : site)))
   if (options.json) return context.printJson({ ok: true, sites })
   for (const { name, reason } of sites) if (reason !== null) context.print(plain(`${name}: ${reason}`))
-  context.print(countsText(sites.map(({ state }) => state)))
+  context.print(formatStateCounts(sites.map(({ state }) => state)))
 }
 
 function selectSites(names: readonly string[], patterns: readonly string[]): string[] {
   if (names.length === 0) throw new UsageError('there are no sites yet', 'add one with `muster context add`')
-  const unmatchedPattern = patterns.find((pattern) => !names.some((name) => matches(pattern, name)))
+  const unmatchedPattern = patterns.find((pattern) => !names.some((name) => matchesPattern(pattern, name)))
   if (unmatchedPattern !== undefined) {
     throw new UsageError(`${unmatchedPattern} matches no context`, nearest(unmatchedPattern, names, 'sites'))
   }
-  return names.filter((name) => patterns.length === 0 || patterns.some((pattern) => matches(pattern, name)))
+  return names.filter(
+    (name) => patterns.length === 0 || patterns.some((pattern) => matchesPattern(pattern, name)),
+  )
 }
 
 async function checkSite(
@@ -107,7 +109,7 @@ const notRaised =
     const { reason, hint } = problemOf(error, { options: {} })
     return {
       name,
-      state: isAway(error) ? 'offline' : 'refused',
+      state: isSiteUnreachable(error) ? 'offline' : 'refused',
       reason: withClusterOption(`${reason} (${hint})`, name),
     }
   }

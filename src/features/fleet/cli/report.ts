@@ -3,16 +3,16 @@ import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { NoDaemonError } from '../../../host/api/errors.ts'
-import { partText } from '../core/parts.ts'
-import type { Phase } from '../core/site-state.ts'
+import { formatPart } from '../core/parts.ts'
+import type { SitePhase } from '../core/site-state.ts'
 import type { Halt } from '../core/wave.ts'
-import { countsText } from './progress.ts'
+import { formatStateCounts } from './progress.ts'
 
 /** A site's entry in the JSON output. */
 export interface SiteReport {
   readonly name: string
   readonly wave: string
-  readonly state: Phase | 'skipped'
+  readonly state: SitePhase | 'skipped'
   readonly differences: readonly string[]
   /** What a run neither changes nor fails for, such as old faults. */
   readonly notes: readonly string[]
@@ -22,14 +22,15 @@ export interface SiteReport {
   readonly hint: string | null
 }
 
-export const inState = (sites: readonly SiteReport[], ...states: SiteReport['state'][]): SiteReport[] =>
+export const sitesInState = (sites: readonly SiteReport[], ...states: SiteReport['state'][]): SiteReport[] =>
   sites.filter(({ state }) => states.includes(state))
 
 /** The sites that a run has skipped, although they were selected. */
 const inaccessibleSites = (sites: readonly SiteReport[]): SiteReport[] =>
-  inState(sites, 'skipped').filter(({ reason }) => reason !== null)
+  sitesInState(sites, 'skipped').filter(({ reason }) => reason !== null)
 
-const formatStates = (sites: readonly SiteReport[]): string => countsText(sites.map(({ state }) => state))
+const formatStates = (sites: readonly SiteReport[]): string =>
+  formatStateCounts(sites.map(({ state }) => state))
 
 /** Prints the lines of sites only once if they are the same, apart from the site's name at the end of a bucket's URL. */
 export function groupedLines<Site extends { readonly name: string }>(
@@ -64,8 +65,8 @@ function problemLine({ name, reason, hint }: SiteReport): string {
 }
 
 export function resultLines(sites: readonly SiteReport[], isChanged: boolean): string[] {
-  const remainingNames = inState(sites, 'offline', 'scheduled').map(({ name }) => name)
-  const unfinished = [...inState(sites, 'failed', 'blocked', 'scheduled'), ...inaccessibleSites(sites)]
+  const remainingNames = sitesInState(sites, 'offline', 'scheduled').map(({ name }) => name)
+  const unfinished = [...sitesInState(sites, 'failed', 'blocked', 'scheduled'), ...inaccessibleSites(sites)]
   return [
     ...unfinished.map(problemLine),
     `${formatStates(sites)}${isChanged || unfinished.length > 0 ? '' : '; nothing to change'}`,
@@ -78,7 +79,7 @@ export const refusalError = (sites: readonly SiteReport[]): CliError =>
     'MUSTER_E_REFUSED',
     [
       'the folder cannot be applied to these sites',
-      ...[...inState(sites, 'failed'), ...inaccessibleSites(sites)].map(problemLine),
+      ...[...sitesInState(sites, 'failed'), ...inaccessibleSites(sites)].map(problemLine),
     ].join('\n'),
     `correct the folder, the flags or the sites${sites.some(({ changed }) => changed) ? '' : '; nothing was changed'}`,
     { sites },
@@ -109,21 +110,21 @@ export function haltError(halt: Halt & { wave: string }, sites: readonly SiteRep
       return haltedError(
         [
           ...halt.sites.map((name) => `${name} is offline, and ${OFFLINE_REASONS[halt.kind]}`),
-          ...inState(members, 'failed').map(problemLine),
+          ...sitesInState(members, 'failed').map(problemLine),
         ],
         `check whether the release has cut the site off. If it has not, add --skip ${halt.sites.join()}`,
       )
     case 'untested':
       return haltedError(
         [
-          `none of its sites has shown that ${partText(halt.part)} works`,
-          ...inState(members, 'failed', 'blocked').map(problemLine),
+          `none of its sites has shown that ${formatPart(halt.part)} works`,
+          ...sitesInState(members, 'failed', 'blocked').map(problemLine),
         ],
         'repair a site of the first wave, or move a healthy site into that wave',
       )
     case 'failed':
       return haltedError(
-        inState(members, 'failed').map(problemLine),
+        sitesInState(members, 'failed').map(problemLine),
         halt.canRevert
           ? `to go back, revert the folder, list any app that the release added under \`retire\`, and run the command again. If the site is the cause, ${CONTINUE_HINT}`
           : `fix the cause at each site, ${CONTINUE_HINT}`,

@@ -3,7 +3,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { isRecord } from '../../../host/base/files/json.ts'
 
-export type Keys = Readonly<Record<string, unknown>>
+export type YamlMap = Readonly<Record<string, unknown>>
 
 /** Returns the value that more than half of the sites have, or undefined. */
 function majorityValue(values: readonly unknown[]): unknown {
@@ -12,14 +12,14 @@ function majorityValue(values: readonly unknown[]): unknown {
 }
 
 /** Builds a map from the keys of all given maps. Undefined values are left out, and an empty result is undefined. */
-function mapKeys(maps: readonly Keys[], valueAt: (key: string) => unknown): Keys | undefined {
+function mapKeys(maps: readonly YamlMap[], valueAt: (key: string) => unknown): YamlMap | undefined {
   const keys = new Set(maps.flatMap((map) => Object.keys(map)))
   const entries = [...keys].map((key) => [key, valueAt(key)]).filter(([, value]) => value !== undefined)
   return entries.length === 0 ? undefined : Object.fromEntries(entries)
 }
 
 /** A site's entry can replace a setting, but cannot remove it. So only settings that all sites have are shared. */
-export const sharedSettings = (sites: readonly Keys[]): Keys | undefined =>
+export const sharedSettings = (sites: readonly YamlMap[]): YamlMap | undefined =>
   mapKeys(sites, (key) => {
     const values = sites.map((site) => site[key])
     if (values.includes(undefined)) return undefined
@@ -27,7 +27,11 @@ export const sharedSettings = (sites: readonly Keys[]): Keys | undefined =>
   })
 
 /** Returns the settings that differ from the shared ones, or else from the defaults. */
-export const siteSpecificSettings = (settings: Keys, shared: Keys, defaults: Keys): Keys | undefined =>
+export const siteSpecificSettings = (
+  settings: YamlMap,
+  shared: YamlMap,
+  defaults: YamlMap,
+): YamlMap | undefined =>
   mapKeys([settings], (key) => {
     const value = settings[key]
     if (isRecord(value)) return siteSpecificSettings(value, Object(shared[key]), Object(defaults[key]))
@@ -35,7 +39,7 @@ export const siteSpecificSettings = (settings: Keys, shared: Keys, defaults: Key
   })
 
 /** A site's entry can leave an app out or replace its source, but its Helm values would add to the shared ones. */
-export const sharedApps = (sites: readonly Keys[]): Keys | undefined =>
+export const sharedApps = (sites: readonly YamlMap[]): YamlMap | undefined =>
   mapKeys(sites, (name) => {
     const entries = sites.map((site) => site[name])
     const majorityEntry = majorityValue(entries)
@@ -45,7 +49,7 @@ export const sharedApps = (sites: readonly Keys[]): Keys | undefined =>
     return hasVariants && isRecord(majorityEntry) && 'values' in majorityEntry ? undefined : majorityEntry
   })
 
-export const siteSpecificApps = (apps: Keys, shared: Keys): Keys | undefined =>
+export const siteSpecificApps = (apps: YamlMap, shared: YamlMap): YamlMap | undefined =>
   mapKeys([apps, shared], (name) =>
     isDeepStrictEqual(apps[name], shared[name]) ? undefined : (apps[name] ?? 'none'),
   )

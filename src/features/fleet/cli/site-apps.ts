@@ -3,11 +3,11 @@ import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts
 import { statefulSetInOldReason } from '../../../core/old-formats/sentences.ts'
 import { hasKubernetes, type StatusDocument } from '../../../core/status/status.ts'
 import { APP_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../apps/api.ts'
-import { ALL_APPS, objectText } from '../../apps/app-report.ts'
+import { ALL_APPS, formatAppObject } from '../../apps/app-report.ts'
 import { RELEASE_ROUTES } from '../../apps/release-api.ts'
 import { appHealth, type Health } from '../core/health.ts'
 import type { Site } from './differences.ts'
-import { isAway } from './problems.ts'
+import { isSiteUnreachable } from './problems.ts'
 
 /** Unless this is a dry run, it also unblocks the StatefulSets of the folder's apps. */
 export async function readAppHealth(
@@ -20,7 +20,7 @@ export async function readAppHealth(
 
   const reply = await queryDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: ALL_APPS }))
   if (reply.kind === 'too-old') throw tooOldError('report the readiness of apps')
-  if (reply.kind === 'cannot-tell' && isAway(reply.error)) throw reply.error
+  if (reply.kind === 'cannot-tell' && isSiteUnreachable(reply.error)) throw reply.error
   const readiness = reply.kind === 'answered' ? reply.value.apps : []
 
   for (const { name, sha256, blockers } of site.options.dryRun ? [] : readiness) {
@@ -73,7 +73,7 @@ export async function readDrift({ apps, context }: Site): Promise<{ drift: strin
       .filter(({ app }) => isListed(app))
       .map(
         ({ app, object, fields }) =>
-          `${objectText(object)} was changed with kubectl, until the next update of the app ${app}: ${fields.join(', ')}`,
+          `${formatAppObject(object)} was changed with kubectl, until the next update of the app ${app}: ${fields.join(', ')}`,
       ),
     unknown: reply.value.unread.filter(isListed).map((app) => `${uncheckedNote} for the app ${app}`),
   }

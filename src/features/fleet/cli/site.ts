@@ -18,21 +18,21 @@ import {
   type RecordUpdate,
   type ReleaseRecord,
 } from '../core/baseline.ts'
-import { awaitsImageReport, isBusy } from '../core/guards.ts'
+import { awaitsImageReport, isSiteBusy } from '../core/guards.ts'
 import { clusterHealth, isKubernetesDown, type OpenRollout } from '../core/health.ts'
-import { appPart, type Digests, isApp, type Part } from '../core/parts.ts'
+import { appPart, type Digests, isAppPart, type Part } from '../core/parts.ts'
 import type {
-  Change,
   ChangeResult,
   Comparison,
-  Look,
-  Problem,
+  HealthCheck,
+  SiteChange,
+  SiteProblem,
   SiteScan,
   Unreachable,
 } from '../core/site-state.ts'
-import { compareApp, compareRetired, mayDiffer } from './app-differences.ts'
+import { compareApp, compareRetiredApp, mayAppDiffer } from './app-differences.ts'
 import {
-  type Compare,
+  type ComparePart,
   compareImage,
   compareSealed,
   compareSettings,
@@ -40,7 +40,14 @@ import {
   type Site,
 } from './differences.ts'
 import { compareLabels, compareRevoked } from './key-differences.ts'
-import { isAway, isUncertain, lastSeenMs, needsRetry, problemOf, relayAnswerIn } from './problems.ts'
+import {
+  isSiteUnreachable,
+  isUncertain,
+  lastSeenMs,
+  needsRetryFlag,
+  problemOf,
+  relayAnswerIn,
+} from './problems.ts'
 import { readAppHealth, readDrift } from './site-apps.ts'
 import type { SiteAccess } from './waves.ts'
 
@@ -60,7 +67,7 @@ export class RemoteSite implements SiteAccess {
   /** What the preview has found that a run neither changes nor fails for. */
   readonly notes = new Set<string>()
   /** The differences that the site cannot get now, and that do not hold up its other parts. */
-  readonly omitted = new Map<Part, Problem>()
+  readonly omitted = new Map<Part, SiteProblem>()
   /** The changes whose receiver was busy. They wait until the waves have ended. */
   readonly #postponed = new Map<Part, Difference>()
   /** The mistakes in the folder that only this site could reveal. */
@@ -68,7 +75,7 @@ export class RemoteSite implements SiteAccess {
   /** Whether this run has begun to send a change. */
   isChanged = false
   /** The comparisons in the order in which the site gets the parts. */
-  readonly #comparisons: ReadonlyMap<Part, Compare>
+  readonly #comparisons: ReadonlyMap<Part, ComparePart>
   /** The last rollout that this run has started, and the lowest plan index that can contain it. */
   #startedRollout: { readonly part: OpenRollout['part']; readonly planIndex: number } | null = null
   #hasPreview = false
@@ -83,8 +90,8 @@ export class RemoteSite implements SiteAccess {
     this.isSkipped = isSkipped
     this.digests = digestsOf(this.site)
 
-    const bucket: [Part, Compare] = ['bucket', compareSealed('bucket')]
-    const comparisons: [Part, Compare][] = [
+    const bucket: [Part, ComparePart] = ['bucket', compareSealed('bucket')]
+    const comparisons: [Part, ComparePart][] = [
       ['revoked', compareRevoked],
       ...(site.bucket === null ? [] : [bucket]),
       ['webhook', compareSealed('webhook')],
@@ -92,8 +99,8 @@ export class RemoteSite implements SiteAccess {
       ['settings', compareSettings],
       ['labels', compareLabels],
       ['image', compareImage],
-      ...site.apps.map((app): [Part, Compare] => [appPart(app.name), compareApp(app)]),
-      ...site.retired.map((name): [Part, Compare] => [appPart(name), compareRetired(name)]),
+      ...site.apps.map((app): [Part, ComparePart] => [appPart(app.name), compareApp(app)]),
+      ...site.retired.map((name): [Part, ComparePart] => [appPart(name), compareRetiredApp(name)]),
       // The bucket is removed last, so that it receives the final backups of the apps' volumes.
       ...(site.bucket === null ? [bucket] : []),
     ]
@@ -127,7 +134,7 @@ export class RemoteSite implements SiteAccess {
       if (reply.kind === 'too-old') break
 
       const { error } = reply
-      if (!isAway(error)) throw error
+      if (!isSiteUnreachable(error)) throw error
       const reason = errorText(error)
       if (status === null && relayAnswerIn(error)?.kind !== 'limit') {
         return {
@@ -146,14 +153,14 @@ export class RemoteSite implements SiteAccess {
     const appParts = this.isSkipped ? [] : await this.#appsToCompare(status)
     for (const part of this.omitted.keys()) if (!this.#postponed.has(part)) this.omitted.delete(part)
 
-    const changes: Change[] = []
+    const changes: SiteChange[] = []
     const lines: string[] = []
     let failedImage: Comparison['failedImage'] = null
     for (const [part, compare] of this.#comparisons) {
       if (this.#postponed.has(part)) continue
-      if (isApp(part) && !appParts.includes(part)) continue
+      if (isAppPart(part) && !appParts.includes(part)) continue
       // A Kubernetes that is down must not block the settings or the image that repair it.
-      if (isApp(part) && isKubernetesDown(status)) {
+      if (isAppPart(part) && isKubernetesDown(status)) {
         changes.push({ part, sensitive: [], refusal: null })
         lines.push(`${part.replace('.', ' ')} is compared once Kubernetes is healthy`)
         continue
@@ -162,7 +169,7 @@ export class RemoteSite implements SiteAccess {
       const { difference, error } = await this.#compareAndCheck(compare, status)
       if (error instanceof ConfigError) this.mistakes.push(...error.faults)
       const refusal = error === null ? null : problemOf(error, this.site)
-      if (refusal !== null && needsRetry(error)) {
+      if (refusal !== null && needsRetryFlag(error)) {
         failedImage = { problem: refusal, record: (await this.readRecord()) ?? EMPTY_RELEASE_RECORD }
       } else if (difference !== null || refusal !== null) {
         changes.push({ part: difference?.part ?? part, sensitive: difference?.sensitive ?? [], refusal })
@@ -180,18 +187,18 @@ export class RemoteSite implements SiteAccess {
   }
 
   /** Returns the difference also if it is refused, so that the preview can show it. */
-  async #compareAndCheck(compare: Compare, status: StatusDocument) {
+  async #compareAndCheck(compare: ComparePart, status: StatusDocument) {
     let difference: Difference | null = null
     try {
       difference = await compare(this.site, status)
       await difference?.guard?.()
       await difference?.check?.().catch(async (error: unknown) => {
-        if (needsRetry(error) || !(await this.#isBusySince(status))) throw error
+        if (needsRetryFlag(error) || !(await this.#isBusySince(status))) throw error
       })
       return { difference, error: null }
     } catch (error) {
       // A guard may have wrapped the request's error, which the scan's retries need.
-      if (isAway(error)) throw error instanceof CliError ? error.cause : error
+      if (isSiteUnreachable(error)) throw error instanceof CliError ? error.cause : error
       // A rollout can stop Kubernetes during the comparison. The guard runs again before the change is sent.
       if (isUncertain(error) && (await this.#isBusySince(status))) return { difference, error: null }
       return { difference, error }
@@ -200,7 +207,7 @@ export class RemoteSite implements SiteAccess {
 
   /** Whether the site was busy at the time of `status`, or is busy now. */
   async #isBusySince(status: StatusDocument): Promise<boolean> {
-    return isBusy(status) || isBusy(await this.#fetchStatus())
+    return isSiteBusy(status) || isSiteBusy(await this.#fetchStatus())
   }
 
   async #appsToCompare(status: StatusDocument): Promise<Part[]> {
@@ -216,7 +223,7 @@ export class RemoteSite implements SiteAccess {
     }
 
     const differingNames = apps
-      .filter((app) => mayDiffer(app, installedApps, this.site))
+      .filter((app) => mayAppDiffer(app, installedApps, this.site))
       .map(({ name }) => name)
     return [...differingNames, ...retired.filter((name) => names.includes(name))].map(appPart)
   }
@@ -230,7 +237,7 @@ export class RemoteSite implements SiteAccess {
     this.differences = [...this.differences, ...drift]
   }
 
-  async checkHealth(): Promise<Look> {
+  async checkHealth(): Promise<HealthCheck> {
     try {
       const status = await this.#fetchStatus()
       if (status.cluster.leader === null) return NO_LEADER
@@ -239,7 +246,7 @@ export class RemoteSite implements SiteAccess {
       const rollout = this.#unreportedRollout(status) ?? cluster.rollout
       return { kind: 'seen', rollout, apps, faults: [...cluster.faults, ...faults] }
     } catch (error) {
-      if (isAway(error)) return { kind: 'unreachable', why: NO_ANSWER, lastSeenMs: 0 }
+      if (isSiteUnreachable(error)) return { kind: 'unreachable', why: NO_ANSWER, lastSeenMs: 0 }
       return { kind: 'failed', problem: problemOf(error, this.site) }
     }
   }
@@ -273,7 +280,7 @@ export class RemoteSite implements SiteAccess {
     return reply.kind === 'answered'
   }
 
-  async change(part: Part, approve: (change: Change) => Promise<boolean>): Promise<ChangeResult> {
+  async change(part: Part, approve: (change: SiteChange) => Promise<boolean>): Promise<ChangeResult> {
     let wasBusy = false
     let isSending = false
     try {
@@ -288,7 +295,7 @@ export class RemoteSite implements SiteAccess {
       const change = { part: difference.part ?? part, sensitive, isUrgent, refusal: null }
       if (!(await approve(change))) return { kind: 'declined' }
 
-      wasBusy = isBusy(status)
+      wasBusy = isSiteBusy(status)
       this.isChanged = true
       isSending = true
       const rollout = await difference
@@ -299,13 +306,15 @@ export class RemoteSite implements SiteAccess {
       }
       return { kind: 'sent' }
     } catch (error) {
-      if (isAway(error)) return { kind: 'later', why: NO_ANSWER }
+      if (isSiteUnreachable(error)) return { kind: 'later', why: NO_ANSWER }
 
       const problem = problemOf(error, this.site)
       const mayBeTransient =
-        isOutdated(error) || wasBusy || (isSending && (await this.#fetchStatus().then(isBusy, isAway)))
+        isOutdated(error) ||
+        wasBusy ||
+        (isSending && (await this.#fetchStatus().then(isSiteBusy, isSiteUnreachable)))
       if (mayBeTransient) return { kind: 'later', why: problem.reason }
-      return { kind: 'failed', problem: { ...problem, canRevert: isSending && isApp(part) } }
+      return { kind: 'failed', problem: { ...problem, canRevert: isSending && isAppPart(part) } }
     }
   }
 

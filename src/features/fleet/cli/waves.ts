@@ -6,10 +6,10 @@ import {
   baselineOf,
   EMPTY_RELEASE_RECORD,
   isPart,
-  openingOf,
   type RecordKey,
   type RecordUpdate,
   type ReleaseRecord,
+  recordBeforeChange,
   siteKey,
 } from '../core/baseline.ts'
 import type { Digests, Part } from '../core/parts.ts'
@@ -18,29 +18,29 @@ import {
   afterFinalScan,
   afterHealthCheck,
   afterScan,
-  type Change,
   type ChangeResult,
+  type HealthCheck,
   hasSoaked,
   isDenied,
   isInaccessible,
-  type Look,
   missingParts,
   newSite,
+  type SiteChange,
   type SiteScan,
   type SiteState,
   withFailedImageJudged,
 } from '../core/site-state.ts'
 import { NEW_SOAK } from '../core/soak.ts'
 import {
-  type Allowance,
-  acceptance,
+  acceptanceRecord,
+  type FailureAllowance,
   type Halt,
   losesMark,
   needsMark,
-  objection,
+  refuseChange,
   substitutePilot,
-  type Verdict,
   type WaveRules,
+  type WaveVerdict,
   waitsForWindow,
   waveVerdict,
 } from '../core/wave.ts'
@@ -56,23 +56,23 @@ export interface SiteAccess {
   readonly name: string
   readonly digests: Digests
   scan(): Promise<SiteScan>
-  checkHealth(): Promise<Look>
+  checkHealth(): Promise<HealthCheck>
   /** Returns null if the site keeps no record, or cannot read it now. */
   readRecord(): Promise<ReleaseRecord | null>
   /** Returns whether the site has stored the entries. */
   writeRecord(entries: RecordUpdate): Promise<boolean>
   /** Compares one part again, and sends the change if `approve` agrees. */
-  change(part: Part, approve: (change: Change) => Promise<boolean>): Promise<ChangeResult>
+  change(part: Part, approve: (change: SiteChange) => Promise<boolean>): Promise<ChangeResult>
 }
 
 export interface Wave<Site = SiteAccess> {
   readonly name: string
   readonly soakMs: number
-  readonly allowance: Allowance
+  readonly allowance: FailureAllowance
   readonly sites: readonly Site[]
 }
 
-export interface RunOptions {
+export interface WaveRunOptions {
   readonly timeoutMs: number
   /** Ends the run when only reboots remain that wait for a maintenance window. */
   readonly exitsIfScheduled: boolean
@@ -87,12 +87,12 @@ export interface RunOptions {
   }
 }
 
-export type Outcome = { readonly kind: 'passed' | 'scheduled' } | (Halt & { readonly wave: string })
+export type RunOutcome = { readonly kind: 'passed' | 'scheduled' } | (Halt & { readonly wave: string })
 
 export class WaveRunner {
   #waves: readonly Wave[]
   #hasSubstitute = false
-  readonly #options: RunOptions
+  readonly #options: WaveRunOptions
   readonly #states = new Map<SiteAccess, SiteState>()
   readonly #limitReads = limitConcurrency(CONCURRENT_READS_MAX)
   readonly #limitChanges = limitConcurrency(CONCURRENT_CHANGES_MAX)
@@ -102,7 +102,7 @@ export class WaveRunner {
   /** The index of the first wave whose image waits for a maintenance window. */
   #scheduledWave: number | null = null
 
-  constructor(waves: readonly Wave[], options: RunOptions) {
+  constructor(waves: readonly Wave[], options: WaveRunOptions) {
     this.#waves = waves
     this.#options = options
   }
@@ -160,7 +160,7 @@ export class WaveRunner {
   }
 
   /** Call this after `preview`. The first pass lets apps overtake images, and the second waits for the windows. */
-  async run(): Promise<Outcome> {
+  async run(): Promise<RunOutcome> {
     const firstPassOutcome = await this.#runWaves(0, false)
     const scheduledWave = this.#scheduledWave
     if ('wave' in firstPassOutcome || scheduledWave === null) return firstPassOutcome
@@ -170,7 +170,7 @@ export class WaveRunner {
     return await this.#runWaves(scheduledWave, true)
   }
 
-  async #runWaves(from: number, waitsForWindows: boolean): Promise<Outcome> {
+  async #runWaves(from: number, waitsForWindows: boolean): Promise<RunOutcome> {
     for (const [index, wave] of this.#waves.entries()) {
       if (index < from) continue
       const pilotHalt = index > 1 ? await this.#recheckFirstWave(index) : null
@@ -200,7 +200,7 @@ export class WaveRunner {
   }
 
   /** The first wave has run the release for longest, and is the first that a revert reaches. */
-  async #recheckFirstWave(nextIndex: number): Promise<Outcome | null> {
+  async #recheckFirstWave(nextIndex: number): Promise<RunOutcome | null> {
     const [firstWave] = this.#waves
     if (firstWave === undefined || this.#pendingIn(this.#waves.slice(nextIndex)).length === 0) return null
 
@@ -217,7 +217,7 @@ export class WaveRunner {
     wave: Wave,
     staleSites: readonly SiteAccess[],
     rules: WaveRules,
-  ): Promise<Outcome | null> {
+  ): Promise<RunOutcome | null> {
     const names = wave.sites.map(({ name }) => name)
     this.#options.progress.begin(title, names, rules.soakMs)
 
@@ -284,7 +284,7 @@ export class WaveRunner {
     const [part] = pending
     if (phase !== 'applying' || part === undefined) return
 
-    const approve = (change: Change): Promise<boolean> => this.#approve(site, change, wave, rules)
+    const approve = (change: SiteChange): Promise<boolean> => this.#approve(site, change, wave, rules)
     const result = await this.#limitChanges(() => site.change(part, approve))
     this.#setState(site, afterChange(this.stateOf(site), result, this.#options.clock.monotonic(), rules))
   }
@@ -341,10 +341,10 @@ export class WaveRunner {
   }
 
   /** Checks a change just before it is sent, and records which faults the site had before it. */
-  async #approve(site: SiteAccess, change: Change, wave: Wave, rules: WaveRules): Promise<boolean> {
+  async #approve(site: SiteAccess, change: SiteChange, wave: Wave, rules: WaveRules): Promise<boolean> {
     const state = this.stateOf(site)
     const earlierSites = this.#statesIn(this.#waves.slice(0, this.#waves.indexOf(wave)))
-    const stateWithoutChange = objection(
+    const stateWithoutChange = refuseChange(
       state,
       change,
       { earlier: earlierSites, neighbours: this.#statesIn([wave]) },
@@ -355,7 +355,7 @@ export class WaveRunner {
       return false
     }
 
-    const opening = state.baseline && openingOf(state.baseline, change.part)
+    const opening = state.baseline && recordBeforeChange(state.baseline, change.part)
     if (opening !== null) {
       // The write may fail, because a missing entry only makes a later run stricter.
       await site.writeRecord(opening.entries)
@@ -374,7 +374,7 @@ export class WaveRunner {
       const hasWavePassed = laterSites.length > 0 || hasLastWavePassed
       return wave.sites
         .filter((site) => hasWavePassed || hasSoaked(this.stateOf(site)))
-        .map((site) => ({ site, entries: acceptance(this.stateOf(site), laterSites, this.#release) }))
+        .map((site) => ({ site, entries: acceptanceRecord(this.stateOf(site), laterSites, this.#release) }))
     })
     await Promise.all(writes.map(({ site, entries }) => this.#limitReads(() => site.writeRecord(entries))))
   }
@@ -427,7 +427,7 @@ export class WaveRunner {
     }
   }
 
-  #verdict(wave: Wave, rules: WaveRules): Verdict {
+  #verdict(wave: Wave, rules: WaveRules): WaveVerdict {
     return waveVerdict(this.#statesIn([wave]), this.#options.clock.monotonic(), rules)
   }
 

@@ -11,7 +11,7 @@ import {
 const shortDigest = ({ images }: Pick<OsRelease, 'images'>): string => images[0]?.digest.slice(0, 12) ?? ''
 
 /** Puts the digest into a release's name, because 0.4.0 reports only the name of a rollout's image. */
-export const releaseOf = (name: string, images: OsRelease['images']): OsRelease => ({
+export const namedOsRelease = (name: string, images: OsRelease['images']): OsRelease => ({
   version: `${name.slice(0, 64)}@${shortDigest({ images })}`,
   images,
 })
@@ -50,7 +50,7 @@ export const needsDowntime = ({ nodes }: StatusDocument): boolean =>
   nodes.filter(({ role }) => role === 'server').length < 3
 
 /** Whether the leader may refuse a change only because of work that ends by itself. */
-export const isBusy = (status: StatusDocument): boolean =>
+export const isSiteBusy = (status: StatusDocument): boolean =>
   status.act !== null ||
   status.turns.length > 0 ||
   (rolloutOutcome(status, 'distribution').state === 'running' &&

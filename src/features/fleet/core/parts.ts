@@ -9,8 +9,9 @@ export type Digests = ReadonlyMap<Part, string>
 
 export const appPart = (name: string): Part => `app.${name}`
 
-export const isApp = (part: Part): boolean => part.startsWith('app.')
+export const isAppPart = (part: Part): boolean => part.startsWith('app.')
 
-export const canCauseFault = (part: Part): boolean => part === 'settings' || part === 'image' || isApp(part)
+export const canCauseFault = (part: Part): boolean =>
+  part === 'settings' || part === 'image' || isAppPart(part)
 
-export const partText = (part: Part): string => `the ${part.replace('.', ' ')}`
+export const formatPart = (part: Part): string => `the ${part.replace('.', ' ')}`

@@ -5,14 +5,14 @@ export type Groups = ReadonlyMap<string, readonly string[]>
 /** In a pattern, `*` stands for any text. The name of a context cannot contain that character. */
 export const isPattern = (selector: string): boolean => selector.includes('*')
 
-export function matches(pattern: string, name: string): boolean {
+export function matchesPattern(pattern: string, name: string): boolean {
   if (!isPattern(pattern)) return name === pattern
   const literals = pattern.split(/\*+/).map((text) => text.replace(/\W/g, '\\$&'))
   return new RegExp(`^${literals.join('.*')}$`).test(name)
 }
 
-export const selects = (selector: string, name: string, groups: Groups): boolean =>
-  (groups.get(selector) ?? [selector]).some((pattern) => matches(pattern, name))
+export const selectsSite = (selector: string, name: string, groups: Groups): boolean =>
+  (groups.get(selector) ?? [selector]).some((pattern) => matchesPattern(pattern, name))
 
 /**
  * Returns the sites of each wave. A site belongs to the wave that lists its name, and otherwise to the first wave that
@@ -27,7 +27,9 @@ export function sitesByWave(
   return waves.map((selectors) =>
     selectors.flatMap((selector) => {
       if (contexts.includes(selector)) return [selector]
-      const matching = contexts.filter((name) => !assignedSites.has(name) && selects(selector, name, groups))
+      const matching = contexts.filter(
+        (name) => !assignedSites.has(name) && selectsSite(selector, name, groups),
+      )
       for (const name of matching) assignedSites.add(name)
       return matching
     }),

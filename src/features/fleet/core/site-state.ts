@@ -8,11 +8,18 @@
  */
 import { type Baseline, hasPassed, type ReleaseRecord } from './baseline.ts'
 import { type Fault, type Health, KUBERNETES_FAULT, type OpenRollout } from './health.ts'
-import { appPart, canCauseFault, type Digests, isApp, type Part, partText } from './parts.ts'
-import { NEW_SOAK, type Observation, observationOf, type Soak, type SoakRules, soakAfter } from './soak.ts'
+import { appPart, canCauseFault, type Digests, formatPart, isAppPart, type Part } from './parts.ts'
+import {
+  NEW_SOAK,
+  observationOf,
+  type Soak,
+  type SoakObservation,
+  type SoakRules,
+  soakAfter,
+} from './soak.ts'
 
 /** `scheduled` and `blocked` sites have passed the soak, but lack a part: an image waits for a window, or for a repair. */
-export type Phase =
+export type SitePhase =
   | 'offline'
   | 'differs'
   | 'current'
@@ -24,7 +31,7 @@ export type Phase =
   | 'blocked'
   | 'failed'
 
-export interface Problem {
+export interface SiteProblem {
   readonly reason: string
   readonly hint: string | null
   /** Set if the release may have caused the problem, and a revert can reach the site. */
@@ -36,12 +43,12 @@ export interface Problem {
   readonly cause?: 'failed-image' | 'window' | 'needs-image' | 'no-context' | 'no-access'
 }
 
-export interface Change {
+export interface SiteChange {
   readonly part: Part
   /** The resets of settings and the newly authorized keys in this change. */
   readonly sensitive: readonly string[]
   /** Why a guard or the site's leader refuses the change. */
-  readonly refusal: Problem | null
+  readonly refusal: SiteProblem | null
   /** Set if the change does not wait for the site's wave. */
   readonly isUrgent?: boolean
 }
@@ -55,19 +62,19 @@ export interface Unreachable {
 
 export interface Comparison {
   readonly kind: 'compared'
-  readonly changes: readonly Change[]
+  readonly changes: readonly SiteChange[]
   /** Set if the folder's image has already failed at the site, which therefore does not get it again. */
-  readonly failedImage: { readonly problem: Problem; readonly record: ReleaseRecord } | null
+  readonly failedImage: { readonly problem: SiteProblem; readonly record: ReleaseRecord } | null
 }
 
 interface Failure {
   readonly kind: 'failed'
-  readonly problem: Problem
+  readonly problem: SiteProblem
 }
 
 export type SiteScan = Comparison | Unreachable | Failure
 
-export type Look = ({ readonly kind: 'seen' } & Health) | Unreachable | Failure
+export type HealthCheck = ({ readonly kind: 'seen' } & Health) | Unreachable | Failure
 
 export type ChangeResult =
   | { readonly kind: 'sent' | 'unchanged' | 'declined' }
@@ -78,15 +85,15 @@ export type ChangeResult =
 export interface SiteState {
   readonly name: string
   readonly digests: Digests
-  readonly phase: Phase
-  readonly problem: Problem | null
+  readonly phase: SitePhase
+  readonly problem: SiteProblem | null
   /** Set while the site does not answer. */
   readonly absence: Unreachable | null
   /** The parts that the site is still to get in this run, in order. */
   readonly pending: readonly Part[]
   readonly sent: readonly Part[]
   /** The parts that differ, but that the site does not get now. */
-  readonly withheld: { readonly parts: readonly Part[]; readonly problem: Problem } | null
+  readonly withheld: { readonly parts: readonly Part[]; readonly problem: SiteProblem } | null
   /** The sensitive changes that the run's preview has shown. */
   readonly previewed: readonly string[]
   readonly failedImage: Comparison['failedImage']
@@ -110,7 +117,7 @@ export interface SiteRules extends SoakRules {
 }
 
 /** The time that a site gets to come back from a reboot, before the run continues without it. */
-export const rebootMs = ({ timeoutMs }: SoakRules): number => Math.min(5 * 60_000, timeoutMs)
+export const rebootGraceMs = ({ timeoutMs }: SoakRules): number => Math.min(5 * 60_000, timeoutMs)
 
 export const hasSoaked = ({ phase }: SiteState): boolean => ['passed', 'scheduled', 'blocked'].includes(phase)
 
@@ -145,20 +152,20 @@ export const newSite = (name: string, digests: Digests): SiteState => ({
   soak: NEW_SOAK,
 })
 
-export const failed = (site: SiteState, problem: Problem): SiteState => ({
+export const failSite = (site: SiteState, problem: SiteProblem): SiteState => ({
   ...site,
   phase: 'failed',
   problem,
 })
 
-const inPhase = (site: SiteState, phase: Phase, reason = ''): SiteState => ({
+const inPhase = (site: SiteState, phase: SitePhase, reason = ''): SiteState => ({
   ...site,
   phase,
   problem: reason === '' ? null : { reason, hint: null },
 })
 
 export function afterScan(site: SiteState, scanResult: SiteScan): SiteState {
-  if (scanResult.kind === 'failed') return failed({ ...site, failedImage: null }, scanResult.problem)
+  if (scanResult.kind === 'failed') return failSite({ ...site, failedImage: null }, scanResult.problem)
   if (scanResult.kind === 'unreachable') {
     return { ...inPhase(site, 'offline', scanResult.why), absence: scanResult }
   }
@@ -167,7 +174,7 @@ export function afterScan(site: SiteState, scanResult: SiteScan): SiteState {
   const pending = changes.map(({ part }) => part)
   const compared = { ...site, absence: null, pending, withheld: null, failedImage, soak: NEW_SOAK }
   const [refusal] = changes.flatMap((change) => change.refusal ?? [])
-  if (refusal !== undefined) return failed(compared, refusal)
+  if (refusal !== undefined) return failSite(compared, refusal)
   return inPhase(compared, pending.length > 0 ? 'differs' : 'current')
 }
 
@@ -177,17 +184,17 @@ export function withFailedImageJudged(site: SiteState, release: readonly Part[])
   const isOtherRelease = release.length > 0 && !release.includes('image')
   const { problem, record } = site.failedImage
   const isOld = isOtherRelease || hasPassed(record, site.digests, 'image')
-  return isOld ? site : failed(site, { ...problem, canRevert: true, cause: 'failed-image' })
+  return isOld ? site : failSite(site, { ...problem, canRevert: true, cause: 'failed-image' })
 }
 
 /** Decides whether the site gets its next part now (`applying`), has to wait, or has finished its soak. */
 export function afterHealthCheck(
   previous: SiteState,
-  health: Look,
+  health: HealthCheck,
   now: number,
   rules: SiteRules,
 ): SiteState {
-  if (health.kind === 'failed') return failed(previous, health.problem)
+  if (health.kind === 'failed') return failSite(previous, health.problem)
   const site = withCheckTime(previous, now)
   const elapsedMs = isFirstCheck(previous) ? 0 : now - previous.checkedAt
   if (health.kind === 'unreachable') return whileUnreachable(site, health, elapsedMs, rules)
@@ -195,7 +202,7 @@ export function afterHealthCheck(
   const { oldFaults, newFaults, apps } = faultsByAge(site, health)
   const checkedSite = withHealth(site, health, oldFaults, rules)
   const imageFailure = imageFailureOf(checkedSite, newFaults)
-  if (imageFailure !== null) return failed(checkedSite, imageFailure)
+  if (imageFailure !== null) return failSite(checkedSite, imageFailure)
 
   const [nextPart] = site.pending
   if (nextPart !== undefined) return beforeChange(checkedSite, nextPart, newFaults, rules)
@@ -225,7 +232,7 @@ function withHealth(
 }
 
 /** A stopped OS rollout fails the site, unless the run is about to replace its image. */
-function imageFailureOf(site: SiteState, newFaults: readonly Fault[]): Problem | null {
+function imageFailureOf(site: SiteState, newFaults: readonly Fault[]): SiteProblem | null {
   const stoppedRollout = newFaults.find(({ kind, part }) => kind === 'broken' && part === 'image')
   if (stoppedRollout === undefined || site.pending.includes('image')) return null
   return { ...releaseProblem(site, stoppedRollout.why), cause: 'failed-image' }
@@ -308,7 +315,7 @@ function untestedParts(
 
 /** An image waits for the rollout of the settings. An app waits for both rollouts, but not for a maintenance window. */
 function mustPrecede(part: Part | null, nextPart: Part): boolean {
-  if (isApp(nextPart)) return part === 'settings' || part === 'image'
+  if (isAppPart(nextPart)) return part === 'settings' || part === 'image'
   return nextPart === 'image' && part === 'settings'
 }
 
@@ -324,19 +331,20 @@ function beforeChange(
   }
 
   const blockingFault = newFaults.find(({ part }) => mustPrecede(part, nextPart))
-  if (blockingFault?.kind === 'broken') return failed(site, releaseProblem(site, blockingFault.why))
+  if (blockingFault?.kind === 'broken') return failSite(site, releaseProblem(site, blockingFault.why))
   if (blockingFault !== undefined) return waitOrTimeOut(site, blockingFault.why, rules)
 
   const outage = [...site.oldFaults, ...newFaults].find(({ id }) => id === KUBERNETES_FAULT)
-  if (outage !== undefined && isApp(nextPart)) return waitingForKubernetes(site, outage, rules)
+  if (outage !== undefined && isAppPart(nextPart)) return waitingForKubernetes(site, outage, rules)
   return inPhase(site, 'applying')
 }
 
 /** Apps wait for Kubernetes. They are withheld if the outage is older than the release, and outlasts a reboot. */
 function waitingForKubernetes(site: SiteState, outage: Fault, rules: SiteRules): SiteState {
-  const isLasting = site.oldFaults.includes(outage) && site.checkedAt - site.progress.at >= rebootMs(rules)
+  const isLasting =
+    site.oldFaults.includes(outage) && site.checkedAt - site.progress.at >= rebootGraceMs(rules)
   if (!isLasting) return waitOrTimeOut(site, outage.why, rules)
-  return withholding(site, site.pending, { reason: outage.why, hint: 'see `muster status`' })
+  return withholdParts(site, site.pending, { reason: outage.why, hint: 'see `muster status`' })
 }
 
 /** Lets the site wait, or fails it if it has made no progress for too long. */
@@ -349,12 +357,12 @@ function waitOrTimeOut(site: SiteState, reason: string, { timeoutMs }: SoakRules
     }
   }
   if (site.checkedAt - at <= timeoutMs) return inPhase(site, 'waiting', reason)
-  return failed(site, releaseProblem(site, `no progress: ${reason}`))
+  return failSite(site, releaseProblem(site, `no progress: ${reason}`))
 }
 
 function afterObservation(
   site: SiteState,
-  observation: Observation,
+  observation: SoakObservation,
   elapsedMs: number,
   rules: SiteRules,
 ): SiteState {
@@ -371,8 +379,8 @@ function afterObservation(
 function afterFailedSoak(site: SiteState): SiteState {
   const { why: reason } = site.soak
   const imageWait = windowWaitOf(site)
-  if (imageWait === null) return failed(site, releaseProblem(site, reason))
-  const problem: Problem = { reason: `${reason}; ${imageWait}`, hint: null, cause: 'needs-image' }
+  if (imageWait === null) return failSite(site, releaseProblem(site, reason))
+  const problem: SiteProblem = { reason: `${reason}; ${imageWait}`, hint: null, cause: 'needs-image' }
   return { ...site, phase: 'scheduled', problem }
 }
 
@@ -385,20 +393,22 @@ function afterPassedSoak(site: SiteState): SiteState {
   }
 
   if (rollout?.part === 'image') return inPhase(site, 'scheduled', rollout.why)
-  const blockingFault = oldFaults.find(({ part }) => part !== null && !isApp(part) && untested.includes(part))
+  const blockingFault = oldFaults.find(
+    ({ part }) => part !== null && !isAppPart(part) && untested.includes(part),
+  )
   return blockingFault === undefined ? inPhase(site, 'passed') : inPhase(site, 'blocked', blockingFault.why)
 }
 
 const LOST_HINT =
   'check whether the release has cut the site off. A revert cannot reach the site until it is online again'
 
-function releaseProblem(site: SiteState, reason: string): Problem {
+function releaseProblem(site: SiteState, reason: string): SiteProblem {
   if (site.absence !== null) return { reason, hint: LOST_HINT }
   const canRevert = site.sent.some(canCauseFault) || site.baseline?.hasRelease === true
   return { reason, hint: 'see `muster status` and `muster app list`', canRevert }
 }
 
-export function withholding(site: SiteState, parts: readonly Part[], problem: Problem): SiteState {
+export function withholdParts(site: SiteState, parts: readonly Part[], problem: SiteProblem): SiteState {
   return {
     ...inPhase(site, 'waiting', problem.reason),
     pending: site.pending.filter((part) => !parts.includes(part)),
@@ -409,7 +419,7 @@ export function withholding(site: SiteState, parts: readonly Part[], problem: Pr
 /** Call this with the result of sending the site's next pending part. */
 export function afterChange(site: SiteState, result: ChangeResult, now: number, rules: SiteRules): SiteState {
   if (result.kind === 'declined') return site
-  if (result.kind === 'failed') return failed(site, result.problem)
+  if (result.kind === 'failed') return failSite(site, result.problem)
   if (result.kind === 'later') return waitOrTimeOut(site, result.why, rules)
 
   const [part, ...pending] = site.pending
@@ -419,9 +429,9 @@ export function afterChange(site: SiteState, result: ChangeResult, now: number, 
 
 /** A soak proves nothing about this folder if another run has replaced the release meanwhile. */
 export function afterFinalScan(site: SiteState, scanResult: SiteScan): SiteState {
-  if (scanResult.kind === 'failed') return failed(site, scanResult.problem)
+  if (scanResult.kind === 'failed') return failSite(site, scanResult.problem)
   if (scanResult.kind === 'unreachable') {
-    return failed(
+    return failSite(
       { ...site, absence: scanResult },
       { reason: `went offline: ${scanResult.why}`, hint: LOST_HINT },
     )
@@ -429,12 +439,12 @@ export function afterFinalScan(site: SiteState, scanResult: SiteScan): SiteState
 
   const replacedChange = scanResult.changes.find(({ part }) => !site.withheld?.parts.includes(part))
   if (replacedChange === undefined) return site
-  const reason = `no longer matches the folder in ${partText(replacedChange.part)}`
-  return failed(site, { reason, hint: '`muster history` shows who changed the site' })
+  const reason = `no longer matches the folder in ${formatPart(replacedChange.part)}`
+  return failSite(site, { reason, hint: '`muster history` shows who changed the site' })
 }
 
 /** For the report: a site that has passed its soak is `blocked` if it could not get all that the folder wants. */
-export function withOmissions(site: SiteState, omitted: readonly Problem[]): SiteState {
+export function withOmissions(site: SiteState, omitted: readonly SiteProblem[]): SiteState {
   if (site.phase !== 'passed' || omitted.length === 0) return site
   const reason = omitted.map((problem) => problem.reason).join('; ')
   const hint = [...new Set(omitted.map((problem) => problem.hint))].join('; ')

@@ -1,12 +1,12 @@
 /** Decides whether a site's apps have stayed ready for the soak time (rule 26 of docs/protocol.md). */
 import type { Health, ObservedReadiness } from './health.ts'
 
-export type Observation =
+export type SoakObservation =
   | { readonly kind: 'unknown' | 'unready' | 'broken'; readonly why: string }
   | { readonly kind: 'ready'; readonly apps: readonly ObservedReadiness[] }
 
 /** Returns the worst of a site's faults, or else its apps. */
-export function observationOf({ faults, apps }: Pick<Health, 'faults' | 'apps'>): Observation {
+export function observationOf({ faults, apps }: Pick<Health, 'faults' | 'apps'>): SoakObservation {
   for (const kind of ['broken', 'unready', 'unknown'] as const) {
     const fault = faults.find((candidate) => candidate.kind === kind)
     if (fault !== undefined) return { kind, why: fault.why }
@@ -48,7 +48,12 @@ export const NEW_SOAK: Soak = {
 const INTERRUPTIONS_MAX = 1
 
 /** @param elapsedMs the time since the previous observation */
-export function soakAfter(soak: Soak, observation: Observation, elapsedMs: number, rules: SoakRules): Soak {
+export function soakAfter(
+  soak: Soak,
+  observation: SoakObservation,
+  elapsedMs: number,
+  rules: SoakRules,
+): Soak {
   if (observation.kind === 'broken') return failSoak(soak, observation.why)
   const interruption = interruptionOf(soak, observation)
   if (interruption !== null && soak.interruptions >= INTERRUPTIONS_MAX) {
@@ -68,7 +73,7 @@ export function soakAfter(soak: Soak, observation: Observation, elapsedMs: numbe
 const failSoak = (soak: Soak, reason: string): Soak => ({ ...soak, verdict: 'failed', why: reason })
 
 /** The time between two observations counts as steady only if the apps were ready at both. */
-function countTime(soak: Soak, observation: Observation, elapsedMs: number): Soak {
+function countTime(soak: Soak, observation: SoakObservation, elapsedMs: number): Soak {
   const wasReady = soak.verdict !== 'waiting'
   if (wasReady && observation.kind === 'ready') return { ...soak, steadyMs: soak.steadyMs + elapsedMs }
   return { ...soak, waitedMs: soak.waitedMs + elapsedMs }
@@ -83,7 +88,7 @@ const restartSoak = (soak: Soak, elapsedMs: number): Soak => ({
 
 function waitForReadiness(
   soak: Soak,
-  observation: Exclude<Observation, { kind: 'ready' }>,
+  observation: Exclude<SoakObservation, { kind: 'ready' }>,
   rules: SoakRules,
 ): Soak {
   // While readiness is unknown, keep the last ready apps, so that a restart in the meantime is still noticed.
@@ -114,7 +119,7 @@ function judgeSteadyTime(
   return { ...soak, steadyMs, lostMs, apps, verdict }
 }
 
-function interruptionOf({ apps }: Soak, observation: Observation): string | null {
+function interruptionOf({ apps }: Soak, observation: SoakObservation): string | null {
   if (apps === null || observation.kind === 'unknown') return null
   if (observation.kind !== 'ready') return observation.why
   for (const { name, sha256, restarts } of observation.apps) {

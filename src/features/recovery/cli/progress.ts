@@ -9,7 +9,7 @@ import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../co
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../../volumes/api.ts'
 import { RECOVERY_ROUTES } from '../api.ts'
-import type { Missing } from '../core/merge-settings.ts'
+import type { UnrestoredItem } from '../core/merge-settings.ts'
 
 /**
  * The interval between progress polls. Disaster recovery counts as complete only after two successful polls in a row,
@@ -22,10 +22,10 @@ const POLL_INTERVAL_MS = 3_000
  */
 const POLLS_BEFORE_ERROR = 10
 
-export const missingLines = (missing: readonly Missing[]): string[] =>
+export const missingLines = (missing: readonly UnrestoredItem[]): string[] =>
   missing.map(({ what, why: reason }) => `  ${plain(`${what}: ${reason}`)}`)
 
-interface Pending extends Missing {
+interface Pending extends UnrestoredItem {
   /** True while a volume's data is being transferred. That can take hours, so --timeout does not apply to it. */
   readonly isBusy?: boolean
 }
@@ -54,7 +54,7 @@ function mayNeedSettings({ stage, path }: StatusNode, status: StatusDocument): b
   return status.nodes.some((node) => node.role === 'server' && errorOfMachine(node, status) !== undefined)
 }
 
-export class Progress {
+export class RecoveryProgress {
   readonly #client: DaemonClient
   readonly #context: Context
   readonly #timeoutMs: number
@@ -126,7 +126,7 @@ export class Progress {
   }
 
   /** Waits until all machines, volumes and apps work. After a timeout, returns those that still do not work. */
-  untilRecovered(): Promise<Missing[]> {
+  untilRecovered(): Promise<UnrestoredItem[]> {
     const runId = randomUUID()
     return this.#pollUntilDone(2, async () => {
       const { state, waiting } = await this.#client.routes(RECOVERY_ROUTES).recoveryProgress({ run: runId })
@@ -142,13 +142,13 @@ export class Progress {
   }
 
   /** Lists the volumes that disaster recovery cannot restore automatically, each with the reason. */
-  async unrestoredData(): Promise<Missing[]> {
+  async unrestoredData(): Promise<UnrestoredItem[]> {
     if (!hasKubernetes(await this.#client.status())) return []
     const volumes = this.#client.routes(VOLUME_ROUTES)
     const listed = await volumes.localVolumes({})
     const deleted = await volumes.deletedClaims()
 
-    const unknown = (reason: string): Missing => ({ what: 'possibly other volumes', why: reason })
+    const unknown = (reason: string): UnrestoredItem => ({ what: 'possibly other volumes', why: reason })
     if (!listed.ok) return [unknown(listed.message)]
     if (!deleted.ok) return [unknown(deleted.message)]
 
@@ -207,7 +207,10 @@ export class Progress {
    * Polls `listPending` until it returns an empty list `rounds` times in a row. If there is no progress within the
    * timeout, returns the machines, volumes or apps that are still pending.
    */
-  async #pollUntilDone(rounds: number, listPending: () => Promise<readonly Pending[]>): Promise<Missing[]> {
+  async #pollUntilDone(
+    rounds: number,
+    listPending: () => Promise<readonly Pending[]>,
+  ): Promise<UnrestoredItem[]> {
     const { io } = this.#context
     const finished = new Set<string>()
     let deadline = io.timeout(this.#timeoutMs)

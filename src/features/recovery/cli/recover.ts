@@ -22,15 +22,15 @@ import { durationText } from '../../../host/api/status-text.ts'
 import { manifestsText } from '../../backups/cli/manifests-text.ts'
 import {
   backupArgument,
+  backupVersionWarning,
   keptVolumeLines,
   restoreCommand,
   restoreQuestion,
-  versionStep,
 } from '../../backups/cli/restore.ts'
 import { COPY_KIND_TEXT, timeText } from '../../volumes/cli/text.ts'
 import { RECOVERY_ROUTES, type RecoveryPreview } from '../api.ts'
-import type { Missing } from '../core/merge-settings.ts'
-import { missingLines, Progress } from './progress.ts'
+import type { UnrestoredItem } from '../core/merge-settings.ts'
+import { missingLines, RecoveryProgress } from './progress.ts'
 
 interface Options extends CommandOptions {
   readonly tokenFile?: string
@@ -74,7 +74,7 @@ export function addSnapshotRecover(snapshot: Command, context: Context): void {
 
 async function recover(from: string | undefined, options: Options, context: Context): Promise<void> {
   const client = context.connect(options)
-  const progress = new Progress(client, context, parseDuration(options.timeout))
+  const progress = new RecoveryProgress(client, context, parseDuration(options.timeout))
   reasonAndKeyOf(options, context)
   if (!options.yes && !options.dryRun) requireTerminalOrYes(context.io)
 
@@ -138,7 +138,7 @@ async function previewAndConfirm(
     volumes: previews,
     commands = [],
   }: RecoveryPreview,
-  missing: readonly Missing[],
+  missing: readonly UnrestoredItem[],
   options: Options,
   context: Context,
 ): Promise<void> {
@@ -176,7 +176,7 @@ async function previewAndConfirm(
 }
 
 function requireReadable(backupVersion: string | null, runningVersion: string | null, result: string): void {
-  const versionWarning = versionStep(backupVersion, runningVersion)
+  const versionWarning = backupVersionWarning(backupVersion, runningVersion)
   if (versionWarning !== null) {
     throw new CliError('MUSTER_E_REFUSED', versionWarning, `${result}; see \`muster help k3s upgrade\``)
   }
@@ -207,7 +207,7 @@ function volumeLines(volumes: RecoveryPreview['volumes'], lostCluster: string, n
  */
 async function startRecovery(
   { backup, takeover, current, wanted: desired, archives, commands = [] }: RecoveryPreview,
-  progress: Progress,
+  progress: RecoveryProgress,
   options: Options,
   context: Context,
 ): Promise<void> {

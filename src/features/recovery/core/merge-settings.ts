@@ -4,17 +4,17 @@
  */
 import { SETTINGS, type SettingName } from '../../../core/base/setting-keys.ts'
 import { type ClusterSettings, readKeys, writtenKeys } from '../../../core/base/settings.ts'
-import { agreeOn, differingSettings, type Setup, settingOf } from '../../backups/core/setup.ts'
+import { agreeOnSetting, type ClusterSetup, differingSettings, settingOf } from '../../backups/core/setup.ts'
 
 /** A setting, key, image, volume or app that disaster recovery has not restored, with the reason. */
-export interface Missing {
+export interface UnrestoredItem {
   readonly what: string
   readonly why: string
 }
 
 export interface MergeInputs {
-  readonly saved: Setup
-  readonly current: Setup
+  readonly saved: ClusterSetup
+  readonly current: ClusterSetup
   /** The settings that this server's configuration files do not set. */
   readonly unset: readonly string[]
   /** Whether the backup is from this same cluster. */
@@ -35,7 +35,7 @@ const NEVER_RESTORED: MergeInputs['obstacles'] = {
   'k3s.kubevip': 'kube-vip depends on the new network; set it with `muster config edit`',
 }
 
-export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; missing: Missing[] } {
+export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; missing: UnrestoredItem[] } {
   const { saved, current } = inputs
   const { keys, missing } = mergeKeys(inputs)
   const { readers: _, ...otherFields } = current.settings
@@ -63,14 +63,14 @@ function obstacleTo(name: SettingName, inputs: MergeInputs): string | null {
   const isChosen =
     !inputs.isInPlace &&
     isExplicit(name, inputs) &&
-    !agreeOn(name, inputs.current.settings, inputs.saved.configured)
+    !agreeOnSetting(name, inputs.current.settings, inputs.saved.configured)
   return isChosen
     ? 'the new cluster was configured with a different value, which takes precedence'
     : (inputs.obstacles[name] ?? NEVER_RESTORED[name] ?? null)
 }
 
 const isExplicit = (name: SettingName, { unset, current }: MergeInputs): boolean =>
-  !unset.includes(name) || !agreeOn(name, current.settings, current.configured)
+  !unset.includes(name) || !agreeOnSetting(name, current.settings, current.configured)
 
 function mergeKeys(inputs: MergeInputs) {
   const { saved, current, isInPlace, mayBeOutdated } = inputs
@@ -83,7 +83,7 @@ function mergeKeys(inputs: MergeInputs) {
   // revoked, and must not become valid again just because the new cluster reuses that file.
   const keys = currentKeys.filter((key) => isInPlace || backupKeys.includes(key) || !inOldFile.includes(key))
 
-  const missing: Missing[] = []
+  const missing: UnrestoredItem[] = []
   for (const key of backupKeys.filter((candidate) => !currentKeys.includes(candidate))) {
     const id = key.replace('reader:', '')
     const wasRemoved =

@@ -12,11 +12,11 @@ import { requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { isOldRateLimitMessage } from '../../../core/old-formats/sentences.ts'
 import { levelOfSealed, type SealedName } from '../../../core/plan/sealed-settings.ts'
-import { DEFAULT_RETRY_MS, type Prepared, type Summary, sealedRoutes } from '../api.ts'
+import { DEFAULT_RETRY_MS, type PreparedSettingChange, type SettingSummary, sealedRoutes } from '../api.ts'
 import { retryIfBusy } from './busy-receiver.ts'
-import { answerOf, summaryText } from './show.ts'
+import { formatSettingSummary, requestSettingRoute } from './show.ts'
 
-export const changeHelp = (name: SealedName): string => `
+export const settingChangeHelp = (name: SealedName): string => `
 Run this command on a server, or with --cluster. It needs format level ${levelOfSealed(name)}.
 
 Exit codes: 0 success, 1 failed, rejected or cancelled, 2 usage error, 3 daemon unreachable. JSON output: {"ok": true,
@@ -29,10 +29,10 @@ export interface DesiredSetting {
   /** A line for previews that says where the secret came from. */
   readonly origin?: string
   /** Throws if the value must not replace the cluster's. */
-  guard?(before: Summary | null): void
+  guard?(before: SettingSummary | null): void
 }
 
-interface SettingDifference extends Pick<Prepared, 'before' | 'after'> {
+interface SettingDifference extends Pick<PreparedSettingChange, 'before' | 'after'> {
   readonly lines: readonly string[]
   guard(): void
   /** Asks the leader for a dry run. The value is not tested, because a test writes to the bucket or sends a message. */
@@ -95,9 +95,9 @@ async function prepareChange(
   test: boolean,
   options: CommandOptions,
   context: Context,
-): Promise<Prepared> {
+): Promise<PreparedSettingChange> {
   const routes = context.connect(options).routes(sealedRoutes(name))
-  const answer = await answerOf(name, () => routes.prepare({ value, test }))
+  const answer = await requestSettingRoute(name, () => routes.prepare({ value, test }))
   if (answer.ok) return answer
 
   const assumedDelayMs = isOldRateLimitMessage(answer.message) ? DEFAULT_RETRY_MS : undefined
@@ -105,9 +105,9 @@ async function prepareChange(
   throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint, { retryAfterMs })
 }
 
-function changeLines({ name, origin }: DesiredSetting, { before, after }: Prepared): string[] {
-  const from = summaryText(before)
-  const to = summaryText(after)
+function changeLines({ name, origin }: DesiredSetting, { before, after }: PreparedSettingChange): string[] {
+  const from = formatSettingSummary(before)
+  const to = formatSettingSummary(after)
   const line = from === to ? `${name}: ${to}, with a new secret` : `${name}: ${from} → ${to}`
   return origin === undefined ? [line] : [line, origin]
 }

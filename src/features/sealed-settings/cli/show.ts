@@ -6,13 +6,13 @@ import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts
 import { plain } from '../../../cli/terminal/plain.ts'
 import { tableText } from '../../../cli/terminal/table.ts'
 import type { SealedName } from '../../../core/plan/sealed-settings.ts'
-import { type InEffect, type Summary, sealedRoutes } from '../api.ts'
+import { type EffectiveSetting, type SettingSummary, sealedRoutes } from '../api.ts'
 
 export const SETTING_SHOW_HELP = `
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"cluster", "machines": [{"name",
 "source", "value"}]}. "source" is cluster, machine, none or unknown.`
 
-const SOURCE_LABELS: Readonly<Record<InEffect['source'], string>> = {
+const SOURCE_LABELS: Readonly<Record<EffectiveSetting['source'], string>> = {
   cluster: 'the cluster',
   machine: 'its own configuration',
   none: '-',
@@ -24,7 +24,9 @@ export async function showSetting(
   options: JsonOption & SocketOption,
   context: Context,
 ): Promise<void> {
-  const answer = await answerOf(name, () => context.connect(options).routes(sealedRoutes(name)).show())
+  const answer = await requestSettingRoute(name, () =>
+    context.connect(options).routes(sealedRoutes(name)).show(),
+  )
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
 
   const { cluster, machines } = answer
@@ -32,15 +34,15 @@ export async function showSetting(
 
   const rows = machines.map(({ name, source, value }) => [
     plain(name),
-    source === 'unknown' ? '?' : summaryText(value),
+    source === 'unknown' ? '?' : formatSettingSummary(value),
     SOURCE_LABELS[source],
   ])
-  context.print(`The cluster’s ${name}: ${summaryText(cluster)}`)
+  context.print(`The cluster’s ${name}: ${formatSettingSummary(cluster)}`)
   context.print(tableText(['machine', 'in effect', 'from'], rows, context.terminal))
 }
 
 /** Formats a summary as its first value, followed by the others with their names: `hooks.slack.com (format slack)`. */
-export function summaryText(summary: Summary | null): string {
+export function formatSettingSummary(summary: SettingSummary | null): string {
   if (summary === null) return 'none'
   const [mainEntry, ...otherEntries] = Object.entries(summary)
   const details = otherEntries.map((entry) => entry.join(' ')).join(', ')
@@ -48,7 +50,7 @@ export function summaryText(summary: Summary | null): string {
 }
 
 /** Returns the answer of a setting's route. Older releases lack these routes. */
-export async function answerOf<T>(name: SealedName, request: () => Promise<T>): Promise<T> {
+export async function requestSettingRoute<T>(name: SealedName, request: () => Promise<T>): Promise<T> {
   const reply = await queryDaemon(request)
   if (reply.kind === 'too-old') throw tooOldError(`keep a ${name} for the whole cluster`)
   if (reply.kind === 'cannot-tell') throw reply.error

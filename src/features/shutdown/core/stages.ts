@@ -92,7 +92,7 @@ function hasQuorum(view: ShutdownView): boolean {
  * Whether this server is responsible for stopping the apps and saving a backup during a cluster shutdown. Both tasks
  * are safe to repeat if another server takes over.
  */
-export const isWorker = (view: ShutdownView): boolean =>
+export const isShutdownWorker = (view: ShutdownView): boolean =>
   view.self.isServing &&
   !otherServers(view).some(
     (peer) =>
@@ -107,10 +107,10 @@ export const isWorker = (view: ShutdownView): boolean =>
  * acknowledged the shutdown, so the server first waits, up to a timeout, until all reachable members have responded.
  */
 export const mayStopApps = (record: ShutdownRecord, view: ShutdownView, now: number): boolean =>
-  isWorker(view) &&
+  isShutdownWorker(view) &&
   (now >= endOfStage(record, 'announce') || view.peers.every((peer) => stateOfPeer(peer) !== 'on'))
 
-export function advance(record: ShutdownRecord, view: ShutdownView, now: number): ShutdownRecord {
+export function advanceShutdown(record: ShutdownRecord, view: ShutdownView, now: number): ShutdownRecord {
   const { stage, remarks } = record
   if (stage === 'off') return record
   if (view.self.role !== 'server') {
@@ -119,7 +119,8 @@ export function advance(record: ShutdownRecord, view: ShutdownView, now: number)
       : record
   }
 
-  const advanceWith = (changes: Partial<ShutdownRecord>) => advance({ ...record, ...changes }, view, now)
+  const advanceWith = (changes: Partial<ShutdownRecord>) =>
+    advanceShutdown({ ...record, ...changes }, view, now)
   const remainingMs = endOfStage(record, stage) - now
 
   const advanceWhenAll = (

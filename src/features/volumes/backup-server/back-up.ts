@@ -2,12 +2,12 @@
 
 import { inMebibytes } from '../../../host/base/files/free-space.ts'
 import { backupServerOf } from '../core/jobs.ts'
-import type { Method } from '../core/policy.ts'
+import type { BackupMethod } from '../core/policy.ts'
 import { copiedTimes } from '../core/protection.ts'
 import {
-  type Copy,
+  type BackupCopy,
   damageOf,
-  isSound,
+  isHealthyCopy,
   type LocalVolume,
   type Machine,
   type RecordedVolume,
@@ -18,35 +18,35 @@ import { hasShrunk, newestFirst, serialOf } from '../core/snapshots.ts'
 import { errorOf, VolumeError } from '../errors.ts'
 import { changeIfCurrent, changeRecord, recordName } from '../kubernetes/records.ts'
 import type { Repository } from '../restic.ts'
-import { type BackupServer, livingMachine, type Work, wakeServers } from './backup-server.ts'
-import { transferMs, whileResponding, withDeadline } from './deadlines.ts'
-import { dump } from './dump.ts'
+import { type BackupServer, type JobContext, requireAliveMachine, wakeServers } from './backup-server.ts'
+import { transferTimeoutMs, whileResponding, withDeadline } from './deadlines.ts'
+import { runDumpCommand } from './dump.ts'
 import { findBackups } from './find-backups.ts'
 import {
+  checkAndPrune,
   ensureLocalRepository,
   isCheckDue,
-  maintain,
-  readableOf,
+  readableSnapshotsOf,
   withPruneOnFullDisk,
 } from './repositories.ts'
-import type { Store } from './stores.ts'
+import type { BackupStore } from './stores.ts'
 
 /**
  * Backs up a volume. Errors of off-site copies and of integrity checks are saved in the volume's record, not thrown.
  * @throws if this server did not get the backup, or if no repository can read a deleted claim's final backup back
  */
-export async function backUp(
+export async function backUpVolume(
   server: BackupServer,
   volume: LocalVolume,
-  method: Method,
-  job: Work,
+  method: BackupMethod,
+  job: JobContext,
 ): Promise<void> {
   const triedAt = server.clock.now()
   const { repository, backup, baseline } = await withDeadline(
     server,
-    transferMs(volume),
+    transferTimeoutMs(volume),
     job.signal,
-    (signal) => saveHere(server, volume, method, { ...job, signal }),
+    (signal) => saveToLocalRepository(server, volume, method, { ...job, signal }),
   ).catch(async (error: unknown) => {
     if (!job.signal.aborted) {
       await changeIfCurrent(server, volume, () => ({ triedAt, fault: errorOf(error) }))
@@ -77,7 +77,7 @@ export async function backUp(
   }))
 
   const isFinal = record.order?.isFinal === true
-  const checkedCopy = await maintain(server, server.localStore, repository, localCopy, job, isFinal)
+  const checkedCopy = await checkAndPrune(server, server.localStore, repository, localCopy, job, isFinal)
   const updatedRecord = await copyOffSite(
     server,
     { ...volume, record },
@@ -90,7 +90,7 @@ export async function backUp(
   }
 }
 
-const copyStateIn = (store: Store, copies: readonly Copy[]): Copy => ({
+const copyStateIn = (store: BackupStore, copies: readonly BackupCopy[]): BackupCopy => ({
   place: store.locationName(),
   checkedAt: null,
   damage: null,
@@ -105,24 +105,24 @@ const copyStateIn = (store: Store, copies: readonly Copy[]): Copy => ({
 export async function copyOffSite(
   server: BackupServer,
   volume: RecordedVolume,
-  previousCopies: readonly Copy[],
-  job: Work,
+  previousCopies: readonly BackupCopy[],
+  job: JobContext,
 ): Promise<VolumeRecord> {
   const { claim, record } = volume
   const { tools } = server
   const key = await server.key()
 
   /** Looks for the newest backup as a restore does. Returns its repository, or null if the store does not list it. */
-  const findNewest = async (store: Store, jobOptions: Work): Promise<Repository | null> => {
+  const findNewest = async (store: BackupStore, jobOptions: JobContext): Promise<Repository | null> => {
     const repository = await store.find(key, claim)
     if (repository === null) return null
-    const snapshots = await tools.listSnapshots(repository, jobOptions).catch(readableOf)
+    const snapshots = await tools.listSnapshots(repository, jobOptions).catch(readableSnapshotsOf)
     return snapshots.some(({ at }) => at === record?.backup?.at) ? repository : null
   }
 
   const copies = [copyStateIn(server.localStore, previousCopies)]
 
-  const copyTo = async (store: Store, signal: AbortSignal): Promise<Copy> => {
+  const copyTo = async (store: BackupStore, signal: AbortSignal): Promise<BackupCopy> => {
     const limitedJob = { ...job, signal }
     const sourceRepository = await findNewest(server.localStore, limitedJob)
     if (sourceRepository === null) {
@@ -149,8 +149,8 @@ export async function copyOffSite(
         'check that the folder or bucket keeps and lists all files under `volumes/`',
       )
     }
-    const isLastCopy = record?.order?.isFinal === true && !copies.some(isSound)
-    return await maintain(
+    const isLastCopy = record?.order?.isFinal === true && !copies.some(isHealthyCopy)
+    return await checkAndPrune(
       server,
       store,
       targetRepository,
@@ -164,7 +164,7 @@ export async function copyOffSite(
     server.view().external.includes(place()),
   )) {
     job.report(`copying it to ${store.locationName()}`)
-    const copying = withDeadline(server, transferMs(volume), job.signal, (deadline) =>
+    const copying = withDeadline(server, transferTimeoutMs(volume), job.signal, (deadline) =>
       whileResponding(server, store, claim, deadline, (signal) => copyTo(store, signal)),
     )
     copies.push(
@@ -180,13 +180,13 @@ export async function copyOffSite(
 }
 
 /** Returns the machine to back up a volume from. Throws if the volume's directory is missing or has been replaced. */
-export async function sourceOf(
+export async function requireSourceMachine(
   server: BackupServer,
   volume: LocalVolume,
   signal: AbortSignal,
 ): Promise<Machine> {
   const { claim, machine, path, name, record } = volume
-  const source = livingMachine(server, machine)
+  const source = requireAliveMachine(server, machine)
   const state = await server.call(source, 'look', { path }, signal)
   const restoreHint = `run \`muster volume restore ${claim}\``
   if (state === 'missing') {
@@ -204,7 +204,12 @@ export async function sourceOf(
 }
 
 /** Saves a restic snapshot to this server's repository, without recording it as the volume's newest backup. */
-export async function saveHere(server: BackupServer, volume: LocalVolume, method: Method, job: Work) {
+export async function saveToLocalRepository(
+  server: BackupServer,
+  volume: LocalVolume,
+  method: BackupMethod,
+  job: JobContext,
+) {
   const { claim, machine, path, name } = volume
   // Create the encryption key first, so that any datastore backup that mentions this volume backup also has its key.
   await server.key()
@@ -219,8 +224,9 @@ export async function saveHere(server: BackupServer, volume: LocalVolume, method
     cluster: server.view().cluster,
   }
 
-  const source = await sourceOf(server, volume, job.signal)
-  const appliedMethod = method.kind === 'dump' ? await dump(server, claim, method, job.signal) : method
+  const source = await requireSourceMachine(server, volume, job.signal)
+  const appliedMethod =
+    method.kind === 'dump' ? await runDumpCommand(server, claim, method, job.signal) : method
   const accessOptions = {
     host: server.host(),
     mayAppend: true,
@@ -304,7 +310,10 @@ async function reserveNextSerial(server: BackupServer, volume: LocalVolume, sign
  * Assigns a volume's backups to another server, because this server's disk is full. Returns that server, or null if all
  * servers are full.
  */
-export async function passOver(server: BackupServer, volume: LocalVolume): Promise<Machine | null> {
+export async function reassignBackupServer(
+  server: BackupServer,
+  volume: LocalVolume,
+): Promise<Machine | null> {
   const view = server.view()
   const { keeper: backupServerId, full } = await changeRecord(server, volume, (record) => {
     const full = { ...record.full, [view.self]: view.now }

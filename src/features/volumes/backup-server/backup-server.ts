@@ -3,22 +3,22 @@
 import type { Clock } from '../../../host/base/clock.ts'
 import type { WriteLog } from '../../../host/base/log/log.ts'
 import type { KubernetesApi } from '../../../host/distribution/kubernetes/api.ts'
-import { type Call, Unanswered } from '../calls.ts'
-import { type ClusterView, type Machine, machineCalled } from '../core/record.ts'
+import { type CallMachine, NoResponseError } from '../calls.ts'
+import { type ClusterView, type Machine, machineNamed } from '../core/record.ts'
 import { requireFreeSpace, withFreeSpaceGuard } from '../free-space.ts'
 import type { Container } from '../kubernetes/exec.ts'
-import { copySnapshots, forgetAndPrune, listSnapshots, readBack } from '../restic.ts'
-import type { Pace } from '../tools.ts'
+import { checkRepository, copySnapshots, forgetAndPrune, listSnapshots } from '../restic.ts'
+import type { JobOptions } from '../tools.ts'
 import { readTemplate } from './repository-template.ts'
-import { lend } from './rest-server.ts'
-import type { Store } from './stores.ts'
+import { serveRepository } from './rest-server.ts'
+import type { BackupStore } from './stores.ts'
 
 export const BACKUP_TOOLS = {
   copySnapshots,
   forgetAndPrune,
-  lend,
+  lend: serveRepository,
   listSnapshots,
-  readBack,
+  readBack: checkRepository,
   readTemplate,
   requireRoom: requireFreeSpace,
   withinRoom: withFreeSpaceGuard,
@@ -28,10 +28,10 @@ export interface BackupServer {
   readonly tools: typeof BACKUP_TOOLS
   readonly clock: Clock
   readonly api: Pick<KubernetesApi, 'request' | 'nodes'>
-  readonly call: Call
+  readonly call: CallMachine
   /** The backup storage on this server's own disk. */
-  readonly localStore: Store
-  readonly offSiteStores: readonly Store[]
+  readonly localStore: BackupStore
+  readonly offSiteStores: readonly BackupStore[]
   readonly log: WriteLog
   view(): ClusterView
   /** This server's address in the mesh. */
@@ -41,14 +41,14 @@ export interface BackupServer {
   exec(container: Container, command: string, signal: AbortSignal): Promise<number>
 }
 
-export interface Work extends Pace {
+export interface JobContext extends JobOptions {
   /** Sets the progress text that the CLI shows. */
   report(progress: string): void
 }
 
-export function livingMachine({ view }: BackupServer, name: string): Machine {
-  const machine = machineCalled(view(), name)
-  if (!machine?.alive) throw new Unanswered(name)
+export function requireAliveMachine({ view }: BackupServer, name: string): Machine {
+  const machine = machineNamed(view(), name)
+  if (!machine?.alive) throw new NoResponseError(name)
   return machine
 }
 

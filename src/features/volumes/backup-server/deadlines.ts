@@ -7,7 +7,7 @@ import { exactDurationText } from '../../../core/base/setting-keys.ts'
 import type { RecordedVolume } from '../core/record.ts'
 import { VolumeError } from '../errors.ts'
 import type { BackupServer } from './backup-server.ts'
-import type { Store } from './stores.ts'
+import type { BackupStore } from './stores.ts'
 
 type Task<T> = (signal: AbortSignal) => Promise<T>
 
@@ -16,7 +16,7 @@ export const PROBE_MS = 20_000
 const TIMEOUT_HINT = 'check the disks and the network connections that the backup uses'
 
 /** The deadline for transferring a volume: six hours, plus the time that its last backup would take at 1 Mbit/s. */
-export const transferMs = ({ record }: RecordedVolume): number =>
+export const transferTimeoutMs = ({ record }: RecordedVolume): number =>
   3_600_000 * Math.round(6 + (record?.backup?.bytes ?? 0) / 450e6)
 
 /** Runs `task` and the watchdog `watch` concurrently. If the watchdog ends first, its error aborts the task. */
@@ -42,16 +42,16 @@ export function withDeadline<T>(
  * Wraps a task so that the caller stops waiting when the signal aborts, even if the task keeps running. This is needed
  * because a request to a hanging network share or S3 bucket cannot be interrupted.
  */
-export const abandoning =
+export const abandonOnAbort =
   <T>(task: Task<T>): Task<T> =>
   async (signal) => {
     signal.throwIfAborted()
     return await Promise.race([task(signal), once(signal, 'abort').then(() => Promise.reject(signal.reason))])
   }
 
-export async function findWithin(
+export async function findRepositoryWithin(
   server: BackupServer,
-  store: Store,
+  store: BackupStore,
   claim: string,
   timeoutMs: number,
   signal: AbortSignal,
@@ -61,7 +61,7 @@ export async function findWithin(
     server,
     timeoutMs,
     signal,
-    abandoning(() => store.find(key, claim)),
+    abandonOnAbort(() => store.find(key, claim)),
   )
 }
 
@@ -70,7 +70,7 @@ export async function findWithin(
  */
 export function whileResponding<T>(
   server: BackupServer,
-  store: Store,
+  store: BackupStore,
   claim: string,
   signal: AbortSignal,
   task: Task<T>,
@@ -78,7 +78,7 @@ export function whileResponding<T>(
   const watch: Task<Error> = async (ended) => {
     for (let failures = 0; failures < 2; ) {
       await server.clock.sleep(PROBE_MS, ended)
-      failures = await findWithin(server, store, claim, PROBE_MS, ended).then(
+      failures = await findRepositoryWithin(server, store, claim, PROBE_MS, ended).then(
         () => 0,
         () => failures + 1,
       )
@@ -86,5 +86,5 @@ export function whileResponding<T>(
     return new VolumeError(`${store.locationName()} has stopped responding`, TIMEOUT_HINT)
   }
 
-  return withWatchdog(signal, watch, abandoning(task))
+  return withWatchdog(signal, watch, abandonOnAbort(task))
 }

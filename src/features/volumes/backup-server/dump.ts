@@ -1,5 +1,5 @@
 /** Runs a volume's dump command in a container of its app. */
-import { COMMAND_ANNOTATION, CONTAINER_ANNOTATION, type Method } from '../core/policy.ts'
+import { type BackupMethod, COMMAND_ANNOTATION, CONTAINER_ANNOTATION } from '../core/policy.ts'
 import { VolumeError } from '../errors.ts'
 import { podsUsing } from '../kubernetes/pods.ts'
 import type { BackupServer } from './backup-server.ts'
@@ -7,12 +7,12 @@ import type { BackupServer } from './backup-server.ts'
 /**
  * Runs the app's dump command. Returns the details that the volume's machine needs to check that a dump was written.
  */
-export async function dump(
+export async function runDumpCommand(
   { api, exec }: BackupServer,
   claim: string,
-  method: Extract<Method, { kind: 'dump' }>,
+  method: Extract<BackupMethod, { kind: 'dump' }>,
   signal: AbortSignal,
-): Promise<Method> {
+): Promise<BackupMethod> {
   const [container] = (await podsUsing(api, claim, method.container)).flatMap(({ writer }) => writer ?? [])
   if (container === undefined) {
     throw new VolumeError(

@@ -5,26 +5,32 @@
  */
 
 import { inMebibytes } from '../../../host/base/files/free-space.ts'
-import { Unanswered } from '../calls.ts'
+import { NoResponseError } from '../calls.ts'
 import {
   isAlive,
   type LocalVolume,
-  machineCalled,
+  machineNamed,
   type Reason,
   type StoredVolumeRequest,
   type VolumeRecord,
 } from '../core/record.ts'
-import type { Found } from '../core/snapshots.ts'
+import type { LocatedSnapshot } from '../core/snapshots.ts'
 import { errorOf, VolumeError } from '../errors.ts'
 import { NoSpaceError } from '../free-space.ts'
-import { bindVolume, wakeClaim, withdrawVolume } from '../kubernetes/binding.ts'
+import { bindVolume, deleteVolumeObject, triggerClaimRebind } from '../kubernetes/binding.ts'
 import { stopPods } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
 import type { Repository } from '../restic.ts'
-import { backUp, passOver, saveHere, sourceOf } from './back-up.ts'
-import { type BackupServer, livingMachine, type Work } from './backup-server.ts'
-import { findWithin, PROBE_MS, transferMs, whileResponding, withDeadline } from './deadlines.ts'
-import { ensureLocalRepository, readableOf } from './repositories.ts'
+import { backUpVolume, reassignBackupServer, requireSourceMachine, saveToLocalRepository } from './back-up.ts'
+import { type BackupServer, type JobContext, requireAliveMachine } from './backup-server.ts'
+import {
+  findRepositoryWithin,
+  PROBE_MS,
+  transferTimeoutMs,
+  whileResponding,
+  withDeadline,
+} from './deadlines.ts'
+import { ensureLocalRepository, readableSnapshotsOf } from './repositories.ts'
 
 const LEASE_RENEW_INTERVAL_MS = 2_000
 const NO_SIZE = { bytes: 0 }
@@ -43,7 +49,7 @@ export class VolumeOperation {
   readonly #server: BackupServer
   readonly #volume: LocalVolume
   readonly #leaseLost = new AbortController()
-  readonly #jobContext: Work
+  readonly #jobContext: JobContext
   #request: StoredVolumeRequest
   #progress: string
   #caveat = ''
@@ -110,13 +116,13 @@ export class VolumeOperation {
 
     try {
       await this.#updateRequest({ step: 'prepare' })
-      await withDeadline(server, transferMs(volume), jobContext.signal, (signal) =>
+      await withDeadline(server, transferTimeoutMs(volume), jobContext.signal, (signal) =>
         this.#transferData({ ...jobContext, signal }),
       )
       return true
     } catch (error) {
       jobContext.signal.throwIfAborted()
-      const nextServer = error instanceof NoSpaceError ? await passOver(server, volume) : null
+      const nextServer = error instanceof NoSpaceError ? await reassignBackupServer(server, volume) : null
       if (nextServer === null) {
         await this.#rollBack(errorOf(error))
       } else {
@@ -127,7 +133,7 @@ export class VolumeOperation {
     }
   }
 
-  async #transferData(jobContext: Work): Promise<void> {
+  async #transferData(jobContext: JobContext): Promise<void> {
     const server = this.#server
     const volume = this.#volume
     const { kind, snapshot } = this.#request
@@ -135,27 +141,30 @@ export class VolumeOperation {
 
     if (kind === 'save') {
       if (method === null) throw new Error('an annotation on the claim disables its backups')
-      await backUp(server, volume, this.#request.isFinal ? { kind: 'stopped' } : method, jobContext)
+      await backUpVolume(server, volume, this.#request.isFinal ? { kind: 'stopped' } : method, jobContext)
     } else if (snapshot !== null) {
       await this.#clearTarget(snapshot, jobContext.signal)
       await this.#fetch(await this.#localSource(snapshot, jobContext), jobContext)
       await this.#stopApp()
     } else if (!(await this.#moveDirectly(jobContext))) {
       // Back up once while the app still runs, so that only the last changes have to be copied while it is stopped.
-      const precopy = method === null ? null : await saveHere(server, volume, method, jobContext)
+      const precopy = method === null ? null : await saveToLocalRepository(server, volume, method, jobContext)
       await this.#clearTarget(precopy?.backup ?? NO_SIZE, jobContext.signal)
       await this.#stopApp()
-      await this.#fetch(await saveHere(server, volume, { kind: 'stopped' }, jobContext), jobContext)
+      await this.#fetch(
+        await saveToLocalRepository(server, volume, { kind: 'stopped' }, jobContext),
+        jobContext,
+      )
     }
   }
 
   /** Moves the volume with rsync. Returns false, with the app still running, if that is not possible. */
-  async #moveDirectly({ signal, report }: Work): Promise<boolean> {
+  async #moveDirectly({ signal, report }: JobContext): Promise<boolean> {
     const { call, clock } = this.#server
     const { path, record } = this.#volume
     const requestId = this.#request.id
-    const source = await sourceOf(this.#server, this.#volume, signal)
-    const target = livingMachine(this.#server, this.#request.to)
+    const source = await requireSourceMachine(this.#server, this.#volume, signal)
+    const target = requireAliveMachine(this.#server, this.#request.to)
 
     const send = async (isFinal: boolean): Promise<number> => {
       const startedAt = clock.monotonic()
@@ -191,10 +200,10 @@ export class VolumeOperation {
   }
 
   async #clearTarget(
-    { bytes, diskBytes = bytes }: Pick<Found, 'bytes' | 'diskBytes'>,
+    { bytes, diskBytes = bytes }: Pick<LocatedSnapshot, 'bytes' | 'diskBytes'>,
     signal: AbortSignal,
   ): Promise<void> {
-    const target = livingMachine(this.#server, this.#request.to)
+    const target = requireAliveMachine(this.#server, this.#request.to)
 
     // Check that no other server has taken over this restore or move. The next call empties the download directory on
     // the target machine, which a newer restore could already be using.
@@ -207,14 +216,14 @@ export class VolumeOperation {
    * downloaded to this server, because agents get no S3 credentials.
    */
   async #localSource(
-    { store: kind, place: location, id, at, cluster }: Found,
-    jobContext: Work,
+    { store: kind, place: location, id, at, cluster }: LocatedSnapshot,
+    jobContext: JobContext,
   ): Promise<Source> {
     const server = this.#server
     const { claim } = this.#volume
     const { localStore, offSiteStores: external, tools } = server
     const store = [localStore, ...external].find((candidate) => candidate.kind === kind)
-    const from = store && (await findWithin(server, store, claim, PROBE_MS, jobContext.signal))
+    const from = store && (await findRepositoryWithin(server, store, claim, PROBE_MS, jobContext.signal))
     if (!store || !from) throw new Error(`${location} no longer has the backup`)
     if (kind !== 'bucket') return { repository: from, snapshot: id }
 
@@ -226,14 +235,14 @@ export class VolumeOperation {
       ),
     )
 
-    const copy = (await tools.listSnapshots(repository, jobContext).catch(readableOf)).find(
+    const copy = (await tools.listSnapshots(repository, jobContext).catch(readableSnapshotsOf)).find(
       (candidate) => candidate.at === at && candidate.cluster === cluster,
     )
     if (copy === undefined) throw new Error(`${location} no longer has the backup`)
     return { repository, snapshot: copy.id }
   }
 
-  async #fetch({ repository, snapshot }: Source, { report, signal }: Work): Promise<void> {
+  async #fetch({ repository, snapshot }: Source, { report, signal }: JobContext): Promise<void> {
     const { to, id } = this.#request
     const progressText = `bringing the data to ${to}`
     report(progressText)
@@ -247,7 +256,7 @@ export class VolumeOperation {
     const fetchRequest = { path: this.#volume.path, snapshot, order: id }
     await this.#server.tools.lend(repository, accessOptions, (servedRepository, ended) =>
       this.#server.call(
-        livingMachine(this.#server, to),
+        requireAliveMachine(this.#server, to),
         'fetch',
         { ...fetchRequest, repository: servedRepository },
         ended,
@@ -259,7 +268,7 @@ export class VolumeOperation {
     const { api, view } = this.#server
     this.#jobContext.report('stopping the app')
     await this.#updateRequest({ step: 'stop' })
-    await withdrawVolume(api, this.#request.object, this.#confirmLease)
+    await deleteVolumeObject(api, this.#request.object, this.#confirmLease)
 
     const startedAt = this.#server.clock.monotonic()
     for (;;) {
@@ -287,7 +296,7 @@ export class VolumeOperation {
       await this.#updateRequest({ step: 'swap' })
       try {
         previousDataPath = await server.call(
-          livingMachine(server, to),
+          requireAliveMachine(server, to),
           'swap',
           { path, order: id },
           this.#jobContext.signal,
@@ -296,7 +305,7 @@ export class VolumeOperation {
         this.#jobContext.signal.throwIfAborted()
         // If the request to swap in the restored directory got no response, the swap may be half done. For an in-place
         // restore, throw instead of rolling back, because a rollback could start the app without its data.
-        if (error instanceof Unanswered && to === machine && machineCalled(server.view(), to) !== null) {
+        if (error instanceof NoResponseError && to === machine && machineNamed(server.view(), to) !== null) {
           throw error
         }
         // After a failed in-place swap, only the machine knows where the data is. Its error says so if the data has moved.
@@ -309,7 +318,7 @@ export class VolumeOperation {
     await bindVolume(server.api, object, machine, to, this.#confirmLease)
     // Prompt Kubernetes to rebind the PersistentVolumeClaim now. Errors are ignored, because Kubernetes rebinds it
     // later anyway.
-    await wakeClaim(server.api, server.clock, claim).catch(() => undefined)
+    await triggerClaimRebind(server.api, server.clock, claim).catch(() => undefined)
 
     const previousDataNote = this.#describePreviousData(previousDataPath, to)
     await this.#recordOutcome(

@@ -1,12 +1,12 @@
 /** Lists a PersistentVolumeClaim's backups on the servers' disks, in their backup directories and in the S3 bucket. */
 
-import { type Asks, Unanswered } from '../calls.ts'
+import { NoResponseError, type VolumeCallRequest } from '../calls.ts'
 import type { FoundBackups } from '../core/listing.ts'
 import type { Snapshot } from '../core/snapshots.ts'
 import { errorOf } from '../errors.ts'
 import { IncompleteListing } from '../restic.ts'
 import type { BackupServer } from './backup-server.ts'
-import { abandoning, findWithin, withDeadline } from './deadlines.ts'
+import { abandonOnAbort, findRepositoryWithin, withDeadline } from './deadlines.ts'
 import { MissingFolder } from './stores.ts'
 
 /** The timeout for finding a volume's restic repository in a backup location. */
@@ -25,9 +25,9 @@ const failedListing = (name: string, error: unknown): FoundBackups => ({
 })
 
 /** Lists a PersistentVolumeClaim's backups in the backup locations that this server can access. */
-export async function backupsHere(
+export async function listLocalBackups(
   server: BackupServer,
-  { claim, isLocal }: Asks<'backups'>,
+  { claim, isLocal }: VolumeCallRequest<'backups'>,
   ended: AbortSignal,
 ): Promise<FoundBackups> {
   const lists = [server.localStore, ...(isLocal ? [] : server.offSiteStores)].map(
@@ -41,9 +41,9 @@ export async function backupsHere(
         }))
 
       try {
-        const repository = await findWithin(server, store, claim, FIND_TIMEOUT_MS, ended)
+        const repository = await findRepositoryWithin(server, store, claim, FIND_TIMEOUT_MS, ended)
         if (repository === null) return mergeListings([])
-        const list = abandoning((signal) =>
+        const list = abandonOnAbort((signal) =>
           server.tools.listSnapshots(repository, { signal, isUrgent: true }),
         )
         return { backups: withLocation(await withDeadline(server, LIST_TIMEOUT_MS, ended, list)), silent: [] }
@@ -74,7 +74,7 @@ export async function findBackups(
       ? server
           .call(peer, 'backups', { claim, isLocal }, signal)
           .catch((error: unknown) => failedListing(peer.name, error))
-      : failedListing(peer.name, new Unanswered(peer.name)),
+      : failedListing(peer.name, new NoResponseError(peer.name)),
   )
 
   const { backups, silent } = mergeListings(await Promise.all(lists))

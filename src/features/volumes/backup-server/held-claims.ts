@@ -5,7 +5,7 @@ import { backupServerOf } from '../core/jobs.ts'
 import type { LocalVolume, StoredVolumeRequest } from '../core/record.ts'
 import { readClaims, setHeld } from '../kubernetes/claims.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
-import { placedPodNames, podsUsing } from '../kubernetes/pods.ts'
+import { podsUsing, scheduledPodNames } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
 import { type BackupServer, wakeServers } from './backup-server.ts'
 
@@ -15,7 +15,7 @@ const POD_TERMINATION_GRACE_MS = 2 * 60_000
 const DAMAGED_RETRY_INTERVAL_MS = 5 * 60_000
 
 /** Returns why the final backup of the claim with this UID has failed, or null. */
-export const failureOf = (volume: LocalVolume | undefined, uid: string): string | null => {
+export const finalBackupFailureOf = (volume: LocalVolume | undefined, uid: string): string | null => {
   const outcome = volume?.record?.outcome
   return outcome?.id === uid && !outcome.ok ? outcome.message : null
 }
@@ -48,10 +48,10 @@ export class HeldClaims {
         continue
       }
 
-      const [pod] = placedPodNames(await podsUsing(api, claim))
+      const [pod] = scheduledPodNames(await podsUsing(api, claim))
       const isOverdue =
         pod !== undefined && now - (this.#deletedAt.get(uid) ?? now) >= POD_TERMINATION_GRACE_MS
-      const failure = isOverdue ? `the pod ${pod} still uses it` : failureOf(volume, uid)
+      const failure = isOverdue ? `the pod ${pod} still uses it` : finalBackupFailureOf(volume, uid)
       if (failure !== null) {
         problems.push({
           code: `volume.not-deleted.${claim}`,
@@ -97,7 +97,8 @@ async function requestFinalBackup(
 ): Promise<void> {
   const view = server.view()
   // Retry on this server, because 0.4.0 ignores `isFinal` and would run a dump command without a pod.
-  const executorId = (failureOf(volume, id) === null && backupServerOf(volume, view)?.id) || view.self
+  const executorId =
+    (finalBackupFailureOf(volume, id) === null && backupServerOf(volume, view)?.id) || view.self
   for (const peer of view.machines.filter((candidate) => candidate.id === executorId)) {
     await server.call(peer, 'wake', null, signal)
   }

@@ -1,15 +1,15 @@
 /** Creates, checks and prunes the repositories of a backup server. */
 
-import type { Copy, LocalVolume } from '../core/record.ts'
+import type { BackupCopy, LocalVolume } from '../core/record.ts'
 import { DAY_MS, expiredSnapshots, type Snapshot } from '../core/snapshots.ts'
 import { errorOf, VolumeError } from '../errors.ts'
 import { NoSpaceError } from '../free-space.ts'
 import type { Repository } from '../restic.ts'
 import { DamagedRepository, IncompleteListing } from '../restic.ts'
-import type { BackupServer, Work } from './backup-server.ts'
-import { findWithin, PROBE_MS, withDeadline } from './deadlines.ts'
+import type { BackupServer, JobContext } from './backup-server.ts'
+import { findRepositoryWithin, PROBE_MS, withDeadline } from './deadlines.ts'
 import { withTemplate } from './repository-template.ts'
-import type { Store } from './stores.ts'
+import type { BackupStore } from './stores.ts'
 
 /**
  * The percentage of a repository's data that the daily check samples. About 75 % of the data is read within a month.
@@ -17,7 +17,7 @@ import type { Store } from './stores.ts'
 const READ_BACK_PERCENT = 5
 
 /** Returns the snapshots that an incomplete listing could read, and rethrows any other error. */
-export function readableOf(error: unknown): Snapshot[] {
+export function readableSnapshotsOf(error: unknown): Snapshot[] {
   if (error instanceof IncompleteListing) return error.readable
   throw error
 }
@@ -30,7 +30,7 @@ export function readableOf(error: unknown): Snapshot[] {
 export async function ensureLocalRepository(
   server: BackupServer,
   { claim, record }: Pick<LocalVolume, 'claim' | 'record'>,
-  jobContext: Work,
+  jobContext: JobContext,
 ): Promise<Repository> {
   const { localStore, offSiteStores: external, log } = server
   const key = await server.key()
@@ -53,7 +53,7 @@ export async function ensureLocalRepository(
 
   for (const store of external.toReversed()) {
     try {
-      const templateRepository = await findWithin(server, store, claim, PROBE_MS, jobContext.signal)
+      const templateRepository = await findRepositoryWithin(server, store, claim, PROBE_MS, jobContext.signal)
       if (templateRepository !== null) {
         return await withDeadline(server, 6 * PROBE_MS, jobContext.signal, (signal) =>
           localStore.findOrCreate(key, claim, { ...jobContext, signal }, templateRepository),
@@ -81,15 +81,15 @@ function withServerName({ localStore }: BackupServer, error: unknown): VolumeErr
   )
 }
 
-export const isCheckDue = ({ clock }: BackupServer, { checkedAt }: Copy): boolean =>
+export const isCheckDue = ({ clock }: BackupServer, { checkedAt }: BackupCopy): boolean =>
   checkedAt === null || Math.abs(clock.now() - checkedAt) >= DAY_MS
 
 /** Runs a job that writes to a repository. If the disk fills up, prunes the repository so that a retry may fit. */
 export async function withPruneOnFullDisk<T>(
   server: BackupServer,
-  store: Store,
+  store: BackupStore,
   repository: Repository,
-  jobContext: Work,
+  jobContext: JobContext,
   job: () => Promise<T>,
 ): Promise<T> {
   try {
@@ -106,9 +106,9 @@ export async function withPruneOnFullDisk<T>(
 /** Deletes expired backups. A failure is only logged, because the bucket's credentials may deliberately forbid deletion. */
 async function prune(
   server: BackupServer,
-  store: Store,
+  store: BackupStore,
   repository: Repository,
-  jobContext: Work,
+  jobContext: JobContext,
 ): Promise<void> {
   try {
     // In off-site repositories, prune only this cluster's snapshots. Those of a cluster that it replaced are kept.
@@ -133,14 +133,14 @@ async function prune(
  * Checks and prunes a restic repository once a day. `muster volume save` rechecks a damaged repository at once.
  * @param isLastCopy true if the volume is about to be deleted, so that all data must be read back now
  */
-export async function maintain(
+export async function checkAndPrune(
   server: BackupServer,
-  store: Store,
+  store: BackupStore,
   repository: Repository,
-  copy: Copy,
-  jobContext: Work,
+  copy: BackupCopy,
+  jobContext: JobContext,
   isLastCopy = false,
-): Promise<Copy> {
+): Promise<BackupCopy> {
   const checkedAt = server.clock.now()
   const isDamaged = copy.damage !== null
   if (!isLastCopy && !isCheckDue(server, copy) && !(isDamaged && jobContext.isUrgent)) return copy

@@ -16,7 +16,7 @@ import type { Repository } from '../restic.ts'
 import { removeTree } from '../tools.ts'
 import { listenWithSmallWindow } from './receive-window.ts'
 
-export interface Terms {
+export interface RepositoryAccessOptions {
   /** This machine's address in the mesh. */
   readonly host: string
   readonly mayAppend: boolean
@@ -33,9 +33,9 @@ const CONNECTIONS_MAX = 32
  * Serves the repository while `job` runs. Returns the job's result and any uploaded restic snapshot. The snapshot is
  * added to the repository only if the job succeeds.
  */
-export async function lend<T>(
+export async function serveRepository<T>(
   repository: Repository,
-  options: Terms,
+  options: RepositoryAccessOptions,
   job: (servedRepository: Repository, signal: AbortSignal) => Promise<T>,
 ): Promise<{ given: T; snapshot: string | null }> {
   const session = new RestSession(repository.address, options)
@@ -76,13 +76,13 @@ class RestSession {
   readonly secret = randomBytes(24).toString('hex')
   readonly parts: string
   readonly #directory: string
-  readonly #options: Terms
+  readonly #options: RepositoryAccessOptions
   #snapshot: { readonly id: string; readonly part: string } | null = null
   #bytes = 0
   /** The total size of uploads in progress, which the free space does not reflect yet. */
   #pendingUploadBytes = 0
 
-  constructor(directory: string, options: Terms) {
+  constructor(directory: string, options: RepositoryAccessOptions) {
     this.#directory = directory
     this.#options = options
     this.parts = join(directory, 'parts')

@@ -1,13 +1,13 @@
 /** Runs the job that features/volumes/core/jobs.ts has chosen. */
 
 import type { Job } from '../core/jobs.ts'
-import { isAlive, type LocalVolume, machineCalled } from '../core/record.ts'
+import { isAlive, type LocalVolume, machineNamed } from '../core/record.ts'
 import { errorOf, VolumeError } from '../errors.ts'
 import { NoSpaceError } from '../free-space.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { changeRecord } from '../kubernetes/records.ts'
-import { backUp, copyOffSite, passOver } from './back-up.ts'
-import { type BackupServer, livingMachine } from './backup-server.ts'
+import { backUpVolume, copyOffSite, reassignBackupServer } from './back-up.ts'
+import { type BackupServer, requireAliveMachine } from './backup-server.ts'
 import { VolumeOperation } from './execute-request.ts'
 import { submitVolumeRequest } from './submit-request.ts'
 
@@ -26,8 +26,9 @@ export async function runJob(
   switch (job) {
     case 'back up':
       if (policy.method === null) return
-      return await backUp(server, volume, policy.method, jobContext).catch(async (error: unknown) => {
-        if (!(error instanceof NoSpaceError) || (await passOver(server, volume)) === null) throw error
+      return await backUpVolume(server, volume, policy.method, jobContext).catch(async (error: unknown) => {
+        if (!(error instanceof NoSpaceError) || (await reassignBackupServer(server, volume)) === null)
+          throw error
       })
     case 'copy':
       await copyOffSite(server, volume, record?.copies ?? [], jobContext)
@@ -64,7 +65,7 @@ async function retireOldCopies(
     )
     const backupCopyPath = isInUse
       ? null
-      : await server.call(livingMachine(server, machine), 'retire', { path }, signal)
+      : await server.call(requireAliveMachine(server, machine), 'retire', { path }, signal)
     if (backupCopyPath !== null)
       server.log('info', 'volume.moved-aside', { claim, machine, aside: backupCopyPath })
     await changeRecord(server, volume, ({ left: formerMachines }) => ({
@@ -80,8 +81,8 @@ async function recover(server: BackupServer, volume: LocalVolume, signal: AbortS
   const { claim, machine, path } = volume
   const view = server.view()
   if (
-    machineCalled(view, machine) !== null &&
-    (await server.call(livingMachine(server, machine), 'look', { path }, signal)) === 'known'
+    machineNamed(view, machine) !== null &&
+    (await server.call(requireAliveMachine(server, machine), 'look', { path }, signal)) === 'known'
   ) {
     await changeRecord(server, volume, () => ({
       cluster: view.cluster,

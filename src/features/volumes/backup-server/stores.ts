@@ -13,14 +13,14 @@ import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { goVariables } from '../../../host/base/outbound/proxies.ts'
 import { S3Destination, type S3Options } from '../../backups/s3-destination.ts'
 import { keysOf } from '../../backups/s3-target.ts'
-import type { Found } from '../core/snapshots.ts'
+import type { LocatedSnapshot } from '../core/snapshots.ts'
 import { VolumeError } from '../errors.ts'
 import { requireFreeSpace } from '../free-space.ts'
 import { createRepository, type Repository, requireRestic } from '../restic.ts'
-import { type Pace, removeTree } from '../tools.ts'
+import { type JobOptions, removeTree } from '../tools.ts'
 
-export interface Store {
-  readonly kind: Found['store']
+export interface BackupStore {
+  readonly kind: LocatedSnapshot['store']
   /** The backup location's display name. */
   locationName(): string
   /** Lists the repositories as `NAMESPACE/NAME`. */
@@ -37,7 +37,7 @@ export interface Store {
   findOrCreate(
     key: string,
     claim: string,
-    jobOptions: Pace,
+    jobOptions: JobOptions,
     template?: Omit<Repository, 'password'>,
   ): Promise<Repository>
 }
@@ -62,7 +62,7 @@ export function directoryStore(
   root: string,
   displayName: () => string,
   systemRoot = '/',
-): Store {
+): BackupStore {
   const repositoryFor = (key: string, claim: string): Repository => ({
     address: join(root, pathOf(key, claim)),
     password: passwordOf(key, claim),
@@ -70,7 +70,7 @@ export function directoryStore(
 
   let pendingLookup: Promise<string | null> | null = null
 
-  const find: Store['find'] = async (key, claim) => {
+  const find: BackupStore['find'] = async (key, claim) => {
     // Concurrent callers share one lookup of the backup directory. If that is a hanging network share, each separate
     // call would block one of Node's few I/O threads.
     pendingLookup ??= nullIfMissing(realpath(root)).finally(() => {
@@ -128,7 +128,7 @@ export function directoryStore(
   }
 }
 
-export function bucketStore(options: S3Options): Store {
+export function bucketStore(options: S3Options): BackupStore {
   const destination = new S3Destination(options)
   const { region, origin } = options
 

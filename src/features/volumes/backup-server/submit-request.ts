@@ -4,17 +4,17 @@ import { randomUUID } from 'node:crypto'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { backupsOfFreshVolume } from '../core/claims.ts'
 import type { DeletedVolume } from '../core/deleted-volumes.ts'
-import { backupServerOf, homeFor } from '../core/jobs.ts'
-import type { FoundBackups, Planned, VolumeRequest } from '../core/listing.ts'
+import { backupServerOf, defaultTargetFor } from '../core/jobs.ts'
+import type { FoundBackups, PlannedOperation, VolumeRequest } from '../core/listing.ts'
 import { BACKUP_ANNOTATION } from '../core/policy.ts'
-import { absence } from '../core/problems.ts'
+import { machineUnavailableReason } from '../core/problems.ts'
 import {
   awaitsRecovery,
   type ClusterView,
   isAlive,
   isCancellable,
   type LocalVolume,
-  machineCalled,
+  machineNamed,
   type StoredVolumeRequest,
   type VolumeRecord,
 } from '../core/record.ts'
@@ -23,7 +23,7 @@ import { VolumeError } from '../errors.ts'
 import { type Inventory, readInventory } from '../kubernetes/inventory.ts'
 import { podsUsing } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
-import { type BackupServer, livingMachine, wakeServers } from './backup-server.ts'
+import { type BackupServer, requireAliveMachine, wakeServers } from './backup-server.ts'
 import { findBackups } from './find-backups.ts'
 
 /**
@@ -35,7 +35,7 @@ export async function submitVolumeRequest(
   request: VolumeRequest,
   signal: AbortSignal,
   isAutomatic = false,
-): Promise<Planned> {
+): Promise<PlannedOperation> {
   const { kind, claim } = request
   const { volumes, unsaved, deleted } = await readInventory(server.api)
   const volume = volumes.find((candidate) => candidate.claim === claim)
@@ -143,7 +143,7 @@ function disruptionWarnings(
     )
   }
 
-  if (machineCalled(view, volume.machine)?.alive === false) {
+  if (machineNamed(view, volume.machine)?.alive === false) {
     warnings.push(
       `if ${volume.machine} is only disconnected, the app keeps running there on the old data until it reconnects`,
     )
@@ -193,7 +193,7 @@ async function storeRequest(
 }
 
 /** Cancels a requested volume operation by revoking its lease. If there is none, aborts any scheduled backup. */
-async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean): Promise<Planned> {
+async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean): Promise<PlannedOperation> {
   const planned = {
     id: randomUUID(),
     from: volume.machine,
@@ -247,7 +247,7 @@ function requireData(kind: 'save' | 'move', volume: LocalVolume, view: ClusterVi
     )
   }
 
-  const absenceReason = absence(volume, view)
+  const absenceReason = machineUnavailableReason(volume, view)
   if (absenceReason !== null)
     throw new VolumeError(`${errorPrefix}: ${absenceReason.message}`, absenceReason.hint)
   if (kind === 'save' && volume.policy.method === null) {
@@ -275,14 +275,15 @@ async function chooseTargetMachine(
     .map(({ name }) => name)
 
   const staysInPlace = kind === 'restore' && isAlive(view, volume.machine)
-  const target = to ?? (staysInPlace ? volume.machine : homeFor(volume, allVolumes, schedulableNodes))
+  const target =
+    to ?? (staysInPlace ? volume.machine : defaultTargetFor(volume, allVolumes, schedulableNodes))
   if (target === null) {
     throw new VolumeError('no other machine is ready to run the volume’s pods', 'see `kubectl get nodes`')
   }
   if (kind === 'move' && target === volume.machine) {
     throw new VolumeError(`the volume of ${volume.claim} is already on ${target}`, 'see `muster volume list`')
   }
-  if (machineCalled(view, target) === null) {
+  if (machineNamed(view, target) === null) {
     throw new VolumeError(`no machine is called ${target}`, 'see `muster node list`')
   }
 
@@ -298,7 +299,7 @@ async function chooseTargetMachine(
     )
   }
 
-  livingMachine(server, target)
+  requireAliveMachine(server, target)
   if (!readyNodes.some(({ name }) => name === target)) {
     throw new VolumeError(
       `the target machine ${target} is not ready for pods`,

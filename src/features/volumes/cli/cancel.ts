@@ -8,7 +8,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { VOLUME_ROUTES } from '../api.ts'
-import { accepted } from './follow.ts'
+import { requireOk } from './follow.ts'
 import { CLAIM_HELP, parseClaim } from './text.ts'
 
 const HELP = `
@@ -25,7 +25,7 @@ export function addVolumeCancel(volume: Command, context: Context): void {
     .addHelpText('after', HELP)
     .action(async (claimArg: string, options: JsonOption & SocketOption) => {
       const claim = parseClaim(claimArg)
-      accepted(await context.connect(options).routes(VOLUME_ROUTES).orderVolume({ kind: 'cancel', claim }))
+      requireOk(await context.connect(options).routes(VOLUME_ROUTES).orderVolume({ kind: 'cancel', claim }))
       const message = `the servers are cancelling any job for ${claim}; \`muster volume list\` shows when it has ended`
       if (options.json) context.printJson({ ok: true, message })
       else context.print(message)

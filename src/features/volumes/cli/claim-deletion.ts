@@ -16,7 +16,7 @@ import {
   parentKey,
 } from '../core/claims.ts'
 import { hasShrunk, newestFirst, preferring } from '../core/snapshots.ts'
-import { accepted, followRequest } from './follow.ts'
+import { followRequest, requireOk } from './follow.ts'
 import { timeText } from './text.ts'
 
 const POLL_INTERVAL_MS = 1_500
@@ -42,10 +42,10 @@ async function listClaims(
   const reply = await queryDaemon(() => routes.claims())
   if (reply.kind === 'cannot-tell') throw reply.error
   // A busy Kubernetes API can miss one deadline.
-  if (reply.kind === 'answered') return accepted(reply.value.ok ? reply.value : await routes.claims()).claims
+  if (reply.kind === 'answered') return requireOk(reply.value.ok ? reply.value : await routes.claims()).claims
 
   // 0.4.0 knows only the names of the claims, so any possible owner in a claim's namespace counts. @until 16
-  const { volumes } = accepted(await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }))
+  const { volumes } = requireOk(await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }))
   const owners = deleted.filter(
     (object) => mayOwnClaims(object) && !/^(PersistentVolumeClaim|Namespace)$/.test(object.kind),
   )
@@ -112,7 +112,7 @@ export async function withClaimBackups(
   const client = context.connect(options)
 
   const setHeld = async (isHeld: boolean): Promise<unknown> =>
-    accepted(await client.routes(CLAIM_ROUTES).holdClaims({ claims: [...claims], isHeld }))
+    requireOk(await client.routes(CLAIM_ROUTES).holdClaims({ claims: [...claims], isHeld }))
 
   if (options.skipVolumeBackup) {
     await send()
@@ -126,7 +126,7 @@ export async function withClaimBackups(
   for (const claim of claims) {
     context.printNote(`Backing up ${claim}.`)
     try {
-      const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'save', claim }))
+      const { id } = requireOk(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'save', claim }))
       const { volume } = await followRequest(client, claim, id, context)
       if (volume.damage) throw new Error(volume.damage)
     } catch (error) {

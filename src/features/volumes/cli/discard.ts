@@ -11,7 +11,7 @@ import {
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { VOLUME_ROUTES } from '../api.ts'
-import { accepted } from './follow.ts'
+import { requireOk } from './follow.ts'
 
 const HELP = `
 Exit codes: 0 success, 1 failed or cancelled, 2 usage error, 3 daemon unreachable. JSON output: {"ok": true}.`
@@ -32,7 +32,7 @@ export function addVolumeDiscard(volume: Command, context: Context): void {
         )
       }
 
-      const result = accepted(
+      const result = requireOk(
         await context
           .connect(options)
           .routes(VOLUME_ROUTES)

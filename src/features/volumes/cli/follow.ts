@@ -19,7 +19,7 @@ const PROGRESS_INTERVAL_MS = 5_000
 
 const withoutNumbers = (text: string): string => text.replaceAll(/[\d.,]+/g, '')
 
-export function accepted<T extends { ok: true }>(
+export function requireOk<T extends { ok: true }>(
   answer: T | { ok: false; message: string; hint: string },
 ): T {
   if (answer.ok) return answer

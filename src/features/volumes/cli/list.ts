@@ -13,9 +13,9 @@ import { sizeText } from '../../../cli/terminal/size.ts'
 import { table } from '../../../cli/terminal/table.ts'
 import { agoText, durationText } from '../../../host/api/status-text.ts'
 import { VOLUME_ROUTES } from '../api.ts'
-import type { FoundBackups, ListedVolume, Listing, NamedReason } from '../core/listing.ts'
+import type { FoundBackups, ListedVolume, NamedReason, VolumeListing } from '../core/listing.ts'
 import { hasShrunk, newestFirst } from '../core/snapshots.ts'
-import { accepted } from './follow.ts'
+import { requireOk } from './follow.ts'
 import { CLAIM_HELP, COPY_KIND_TEXT, parseClaim, timeText } from './text.ts'
 
 const HELP = `
@@ -58,10 +58,10 @@ async function list(claimArg: string | undefined, options: Options, context: Con
       : context.print(lines(plainly(result), context.io.now().getTime()).join('\n'))
 
   if (claimArg !== undefined) {
-    return printResult(accepted(await api.volumeBackups({ claim: parseClaim(claimArg) })), backupLines)
+    return printResult(requireOk(await api.volumeBackups({ claim: parseClaim(claimArg) })), backupLines)
   }
   if (options.setAside) {
-    return printResult(accepted(await api.setAsideCopies()), ({ copies, silent: unlisted }) => {
+    return printResult(requireOk(await api.setAsideCopies()), ({ copies, silent: unlisted }) => {
       const rows = copies.map(({ machine, bytes, path }) => [machine, sizeText(bytes), path])
       return [
         ...(rows.length === 0 ? ['no set-aside copy was found'] : table(['machine', 'size', 'path'], rows)),
@@ -70,9 +70,9 @@ async function list(claimArg: string | undefined, options: Options, context: Con
     })
   }
 
-  if (!options.deleted) return printResult(accepted(await api.localVolumes({})), volumeLines)
-  const deleted = accepted(await api.deletedClaims())
-  const withBackups = async (claim: string) => ({ claim, ...accepted(await api.volumeBackups({ claim })) })
+  if (!options.deleted) return printResult(requireOk(await api.localVolumes({})), volumeLines)
+  const deleted = requireOk(await api.deletedClaims())
+  const withBackups = async (claim: string) => ({ claim, ...requireOk(await api.volumeBackups({ claim })) })
   printResult(
     { ...deleted, claims: await Array.fromAsync(deleted.claims, withBackups) },
     ({ claims, silent: unlisted }, now) => [
@@ -93,7 +93,7 @@ function offSiteText(offSite: ListedVolume['offSite'], now: number): string {
   return offSite === null ? 'no' : ''
 }
 
-function volumeLines({ volumes, unsaved, notCopied = [] }: Listing, now: number): string[] {
+function volumeLines({ volumes, unsaved, notCopied = [] }: VolumeListing, now: number): string[] {
   const row = ({
     claim,
     machine,

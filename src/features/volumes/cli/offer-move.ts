@@ -6,7 +6,7 @@ import { isYes, promptUser } from '../../../cli/terminal/confirm.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../api.ts'
-import { accepted, followRequest } from './follow.ts'
+import { followRequest, requireOk } from './follow.ts'
 
 /** Offers to move a machine's volumes. Throws if a move fails, which aborts the machine's removal or reset. */
 export async function offerMove(client: DaemonClient, machine: string, context: Context): Promise<void> {
@@ -27,7 +27,7 @@ export async function offerMove(client: DaemonClient, machine: string, context: 
   const question = `${machine} has the data of ${joinNames(claims)}.\nMove it to another machine first? Each app is restarted. [y/N]`
   if (!isYes(await promptUser(question, context.io))) return
   for (const claim of claims) {
-    const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'move', claim }))
+    const { id } = requireOk(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'move', claim }))
     context.printNote((await followRequest(client, claim, id, context)).message)
   }
 }

@@ -15,9 +15,9 @@ import { sizeText } from '../../../cli/terminal/size.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { durationText } from '../../../host/api/status-text.ts'
 import { VOLUME_ROUTES } from '../api.ts'
-import type { Planned, VolumeRequest } from '../core/listing.ts'
+import type { PlannedOperation, VolumeRequest } from '../core/listing.ts'
 import type { CopyKind } from '../core/snapshots.ts'
-import { accepted, followRequest } from './follow.ts'
+import { followRequest, requireOk } from './follow.ts'
 import { type BackupOptions, CLAIM_HELP, parseClaim, parseTime, timeText, withBackupOptions } from './text.ts'
 
 interface Options extends JsonOption, SocketOption, BackupOptions {
@@ -75,7 +75,7 @@ async function transfer(
   const needsConfirmation = options.yes !== true
   if (needsConfirmation) requireTerminalOrYes(io)
   const client = context.connect(options)
-  let planned = accepted(
+  let planned = requireOk(
     await client.routes(VOLUME_ROUTES).orderVolume({ ...request, dryRun: needsConfirmation }),
   )
   const lines = planLines(claim, planned, io.now())
@@ -83,7 +83,7 @@ async function transfer(
   if (needsConfirmation) {
     await confirm(lines.join('\n'), io)
     // Request exactly the backup that the user confirmed, because a newer one may have been made during the prompt.
-    planned = accepted(
+    planned = requireOk(
       await client
         .routes(VOLUME_ROUTES)
         .orderVolume({ ...request, to: planned.to, at: planned.backup?.at ?? null }),
@@ -105,7 +105,11 @@ const CAVEATS: Readonly<Record<CopyKind, readonly string[]>> = {
   unfit: [`${LIVE_COPY_NOTE}: a database in it may be corrupt.`],
 }
 
-function planLines(claim: string, { from, to, backup, pods, warnings }: Planned, now: Date): string[] {
+function planLines(
+  claim: string,
+  { from, to, backup, pods, warnings }: PlannedOperation,
+  now: Date,
+): string[] {
   const summary =
     backup === null
       ? [

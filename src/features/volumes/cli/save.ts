@@ -11,7 +11,7 @@ import { CliError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { VOLUME_ROUTES } from '../api.ts'
-import { accepted, followRequest } from './follow.ts'
+import { followRequest, requireOk } from './follow.ts'
 import { CLAIM_HELP, COPY_KIND_TEXT, parseClaim } from './text.ts'
 
 type Options = JsonOption & SocketOption & { readonly acceptSize?: true }
@@ -35,7 +35,7 @@ export function addVolumeSave(volume: Command, context: Context): void {
 
 async function save(claim: string, options: Options, context: Context): Promise<void> {
   const client = context.connect(options)
-  const { id } = accepted(
+  const { id } = requireOk(
     await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'save', claim, acceptsSize: options.acceptSize }),
   )
   const { message, volume } = await followRequest(client, claim, id, context)

@@ -7,9 +7,9 @@ import { joinNames } from '../../../core/base/join-names.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import {
   type ClusterView,
-  isSound,
+  isHealthyCopy,
   type Machine,
-  machineCalled,
+  machineNamed,
   type Reason,
   type VolumeRecord,
 } from './record.ts'
@@ -37,7 +37,7 @@ function backupServerName({ cluster, copies: [serverCopy] }: VolumeRecord, view:
 
 function backupServer(record: VolumeRecord, view: ClusterView): Machine | null {
   const name = backupServerName(record, view)
-  return name === null ? null : machineCalled(view, name)
+  return name === null ? null : machineNamed(view, name)
 }
 
 /** Returns the off-site locations that lack the last backup. */
@@ -45,7 +45,7 @@ function missingLocations(record: VolumeRecord, view: ClusterView): string[] {
   if (backupServerName(record, view) === null) return []
 
   const offSite = record.copies.slice(1)
-  const failed = offSite.filter((copy) => !isSound(copy)).map(({ place }) => place)
+  const failed = offSite.filter((copy) => !isHealthyCopy(copy)).map(({ place }) => place)
   // Servers can have different locations. Those of the backup server count, once it has recorded them.
   if (offSite.length > 0 && backupServer(record, view)?.id !== view.self) return failed
   const untried = view.external.filter((name) => !offSite.some(({ place }) => place === name))
@@ -84,7 +84,7 @@ function notCopiedReason(record: VolumeRecord, view: ClusterView): Reason {
     }
   }
 
-  const failed = record.copies.slice(1).find((copy) => !isSound(copy))
+  const failed = record.copies.slice(1).find((copy) => !isHealthyCopy(copy))
   if (failed?.fault) return failed.fault
   if (failed?.damage) {
     return {

@@ -9,7 +9,7 @@ import {
   type LocalVolume,
   locationsWithNewestBackup,
   type Machine,
-  machineCalled,
+  machineNamed,
   type Reason,
   type StoredVolumeRequest,
 } from './record.ts'
@@ -52,7 +52,7 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
 
   const isResponsible = backupServerOf(volume, view)?.id === view.self
   const locations = locationsWithNewestBackup(record)
-  const source = machineCalled(view, locations[0] ?? '')
+  const source = machineNamed(view, locations[0] ?? '')
   const needsCopy = policy.method !== null && view.external.some((location) => !locations.includes(location))
 
   if (isResponsible && view.everyMs && policy.method !== null && isAlive(view, machine)) {
@@ -60,7 +60,7 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
     const isHealthy = hasBackupServer && record?.fault === null && (!needsCopy || source?.alive)
     if (sinceLastAttemptMs >= (isHealthy ? view.everyMs : Math.min(view.everyMs, RETRY_DELAY_MS)))
       return 'back up'
-    const isOtherMachine = machineCalled(view, machine)?.id !== view.self
+    const isOtherMachine = machineNamed(view, machine)?.id !== view.self
     if (isBackupOnOwnMachine(volume) && isOtherMachine && sinceLastAttemptMs >= RELOCATE_DELAY_MS)
       return 'back up'
   }
@@ -118,7 +118,7 @@ export function backupServerOf(
  * target, because one pod may mount several of them. Volumes from different machines get different targets if possible,
  * because they may belong to replicas of one database.
  */
-export function homeFor(
+export function defaultTargetFor(
   volume: LocalVolume,
   allVolumes: readonly LocalVolume[],
   schedulableMachines: readonly string[],

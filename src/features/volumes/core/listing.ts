@@ -3,7 +3,7 @@
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
 import { type DeletedVolume, deletedVolumeProblems } from './deleted-volumes.ts'
-import { problemsOf } from './problems.ts'
+import { problemsOfVolume } from './problems.ts'
 import { offSiteOf, otherServerOf } from './protection.ts'
 import {
   awaitsRecovery,
@@ -17,7 +17,7 @@ import {
   reasonSchema,
   recordSchema,
 } from './record.ts'
-import { foundSchema } from './snapshots.ts'
+import { locatedSnapshotSchema } from './snapshots.ts'
 
 const listedSchema = z.object({
   claim: z.string(),
@@ -54,10 +54,10 @@ export const listingSchema = z.object({
   /** The deleted claims whose last backup is missing from an off-site location. Absent up to muster 0.5.0. */
   notCopied: z.array(z.object({ claim: z.string(), message: z.string(), hint: z.string() })).optional(),
 })
-export type Listing = Inferred<typeof listingSchema>
+export type VolumeListing = Inferred<typeof listingSchema>
 
 export const backupsSchema = z.object({
-  backups: z.array(foundSchema),
+  backups: z.array(locatedSnapshotSchema),
   /** The backup locations that could not be listed in full. `isMissing` marks a directory that does not exist. */
   silent: z.array(namedReasonSchema.extend({ isMissing: z.boolean().optional() })),
 })
@@ -80,24 +80,27 @@ export const plannedSchema = z.object({
   id: z.string(),
   from: z.string(),
   to: z.string(),
-  backup: foundSchema.nullable(),
+  backup: locatedSnapshotSchema.nullable(),
   /** The pods that the operation will stop. */
   pods: z.array(z.string()),
   warnings: z.array(z.string()),
 })
-export type Planned = Inferred<typeof plannedSchema>
+export type PlannedOperation = Inferred<typeof plannedSchema>
 
 export const volumePreviewSchema = z.object({
   claim: z.string(),
   /** The backup that a restore takes by default. */
-  backup: foundSchema.nullable(),
+  backup: locatedSnapshotSchema.nullable(),
   /** The reasons why disaster recovery leaves the restore to an operator. */
   doubts: z.array(z.string()),
   notes: z.array(z.string()),
 })
 export type VolumePreview = z.infer<typeof volumePreviewSchema>
 
-export const listedNotCopied = (deleted: readonly DeletedVolume[], view: ClusterView): Listing['notCopied'] =>
+export const listedNotCopied = (
+  deleted: readonly DeletedVolume[],
+  view: ClusterView,
+): VolumeListing['notCopied'] =>
   deleted.flatMap((volume) =>
     deletedVolumeProblems([volume], view).map(({ message, hint }) => ({
       claim: volume.claim,
@@ -106,7 +109,7 @@ export const listedNotCopied = (deleted: readonly DeletedVolume[], view: Cluster
     })),
   )
 
-export function listed(volume: LocalVolume, view: ClusterView): ListedVolume {
+export function toListedVolume(volume: LocalVolume, view: ClusterView): ListedVolume {
   const { claim, machine, path, policy, record } = volume
   const isAwaitingRestore = awaitsRecovery(volume, view)
   return {
@@ -123,7 +126,7 @@ export function listed(volume: LocalVolume, view: ClusterView): ListedVolume {
     isAwaitingRestore,
     restoreError:
       isAwaitingRestore && record?.restoreFailedIn === view.cluster && !record.order ? record.fault : null,
-    problems: problemsOf(volume, view).map(({ message, hint }) => ({ message, hint })),
+    problems: problemsOfVolume(volume, view).map(({ message, hint }) => ({ message, hint })),
     order: record?.order ? { id: record.order.id, progress: record.order.progress } : null,
     outcome: record?.outcome ?? null,
   }

@@ -27,16 +27,16 @@ export const methodSchema = z.discriminatedUnion('kind', [
   /** Backs up the volume's files directly, without a temporary copy. A move uses this once it has stopped the app. */
   z.object({ kind: z.literal('stopped') }),
 ])
-export type Method = Inferred<typeof methodSchema>
+export type BackupMethod = Inferred<typeof methodSchema>
 
-export interface Policy {
+export interface BackupPolicy {
   /** The backup method, or null if backups are disabled for the volume. */
-  readonly method: Method | null
+  readonly method: BackupMethod | null
   /** The error in the claim's backup annotations, if any. Backups then use the default, so a typo cannot stop them. */
   readonly annotationError: string | null
 }
 
-export function policyOf(annotations: Readonly<Record<string, string>>): Policy {
+export function policyOf(annotations: Readonly<Record<string, string>>): BackupPolicy {
   const mode = annotations[BACKUP_ANNOTATION]?.trim().toLowerCase() ?? 'paused'
   const command = annotations[COMMAND_ANNOTATION]?.trim() ?? ''
   if (mode === 'none') return { method: null, annotationError: null }

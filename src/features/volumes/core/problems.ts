@@ -3,9 +3,9 @@
 import type { HostProblem } from '../../../core/base/problem.ts'
 import {
   BACKUP_ANNOTATION,
+  type BackupMethod,
   COMMAND_ANNOTATION,
   DUMP_FILE_ANNOTATION,
-  type Method,
   PAUSE_ANNOTATION,
 } from './policy.ts'
 import { isBackupOnOwnMachine, offSiteOf } from './protection.ts'
@@ -15,7 +15,7 @@ import {
   isAlive,
   isCancellable,
   type LocalVolume,
-  machineCalled,
+  machineNamed,
   type Reason,
   type VolumeRecord,
 } from './record.ts'
@@ -29,7 +29,7 @@ export const SPARSE_HINT =
   'free disk space, or install restic 0.15 or later on that machine: restic 0.14 restores sparse files at their full size'
 
 export function volumeProblems(volumes: readonly LocalVolume[], view: ClusterView): HostProblem[] {
-  const allProblems = volumes.flatMap((volume) => problemsOf(volume, view)).slice(0, PROBLEMS_MAX)
+  const allProblems = volumes.flatMap((volume) => problemsOfVolume(volume, view)).slice(0, PROBLEMS_MAX)
   return view.everyMs === null && volumes.length > 0 ? [UNSCHEDULED_PROBLEM, ...allProblems] : allProblems
 }
 
@@ -56,7 +56,7 @@ const annotateCommand = (claim: string): string =>
   `kubectl annotate --overwrite pvc -n ${claim.replace('/', ' ')}`
 const saveCommand = (claim: string): string => `\`muster volume save ${claim}\``
 
-export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[] {
+export function problemsOfVolume(volume: LocalVolume, view: ClusterView): HostProblem[] {
   const { claim, record, policy } = volume
   const problems: HostProblem[] = []
 
@@ -95,7 +95,7 @@ function checkLastAttempt(
 ): void {
   const { claim } = volume
   if (isLate(volume, view)) {
-    const reason = absence(volume, view) ?? error
+    const reason = machineUnavailableReason(volume, view) ?? error
     warn(
       `volume.late.${claim}`,
       `the backup of ${claim} is overdue${reason === null ? '' : `: ${reason.message}`}`,
@@ -123,7 +123,7 @@ function checkBackupServer(volume: LocalVolume, view: ClusterView, warn: AddWarn
 function checkBackupContents(
   volume: LocalVolume,
   { backup }: VolumeRecord,
-  method: Method,
+  method: BackupMethod,
   warn: AddWarning,
 ): void {
   const { claim } = volume
@@ -228,10 +228,10 @@ const RESTORE_IN_PROGRESS: Reason = {
 }
 
 /** Explains why the volume's machine is unavailable, or returns null if the machine is alive. */
-export function absence({ machine, claim }: LocalVolume, view: ClusterView): Reason | null {
+export function machineUnavailableReason({ machine, claim }: LocalVolume, view: ClusterView): Reason | null {
   if (isAlive(view, machine)) return null
   return {
-    message: `the volume is on ${machine}, which is ${machineCalled(view, machine) === null ? 'not in the cluster' : 'unreachable'}`,
+    message: `the volume is on ${machine}, which is ${machineNamed(view, machine) === null ? 'not in the cluster' : 'unreachable'}`,
     hint: `bring ${machine} back, or run \`muster volume restore ${claim}\``,
   }
 }

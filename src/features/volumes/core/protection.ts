@@ -4,7 +4,7 @@ import {
   type ClusterView,
   type LocalVolume,
   locationsWithNewestBackup,
-  machineCalled,
+  machineNamed,
   type VolumeRecord,
 } from './record.ts'
 
@@ -26,7 +26,7 @@ export function copiedTimes(record: VolumeRecord): Record<string, number> {
 export function otherServerOf(volume: LocalVolume, view: ClusterView): string | null {
   const [copy] = volume.record?.copies ?? []
   if (copy?.damage !== null || copy.place === volume.machine || awaitsRecovery(volume, view)) return null
-  const server = machineCalled(view, copy.place)
+  const server = machineNamed(view, copy.place)
   return server?.isServer && server.alive ? copy.place : null
 }
 

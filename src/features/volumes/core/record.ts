@@ -1,8 +1,8 @@
 /** Defines the record that servers keep in Kubernetes for each volume. Older releases drop fields they do not know. */
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
-import type { Policy } from './policy.ts'
-import { copyKindSchema, foundSchema } from './snapshots.ts'
+import type { BackupPolicy } from './policy.ts'
+import { copyKindSchema, locatedSnapshotSchema } from './snapshots.ts'
 
 /** A PersistentVolumeClaim as `namespace/name`. The pattern makes it safe to use as a relative path. */
 export const claimSchema = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}\/[a-z0-9][a-z0-9.-]{0,252}$/)
@@ -26,7 +26,7 @@ const operationSchema = z.object({
   at: z.number(),
   cluster: z.string(),
   to: z.string(),
-  snapshot: foundSchema.nullable(),
+  snapshot: locatedSnapshotSchema.nullable(),
   /**
    * A saved copy of the PersistentVolume, from which it is recreated. A restore or move deletes the PersistentVolume
    * temporarily, so that no pod can mount the volume while its data is replaced.
@@ -54,7 +54,7 @@ export const savedSchema = z.object({
   /** Why no consistent copy could be made, if the backup fell back to copying the volume while the app was writing. */
   misfit: z.string().max(2_048).nullable(),
 })
-export type Saved = Inferred<typeof savedSchema>
+export type SaveResult = Inferred<typeof savedSchema>
 
 const copySchema = z.object({
   place: z.string(),
@@ -65,7 +65,7 @@ const copySchema = z.object({
   /** The damage that the last `restic check` found, or null if it found none. */
   damage: z.string().nullable(),
 })
-export type Copy = Inferred<typeof copySchema>
+export type BackupCopy = Inferred<typeof copySchema>
 
 /** The encrypted `config` and key file of a restic repository. */
 export const templateSchema = z.object({ config: z.base64().max(4_096), key: z.base64().max(4_096) })
@@ -127,7 +127,7 @@ export interface LocalVolume {
   readonly claim: string
   readonly machine: string
   readonly path: string
-  readonly policy: Policy
+  readonly policy: BackupPolicy
   /** The volume's PersistentVolume object in Kubernetes. */
   readonly object: object
   /** The volume's stored backup state, or null until a server has run a job for the volume. */
@@ -175,10 +175,10 @@ export interface ClusterView {
   placesWithApp(volume: LocalVolume): readonly string[] | null
 }
 
-export const machineCalled = ({ machines }: ClusterView, name: string): Machine | null =>
+export const machineNamed = ({ machines }: ClusterView, name: string): Machine | null =>
   machines.find((machine) => machine.name === name) ?? null
 
-export const isAlive = (view: ClusterView, name: string): boolean => machineCalled(view, name)?.alive === true
+export const isAlive = (view: ClusterView, name: string): boolean => machineNamed(view, name)?.alive === true
 
 export const awaitsRecovery = ({ record }: LocalVolume, { cluster }: ClusterView): boolean =>
   record !== null && record.cluster !== cluster
@@ -188,13 +188,14 @@ export const locationsWithNewestBackup = (record: VolumeRecord | null): string[]
   record?.copies.flatMap(({ place: location, fault: error }) => (error === null ? location : [])) ?? []
 
 /** Whether a location has the newest backup, and no check has found its repository damaged. */
-export const isSound = ({ fault: error, damage }: Copy): boolean => error === null && damage === null
+export const isHealthyCopy = ({ fault: error, damage }: BackupCopy): boolean =>
+  error === null && damage === null
 
 /** Describes the damage if only damaged repositories have the newest backup. Returns null otherwise. */
 export function damageOf(record: VolumeRecord | null): string | null {
   const copies = record?.copies ?? []
   const damaged = copies.find(({ damage }) => damage !== null)
-  if (damaged === undefined || copies.some(isSound)) return null
+  if (damaged === undefined || copies.some(isHealthyCopy)) return null
   return `the repository on ${damaged.place} is damaged, and no undamaged one has the backup: ${damaged.damage}`
 }
 

@@ -37,14 +37,14 @@ export const snapshotSchema = z.object({
 })
 export type Snapshot = Inferred<typeof snapshotSchema>
 
-export const foundSchema = snapshotSchema.extend({
+export const locatedSnapshotSchema = snapshotSchema.extend({
   /** The ID of a server that can read the snapshot. */
   server: z.string().max(128),
   store: z.enum(['server', 'folder', 'bucket']),
   /** The backup location's display name: a server name, a path or a URL. */
   place: z.string().max(4_096),
 })
-export type Found = Inferred<typeof foundSchema>
+export type LocatedSnapshot = Inferred<typeof locatedSnapshotSchema>
 
 export interface SnapshotQuery {
   /** Ignores backups after this time. Null means no limit. */

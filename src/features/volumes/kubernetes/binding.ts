@@ -31,7 +31,7 @@ const pathOf = (object: unknown): string =>
  */
 type ConfirmLease = () => Promise<void>
 
-export async function withdrawVolume(
+export async function deleteVolumeObject(
   api: Requests,
   object: unknown,
   confirmLease: ConfirmLease,
@@ -87,7 +87,7 @@ export async function bindVolume(
       const annotations = { 'muster.dev/fence': existing.metadata.resourceVersion }
       return void (await patchObject(api, pathOf(object), existing, { metadata: { annotations } }))
     }
-    await withdrawVolume(api, object, confirmLease)
+    await deleteVolumeObject(api, object, confirmLease)
   }
 
   await confirmLease()
@@ -114,7 +114,7 @@ const REBIND_POLL_INTERVAL_MS = 250
  * Touches a Lost PersistentVolumeClaim so that Kubernetes rebinds it now, rather than in its next resync after up to 15
  * s.
  */
-export async function wakeClaim(api: Requests, clock: Clock, claim: string): Promise<void> {
+export async function triggerClaimRebind(api: Requests, clock: Clock, claim: string): Promise<void> {
   const path = `/api/v1/namespaces/${claim.split('/').map(encodeURIComponent).join('/persistentvolumeclaims/')}`
   for (let steps = 0; steps < STEPS_MAX; steps++) {
     await clock.sleep(REBIND_POLL_INTERVAL_MS)

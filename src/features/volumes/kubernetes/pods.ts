@@ -50,11 +50,11 @@ export async function stopPods(
     if (!isAlive(pod.machine ?? '')) await deletePod(api, pod, { anyUid: true, gracePeriodSeconds: 0 })
     else if (!pod.isLeaving) await deletePod(api, pod, { anyUid: true })
   }
-  return placedPodNames(scheduledPods)
+  return scheduledPodNames(scheduledPods)
 }
 
 /** Names the pods that have a machine, as "POD on MACHINE". */
-export const placedPodNames = (pods: readonly { name: string; machine: string | null }[]): string[] =>
+export const scheduledPodNames = (pods: readonly { name: string; machine: string | null }[]): string[] =>
   pods.flatMap(({ name, machine }) => (machine === null ? [] : `${name} on ${machine}`))
 
 /** Lists the hostPaths that pods outside kube-system can write to, except for devices and sockets. */

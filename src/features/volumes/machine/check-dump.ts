@@ -1,7 +1,7 @@
 /** Checks that a dump command wrote its dump into the volume. */
 import { join } from 'node:path'
-import type { Method } from '../core/policy.ts'
-import { type Pace, runTool } from '../tools.ts'
+import type { BackupMethod } from '../core/policy.ts'
+import { type JobOptions, runTool } from '../tools.ts'
 
 /** If a dump command prints more bytes than this, muster assumes that it wrote the dump to stdout by mistake. */
 const PRINTED_BYTES_MAX = 64 * 1024
@@ -14,9 +14,9 @@ const TIMESTAMP_RESOLUTION_MS = 1_000
  */
 export async function missingDumpReason(
   volume: string,
-  { file, printedBytes = 0 }: Extract<Method, { kind: 'dump' }>,
+  { file, printedBytes = 0 }: Extract<BackupMethod, { kind: 'dump' }>,
   startedAt: number,
-  jobOptions: Pace,
+  jobOptions: JobOptions,
 ): Promise<string | null> {
   if (file === undefined && printedBytes > PRINTED_BYTES_MAX) {
     return 'the dump command seems to print the dump instead of writing it to a file'

@@ -1,13 +1,13 @@
 /** Makes a crash-consistent copy of a volume: it copies while the app runs, then pauses the pods and copies the rest. */
 import type { Clock } from '../../../host/base/clock.ts'
 import { InconsistentCopy } from '../errors.ts'
-import type { Pace } from '../tools.ts'
+import type { JobOptions } from '../tools.ts'
 import { Mirror } from './mirror.ts'
 import { whilePaused } from './pause.ts'
 import { isSameTree, readTree } from './tree.ts'
 import { mappedInodes, writersOf } from './writers.ts'
 
-export interface CopyOptions extends Pace {
+export interface CopyOptions extends JobOptions {
   readonly volume: string
   /** The directory that holds the mirror, which is the local copy of the volume that restic reads. */
   readonly directory: string
@@ -71,7 +71,7 @@ async function attemptCopy(
   const mirrorTree = await readTree(mirror.path, jobOptions)
   const pods = await findWriters()
 
-  const copyRemaining = async (passOptions: Pace): Promise<void> => {
+  const copyRemaining = async (passOptions: JobOptions): Promise<void> => {
     const copied = await mirror.update(mirrorTree, () => mappedInodes(pods), passOptions)
     await mirror.removeStaleAttributes(copied, passOptions)
     // Check that the volume is unchanged, because a new pod or a host process may have written during the copy.

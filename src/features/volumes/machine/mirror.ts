@@ -16,7 +16,7 @@ import { runProgram } from '../../../host/base/run-program.ts'
 import { bootId } from '../../../host/state/identity/fingerprint.ts'
 import { VolumeError } from '../errors.ts'
 import { NoSpaceError, requireFreeSpace } from '../free-space.ts'
-import { type Pace, runTool } from '../tools.ts'
+import { type JobOptions, runTool } from '../tools.ts'
 import { foreignMirrorLimit } from './mounted-disks.ts'
 import { patchBuffers, patchFile } from './patch-file.ts'
 import { type Entry, pathIn, readTree, type Tree } from './tree.ts'
@@ -103,7 +103,7 @@ export class Mirror {
   async update(
     mirrorTree: Tree,
     findMapped: () => Promise<ReadonlySet<string>>,
-    jobOptions: Pace,
+    jobOptions: JobOptions,
   ): Promise<Tree> {
     const settledAt = this.#clock.now() - SETTLED_MS
     const mapped = await findMapped()
@@ -148,7 +148,7 @@ export class Mirror {
    * Removes extended attributes from the volume's copy if the original no longer has them. cp does not remove them from
    * directories, or from files that were updated in place.
    */
-  async removeStaleAttributes(volume: Tree, jobOptions: Pace): Promise<void> {
+  async removeStaleAttributes(volume: Tree, jobOptions: JobOptions): Promise<void> {
     const inPlacePaths = [...volume].flatMap(([path, entry]) =>
       entry.type === 'd' || isLargeFile(entry) ? `./${path}` : [],
     )
@@ -170,7 +170,7 @@ export class Mirror {
   }
 
   /** Adds the missing files, and sets the attributes of directories and of the `patched` files. */
-  async #copyMissing(patched: readonly string[], jobOptions: Pace): Promise<void> {
+  async #copyMissing(patched: readonly string[], jobOptions: JobOptions): Promise<void> {
     const liveOptions = { ...jobOptions, isLive: true }
     if (this.#copier === 'rsync') {
       const flags = ['-aHAXS', '--numeric-ids', '--modify-window=-1', '--size-only', '--force']
@@ -232,7 +232,7 @@ async function runOnPaths(
   paths: readonly string[],
   cwd: string,
   command: readonly string[],
-  jobOptions: Pace,
+  jobOptions: JobOptions,
 ): Promise<void> {
   if (paths.length === 0) return
   const input = Buffer.from(paths.join('\0'), 'latin1')

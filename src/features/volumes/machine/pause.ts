@@ -46,7 +46,7 @@ const THAW_AFTER_FRACTION = 0.95
 
 /**
  * Runs a job while the pods' cgroups are frozen, and returns the length of the pause in milliseconds.
- * @param recordFile lists the frozen cgroups, so that {@link thawNoted} can thaw them after a crash
+ * @param recordFile lists the frozen cgroups, so that {@link thawRecordedPods} can thaw them after a crash
  * @throws InconsistentCopy if the pods resumed before the job was done
  */
 export async function whilePaused(
@@ -91,13 +91,13 @@ export async function whilePaused(
   } finally {
     guard.input?.destroy()
     await guardEnded
-    await thawNoted(recordFile)
+    await thawRecordedPods(recordFile)
   }
   return Math.round(clock.monotonic() - startedAt)
 }
 
 /** Thaws pods that an interrupted backup left frozen. `recordFile` is the path of the file that lists their cgroups. */
-export async function thawNoted(recordFile: string): Promise<void> {
+export async function thawRecordedPods(recordFile: string): Promise<void> {
   for (const pod of await readPaths(recordFile)) {
     const { control, off } = freezerOf(pod)
     // Ignore errors, because the pod may have been deleted.

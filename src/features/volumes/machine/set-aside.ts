@@ -42,7 +42,7 @@ export class SetAsideCopies {
       throw error
     })
     await syncDirectory(dirname(volume)).catch(async (error: unknown) => {
-      await putBack(asidePath, volume, error)
+      await restoreSetAsideCopy(asidePath, volume, error)
       throw error
     })
     return asidePath
@@ -90,7 +90,7 @@ export class SetAsideCopies {
 }
 
 /** Renames DIR.aside-TIME back to DIR after the error `cause`. If that fails too, the error says where the data is. */
-export async function putBack(asidePath: string, volume: string, cause: unknown): Promise<void> {
+export async function restoreSetAsideCopy(asidePath: string, volume: string, cause: unknown): Promise<void> {
   await rename(asidePath, volume).catch(() => {
     throw new VolumeError(
       `the volume's previous data is now in ${asidePath}, and could not be moved back after this error: ${errorText(cause)}`,

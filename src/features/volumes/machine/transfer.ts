@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import type { Clock } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { startProgram } from '../../../host/base/start-program.ts'
-import type { Asks, Gives } from '../calls.ts'
+import type { VolumeCallRequest, VolumeCallResult } from '../calls.ts'
 import { withFreeSpaceGuard } from '../free-space.ts'
 import { runTool, ToolError } from '../tools.ts'
 import { SETTLED_MS } from './mirror.ts'
@@ -58,9 +58,9 @@ export class Transfers {
 
   async receive(
     incoming: string,
-    { order: requestId, host }: Asks<'receive'>,
+    { order: requestId, host }: VolumeCallRequest<'receive'>,
     signal: AbortSignal,
-  ): Promise<Gives<'receive'>> {
+  ): Promise<VolumeCallResult<'receive'>> {
     await this.stopReceiving(incoming)
     await runTool('rsync', ['--version'], { signal, isUrgent: true })
 
@@ -106,7 +106,7 @@ export class Transfers {
 
   async seal(
     incoming: string,
-    { order: requestId, isFinal }: Asks<'seal'>,
+    { order: requestId, isFinal }: VolumeCallRequest<'seal'>,
     signal: AbortSignal,
   ): Promise<null> {
     await this.stopReceiving(incoming)
@@ -121,7 +121,10 @@ export class Transfers {
    * writes. A file is therefore also resent if its ctime has changed, or if it was memory-mapped or being written
    * during the previous transfer.
    */
-  async send({ path, order: requestId, to, isFinal }: Asks<'send'>, signal: AbortSignal): Promise<null> {
+  async send(
+    { path, order: requestId, to, isFinal }: VolumeCallRequest<'send'>,
+    signal: AbortSignal,
+  ): Promise<null> {
     const jobOptions = { signal, isUrgent: true }
     const url = `rsync://muster@${to.host.includes(':') ? `[${to.host}]` : to.host}:${to.port}/volume/`
     let isComplete = true

@@ -1,7 +1,7 @@
 /** Lists a directory recursively, across mounts. Paths are relative, and in Latin-1 to preserve every byte. */
 import { setImmediate } from 'node:timers/promises'
 import { InconsistentCopy } from '../errors.ts'
-import { type Pace, runTool } from '../tools.ts'
+import { type JobOptions, runTool } from '../tools.ts'
 
 export interface Entry {
   /** The file type as in `find -type`: `f` for a file, `d` for a directory. */
@@ -22,7 +22,7 @@ const ENTRIES_MAX = 500_000
 /** Parsing yields to the event loop after this many entries, so that heartbeats are not delayed. */
 const ENTRIES_PER_YIELD = 10_000
 
-export async function readTree(directory: string, jobOptions: Pace): Promise<Tree> {
+export async function readTree(directory: string, jobOptions: JobOptions): Promise<Tree> {
   const args = ['.', '-mindepth', '1', '-printf', '%y %i %n %b %s %C@\\0%P\\0']
   const output = await runTool('find', args, {
     ...jobOptions,

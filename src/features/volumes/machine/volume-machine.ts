@@ -17,20 +17,20 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { Clock } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
-import type { Asks, CallHandlers } from '../calls.ts'
+import type { CallHandlers, VolumeCallRequest } from '../calls.ts'
 import { SPARSE_HINT } from '../core/problems.ts'
-import type { Saved } from '../core/record.ts'
+import type { SaveResult } from '../core/record.ts'
 import { DAY_MS } from '../core/snapshots.ts'
 import { InconsistentCopy, VolumeError } from '../errors.ts'
 import { hasFreeSpace, NoSpaceError, requireFreeSpace, withFreeSpaceGuard } from '../free-space.ts'
 import { requireRestic, restoreSnapshot, saveDirectory } from '../restic.ts'
-import { type Pace, removeTree, runTool, sizeOf } from '../tools.ts'
+import { type JobOptions, removeTree, runTool, sizeOf } from '../tools.ts'
 import { missingDumpReason } from './check-dump.ts'
 import { copyConsistently } from './consistent-copy.ts'
 import { requireDisks, requireNoMounts } from './mounted-disks.ts'
 import { readPaths } from './path-list.ts'
-import { thawNoted } from './pause.ts'
-import { ASIDE_SUFFIX, putBack, SetAsideCopies } from './set-aside.ts'
+import { thawRecordedPods } from './pause.ts'
+import { ASIDE_SUFFIX, restoreSetAsideCopy, SetAsideCopies } from './set-aside.ts'
 import { Transfers } from './transfer.ts'
 import { writersOf } from './writers.ts'
 
@@ -70,7 +70,7 @@ export class VolumeMachine {
     this.#pauseRecordFile = join(directory, 'paused')
     this.#mirrorsFile = join(directory, 'mirrors')
     this.setAside = new SetAsideCopies(join(directory, 'directories'))
-    void this.#copyQueue.run(() => thawNoted(this.#pauseRecordFile)).catch(() => undefined)
+    void this.#copyQueue.run(() => thawRecordedPods(this.#pauseRecordFile)).catch(() => undefined)
   }
 
   readonly handlers: Omit<CallHandlers, 'backups' | 'wake'> = {
@@ -174,9 +174,9 @@ export class VolumeMachine {
   }
 
   async #save(
-    { path, repository, method, about: snapshotInfo, isUrgent }: Asks<'save'>,
+    { path, repository, method, about: snapshotInfo, isUrgent }: VolumeCallRequest<'save'>,
     signal: AbortSignal,
-  ): Promise<Saved> {
+  ): Promise<SaveResult> {
     const jobOptions = { signal, isUrgent }
     const { restoresSparse } = await requireRestic(jobOptions)
     await requireDisks(path, workPathOf(path, 'mounts'))
@@ -223,8 +223,8 @@ export class VolumeMachine {
   async #copy(
     volume: string,
     pauseMs: number,
-    jobOptions: Pace,
-  ): Promise<Omit<Saved, 'bytes'> & { source: string }> {
+    jobOptions: JobOptions,
+  ): Promise<Omit<SaveResult, 'bytes'> & { source: string }> {
     const directory = workPathOf(volume, 'mirror')
     try {
       const mirrored = (await readPaths(this.#mirrorsFile)).filter((path) =>
@@ -258,7 +258,7 @@ export class VolumeMachine {
     }
   }
 
-  async #swap({ path, order: requestId }: Asks<'swap'>): Promise<string | null> {
+  async #swap({ path, order: requestId }: VolumeCallRequest<'swap'>): Promise<string | null> {
     const incoming = workPathOf(path, 'incoming', requestId)
     const [restored] = await readdir(incoming)
     // If the staging directory is empty, an earlier call has already moved the restored data into place.
@@ -278,7 +278,7 @@ export class VolumeMachine {
     } catch (error) {
       // The server restarts the app after an error, so the previous data must be back in its place.
       if (isInPlace) await rename(path, join(incoming, restored)).catch(() => undefined)
-      if (previousDataPath !== null) await putBack(previousDataPath, path, error)
+      if (previousDataPath !== null) await restoreSetAsideCopy(previousDataPath, path, error)
       throw error
     }
     return previousDataPath
@@ -292,7 +292,10 @@ export class VolumeMachine {
 }
 
 /** Classifies a backup that reads the volume's files directly, without a mirror. */
-function directCopyKind(method: 'dump' | 'live' | 'stopped', inconsistency: string | null): Saved['kind'] {
+function directCopyKind(
+  method: 'dump' | 'live' | 'stopped',
+  inconsistency: string | null,
+): SaveResult['kind'] {
   if (inconsistency !== null) return 'unfit'
   return method === 'stopped' ? 'consistent' : method
 }
@@ -303,7 +306,7 @@ async function markKnown(path: string): Promise<void> {
 }
 
 async function prepareIncoming(
-  { path, bytes, diskBytes = bytes }: Asks<'clear'>,
+  { path, bytes, diskBytes = bytes }: VolumeCallRequest<'clear'>,
   signal: AbortSignal,
 ): Promise<null> {
   const { restoresSparse } = await requireRestic({ signal, isUrgent: true })
@@ -324,7 +327,7 @@ async function prepareIncoming(
 }
 
 async function downloadSnapshot(
-  { path, repository, snapshot, order: requestId }: Asks<'fetch'>,
+  { path, repository, snapshot, order: requestId }: VolumeCallRequest<'fetch'>,
   ended: AbortSignal,
 ): Promise<null> {
   const partialPath = workPathOf(path, 'incoming', 'part')

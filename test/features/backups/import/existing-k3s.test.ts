@@ -1,7 +1,7 @@
 import { BinaryWriter } from '@bufbuild/protobuf/wire'
 import { describe, expect, it } from 'vitest'
 import {
-  filesNamed,
+  filesNamedInArgs,
   neededSettings,
   serverArgumentsIn,
 } from '../../../../src/features/backups/import/node-args.ts'
@@ -79,7 +79,7 @@ describe('the muster settings derived from an imported k3s cluster', () => {
   it('list the files that the k3s arguments refer to, such as an audit policy, but not log files or sockets', () => {
     const server = '/var/lib/rancher/k3s/server'
     expect(
-      filesNamed([
+      filesNamedInArgs([
         `--kube-apiserver-arg=audit-policy-file=${server}/audit.yaml`,
         `--kube-apiserver-arg=audit-log-path=${server}/logs/audit.log`,
         '--container-runtime-endpoint=/run/crio/crio.sock',

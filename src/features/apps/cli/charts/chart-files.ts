@@ -24,7 +24,7 @@ export async function chartFiles(archive: Uint8Array) {
 type ChartFile = Awaited<ReturnType<typeof chartFiles>>[number]
 
 /** Returns the files that Helm does not read by itself, and that may hold values. */
-export const possibleValues = (files: readonly ChartFile[]): string[] =>
+export const possibleValuesFiles = (files: readonly ChartFile[]): string[] =>
   files.flatMap(({ path, body }) =>
     body.length > 0 && !HELM_FILE.test(path) && (DATA_FILE.test(path) || NAMED_LIKE_VALUES.test(path))
       ? path
@@ -35,7 +35,7 @@ export const possibleValues = (files: readonly ChartFile[]): string[] =>
  * Returns the possible values files that no template reads. A template can compute a path for `.Files`, so in such a
  * chart only the top-level files qualify that are named like values and that the chart never mentions.
  */
-export function unreadValues(files: readonly ChartFile[], values: readonly string[]): string[] {
+export function unreadValuesFiles(files: readonly ChartFile[], values: readonly string[]): string[] {
   const templateText = [
     ...files.filter(({ path }) => HELM_FILE.test(path)).map(({ body }) => body.toString()),
     ...values,
@@ -43,10 +43,10 @@ export function unreadValues(files: readonly ChartFile[], values: readonly strin
 
   // Values from an earlier command can read files through `tpl`, and so can a packed library chart.
   if (!/\.Files\b|\btpl\b/.test(templateText) && !files.some(({ path }) => path.endsWith('.tgz'))) {
-    return possibleValues(files)
+    return possibleValuesFiles(files)
   }
 
-  return possibleValues(files).filter((path) => {
+  return possibleValuesFiles(files).filter((path) => {
     const stem = /^(values|secrets?)[-_.](?=[^/]+$)/.exec(path)?.[0]
     return (
       stem !== undefined &&

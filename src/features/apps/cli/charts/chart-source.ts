@@ -26,15 +26,15 @@ import {
   type SourceOptions,
 } from '../app-source.ts'
 import { readAsStored, readUserFile } from '../user-file.ts'
-import { chartFiles, packChart, possibleValues, unreadValues } from './chart-files.ts'
-import { helmArchive, referenceArguments } from './helm.ts'
+import { chartFiles, packChart, possibleValuesFiles, unreadValuesFiles } from './chart-files.ts'
+import { createArchiveWithHelm, referenceArguments } from './helm.ts'
 
 export interface LoadedChart extends Chart {
   readonly name: string
   readonly version: string
 }
 
-export async function chartFrom(
+export async function loadChart(
   chartSource: ChartSource,
   options: SourceOptions,
   context: Context,
@@ -51,14 +51,14 @@ export async function chartFrom(
 
   const valuesFiles = (options.values ?? []).map((arg) => fileSourceOf(arg, options.directory))
   const values: string[] = []
-  for (const file of valuesFiles) values.push(await valuesFrom(file, context))
+  for (const file of valuesFiles) values.push(await loadValuesFile(file, context))
   const passedPaths = valuesFiles.flatMap((file) => pathInChart(chartSource, file) ?? [])
 
   const source = await readChart(chartSource, { passedPaths, values }, options, context)
   const error = chartError({ source, values }, options.directory === undefined)
   if (error !== null) throw new UsageError(error.message, error.hint)
 
-  const chart = await identified({ source, values })
+  const chart = await withChartIdentity({ source, values })
   const exposedPaths = [
     ...(await exposedFiles(chartSource, source)),
     ...passedPaths.filter((path) => path === 'values.yaml'),
@@ -77,7 +77,7 @@ export function pathInChart(chart: ChartSource, file: FileSource): string | null
 }
 
 /** Reads, decrypts and checks a values file. */
-export async function valuesFrom(source: FileSource, context: Context): Promise<string> {
+export async function loadValuesFile(source: FileSource, context: Context): Promise<string> {
   const { label, bytes, secrets } = await readUserFile(source, {}, context)
   // A larger file was read only in part.
   if (bytes.length > MANIFEST_BYTES_MAX) {
@@ -135,10 +135,12 @@ async function packageFolder(
     hint: 'correct the chart; if it lacks dependencies, run `helm dependency build` in its folder',
     withoutHelm: 'install Helm or pass the chart’s .tgz archive',
   }
-  const packagedFiles = await chartFiles(await helmArchive(['package', '--', folder], hints, context))
+  const packagedFiles = await chartFiles(
+    await createArchiveWithHelm(['package', '--', folder], hints, context),
+  )
 
   const files = packagedFiles.filter(({ path }) => path === 'values.yaml' || !passedPaths.includes(path))
-  const unreadPaths = unreadValues(files, values)
+  const unreadPaths = unreadValuesFiles(files, values)
   if (unreadPaths.length > 0) {
     context.printNote(`The chart is uploaded without ${joinNames(unreadPaths)}, which no template reads.`)
   }
@@ -167,7 +169,7 @@ async function pullFromRepository(
       hint: `${isExplicitReference ? '' : 'no file or folder has this name, so muster took it for a chart; '}check the name and the version; a private chart needs \`helm registry login\` or \`helm repo add\``,
       withoutHelm: `install Helm${hasFlags ? ', add --pull-in-cluster,' : ''} or pass the chart’s .tgz archive`,
     }
-    return await helmArchive(['pull', ...referenceArguments(reference)], hints, context)
+    return await createArchiveWithHelm(['pull', ...referenceArguments(reference)], hints, context)
   }
 
   if (URL.parse(repo ?? chart)?.username) {
@@ -186,11 +188,11 @@ async function pullFromRepository(
 /** Lists the files that may hold secret values. A published chart is the user's own less often, so fewer count. */
 async function exposedFiles({ form }: ChartSource, source: Chart['source']): Promise<string[]> {
   if ('chart' in source) return []
-  return form === 'repository' ? extraValuesFiles(source) : possibleValues(await chartFiles(source))
+  return form === 'repository' ? extraValuesFiles(source) : possibleValuesFiles(await chartFiles(source))
 }
 
 /** Adds the chart's name and version, which come from its reference or from the Chart.yaml in its archive. */
-export async function identified(chart: Chart): Promise<LoadedChart> {
+export async function withChartIdentity(chart: Chart): Promise<LoadedChart> {
   const { source, download } = chart
   const identity =
     'chart' in source

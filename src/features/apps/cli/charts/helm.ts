@@ -79,7 +79,7 @@ async function runHelm(
 }
 
 /** Runs `helm package` or `helm pull`, and returns the archive. `withoutHelm` is the hint if Helm is not installed. */
-export async function helmArchive(
+export async function createArchiveWithHelm(
   [command = '', ...args]: readonly string[],
   hints: { readonly hint: string; readonly withoutHelm: string },
   context: Context,

@@ -3,10 +3,10 @@
 import { at } from '../../../../config/manifest/object-checks.ts'
 import { objectOf, valuesOf } from '../../../../config/manifest/read-manifest.ts'
 import type { AppObject, ReleaseReport, ServedKind } from '../../app-report.ts'
-import { without } from '../../object-identity.ts'
-import { deletionLines, objectsText } from '../deletions.ts'
+import { withoutObjects } from '../../object-identity.ts'
+import { deletionLines, formatAppObjects } from '../deletions.ts'
 import { appObjectOf } from '../manifest-source.ts'
-import { scoped } from '../namespace.ts'
+import { withEffectiveNamespace } from '../namespace.ts'
 
 /** The predicted effect of applying a chart. A null field is unknown, because the chart was not rendered. */
 export interface ChartPreview {
@@ -69,7 +69,10 @@ export const unknownPreview = (reason: string, release: ReleaseReport): ChartPre
   desiredObjects: null,
   added: null,
   deleted: null,
-  atRisk: [...without(release.objects, release.withData), ...hookClaims(release.rendered ?? '', release)],
+  atRisk: [
+    ...withoutObjects(release.objects, release.withData),
+    ...hookClaims(release.rendered ?? '', release),
+  ],
   warnings:
     release.objects.length > 0 || release.rendered
       ? [reason, 'Helm deletes any objects that are no longer in the chart, except PersistentVolumeClaims.']
@@ -81,18 +84,19 @@ export function previewOf(
   release: ReleaseReport,
   kinds: readonly ServedKind[],
 ): ChartPreview {
-  const normalize = (object: AppObject): AppObject => scoped(withReleaseNamespace(release, object), kinds)
+  const normalize = (object: AppObject): AppObject =>
+    withEffectiveNamespace(withReleaseNamespace(release, object), kinds)
 
   const onlyIn = (objects: readonly AppObject[], excluded: readonly AppObject[]): AppObject[] => {
     const normalizedExcluded = excluded.map(normalize)
-    return objects.filter((object) => without([normalize(object)], normalizedExcluded).length > 0)
+    return objects.filter((object) => withoutObjects([normalize(object)], normalizedExcluded).length > 0)
   }
 
   const desiredObjects = objectsIn(rendered).flatMap(({ object, hook }) => (hook ? [] : appObjectOf(object)))
   const recreatedClaims = hookClaims(rendered, release)
   const droppedObjects = onlyIn(release.objects, desiredObjects)
-  const deleted = without(droppedObjects, [...release.withData, ...release.keptOnUninstall])
-  const keptObjects = without(droppedObjects, deleted)
+  const deleted = withoutObjects(droppedObjects, [...release.withData, ...release.keptOnUninstall])
+  const keptObjects = withoutObjects(droppedObjects, deleted)
 
   const lines = [
     ...(deleted.length === 0
@@ -104,7 +108,9 @@ export function previewOf(
     ),
     ...(keptObjects.length === 0
       ? []
-      : [`The chart no longer has ${objectsText(keptObjects)}. The upgrade does not delete these objects.`]),
+      : [
+          `The chart no longer has ${formatAppObjects(keptObjects)}. The upgrade does not delete these objects.`,
+        ]),
   ]
 
   return {

@@ -8,18 +8,18 @@ import { withoutDecrypted } from '../../../../config/manifest/helm-values.ts'
 import type { DaemonClient } from '../../../../host/api/client.ts'
 import { CHART_ROUTES } from '../../api.ts'
 import type { AppObject, AppReport, ReleaseReport, ReleaseRequest } from '../../app-report.ts'
-import { without } from '../../object-identity.ts'
+import { withoutObjects } from '../../object-identity.ts'
 
 /** Returns the two objects that muster generates for a chart app: the Secret with the values, and the HelmChart. */
-export const wrapperObjects = (name: string): AppObject[] => [
+export const chartWrapperObjects = (name: string): AppObject[] => [
   { group: '', kind: 'Secret', namespace: 'kube-system', name: `${name}-chart-values` },
   { group: 'helm.cattle.io', kind: 'HelmChart', namespace: 'kube-system', name },
 ]
 
 export const isChartApp = ({ name, objects }: AppReport): boolean =>
-  without(wrapperObjects(name), objects ?? []).length === 0
+  withoutObjects(chartWrapperObjects(name), objects ?? []).length === 0
 
-export async function releaseOf(request: ReleaseRequest, client: DaemonClient): Promise<ReleaseReport> {
+export async function fetchRelease(request: ReleaseRequest, client: DaemonClient): Promise<ReleaseReport> {
   const reply = await queryDaemon(() => client.routes(CHART_ROUTES).release(request))
   if (reply.kind === 'answered') {
     const { error, values } = reply.value
@@ -38,12 +38,12 @@ export async function releaseOf(request: ReleaseRequest, client: DaemonClient): 
 }
 
 /** Returns the current release, and throws if the cluster cannot safely install a chart with this name. */
-export async function installableRelease(
+export async function fetchInstallableRelease(
   request: ReleaseRequest,
   client: DaemonClient,
 ): Promise<ReleaseReport> {
   const { name } = request
-  const release = await releaseOf(request, client)
+  const release = await fetchRelease(request, client)
 
   if (!release.isSupported) {
     throw new CliError(

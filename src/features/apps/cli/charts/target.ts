@@ -10,12 +10,12 @@ import { errorText } from '../../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../../host/base/files/checksum.ts'
 import type { ReleaseReport, ServedKind } from '../../app-report.ts'
 import { straysOf } from '../deletions.ts'
-import type { DeployOptions, Present, Target } from '../types.ts'
+import type { AppTarget, DeployOptions, InstalledAppState } from '../types.ts'
 import { neutralValues } from './chart-files.ts'
 import type { LoadedChart } from './chart-source.ts'
 import { renderChart } from './helm.ts'
 import { type ChartPreview, previewOf, templateFlags, unchangedPreview, unknownPreview } from './preview.ts'
-import { installableRelease, wrapperObjects } from './release.ts'
+import { chartWrapperObjects, fetchInstallableRelease } from './release.ts'
 
 /** Helm's default timeout for a hook. */
 export const HELM_TIMEOUT_MS = 5 * 60_000
@@ -31,17 +31,17 @@ async function valuesFor(loadedChart: LoadedChart, release: ReleaseReport): Prom
 
 export async function chartTarget(
   loadedChart: LoadedChart,
-  { name, installedApp }: Present,
+  { name, installedApp }: InstalledAppState,
   kinds: readonly ServedKind[],
   options: DeployOptions,
   context: Context,
-): Promise<Target> {
+): Promise<AppTarget> {
   const client = context.connect(options)
   if ((await client.settings()).settings.distribution === 'k0s') {
     throw new CliError('MUSTER_E_REFUSED', CHARTS_NEED_K3S.message, CHARTS_NEED_K3S.hint)
   }
 
-  const release = await installableRelease({ name, namespace: options.namespace }, client)
+  const release = await fetchInstallableRelease({ name, namespace: options.namespace }, client)
   const timeoutMs = parseDuration(options.timeout)
   const timeout = timeoutMs > HELM_TIMEOUT_MS ? `${timeoutMs}ms` : loadedChart.timeout
   const chart = { ...loadedChart, values: await valuesFor(loadedChart, release), timeout }
@@ -91,7 +91,7 @@ export async function chartTarget(
   if (installedApp?.sha256 !== sha256Hex(text)) checkRendered(predicted.rendered ?? '', chart.values, context)
   return {
     text,
-    objects: wrapperObjects(name),
+    objects: chartWrapperObjects(name),
     summary: `chart ${chart.name} ${chart.version} in the namespace ${release.namespace}`,
     chart: { ...predicted, name: chart.name, release },
   }

@@ -31,7 +31,7 @@ export interface MachineNetwork {
 }
 
 /**
- * Reads this machine's addresses and interfaces. `isAway` means that all other servers are on other LANs. A private LAN
+ * Reads this machine's addresses and interfaces. `isSiteUnreachable` means that all other servers are on other LANs. A private LAN
  * address is then not used as the Node's external IP: an unrelated host on those LANs may have the same address, and
  * Kubernetes would redirect traffic that is meant for that host.
  */
