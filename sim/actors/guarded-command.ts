@@ -3,7 +3,7 @@
  * command or abandon it.
  */
 
-import { COMMAND_WAIT_MS, GUARDED_COMMAND_APPROVAL_TIMEOUT_MS } from '../../src/core/base/timing.ts'
+import { COMMAND_ANSWER_TIMEOUT_MS, GUARDED_COMMAND_APPROVAL_TIMEOUT_MS } from '../../src/core/base/timing.ts'
 import type { Effect } from '../../src/core/events.ts'
 import { REBOOT_MS } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
@@ -75,7 +75,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     const isGiven = world.operator.requestLock(machine, one.fault.acceptDowntime, request)
     one.request = isGiven ? request : null
     if (!isGiven) later(RETRY_MS, one, () => ask(one))
-    else retryIfUnanswered(one, request, COMMAND_WAIT_MS + LATE_MS, () => ask(one))
+    else retryIfUnanswered(one, request, COMMAND_ANSWER_TIMEOUT_MS + LATE_MS, () => ask(one))
   }
 
   const begin = (one: GuardedCommand): void => {

@@ -4,7 +4,7 @@
  */
 
 import { assertNever, type Digest, type NodeId } from '../../src/core/base/ids.ts'
-import { COMMAND_WAIT_MS } from '../../src/core/base/timing.ts'
+import { COMMAND_ANSWER_TIMEOUT_MS } from '../../src/core/base/timing.ts'
 import { generationStatement } from '../../src/core/generations/generation.ts'
 import type { GenerationProposal, RecoveryScan } from '../../src/core/generations/recovery-scan.ts'
 import { type Command, type CommandRequest, commandStatement } from '../../src/core/plan/commands.ts'
@@ -123,7 +123,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
     if (operator !== null && era !== null) {
       remember(machine, era, command, operator)
     }
-    machine.expectAnswer(request, COMMAND_WAIT_MS + LATE_MS)
+    machine.expectAnswer(request, COMMAND_ANSWER_TIMEOUT_MS + LATE_MS)
     machine.handle({ kind: 'command', request, command, who, why: 'because', operator })
   }
 

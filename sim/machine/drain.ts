@@ -1,5 +1,5 @@
 /** Simulates the host's part of a drain. The production code decides which pods it evicts. */
-import { DRAIN_ANSWER_MS } from '../../src/core/base/timing.ts'
+import { DRAIN_ANSWER_TTL_MS } from '../../src/core/base/timing.ts'
 import { type DrainPass, drainPass } from '../../src/core/rollouts/drain-pass.ts'
 import { holdsOn } from '../../src/core/status/apps/disruption.ts'
 import { randomFrom } from '../engine/random.ts'
@@ -41,7 +41,7 @@ export function createDrain(world: World, machine: Machine): (attempt: number) =
     const { askedAt, dueAt, pass } = drain.pending
     if (now < dueAt) return false
     drain.pending = null
-    if (now - askedAt > DRAIN_ANSWER_MS) return false
+    if (now - askedAt > DRAIN_ANSWER_TTL_MS) return false
     for (const pod of own.filter(({ uid }) => pass.mayEvict(uid))) {
       world.trace?.machine(machine, `evicts ${pod.uid}`)
       checkEviction(world, pods, pod, { waitedMs, warnings: pass.warnings })

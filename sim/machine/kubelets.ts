@@ -1,5 +1,5 @@
 /** Simulates probes of the kubelet port. A machine responds even without its daemon, but not without power. */
-import { PROBE_MS } from '../../src/core/base/timing.ts'
+import { KUBELET_PROBE_TIMEOUT_MS } from '../../src/core/base/timing.ts'
 import type { Effect } from '../../src/core/events.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from './machine.ts'
@@ -18,7 +18,7 @@ export function probeKubelets(world: World, from: Machine, effect: Extract<Effec
   const startedAt = world.now
   // A failed probe does not count if the host has reported that the prober's own mesh is down.
   const missed = from.mesh.isReportedUp() ? unanswered : []
-  world.at(startedAt + PROBE_MS, () => {
+  world.at(startedAt + KUBELET_PROBE_TIMEOUT_MS, () => {
     if (from.state !== state) return
     for (const id of missed) world.oracles.failover.missed(from, id, startedAt)
     from.handle({ kind: 'probed', at: effect.at, unanswered })

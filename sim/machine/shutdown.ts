@@ -19,10 +19,10 @@ import {
   afterCall,
   afterRequestFrom,
   answerToCall,
-  CALL_ANSWER_MS,
   type Callee,
   mayRequestShutdown,
   NOT_YET_CALLED,
+  SHUTDOWN_CALL_TIMEOUT_MS,
   shutdownRequestFor,
 } from '../../src/features/shutdown/core/calls.ts'
 import { areAllBack } from '../../src/features/shutdown/core/return.ts'
@@ -237,7 +237,7 @@ export class ShutdownPart {
       work.callees.set(id, callee)
       this.#after(againMs, (then) => this.#call(id, then))
     }
-    this.#after(CALL_ANSWER_MS, () => end(null))
+    this.#after(SHUTDOWN_CALL_TIMEOUT_MS, () => end(null))
     const other = world.machineOf(id)
     if (other?.state == null || !world.network.connects(machine.index, other.index)) {
       world.oracles.shutdowns.unreachable(id)

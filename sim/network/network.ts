@@ -11,7 +11,7 @@ import type { Event } from '../../src/core/events.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../src/core/protocol.ts'
 import { limitsOfPeer, type PeerLimits } from '../../src/host/base/rate-limit.ts'
 import { NON_MEMBER_CONNECTIONS_MAX } from '../../src/host/net/p2p/connections/connection-limit.ts'
-import { AGE_MAX_MS, SEND_QUEUE_FRAMES_MAX } from '../../src/host/net/p2p/streams/send-queue.ts'
+import { SEND_QUEUE_FRAMES_MAX, SEND_QUEUE_TTL_MS } from '../../src/host/net/p2p/streams/send-queue.ts'
 import { memoize } from '../engine/memoize.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
@@ -263,7 +263,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     lane.to.connected(peer)
     const back = laneOf(lane.to.index, lane.from.index)
     if (back === undefined || back.outbox.length === 0) return
-    const waited = back.outbox.filter(({ at }) => world.now - at <= AGE_MAX_MS)
+    const waited = back.outbox.filter(({ at }) => world.now - at <= SEND_QUEUE_TTL_MS)
     back.outbox = []
     for (const { message } of waited) send(back.from.index, peer, message)
   }

@@ -4,7 +4,7 @@
  * and its guard ensure.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { MANIFEST_LEASE_MS } from '../../src/core/base/timing.ts'
+import { MANIFEST_LEASE_DURATION_MS } from '../../src/core/base/timing.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
 import type { ManifestsSpec } from '../../src/core/plan/specs.ts'
 import type { Message } from '../../src/core/protocol.ts'
@@ -116,7 +116,11 @@ export function createManifestOracle(
       if (plan.members.some(({ id }) => byzantineIds.has(id) || copies.has(id)))
         return world().counters.unchecked(13)
       // Another node may have certified a newer plan at the end of that term.
-      if (laterWrites.get(state)?.some((write) => write.term > term && write.at < until - MANIFEST_LEASE_MS))
+      if (
+        laterWrites
+          .get(state)
+          ?.some((write) => write.term > term && write.at < until - MANIFEST_LEASE_DURATION_MS)
+      )
         violate(13, `${machine.name} renews its lease by a plan of term ${term}, after it has left that term`)
       // Skip manifests that the plan on disk has superseded, because the next desired state follows immediately.
       const current = plan.settings.k3s?.manifests?.map(({ sha256 }) => sha256) ?? []

@@ -1,5 +1,5 @@
 /** Adds cluster shutdowns from one or several UPSes. Some machines restart before the others are off. */
-import { OVERDUE_MS, RETURN_MS } from '../../src/core/shutdown/request.ts'
+import { SHUTDOWN_OVERDUE_AFTER_MS, SHUTDOWN_RETURN_TIMEOUT_MS } from '../../src/core/shutdown/request.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
@@ -20,5 +20,5 @@ export const withShutdowns: ScheduleExtension = (schedule) => {
   if (random.perMille(300))
     faults.push({ ...aim(), kind: 'crash', point: null, skip: 0, power: random.perMille(500), offMs: ms })
   // Extend the liveness bound by the time that the cluster may wait for a machine that never returns.
-  return { ...schedule, faults, boundMs: boundMs + OVERDUE_MS + RETURN_MS }
+  return { ...schedule, faults, boundMs: boundMs + SHUTDOWN_OVERDUE_AFTER_MS + SHUTDOWN_RETURN_TIMEOUT_MS }
 }

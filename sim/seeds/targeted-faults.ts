@@ -1,6 +1,6 @@
 /** Generates targeted faults, which hit the machine that others wait for at a critical moment. */
 
-import { DECLINE_MS, ISOLATED_MS } from '../../src/core/base/timing.ts'
+import { DECLINE_LOCK_AFTER_MS, ISOLATED_AFTER_MS } from '../../src/core/base/timing.ts'
 import type { Random } from '../engine/random.ts'
 import type { Fault } from '../faults/list.ts'
 
@@ -79,7 +79,7 @@ export const targetOthers = (random: Random, at: number, calmAt: number): Target
   ms: calmAt - at,
   everyMs: random.pick([2, 5, 20]),
   how: random.pick(['pause', 'crash', 'cut', 'fail'] as const),
-  offMs: random.pick([20_000, 90_000, 200_000, DECLINE_MS + random.below(2_000)]),
+  offMs: random.pick([20_000, 90_000, 200_000, DECLINE_LOCK_AFTER_MS + random.below(2_000)]),
   perMille: 700,
   beside: true,
   once: true,
@@ -96,7 +96,11 @@ export const targetTrialBoot = (random: Random, at: number, calmAt: number): Tar
   ms: calmAt - at,
   everyMs: random.pick([20, 2_000, 10_000]),
   how: random.pick(['cut', 'cut', 'sever'] as const),
-  offMs: random.pick([200_000, ISOLATED_MS + random.below(30_000), ISOLATED_MS + random.below(30_000)]),
+  offMs: random.pick([
+    200_000,
+    ISOLATED_AFTER_MS + random.below(30_000),
+    ISOLATED_AFTER_MS + random.below(30_000),
+  ]),
   perMille: 700,
   trial: true,
   once: random.perMille(500),

@@ -3,7 +3,7 @@ import { AppBackups } from '../../src/features/volumes/backup-server/app-backups
 import type { BackupServer } from '../../src/features/volumes/backup-server/backup-server.ts'
 import { listLocalBackups } from '../../src/features/volumes/backup-server/find-backups.ts'
 import { HeldClaims } from '../../src/features/volumes/backup-server/held-claims.ts'
-import { IDLE_MS, Scheduler } from '../../src/features/volumes/backup-server/scheduler.ts'
+import { IDLE_POLL_INTERVAL_MS, Scheduler } from '../../src/features/volumes/backup-server/scheduler.ts'
 import type { BackupStore } from '../../src/features/volumes/backup-server/stores.ts'
 import { type CallHandlers, type CallMachine, NoResponseError } from '../../src/features/volumes/calls.ts'
 import type { ClusterView } from '../../src/features/volumes/core/record.ts'
@@ -92,14 +92,16 @@ export class SimulatedServer {
   async #scheduleJobs(): Promise<void> {
     for (;;) {
       this.#woken = new AbortController()
-      const restMs = await this.scheduler.reconcile(this.server, this.#woken.signal).catch(() => IDLE_MS)
+      const restMs = await this.scheduler
+        .reconcile(this.server, this.#woken.signal)
+        .catch(() => IDLE_POLL_INTERVAL_MS)
       await this.#clock.sleep(restMs, this.#woken.signal).catch(() => undefined)
     }
   }
 
   async #backUpApps(): Promise<void> {
     for (;;) {
-      await this.#clock.sleep(IDLE_MS)
+      await this.#clock.sleep(IDLE_POLL_INTERVAL_MS)
       const { volumes } = this.scheduler
       if (volumes !== null)
         await this.#apps
@@ -112,7 +114,7 @@ export class SimulatedServer {
     const held = new HeldClaims()
     const { signal } = new AbortController()
     for (;;) {
-      await this.#clock.sleep(IDLE_MS)
+      await this.#clock.sleep(IDLE_POLL_INTERVAL_MS)
       await held.reconcile(this.server, signal).catch((error: unknown) => this.#world.log(String(error)))
     }
   }

@@ -6,7 +6,7 @@ import { assertNever, type Digest, millis, type NodeId } from './base/ids.ts'
 import { has } from './base/levels.ts'
 import { redactedText } from './base/redact.ts'
 import { after, type Deadline, log, refuse, type Step, send } from './base/step.ts'
-import { COMMAND_RETRY_MS, COMMAND_WAIT_MS } from './base/timing.ts'
+import { COMMAND_ANSWER_TIMEOUT_MS, COMMAND_RETRY_INTERVAL_MS } from './base/timing.ts'
 import { commandTargets, resolveHostNames } from './command-targets.ts'
 import { isAlive, isReporting, reportedStatusOf } from './consensus/heartbeats.ts'
 import { isProposed, propose } from './consensus/replication.ts'
@@ -118,7 +118,7 @@ function queueCommand(step: Step, event: CommandEvent): CommandAnswer | null {
     return no('the same command is already under way', 'wait for that command to finish')
   }
 
-  const until = after(step, COMMAND_WAIT_MS)
+  const until = after(step, COMMAND_ANSWER_TIMEOUT_MS)
   commands.waiting.set(ordered.id, { request, ordered, basis, until, nextSendAt: step.now, sentTo: null })
   log(step, 'info', 'command.given', { verb: command.verb, who: ordered.who })
   return null
@@ -183,7 +183,7 @@ function forwardToLeader(step: Step, pendingCommand: PendingCommand): void {
   const isNewLeader = leader !== null && leader !== pendingCommand.sentTo
   if (now < pendingCommand.nextSendAt && !isNewLeader) return
 
-  pendingCommand.nextSendAt = after(step, COMMAND_RETRY_MS)
+  pendingCommand.nextSendAt = after(step, COMMAND_RETRY_INTERVAL_MS)
 
   // If no leader is known, a server waits for the election, but an agent sends the command to each server in turn.
   if (leader === null) state.commands.serverCursor += 1

@@ -6,7 +6,7 @@
 import { statement } from './base/codec.ts'
 import type { NodeId } from './base/ids.ts'
 import type { Step } from './base/step.ts'
-import { DISCOVERY_MS } from './base/timing.ts'
+import { DISCOVERY_GRACE_MS } from './base/timing.ts'
 import { removalErrorNow } from './command-routing.ts'
 import { commandTargets, resolveHostNames } from './command-targets.ts'
 import { isAlive } from './consensus/heartbeats.ts'
@@ -114,7 +114,9 @@ export function previewDeparture(step: Step, request: DepartureCommand): Departu
 export function mayDrainForReset({ state, now }: Step): boolean {
   const plan = planOf(state)
   if (plan === null || plan.members.length === 1 || memberOf(plan, state.id) === undefined) return false
-  return state.blocked === null && state.replication.leader !== null && now - state.startedAt >= DISCOVERY_MS
+  return (
+    state.blocked === null && state.replication.leader !== null && now - state.startedAt >= DISCOVERY_GRACE_MS
+  )
 }
 
 /**

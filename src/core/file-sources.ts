@@ -10,7 +10,11 @@ import { sha256 } from '@noble/hashes/sha2.js'
 import { bytesToHex, utf8ToBytes } from '@noble/hashes/utils.js'
 import * as z from 'zod'
 import { compareText, type Millis, type NodeId } from './base/ids.ts'
-import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, DOWNLOAD_STAGGER_MS } from './base/timing.ts'
+import {
+  CONTENT_PEER_OFFER_TIMEOUT_MS,
+  CONTENT_STALL_TIMEOUT_MS,
+  DOWNLOAD_STAGGER_DELAY_MS,
+} from './base/timing.ts'
 
 /** The size limit for a shared file. It is larger than any OS image. */
 export const ARTEFACT_BYTES_MAX = 16 * 1024 ** 3
@@ -95,7 +99,7 @@ export function downloadSequence(fileKey: string, nodes: readonly NodeId[]): Nod
  */
 export function chooseSource(view: SourceView): FileSource {
   const { now, bytes, source, others: peers, idleSince, originAt } = view
-  const isStalled = ({ movedAt }: FilePeer): boolean => now - movedAt >= CONTENT_STALL_MS
+  const isStalled = ({ movedAt }: FilePeer): boolean => now - movedAt >= CONTENT_STALL_TIMEOUT_MS
   const noSource = (reason: string): FileSource => ({ kind: 'none', why: reason })
 
   // List the peers to download from: those that have more of the file than this node, and the current source as long as
@@ -126,12 +130,12 @@ export function chooseSource(view: SourceView): FileSource {
   }
 
   if (source === 'origin') return { kind: 'origin' }
-  if (peersAhead.length > 0 && now - idleSince < CONTENT_STALL_MS) {
+  if (peersAhead.length > 0 && now - idleSince < CONTENT_STALL_TIMEOUT_MS) {
     return noSource('all machines that have more are busy sending it to others')
   }
   if (originAt === null) return noSource('no reachable machine has more')
   if (originAt > now) return noSource('the download from the origin failed')
-  if (!view.isComplete && now - idleSince < CONTENT_SETTLE_MS) {
+  if (!view.isComplete && now - idleSince < CONTENT_PEER_OFFER_TIMEOUT_MS) {
     return noSource('the others have not reported yet what they have')
   }
 
@@ -154,7 +158,9 @@ function expectsIdleSource({ others: peers, bytes, size, now, isPatient }: Sourc
   const willSoonBeAhead = (peer: FilePeer): boolean =>
     peer.follows && peer.followers === 0 && !peer.isFar && !peer.isSlow && bytes - peer.bytes < remainingBytes
 
-  return isPatient && peers.some((peer) => willSoonBeAhead(peer) && now - peer.movedAt < CONTENT_STALL_MS)
+  return (
+    isPatient && peers.some((peer) => willSoonBeAhead(peer) && now - peer.movedAt < CONTENT_STALL_TIMEOUT_MS)
+  )
 }
 
 /** Picks the best member to download from, preferring the current source. Returns undefined if all are busy. */
@@ -184,11 +190,11 @@ function bestPeerOf(
 
 /**
  * Whether this node may start downloading. Nodes that want the same data (`rivals`) start in a fixed order,
- * DOWNLOAD_STAGGER_MS apart, so that the later ones can download from the first.
+ * DOWNLOAD_STAGGER_DELAY_MS apart, so that the later ones can download from the first.
  */
 function mayStartNow({ sha256, self, now, idleSince }: SourceView, rivals: readonly FilePeer[]): boolean {
   const activeRivals = rivals.filter(({ failed }) => !failed).map(({ id }) => id)
   if (activeRivals.length === 0) return true
   const position = downloadSequence(sha256, [self, ...activeRivals]).indexOf(self)
-  return now - idleSince >= position * DOWNLOAD_STAGGER_MS
+  return now - idleSince >= position * DOWNLOAD_STAGGER_DELAY_MS
 }

@@ -19,7 +19,7 @@ import type { Crypto } from './base/crypto.ts'
 import { assertNever, type Millis, term } from './base/ids.ts'
 import { FIRST_LEVEL } from './base/levels.ts'
 import { type Deadline, log, NEVER, persist, type Step, send } from './base/step.ts'
-import { MESH_WAIT_MS } from './base/timing.ts'
+import { MESH_CONNECT_TIMEOUT_MS } from './base/timing.ts'
 import { bootstrapDeadlines, startBootstrap, tickBootstrap } from './bootstrap/bootstrap.ts'
 import { startJoining } from './bootstrap/joining.ts'
 import { blocksBootstrap } from './bootstrap/refusal.ts'
@@ -515,7 +515,7 @@ function publishRecordChanges(step: Step): void {
 function isMeshedNow(step: Step): boolean {
   const { state, now } = step
   if (!isMember(state) || state.meshUpAt === null) return false
-  return now >= state.meshUpAt + MESH_WAIT_MS || !isAnyUnreachable(state, now)
+  return now >= state.meshUpAt + MESH_CONNECT_TIMEOUT_MS || !isAnyUnreachable(state, now)
 }
 
 function buildLocalStatus(step: Step): NodeStatusReport {

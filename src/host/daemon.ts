@@ -15,10 +15,10 @@ import { type DaemonOptions, openContext } from './daemon/context.ts'
 import { runFirstChecks, startCore } from './daemon/core.ts'
 import {
   closeWithin,
+  DAEMON_STOP_TIMEOUT_MS,
   type Daemon,
   type DaemonExit,
   runUntilEnded,
-  STOP_MS,
   stopsServices,
 } from './daemon/ending.ts'
 import { openNetwork } from './daemon/network.ts'
@@ -109,7 +109,7 @@ async function startDaemon(options: DaemonOptions): Promise<Daemon> {
       },
     }
   } catch (error) {
-    await closeWithin(STOP_MS, log, () => cleanup.disposeAsync())
+    await closeWithin(DAEMON_STOP_TIMEOUT_MS, log, () => cleanup.disposeAsync())
     throw error
   }
 }

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { CLUSTER } from '../../sim/engine/defaults.ts'
 import { rolloutText } from '../../src/cli/rollout/rollout-text.ts'
 import { terminalOf } from '../../src/cli/terminal/terminal.ts'
-import { OS_ROLLOUT_STEP_MS } from '../../src/core/base/timing.ts'
+import { OS_ROLLOUT_STEP_TIMEOUT_MS } from '../../src/core/base/timing.ts'
 import type { StatusDocument, StatusRollout } from '../../src/core/status/status.ts'
 import { defined } from '../defined.ts'
 import { historyOfThree, readyStatus } from '../host/api/fixtures.ts'
@@ -154,7 +154,7 @@ describe('muster rollout status --watch', () => {
       const stdout = new Screen()
       const watching = run(status('--watch'), { stdout })
       await expect.poll(() => stdout.text).toContain('aborted, 1 of 4 done')
-      lab().daemon.setStatus(abortedStatus(OS_ROLLOUT_STEP_MS + 1, 'rack-2 is lost'))
+      lab().daemon.setStatus(abortedStatus(OS_ROLLOUT_STEP_TIMEOUT_MS + 1, 'rack-2 is lost'))
       const { code, stderr } = await watching
       expect(code).toBe(1)
       expect(stdout.text).toContain('rack-2 is lost')

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { DISCOVERY_MS } from '../../src/core/base/timing.ts'
+import { DISCOVERY_GRACE_MS } from '../../src/core/base/timing.ts'
 import { mayDrainForReset, previewDeparture, staysDrained } from '../../src/core/departure-drain.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import { isServer, memberOf } from '../../src/core/plan/plan.ts'
@@ -99,7 +99,7 @@ describe('`muster reset`', () => {
     world.switchOn(agent)
     world.until(() => agent.state.replication.leader !== null)
     expect(mayDrainForReset(stepOf(world, agent))).toBe(false)
-    world.pass(DISCOVERY_MS)
+    world.pass(DISCOVERY_GRACE_MS)
     expect(mayDrainForReset(stepOf(world, agent))).toBe(true)
     agent.state.blocked = { code: 'node.removed', message: '', hint: '' }
     expect(mayDrainForReset(stepOf(world, agent))).toBe(false)

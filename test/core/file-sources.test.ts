@@ -1,7 +1,11 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { millis, type NodeId, nodeId } from '../../src/core/base/ids.ts'
-import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, DOWNLOAD_STAGGER_MS } from '../../src/core/base/timing.ts'
+import {
+  CONTENT_PEER_OFFER_TIMEOUT_MS,
+  CONTENT_STALL_TIMEOUT_MS,
+  DOWNLOAD_STAGGER_DELAY_MS,
+} from '../../src/core/base/timing.ts'
 import {
   artefactSchema,
   chooseSource,
@@ -63,7 +67,7 @@ describe('when choosing a peer to download a file from, a node', () => {
     const source = peer(1, { bytes: 50, asks: true })
     const following = { bytes: 50, source: at(1) }
     expect(choose(0, [source], following)).toEqual(from(1))
-    const stalled = { ...source, movedAt: millis(NOW - CONTENT_STALL_MS) }
+    const stalled = { ...source, movedAt: millis(NOW - CONTENT_STALL_TIMEOUT_MS) }
     expect(choose(0, [stalled], following)).toEqual({ kind: 'origin' })
   })
 
@@ -77,7 +81,7 @@ describe('when choosing a peer to download a file from, a node', () => {
     const far = completePeer(1, { isFar: true })
     expect(choose(0, [far, peer(2)])).toEqual(from(1))
     expect(choose(2, [far, peer(0)]).kind).toBe('none')
-    expect(choose(2, [far, peer(0)], idleFor(DOWNLOAD_STAGGER_MS))).toEqual(from(1))
+    expect(choose(2, [far, peer(0)], idleFor(DOWNLOAD_STAGGER_DELAY_MS))).toEqual(from(1))
     expect(choose(2, [far, peer(0, { bytes: 1 })], { source: at(1) })).toEqual(from(0))
     const busy = peer(0, { bytes: 1, followers: DOWNLOADERS_PER_PEER_MAX })
     expect(choose(2, [far, busy], { source: at(1) }), 'no free one near').toEqual(from(1))
@@ -97,13 +101,15 @@ describe('in peer-to-peer file sharing, a node', () => {
     expect(new Set(firsts).size).toBe(NODES.length)
     expect(choose(0, [peer(1), peer(2)])).toEqual({ kind: 'origin' })
     expect(choose(1, [peer(0), peer(2)]).kind).toBe('none')
-    expect(choose(1, [peer(0), peer(2)], idleFor(DOWNLOAD_STAGGER_MS))).toEqual({ kind: 'origin' })
-    expect(choose(2, [peer(0), peer(1)], idleFor(DOWNLOAD_STAGGER_MS)).kind).toBe('none')
+    expect(choose(1, [peer(0), peer(2)], idleFor(DOWNLOAD_STAGGER_DELAY_MS))).toEqual({ kind: 'origin' })
+    expect(choose(2, [peer(0), peer(1)], idleFor(DOWNLOAD_STAGGER_DELAY_MS)).kind).toBe('none')
   })
 
   it('waits for its peers to report whether they have a file before it downloads from the origin URL', () => {
     expect(choose(0, [], { isComplete: false }).kind).toBe('none')
-    expect(choose(0, [], { isComplete: false, ...idleFor(CONTENT_SETTLE_MS) })).toEqual({ kind: 'origin' })
+    expect(choose(0, [], { isComplete: false, ...idleFor(CONTENT_PEER_OFFER_TIMEOUT_MS) })).toEqual({
+      kind: 'origin',
+    })
   })
 
   it('downloads from the origin URL without waiting for a peer that does not need the file', () => {
@@ -112,7 +118,7 @@ describe('in peer-to-peer file sharing, a node', () => {
 
   it('does not download from the origin URL while a peer’s download from that URL makes progress', () => {
     expect(choose(0, [peer(2, { asks: true })]).kind).toBe('none')
-    const stalled = peer(2, { asks: true, movedAt: millis(NOW - CONTENT_STALL_MS) })
+    const stalled = peer(2, { asks: true, movedAt: millis(NOW - CONTENT_STALL_TIMEOUT_MS) })
     expect(choose(0, [stalled])).toEqual({ kind: 'origin' })
   })
 
@@ -129,7 +135,7 @@ describe('in peer-to-peer file sharing, a node', () => {
   it('falls back to the origin URL if a peer has the whole file but stays too busy to serve it', () => {
     const useless = completePeer(1, { followers: DOWNLOADERS_PER_PEER_MAX })
     expect(choose(0, [useless]).kind).toBe('none')
-    expect(choose(0, [useless], idleFor(CONTENT_STALL_MS))).toEqual({ kind: 'origin' })
+    expect(choose(0, [useless], idleFor(CONTENT_STALL_TIMEOUT_MS))).toEqual({ kind: 'origin' })
   })
 
   it('retries the origin URL only after its back-off has expired', () => {
@@ -217,7 +223,7 @@ class Model {
       .map((other) => (other.id === now ? { ...other, followers: this.#followersOf(other.id, node) } : other))
     const choice = chooseSource({
       ...{ sha256: ARTEFACT, self: id, now: millis(this.#now), bytes, size: this.#size },
-      ...{ source: now, others, isPatient: this.#now - idleSince < CONTENT_STALL_MS || now !== null },
+      ...{ source: now, others, isPatient: this.#now - idleSince < CONTENT_STALL_TIMEOUT_MS || now !== null },
       ...{ idleSince: millis(idleSince), originAt: millis(0), isComplete: this.#now > 500 },
     })
     // The source enforces its own limit on downloaders.
@@ -260,7 +266,7 @@ it('peer-to-peer sharing delivers a file to all machines in about the time of on
         model.step()
       }
       const one = size / 100
-      const stallTicks = (CONTENT_STALL_MS / 250) * dying.length
+      const stallTicks = (CONTENT_STALL_TIMEOUT_MS / 250) * dying.length
       expect(steps).toBeLessThan(1.3 * one + stallTicks)
       expect(model.fromOrigin).toBeLessThanOrEqual(size * (dying.length === 0 ? 1 : 1.1))
     }),

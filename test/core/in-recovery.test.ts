@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { isInRecovery } from '../../src/core/consensus/heartbeats.ts'
 import { announceRecovery, isAboutRecovery, onlyReports } from '../../src/core/in-recovery.ts'
 import type { StandIn } from '../../src/core/state.ts'
-import { clusterEventsOf, PROBLEM_PATIENCE_MS } from '../../src/core/status/cluster-events.ts'
+import { clusterEventsOf, PROBLEM_EVENT_DELAY_MS } from '../../src/core/status/cluster-events.ts'
 import { handleSharedProblem } from '../../src/core/status/shared-problems.ts'
 import { copyOf } from './detached-node.ts'
 import {
@@ -50,7 +50,7 @@ const codesOn = (world: TestWorld, actor: Actor): string[] =>
     .filter((code) => /^(node|boot|leader)\./.test(code))
 
 function eventsOn(world: TestWorld, actor: Actor): string[] {
-  world.pass(PROBLEM_PATIENCE_MS + 10_000)
+  world.pass(PROBLEM_EVENT_DELAY_MS + 10_000)
   const { events } = clusterEventsOf(null, statusIn(world, actor), [], 1_700_000_000_000 + world.now)
   return events.map(({ event, message }) => `${event}: ${message}`)
 }

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import type { HostProblem } from '../../src/core/base/problem.ts'
-import { K3S_DEADLINE_MS, UPGRADE_ERROR_MS } from '../../src/core/base/timing.ts'
+import { K3S_STARTUP_TIMEOUT_MS, UPGRADE_ERROR_GRACE_MS } from '../../src/core/base/timing.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
 import type { ObservedDistributionState } from '../../src/core/plan/specs.ts'
@@ -69,8 +69,8 @@ describe('k3s servers', () => {
       const { world, began, except, isOver, holder } = await stuck(() => ({}))
       reconcileUntil(world, isOver, except)
       expect(planIn(world.actor(0)).plan.datastore.aborted).toEqual([holder()?.id])
-      expect(world.now - began).toBeGreaterThan(UPGRADE_ERROR_MS - 1_000)
-      expect(world.now - began).toBeLessThan(UPGRADE_ERROR_MS + 10_000)
+      expect(world.now - began).toBeGreaterThan(UPGRADE_ERROR_GRACE_MS - 1_000)
+      expect(world.now - began).toBeLessThan(UPGRADE_ERROR_GRACE_MS + 10_000)
       reconcileUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 2, except)
       expect(planIn(world.actor(0)).plan.datastore.members).not.toContain(holder()?.id)
       reconcileUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
@@ -95,14 +95,14 @@ describe('k3s servers', () => {
         except,
       )
       // The first attempt began before the measurement.
-      for (const ms of lasted.slice(1)) expect(ms).toBeGreaterThan(UPGRADE_ERROR_MS - 1_000)
-      for (const ms of lasted) expect(ms).toBeLessThan(UPGRADE_ERROR_MS + 10_000)
+      for (const ms of lasted.slice(1)) expect(ms).toBeGreaterThan(UPGRADE_ERROR_GRACE_MS - 1_000)
+      for (const ms of lasted) expect(ms).toBeLessThan(UPGRADE_ERROR_GRACE_MS + 10_000)
     })
 
     test('keep the disruption lock until the join times out if no other server is ready to join', async () => {
       const { world, began, except, isOver } = await stuck(() => ({ prepared: null }))
       reconcileUntil(world, isOver, except)
-      expect(world.now - began).toBeGreaterThan(K3S_DEADLINE_MS - 1_000)
+      expect(world.now - began).toBeGreaterThan(K3S_STARTUP_TIMEOUT_MS - 1_000)
     })
   })
 

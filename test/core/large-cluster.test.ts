@@ -1,6 +1,6 @@
 /** A large cluster has 32 or more members. */
 import { describe, expect, test } from 'vitest'
-import { ADMIT_PAUSE_MS, LARGE_CLUSTER_MIN_MEMBERS } from '../../src/core/base/timing.ts'
+import { ADMISSION_BATCH_INTERVAL_MS, LARGE_CLUSTER_MIN_MEMBERS } from '../../src/core/base/timing.ts'
 import type { MessageOf } from '../../src/core/protocol.ts'
 import { defined } from '../defined.ts'
 import { formed, leaderOf, logged, planIn, sent } from './harness.ts'
@@ -22,7 +22,7 @@ describe('in a large cluster,', () => {
     const { index } = planIn(leader)
     for (const actor of late) {
       world.switchOn(actor)
-      world.pass(ADMIT_PAUSE_MS / 5)
+      world.pass(ADMISSION_BATCH_INTERVAL_MS / 5)
     }
     world.until(() => planIn(leader).plan.members.length === world.actors.length)
     expect(planIn(leader).index - index).toBeLessThan(late.length)

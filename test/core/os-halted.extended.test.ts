@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { OS_ROLLOUT_STEP_MS, UPGRADE_ERROR_MS } from '../../src/core/base/timing.ts'
+import { OS_ROLLOUT_STEP_TIMEOUT_MS, UPGRADE_ERROR_GRACE_MS } from '../../src/core/base/timing.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../src/core/plan/os.ts'
 import { atLeast, defined } from '../defined.ts'
 import { type Actor, followersOf, leaderOf, planIn, statusIn } from './harness.ts'
@@ -18,7 +18,7 @@ import {
   upgrading,
 } from './os-harness.ts'
 
-const LOST_MS = OS_ROLLOUT_STEP_MS + DEFAULT_ROLLOUT_POLICY.healthDeadlineMs + 60_000
+const LOST_MS = OS_ROLLOUT_STEP_TIMEOUT_MS + DEFAULT_ROLLOUT_POLICY.healthDeadlineMs + 60_000
 
 const steer = (world: SlotWorld, to: 'pause' | 'resume' | 'rollback'): string =>
   command(world, leaderOf(world), { verb: 'rollout', to })
@@ -187,7 +187,7 @@ describe('an OS rollout in which a server falls back to its previous image', () 
     world.reconcileUntil(() => world.boots.length === 1)
     const began = world.now
     world.reconcileUntil(() => osIn(world)?.state === 'halted')
-    expect(world.now - began).toBeLessThan(2 * UPGRADE_ERROR_MS)
+    expect(world.now - began).toBeLessThan(2 * UPGRADE_ERROR_GRACE_MS)
     expect(osIn(world)?.reason).toMatch(/^host-\d: it died$/)
     const shown = statusIn(world, leaderOf(world)).rollout?.nodes.filter(({ state }) => state === 'changing')
     expect(shown?.map(({ detail }) => detail)).toEqual(['it died'])

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { DECLINE_MS } from '../../src/core/base/timing.ts'
+import { DECLINE_LOCK_AFTER_MS } from '../../src/core/base/timing.ts'
 import { type Actor, leaderOf, planIn, statusIn } from './harness.ts'
 import { osOrderOf, type SlotWorld, slotCluster, upgrade } from './os-harness.ts'
 
@@ -79,13 +79,13 @@ describe.for(['server', 'agent'] as const)(
       setWindowOpen(world, false)
       world.pass(5_000)
       expect(osOrderOf(holder)?.step.kind).toBe('reboot')
-      world.pass(DECLINE_MS)
+      world.pass(DECLINE_LOCK_AFTER_MS)
       expect(osOrderOf(holder)?.step.kind).toBe('stage')
       // The machine keeps its rollout step until it has cancelled the scheduled trial boot.
-      world.pass(DECLINE_MS + 10_000)
+      world.pass(DECLINE_LOCK_AFTER_MS + 10_000)
       expect(holderOf(world, role)).toBe(holder)
       world.reconcile()
-      world.pass(DECLINE_MS + 10_000)
+      world.pass(DECLINE_LOCK_AFTER_MS + 10_000)
       expect(holderOf(world, role)).toBeUndefined()
     })
 
@@ -94,7 +94,7 @@ describe.for(['server', 'agent'] as const)(
       setWindowOpen(world, false)
       world.pass(1_000)
       expect(osOrderOf(holder)?.step.kind).toBe('reboot')
-      world.pass(3 * DECLINE_MS)
+      world.pass(3 * DECLINE_LOCK_AFTER_MS)
       expect(holderOf(world, role)).toBe(holder)
     })
   },

@@ -1,7 +1,7 @@
 /** The client is a fourth machine outside the cluster. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS } from '../../src/core/base/timing.ts'
+import { ADDRESS_LEASE_DURATION_MS, ADDRESS_PROMISE_DURATION_MS } from '../../src/core/base/timing.ts'
 import {
   type Cluster,
   createCluster,
@@ -59,7 +59,7 @@ describe('the shared address', () => {
     await holder.startDaemon()
     await untilReady(servers)
     console.log(`handed over: ${Math.round(gapMs)} ms without an answer`)
-    expect(gapMs).toBeLessThan(ADDRESS_LEASE_MS)
+    expect(gapMs).toBeLessThan(ADDRESS_LEASE_DURATION_MS)
     expect(next).not.toBe(holder)
     expect(left).not.toContain(ADDRESS)
   })
@@ -71,7 +71,7 @@ describe('the shared address', () => {
     await holder.startDaemon()
     await untilReady(servers)
     console.log(`power cut: ${Math.round(gapMs)} ms without an answer`)
-    expect(gapMs).toBeLessThan(2 * ADDRESS_PROMISE_MS)
+    expect(gapMs).toBeLessThan(2 * ADDRESS_PROMISE_DURATION_MS)
   })
 
   it('moves away from a machine whose daemon is frozen', async () => {
@@ -112,7 +112,7 @@ describe('an IPv6 shared address', () => {
     await set(ADDRESS)
     await untilAddressHolder(servers)
     console.log(`IPv6, handed over: ${Math.round(gapMs)} ms without an answer`)
-    expect(gapMs).toBeLessThan(ADDRESS_LEASE_MS)
+    expect(gapMs).toBeLessThan(ADDRESS_LEASE_DURATION_MS)
   })
 })
 

@@ -6,7 +6,7 @@ import { type LabHost, pathOn } from '../../lab/machines/host.ts'
 import { signal } from '../../lab/machines/lab-machine.ts'
 import { type PowerButtons, powerButtons } from '../../lab/machines/power-button.ts'
 import { isOutsideValidity } from '../../src/host/distribution/kubernetes/certificates/expiry.ts'
-import { HUNG_MS } from '../../src/host/distribution/kubernetes/hang-watch.ts'
+import { HUNG_AFTER_MS } from '../../src/host/distribution/kubernetes/hang-watch.ts'
 import { type Cluster, historyOf, logged, statusOf, untilAddressHolder, untilSeen } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
 import { callApi, TIMEOUT_MS } from './machines.ts'
@@ -165,7 +165,7 @@ itNeeds([], 'muster restarts k3s if both k3s and etcd are frozen with SIGSTOP', 
   const pids = [...(await machineOf(cluster, first).pids()), ...(await first.processes('etcd'))]
   for (const pid of pids) signal(pid, 'SIGSTOP')
   await expect
-    .poll(() => k3sStopsSince(since, servers), { timeout: HUNG_MS + TIMEOUT_MS, interval: 1_000 })
+    .poll(() => k3sStopsSince(since, servers), { timeout: HUNG_AFTER_MS + TIMEOUT_MS, interval: 1_000 })
     .toMatchObject([{ why: expect.stringContaining('it hangs') }])
   await expectOneCluster(cluster, hosts, 3)
   // An agent that connects through the frozen server may switch to another server.

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, test } from 'vitest'
 import type { Datastore } from '../../sim/machine/datastore.ts'
 import { millis, term } from '../../src/core/base/ids.ts'
-import { MANIFEST_LEASE_MS } from '../../src/core/base/timing.ts'
+import { MANIFEST_LEASE_DURATION_MS } from '../../src/core/base/timing.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { DistributionSpec } from '../../src/core/plan/specs.ts'
 import type { Message } from '../../src/core/protocol.ts'
@@ -404,8 +404,8 @@ test('the simulator’s manifest check accepts a lease only if it dates from bef
     oracles.manifests.persisted(a.id, { ...diskOf(a), voting: { ...diskOf(a).voting, term: term(entered) } })
   }
   const order = { kind: 'k3s', planned: [], shouldFetch: true, due: [] } as const
-  oracles.manifests.ordered(machine, { ...order, until: millis(1_200 + MANIFEST_LEASE_MS) })
+  oracles.manifests.ordered(machine, { ...order, until: millis(1_200 + MANIFEST_LEASE_DURATION_MS) })
   expect(violations).toEqual([])
-  oracles.manifests.ordered(machine, { ...order, until: millis(1_201 + MANIFEST_LEASE_MS) })
+  oracles.manifests.ordered(machine, { ...order, until: millis(1_201 + MANIFEST_LEASE_DURATION_MS) })
   expectViolation(13, 'after it has left that term')
 })

@@ -10,7 +10,7 @@ export const SKIP_DRAIN_HELP = 'do not wait for the machine’s pods to move; re
 
 /** How long to retry a command while the cluster is busy. This is long enough for a new machine to start Kubernetes. */
 export const BUSY_TIMEOUT_MINUTES = 5
-export const RETRY_MS = 500
+export const BUSY_RETRY_INTERVAL_MS = 500
 
 /**
  * Repeats a request while the daemon answers that the drain is running. The daemon limits how long that lasts. The drain
@@ -40,6 +40,6 @@ export async function afterDrain(
     deadline ??= context.io.timeout(BUSY_TIMEOUT_MINUTES * 60_000)
     if (deadline.aborted) return answer
     printIfChanged(`Waiting (at most ${BUSY_TIMEOUT_MINUTES} min): ${answer.message}`)
-    await sleep(RETRY_MS)
+    await sleep(BUSY_RETRY_INTERVAL_MS)
   }
 }

@@ -4,7 +4,7 @@ import { type Command, type CommandAnswer, isTemporaryRefusal } from '../../core
 import type { StatusNode } from '../../core/status/status.ts'
 import { type CommandOptions, machinesNamed, sendCommand, withMachines } from './cluster-command.ts'
 import type { Context } from './context.ts'
-import { BUSY_TIMEOUT_MINUTES, RETRY_MS } from './drain.ts'
+import { BUSY_RETRY_INTERVAL_MS, BUSY_TIMEOUT_MINUTES } from './drain.ts'
 import { pollDaemon, tooOldError } from './query-daemon.ts'
 
 export async function sendWhenPossible(
@@ -21,7 +21,10 @@ export async function sendWhenPossible(
 
   let lastMessage: string | null = null
   // Poll the status instead of the command. A command whose answer is lost may have taken effect, and is not repeated.
-  for await (const reply of pollDaemon(() => client.status(), { intervalMs: RETRY_MS, until: deadline })) {
+  for await (const reply of pollDaemon(() => client.status(), {
+    intervalMs: BUSY_RETRY_INTERVAL_MS,
+    until: deadline,
+  })) {
     if (answer.message !== lastMessage) {
       context.printNote(`Waiting (at most ${BUSY_TIMEOUT_MINUTES} min): ${answer.message}`)
     }

@@ -2,7 +2,7 @@
 
 import type { Command as CliCommand } from 'commander'
 import type { z } from 'zod'
-import { OS_ROLLOUT_STEP_MS } from '../../core/base/timing.ts'
+import { OS_ROLLOUT_STEP_TIMEOUT_MS } from '../../core/base/timing.ts'
 import { limitsSchema } from '../../core/plan/os.ts'
 import { rolloutKind, type StatusDocument } from '../../core/status/status.ts'
 import {
@@ -174,7 +174,7 @@ function isOver({ rollout, act: lock, turns, nodes }: StatusDocument): boolean {
       const lockHolders = [lock, ...turns].map((heldLock) => heldLock?.node)
 
       const isLost = (lastSeenMs: number | null): boolean =>
-        lastSeenMs === null || lastSeenMs > OS_ROLLOUT_STEP_MS
+        lastSeenMs === null || lastSeenMs > OS_ROLLOUT_STEP_TIMEOUT_MS
 
       return nodes.every(({ name, lastSeenMs }) => !lockHolders.includes(name) || isLost(lastSeenMs))
     }

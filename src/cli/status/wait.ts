@@ -1,6 +1,6 @@
 /** Implements `muster status --wait`, which also waits for the daemon to start. */
 
-import { ADDRESS_PROMISE_MS } from '../../core/base/timing.ts'
+import { ADDRESS_PROMISE_DURATION_MS } from '../../core/base/timing.ts'
 import { stageSchema } from '../../core/plan/vocabulary.ts'
 import type { NodeStage, StatusDocument } from '../../core/status/status.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
@@ -67,9 +67,9 @@ function pendingAddressCondition(
 
   // A daemon of 0.8.0 or earlier does not report the wait. It may have just started, or a package update may be about
   // to stop it, so it must stay ready for as long as a new daemon cannot vote.
-  return readyMs >= ADDRESS_PROMISE_MS
+  return readyMs >= ADDRESS_PROMISE_DURATION_MS
     ? null
-    : `the daemon to stay ready for ${durationText(ADDRESS_PROMISE_MS)}`
+    : `the daemon to stay ready for ${durationText(ADDRESS_PROMISE_DURATION_MS)}`
 }
 
 function isReached(currentStage: NodeStage, targetStage: NodeStage): boolean {

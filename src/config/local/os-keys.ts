@@ -7,7 +7,7 @@ import { SLOT_KINDS } from '../../host/os/slot-settings.ts'
 import { absolutePath, checked, duration, item, oneOf, text, trueOrFalse, wants } from '../reading/values.ts'
 
 const HEALTH_TIMEOUT_MAX_MS = 600_000
-/** The maximum drain timeout. It must be less than the time allowed for upgrading one machine (OS_ROLLOUT_STEP_MS). */
+/** The maximum drain timeout. It must be less than the time allowed for upgrading one machine (OS_ROLLOUT_STEP_TIMEOUT_MS). */
 const DRAIN_TIMEOUT_MAX_MS = 900_000
 
 export function osKeys() {

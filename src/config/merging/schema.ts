@@ -5,7 +5,7 @@ import * as z from 'zod'
 import { nodeId } from '../../core/base/ids.ts'
 import { MESH_INTERFACE, MESH_PORT } from '../../core/base/mesh-defaults.ts'
 import type { ServerTarget, VpnMode } from '../../core/base/settings.ts'
-import { DISCOVERY_MS, FAILOVER_AFTER_MAX_MS } from '../../core/base/timing.ts'
+import { DISCOVERY_GRACE_MS, FAILOVER_AFTER_MAX_MS } from '../../core/base/timing.ts'
 import { isRecord } from '../../host/base/files/json.ts'
 import { distributionKeys } from '../cluster/distribution.ts'
 import { cidrError } from '../cluster/mesh-range.ts'
@@ -67,7 +67,7 @@ export const CONFIG_DEFAULTS = {
    * If the cluster is configured to start with one machine, that machine searches for peers for this long before it
    * forms the cluster. Otherwise it could overlook an existing machine and form a second cluster.
    */
-  settleAloneMs: DISCOVERY_MS,
+  settleAloneMs: DISCOVERY_GRACE_MS,
   /**
    * If the cluster is configured to start with one machine and uses a rendezvous server, that machine searches for
    * peers for this long before it forms the cluster. A lookup in a public DHT takes about a minute.

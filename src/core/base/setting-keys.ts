@@ -6,7 +6,7 @@
 import type { K3sArguments, KubernetesSettings } from '../kubernetes/settings.ts'
 import type { ClusterSettings } from './settings.ts'
 import { writtenKeys } from './settings.ts'
-import { FAILOVER_AFTER_MS, VOLUME_BACKUPS_MS } from './timing.ts'
+import { DEFAULT_FAILOVER_AFTER_MS, DEFAULT_VOLUME_BACKUP_INTERVAL_MS } from './timing.ts'
 import { withoutUndefined } from './without-undefined.ts'
 
 type Role = 'server' | 'agent'
@@ -65,14 +65,14 @@ const PLAIN_SETTING_ROWS: Readonly<Record<PlainSetting, SettingRow>> = {
     isCopiedUnchanged: true,
     whenOmitted: 'stays',
     toConfigValue: ({ failoverAfterMs: ms }) => (ms === undefined ? ms : durationOrNever(ms)),
-    newClusterDefault: ({ k3s }) => (k3s === null ? undefined : FAILOVER_AFTER_MS),
+    newClusterDefault: ({ k3s }) => (k3s === null ? undefined : DEFAULT_FAILOVER_AFTER_MS),
   },
   volumeBackupsMs: {
     keys: ['volume_backups'],
     isCopiedUnchanged: true,
     whenOmitted: 'stays',
     toConfigValue: ({ volumeBackupsMs: ms }) => (ms === undefined ? ms : durationOrNever(ms)),
-    newClusterDefault: ({ k3s }) => (k3s === null ? undefined : VOLUME_BACKUPS_MS),
+    newClusterDefault: ({ k3s }) => (k3s === null ? undefined : DEFAULT_VOLUME_BACKUP_INTERVAL_MS),
   },
   // The VPN mode cannot change in a running cluster, because the machines' addresses depend on it. The same holds for
   // the VPN range. The distribution cannot change either, because its datastore would be unusable.

@@ -15,9 +15,9 @@ import {
   BOOTSTRAP_BACKOFF_MAX_MS,
   BOOTSTRAP_BACKOFF_MS,
   BOOTSTRAP_GRACE_MS,
-  BOOTSTRAP_RETRY_MS,
-  CANDIDATE_RANK_WAIT_MS,
-  LATENCY_MEASURED_MS,
+  BOOTSTRAP_RETRY_INTERVAL_MS,
+  CANDIDATE_STAGGER_DELAY_MS,
+  LATENCY_MEASUREMENT_TIMEOUT_MS,
   TERM_JUMP_MAX,
 } from '../base/timing.ts'
 import { latencyKnownAt } from '../consensus/latencies.ts'
@@ -128,7 +128,7 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
   // If another node is trying to form the cluster, wait for its attempt to time out. The nodes then start at staggered
   // times, so that their attempts do not collide.
   const rivalEndsAt = rivalUntil(bootstrap, state.durable.founding.accepted?.layers.length ?? 0)
-  const rankedAt = Math.max(bootstrap.readySince, settledAt, rivalEndsAt) + rank * CANDIDATE_RANK_WAIT_MS
+  const rankedAt = Math.max(bootstrap.readySince, settledAt, rivalEndsAt) + rank * CANDIDATE_STAGGER_DELAY_MS
   return Math.max(rankedAt, bootstrap.nextCandidacyAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
 }
 
@@ -157,7 +157,7 @@ function startCandidacy(step: Step): void {
     acceptances: new Map(),
     refusals: new Map(),
     retryAt: step.now,
-    retryMs: BOOTSTRAP_RETRY_MS,
+    retryMs: BOOTSTRAP_RETRY_INTERVAL_MS,
   }
 
   log(step, 'info', 'founding.candidate', { term: nextTerm })
@@ -216,7 +216,8 @@ const promiseDeadline = ({ links }: NodeState, quorumAt: Millis, unansweredIds: 
     0,
     ...unansweredIds.map((id) => {
       const linkedAt = links.get(id)
-      const measuredAt = linkedAt === undefined ? 0 : Math.min(linkedAt, quorumAt) + LATENCY_MEASURED_MS
+      const measuredAt =
+        linkedAt === undefined ? 0 : Math.min(linkedAt, quorumAt) + LATENCY_MEASUREMENT_TIMEOUT_MS
       return Math.max(quorumAt, measuredAt) + BOOTSTRAP_GRACE_MS
     }),
   )
@@ -294,10 +295,10 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
 
 /**
  * Whether this node is still measuring its latency to its peers, and so delays its answer to a bootstrap request. The
- * latency decides whether the node should become a server. LATENCY_MEASURED_MS limits the delay.
+ * latency decides whether the node should become a server. LATENCY_MEASUREMENT_TIMEOUT_MS limits the delay.
  */
 const isMeasuringLatency = (state: NodeState, candidate: NodeId, now: Millis): boolean =>
-  now < Math.min(latencyKnownAt(state), (state.links.get(candidate) ?? 0) + LATENCY_MEASURED_MS)
+  now < Math.min(latencyKnownAt(state), (state.links.get(candidate) ?? 0) + LATENCY_MEASUREMENT_TIMEOUT_MS)
 
 function refusalFor(step: Step, from: NodeId, requestedTerm: Term, expect: number): BootstrapRefusal | null {
   const { state, now } = step
@@ -422,7 +423,7 @@ function propose(step: Step, candidacy: Candidacy): void {
 
   candidacy.proposal = { value: proposal, id: genesisId }
   candidacy.retryAt = step.now
-  candidacy.retryMs = BOOTSTRAP_RETRY_MS
+  candidacy.retryMs = BOOTSTRAP_RETRY_INTERVAL_MS
   log(step, 'info', adopted === null ? 'founding.propose' : 'founding.adopt', {
     term: candidacy.term,
     genesis: genesisId,

@@ -9,8 +9,8 @@ import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId, Term } from '../base/ids.ts'
 import {
   BOOTSTRAP_BACKOFF_MS,
-  CANDIDACY_PAUSE_MAX_MS,
-  CANDIDATE_GONE_MS,
+  CANDIDACY_BACKOFF_MAX_MS,
+  CANDIDATE_GONE_AFTER_MS,
   CANDIDATE_TIMEOUT_MS,
 } from '../base/timing.ts'
 import type { BootstrapState, CandidacyCount } from './state.ts'
@@ -21,7 +21,7 @@ const TRACKED_CANDIDATES_MAX = 1_024
 export function noteCandidacy(counts: Map<NodeId, CandidacyCount>, candidate: NodeId, now: Millis): boolean {
   const previous = counts.get(candidate)
   const attempts = previous?.attempts ?? 0
-  const pauseMs = attempts === 0 ? 0 : backOffMs(attempts, BOOTSTRAP_BACKOFF_MS, CANDIDACY_PAUSE_MAX_MS)
+  const pauseMs = attempts === 0 ? 0 : backOffMs(attempts, BOOTSTRAP_BACKOFF_MS, CANDIDACY_BACKOFF_MAX_MS)
   if (previous !== undefined && now < previous.lastAttemptAt + pauseMs) return false
 
   setBounded(counts, candidate, { attempts: attempts + 1, lastAttemptAt: now }, TRACKED_CANDIDATES_MAX)
@@ -49,7 +49,7 @@ export function rivalUntil(
   if (othersAt === null) return 0
 
   const timeoutAt = othersAt + CANDIDATE_TIMEOUT_MS * 2 ** Math.max(0, rounds - 1)
-  const goneAt = Math.max(othersAt, repeatedAt ?? othersAt) + CANDIDATE_GONE_MS
+  const goneAt = Math.max(othersAt, repeatedAt ?? othersAt) + CANDIDATE_GONE_AFTER_MS
   return Math.min(timeoutAt, goneAt)
 }
 
@@ -57,7 +57,7 @@ export function rivalUntil(
  * Returns the Paxos term that a rejected proposer must exceed to win a quorum, or null if the nodes that did not reject
  * it are a quorum. The lowest sufficient term is chosen, so that a malicious peer usually cannot force a huge term.
  *
- * The remaining nodes may never answer, so after CANDIDACY_PAUSE_MAX_MS the proposer must exceed every rejection. A
+ * The remaining nodes may never answer, so after CANDIDACY_BACKOFF_MAX_MS the proposer must exceed every rejection. A
  * malicious peer can already interrupt an attempt that often by becoming a candidate itself.
  */
 export function termToExceed(
@@ -67,7 +67,7 @@ export function termToExceed(
   elapsedMs: number,
 ): Term | null {
   const refusedTerms = eligibleIds.flatMap((id) => refusals.get(id) ?? []).sort((a, b) => a - b)
-  if (elapsedMs >= CANDIDACY_PAUSE_MAX_MS) return refusedTerms.at(-1) ?? null
+  if (elapsedMs >= CANDIDACY_BACKOFF_MAX_MS) return refusedTerms.at(-1) ?? null
 
   const missingVotes = quorum - (eligibleIds.length - refusedTerms.length)
   return missingVotes <= 0 ? null : (refusedTerms[missingVotes - 1] ?? refusedTerms.at(-1) ?? null)

@@ -5,7 +5,11 @@
  */
 
 import type { Millis } from '../base/ids.ts'
-import { MAJORITY_WAIT_MS, SHORT_SETTLE_MS, STABLE_DISCOVERY_MS } from '../base/timing.ts'
+import {
+  BOOTSTRAP_MAJORITY_TIMEOUT_MS,
+  SHORT_SETTLE_THRESHOLD_MS,
+  STABLE_DISCOVERY_WINDOW_MS,
+} from '../base/timing.ts'
 import { bootstrapQuorum } from '../plan/genesis.ts'
 import { majorityOf } from '../plan/quorum.ts'
 import type { NodeState } from '../state.ts'
@@ -18,8 +22,8 @@ export function discoveryEndsAt({ settings, gossip }: NodeState, eligibleCount: 
   const { expect, settleMs } = settings
   // A machine that expects only itself always waits in full, because it may still discover an existing cluster.
   if (eligibleCount < expect || expect === 1) return gossip.newcomerAt + settleMs
-  if (settleMs <= SHORT_SETTLE_MS) return 0
-  return gossip.newcomerAt + Math.min(settleMs, STABLE_DISCOVERY_MS)
+  if (settleMs <= SHORT_SETTLE_THRESHOLD_MS) return 0
+  return gossip.newcomerAt + Math.min(settleMs, STABLE_DISCOVERY_WINDOW_MS)
 }
 
 /**
@@ -33,7 +37,7 @@ export function votesNeeded(
 ): number {
   const quorum = bootstrapQuorum(settings.expect)
   const campaignedMs = now - (bootstrap.firstCandidacyAt ?? now)
-  if (settings.expect === 1 || campaignedMs >= MAJORITY_WAIT_MS) return quorum
+  if (settings.expect === 1 || campaignedMs >= BOOTSTRAP_MAJORITY_TIMEOUT_MS) return quorum
 
   const majority = Math.min(majorityOf(eligibleCount), MAJORITY_VOTES_MAX)
   return Math.max(quorum, majority)

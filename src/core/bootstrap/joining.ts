@@ -8,10 +8,10 @@ import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import type { NodeRecord } from '../base/record.ts'
 import { after, log, persist, refuse, type Step, send } from '../base/step.ts'
 import {
-  GENESIS_PROOF_MS,
-  GENESIS_REFUSED_MS,
+  GENESIS_PROOF_TIMEOUT_MS,
   GENESIS_REQUEST_INTERVAL_MS,
-  ORPHAN_DATA_MS,
+  ORPHAN_DATA_TIMEOUT_MS,
+  REFUSED_GENESIS_RETRY_INTERVAL_MS,
 } from '../base/timing.ts'
 import { isPresent } from '../gossip/gossip.ts'
 import { type CommittedGenesis, genesisIdOf, verifyCommittedGenesis } from '../plan/genesis.ts'
@@ -44,7 +44,7 @@ export function isSeen({ genesisId, joining }: NodeState, id: Digest, now: Milli
 
 /** Whether bootstrap should still wait because of a peer that has datastore files but no cluster. */
 export const isDataSeen = ({ joining }: NodeState, now: Millis): boolean =>
-  now < (joining.orphanDataSeenAt ?? now) + ORPHAN_DATA_MS
+  now < (joining.orphanDataSeenAt ?? now) + ORPHAN_DATA_TIMEOUT_MS
 
 export function considerRecord(step: Step, from: NodeId, { genesis, datastore }: NodeRecord): void {
   if (genesis === null && datastore) step.state.joining.orphanDataSeenAt ??= step.now
@@ -78,7 +78,7 @@ export function considerGenesis(step: Step, from: NodeId, advertisedId: Digest |
 
   joining.nextRequestAt = after(
     step,
-    joining.lastRefusal === '' || !isProven ? GENESIS_REQUEST_INTERVAL_MS : GENESIS_REFUSED_MS,
+    joining.lastRefusal === '' || !isProven ? GENESIS_REQUEST_INTERVAL_MS : REFUSED_GENESIS_RETRY_INTERVAL_MS,
   )
   send(step, from, { kind: 'genesis.pull' })
 }
@@ -90,7 +90,7 @@ function recordClaim(step: Step, advertisedId: Digest): void {
   const isTrusted = joining.trustedClaimCount < TRUSTED_CLAIMS_MAX
   if (isTrusted) joining.trustedClaimCount += 1
 
-  const trustedUntil = isTrusted ? after(step, GENESIS_PROOF_MS) : step.now
+  const trustedUntil = isTrusted ? after(step, GENESIS_PROOF_TIMEOUT_MS) : step.now
   setBounded(joining.claimed, advertisedId, trustedUntil, CLAIMED_CLUSTERS_MAX)
 }
 

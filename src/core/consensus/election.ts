@@ -17,12 +17,12 @@ import {
   sendAll,
 } from '../base/step.ts'
 import {
-  ELECTION_BROKEN_JITTER_MS,
-  ELECTION_BROKEN_MIN_MS,
+  CHECK_QUORUM_TIMEOUT_MS,
+  DISCONNECTED_ELECTION_JITTER_MS,
+  DISCONNECTED_ELECTION_TIMEOUT_MS,
   ELECTION_TIMEOUT_MS,
-  LEADER_QUORUM_MS,
-  LEADER_RECONNECT_MS,
-  LEADERLESS_ELECTION_MIN_MS,
+  LEADER_RECONNECT_TIMEOUT_MS,
+  LEADERLESS_ELECTION_TIMEOUT_MS,
 } from '../base/timing.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import { isLeaving, nameOf, type Plan, quorumMembersOf } from '../plan/plan.ts'
@@ -92,7 +92,7 @@ function leaderLostAt(state: NodeState): Millis {
   if (role !== 'idle' || state.blocked !== null) return millis(timeoutAt)
   return unansweredHeartbeatAt === null
     ? NEVER
-    : millis(Math.max(timeoutAt, unansweredHeartbeatAt + LEADERLESS_ELECTION_MIN_MS))
+    : millis(Math.max(timeoutAt, unansweredHeartbeatAt + LEADERLESS_ELECTION_TIMEOUT_MS))
 }
 
 function loseLeader(step: Step): void {
@@ -118,12 +118,15 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   const { replication } = state
   if (replication.leader !== peer) return
 
-  const earlyElectionAt = after(step, ELECTION_BROKEN_MIN_MS + jitter(state, ELECTION_BROKEN_JITTER_MS))
+  const earlyElectionAt = after(
+    step,
+    DISCONNECTED_ELECTION_TIMEOUT_MS + jitter(state, DISCONNECTED_ELECTION_JITTER_MS),
+  )
   if (earlyElectionAt < replication.electionAt) replication.electionAt = earlyElectionAt
 
   if (replication.role !== 'idle') return
   // Keep an earlier deadline, or a connection that keeps breaking would hide that the leader never replies.
-  replication.reconnectDeadline ??= after(step, LEADER_RECONNECT_MS)
+  replication.reconnectDeadline ??= after(step, LEADER_RECONNECT_TIMEOUT_MS)
   state.heartbeats.lastSent = { statuses: '', planIndex: 0, at: step.now }
   state.heartbeats.nextAt = earlyElectionAt
 }
@@ -287,7 +290,8 @@ export function checkQuorum(step: Step): void {
   if (leadership === null || step.isBehind) return
 
   // A voter that has not responded yet gets the full timeout, measured from the start of this leadership.
-  const isUnreachable = (id: NodeId): boolean => now - (acked.get(id) ?? leadership.since) >= LEADER_QUORUM_MS
+  const isUnreachable = (id: NodeId): boolean =>
+    now - (acked.get(id) ?? leadership.since) >= CHECK_QUORUM_TIMEOUT_MS
   const unreachable = votersOf(state).filter((id) => id !== state.id && isUnreachable(id))
   if (voteOutcome(jointConfigOf(state), new Set([state.id]), new Set(unreachable)) === 'lost') {
     stepDown(step, 'no majority answers')
@@ -326,7 +330,7 @@ export function electionDeadlines(state: NodeState): Deadline[] {
 export const livingVoters = (state: NodeState, plan: Plan, now: Millis): NodeId[] =>
   plan.voters.filter((id) => {
     const ackedAt = state.replication.ackedAt.get(id)
-    return id === state.id || (ackedAt !== undefined && now - ackedAt < LEADER_QUORUM_MS)
+    return id === state.id || (ackedAt !== undefined && now - ackedAt < CHECK_QUORUM_TIMEOUT_MS)
   })
 
 /**

@@ -7,10 +7,10 @@ import { asText, sortedBy } from '../base/codec.ts'
 import { generationTag, type Millis, millis, type NodeId, type Term, term } from '../base/ids.ts'
 import { after, type Deadline, type Step, send } from '../base/step.ts'
 import {
-  LEADER_HEARTBEAT_MS,
-  MEMBER_HEARTBEAT_MS,
-  RECONNECT_MS,
-  SHARED_PROBLEM_GONE_MS,
+  LEADER_HEARTBEAT_INTERVAL_MS,
+  MEMBER_HEARTBEAT_INTERVAL_MS,
+  RECONNECT_GRACE_MS,
+  SHARED_PROBLEM_TTL_MS,
   STATUS_RESEND_INTERVAL_MS,
 } from '../base/timing.ts'
 import type { OsReport } from '../plan/os.ts'
@@ -63,7 +63,7 @@ export function isAlive(state: NodeState, id: NodeId, now: Millis): boolean {
 /** Whether the peer recently reported that it is running its recovery system (in-recovery.ts). */
 export function isInRecovery({ sharedProblems }: NodeState, id: NodeId, now: Millis): boolean {
   const report = sharedProblems.byPeer.get(id)
-  return report?.inRecovery === true && now - report.at < SHARED_PROBLEM_GONE_MS
+  return report?.inRecovery === true && now - report.at < SHARED_PROBLEM_TTL_MS
 }
 
 const isRecentlySeen = (state: NodeState, id: NodeId, now: Millis): boolean => {
@@ -120,7 +120,7 @@ export function voterConnected({ state, now }: Step, id: NodeId): void {
 export function nodeDisconnected(step: Step, id: NodeId): void {
   const { state, now } = step
   if (isLeader(state) && isRecentlySeen(state, id, now)) {
-    state.heartbeats.reconnectDeadlines.set(id, after(step, RECONNECT_MS))
+    state.heartbeats.reconnectDeadlines.set(id, after(step, RECONNECT_GRACE_MS))
   } else {
     state.heartbeats.reconnectDeadlines.delete(id)
   }
@@ -146,7 +146,7 @@ export function tickHeartbeats(step: Step, localStatus: LocalStatusBuilder): voi
     const isNewLeader = state.heartbeats.view.term !== state.replication.leaderTerm
     if (now < leadership.heartbeatAt || (step.isBehind && !isNewLeader)) return
 
-    leadership.heartbeatAt = after(step, LEADER_HEARTBEAT_MS)
+    leadership.heartbeatAt = after(step, LEADER_HEARTBEAT_INTERVAL_MS)
     refreshView(step, localStatus.buildFull(step))
     sendLeaderHeartbeats(step)
     return
@@ -156,12 +156,12 @@ export function tickHeartbeats(step: Step, localStatus: LocalStatusBuilder): voi
   const urgentStatus = localStatus.buildUrgent(step)
   if (leader !== null && urgentStatus !== state.heartbeats.sentUrgentStatus) {
     state.heartbeats.sentUrgentStatus = urgentStatus
-    state.heartbeats.nextAt = after(step, MEMBER_HEARTBEAT_MS)
+    state.heartbeats.nextAt = after(step, MEMBER_HEARTBEAT_INTERVAL_MS)
     sendMemberHeartbeat(step, leader, localStatus.buildFull(step))
   }
 
   if (now < state.heartbeats.nextAt) return
-  state.heartbeats.nextAt = after(step, MEMBER_HEARTBEAT_MS)
+  state.heartbeats.nextAt = after(step, MEMBER_HEARTBEAT_INTERVAL_MS)
   sendDueHeartbeat(step, localStatus.buildFull(step))
 }
 
@@ -386,7 +386,7 @@ function sendDueHeartbeat(step: Step, status: NodeStatusReport): void {
 function isLeaderUpToDate({ state, now }: Step, leader: NodeId, status: NodeStatusReport): boolean {
   const { lastSent } = state.heartbeats
   if (
-    now >= lastSent.at + agentHeartbeatMs(state) - MEMBER_HEARTBEAT_MS / 2 ||
+    now >= lastSent.at + agentHeartbeatMs(state) - MEMBER_HEARTBEAT_INTERVAL_MS / 2 ||
     lastSent.planIndex !== committedOf(state)?.index
   ) {
     return false

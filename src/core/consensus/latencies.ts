@@ -1,6 +1,6 @@
 /** Reads round-trip times between nodes, in milliseconds. Nearby nodes are omitted, so a LAN has no entries. */
 import type { NodeId } from '../base/ids.ts'
-import { LATENCY_MEASURED_MS } from '../base/timing.ts'
+import { LATENCY_MEASUREMENT_TIMEOUT_MS } from '../base/timing.ts'
 import type { NodeStatusReport } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { reportedStatusOf } from './heartbeats.ts'
@@ -16,7 +16,7 @@ export const latencyKnownAt = ({ latencies, links }: NodeState): number =>
   Math.max(
     0,
     ...[...latencies].flatMap(([id, ms]) =>
-      ms === null && links.has(id) ? (links.get(id) ?? 0) + LATENCY_MEASURED_MS : [],
+      ms === null && links.has(id) ? (links.get(id) ?? 0) + LATENCY_MEASUREMENT_TIMEOUT_MS : [],
     ),
   )
 

@@ -5,7 +5,7 @@
 
 import type { NodeId } from '../base/ids.ts'
 import { log, persist, refuse, type Step, send } from '../base/step.ts'
-import { GOSSIP_FANOUT, IDLE_MEMBER_HEARTBEAT_MS, PREVIOUS_PLANS_MAX } from '../base/timing.ts'
+import { GOSSIP_FANOUT, IDLE_MEMBER_HEARTBEAT_INTERVAL_MS, PREVIOUS_PLANS_MAX } from '../base/timing.ts'
 import { announce } from '../gossip/gossip.ts'
 import { applyChange } from '../plan/changes.ts'
 import { keepPatch, patched, patchTo } from '../plan/patch.ts'
@@ -109,7 +109,7 @@ function verifyAndAdopt(step: Step, from: NodeId, committed: CommittedPlan): voi
 
   // Tell a few peers about the new plan, in case they do not hear of it from the leader soon. That is likely if this
   // node did not get it from the leader either, or if the cluster is so large that heartbeats are infrequent.
-  if (from !== state.replication.leader || memberHeartbeatMs(state) > IDLE_MEMBER_HEARTBEAT_MS) {
+  if (from !== state.replication.leader || memberHeartbeatMs(state) > IDLE_MEMBER_HEARTBEAT_INTERVAL_MS) {
     announce(step, GOSSIP_FANOUT)
   }
 }

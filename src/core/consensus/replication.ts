@@ -24,11 +24,11 @@ import {
   wallNow,
 } from '../base/step.ts'
 import {
-  ADMIT_PAUSE_MS,
+  ADMISSION_BATCH_INTERVAL_MS,
   CHANGES_PER_ENTRY_MAX,
   PUSH_PEERS_MAX,
-  REPLICATION_RETRY_MS,
-  SECOND_VOTER_MS,
+  REPLICATION_RETRY_INTERVAL_MS,
+  SECOND_VOTER_TIMEOUT_MS,
 } from '../base/timing.ts'
 import { basisError } from '../plan/basis.ts'
 import type { PlanChange } from '../plan/change-schema.ts'
@@ -221,7 +221,7 @@ function offerEntry(step: Step, leadership: Leadership, committed: CommittedPlan
     config: jointConfigFor(state, entry),
     signatures: addsSecondVoter ? new Map() : new Map([[state.id, acceptEntry(step, entry)]]),
     retryAt: now,
-    withdrawAt: addsSecondVoter ? after(step, SECOND_VOTER_MS) : null,
+    withdrawAt: addsSecondVoter ? after(step, SECOND_VOTER_TIMEOUT_MS) : null,
   }
 
   log(step, 'debug', 'plan.offered', { term: entry.term, index: entry.index })
@@ -243,7 +243,7 @@ const mustNewVoterSignFirst = (committed: CommittedPlan, { plan }: PlanEntry): b
   committed.plan.voters.length === 1 && plan.voters.length === 2
 
 /**
- * Cancels the log entry that adds a second server if that server has not signed it within SECOND_VOTER_MS. The entry
+ * Cancels the log entry that adds a second server if that server has not signed it within SECOND_VOTER_TIMEOUT_MS. The entry
  * cannot have been committed, because the leader signs it only after the new server.
  */
 function withdrawUnsigned(step: Step, leadership: Leadership): void {
@@ -304,7 +304,7 @@ function sendAppend(step: Step, pending: NonNullable<Leadership['pending']>): vo
   const { state, crypto } = step
   const { entry } = pending
 
-  pending.retryAt = after(step, REPLICATION_RETRY_MS)
+  pending.retryAt = after(step, REPLICATION_RETRY_INTERVAL_MS)
   for (const id of everyVoter(pending.config)) {
     if (pending.signatures.has(id)) continue
     send(step, id, {
@@ -424,7 +424,7 @@ function countSignatures(step: Step): void {
 
   leadership.pending = null
   if (entry.causes.some(({ what: change }) => change.kind === 'admit')) {
-    leadership.admitAt = after(step, ADMIT_PAUSE_MS)
+    leadership.admitAt = after(step, ADMISSION_BATCH_INTERVAL_MS)
   }
   const voters = everyVoter(pending.config)
   const previous = committedOf(state)

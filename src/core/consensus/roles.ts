@@ -16,7 +16,7 @@ import { after, jitter, log, NEVER, persist, type Step } from '../base/step.ts'
 import {
   ELECTION_TIMEOUT_MS,
   LEADERLESS_ELECTION_JITTER_MS,
-  LEADERLESS_ELECTION_MIN_MS,
+  LEADERLESS_ELECTION_TIMEOUT_MS,
 } from '../base/timing.ts'
 import type { CommittedPlan } from '../plan/plan.ts'
 import { voteStatement } from './leader-record.ts'
@@ -155,5 +155,5 @@ export function enterTerm(step: Step, newTerm: Term): void {
 }
 
 /** Returns a randomised election deadline. */
-export const electionDue = (step: Step, minMs = LEADERLESS_ELECTION_MIN_MS): Millis =>
+export const electionDue = (step: Step, minMs = LEADERLESS_ELECTION_TIMEOUT_MS): Millis =>
   after(step, minMs + jitter(step.state, LEADERLESS_ELECTION_JITTER_MS))

@@ -3,7 +3,7 @@ import type { Millis, NodeId } from '../base/ids.ts'
 import { olderMusterHint } from '../base/older-muster-hint.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { isKubernetes } from '../base/settings.ts'
-import { ELECTING_MS, LEADERLESS_MS } from '../base/timing.ts'
+import { ELECTION_GRACE_MS, LEADERLESS_GRACE_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isUnreachable } from '../consensus/mesh-paths.ts'
 import { planOf } from '../consensus/voters.ts'
@@ -32,7 +32,7 @@ export function distributionProblems(state: NodeState, now: Millis, quorumlessMs
 export function missingForQuorum(state: NodeState, plan: Plan, now: Millis): NodeId[] {
   const { clusterId, members } = plan.datastore
   const isEmbedded = plan.settings.k3s?.external !== true
-  if (clusterId === null || !isEmbedded || now - state.startedAt < LEADERLESS_MS) return []
+  if (clusterId === null || !isEmbedded || now - state.startedAt < LEADERLESS_GRACE_MS) return []
 
   const health = datastoreHealth(state, plan)
   // A healthy etcd has a quorum, even if the plan's list of etcd members is outdated and suggests otherwise.
@@ -59,7 +59,7 @@ function datastoreLostProblems(
   // All etcd members report as unhealthy during an election. If a majority of the machines is up, allow time for an
   // election before reporting a lost quorum.
   const mayElect = members.filter((id) => isAlive(state, id, now)).length >= quorumSize
-  if (downMembers.length === 0 || (mayElect && quorumlessMs < ELECTING_MS)) return []
+  if (downMembers.length === 0 || (mayElect && quorumlessMs < ELECTION_GRACE_MS)) return []
 
   // Without a quorum, every etcd member reports as unhealthy. If the local member is running, leave it out of the error
   // message's list of members that are down.

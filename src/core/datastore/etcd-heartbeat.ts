@@ -1,7 +1,7 @@
 /** Adapts etcd's heartbeat interval to the latency between servers. Once etcd runs, brief spikes are ignored. */
 
 import { log, type Step } from '../base/step.ts'
-import { HEARTBEAT_FASTER_AFTER_MS, HEARTBEAT_SLOWER_AFTER_MS } from '../base/timing.ts'
+import { ETCD_HEARTBEAT_FASTER_AFTER_MS, ETCD_HEARTBEAT_SLOWER_AFTER_MS } from '../base/timing.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { latenciesFrom, longestLatency } from '../consensus/latencies.ts'
 import { propose } from '../consensus/replication.ts'
@@ -36,7 +36,7 @@ export function adaptEtcdHeartbeat(step: Step, plan: Plan): string | null {
 
 function changeDelayMs({ datastore }: Plan, isSlower: boolean): number {
   if (datastore.clusterId === null) return 0
-  return isSlower ? HEARTBEAT_SLOWER_AFTER_MS : HEARTBEAT_FASTER_AFTER_MS
+  return isSlower ? ETCD_HEARTBEAT_SLOWER_AFTER_MS : ETCD_HEARTBEAT_FASTER_AFTER_MS
 }
 
 /**

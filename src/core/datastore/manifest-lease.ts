@@ -4,15 +4,19 @@
  * which the leader's heartbeats renew while the server's plan is current.
  *
  * An old version is never applied after a newer one. A server withdraws a manifest as soon as its plan has a new
- * version. It installs the new version once all servers have that plan, or after MANIFEST_HANDOVER_MS. By then the
- * lease of a partitioned server has expired, even if a deposed leader kept renewing it for LEADER_QUORUM_MS.
+ * version. It installs the new version once all servers have that plan, or after MANIFEST_HANDOVER_DELAY_MS. By then the
+ * lease of a partitioned server has expired, even if a deposed leader kept renewing it for CHECK_QUORUM_TIMEOUT_MS.
  */
 
 import { sameItems } from '../base/codec.ts'
 import { type Millis, millis } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
 import type { Deadline, Step } from '../base/step.ts'
-import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS, MANIFEST_STEADY_MS } from '../base/timing.ts'
+import {
+  MANIFEST_HANDOVER_DELAY_MS,
+  MANIFEST_LEASE_DURATION_MS,
+  MANIFEST_STEADY_AFTER_MS,
+} from '../base/timing.ts'
 import { indexOfAllVoters } from '../consensus/heartbeats.ts'
 import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { committedOf, isLeader, isOldCopy } from '../consensus/voters.ts'
@@ -43,11 +47,11 @@ export function tickManifests(step: Step): void {
   const { manifests: manifestState } = state
   manifestState.lease = renewLease(step, committed)
 
-  // Apply manifests only after being in contact with the leader for MANIFEST_STEADY_MS. A shorter contact could be a
+  // Apply manifests only after being in contact with the leader for MANIFEST_STEADY_AFTER_MS. A shorter contact could be a
   // burst of old heartbeats from a stalled connection, and this server's manifests could be outdated.
   const lease =
     manifestState.lease !== null &&
-    manifestState.lease.renewedAt - manifestState.lease.since >= MANIFEST_STEADY_MS
+    manifestState.lease.renewedAt - manifestState.lease.since >= MANIFEST_STEADY_AFTER_MS
       ? manifestState.lease
       : null
   const dueManifests = lease === null ? [] : dueManifestNames(step, lease)
@@ -69,7 +73,7 @@ export function tickManifests(step: Step): void {
   })
 }
 
-const leaseExpiry = ({ renewedAt }: Lease): Millis => millis(renewedAt + MANIFEST_LEASE_MS)
+const leaseExpiry = ({ renewedAt }: Lease): Millis => millis(renewedAt + MANIFEST_LEASE_DURATION_MS)
 
 /** Starts or renews the lease if the leader has confirmed this node's plan, and tracks the plan's manifests in it. */
 function renewLease({ state, now }: Step, committed: CommittedPlan): Lease | null {
@@ -79,7 +83,7 @@ function renewLease({ state, now }: Step, committed: CommittedPlan): Lease | nul
   const confirmationAt = confirmedAt(state, committed, now)
   const previousLease = state.manifests.lease
   const activeLease = previousLease !== null && now < leaseExpiry(previousLease) ? previousLease : null
-  const isFresh = confirmationAt !== null && now < confirmationAt + MANIFEST_LEASE_MS
+  const isFresh = confirmationAt !== null && now < confirmationAt + MANIFEST_LEASE_DURATION_MS
   const lease =
     activeLease ??
     (isFresh ? { since: confirmationAt, renewedAt: confirmationAt, seen: [], planned: undefined } : null)
@@ -127,7 +131,7 @@ function dueManifestNames({ state }: Step, { seen: seenManifests, renewedAt }: L
     const indexOfAll = isLeader(state)
       ? indexOfAllVoters(state)
       : (state.heartbeats.lastLeaderHeartbeat?.indexOfAll ?? -1)
-    manifest.isDue = indexOfAll >= manifest.index || renewedAt - manifest.at >= MANIFEST_HANDOVER_MS
+    manifest.isDue = indexOfAll >= manifest.index || renewedAt - manifest.at >= MANIFEST_HANDOVER_DELAY_MS
   }
 
   return seenManifests.filter(({ isDue }) => isDue).map(({ name }) => name)

@@ -11,15 +11,15 @@
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
 import { after, type Deadline, log, type Step, send, sendAll } from '../base/step.ts'
 import {
-  FAILOVER_END_MS,
-  FAILOVER_FORGET_MS,
-  FAILOVER_RELAYED_MS,
-  IDLE_MEMBER_HEARTBEAT_MS,
-  MEMBERSHIP_MS,
-  PROBE_MS,
-  PROBE_ROUND_MS,
-  PROBE_VALID_MS,
+  FAILOVER_END_AFTER_MS,
+  FAILOVER_FORGET_AFTER_MS,
+  IDLE_MEMBER_HEARTBEAT_INTERVAL_MS,
+  KUBELET_PROBE_INTERVAL_MS,
+  KUBELET_PROBE_TIMEOUT_MS,
+  KUBELET_PROBE_TTL_MS,
+  MEMBERSHIP_CHECK_INTERVAL_MS,
   PROBED_MACHINES_MAX,
+  RELAYED_FAILOVER_MIN_DELAY_MS,
 } from '../base/timing.ts'
 import { peerTimeoutMs } from '../consensus/heartbeat-timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
@@ -73,7 +73,7 @@ export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) =>
   const hasNewSuspect = updateSuspects(step, plan)
   if (
     failover.suspects.size > 0 &&
-    now >= (failover.probeRequestedAt ?? Number.NEGATIVE_INFINITY) + PROBE_ROUND_MS
+    now >= (failover.probeRequestedAt ?? Number.NEGATIVE_INFINITY) + KUBELET_PROBE_INTERVAL_MS
   ) {
     const nodes = [...failover.suspects.keys()]
     const request: MessageOf<'probe'> = { kind: 'probe', run: state.session, asked: now, nodes }
@@ -102,13 +102,15 @@ function updateSuspects(step: Step, plan: Plan): boolean {
   const failover = state.failover
   const previousSuspects = new Map(failover.suspects)
   failover.suspects.clear()
-  failover.checkAt = after(step, IDLE_MEMBER_HEARTBEAT_MS)
+  failover.checkAt = after(step, IDLE_MEMBER_HEARTBEAT_INTERVAL_MS)
 
   for (const { id } of plan.members) {
-    if (id === state.id || (downtimeMs(state, id, now) ?? 0) >= FAILOVER_END_MS) continue
+    if (id === state.id || (downtimeMs(state, id, now) ?? 0) >= FAILOVER_END_AFTER_MS) continue
 
     const dueAt = suspectAt(state, id, now)
-    failover.checkAt = millis(Math.min(failover.checkAt, dueAt > now ? dueAt : now + MEMBERSHIP_MS))
+    failover.checkAt = millis(
+      Math.min(failover.checkAt, dueAt > now ? dueAt : now + MEMBERSHIP_CHECK_INTERVAL_MS),
+    )
     if (now < dueAt || isAlive(state, id, now) || failover.suspects.size === PROBED_MACHINES_MAX) continue
 
     const previous = previousSuspects.get(id)
@@ -117,7 +119,7 @@ function updateSuspects(step: Step, plan: Plan): boolean {
     failover.suspects.set(id, suspect)
 
     // Count the responding machines when the first probe ends, even if its result arrives slightly earlier.
-    const probedAt = suspect.since + PROBE_MS
+    const probedAt = suspect.since + KUBELET_PROBE_TIMEOUT_MS
     if (now < probedAt) failover.checkAt = millis(Math.min(failover.checkAt, probedAt))
   }
 
@@ -138,7 +140,7 @@ function suspectAt(state: NodeState, id: NodeId, now: Millis): number {
   const wasDirect =
     state.mesh.peers.some((peer) => peer.id === id && peer.path === 'direct') ||
     (directUntil.get(id) ?? Number.NEGATIVE_INFINITY) >= lastSeenAt
-  return wasDirect ? dueAt : Math.max(dueAt, since + FAILOVER_RELAYED_MS)
+  return wasDirect ? dueAt : Math.max(dueAt, since + RELAYED_FAILOVER_MIN_DELAY_MS)
 }
 
 /** Records when each peer lost its direct WireGuard connection. Call this before `state.mesh` is updated. */
@@ -174,7 +176,7 @@ function lostMembers({ state, now }: Step, plan: Plan): Member[] {
   if (suspects.size === 0) return []
 
   const countedMembers = memberIds(plan).filter(
-    (id) => (downtimeMs(state, id, now) ?? 0) < FAILOVER_FORGET_MS,
+    (id) => (downtimeMs(state, id, now) ?? 0) < FAILOVER_FORGET_AFTER_MS,
   )
   return plan.members.filter(({ id }) => {
     const suspect = suspects.get(id)
@@ -185,13 +187,14 @@ function lostMembers({ state, now }: Step, plan: Plan): Member[] {
     )
     if (2 * respondingMembers.length < countedMembers.length) {
       // Machines reconnect one by one after a partition, so probes from during it would fail over the later ones.
-      if (now >= suspect.since + PROBE_MS) suspect.heldBackAt = now
+      if (now >= suspect.since + KUBELET_PROBE_TIMEOUT_MS) suspect.heldBackAt = now
       return false
     }
 
     const witnesses = [...suspect.witnesses].filter(
       ([, requestedAt]) =>
-        now < requestedAt + PROBE_VALID_MS && requestedAt > (suspect.heldBackAt ?? Number.NEGATIVE_INFINITY),
+        now < requestedAt + KUBELET_PROBE_TTL_MS &&
+        requestedAt > (suspect.heldBackAt ?? Number.NEGATIVE_INFINITY),
     )
     const agreeingVoters = new Set(witnesses.map(([voter]) => voter))
     return agreeingVoters.has(state.id) && voteOutcome(jointConfigOf(state), agreeingVoters) === 'won'
@@ -232,7 +235,7 @@ function emitFailoverSpec(step: Step, lost: readonly Member[]): void {
         hostName: hasUniqueHostName(id) ? hostNameOf(id) : null,
       })),
       servers: apiServers(step).map(({ address }) => address),
-      until: after(step, PROBE_ROUND_MS),
+      until: after(step, KUBELET_PROBE_INTERVAL_MS),
     },
   })
 }

@@ -4,7 +4,7 @@
  */
 import type { NodeId } from '../base/ids.ts'
 import { type Step, send } from '../base/step.ts'
-import { PROBE_ROUND_MS } from '../base/timing.ts'
+import { KUBELET_PROBE_INTERVAL_MS } from '../base/timing.ts'
 import { isVoter, planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
 import { memberOf } from '../plan/plan.ts'
@@ -41,7 +41,7 @@ export function takeProbed(step: Step, { at, unanswered }: Extract<Event, { kind
 
   state.probing = null
   // Discard the kubelet probe's result if this daemon stalled or its mesh is down, as healthy machines would look dead.
-  if (now >= at + PROBE_ROUND_MS || !state.mesh.up) return
+  if (now >= at + KUBELET_PROBE_INTERVAL_MS || !state.mesh.up) return
 
   const { run: session, asked: requestedAt } = probing.request
   const unreachable = unanswered.filter((id) => !isSeenSince(state, id, at))

@@ -12,7 +12,7 @@
 import { setBounded } from '../base/bounded-map.ts'
 import { type NodeId, term } from '../base/ids.ts'
 import { after, type Deadline, log, persist, refuse, type Step, send } from '../base/step.ts'
-import { GENERATION_CONFLICT_TTL_MS, GENERATION_RETRY_MS } from '../base/timing.ts'
+import { GENERATION_CONFLICT_TTL_MS, GENERATION_RETRY_INTERVAL_MS } from '../base/timing.ts'
 import { beginReplication } from '../consensus/election.ts'
 import { blockIfRemoved } from '../consensus/removed.ts'
 import { becomeIdle, becomeLeaderless } from '../consensus/roles.ts'
@@ -195,7 +195,7 @@ export function tickGenerations(step: Step): void {
   }
 
   if (consent === null || now < state.generations.resendConsentAt) return
-  state.generations.resendConsentAt = after(step, GENERATION_RETRY_MS)
+  state.generations.resendConsentAt = after(step, GENERATION_RETRY_INTERVAL_MS)
   for (const id of consent.start.survivors) {
     if (state.links.has(id)) send(step, id, { kind: 'era.share', era: consent })
   }

@@ -1,7 +1,7 @@
 /** Reports the status problems that `muster recover` causes or fixes, such as a cluster that has split in two. */
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
-import { GENERATION_BEHIND_MS } from '../base/timing.ts'
+import { GENERATION_LAG_GRACE_MS } from '../base/timing.ts'
 import {
   generationOf,
   isCurrentOrEarlierGeneration,
@@ -30,11 +30,11 @@ function conflictProblems(state: NodeState, now: Millis): HostProblem[] {
 
   const newerGeneration = [...state.generations.announced.values()].find(({ proof }) => proof !== 'proposed')
   // Find the current and former members that disagree with this node about the last `muster recover`. A node that
-  // merely missed the recovery gets GENERATION_BEHIND_MS to catch up before it is reported.
+  // merely missed the recovery gets GENERATION_LAG_GRACE_MS to catch up before it is reported.
   const divergedPeers = [...state.generations.divergedPeers].filter(
     ([id, { era: generationId, since }]) =>
       (memberOf(plan, id) ?? departedOf(plan, id)) !== undefined &&
-      (!isCurrentOrEarlierGeneration(state, generationId) || now - since >= GENERATION_BEHIND_MS),
+      (!isCurrentOrEarlierGeneration(state, generationId) || now - since >= GENERATION_LAG_GRACE_MS),
   )
   const otherGenerationIds = new Set([
     ...(newerGeneration === undefined ? [] : [newerGeneration.id]),

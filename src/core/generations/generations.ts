@@ -6,7 +6,7 @@
 import type { Crypto } from '../base/crypto.ts'
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import { after, type Step, send } from '../base/step.ts'
-import { GENERATION_RETRY_MS } from '../base/timing.ts'
+import { GENERATION_RETRY_INTERVAL_MS } from '../base/timing.ts'
 import { generationOf, isCurrentOrEarlierGeneration } from '../consensus/voters.ts'
 import { genesisIdOf } from '../plan/genesis.ts'
 import { type GenerationRoot, genesisRoot } from '../plan/plan.ts'
@@ -49,7 +49,7 @@ export function seeGeneration(step: Step, from: NodeId, peerGenerationId: Digest
   divergedPeers.set(from, { era: peerGenerationId, since: divergedPeers.get(from)?.since ?? now, at: now })
   if (now < (nextContactAt.get(from) ?? now) || state.generations.announced.has(peerGenerationId)) return
 
-  nextContactAt.set(from, after(step, GENERATION_RETRY_MS))
+  nextContactAt.set(from, after(step, GENERATION_RETRY_INTERVAL_MS))
   if (isBehind) shareGenerationsAfter(step, from, peerGenerationId)
   else send(step, from, { kind: 'era.pull', era: localId })
 }

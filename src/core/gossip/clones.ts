@@ -8,7 +8,7 @@ import { type Millis, millis } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import type { SignedRecord } from '../base/record.ts'
 import { type Deadline, log, type Step, send } from '../base/step.ts'
-import { CLONE_GONE_MS, CLONE_SEARCH_MS } from '../base/timing.ts'
+import { CLONE_GONE_AFTER_MS, CLONE_SEARCH_DURATION_MS } from '../base/timing.ts'
 import { nameOf } from '../plan/plan.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import type { CloneState } from './state.ts'
@@ -36,7 +36,7 @@ export function seeksClone({ clones: { formerAddresses }, addresses }: NodeState
 }
 
 const searchEndsAt = ({ at }: NonNullable<CloneState['formerAddresses']>): Millis =>
-  millis(at + CLONE_SEARCH_MS)
+  millis(at + CLONE_SEARCH_DURATION_MS)
 
 export function cloneDeadlines({ clones: { formerAddresses } }: NodeState, now: Millis): Deadline[] {
   if (formerAddresses === null || now >= searchEndsAt(formerAddresses)) return []
@@ -60,13 +60,13 @@ export const clonedBlock = (message: string): Blocked => ({
 
 /** Returns the error that keeps this node out of the cluster if another machine recently used its key, or else null. */
 export const cloneBlock = ({ id, clones: { provenAt } }: NodeState, now: Millis): Blocked | null =>
-  provenAt !== null && now - provenAt < CLONE_GONE_MS
+  provenAt !== null && now - provenAt < CLONE_GONE_AFTER_MS
     ? clonedBlock(`another machine runs with this node’s identity (${id})`)
     : null
 
 /** Whether this node's clone has been gone (reset or powered off) for long enough that this node may resume. */
 export const isCloneGone = ({ blocked, clones }: NodeState, now: Millis): boolean =>
-  blocked?.code === 'node.cloned' && clones.provenAt !== null && now - clones.provenAt >= CLONE_GONE_MS
+  blocked?.code === 'node.cloned' && clones.provenAt !== null && now - clones.provenAt >= CLONE_GONE_AFTER_MS
 
 /** Counts gossip updates from a peer's superseded daemon process. Repeated updates mean that the peer was cloned. */
 export function watchOtherRun(step: Step, { record }: SignedRecord, newerRecord: SignedRecord): void {
@@ -92,7 +92,7 @@ export function watchOtherRun(step: Step, { record }: SignedRecord, newerRecord:
 export function cloneProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = state.durable.certified?.plan ?? null
   return [...state.clones.suspectedClones].flatMap(([id, { updateCount, at }]) => {
-    if (updateCount < CLONE_PROOF_UPDATES || now - at >= CLONE_GONE_MS) return []
+    if (updateCount < CLONE_PROOF_UPDATES || now - at >= CLONE_GONE_AFTER_MS) return []
     const advertisedName = state.gossip.records.get(id)?.signed.record.claim.name ?? id
     const nameInPlan = plan === null ? id : nameOf(plan, id)
     const name = nameInPlan === id ? advertisedName : nameInPlan

@@ -6,18 +6,18 @@ import { compareText, type Millis, millis, type NodeId, term } from '../base/ids
 import { type NodeRecord, type SignedRecord, signRecord, verifyRecord } from '../base/record.ts'
 import { after, type Deadline, jitter, log, persist, refuse, type Step, send, sendAll } from '../base/step.ts'
 import {
-  GOSSIP_BOOTSTRAP_MS,
+  BOOTSTRAP_GOSSIP_INTERVAL_MS,
+  FORMED_GOSSIP_INTERVAL_MS,
+  FORMED_RECORD_RENEW_INTERVAL_MS,
   GOSSIP_FANOUT,
-  GOSSIP_FORMED_MS,
-  GOSSIP_IDLE_MS,
   GOSSIP_SAMPLING_MIN_NODES,
+  IDLE_GOSSIP_INTERVAL_MS,
   LARGE_CLUSTER_MIN_MEMBERS,
   PUSH_PEERS_MAX,
-  RECORD_FORMED_RENEW_MS,
-  RECORD_FRESH_MS,
-  RECORD_RENEW_MS,
+  RECORD_RENEW_INTERVAL_MS,
   RECORD_REQUEST_INTERVAL_MS,
   RECORD_SEQ_BLOCK_SIZE,
+  RECORD_TTL_MS,
   RECORDS_MAX,
   RECORDS_PER_ANSWER,
   RECORDS_PER_MESSAGE,
@@ -63,7 +63,7 @@ export const isPresent = (state: NodeState, knownRecord: KnownRecord, now: Milli
   isFresh(state, knownRecord, now) || state.links.has(knownRecord.signed.record.id)
 
 export const isFresh = (state: NodeState, { signed, advancedAt }: KnownRecord, now: Millis): boolean =>
-  signed.record.id === state.id || now - advancedAt < RECORD_FRESH_MS
+  signed.record.id === state.id || now - advancedAt < RECORD_TTL_MS
 
 const localLevel = ({ state, now }: Step): number =>
   advertisedLevel(state.id, state.durable.certified?.plan, () =>
@@ -109,18 +109,18 @@ export function renewRecord(step: Step): void {
  */
 function renewalIntervalMs(step: Step): number {
   const { state, now } = step
-  if (state.genesisId === null) return RECORD_RENEW_MS
+  if (state.genesisId === null) return RECORD_RENEW_INTERVAL_MS
 
   let isAnyNodeSearching = false
   for (const { signed, advancedAt } of state.gossip.records.values()) {
-    if (signed.record.genesis !== state.genesisId && now - advancedAt < RECORD_FRESH_MS) {
+    if (signed.record.genesis !== state.genesisId && now - advancedAt < RECORD_TTL_MS) {
       isAnyNodeSearching = true
     }
   }
 
   return isAnyNodeSearching
-    ? workShare(state, GOSSIP_SAMPLING_MIN_NODES) * RECORD_RENEW_MS
-    : workShare(state, LARGE_CLUSTER_MIN_MEMBERS) * RECORD_FORMED_RENEW_MS
+    ? workShare(state, GOSSIP_SAMPLING_MIN_NODES) * RECORD_RENEW_INTERVAL_MS
+    : workShare(state, LARGE_CLUSTER_MIN_MEMBERS) * FORMED_RECORD_RENEW_INTERVAL_MS
 }
 
 /**
@@ -256,7 +256,7 @@ export function handleRecords(step: Step, from: NodeId, message: MessageOf<'reco
 
   // A full batch means that the peer probably has more gossip records, so start the next gossip round soon.
   if (message.records.length === RECORDS_PER_MESSAGE && newRecords.length > 0) {
-    gossip.nextRoundAt = millis(Math.min(gossip.nextRoundAt, step.now + GOSSIP_BOOTSTRAP_MS))
+    gossip.nextRoundAt = millis(Math.min(gossip.nextRoundAt, step.now + BOOTSTRAP_GOSSIP_INTERVAL_MS))
   }
   return newRecords
 }
@@ -352,14 +352,14 @@ function checkForClone(step: Step, id: NodeId): void {
   const wasRecentlyQueried =
     step.now - (gossip.restartSeenAt.get(id) ?? -RECORD_REQUEST_INTERVAL_MS) < RECORD_REQUEST_INTERVAL_MS
   setBounded(gossip.restartSeenAt, id, step.now, RESTARTED_PEERS_CHECKED_MAX)
-  gossip.nextRoundAt = millis(Math.min(gossip.nextRoundAt, step.now + GOSSIP_FORMED_MS))
+  gossip.nextRoundAt = millis(Math.min(gossip.nextRoundAt, step.now + FORMED_GOSSIP_INTERVAL_MS))
   if (!wasRecentlyQueried) sendDigest(step, id, true)
 }
 
 /** Whether this node has published its gossip record within the last renewal interval. */
 function wasRenewedRecently({ state, now }: Step): boolean {
   const localRecord = state.gossip.records.get(state.id)
-  return localRecord !== undefined && now - localRecord.advancedAt < RECORD_RENEW_MS
+  return localRecord !== undefined && now - localRecord.advancedAt < RECORD_RENEW_INTERVAL_MS
 }
 
 /** Evicts the oldest gossip record of a non-member. Returns false if there is none. */
@@ -397,8 +397,8 @@ export function tickGossip(step: Step): void {
   for (const [id, seenAt] of restartSeenAt)
     if (now - seenAt >= RESTARTED_PEER_CHECK_WINDOW_MS) restartSeenAt.delete(id)
   const formedIntervalMs =
-    restartSeenAt.size > 0 || gossip.buckets !== null ? GOSSIP_FORMED_MS : GOSSIP_IDLE_MS
-  const intervalMs = isBootstrapping ? GOSSIP_BOOTSTRAP_MS : formedIntervalMs
+    restartSeenAt.size > 0 || gossip.buckets !== null ? FORMED_GOSSIP_INTERVAL_MS : IDLE_GOSSIP_INTERVAL_MS
+  const intervalMs = isBootstrapping ? BOOTSTRAP_GOSSIP_INTERVAL_MS : formedIntervalMs
   gossip.nextRoundAt = millis(now + intervalMs + jitter(state, intervalMs / 4))
 
   const restartedPeers = [...restartSeenAt.keys()].filter((id) => state.links.has(id))

@@ -4,7 +4,7 @@
  */
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
-import { SHARED_PROBLEM_GONE_MS } from '../base/timing.ts'
+import { SHARED_PROBLEM_TTL_MS } from '../base/timing.ts'
 import { localLock } from '../locks/permits.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
@@ -12,12 +12,12 @@ import type { NodeState } from '../state.ts'
 const NO_REBOOT_CODE = 'act.no-reboot'
 
 /** How long to wait before warning that a machine has not rebooted. A script may delay the reboot by seconds. */
-export const REBOOT_PATIENCE_MS = 20_000
+export const REBOOT_GRACE_MS = 20_000
 
 export function awaitedReboot(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { exitBeforeReboot: ended } = state.guardedCommand
   if (ended === null || ended.attempt !== localLock(state)?.attempt) return []
-  if (state.guardedCommand.endedLockId === ended.attempt || now - ended.at < REBOOT_PATIENCE_MS) return []
+  if (state.guardedCommand.endedLockId === ended.attempt || now - ended.at < REBOOT_GRACE_MS) return []
 
   const name = nameOf(plan, state.id)
   return [
@@ -40,6 +40,6 @@ export function awaitsReboot(state: NodeState, plan: Plan, id: NodeId, now: Mill
   return (
     plan.act?.node === id &&
     report?.problem.code === NO_REBOOT_CODE &&
-    now - report.at < SHARED_PROBLEM_GONE_MS
+    now - report.at < SHARED_PROBLEM_TTL_MS
   )
 }

@@ -8,10 +8,10 @@
 import { millis } from '../base/ids.ts'
 import { after, type Deadline, log, persist, type Step } from '../base/step.ts'
 import {
-  DECLINE_MS,
-  GUARDED_COMMAND_ABANDONED_MS,
+  DECLINE_LOCK_AFTER_MS,
+  GUARDED_COMMAND_ABANDONED_AFTER_MS,
   GUARDED_COMMAND_APPROVAL_TIMEOUT_MS,
-  OS_STEADY_MS,
+  OS_HEALTHY_AFTER_MS,
 } from '../base/timing.ts'
 import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { planOf } from '../consensus/voters.ts'
@@ -185,7 +185,7 @@ export function tickGuardedCommand(step: Step): void {
     commandState.healthySince = null
   } else {
     commandState.healthySince ??= now
-    if (now - commandState.healthySince >= OS_STEADY_MS && !awaitsChecks(state))
+    if (now - commandState.healthySince >= OS_HEALTHY_AFTER_MS && !awaitsChecks(state))
       signResult(step, plan, decision)
   }
 }
@@ -231,7 +231,8 @@ function decideStart(step: Step, { era: generationId }: Plan, lockId: number): G
 
   if (pendingStart !== null && now < pendingStart.until) return null
   // If the servers do not approve the `muster run` command in time, release the disruption lock for other operations.
-  const isKeptWaiting = pendingStart !== null && waitsSince !== null && now - waitsSince.at >= DECLINE_MS
+  const isKeptWaiting =
+    pendingStart !== null && waitsSince !== null && now - waitsSince.at >= DECLINE_LOCK_AFTER_MS
   if (pendingStart !== null) {
     answerPending(
       step,
@@ -240,7 +241,7 @@ function decideStart(step: Step, { era: generationId }: Plan, lockId: number): G
   }
 
   const isAbandoned =
-    pendingStart === null && lastUse !== null && now - lastUse.at >= GUARDED_COMMAND_ABANDONED_MS
+    pendingStart === null && lastUse !== null && now - lastUse.at >= GUARDED_COMMAND_ABANDONED_AFTER_MS
   const isImpossible = pendingStart === null && verdictFor(state, lockId) !== null
   if (!isKeptWaiting && !isAbandoned && !isImpossible) return null
 
@@ -375,8 +376,8 @@ export function guardedCommandDeadlines(state: NodeState): Deadline[] {
   if (pendingStart !== null) return [{ at: pendingStart.until, why: 'permits for a command' }]
   if (awaitsChecks(state)) return []
   if (healthySince !== null) {
-    return [{ at: millis(healthySince + OS_STEADY_MS), why: 'healthy after a command' }]
+    return [{ at: millis(healthySince + OS_HEALTHY_AFTER_MS), why: 'healthy after a command' }]
   }
   if (lastUse === null || guardedCommandDecision(state, plan, lock.attempt) !== null) return []
-  return [{ at: millis(lastUse.at + GUARDED_COMMAND_ABANDONED_MS), why: 'an act that nobody wants' }]
+  return [{ at: millis(lastUse.at + GUARDED_COMMAND_ABANDONED_AFTER_MS), why: 'an act that nobody wants' }]
 }

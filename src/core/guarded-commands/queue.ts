@@ -5,7 +5,7 @@
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { log, type Step } from '../base/step.ts'
-import { GUARDED_COMMAND_FRESH_MS } from '../base/timing.ts'
+import { GUARDED_COMMAND_POLL_TIMEOUT_MS } from '../base/timing.ts'
 import { transferLeadership } from '../consensus/election.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { isProposed, propose } from '../consensus/replication.ts'
@@ -48,7 +48,7 @@ export function commandLockError(
 
 function dropStaleRequests({ lockQueue }: NodeState, now: Millis): void {
   for (const [id, { at: polledAt }] of lockQueue) {
-    if (now - polledAt >= GUARDED_COMMAND_FRESH_MS) lockQueue.delete(id)
+    if (now - polledAt >= GUARDED_COMMAND_POLL_TIMEOUT_MS) lockQueue.delete(id)
   }
 }
 

@@ -6,16 +6,16 @@ import type { KubernetesSettings } from './settings.ts'
  * The default heartbeat interval when muster runs etcd without Kubernetes. It is shorter than the 500 ms of k3s so that
  * a new etcd elects its first leader sooner: after 0.3–2.8 s instead of 0.5–5.5 s.
  */
-export const ETCD_HEARTBEAT_MS = 250
+export const ETCD_HEARTBEAT_INTERVAL_MS = 250
 
 /** Each distribution's default heartbeat interval. k3s sets it in pkg/etcd/etcd.go, and k0s keeps etcd's default. */
-const DEFAULT_HEARTBEAT_INTERVAL_MS = { k0s: 100, etcd: ETCD_HEARTBEAT_MS, k3s: 500 } as const
+const DEFAULT_HEARTBEAT_INTERVAL_MS = { k0s: 100, etcd: ETCD_HEARTBEAT_INTERVAL_MS, k3s: 500 } as const
 
 /**
  * The etcd heartbeat intervals for slow links, up to satellite links with 1.5 s round trips. The steps are coarse,
  * because each change restarts the servers.
  */
-export const SLOWER_HEARTBEATS_MS: readonly number[] = [250, 500, 1_000]
+export const SLOW_HEARTBEAT_INTERVALS_MS: readonly number[] = [250, 500, 1_000]
 
 /** etcd elects a new leader after this many missed heartbeats. */
 export const ELECTION_HEARTBEATS = 10
@@ -26,7 +26,9 @@ export const heartbeatsOf = (kind: DistributionKind): readonly number[] =>
     ? []
     : [
         DEFAULT_HEARTBEAT_INTERVAL_MS[kind],
-        ...SLOWER_HEARTBEATS_MS.filter((intervalMs) => intervalMs > DEFAULT_HEARTBEAT_INTERVAL_MS[kind]),
+        ...SLOW_HEARTBEAT_INTERVALS_MS.filter(
+          (intervalMs) => intervalMs > DEFAULT_HEARTBEAT_INTERVAL_MS[kind],
+        ),
       ]
 
 /**

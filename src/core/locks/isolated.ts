@@ -9,7 +9,7 @@
  * - The datastore member reports if it has no leader. An unresponsive member has no leader if the mesh has lost every
  *   path, which means that no handshake has succeeded within the lifetime of the session keys.
  *
- * The condition must be observed continuously for {@link ISOLATED_MS}, so the timer restarts after the process was
+ * The condition must be observed continuously for {@link ISOLATED_AFTER_MS}, so the timer restarts after the process was
  * frozen. If the image isolates only muster, the datastore must have a healthy majority without this server.
  *
  * Even if the network recovers during the reboot, no needed server goes down too. This server holds the disruption lock
@@ -19,7 +19,12 @@
 
 import { type Millis, millis } from '../base/ids.ts'
 import type { Deadline, Step } from '../base/step.ts'
-import { DATASTORE_GAP_MAX_MS, ISOLATED_GAP_MS, ISOLATED_MS, OS_ROLLOUT_STEP_MS } from '../base/timing.ts'
+import {
+  DATASTORE_LEADERLESS_REPORT_TTL_MS,
+  ISOLATED_AFTER_MS,
+  ISOLATION_CHECK_GAP_MAX_MS,
+  OS_ROLLOUT_STEP_TIMEOUT_MS,
+} from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isDatastoreInternal, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
@@ -29,13 +34,14 @@ import type { LastingCondition } from './state.ts'
 export function tickIsolated({ state, now }: Step): void {
   const { os, replication } = state
   const plan = planOf(state)
-  if (os.selfRollbackAt !== null && now - os.selfRollbackAt >= OS_ROLLOUT_STEP_MS) os.selfRollbackAt = null
+  if (os.selfRollbackAt !== null && now - os.selfRollbackAt >= OS_ROLLOUT_STEP_TIMEOUT_MS)
+    os.selfRollbackAt = null
 
   const isOnTrial = plan !== null && os.facts?.trial != null
   // During the trial boot of a new OS image, track how long this node has been without a leader. A long time suggests
   // that the image has broken the network.
   os.leaderless = isOnTrial
-    ? trackCondition(os.leaderless, replication.leader === null, now, ISOLATED_GAP_MS)
+    ? trackCondition(os.leaderless, replication.leader === null, now, ISOLATION_CHECK_GAP_MAX_MS)
     : null
   if (isOnTrial) watchDatastoreLeader(state, plan, now)
   else os.datastoreLeaderless = null
@@ -47,7 +53,7 @@ export function watchDatastoreLeader(state: NodeState, plan: Plan, now: Millis):
     os.datastoreLeaderless,
     isMemberLeaderless(state, plan),
     now,
-    DATASTORE_GAP_MAX_MS,
+    DATASTORE_LEADERLESS_REPORT_TTL_MS,
   )
 }
 
@@ -80,7 +86,7 @@ function hasNoMeshPaths({ id, mesh }: NodeState, plan: Plan): boolean {
 }
 
 const hasLasted = (condition: LastingCondition | null): boolean =>
-  condition !== null && condition.seenAt - condition.since >= ISOLATED_MS
+  condition !== null && condition.seenAt - condition.since >= ISOLATED_AFTER_MS
 
 export const isIsolated = (state: NodeState, plan: Plan): boolean =>
   hasLasted(state.os.leaderless) && isDatastoreUnaffected(state, plan)
@@ -95,6 +101,6 @@ export function isDatastoreUnaffected(state: NodeState, plan: Plan): boolean {
 }
 
 export const isolatedDeadlines = ({ os: { leaderless } }: NodeState, now: Millis): Deadline[] =>
-  leaderless === null || now >= leaderless.since + ISOLATED_MS
+  leaderless === null || now >= leaderless.since + ISOLATED_AFTER_MS
     ? []
-    : [{ at: millis(leaderless.since + ISOLATED_MS), why: 'being cut off' }]
+    : [{ at: millis(leaderless.since + ISOLATED_AFTER_MS), why: 'being cut off' }]

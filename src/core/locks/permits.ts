@@ -8,7 +8,7 @@ import { statement } from '../base/codec.ts'
 import type { Statement } from '../base/crypto.ts'
 import { assertNever, type Digest, type Millis, type NodeId } from '../base/ids.ts'
 import { after, log, refuse, type Step, send } from '../base/step.ts'
-import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../base/timing.ts'
+import { PERMIT_RETRY_INTERVAL_MS, PERMIT_ROUND_TIMEOUT_MS, REBOOT_PERMIT_TTL_MS } from '../base/timing.ts'
 import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { generationOf, planOf } from '../consensus/voters.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
@@ -66,7 +66,7 @@ export function requestPermits(
   const { locks: lockState } = step.state
   const { now } = step
   // The servers' approval of a reboot expires, because another server may have gone down since.
-  const isExpired = operation === 'reboot' && now - lockState.permittedAt >= REBOOT_PERMIT_MS
+  const isExpired = operation === 'reboot' && now - lockState.permittedAt >= REBOOT_PERMIT_TTL_MS
   if (lockState.permittedLockId === lock.attempt && lockState.permittedFor === operation && !isExpired) return
 
   lockState.permittedLockId = null
@@ -84,7 +84,7 @@ export function requestPermits(
   }
   if (countPermits(step, plan, lock) || now < lockState.nextRequestAt) return
 
-  lockState.nextRequestAt = after(step, PERMIT_RETRY_MS)
+  lockState.nextRequestAt = after(step, PERMIT_RETRY_INTERVAL_MS)
   for (const voter of plan.voters) {
     if (lockState.permitRound.signers.has(voter)) continue
     send(step, voter, {
@@ -107,7 +107,7 @@ function startPermitRound(step: Step, lock: SelfExecutedLock): NonNullable<LockS
   return {
     attempt: lock.attempt,
     nonce: `${state.session}.${state.locks.roundCount}`,
-    until: after(step, PERMIT_ROUND_MS),
+    until: after(step, PERMIT_ROUND_TIMEOUT_MS),
     signers: new Set(mayPermit(state, lock) ? [state.id] : []),
   }
 }

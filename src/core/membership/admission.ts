@@ -6,7 +6,11 @@
 import type { Millis, NodeId } from '../base/ids.ts'
 import { verifyRecord } from '../base/record.ts'
 import { after, type Deadline, log, refuse, type Step, send } from '../base/step.ts'
-import { GOSSIP_SAMPLING_MIN_NODES, JOIN_RETRY_MS, RETURN_RETRY_MS } from '../base/timing.ts'
+import {
+  GOSSIP_SAMPLING_MIN_NODES,
+  JOIN_RETRY_INTERVAL_MS,
+  REJOIN_RETRY_INTERVAL_MS,
+} from '../base/timing.ts'
 import { sharePlan } from '../consensus/plan-sync.ts'
 import { isProposed, isQueueFull, propose } from '../consensus/replication.ts'
 import { committedOf, connectedServer, isLeader, isMember, planOf } from '../consensus/voters.ts'
@@ -45,7 +49,10 @@ export function tickAdmission(step: Step): void {
   const localRecord = state.gossip.records.get(state.id)
   if (localRecord === undefined) return
 
-  state.admission.nextRequestAt = after(step, state.admission.isRejoining ? RETURN_RETRY_MS : JOIN_RETRY_MS)
+  state.admission.nextRequestAt = after(
+    step,
+    state.admission.isRejoining ? REJOIN_RETRY_INTERVAL_MS : JOIN_RETRY_INTERVAL_MS,
+  )
   const { leader } = state.replication
   const nextServer = connectedServer(state, state.admission.serverCursor)
   state.admission.serverCursor += 1

@@ -5,7 +5,7 @@
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { after, type Step, send } from '../base/step.ts'
-import { DISCOVERY_MS, REMOVED_NOTIFY_MS } from '../base/timing.ts'
+import { DISCOVERY_GRACE_MS, REMOVED_NOTIFY_INTERVAL_MS } from '../base/timing.ts'
 import { committedOf, generationOf, planOf } from '../consensus/voters.ts'
 import { mayComeBack } from '../plan/changes/admission.ts'
 import { departedOf, memberOf } from '../plan/plan.ts'
@@ -46,7 +46,7 @@ export function notifyRemoved(step: Step, to: NodeId): void {
   const { nextRemovalNotificationAt: nextNotificationAt } = state.admission
   if (committed === null || !hasDeparted(state, to) || now < (nextNotificationAt.get(to) ?? now)) return
 
-  nextNotificationAt.set(to, after(step, REMOVED_NOTIFY_MS))
+  nextNotificationAt.set(to, after(step, REMOVED_NOTIFY_INTERVAL_MS))
   send(step, to, { kind: 'plan.share', certified: committed })
 }
 
@@ -94,5 +94,5 @@ export function mayLeave(state: NodeState, now: Millis): boolean {
   const plan = planOf(state)
   const { leader } = state.replication
   if (plan === null || leader === null || state.blocked !== null) return false
-  return memberOf(plan, state.id)?.role === 'agent' && now - state.startedAt >= DISCOVERY_MS
+  return memberOf(plan, state.id)?.role === 'agent' && now - state.startedAt >= DISCOVERY_GRACE_MS
 }

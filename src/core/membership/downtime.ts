@@ -7,7 +7,12 @@
  */
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
 import { after, type Step, wallNow } from '../base/step.ts'
-import { DOWNTIME_GAP_MAX_MS, DOWNTIME_SAVE_MS, MEMBERSHIP_MS, UNREACHABLE_AFTER_MS } from '../base/timing.ts'
+import {
+  DOWNTIME_GAP_MAX_MS,
+  DOWNTIME_SAVE_INTERVAL_MS,
+  MEMBERSHIP_CHECK_INTERVAL_MS,
+  UNREACHABLE_AFTER_MS,
+} from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -36,8 +41,8 @@ export function trackDowntime(step: Step, plan: Plan): void {
   if (now < downtime.checkAt) return
 
   const missedMs = now - downtime.checkAt
-  if (missedMs >= UNREACHABLE_AFTER_MS) excludeGap(members, missedMs + MEMBERSHIP_MS)
-  downtime.checkAt = after(step, MEMBERSHIP_MS)
+  if (missedMs >= UNREACHABLE_AFTER_MS) excludeGap(members, missedMs + MEMBERSHIP_CHECK_INTERVAL_MS)
+  downtime.checkAt = after(step, MEMBERSHIP_CHECK_INTERVAL_MS)
 
   for (const { id } of plan.members) {
     // Reset the member's downtime if it is alive, or if the whole cluster is shutting down or starting up again.
@@ -74,7 +79,7 @@ function saveCounters(step: Step): void {
   const { members } = downtime
   if (now < downtime.saveAt || (members.size === 0 && !downtime.hasSavedCounters)) return
 
-  downtime.saveAt = after(step, DOWNTIME_SAVE_MS)
+  downtime.saveAt = after(step, DOWNTIME_SAVE_INTERVAL_MS)
   downtime.hasSavedCounters = members.size > 0
   const counters = [...members].map(([id, { since, seq }]) => ({ id, ms: Math.round(now - since), seq }))
   effects.push({ kind: 'downtime', downtime: { at: wallNow(step), members: counters } })

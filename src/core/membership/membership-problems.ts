@@ -2,7 +2,7 @@
 
 import { assertNever, type Millis, type NodeId } from '../base/ids.ts'
 import type { HostProblem, ProblemCode } from '../base/problem.ts'
-import { HOLDER_UNREACHABLE_MS, LOCK_LONG_MS } from '../base/timing.ts'
+import { LOCK_OVERDUE_AFTER_MS, UNREACHABLE_LOCK_HOLDER_GRACE_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { presentRecords } from '../gossip/gossip.ts'
 import type { LockKind } from '../plan/lock-kinds.ts'
@@ -158,11 +158,15 @@ function longLockProblems(state: NodeState, plan: Plan, now: Millis): HostProble
   if (lock === null || since === null) return []
 
   const minutes = Math.floor((now - since) / 60_000)
-  if (lock.kind !== 'remove' && now - since >= HOLDER_UNREACHABLE_MS && !isAlive(state, lock.node, now)) {
+  if (
+    lock.kind !== 'remove' &&
+    now - since >= UNREACHABLE_LOCK_HOLDER_GRACE_MS &&
+    !isAlive(state, lock.node, now)
+  ) {
     return [unreachableHolderProblem(nameOf(plan, lock.node), lock, minutes)]
   }
 
-  if (now - since < LOCK_LONG_MS) return []
+  if (now - since < LOCK_OVERDUE_AFTER_MS) return []
   return [
     warningProblem(
       'act.long',
@@ -176,7 +180,7 @@ function longLockProblems(state: NodeState, plan: Plan, now: Millis): HostProble
 function unreachableInRolloutProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   return (plan.os?.under ?? []).flatMap(({ node, attempt: lockId }) => {
     const ageMs = rolloutStepAgeMs(state, plan, node, now)
-    if (ageMs < HOLDER_UNREACHABLE_MS || isAlive(state, node, now)) return []
+    if (ageMs < UNREACHABLE_LOCK_HOLDER_GRACE_MS || isAlive(state, node, now)) return []
 
     const name = nameOf(plan, node)
     const message = `${name} began its rollout step ${Math.floor(ageMs / 60_000)} minutes ago and is unreachable: other upgrades and changes of Kubernetes’ settings wait for it`

@@ -11,7 +11,7 @@ import type { Millis, NodeId } from '../base/ids.ts'
 import { Secret } from '../base/secret.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { after, type Deadline, drawSecret, log, persist, refuse, type Step, send } from '../base/step.ts'
-import { SECRET_RETRY_MS } from '../base/timing.ts'
+import { SECRET_RETRY_INTERVAL_MS } from '../base/timing.ts'
 import { connectedServer, isMember, planOf } from '../consensus/voters.ts'
 import type { Member, SealedSecret } from '../plan/genesis.ts'
 import { isServer, memberOf, type Plan } from '../plan/plan.ts'
@@ -177,7 +177,7 @@ export function tickSecrets(step: Step): void {
   const { secrets } = state
   if (plan === null || !isMissingAgentSecret(state) || now < secrets.nextRequestAt) return
 
-  secrets.nextRequestAt = after(step, SECRET_RETRY_MS)
+  secrets.nextRequestAt = after(step, SECRET_RETRY_INTERVAL_MS)
   const server = connectedServer(state, secrets.serverCursor)
   secrets.serverCursor += 1
 

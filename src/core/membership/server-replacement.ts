@@ -7,12 +7,12 @@ import { compareText, type Millis, type NodeId, term } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { after, type Deadline, log, type Step } from '../base/step.ts'
 import {
-  MEMBERSHIP_MS,
-  NEXT_PROMOTION_MS,
-  REMOVAL_UNSAFE_MS,
+  MEMBERSHIP_CHECK_INTERVAL_MS,
   REPLACE_BACKOFF_FACTOR,
   REPLACE_BACKOFF_MAX_MS,
+  SECOND_PROMOTION_TIMEOUT_MS,
   STATUS_RESEND_INTERVAL_MS,
+  UNSAFE_REMOVAL_TIMEOUT_MS,
 } from '../base/timing.ts'
 import { livingVoters, quorumShortfallWithoutVoter, transferLeadership } from '../consensus/election.ts'
 import { memberHeartbeatMs } from '../consensus/heartbeat-timing.ts'
@@ -61,7 +61,7 @@ export function tickMembership(step: Step): void {
   }
 
   if (!isLeader(state) || now < membership.checkAt) return
-  membership.checkAt = after(step, MEMBERSHIP_MS)
+  membership.checkAt = after(step, MEMBERSHIP_CHECK_INTERVAL_MS)
   if (membership.term !== state.replication.leaderTerm) {
     membership.term = state.replication.leaderTerm
     membership.damagedSince.clear()
@@ -152,7 +152,7 @@ function reconcileServers(step: Step, plan: Plan): void {
   if (sealed === null) return
   step.state.membership.growingUntil = after(
     step,
-    Math.max(NEXT_PROMOTION_MS, 2 * memberHeartbeatMs(step.state)),
+    Math.max(SECOND_PROMOTION_TIMEOUT_MS, 2 * memberHeartbeatMs(step.state)),
   )
   propose(step, { kind: 'promote', sealed })
 }
@@ -504,7 +504,8 @@ function shouldCancel(
   now: Millis,
 ): boolean {
   const { unsafeSince } = removal
-  if (lock.why === 'revoked' || unsafeSince === null || now - unsafeSince < REMOVAL_UNSAFE_MS) return false
+  if (lock.why === 'revoked' || unsafeSince === null || now - unsafeSince < UNSAFE_REMOVAL_TIMEOUT_MS)
+    return false
   if (!isAlive(state, lock.node, now)) return false
   return !plan.datastore.members.includes(lock.node) || isServing(state, plan, lock.node)
 }

@@ -10,7 +10,7 @@
 import { type NodeId, nodeId } from '../base/ids.ts'
 import { FIRST_LEVEL, upToLevel } from '../base/levels.ts'
 import { type ClusterSettings, readKeys, writtenKeys } from '../base/settings.ts'
-import { SLOWER_HEARTBEATS_MS } from '../kubernetes/etcd-heartbeat.ts'
+import { SLOW_HEARTBEAT_INTERVALS_MS } from '../kubernetes/etcd-heartbeat.ts'
 import { type KubernetesSettings, kubernetesSettingsSchema } from '../kubernetes/settings.ts'
 
 const FAILOVER_VARIABLE = 'MUSTER_FAILOVER_AFTER_MS'
@@ -70,7 +70,7 @@ function readFailoverDelay({ server }: KubernetesSettings): number | undefined {
 }
 
 const parseHeartbeatInterval = (text: string | undefined): number | undefined =>
-  SLOWER_HEARTBEATS_MS.find((intervalMs) => intervalMs === Number(text))
+  SLOW_HEARTBEAT_INTERVALS_MS.find((intervalMs) => intervalMs === Number(text))
 
 const isHeartbeatEntry = (entry: string): boolean => entry.startsWith(HEARTBEAT_PREFIX)
 

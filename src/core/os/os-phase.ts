@@ -19,7 +19,7 @@
  */
 
 import type { Millis } from '../base/ids.ts'
-import { LEADER_QUORUM_MS, OS_STEADY_MS, REBOOT_PERMIT_MS } from '../base/timing.ts'
+import { CHECK_QUORUM_TIMEOUT_MS, OS_HEALTHY_AFTER_MS, REBOOT_PERMIT_TTL_MS } from '../base/timing.ts'
 import { isLeader } from '../consensus/voters.ts'
 import { hasDeclined } from '../locks/permits.ts'
 import type { LockStep } from '../locks/state.ts'
@@ -134,7 +134,7 @@ export const isStaged = (os: OsRollout, observed: ObservedOsState): boolean =>
 
 export const isSteady = (state: NodeState, now: Millis): boolean =>
   state.os.healthySince !== null &&
-  now - state.os.healthySince >= OS_STEADY_MS &&
+  now - state.os.healthySince >= OS_HEALTHY_AFTER_MS &&
   hasPassedServingCheck(state)
 
 /**
@@ -160,7 +160,7 @@ function isStepCancelled(
   const isOutsideWindow = policy.window !== null && !isOpen
   if (!isOutsideWindow && state !== 'aborted') return false
 
-  return goesDown?.attempt !== stepId || now - goesDown.at >= REBOOT_PERMIT_MS
+  return goesDown?.attempt !== stepId || now - goesDown.at >= REBOOT_PERMIT_TTL_MS
 }
 
 // --- trial boots -------------------------------------------------------------------------------------------
@@ -176,14 +176,14 @@ function trialPhase(state: NodeState, plan: Plan, observed: ObservedOsState, now
 }
 
 /**
- * Whether this node is the leader, or has heard from the leader at least {@link LEADER_QUORUM_MS} after becoming
+ * Whether this node is the leader, or has heard from the leader at least {@link CHECK_QUORUM_TIMEOUT_MS} after becoming
  * healthy. A leader without a majority steps down within that time, so this proves contact with a majority of servers.
  */
 function reachesMajority(state: NodeState): boolean {
   const { os, replication } = state
   return (
     isLeader(state) ||
-    (os.healthySince !== null && replication.leaderLastSeenAt - os.healthySince >= LEADER_QUORUM_MS)
+    (os.healthySince !== null && replication.leaderLastSeenAt - os.healthySince >= CHECK_QUORUM_TIMEOUT_MS)
   )
 }
 

@@ -1,7 +1,7 @@
 /** Reports the problems of OS upgrades and rollbacks for the status. */
 import type { Millis } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
-import { ISOLATED_MS } from '../base/timing.ts'
+import { ISOLATED_AFTER_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isPermitted } from '../locks/permits.ts'
 import { quorumShortfallIfDown } from '../locks/reboot-preview.ts'
@@ -157,7 +157,7 @@ function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProb
 /** Warns that this server's new OS image has failed, but rebooting into the old image could break the quorum. */
 function blockedRollbackProblems(state: NodeState, plan: Plan, os: OsRollout, now: Millis): HostProblem[] {
   const { trialSince, selfRollbackAt } = state.os
-  if (trialSince === null || now < trialEnd(state, now) + ISOLATED_MS) return []
+  if (trialSince === null || now < trialEnd(state, now) + ISOLATED_AFTER_MS) return []
   if (!isServer(plan, state.id) || selfRollbackAt !== null || isPermitted(state)) return []
   if (stepToPermit(state, plan, now) !== 'rollback') return []
 

@@ -2,7 +2,7 @@
 
 import { assertNever, type Millis, millis } from '../base/ids.ts'
 import type { Deadline, Step } from '../base/step.ts'
-import { OS_STEADY_MS } from '../base/timing.ts'
+import { OS_HEALTHY_AFTER_MS } from '../base/timing.ts'
 import { mayConfigureHost, planOf } from '../consensus/voters.ts'
 import { isIsolated, isolatedDeadlines, tickIsolated } from '../locks/isolated.ts'
 import { localLock } from '../locks/permits.ts'
@@ -215,8 +215,8 @@ export function osDeadlines(state: NodeState, now: Millis): Deadline[] {
   if (observed?.trial == null) return []
 
   const deadlines = isolatedDeadlines(state, now)
-  if (wellSince !== null && now < wellSince + OS_STEADY_MS) {
-    deadlines.push({ at: millis(wellSince + OS_STEADY_MS), why: 'a trial proves healthy' })
+  if (wellSince !== null && now < wellSince + OS_HEALTHY_AFTER_MS) {
+    deadlines.push({ at: millis(wellSince + OS_HEALTHY_AFTER_MS), why: 'a trial proves healthy' })
   }
 
   const trialDeadline = trialEnd(state, now)

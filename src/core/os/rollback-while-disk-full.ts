@@ -4,7 +4,7 @@
  * rollout step, and the next boot detects the fallback.
  *
  * The node cannot request a permit, so it rolls back only if the cluster does not need it:
- * - It has sent nothing for {@link ISOLATED_MS}, so its votes, signatures and permits have expired.
+ * - It has sent nothing for {@link ISOLATED_AFTER_MS}, so its votes, signatures and permits have expired.
  * - It is an agent, or the datastore does not need it. An unresponsive datastore member may still answer its peers.
  *
  * isolated.ts explains why no other server goes down at the same time.
@@ -12,7 +12,7 @@
 
 import type { Millis } from '../base/ids.ts'
 import type { Step } from '../base/step.ts'
-import { ISOLATED_MS } from '../base/timing.ts'
+import { ISOLATED_AFTER_MS } from '../base/timing.ts'
 import { mayConfigureHost, planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
 import { isDatastoreUnaffected, watchDatastoreLeader } from '../locks/isolated.ts'
@@ -50,7 +50,7 @@ export function rollbackWhileDiskFull(
   // The disk is full, so this node cannot take part in the cluster. Evaluate the new OS image as if the machine were
   // unhealthy, even if its last health check passed.
   const unhealthyState = { ...state, os: { ...state.os, healthySince: null } }
-  if (now - diskFullSince < ISOLATED_MS || osPhase(unhealthyState, plan, now) !== 'failed') return null
+  if (now - diskFullSince < ISOLATED_AFTER_MS || osPhase(unhealthyState, plan, now) !== 'failed') return null
   if (isServer(plan, state.id) && !isDatastoreUnaffected(state, plan)) return null
 
   // Record that this server is about to reboot, so that it does not allow another server to reboot at the same time.

@@ -7,8 +7,8 @@ import { shellQuotedIfNeeded } from '../base/shell-quoted.ts'
 
 /** The maximum length of a command line, in characters. Longer commands belong in a script on the machines. */
 export const COMMAND_LENGTH_MAX = 4_096
-export const TIMEOUT_MIN_MS = 60_000
-export const TIMEOUT_MAX_MS = 86_400_000
+export const COMMAND_TIMEOUT_MIN_MS = 60_000
+export const COMMAND_TIMEOUT_MAX_MS = 86_400_000
 /** The maximum length of a failed command's error, including the end of its output. */
 export const GUARDED_COMMAND_ERROR_LENGTH_MAX = 400
 
@@ -28,7 +28,7 @@ export const guardedCommandSchema = z.strictObject({
   reboots: z.boolean(),
   drains: z.boolean(),
   /** The rollout halts if a machine is not healthy again within this time. */
-  timeoutMs: z.number().int().min(TIMEOUT_MIN_MS).max(TIMEOUT_MAX_MS),
+  timeoutMs: z.number().int().min(COMMAND_TIMEOUT_MIN_MS).max(COMMAND_TIMEOUT_MAX_MS),
   /** Run the command even if the cluster loses its quorum while a server is down (rule 6 of docs/protocol.md). */
   acceptDowntime: z.boolean(),
 })

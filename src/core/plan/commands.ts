@@ -10,7 +10,7 @@ import type { Digest, NodeId } from '../base/ids.ts'
 import { levelNeeded } from '../base/levels.ts'
 import { countSchema, digestSchema, levelSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
 import type { ClusterSettings } from '../base/settings.ts'
-import { COMMAND_WAIT_MS } from '../base/timing.ts'
+import { COMMAND_ANSWER_TIMEOUT_MS } from '../base/timing.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { archiveSchema } from '../kubernetes/app-archives.ts'
 import { manifestFileSchema, manifestListSchema, manifestNameSchema } from '../kubernetes/settings.ts'
@@ -232,11 +232,11 @@ const timeoutAnswer = (message: string, hint: string): CommandAnswer => ({
 })
 
 export const NO_LEADER_ANSWER: CommandAnswer = timeoutAnswer(
-  `the cluster had no leader for ${COMMAND_WAIT_MS / 1000} s: nothing was done`,
+  `the cluster had no leader for ${COMMAND_ANSWER_TIMEOUT_MS / 1000} s: nothing was done`,
   '`muster status` shows which servers are missing',
 )
 export const LEADER_TIMEOUT_ANSWER: CommandAnswer = timeoutAnswer(
-  `no leader answered within ${COMMAND_WAIT_MS / 1000} s`,
+  `no leader answered within ${COMMAND_ANSWER_TIMEOUT_MS / 1000} s`,
   'the command may still be carried out: check `muster history` before you repeat it',
 )
 

@@ -197,7 +197,7 @@ export const osReportSchema = z.object({
   open: z.boolean(),
   localTime: z.string().max(64).optional(),
   trial: countSchema.nullable(),
-  /** The machine has been continuously healthy for `OS_STEADY_MS`. */
+  /** The machine has been continuously healthy for `OS_HEALTHY_AFTER_MS`. */
   healthy: z.boolean(),
   fallback: z.object({ attempt: countSchema, reason: z.string().max(400) }).nullable(),
   problem: z.string().max(400).nullable(),

@@ -8,7 +8,12 @@
 import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import { after, type Deadline, log, NEVER, type Step } from '../base/step.ts'
-import { APPS_ANSWER_MS, APPS_OVERDUE_MS, APPS_POLL_MS, APPS_UNKNOWN_MS } from '../base/timing.ts'
+import {
+  APPS_OVERDUE_AFTER_MS,
+  APPS_POLL_INTERVAL_MS,
+  APPS_QUERY_TIMEOUT_MS,
+  APPS_UNKNOWN_TIMEOUT_MS,
+} from '../base/timing.ts'
 import { setAwaitedApps } from '../consensus/heartbeats.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
@@ -55,7 +60,7 @@ function announceWaits({ state, now }: Step): void {
 /** Whether to tell the other nodes about a wait. The first query usually ends the wait within a moment. */
 function isDelayed(gap: StepGap | null | undefined, now: Millis): boolean {
   if (gap == null) return false
-  if (gap.short === null) return now >= gap.since + APPS_POLL_MS
+  if (gap.short === null) return now >= gap.since + APPS_POLL_INTERVAL_MS
   return gap.short.length > 0
 }
 
@@ -119,7 +124,7 @@ function queryWhenDue(step: Step, gap: StepGap): void {
   }
 
   gap.askedAt = now
-  gap.askAt = after(step, APPS_ANSWER_MS)
+  gap.askAt = after(step, APPS_QUERY_TIMEOUT_MS)
   step.effects.push({ kind: 'ask-apps', at: now })
 }
 
@@ -138,7 +143,7 @@ export function takeApps(
     else if (!awaitsApi(step, kind, wait, gap)) abandonApi(step, wait, gap, degraded.reason)
 
     gap.askedAt = null
-    gap.askAt = gap.short?.length === 0 ? NEVER : after(step, APPS_POLL_MS)
+    gap.askAt = gap.short?.length === 0 ? NEVER : after(step, APPS_POLL_INTERVAL_MS)
   }
 }
 
@@ -155,7 +160,7 @@ function handleQueryResult(
 
   const apps = appsToAwait(kind, wait, degraded)
   gap.rebuilding = degraded.rebuilding.filter((replica) => !isExcused(wait, replica))
-  if (step.now >= gap.since + APPS_OVERDUE_MS) abandonOverdue(step, kind, wait, apps, degraded)
+  if (step.now >= gap.since + APPS_OVERDUE_AFTER_MS) abandonOverdue(step, kind, wait, apps, degraded)
 
   const stillAwaited = apps.filter((app) => !wait.abandoned.includes(app))
   gap.short = [...stillAwaited, ...gap.rebuilding]
@@ -210,7 +215,7 @@ function awaitsApi({ state, now }: Step, kind: RolloutKind, wait: AppsWait, gap:
   // New settings stop no pods, and a rollback that restores the datastore stops the API servers on purpose.
   const isOutageExpected = kind === 'settings' || (kind === 'image' && planOf(state)?.os?.restore != null)
   if (isOutageExpected && gap.short === null) return false
-  return now < gap.answeredAt + APPS_UNKNOWN_MS
+  return now < gap.answeredAt + APPS_UNKNOWN_TIMEOUT_MS
 }
 
 /** Stops waiting for the Kubernetes API and for the apps. Volume replicas that were rebuilding are still awaited. */
@@ -254,7 +259,7 @@ export function appsAwaited(state: NodeState, kind: RolloutKind): string | null 
 }
 
 export const isAwaitedLong = ({ appsWaits }: NodeState, kind: RolloutKind, now: Millis): boolean =>
-  now >= (appsWaits.get(kind)?.gap?.since ?? NEVER) + APPS_OVERDUE_MS
+  now >= (appsWaits.get(kind)?.gap?.since ?? NEVER) + APPS_OVERDUE_AFTER_MS
 
 export const appsWaitDeadlines = ({ appsWaits }: NodeState): Deadline[] =>
   [...appsWaits.values()].map(({ gap }) => ({ at: gap?.askAt ?? NEVER, why: 'asking for the apps' }))

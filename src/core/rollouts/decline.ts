@@ -6,7 +6,7 @@
 
 import { assertNever, type Millis, millis } from '../base/ids.ts'
 import { type Deadline, log, persist, type Step } from '../base/step.ts'
-import { DECLINE_MS } from '../base/timing.ts'
+import { DECLINE_LOCK_AFTER_MS } from '../base/timing.ts'
 import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isDistributed } from '../datastore/distribution.ts'
@@ -38,7 +38,7 @@ export function tickDecline(step: Step): void {
     }
 
     lockState.waitsSince ??= now
-    if (now - lockState.waitsSince < DECLINE_MS || !isStillHealthy(state, lock)) return
+    if (now - lockState.waitsSince < DECLINE_LOCK_AFTER_MS || !isStillHealthy(state, lock)) return
 
     persist(step, { declined: { era: plan.era, attempt: lockId } })
     lockState.permitRound = null
@@ -108,7 +108,7 @@ function isKeptWaiting(state: NodeState, plan: Plan, lock: RestartLock): boolean
 }
 
 export function declineDeadlines({ locks: { waitsSince } }: NodeState, now: Millis): Deadline[] {
-  return waitsSince === null || now >= waitsSince + DECLINE_MS
+  return waitsSince === null || now >= waitsSince + DECLINE_LOCK_AFTER_MS
     ? []
-    : [{ at: millis(waitsSince + DECLINE_MS), why: 'waiting for permits' }]
+    : [{ at: millis(waitsSince + DECLINE_LOCK_AFTER_MS), why: 'waiting for permits' }]
 }

@@ -3,11 +3,11 @@
  * a server before each pass which pods must stay. No answer is stored, so a new leader or rollout cannot lose one.
  *
  * Two drains cannot each rely on the other's replica. The machine that cordons second sees both cordons, and waits for
- * `DRAIN_NOTICE_MS`. By then, the other machine has used its earlier answer, or that answer has expired.
+ * `DRAIN_CORDON_GRACE_MS`. By then, the other machine has used its earlier answer, or that answer has expired.
  */
 import * as z from 'zod'
 import { joinNames } from '../base/join-names.ts'
-import { APPS_OVERDUE_MS, DRAIN_NOTICE_MS } from '../base/timing.ts'
+import { APPS_OVERDUE_AFTER_MS, DRAIN_CORDON_GRACE_MS } from '../base/timing.ts'
 import type { Observation } from '../status/apps/workloads.ts'
 import { APPS_STATUS_TEXT } from './apps-wait.ts'
 
@@ -44,7 +44,7 @@ export function drainPass(
   holds: Observation<readonly Hold[]>,
   { machine, waitedMs, timeoutMs }: DrainProgress,
 ): DrainPass {
-  const limitMs = Math.max(APPS_OVERDUE_MS, timeoutMs)
+  const limitMs = Math.max(APPS_OVERDUE_AFTER_MS, timeoutMs)
   const waitText = `waits up to ${Math.round(limitMs / 60_000)} min for`
 
   if (holds.state === 'unknown') {
@@ -54,7 +54,7 @@ export function drainPass(
   }
 
   const isActive = ({ cause }: Hold): boolean =>
-    waitedMs < (cause === 'last-replica' ? limitMs : DRAIN_NOTICE_MS)
+    waitedMs < (cause === 'last-replica' ? limitMs : DRAIN_CORDON_GRACE_MS)
 
   const activeHolds = holds.value.filter(isActive)
   const expiredHolds = holds.value.filter((hold) => !isActive(hold))

@@ -3,7 +3,11 @@
 import { assertNever, type NodeId } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { log, type Step } from '../base/step.ts'
-import { INITIALISE_DEADLINE_MS, JOIN_DEADLINE_MS, K3S_DEADLINE_MS } from '../base/timing.ts'
+import {
+  DATASTORE_INIT_TIMEOUT_MS,
+  DATASTORE_JOIN_TIMEOUT_MS,
+  K3S_STARTUP_TIMEOUT_MS,
+} from '../base/timing.ts'
 import { isReporting } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { joinersReady, proposeInitialiser } from '../datastore/datastore.ts'
@@ -55,7 +59,7 @@ const areOthersWaitingToJoin = (step: Step, plan: Plan, holder: NodeId): boolean
 
 /** Returns the timeout for creating or joining the datastore. It is shorter for an unreachable or blocked server. */
 function lockTimeoutMs({ state, now }: Step, plan: Plan, lock: DisruptionLock): number {
-  const baseTimeoutMs = lock.kind === 'initialise' ? INITIALISE_DEADLINE_MS : JOIN_DEADLINE_MS
+  const baseTimeoutMs = lock.kind === 'initialise' ? DATASTORE_INIT_TIMEOUT_MS : DATASTORE_JOIN_TIMEOUT_MS
   if (!isReporting(state, lock.node, now)) return baseTimeoutMs
-  return isKubernetes(plan.settings.distribution) ? K3S_DEADLINE_MS : 2 * baseTimeoutMs
+  return isKubernetes(plan.settings.distribution) ? K3S_STARTUP_TIMEOUT_MS : 2 * baseTimeoutMs
 }

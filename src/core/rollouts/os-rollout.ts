@@ -5,7 +5,7 @@
 
 import { compareText, type NodeId } from '../base/ids.ts'
 import type { StateAt, Step } from '../base/step.ts'
-import { OS_ROLLOUT_STEP_MS } from '../base/timing.ts'
+import { OS_ROLLOUT_STEP_TIMEOUT_MS } from '../base/timing.ts'
 import { livingVoters, transferLeadership } from '../consensus/election.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
@@ -122,7 +122,7 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
     inProgress: os.under.map(({ node }) => node),
     // Machines that the rollout has not reached may already run the new OS image, for example after a reinstall.
     notReached: waitingNodes.filter((id) => plan.act?.node !== id),
-    stepTimeoutMs: os.policy.healthDeadlineMs + OS_ROLLOUT_STEP_MS,
+    stepTimeoutMs: os.policy.healthDeadlineMs + OS_ROLLOUT_STEP_TIMEOUT_MS,
     // Count a fallback to the previous OS image as an error immediately. The machine reports the result of its upgrade
     // only once it is healthy again, which may never happen.
     errorOf: (id) => {

@@ -6,7 +6,7 @@
 
 import type { NodeId } from '../base/ids.ts'
 import { log, type StateAt, type Step } from '../base/step.ts'
-import { UPGRADE_ERROR_MS } from '../base/timing.ts'
+import { UPGRADE_ERROR_GRACE_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
@@ -167,7 +167,7 @@ function haltOnLastingError(step: Step, plan: Plan, strategy: RolloutStrategy, i
   return error !== null && halt(step, plan, strategy, id, error)
 }
 
-/** Returns an error only after it has lasted for `UPGRADE_ERROR_MS`, because many start-up errors are transient. */
+/** Returns an error only after it has lasted for `UPGRADE_ERROR_GRACE_MS`, because many start-up errors are transient. */
 export function lastingError(
   { now }: Step,
   { errorSince }: RolloutStepTimes,
@@ -181,7 +181,7 @@ export function lastingError(
 
   const firstSeenAt = errorSince.get(id) ?? now
   errorSince.set(id, firstSeenAt)
-  return now - firstSeenAt < UPGRADE_ERROR_MS ? null : error
+  return now - firstSeenAt < UPGRADE_ERROR_GRACE_MS ? null : error
 }
 
 export function halt(

@@ -6,7 +6,7 @@
 import type { NodeId } from '../base/ids.ts'
 import { has } from '../base/levels.ts'
 import { log, type StateAt, type Step } from '../base/step.ts'
-import { UPGRADE_DEADLINE_MS } from '../base/timing.ts'
+import { UPGRADE_HEALTH_TIMEOUT_MS } from '../base/timing.ts'
 import { isAlive, reportedStatusOf } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { isLeader } from '../consensus/voters.ts'
@@ -74,7 +74,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
     // Do not evaluate an agent during its OS upgrade, because its health then says nothing about the new settings.
     inProgress: nodesInStep.filter((id) => osRolloutStepOf(plan, id) === null),
     notReached: [],
-    stepTimeoutMs: UPGRADE_DEADLINE_MS,
+    stepTimeoutMs: UPGRADE_HEALTH_TIMEOUT_MS,
     errorOf: (id) =>
       reportOf(id)?.prepared === number && !isUpdating(id) ? null : (reportOf(id)?.problem ?? null),
     stepEndOf: (node) => {

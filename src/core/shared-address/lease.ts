@@ -2,15 +2,15 @@
  * Assigns the shared address, a virtual IP on the LAN, to one server at a time. A majority of the voters grants a
  * lease, which works without a leader and without Kubernetes.
  *
- * A voter that grants a request reserves the address ("promise") for ADDRESS_PROMISE_MS from the request's arrival. The
- * server holds the lease for ADDRESS_LEASE_MS from when it sent the requests that a majority granted.
+ * A voter that grants a request reserves the address ("promise") for ADDRESS_PROMISE_DURATION_MS from the request's arrival. The
+ * server holds the lease for ADDRESS_LEASE_DURATION_MS from when it sent the requests that a majority granted.
  *
  * **Why leases never overlap.** Any two majorities share a voter. That voter grants a second server only after its
  * promise expires. The first lease began earlier and is one second shorter, so it has expired too, provided that no
  * clock runs 20% faster than another.
- * - A restarted voter has forgotten its promises, so it grants no new lease for ADDRESS_PROMISE_MS.
+ * - A restarted voter has forgotten its promises, so it grants no new lease for ADDRESS_PROMISE_DURATION_MS.
  * - Majorities of different voter sets need not overlap, such as {a} and {b, c} after b and c are added. A voter
- *   therefore requires the sender to have the same set, and grants only renewals for ADDRESS_PROMISE_MS after a change.
+ *   therefore requires the sender to have the same set, and grants only renewals for ADDRESS_PROMISE_DURATION_MS after a change.
  * - The kernel removes the address when the lease expires, even if the daemon is frozen or dead.
  * - A suspended machine resumes with the address, and drops it within about a second. Meanwhile its neighbours send to
  *   the new lease holder, which announced the address last.
@@ -21,7 +21,11 @@
 import { sameItems } from '../base/codec.ts'
 import { assertNever, type Millis, millis, type NodeId } from '../base/ids.ts'
 import { after, type Deadline, jitter, log, NEVER, type Step, send, sendAll } from '../base/step.ts'
-import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS, ADDRESS_RENEW_MS } from '../base/timing.ts'
+import {
+  ADDRESS_LEASE_DURATION_MS,
+  ADDRESS_PROMISE_DURATION_MS,
+  ADDRESS_RENEW_INTERVAL_MS,
+} from '../base/timing.ts'
 import { setAddressHolder } from '../consensus/heartbeats.ts'
 import { isCheckingForStaleDisk } from '../consensus/stale-disk-check.ts'
 import { generationOf, isLeader, isVoter, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
@@ -68,7 +72,7 @@ export const startAddress = (now: Millis): AddressState => ({
 export function addressHolder(state: NodeState, now: Millis): NodeId | null {
   const { holder, observed } = state.address
   if (observed?.isSet === true) return state.id
-  if (isVoter(state)) return holder !== null && now < holder.at + ADDRESS_LEASE_MS ? holder.id : null
+  if (isVoter(state)) return holder !== null && now < holder.at + ADDRESS_LEASE_DURATION_MS ? holder.id : null
   // A removed server gets no more heartbeats, and a demoted one may have an old view that names itself.
   const reportedHolder = state.heartbeats.view.holder
   return state.blocked !== null || reportedHolder === state.id ? null : reportedHolder
@@ -101,7 +105,7 @@ const mayVote = (state: NodeState): boolean =>
 
 /** A restarted voter, or one whose voter set has changed, grants only renewals until earlier promises have expired. */
 export const mayGrantNewLease = (state: NodeState, now: Millis): boolean =>
-  mayVote(state) && now >= state.address.votersSince + ADDRESS_PROMISE_MS
+  mayVote(state) && now >= state.address.votersSince + ADDRESS_PROMISE_DURATION_MS
 
 export function mayHold(state: NodeState): boolean {
   const { observed } = state.address
@@ -139,7 +143,7 @@ function fitnessOf(state: NodeState, now: Millis): Fitness {
 
   // The server with the virtual IP still counts as healthy for a short time after its last successful health check.
   // Otherwise one slow API server response would move the IP to another server.
-  const graceMs = heldUntil === null ? 0 : ADDRESS_LEASE_MS
+  const graceMs = heldUntil === null ? 0 : ADDRESS_LEASE_DURATION_MS
   return lastHealthyAt !== null && now <= lastHealthyAt + graceMs ? FITNESS_HEALTHY : FITNESS_UNHEALTHY
 }
 
@@ -184,7 +188,7 @@ function nextRequestAt(state: NodeState, now: Millis): Millis {
   const fitness = fitnessOf(state, now)
   if (leaseState.heldUntil !== null) {
     return fitness === leaseState.requestedFitness
-      ? millis(leaseState.requestedAt + ADDRESS_RENEW_MS)
+      ? millis(leaseState.requestedAt + ADDRESS_RENEW_INTERVAL_MS)
       : millis(leaseState.requestedAt + 1)
   }
   if (fitness === FITNESS_GOING_DOWN) return NEVER
@@ -221,7 +225,7 @@ function requestLease(step: Step): void {
       leaseState.nextRequestAt = after(step, RETRY_DELAY_MS + jitter(state, RETRY_DELAY_MS))
       return
     }
-    leaseState.nextRequestAt = after(step, ADDRESS_RENEW_MS)
+    leaseState.nextRequestAt = after(step, ADDRESS_RENEW_INTERVAL_MS)
   }
 
   leaseState.takenBy.clear()
@@ -271,12 +275,12 @@ function countAnswer(step: Step, from: NodeId, answer: MessageOf<'address.answer
   if (answer === 'granted') {
     if (from === state.id) leaseState.granted.set(from, leaseState.requestedAt)
     const leaseStart = latestMajorityGrant(state)
-    if (leaseStart === undefined || now >= leaseStart + ADDRESS_LEASE_MS) return
+    if (leaseStart === undefined || now >= leaseStart + ADDRESS_LEASE_DURATION_MS) return
 
     if (leaseState.heldUntil === null) {
       log(step, 'info', 'address.held', { address: leaseState.spec.address })
     }
-    leaseState.heldUntil = millis(Math.max(leaseStart + ADDRESS_LEASE_MS, leaseState.heldUntil ?? 0))
+    leaseState.heldUntil = millis(Math.max(leaseStart + ADDRESS_LEASE_DURATION_MS, leaseState.heldUntil ?? 0))
   } else if (answer === 'taken') {
     leaseState.takenBy.add(from)
     const otherVoters = votersOf(state).filter((id) => !leaseState.takenBy.has(id))
@@ -351,7 +355,7 @@ function answerRequest(
   if (!mayGrant(step, request)) return 'refused'
 
   const isSamePromise = promise?.to === from && promise.fitness === fitness
-  const until = after(step, ADDRESS_PROMISE_MS)
+  const until = after(step, ADDRESS_PROMISE_DURATION_MS)
   leaseState.promise = {
     to: from,
     until,
@@ -452,7 +456,7 @@ function emitAddressSpec(step: Step, address: string | null): void {
   const isJustStarted =
     lastSpec.hold === 'as-is' &&
     leaseState.dropping === null &&
-    (isAlone || now < state.startedAt + ADDRESS_PROMISE_MS)
+    (isAlone || now < state.startedAt + ADDRESS_PROMISE_DURATION_MS)
   const hold = heldLease ?? (isJustStarted ? 'as-is' : 'no')
 
   const isSameHold =

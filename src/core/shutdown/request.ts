@@ -12,12 +12,12 @@
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
 
-export const SHUTDOWN_MIN_MS = 10_000
-export const SHUTDOWN_MAX_MS = 3_600_000
+export const SHUTDOWN_TIMEOUT_MIN_MS = 10_000
+export const SHUTDOWN_TIMEOUT_MAX_MS = 3_600_000
 /** A machine that is still running this long after the shutdown deadline abandons the shutdown. */
-export const OVERDUE_MS = 60_000
+export const SHUTDOWN_OVERDUE_AFTER_MS = 60_000
 /** How long to wait for all machines after a shutdown. This allows for manual power-on and slow firmware. */
-export const RETURN_MS = 10 * 60_000
+export const SHUTDOWN_RETURN_TIMEOUT_MS = 10 * 60_000
 /**
  * The maximum number of request IDs stored for one cluster shutdown. In a power cut, each server may send a request.
  */
@@ -34,7 +34,7 @@ const warningSchema = z.string().max(SHUTDOWN_WARNING_LENGTH_MAX).nullable()
 /** Warnings for the operator from stopping the apps and from taking the final backup. */
 export const warningsSchema = z.object({ apps: warningSchema, backup: warningSchema })
 
-export const timeoutSchema = z.number().int().min(SHUTDOWN_MIN_MS).max(SHUTDOWN_MAX_MS)
+export const timeoutSchema = z.number().int().min(SHUTDOWN_TIMEOUT_MIN_MS).max(SHUTDOWN_TIMEOUT_MAX_MS)
 
 export const shutdownRequestMessageSchema = z.object({
   ids: z.array(z.string().max(36)).max(REQUEST_IDS_MAX).readonly(),
@@ -118,11 +118,18 @@ export function recordAt(record: ShutdownRecord, { boot, now }: Uptime): Shutdow
     // If the machine rebooted in the middle of a cluster shutdown, forget the IDs of the shutdown requests. Otherwise
     // it would ignore a repeated request as a duplicate, and stay powered on.
     const ids = record.stage === 'off' ? record.ids : []
-    return { ...record, ids, phase: 'returning', boot, until: now + RETURN_MS, failure: null }
+    return {
+      ...record,
+      ids,
+      phase: 'returning',
+      boot,
+      until: now + SHUTDOWN_RETURN_TIMEOUT_MS,
+      failure: null,
+    }
   }
 
   if (record.phase === 'returning') return now < record.until ? record : { ...record, phase: 'over' }
-  if (now < record.until + OVERDUE_MS) return record
+  if (now < record.until + SHUTDOWN_OVERDUE_AFTER_MS) return record
 
   const failure =
     record.stage === 'off'
@@ -134,6 +141,6 @@ export function recordAt(record: ShutdownRecord, { boot, now }: Uptime): Shutdow
 export const stayingOn = (record: ShutdownRecord, failure: string, now: number): ShutdownRecord => ({
   ...record,
   phase: 'returning',
-  until: now + RETURN_MS,
+  until: now + SHUTDOWN_RETURN_TIMEOUT_MS,
   failure: failure.slice(0, SHUTDOWN_WARNING_LENGTH_MAX),
 })

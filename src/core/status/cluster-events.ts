@@ -71,13 +71,13 @@ export type DeliveredEvents = z.infer<typeof deliveredEventsSchema>
 type OpenEvent = z.infer<typeof openEventSchema>
 
 /** How long the cluster must be leaderless before `quorum.lost` is raised. An election is much shorter. */
-export const QUORUM_PATIENCE_MS = 60_000
+export const QUORUM_EVENT_DELAY_MS = 60_000
 /** How long a machine must be unreachable before it is reported. A reconnect or daemon restart is shorter. */
 export const UNREACHABLE_EVENT_DELAY_MS = 60_000
 /** How long a machine may be down for a rollout step or `muster run` before it is reported as unreachable. */
 export const MAINTENANCE_EVENT_DELAY_MS = 10 * 60_000
 /** How long a problem must last before it is reported, because most start-up and rollout problems are transient. */
-export const PROBLEM_PATIENCE_MS = 3 * 60_000
+export const PROBLEM_EVENT_DELAY_MS = 3 * 60_000
 const OPEN_EVENTS_MAX = 128
 const OPEN_AGENT_EVENTS_MAX = 64
 const REPORTED_ROLLOUTS_MAX = 16
@@ -305,7 +305,7 @@ const hasSettledLeader = ({ cluster }: StatusDocument, history: readonly History
  */
 function wasLeaderless(since: string, history: readonly HistoryEntry[]): boolean {
   const nextElection = history.find(({ cause, at }) => cause === 'lead' && at !== null && at > since)
-  return nextElection?.at != null && parseTime(nextElection.at) - parseTime(since) >= QUORUM_PATIENCE_MS
+  return nextElection?.at != null && parseTime(nextElection.at) - parseTime(since) >= QUORUM_EVENT_DELAY_MS
 }
 
 /** Whether an "unreachable" alert ended because the machine left the cluster, rather than because it came back. */
@@ -400,7 +400,7 @@ function endsBlackout(
 
   const entriesInTerm = history.filter((entry) => entry.term === term && entry.index <= index)
   const electedAt = entriesInTerm.find((entry) => entry.cause === 'lead')?.at ?? null
-  if (electedAt === null || parseTime(at) - parseTime(electedAt) > QUORUM_PATIENCE_MS) return false
+  if (electedAt === null || parseTime(at) - parseTime(electedAt) > QUORUM_EVENT_DELAY_MS) return false
 
   const serverCount = status.nodes.filter(({ role }) => role === 'server').length
   return entriesInTerm.filter((entry) => entry.cause === 'unguarded').length === majorityOf(serverCount)
@@ -446,7 +446,7 @@ function quorumConditions({ cluster, problems }: StatusDocument, wallMs: number)
       key: 'quorum',
       about: 'the cluster has a leader again',
       since: problem.since,
-      isDue: hasLasted(problem.since, QUORUM_PATIENCE_MS, wallMs),
+      isDue: hasLasted(problem.since, QUORUM_EVENT_DELAY_MS, wallMs),
       clusterEvent: clusterEventOf(problem, 'quorum.lost', eventId, true),
     },
   ]
@@ -466,7 +466,8 @@ function problemCondition(
 ): Condition {
   const { code, since, message, severity } = problem
   // A disk can fill within minutes, and its two limits already keep the alert from flapping.
-  const isDue = code === 'disk.filling' ? severity !== 'info' : hasLasted(since, PROBLEM_PATIENCE_MS, wallMs)
+  const isDue =
+    code === 'disk.filling' ? severity !== 'info' : hasLasted(since, PROBLEM_EVENT_DELAY_MS, wallMs)
 
   // Give a cluster-wide problem the same event ID on all members, so that duplicates can be dropped. The ID needs
   // the cluster generation (`era`), so until a cluster has formed, each machine reports separately.

@@ -6,7 +6,7 @@
 import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import { type HostProblem, isRootCause } from '../base/problem.ts'
-import { LEADERLESS_MS } from '../base/timing.ts'
+import { LEADERLESS_GRACE_MS } from '../base/timing.ts'
 import { otherTokenProblem, startOverHint } from '../bootstrap/starting-over.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { planOf } from '../consensus/voters.ts'
@@ -27,7 +27,7 @@ function wipedServersProblem(state: NodeState, now: Millis): HostProblem | null 
   const plan = planOf(state)
   const { leader, leaderlessSince } = state.replication
   if (plan === null || leader !== null || state.blocked !== null) return null
-  if (leaderlessSince === null || now - leaderlessSince < LEADERLESS_MS) return null
+  if (leaderlessSince === null || now - leaderlessSince < LEADERLESS_GRACE_MS) return null
 
   // Recent gossip also reveals a server that only other machines can reach.
   const presentIds = new Set(presentRecords(state, now).map(({ id }) => id))

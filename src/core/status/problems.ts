@@ -5,12 +5,12 @@ import { olderMusterHint } from '../base/older-muster-hint.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { after, type Deadline, log, type Step } from '../base/step.ts'
 import {
-  DISCOVERY_MS,
-  ELECTING_MS,
-  LEADERLESS_MS,
-  MESH_WAIT_MS,
-  PROBLEMS_MS,
-  RECORD_FORMED_RENEW_MS,
+  DISCOVERY_GRACE_MS,
+  ELECTION_GRACE_MS,
+  FORMED_RECORD_RENEW_INTERVAL_MS,
+  LEADERLESS_GRACE_MS,
+  MESH_CONNECT_TIMEOUT_MS,
+  PROBLEM_CHECK_INTERVAL_MS,
   TIMER_SLACK_MS,
   UNREACHABLE_AFTER_MS,
 } from '../base/timing.ts'
@@ -184,7 +184,7 @@ function conflictingGeneses(state: NodeState, now: Millis): string[] {
   for (const { signed, advancedAt } of state.gossip.records.values()) {
     const { genesis } = signed.record
     const isOther = genesis !== null && state.joining.proven.has(genesis)
-    if (isOther && now - advancedAt < 2 * RECORD_FORMED_RENEW_MS) ids.add(genesis)
+    if (isOther && now - advancedAt < 2 * FORMED_RECORD_RENEW_INTERVAL_MS) ids.add(genesis)
   }
   return [...ids].sort()
 }
@@ -238,7 +238,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     })
   }
 
-  const isLate = now - state.startedAt >= DISCOVERY_MS
+  const isLate = now - state.startedAt >= DISCOVERY_GRACE_MS
   const unconfirmedClaims = presentMachines.filter(
     ({ genesis }) => genesis !== null && !isSeen(state, genesis, now),
   )
@@ -276,7 +276,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   // Bootstrap includes an intentional wait (`settleMs`) to discover late machines or an existing cluster. That wait
   // does not count toward the "bootstrap is slow" warning.
   const isSettling = key === 'settle' || (key === 'founding' && state.settings.expect === 1)
-  if (now - since < DISCOVERY_MS + (isSettling ? state.settings.settleMs : 0)) return null
+  if (now - since < DISCOVERY_GRACE_MS + (isSettling ? state.settings.settleMs : 0)) return null
 
   switch (key) {
     case 'founding':
@@ -333,11 +333,11 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
   if (plan === null || state.blocked?.code === 'boot.recovery') return []
 
   const { leader, leaderlessSince } = state.replication
-  const isLeaderless = leaderlessSince !== null && now - leaderlessSince >= LEADERLESS_MS
+  const isLeaderless = leaderlessSince !== null && now - leaderlessSince >= LEADERLESS_GRACE_MS
   const isMember = memberOf(plan, state.id) !== undefined
   // Decide whether this node can tell that the cluster has no leader. Members can, because heartbeats stop. A node that
   // is still joining gets no heartbeats, so it checks that no recent join response mentioned a leader.
-  const canDetectLeaderless = isMember || now - state.admission.leaderKnownAt >= LEADERLESS_MS
+  const canDetectLeaderless = isMember || now - state.admission.leaderKnownAt >= LEADERLESS_GRACE_MS
   if (leader === null && isLeaderless && state.blocked === null && canDetectLeaderless) {
     return [noLeaderProblem(state, plan, now, now - leaderlessSince)]
   }
@@ -362,7 +362,7 @@ function noLeaderProblem(state: NodeState, plan: Plan, now: Millis, leaderlessMs
   // If a majority of servers is reachable, an election should finish within seconds.
   const quorumSize = majorityOf(plan.voters.length)
   const isElecting = isMember && plan.voters.length - unreachable.length >= quorumSize
-  const isBriefElection = isElecting && leaderlessMs < ELECTING_MS
+  const isBriefElection = isElecting && leaderlessMs < ELECTION_GRACE_MS
 
   const reconnectHint = `; power on or reconnect the unreachable servers${isAlone ? ISOLATED_HINT : ''}; if most are permanently lost, run \`muster recover\`${olderMusterHint(plan)}`
   const neededText =
@@ -385,10 +385,10 @@ function noLeaderProblem(state: NodeState, plan: Plan, now: Millis, leaderlessMs
 
 function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const problems: HostProblem[] = []
-  // Warn about a peer only after the mesh has failed to reach it for MESH_WAIT_MS. Until then, a relayed connection may
+  // Warn about a peer only after the mesh has failed to reach it for MESH_CONNECT_TIMEOUT_MS. Until then, a relayed connection may
   // still come up, or the peer may turn out to be powered off.
   const unreachable = unreachablePeers(state, now).filter(
-    (id) => now - sinceOf(state.problemSince, noPathKey(id), now) >= MESH_WAIT_MS,
+    (id) => now - sinceOf(state.problemSince, noPathKey(id), now) >= MESH_CONNECT_TIMEOUT_MS,
   )
 
   if (unreachable.length > 0 && state.mesh.up && state.meshed) {
@@ -532,7 +532,7 @@ const noPathKey = (id: Plan['voters'][number]): string => `waiting.path.${id}`
 export function tickProblems(step: Step): void {
   const { state, now } = step
   if (now < state.nextProblemCheckAt) return
-  state.nextProblemCheckAt = after(step, PROBLEMS_MS)
+  state.nextProblemCheckAt = after(step, PROBLEM_CHECK_INTERVAL_MS)
 
   const onBug: OnBug = (part, error) => step.effects.push({ kind: 'bug', part, error })
   // Keep the name `status.troubles`. It appears in the problem code for an exception here, which scripts may match.

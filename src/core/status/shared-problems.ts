@@ -5,7 +5,7 @@ import type { Millis, NodeId } from '../base/ids.ts'
 import { levelOf } from '../base/levels.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { after, type Step, sendAll } from '../base/step.ts'
-import { SHARED_PROBLEM_GONE_MS, SHARED_PROBLEM_REPEAT_MS } from '../base/timing.ts'
+import { SHARED_PROBLEM_RESEND_INTERVAL_MS, SHARED_PROBLEM_TTL_MS } from '../base/timing.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import { isBelowLevel } from '../gossip/release-compatibility.ts'
@@ -62,7 +62,7 @@ export function tickSharedProblems(step: Step): void {
   if (serialized === sharedProblems.lastSent && !isDue) return
 
   sharedProblems.lastSent = serialized
-  sharedProblems.resendAt = after(step, SHARED_PROBLEM_REPEAT_MS)
+  sharedProblems.resendAt = after(step, SHARED_PROBLEM_RESEND_INTERVAL_MS)
 
   const inRecovery = state.fallbackBoot?.code === 'boot.recovery'
   sendAll(step, state.links.keys(), { kind: 'trouble', problem, ...(inRecovery && { inRecovery }) })
@@ -106,7 +106,7 @@ export function problemsOfOthers(state: NodeState, now: Millis): HostProblem[] {
   return [...state.sharedProblems.byPeer].flatMap(
     ([id, { problem, inRecovery, at: receivedAt }]): HostProblem | [] => {
       const member = plan === null ? undefined : memberOf(plan, id)
-      if (now - receivedAt >= SHARED_PROBLEM_GONE_MS || (plan !== null && member === undefined)) return []
+      if (now - receivedAt >= SHARED_PROBLEM_TTL_MS || (plan !== null && member === undefined)) return []
 
       const name = member?.name ?? recordOf(state, id)?.claim.name ?? id
       const texts = {

@@ -6,7 +6,7 @@ import * as z from 'zod'
 import { errorCode } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import type { ClusterMember } from '../../core/status/report.ts'
-import { KEEP_ALIVE_MS } from '../../host/api/remote/sockets.ts'
+import { TCP_KEEP_ALIVE_DELAY_MS } from '../../host/api/remote/sockets.ts'
 import type { HostPort } from '../../host/base/host-port.ts'
 import { pathOf, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { listPods } from '../../host/distribution/kubernetes/pods.ts'
@@ -101,7 +101,7 @@ export async function resolveServiceAddresses(
 
 const CONNECT_TIMEOUT_MS = 4_000
 const CONNECT_ATTEMPTS_MAX = 5
-const KEEP_ALIVE_OPTIONS = { keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS }
+const KEEP_ALIVE_OPTIONS = { keepAlive: true, keepAliveInitialDelay: TCP_KEEP_ALIVE_DELAY_MS }
 
 /** Connects to the first address that accepts a connection. */
 export async function connectToFirst(name: string, addresses: readonly HostPort[]): Promise<Socket> {

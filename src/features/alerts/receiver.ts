@@ -8,7 +8,7 @@ import {
 } from '../../host/base/outbound/http-request.ts'
 import { viaProxy } from '../../host/base/outbound/proxies.ts'
 import { Redactor } from '../../host/observe/journal/redactor.ts'
-import { DEFAULT_RETRY_MS } from '../sealed-settings/api.ts'
+import { DEFAULT_RETRY_DELAY_MS } from '../sealed-settings/api.ts'
 import { TestError } from '../sealed-settings/serve.ts'
 
 const RESPONSE_TIMEOUT_MS = 15_000
@@ -40,7 +40,11 @@ export async function sendToReceiver(
 
   // Retry-After can also be a date, which is ignored because it depends on the receiver's clock.
   const retryAfterSeconds = Number(response.headers['retry-after'])
-  return { status, text, retryAfterMs: retryAfterSeconds >= 0 ? retryAfterSeconds * 1_000 : DEFAULT_RETRY_MS }
+  return {
+    status,
+    text,
+    retryAfterMs: retryAfterSeconds >= 0 ? retryAfterSeconds * 1_000 : DEFAULT_RETRY_DELAY_MS,
+  }
 }
 
 /** Returns null if the receiver has accepted the request. Healthchecks answers with 200 even for an unknown check. */

@@ -3,7 +3,14 @@
 import * as z from 'zod'
 import { appArchiveSchema } from '../../core/kubernetes/app-archives.ts'
 import { ENDPOINT_LENGTH_MAX } from '../../core/status/health.ts'
-import { boundedText, COMMAND_MS, get, post, queryFlag, type RouteTable } from '../../host/api/route.ts'
+import {
+  boundedText,
+  COMMAND_TIMEOUT_MS,
+  get,
+  post,
+  queryFlag,
+  type RouteTable,
+} from '../../host/api/route.ts'
 import {
   appObjectSchema,
   appStateSchema,
@@ -26,7 +33,7 @@ export const APP_ROUTES = {
   apps: get('/v1/apps', 'read', {
     request: z.object({ objects: queryFlag, check: boundedText(253).optional() }),
     answer: appsSchema.transform(({ apps }) => apps),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
   }),
   /**
    * Lists the image archives uploaded by `muster app apply --image`. With `machines`, also lists
@@ -38,7 +45,7 @@ export const APP_ROUTES = {
       archives: z.array(z.object(appArchiveSchema.shape)),
       machines: z.array(z.object({ name: z.string(), report: imageReportSchema.nullable() })),
     }),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
   }),
   /** Makes Kubernetes reapply an app's current manifest. This works only on a server. */
   applyAgain: post('/v1/apps/again', 'datastore', {
@@ -54,7 +61,7 @@ export const APP_ROUTES = {
       /** False if no server can tell, in which case `hasLeftovers` is true. Releases up to 0.5.0 omit it. */
       isChecked: z.boolean().optional(),
     }),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
   }),
 } satisfies RouteTable
 
@@ -138,18 +145,18 @@ export const WORKLOAD_ROUTES = {
   readiness: get('/v1/apps/readiness', 'read', {
     request: z.object({ app: boundedText(253) }),
     answer: z.object({ apps: z.array(readinessSchema) }),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
   }),
   /** Lists the kinds that Kubernetes serves. The list is empty if no server can tell. */
   servedKinds: get('/v1/apps/kinds', 'read', {
     answer: z.object({ kinds: z.array(servedKindSchema) }),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
   }),
   /** Lists those of the comma-separated namespaces that are being deleted. Releases up to 0.8.0 lack the route. */
   terminatingNamespaces: get('/v1/apps/terminating-namespaces', 'read', {
     request: z.object({ names: boundedText(4_096) }),
     answer: terminatingSchema,
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
   }),
   /** Returns a container's last log lines. Logs may contain secrets, so this needs the same right as the kubeconfig. */
   containerLog: post('/v1/apps/log', 'datastore', {
@@ -199,7 +206,7 @@ export const HISTORY_ROUTES = {
       names: z.array(z.string()),
       rollback: openRollbackSchema.optional(),
     }),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
   /** Records that a rollback begins, or with null that it has finished, so that a repeated command can continue it. */

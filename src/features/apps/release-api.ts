@@ -1,6 +1,6 @@
 /** Declares the API routes that only `muster sites apply` uses. Releases up to 0.5.0 lack them. */
 import * as z from 'zod'
-import { boundedText, COMMAND_MS, get, post, type RouteTable } from '../../host/api/route.ts'
+import { boundedText, COMMAND_TIMEOUT_MS, get, post, type RouteTable } from '../../host/api/route.ts'
 import { appObjectSchema } from './app-report.ts'
 
 const driftSchema = z.object({ app: z.string(), object: appObjectSchema, fields: z.array(z.string()) })
@@ -25,13 +25,13 @@ export const RELEASE_ROUTES = {
   /** Lists the fields of the apps' objects that were changed with kubectl. `unread` names the apps that were not checked. */
   drift: get('/v1/apps/drift', 'datastore', {
     answer: z.object({ drift: z.array(driftSchema), unread: z.array(z.string()) }),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
   /** Returns the site's release record (rule 26 of docs/protocol.md). */
   releaseRecord: get('/v1/apps/release-record', 'datastore', {
     answer: z.object({ record: recordSchema }),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
   /** Replaces entries of the release record. Null deletes an entry. */

@@ -6,7 +6,7 @@ import type { Inferred } from '../../core/base/inferred.ts'
 import { manifestListSchema } from '../../core/kubernetes/settings.ts'
 import { documentOf } from '../../host/api/answer-schemas.ts'
 import type { RouteTable } from '../../host/api/route.ts'
-import { boundedText, COMMAND_MS, get, post } from '../../host/api/route.ts'
+import { boundedText, COMMAND_TIMEOUT_MS, get, post } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 
 const BACKUP_TIMEOUT_MS = 3_600_000
@@ -87,7 +87,7 @@ export const backupAnswerSchema = outcomeOf(
 export const BACKUP_ROUTES = {
   backups: get('/v1/backups', 'datastore', {
     answer: backupListSchema,
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
   /** Saves a backup. The default name consists of the network's name and the time. */

@@ -1,7 +1,7 @@
 /** Declares the API routes for offline bundles. */
 
 import { pathSchema } from '../../host/api/request-schemas.ts'
-import { IMAGE_MS, post, type RouteTable } from '../../host/api/route.ts'
+import { IMAGE_TRANSFER_TIMEOUT_MS, post, type RouteTable } from '../../host/api/route.ts'
 import { bundleAnswerSchema, bundleFileAnswerSchema, bundleFileRequestSchema } from './manifest.ts'
 
 export const BUNDLE_ROUTES = {
@@ -9,12 +9,12 @@ export const BUNDLE_ROUTES = {
   loadBundle: post('/v1/bundles', 'machine', {
     request: pathSchema,
     answer: bundleAnswerSchema,
-    timeoutMs: IMAGE_MS,
+    timeoutMs: IMAGE_TRANSFER_TIMEOUT_MS,
   }),
   /** Fetches a file from a bundle that was loaded on any machine. */
   bundleFile: post('/v1/bundles/file', 'machine', {
     request: bundleFileRequestSchema,
     answer: bundleFileAnswerSchema,
-    timeoutMs: IMAGE_MS,
+    timeoutMs: IMAGE_TRANSFER_TIMEOUT_MS,
   }),
 } satisfies RouteTable

@@ -9,7 +9,7 @@ import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { deletePod } from '../../host/distribution/kubernetes/pods.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
 import { HEALTH_CALL } from '../../host/observe/health/health-poller.ts'
-import { PULL_MS, PULL_POD_NAME } from './core/image-pulls.ts'
+import { PULL_POD_NAME, PULL_TIMEOUT_MS } from './core/image-pulls.ts'
 
 /** Returns why no image may be pre-pulled onto the machine now, or null if one may. */
 export async function pullObstacleOn(machine: string, ask: FeatureContext['ask']): Promise<string | null> {
@@ -49,7 +49,7 @@ const pullPod = ({ pod, machine, image }: MissingImage): object => ({
     nodeName: machine,
     tolerations: [{ operator: 'Exists' }],
     restartPolicy: 'Never',
-    activeDeadlineSeconds: PULL_MS / 1_000,
+    activeDeadlineSeconds: PULL_TIMEOUT_MS / 1_000,
     automountServiceAccountToken: false,
     imagePullSecrets: pod.pullSecrets.map((name) => ({ name })),
     securityContext: { runAsNonRoot: true, runAsUser: 65_534, seccompProfile: { type: 'RuntimeDefault' } },

@@ -5,7 +5,14 @@ import type { Inferred } from '../../core/base/inferred.ts'
 import { appArchivesSchema } from '../../core/kubernetes/app-archives.ts'
 import { clusterSettingsSchema } from '../../core/plan/cluster-settings.ts'
 import { commandSchema } from '../../core/plan/commands.ts'
-import { boundedText, COMMAND_MS, get, IMAGE_MS, post, type RouteTable } from '../../host/api/route.ts'
+import {
+  boundedText,
+  COMMAND_TIMEOUT_MS,
+  get,
+  IMAGE_TRANSFER_TIMEOUT_MS,
+  post,
+  type RouteTable,
+} from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 import { backupSchema, takeoverSchema } from '../backups/api.ts'
 import { volumePreviewSchema } from '../volumes/core/listing.ts'
@@ -46,7 +53,7 @@ export const RECOVERY_ROUTES = {
   prepareRecovery: post('/v1/backups/recovery', 'datastore', {
     request: requestSchema,
     answer: outcomeOf(z.object({ preview: previewSchema.nullable(), missing: missingSchema })),
-    timeoutMs: IMAGE_MS,
+    timeoutMs: IMAGE_TRANSFER_TIMEOUT_MS,
     needsServer: true,
     isFirstStep: true,
     isSecret: true,
@@ -58,7 +65,7 @@ export const RECOVERY_ROUTES = {
   recoveryProgress: get('/v1/backups/recovery', 'datastore', {
     request: z.object({ run: boundedText(64) }),
     answer: z.object({ state: z.enum(['running', 'done', 'cancelled']), waiting: missingSchema }),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
 } satisfies RouteTable

@@ -10,9 +10,9 @@ import {
   type Announcement,
   answerSchema,
   dialRendezvous,
-  HEARTBEAT_MS,
   HEARTBEAT_TIMEOUT_MS,
   LimitError,
+  RELAY_HEARTBEAT_INTERVAL_MS,
   type RendezvousAddress,
   readMessage,
   sendMessage,
@@ -148,7 +148,7 @@ export class Registration {
     cleanup.defer(
       this.#context.view.subscribe(({ event }) => event === 'plan.certified' && setImmediate(update)),
     )
-    cleanup.defer(pollEvery(HEARTBEAT_MS, () => sendMessage(socket, {})))
+    cleanup.defer(pollEvery(RELAY_HEARTBEAT_INTERVAL_MS, () => sendMessage(socket, {})))
 
     const { clock } = this.#context
     const { messages } = limitsOfPeer(clock.monotonic())

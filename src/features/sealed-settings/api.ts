@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import type { Inferred } from '../../core/base/inferred.ts'
 import { type SealedName, sealedChangeSchema } from '../../core/plan/sealed-settings.ts'
-import { COMMAND_MS, get, post } from '../../host/api/route.ts'
+import { COMMAND_TIMEOUT_MS, get, post } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 
 /** The parts of a setting that every key may see, such as the bucket's URL or the webhook's host. */
@@ -30,7 +30,7 @@ const preparedSchema = z.object({
 export type PreparedSettingChange = z.infer<typeof preparedSchema>
 
 /** How long to wait for a busy receiver that names no time. */
-export const DEFAULT_RETRY_MS = 5_000
+export const DEFAULT_RETRY_DELAY_MS = 5_000
 
 /** The test has failed only because the receiver is busy. */
 const busySchema = z.object({
@@ -49,7 +49,7 @@ export const sealedRoutes = (name: SealedName) => ({
         machines: z.array(effectiveSettingSchema.extend({ name: z.string() })),
       }),
     ),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
   /**

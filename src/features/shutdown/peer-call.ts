@@ -8,7 +8,7 @@ import { handleCall, handleDedicated, peerCall } from '../../host/net/rpc/call.t
 import { itemFrom } from '../../host/net/rpc/collect.ts'
 import { isUnsupportedCall } from '../../host/net/rpc/dedicated.ts'
 import type { PeerClient } from '../../host/net/rpc/peers.ts'
-import { CALL_ANSWER_MS } from './core/calls.ts'
+import { SHUTDOWN_CALL_TIMEOUT_MS } from './core/calls.ts'
 import { type ShutdownReport, shutdownReportSchema } from './core/stages.ts'
 import type { ShutdownMachine } from './machine.ts'
 
@@ -21,7 +21,7 @@ const SHUTDOWN_CALL: DedicatedCall<Request, ShutdownReport> = {
   request: requestSchema,
   response: shutdownReportSchema,
   streamsMax: 8,
-  timeoutMs: CALL_ANSWER_MS,
+  timeoutMs: SHUTDOWN_CALL_TIMEOUT_MS,
   // Allow bursts, because a server resends its request on every change, which is about ten times in a quick shutdown.
   rate: { perSecond: 5, burst: 50 },
 }
@@ -47,7 +47,7 @@ export const shutdownHandlers = (
 export const shutdownCaller =
   ({ ask, send }: PeerClient): ShutdownMachine['call'] =>
   (id, order, ending) => {
-    const signal = AbortSignal.any([ending, AbortSignal.timeout(CALL_ANSWER_MS)])
+    const signal = AbortSignal.any([ending, AbortSignal.timeout(SHUTDOWN_CALL_TIMEOUT_MS)])
     return send(id, SHUTDOWN_CALL, { order }, signal).catch((error: unknown) =>
       isUnsupportedCall(error) ? itemFrom(ask, id, LEGACY_SHUTDOWN_CALL, { order }, signal) : null,
     )

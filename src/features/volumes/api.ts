@@ -3,7 +3,7 @@
 import * as z from 'zod'
 import type { Inferred } from '../../core/base/inferred.ts'
 import type { RouteTable } from '../../host/api/route.ts'
-import { boundedText, COMMAND_MS, get, post, queryFlag } from '../../host/api/route.ts'
+import { boundedText, COMMAND_TIMEOUT_MS, get, post, queryFlag } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 import { claimStateSchema } from './core/claims.ts'
 import {
@@ -36,13 +36,13 @@ export const VOLUME_ROUTES = {
   localVolumes: get('/v1/volumes/local', 'read', {
     request: z.object({ brief: queryFlag }),
     answer: outcomeOf(listingSchema),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
   volumeBackups: get('/v1/volumes/backups', 'datastore', {
     request: z.object({ claim: claimSchema }),
     answer: outcomeOf(backupsSchema),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
   /** Starts a backup, restore or move. `localVolumes` reports its progress. */
@@ -62,18 +62,18 @@ export const VOLUME_ROUTES = {
   }),
   deletedClaims: get('/v1/volumes/deleted', 'datastore', {
     answer: outcomeOf(z.object({ claims: z.array(claimSchema), silent: unreachableSchema })),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
   setAsideCopies: get('/v1/volumes/set-aside', 'datastore', {
     answer: outcomeOf(z.object({ copies: z.array(setAsideSchema), silent: unreachableSchema })),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
   discardCopy: post('/v1/volumes/discard', 'datastore', {
     request: copyRequestSchema.strict(),
     answer: outcomeOf(z.object({})),
-    timeoutMs: 5 * COMMAND_MS,
+    timeoutMs: 5 * COMMAND_TIMEOUT_MS,
     needsServer: true,
   }),
 } satisfies RouteTable
@@ -82,7 +82,7 @@ export const CLAIM_ROUTES = {
   /** Lists the claims that need a backup before they are deleted. */
   claims: get('/v1/volumes/claims', 'read', {
     answer: outcomeOf(z.object({ claims: z.array(claimStateSchema) })),
-    timeoutMs: COMMAND_MS,
+    timeoutMs: COMMAND_TIMEOUT_MS,
   }),
   /** Sets whether these claims, once deleted, stay until their volumes are backed up. */
   holdClaims: post('/v1/volumes/claims', 'datastore', {

@@ -13,7 +13,7 @@ import { metadataSchema, section, text } from '../../host/distribution/kubernete
 import { peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
 import { finalBackupFailureOf, HeldClaims } from './backup-server/held-claims.ts'
-import { BUSY_MS, IDLE_MS } from './backup-server/scheduler.ts'
+import { BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS } from './backup-server/scheduler.ts'
 import { type ClaimState, claimStateSchema, claimsDeletedWith, type DeletedObject } from './core/claims.ts'
 import { policyOf } from './core/policy.ts'
 import { errorOf } from './errors.ts'
@@ -55,17 +55,17 @@ export class FinalBackups {
       reconcile: async () => {
         if (!runsControlPlane(context) || context.status().restore !== undefined) {
           this.#heldClaims.problems = []
-          return IDLE_MS
+          return IDLE_POLL_INTERVAL_MS
         }
         return await volumes.withServer(async (server) => {
           await this.#heldClaims.reconcile(server, this.#loop.stopped)
           const expectsDeletion = server.clock.monotonic() - this.#heldAt < EXPECT_DELETION_WINDOW_MS
-          return expectsDeletion && this.problems.length === 0 ? BUSY_MS : IDLE_MS
+          return expectsDeletion && this.problems.length === 0 ? BUSY_POLL_INTERVAL_MS : IDLE_POLL_INTERVAL_MS
         })
       },
       onError: (error) => {
         context.log('debug', 'volume.not-looked', { message: errorOf(error).message })
-        return IDLE_MS
+        return IDLE_POLL_INTERVAL_MS
       },
       isCoalesced: true,
     })

@@ -32,7 +32,7 @@ import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { AppBackups } from './backup-server/app-backups.ts'
 import { BACKUP_TOOLS, type BackupServer } from './backup-server/backup-server.ts'
 import { findBackups, listLocalBackups } from './backup-server/find-backups.ts'
-import { BUSY_MS, IDLE_MS, Scheduler } from './backup-server/scheduler.ts'
+import { BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS, Scheduler } from './backup-server/scheduler.ts'
 import { bucketStore, directoryStore } from './backup-server/stores.ts'
 import { submitVolumeRequest } from './backup-server/submit-request.ts'
 import { volumeCaller, volumeCallHandler } from './calls.ts'
@@ -101,7 +101,7 @@ export class Volumes {
 
     const onError = (error: unknown, failures: number): number => {
       log('debug', 'volume.not-looked', { message: errorOf(error).message })
-      return backOffMs(failures, BUSY_MS, IDLE_MS)
+      return backOffMs(failures, BUSY_POLL_INTERVAL_MS, IDLE_POLL_INTERVAL_MS)
     }
 
     const schedulerLoop = new ControllerLoop({
@@ -122,14 +122,14 @@ export class Volumes {
         reconcile: () => this.#backUpApps(),
         onError: (error) => {
           log('warn', 'backup.failed', { message: errorOf(error).message })
-          return IDLE_MS
+          return IDLE_POLL_INTERVAL_MS
         },
         isCoalesced: true,
       }),
       schedulerLoop,
       new ControllerLoop({ reconcile: () => this.#checkDisks(), onError, isCoalesced: true }),
       new ControllerLoop({
-        reconcile: () => this.machine.sweep().then(() => IDLE_MS),
+        reconcile: () => this.machine.sweep().then(() => IDLE_POLL_INTERVAL_MS),
         onError,
         isCoalesced: true,
       }),
@@ -226,13 +226,13 @@ export class Volumes {
     if (this.#options.status().restore !== undefined) {
       this.#scheduler.abortJobs('the datastore is being restored')
       this.#apps.onDatastoreRestored()
-      return BUSY_MS
+      return BUSY_POLL_INTERVAL_MS
     }
     if (!runsControlPlane(this.#options)) {
       // Poll quickly while this server starts, because an app may be waiting for an interrupted restore to be finished.
-      if (this.#isBackupServer()) return BUSY_MS
+      if (this.#isBackupServer()) return BUSY_POLL_INTERVAL_MS
       this.#scheduler.volumes = null
-      return IDLE_MS
+      return IDLE_POLL_INTERVAL_MS
     }
     return await this.withServer((server) => this.#scheduler.reconcile(server, woken))
   }
@@ -253,7 +253,7 @@ export class Volumes {
       lastSeen === null
         ? []
         : await diskUsageProblems(this.#options.ask, lastSeen.volumes, lastSeen.view.machines)
-    return IDLE_MS
+    return IDLE_POLL_INTERVAL_MS
   }
 
   async #backUpApps(): Promise<number> {
@@ -265,7 +265,7 @@ export class Volumes {
     ) {
       await this.withServer((server) => this.#apps.reconcile(server, volumes))
     }
-    return IDLE_MS
+    return IDLE_POLL_INTERVAL_MS
   }
 
   #view(): ClusterView {

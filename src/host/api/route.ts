@@ -41,9 +41,9 @@ export interface Route extends RouteDetails {
 /** The default GET timeout. GETs are served from memory, so a healthy daemon responds much sooner. */
 const GET_TIMEOUT_MS = 10_000
 /** The default POST timeout. It is long enough for a reset, which first has to stop the datastore. */
-export const COMMAND_MS = 120_000
+export const COMMAND_TIMEOUT_MS = 120_000
 /** The timeout for image transfers, which can move gigabytes over a slow connection. */
-export const IMAGE_MS = 4 * 3_600_000
+export const IMAGE_TRANSFER_TIMEOUT_MS = 4 * 3_600_000
 
 const routeBuilder =
   (method: Route['method'], timeoutMs: number) =>
@@ -56,7 +56,7 @@ const routeBuilder =
   })
 
 export const get = routeBuilder('GET', GET_TIMEOUT_MS)
-export const post = routeBuilder('POST', COMMAND_MS)
+export const post = routeBuilder('POST', COMMAND_TIMEOUT_MS)
 
 export const boundedText = (maxLength: number) => z.string().min(1).max(maxLength)
 export const queryFlag = z.literal('1').optional().catch(undefined)

@@ -39,7 +39,7 @@ import {
   pathSchema,
   processSchema,
 } from './request-schemas.ts'
-import { boundedText, get, IMAGE_MS, type PartOf, post, type RouteTable } from './route.ts'
+import { boundedText, get, IMAGE_TRANSFER_TIMEOUT_MS, type PartOf, post, type RouteTable } from './route.ts'
 import { STATUS_ROUTES } from './status-routes.ts'
 
 /** The upload timeout. It allows for one chunk at 128 kbit/s, or for rereading a partial upload after a restart. */
@@ -140,7 +140,7 @@ export const ROUTES = {
         needsRetry: z.literal(true).optional(),
       }),
     ]),
-    timeoutMs: IMAGE_MS,
+    timeoutMs: IMAGE_TRANSFER_TIMEOUT_MS,
   }),
   /** Describes the current step of a request to `image` for this source. */
   imageProgress: post('/v1/images/progress', 'prepare', {
@@ -159,7 +159,7 @@ export const ROUTES = {
   imageWarnings: post('/v1/images/warnings', 'prepare', {
     request: osReleaseSchema,
     answer: z.object({ warnings: z.array(z.string()) }),
-    timeoutMs: IMAGE_MS,
+    timeoutMs: IMAGE_TRANSFER_TIMEOUT_MS,
   }),
   /** Starts or resumes the upload of an OS or app image, and returns how many bytes have already arrived. */
   upload: post('/v1/uploads', 'prepare', {

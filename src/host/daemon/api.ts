@@ -19,7 +19,7 @@ import { startRemoteApi } from '../api/remote/https-server.ts'
 import { type LocalApiServer, startLocalApi } from '../api/server.ts'
 import { spreadManifest } from '../api/spread-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
-import { UPLOAD_KEPT_MS } from '../downloads/content.ts'
+import { UPLOAD_RETENTION_MS } from '../downloads/content.ts'
 import { isOnAnotherMember } from '../downloads/file-call.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import { startHealthPoller } from '../observe/health/health-poller.ts'
@@ -136,9 +136,9 @@ function fileHandlers({ content, driver, slots }: Parts, ask: AskPeer) {
     },
     uploadPiece: async ({ body, ...chunk }) => uploadedBytes((await slots).addToUpload(chunk, body)),
     compareBlocks: async ({ body, ...chunk }) => withRefusal((await slots).compareBlocks(chunk, body)),
-    takeFile: ({ path }) => storedFile(content.adoptLocal(path, UPLOAD_KEPT_MS)),
+    takeFile: ({ path }) => storedFile(content.adoptLocal(path, UPLOAD_RETENTION_MS)),
     takeManifest: async ({ name, text }) => {
-      const stored = await storedFile(content.adoptText(name, text, UPLOAD_KEPT_MS))
+      const stored = await storedFile(content.adoptText(name, text, UPLOAD_RETENTION_MS))
       const servers = { status: driver.status(), ask }
       return stored.ok ? await spreadManifest({ name, sha256: stored.sha256 }, servers) : stored
     },

@@ -28,7 +28,7 @@ import { rejoinToken } from '../state/rejoin.ts'
 import { readShutdown } from '../state/shutdown-file.ts'
 import { STATE_FORMAT } from '../state/state-format.ts'
 import { openStateStore, type StateStore } from '../state/store.ts'
-import { closeWithin, type DaemonExit, STOP_MS } from './ending.ts'
+import { closeWithin, DAEMON_STOP_TIMEOUT_MS, type DaemonExit } from './ending.ts'
 import type { Feature } from './feature.ts'
 
 export interface DaemonOptions {
@@ -153,7 +153,7 @@ export async function openContext(options: DaemonOptions): Promise<DaemonContext
       keepServices: { isOn: true },
     }
   } catch (error) {
-    await closeWithin(STOP_MS, log, () => cleanup.disposeAsync())
+    await closeWithin(DAEMON_STOP_TIMEOUT_MS, log, () => cleanup.disposeAsync())
     throw error
   }
 }

@@ -5,7 +5,7 @@
 
 import { stackOf } from '../base/as-error.ts'
 import type { Log } from '../base/log/log.ts'
-import { KUBERNETES_END_GRACE_MS } from '../distribution/timing.ts'
+import { KUBERNETES_STOP_GRACE_MS } from '../distribution/timing.ts'
 
 export type DaemonExit = 'terminated' | 'interrupted' | 'reset' | 'failed' | 'state-replaced'
 
@@ -18,9 +18,9 @@ export interface Daemon {
 }
 
 /** The daemon's stop timeout. It allows for handing the virtual IP to another server and finishing a disk write. */
-export const STOP_MS = 6_000
+export const DAEMON_STOP_TIMEOUT_MS = 6_000
 /** The stop timeout is longer if the datastore stops too. */
-const FULL_STOP_TIMEOUT_MS = KUBERNETES_END_GRACE_MS + STOP_MS
+const FULL_STOP_TIMEOUT_MS = KUBERNETES_STOP_GRACE_MS + DAEMON_STOP_TIMEOUT_MS
 
 /**
  * Waits for a stop request, stops the daemon, and returns the exit code.
@@ -39,7 +39,7 @@ export async function runUntilEnded(
   const exit = await Promise.race([exitRequested, exitAfterStart])
   log.write('info', 'daemon.ending', { how: exit })
 
-  const timeoutMs = stopsServices(exit) ? FULL_STOP_TIMEOUT_MS : STOP_MS
+  const timeoutMs = stopsServices(exit) ? FULL_STOP_TIMEOUT_MS : DAEMON_STOP_TIMEOUT_MS
   const isClosed = await closeWithin(timeoutMs, log, async () => (await starting).stop(exit))
 
   // Exit with code 1 if the daemon must restart, or did not stop cleanly after Ctrl-C. Other exits use code 0 even

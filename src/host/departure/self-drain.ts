@@ -6,7 +6,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
-import { ADDRESS_PROMISE_MS, APPS_OVERDUE_MS } from '../../core/base/timing.ts'
+import { ADDRESS_PROMISE_DURATION_MS, APPS_OVERDUE_AFTER_MS } from '../../core/base/timing.ts'
 import { staysDrained } from '../../core/departure-drain.ts'
 import type { Member } from '../../core/plan/genesis.ts'
 import { isServer, memberOf } from '../../core/plan/plan.ts'
@@ -34,8 +34,8 @@ export interface SelfDrainOptions {
 /** How long a request waits for the drain to end. This keeps the caller within the RPC rate limit. */
 const ANSWER_TIMEOUT_MS = 2_000
 const CHECK_INTERVAL_MS = 1_000
-/** Voters grant no new lease for ADDRESS_PROMISE_MS after a restart or a change of the servers. */
-const HANDOVER_TIMEOUT_MS = 2 * ADDRESS_PROMISE_MS
+/** Voters grant no new lease for ADDRESS_PROMISE_DURATION_MS after a restart or a change of the servers. */
+const HANDOVER_TIMEOUT_MS = 2 * ADDRESS_PROMISE_DURATION_MS
 const HANDOVER_POLL_INTERVAL_MS = 100
 /** How long a drain waits for a k3s or k0s that is not ready. Its kubelet could not stop the evicted pods. */
 const UNREADY_TIMEOUT_MS = 30_000
@@ -163,7 +163,8 @@ export class SelfDrain {
       abortController.abort(new Error('Kubernetes is not ready on it'))
 
     // The drain's own limits apply to each pod. This one also ends a drain whose pods keep returning to the machine.
-    const limitMs = Math.max(APPS_OVERDUE_MS, drainTimeoutMs) + Math.max(drainTimeoutMs, UNREADY_TIMEOUT_MS)
+    const limitMs =
+      Math.max(APPS_OVERDUE_AFTER_MS, drainTimeoutMs) + Math.max(drainTimeoutMs, UNREADY_TIMEOUT_MS)
     if (now - begunAt >= limitMs) {
       abortController.abort(
         new Error(`after ${Math.round(limitMs / 60_000)} min, the drain still ${waiting}`),

@@ -24,7 +24,11 @@ import type { NodeDrainer } from './node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from './opened-backup.ts'
 import { DatastoreReconciler, type Distribution } from './reconciler/reconciler.ts'
 import { serviceManager } from './service/service.ts'
-import { KUBERNETES_POLL_FAST_MS, POLL_BLOCKED_MS, POLL_FAST_MS } from './timing.ts'
+import {
+  BLOCKED_POLL_INTERVAL_MS,
+  FAST_POLL_INTERVAL_MS,
+  KUBERNETES_FAST_POLL_INTERVAL_MS,
+} from './timing.ts'
 
 export interface DistributionOptions {
   /** The distribution (k3s, k0s or etcd) to assume when muster looks for data on disk before the plan is known. */
@@ -181,7 +185,7 @@ class SwitchingDistribution implements Distribution {
     if (!hasStopped && this.#spec !== null) {
       // The old distribution's reconciler reports why its process cannot be stopped, until the switch is tried again.
       this.#reconciler.apply(this.#spec)
-      await sleep(POLL_BLOCKED_MS, null, { signal: this.#stopping.signal }).catch(() => undefined)
+      await sleep(BLOCKED_POLL_INTERVAL_MS, null, { signal: this.#stopping.signal }).catch(() => undefined)
     }
 
     this.#pendingSwitch = null
@@ -219,7 +223,7 @@ class SwitchingDistribution implements Distribution {
           ? k3sDistro({ ...paths, externalDatastore })
           : k0sDistro({ ...paths, content: options.content })
       return new DatastoreReconciler(
-        { ...callbacks, directory, pollFastMs: KUBERNETES_POLL_FAST_MS },
+        { ...callbacks, directory, pollFastMs: KUBERNETES_FAST_POLL_INTERVAL_MS },
         (reconciler) => new KubernetesBackend({ ...options, ...callbacks }, distro, reconciler),
       )
     }
@@ -241,7 +245,7 @@ class SwitchingDistribution implements Distribution {
     }
 
     return new DatastoreReconciler(
-      { ...callbacks, directory, pollFastMs: POLL_FAST_MS },
+      { ...callbacks, directory, pollFastMs: FAST_POLL_INTERVAL_MS },
       (reconciler) => new EtcdBackend(paths, reconciler),
     )
   }

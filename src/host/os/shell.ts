@@ -30,9 +30,9 @@ export interface RunOptions {
 }
 
 /** The default timeout for an update tool's quick commands. Some tools have to wait for a system service. */
-export const QUESTION_MS = 60_000
+export const QUERY_TIMEOUT_MS = 60_000
 /** The timeout for staging an image, long enough to download 5 GB at 2 Mbit/s. */
-export const STAGE_MS = 6 * 3_600_000
+export const STAGE_TIMEOUT_MS = 6 * 3_600_000
 /** The maximum number of bytes kept from the end of a program's stdout. Only log output is ever longer. */
 const STDOUT_BYTES_MAX = 4 * 1024 * 1024
 const STDERR_BYTES_MAX = 4 * 1024
@@ -50,7 +50,7 @@ export interface ShellOptions {
 
 export function systemShell({ env, markerDirectory, root = '/' }: ShellOptions): Shell {
   return {
-    run: async (program, args, { input = '', timeoutMs = QUESTION_MS } = {}) => {
+    run: async (program, args, { input = '', timeoutMs = QUERY_TIMEOUT_MS } = {}) => {
       await using stdinFile = await anonymousFile(input)
       await using stdoutFile = await anonymousFile()
       await using stderrFile = await anonymousFile()

@@ -1,6 +1,6 @@
 /** The peer RPC by which a draining machine asks a server which of its pods must stay (core/rollouts/drain-pass.ts). */
 import * as z from 'zod'
-import { DRAIN_ANSWER_MS } from '../../core/base/timing.ts'
+import { DRAIN_ANSWER_TTL_MS } from '../../core/base/timing.ts'
 import { type Hold, holdSchema } from '../../core/rollouts/drain-pass.ts'
 import { holdsOn } from '../../core/status/apps/disruption.ts'
 import { type Observation, WorkloadIndex } from '../../core/status/apps/workloads.ts'
@@ -21,7 +21,7 @@ const HOLDS_CALL = peerCall({
   isRoutine: true,
 })
 /** The time for asking all servers. The rest of an answer's lifetime is left for the evictions. */
-const QUERY_TIMEOUT_MS = DRAIN_ANSWER_MS - 3_000
+const QUERY_TIMEOUT_MS = DRAIN_ANSWER_TTL_MS - 3_000
 
 export const answerDrainHolds = (controlPlane: LocalControlPlane): PeerCallHandler =>
   handleCall(HOLDS_CALL, async (_request, _signal, from) => {

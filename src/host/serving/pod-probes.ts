@@ -6,7 +6,7 @@ import { runProgram } from '../base/run-program.ts'
 import { selfCommandLine } from '../base/self-command-line.ts'
 import { defaultGateway } from '../net/mesh/pod-routes.ts'
 import type { NodeScan } from './node-scan.ts'
-import { TIMEOUT_MS } from './probes.ts'
+import { PROBE_TIMEOUT_MS } from './probes.ts'
 
 const DNS_PORT = 53
 const DNS_METRICS_PORT = 9153
@@ -41,7 +41,7 @@ const exchange = (host) => new Promise((resolve, reject) =>
     .write('GET /metrics HTTP/1.0\\r\\nPadding: ' + 'x'.repeat(10000) + '\\r\\n\\r\\n'))
 const attempt = (probe) => new Promise((resolve) => {
   probe.then(() => resolve(null), (error) => resolve(String((error.errors?.[0] ?? error).code)))
-  setTimeout(resolve, ${TIMEOUT_MS}, 'timeout')
+  setTimeout(resolve, ${PROBE_TIMEOUT_MS}, 'timeout')
 })
 const probes = {
   service: service && attempt(tcp({ host: service, port: 443 })),

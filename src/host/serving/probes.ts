@@ -9,13 +9,15 @@ import { failed, type Outcome, PASSED, skipped } from '../../core/serving/verdic
 import { listProcesses } from '../base/processes.ts'
 import type { EntryPoint, NodeScan, Target } from './node-scan.ts'
 
-export const TIMEOUT_MS = 2_000
+export const PROBE_TIMEOUT_MS = 2_000
 /** How often a failed network probe is retried, because a Service may route it to a pod on another, broken machine. */
 const PROBE_RETRIES = 6
 
 async function connectOnce({ host, port }: Target): Promise<void> {
   const socket = connect({ host, port })
-  await once(socket, 'connect', { signal: AbortSignal.timeout(TIMEOUT_MS) }).finally(() => socket.destroy())
+  await once(socket, 'connect', { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) }).finally(() =>
+    socket.destroy(),
+  )
 }
 
 /** Returns null if the target accepts a connection, and otherwise the error code. */
@@ -30,7 +32,7 @@ export async function sendFullSize({ host, port }: Target): Promise<void> {
   const socket = connect({ host, port }).resume()
   socket.write(`${'x'.repeat(10_000)}\r\n\r\n`)
   try {
-    await once(socket, 'end', { signal: AbortSignal.timeout(TIMEOUT_MS) })
+    await once(socket, 'end', { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) })
   } catch (error) {
     if (errorCode(error) !== 'ECONNRESET') throw error
   } finally {

@@ -9,7 +9,7 @@ import { assertNever, type Digest, type Millis, millis, type NodeId } from '../.
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { Step } from '../../core/base/step.ts'
-import { PROBLEMS_MS } from '../../core/base/timing.ts'
+import { PROBLEM_CHECK_INTERVAL_MS } from '../../core/base/timing.ts'
 import { targetsOf } from '../../core/command-targets.ts'
 import {
   decodeLeaderRecord,
@@ -89,7 +89,7 @@ export interface CoreHost {
   applyManifestsSpec(spec: ManifestsSpec): void
   applyAddressSpec(spec: AddressSpec): void
   applyFailoverSpec(spec: FailoverSpec): void
-  /** Resolves to true if the kubelet at this address does not respond within PROBE_MS. */
+  /** Resolves to true if the kubelet at this address does not respond within PROBE_INTERVAL_MS. */
   isKubeletUnreachable(address: string): Promise<boolean>
   /** Asks Kubernetes which apps lack replicas. The list is null if Kubernetes does not answer. */
   appsMissingReplicas(): Promise<Observation<DegradedApps>>
@@ -668,7 +668,7 @@ class RunningCoreDriver implements CoreDriver {
 
   /** Records when each host problem began, even if nobody requests the status. */
   #trackHostProblems(now: Millis): void {
-    if (now - this.#problemsTrackedAt < PROBLEMS_MS) return
+    if (now - this.#problemsTrackedAt < PROBLEM_CHECK_INTERVAL_MS) return
 
     this.#problemsTrackedAt = now
     noteHostProblems(this.#state.problemSince, [...this.#hostProblems(), ...this.#bugs.problems()], now)

@@ -10,7 +10,7 @@ import { endpointAt } from '../../host/net/mesh/nat-traversal/observed-endpoints
 import type { UdpAddress } from '../../host/net/mesh/nat-traversal/udp-relay.ts'
 import { RELAY_CODEC, textSchema } from '../../host/net/p2p/relay/relay-requests.ts'
 import { TypedStream } from '../../host/net/p2p/streams/typed-stream.ts'
-import { PORT_MS } from '../../host/net/rendezvous/protocol.ts'
+import { PORT_DISCOVERY_TIMEOUT_MS } from '../../host/net/rendezvous/protocol.ts'
 
 const KEY_BYTES = 32
 const PENDING_REQUESTS_MAX = 128
@@ -43,7 +43,7 @@ export class PortObserver {
 
   /** Answers a machine's request for its public WireGuard port. `client` identifies the sender for rate limiting. */
   async serve(stream: Stream, client: string): Promise<void> {
-    const signal = AbortSignal.timeout(PORT_MS)
+    const signal = AbortSignal.timeout(PORT_DISCOVERY_TIMEOUT_MS)
     const channel = new TypedStream(stream, RELAY_CODEC)
     const key = Buffer.from(await channel.receive(textSchema, signal), 'base64')
     if (key.length !== KEY_BYTES || !this.#mayAccept(client, performance.now())) {

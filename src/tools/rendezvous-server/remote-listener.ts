@@ -7,13 +7,13 @@ import { errorCode } from '../../core/base/error-text.ts'
 import { credentialsOf } from '../../host/api/remote/certificate.ts'
 import { Handshakes } from '../../host/api/remote/handshakes.ts'
 import {
-  ANSWER_MS,
   RATE_ALERT_RECORD,
   RELAY_ALPN,
+  RELAY_ANSWER_TIMEOUT_MS,
   readMessage,
   requestSchema,
 } from '../../host/api/remote/relay-protocol.ts'
-import { KEEP_ALIVE_MS } from '../../host/api/remote/sockets.ts'
+import { TCP_KEEP_ALIVE_DELAY_MS } from '../../host/api/remote/sockets.ts'
 import { networkOf, rateLimitKey } from '../../host/base/rate-limit.ts'
 import { peerIdOf } from '../../host/state/identity/peer-id.ts'
 import { connectionRate } from './limits.ts'
@@ -40,7 +40,7 @@ export async function serveRemoteRelay(
     if (id === null) throw new Error('the caller has no Ed25519 key')
 
     const address = rateLimitKey(socket.remoteAddress ?? '')
-    const request = await readMessage(socket, requestSchema, ANSWER_MS)
+    const request = await readMessage(socket, requestSchema, RELAY_ANSWER_TIMEOUT_MS)
     handshakes.finish(socket)
     await relay.serve({ socket, id, address }, request)
   }
@@ -50,7 +50,7 @@ export async function serveRemoteRelay(
       ...(await credentialsOf(generateKeyPairSync('ed25519').privateKey)),
       minVersion: 'TLSv1.3',
       ALPNProtocols: [RELAY_ALPN],
-      handshakeTimeout: ANSWER_MS,
+      handshakeTimeout: RELAY_ANSWER_TIMEOUT_MS,
       requestCert: true,
       rejectUnauthorized: false,
     },
@@ -81,7 +81,7 @@ export async function serveRemoteRelay(
 
   for (const host of new Set(hosts)) {
     const server = createServer(
-      { noDelay: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS },
+      { noDelay: true, keepAlive: true, keepAliveInitialDelay: TCP_KEEP_ALIVE_DELAY_MS },
       acceptConnection,
     )
     server

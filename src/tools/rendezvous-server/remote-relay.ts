@@ -8,10 +8,10 @@ import { Transform } from 'node:stream'
 import { setBounded } from '../../core/base/bounded-map.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import {
-  ANSWER_MS,
   type Announcement,
   HEARTBEAT_TIMEOUT_MS,
   heartbeatSchema,
+  RELAY_ANSWER_TIMEOUT_MS,
   RELAYED_SERVERS_MAX,
   type RelayAnswer,
   type RelayRequest,
@@ -27,7 +27,7 @@ import { type RelayPolicy, type RelayQuota, RelayQuotas } from './quotas.ts'
 import { ServerPool } from './server-pool.ts'
 
 /** How long a server may take to accept a connection. The client waits slightly longer for the answer. */
-const ACCEPT_TIMEOUT_MS = ANSWER_MS - 1_000
+const ACCEPT_TIMEOUT_MS = RELAY_ANSWER_TIMEOUT_MS - 1_000
 /** The limit on registrations per server. A server registers once for each configured address of this rendezvous. */
 const REGISTRATIONS_PER_SERVER = 3
 const HEARTBEATS_PER_SECOND = 1
@@ -173,7 +173,7 @@ export class RemoteRelay {
       () => {
         for (const client of clients) client.socket.destroy()
       },
-      socket.errored ? 0 : ANSWER_MS,
+      socket.errored ? 0 : RELAY_ANSWER_TIMEOUT_MS,
     ).unref()
 
     server.pool.delete(server)

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { type NodeId, term } from '../../../src/core/base/ids.ts'
 import { type NodeRecord, signRecord } from '../../../src/core/base/record.ts'
-import { GENESIS_PROOF_MS, ORPHAN_DATA_MS } from '../../../src/core/base/timing.ts'
+import { GENESIS_PROOF_TIMEOUT_MS, ORPHAN_DATA_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
 import type { Message } from '../../../src/core/protocol.ts'
 import { type Actor, createWorld, statusIn, type TestWorld } from '../harness.ts'
 
@@ -59,7 +59,7 @@ describe('bootstrap', () => {
           'founding.datastore-found',
         )
     })
-    expect(ms).toBeLessThan(ORPHAN_DATA_MS + 10_000)
+    expect(ms).toBeLessThan(ORPHAN_DATA_TIMEOUT_MS + 10_000)
   })
 
   test('completes after a timeout even if a malicious node keeps advertising clusters that do not exist', async () => {
@@ -72,7 +72,7 @@ describe('bootstrap', () => {
       if (round % 50 === 0)
         attacker.show({ genesis: world.actor(0).keys.crypto.hash(Uint8Array.of(round / 50)) })
     })
-    expect(ms).toBeLessThan(3 * GENESIS_PROOF_MS + 10_000)
+    expect(ms).toBeLessThan(3 * GENESIS_PROOF_TIMEOUT_MS + 10_000)
   })
 
   test.each([3, 4, 5])(

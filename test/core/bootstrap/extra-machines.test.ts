@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { sortedBy } from '../../../src/core/base/codec.ts'
-import { MAJORITY_WAIT_MS, RECORD_FRESH_MS } from '../../../src/core/base/timing.ts'
+import { BOOTSTRAP_MAJORITY_TIMEOUT_MS, RECORD_TTL_MS } from '../../../src/core/base/timing.ts'
 import { rankOf } from '../../../src/core/plan/genesis.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, createWorld, genesisIn, statusIn, type TestWorld } from '../harness.ts'
@@ -104,8 +104,8 @@ describe('a candidate that knows more machines than expected', () => {
     const world = await rack(7)
     for (const actor of world.actors.slice(3)) world.switchOff(actor)
     world.until(() => clusterCount(world) === 1)
-    expect(world.now).toBeGreaterThanOrEqual(RECORD_FRESH_MS)
-    expect(world.now).toBeLessThan(RECORD_FRESH_MS + RANKS_MS)
+    expect(world.now).toBeGreaterThanOrEqual(RECORD_TTL_MS)
+    expect(world.now).toBeLessThan(RECORD_TTL_MS + RANKS_MS)
   })
 
   test.each(['promise', 'accepted'])(
@@ -115,8 +115,8 @@ describe('a candidate that knows more machines than expected', () => {
       const fakes = world.actors.slice(3)
       world.drop = (from, _to, { kind }) => fakes.includes(from) && ['prepare', withheld].includes(kind)
       world.until(() => clusterCount(world) === 1)
-      expect(world.now).toBeGreaterThan(MAJORITY_WAIT_MS)
-      expect(world.now).toBeLessThan(3 * MAJORITY_WAIT_MS)
+      expect(world.now).toBeGreaterThan(BOOTSTRAP_MAJORITY_TIMEOUT_MS)
+      expect(world.now).toBeLessThan(3 * BOOTSTRAP_MAJORITY_TIMEOUT_MS)
     },
   )
 })

@@ -1,6 +1,6 @@
 /** A proposal has room for a limited number of Paxos rounds, which bootstrap must not exceed. */
 import { expect, test } from 'vitest'
-import { DISCOVERY_MS } from '../../../src/core/base/timing.ts'
+import { DISCOVERY_GRACE_MS } from '../../../src/core/base/timing.ts'
 import { GENESIS_ROUNDS_MAX } from '../../../src/core/plan/genesis.ts'
 import { durableSchema } from '../../../src/core/state.ts'
 import { type Actor, createWorld, isFormed, statusIn, type TestWorld } from '../harness.ts'
@@ -48,7 +48,7 @@ test('machines whose restarts have used up all rounds keep a readable state, and
     for (const actor of world.actors) world.restart(actor)
     world.pass(8_000)
   }
-  world.pass(DISCOVERY_MS + 10_000)
+  world.pass(DISCOVERY_GRACE_MS + 10_000)
   expect(mostRounds(world)).toBe(GENESIS_ROUNDS_MAX)
   for (const actor of world.actors) {
     expect(durableSchema.safeParse(actor.disk).success).toBe(true)

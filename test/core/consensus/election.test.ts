@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest'
 import { millis, nodeId, term } from '../../../src/core/base/ids.ts'
 import {
+  CHECK_QUORUM_TIMEOUT_MS,
   ELECTION_TIMEOUT_MS,
-  LEADER_QUORUM_MS,
   LEADERLESS_ELECTION_JITTER_MS,
-  LEADERLESS_ELECTION_MIN_MS,
+  LEADERLESS_ELECTION_TIMEOUT_MS,
   STALE_DISK_CHECK_TIMEOUT_MS,
   TERM_JUMP_MAX,
 } from '../../../src/core/base/timing.ts'
@@ -382,7 +382,7 @@ describe('the Raft leader', () => {
     const world = await formed({ count: 3 })
     const former = leaderOf(world)
     world.switchOff(former)
-    world.pass(ELECTION_TIMEOUT_MS + LEADERLESS_ELECTION_MIN_MS + 2 * LEADERLESS_ELECTION_JITTER_MS)
+    world.pass(ELECTION_TIMEOUT_MS + LEADERLESS_ELECTION_TIMEOUT_MS + 2 * LEADERLESS_ELECTION_JITTER_MS)
     expect(leaderOf(world)).not.toBe(former)
   })
 
@@ -390,7 +390,7 @@ describe('the Raft leader', () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     world.isolate(leader)
-    world.pass(LEADER_QUORUM_MS + 2_000)
+    world.pass(CHECK_QUORUM_TIMEOUT_MS + 2_000)
     expect(leader.state.replication.leadership).toBeNull()
     expect(logged(leader, 'leader.stepped-down').at(-1)?.fields.why).toBe('no majority answers')
   })
@@ -409,13 +409,13 @@ describe('the Raft leader', () => {
     const leader = leaderOf(world)
     const voter = defined(followersOf(world)[0])
     const { keys, state } = leader
-    const late = millis(world.now + LEADER_QUORUM_MS + 1)
+    const late = millis(world.now + CHECK_QUORUM_TIMEOUT_MS + 1)
     const answer = defined(sent(voter, 'beat').at(-1))
     step(keys.crypto, state, late, { kind: 'timer' }, true)
     expect(state.replication.role).toBe('leader')
     step(keys.crypto, state, late, { kind: 'message', from: voter.id, message: answer })
     expect(state.replication.role).toBe('leader')
-    step(keys.crypto, state, millis(late + LEADER_QUORUM_MS + 1), { kind: 'timer' })
+    step(keys.crypto, state, millis(late + CHECK_QUORUM_TIMEOUT_MS + 1), { kind: 'timer' })
     expect(state.replication.role).toBe('follower')
   })
 

@@ -3,10 +3,10 @@ import { millis, nodeId } from '../../../src/core/base/ids.ts'
 import {
   FULL_HEARTBEAT_RATE_MEMBERS_MAX,
   LARGE_CLUSTER_MIN_MEMBERS,
-  LARGE_CLUSTER_TIMEOUT_MS,
-  LEADER_HEARTBEAT_MS,
-  LEADER_RECONNECT_MS,
-  MEMBER_HEARTBEAT_MS,
+  LARGE_CLUSTER_PEER_TIMEOUT_MS,
+  LEADER_HEARTBEAT_INTERVAL_MS,
+  LEADER_RECONNECT_TIMEOUT_MS,
+  MEMBER_HEARTBEAT_INTERVAL_MS,
   UNREACHABLE_AFTER_MS,
 } from '../../../src/core/base/timing.ts'
 import { livingVoters } from '../../../src/core/consensus/election.ts'
@@ -44,7 +44,7 @@ test('the leader tolerates a longer gap in an agent’s heartbeats in a large cl
   const aliveAfter = async (members: number): Promise<boolean> => {
     const { world, agent, isAlive } = await largeCluster(members)
     world.drop = (from) => from === agent
-    world.pass(LARGE_CLUSTER_TIMEOUT_MS - MEMBER_HEARTBEAT_MS - 1_000)
+    world.pass(LARGE_CLUSTER_PEER_TIMEOUT_MS - MEMBER_HEARTBEAT_INTERVAL_MS - 1_000)
     return isAlive()
   }
   expect(await aliveAfter(LARGE_CLUSTER_MIN_MEMBERS)).toBe(true)
@@ -62,7 +62,7 @@ describe('the cluster leader', () => {
       world.drop = (from) => from === leader
       world.until(() => sent(leader, 'lead').length > before)
       world.drop = () => false
-      world.pass(3 * LEADER_HEARTBEAT_MS)
+      world.pass(3 * LEADER_HEARTBEAT_INTERVAL_MS)
     }
     expect(world.actors.map(({ state }) => state.durable.voting.term)).toEqual([term, term, term])
   })
@@ -75,20 +75,20 @@ describe('the cluster leader', () => {
       state.replication.ackedAt.set(voter.id, millis(world.now - downtimeMs))
       return livingVoters(state, planIn(voter).plan, world.now).includes(voter.id)
     }
-    expect([isCounted(2 * LEADER_HEARTBEAT_MS + 1_000), isCounted(3 * LEADER_HEARTBEAT_MS)]).toEqual([
-      true,
-      false,
-    ])
+    expect([
+      isCounted(2 * LEADER_HEARTBEAT_INTERVAL_MS + 1_000),
+      isCounted(3 * LEADER_HEARTBEAT_INTERVAL_MS),
+    ]).toEqual([true, false])
   })
 })
 
 describe('an agent of a large cluster', () => {
   test('sends heartbeats less often while idle, without being marked unreachable', async () => {
     const { leader, agent, beatsIn, isAlive } = await largeCluster()
-    beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS)
+    beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_INTERVAL_MS)
     let [beats, alive] = [0, 0]
     for (let i = 0; i < 10; i++) {
-      beats += beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS - 100)
+      beats += beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_INTERVAL_MS - 100)
       if (isAlive() && agent.state.replication.leader === leader.id) alive += 1
     }
     expect(beats).toBeGreaterThan(8)
@@ -98,18 +98,18 @@ describe('an agent of a large cluster', () => {
 
   test('reports a state change immediately', async () => {
     const { world, leader, agent, beatsIn } = await largeCluster()
-    beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS)
+    beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_INTERVAL_MS)
     world.dispatch(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
     expect(leader.state.heartbeats.statuses.get(agent.id)?.mesh).toBe(false)
   })
 
   test('is marked unreachable within seconds of powering off, but only after two missed heartbeats if the connection stays open', async () => {
     const { world, agent, beatsIn, isAlive } = await largeCluster()
-    beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS)
+    beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_INTERVAL_MS)
     world.drop = (from) => from === agent
-    world.pass(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS)
+    world.pass(INTERVAL_FACTOR * MEMBER_HEARTBEAT_INTERVAL_MS)
     expect(isAlive()).toBe(true)
-    world.pass(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS + UNREACHABLE_AFTER_MS)
+    world.pass(INTERVAL_FACTOR * MEMBER_HEARTBEAT_INTERVAL_MS + UNREACHABLE_AFTER_MS)
     expect(isAlive()).toBe(false)
     world.drop = () => false
     world.until(isAlive)
@@ -120,12 +120,12 @@ describe('an agent of a large cluster', () => {
 
   test('stops following the leader if their connection breaks and is not restored within the reconnect timeout', async () => {
     const { world, leader, agent, beatsIn } = await largeCluster()
-    beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS)
+    beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_INTERVAL_MS)
     world.drop = () => true
     world.dispatch(agent, { kind: 'disconnected', peer: leader.id })
     expect(agent.state.replication.leader).toBe(leader.id)
     expect(beatsIn(1_000)).toBe(1)
-    world.pass(LEADER_RECONNECT_MS)
+    world.pass(LEADER_RECONNECT_TIMEOUT_MS)
     expect(agent.state.replication.leader).toBeNull()
   })
 })
@@ -134,7 +134,7 @@ test('an agent does not count repeated disconnects as contact with the leader, a
   const { world, leader, agent } = await largeCluster(4)
   const { leaderLastSeenAt: heardLeader } = agent.state.replication
   world.drop = () => true
-  for (let ms = 0; ms <= LEADER_RECONNECT_MS; ms += 200) {
+  for (let ms = 0; ms <= LEADER_RECONNECT_TIMEOUT_MS; ms += 200) {
     world.dispatch(agent, { kind: 'disconnected', peer: leader.id })
     world.dispatch(agent, { kind: 'connected', peer: leader.id })
     world.pass(200)

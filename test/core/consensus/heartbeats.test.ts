@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { generationTag, nodeId, term } from '../../../src/core/base/ids.ts'
-import { CONNECTED_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
+import { CONNECTED_PEER_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
 import { reportedStatusOf } from '../../../src/core/consensus/heartbeats.ts'
 import { step } from '../../../src/core/node.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
@@ -163,7 +163,7 @@ test('an idle agent sends a heartbeat every four seconds, and the leader marks t
   world.until(() => sent(agent, 'beat').length > before + 10)
   const lost = world.now
   world.until(() => isAlive() === false)
-  expect(world.now - lost).toBeLessThanOrEqual(CONNECTED_TIMEOUT_MS)
+  expect(world.now - lost).toBeLessThanOrEqual(CONNECTED_PEER_TIMEOUT_MS)
 })
 
 test('a newly elected leader sends the members’ health in its first heartbeats, even with a backlog of incoming messages', async () => {

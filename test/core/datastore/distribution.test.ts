@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest'
 import { NO_DATASTORE } from '../../../sim/engine/defaults.ts'
 import { millis, type NodeId } from '../../../src/core/base/ids.ts'
 import {
-  INITIALISE_DEADLINE_MS,
-  JOIN_DEADLINE_MS,
+  DATASTORE_INIT_TIMEOUT_MS,
+  DATASTORE_JOIN_TIMEOUT_MS,
   STALE_DISK_CHECK_TIMEOUT_MS,
 } from '../../../src/core/base/timing.ts'
 import { buildDistributionSpec } from '../../../src/core/datastore/distribution.ts'
@@ -107,7 +107,7 @@ describe('during datastore initialisation,', () => {
   test('another server starts over with a new datastore if the initialising server crashes', async () => {
     const { world, first } = await initialising()
     world.switchOff(first)
-    world.pass(2 * INITIALISE_DEADLINE_MS)
+    world.pass(2 * DATASTORE_INIT_TIMEOUT_MS)
     const next = holderOf(world)
     expect(next).toBeDefined()
     expect(next).not.toBe(first)
@@ -119,7 +119,7 @@ describe('during datastore initialisation,', () => {
     world.isolate(first)
     reportHealthy(world, first, 'ds-late')
     expect(first.state.locks.result).toMatchObject({ outcome: { clusterId: 'ds-late' } })
-    world.pass(2 * INITIALISE_DEADLINE_MS)
+    world.pass(2 * DATASTORE_INIT_TIMEOUT_MS)
     const next = defined(world.actors.find((actor) => actor !== first && action(actor) === 'initialise'))
     world.rejoin(first)
     world.pass(5_000)
@@ -132,9 +132,9 @@ describe('during datastore initialisation,', () => {
 
   test('the initialising server keeps the disruption lock for twice the normal timeout if the server stays reachable', async () => {
     const { world, first } = await initialising()
-    world.pass(INITIALISE_DEADLINE_MS + 5_000)
+    world.pass(DATASTORE_INIT_TIMEOUT_MS + 5_000)
     expect(holderOf(world)).toBe(first)
-    world.pass(INITIALISE_DEADLINE_MS)
+    world.pass(DATASTORE_INIT_TIMEOUT_MS)
     expect(holderOf(world)).not.toBe(first)
   })
 
@@ -143,7 +143,7 @@ describe('during datastore initialisation,', () => {
     // Simulate a stale disk: the node stops voting, but still requests plans.
     first.state.blocked = { code: 'state.restored', message: 'an old copy', hint: 'reset it' }
     const began = world.now
-    while (world.now - began < 1.5 * INITIALISE_DEADLINE_MS) {
+    while (world.now - began < 1.5 * DATASTORE_INIT_TIMEOUT_MS) {
       world.pass(1_000)
       const others = world.actors.filter((actor) => actor !== first)
       for (const other of others) world.receive(other, first.id, { kind: 'genesis.pull' })
@@ -153,7 +153,7 @@ describe('during datastore initialisation,', () => {
 
   test('a cluster’s only server keeps the disruption lock even after the initialisation times out', async () => {
     const world = await formed({ count: 1, cluster: { distribution: 'etcd' } })
-    world.pass(5 * INITIALISE_DEADLINE_MS)
+    world.pass(5 * DATASTORE_INIT_TIMEOUT_MS)
     expect(planIn(world.actor(0)).plan.datastore.epoch).toBe(1)
     expect(logged(world.actor(0), 'act.given-up')).toEqual([])
   })
@@ -257,7 +257,7 @@ describe('adding a server to the datastore:', () => {
   test('the joining server keeps the disruption lock even if an earlier lock holder’s timer has expired', async () => {
     const { world, joiner } = await joining()
     const leader = leaderOf(world)
-    const at = millis(world.now - 10 * JOIN_DEADLINE_MS)
+    const at = millis(world.now - 10 * DATASTORE_JOIN_TIMEOUT_MS)
     leader.state.locks.heldSince = { attempt: 0, at }
     world.pass(5_000)
     expect(planIn(leader).plan.act).toMatchObject({ kind: 'join', node: joiner.id })
@@ -266,7 +266,7 @@ describe('adding a server to the datastore:', () => {
   test('a server that crashes while joining loses the disruption lock, and retries after the next server has joined', async () => {
     const { world, joiner } = await joining()
     world.switchOff(joiner)
-    world.pass(JOIN_DEADLINE_MS + 10_000)
+    world.pass(DATASTORE_JOIN_TIMEOUT_MS + 10_000)
     const { plan } = planIn(world.actors.find((actor) => actor.isOn) ?? joiner)
     expect(plan.datastore.aborted).toEqual([joiner.id])
     expect(plan.act?.node).not.toBe(joiner.id)
@@ -290,7 +290,7 @@ describe('adding a server to the datastore:', () => {
       signature: new Uint8Array(16),
     }
     joiner.state.locks.result = { kind: 'outcome', outcome }
-    world.pass(2 * JOIN_DEADLINE_MS + 30_000)
+    world.pass(2 * DATASTORE_JOIN_TIMEOUT_MS + 30_000)
     expect(planIn(joiner).plan.datastore.aborted).toContain(joiner.id)
     expect(planIn(joiner).plan.datastore.members).not.toContain(joiner.id)
   })

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { term } from '../../../src/core/base/ids.ts'
-import { HEARTBEAT_SLOWER_AFTER_MS } from '../../../src/core/base/timing.ts'
+import { ETCD_HEARTBEAT_SLOWER_AFTER_MS } from '../../../src/core/base/timing.ts'
 import { heartbeatIn } from '../../../src/core/kubernetes/etcd-heartbeat.ts'
 import { kubernetesSettingsSchema, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import {
@@ -56,13 +56,13 @@ describe('the etcd heartbeat interval', () => {
       }
     }
     setLatency(world, far, 180)
-    runFor(HEARTBEAT_SLOWER_AFTER_MS / 2)
+    runFor(ETCD_HEARTBEAT_SLOWER_AFTER_MS / 2)
     setLatency(world, far, null)
     runFor(60_000)
     setLatency(world, far, 180)
-    runFor(HEARTBEAT_SLOWER_AFTER_MS / 2)
+    runFor(ETCD_HEARTBEAT_SLOWER_AFTER_MS / 2)
     expect(heartbeat(world)).toBe(100)
-    runFor(HEARTBEAT_SLOWER_AFTER_MS / 2)
+    runFor(ETCD_HEARTBEAT_SLOWER_AFTER_MS / 2)
     reconcileUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
     expect(heartbeat(world)).toBe(250)
     const { history } = planIn(world.actor(0)).plan

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import type { Term } from '../../../src/core/base/ids.ts'
-import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS } from '../../../src/core/base/timing.ts'
+import { MANIFEST_HANDOVER_DELAY_MS, MANIFEST_LEASE_DURATION_MS } from '../../../src/core/base/timing.ts'
 import { manifestDeadlines, tickManifests } from '../../../src/core/datastore/manifest-lease.ts'
 import { type Manifest, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { isServer } from '../../../src/core/plan/plan.ts'
@@ -88,7 +88,9 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
     node.pass(1_000)
     const orders = node.pass(5_000)
     expect(orders.map(({ due }) => due)).toEqual(Array(5).fill(['shop']))
-    expect(manifestDeadlines(node.state)).toMatchObject([{ at: world.now + 6_000 + MANIFEST_LEASE_MS }])
+    expect(manifestDeadlines(node.state)).toMatchObject([
+      { at: world.now + 6_000 + MANIFEST_LEASE_DURATION_MS },
+    ])
     node.plan([])
     expect([node.pass(5_000).length, manifestDeadlines(node.state)]).toEqual([1, []])
   })
@@ -103,7 +105,7 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
       node.pass(100, { term })
       const next = { term: (term + 1) as Term }
       Object.assign(node.state.replication, { leaderTerm: next.term })
-      expect(node.pass(MANIFEST_LEASE_MS - 100, next)).toEqual([])
+      expect(node.pass(MANIFEST_LEASE_DURATION_MS - 100, next)).toEqual([])
       expect(node.pass(10_000, next)).toMatchObject([{ due: [], until: null }])
     },
   )
@@ -113,7 +115,7 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
     node.plan([shop('1'), { ...shop('1'), name: 'till' }])
     node.state.heartbeats.planIndexes.clear()
     expect(node.pass(100)).toMatchObject([{ due: ['shop'] }])
-    expect(node.pass(MANIFEST_HANDOVER_MS).at(-1)?.due).toEqual(['shop', 'till'])
+    expect(node.pass(MANIFEST_HANDOVER_DELAY_MS).at(-1)?.due).toEqual(['shop', 'till'])
   })
 
   test.each<[string, (actor: Actor) => unknown]>([
@@ -211,7 +213,7 @@ describe('a server that missed a manifest update', () => {
     const late = follower(world)
     world.switchOff(late)
     update(world)
-    world.pass(2 * MANIFEST_HANDOVER_MS)
+    world.pass(2 * MANIFEST_HANDOVER_DELAY_MS)
     const before = ordersOf(late).length
     world.isolate(late)
     world.switchOn(late)
@@ -238,7 +240,7 @@ describe('a server that missed a manifest update', () => {
     update(world)
     untilAllHave(world, '2', [leader])
     for (const heartbeat of old) world.receive(late, leader.id, heartbeat)
-    for (let ms = 0; ms <= MANIFEST_LEASE_MS; ms += 500) {
+    for (let ms = 0; ms <= MANIFEST_LEASE_DURATION_MS; ms += 500) {
       expect(visibleVersion(world, late)).toBeNull()
       world.pass(500)
     }

@@ -2,9 +2,9 @@
 import { describe, expect, test } from 'vitest'
 import { millis, type NodeId } from '../../../src/core/base/ids.ts'
 import {
-  FAILOVER_END_MS,
-  FAILOVER_FORGET_MS,
-  PROBE_VALID_MS,
+  FAILOVER_END_AFTER_MS,
+  FAILOVER_FORGET_AFTER_MS,
+  KUBELET_PROBE_TTL_MS,
   PROBED_MACHINES_MAX,
 } from '../../../src/core/base/timing.ts'
 import {
@@ -105,7 +105,7 @@ describe('an unreachable machine', () => {
 
   test('is left to Kubernetes’ own pod eviction, instead of muster’s failover, once it has been unreachable for eight minutes', () => {
     const node = leaderWithout(agent)
-    node.failingRequests(agent, FAILOVER_END_MS - 25_000)
+    node.failingRequests(agent, FAILOVER_END_AFTER_MS - 25_000)
     expect([node.after(24_000), node.after(2_000)]).toEqual([1, 0])
   })
 
@@ -155,7 +155,7 @@ describe('servers’ reports that a machine is unreachable', () => {
   test('stop counting towards failover when they expire, or when the reporting server reaches the machine again', () => {
     const node = awaitingConfirmation()
     node.answer(second)
-    expect([node.after(500), node.after(PROBE_VALID_MS)]).toEqual([1, 0])
+    expect([node.after(500), node.after(KUBELET_PROBE_TTL_MS)]).toEqual([1, 0])
     node.answer(second)
     expect(node.after(100)).toBe(1)
     node.answer(second, { unreachable: [] })
@@ -188,7 +188,7 @@ describe('the rule that failover needs at least half of the machines to be reach
 
   test('ignores machines that have already been down for ten minutes', () => {
     const node = leaderWithout(...agents)
-    node.failingRequests(agent, FAILOVER_FORGET_MS)
+    node.failingRequests(agent, FAILOVER_FORGET_AFTER_MS)
     expect(node.after(21_000)).toBe(3)
   })
 

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { millis, type NodeId } from '../../../src/core/base/ids.ts'
-import { PROBE_MS, PROBE_ROUND_MS } from '../../../src/core/base/timing.ts'
+import { KUBELET_PROBE_INTERVAL_MS, KUBELET_PROBE_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
 import { handleProbe, takeProbed } from '../../../src/core/failover/witness.ts'
 import type { NodeState } from '../../../src/core/state.ts'
 import { agent, agents, alone, leader, second, third } from './harness.ts'
@@ -22,7 +22,7 @@ function requestProbe({
   return {
     ...node,
     at,
-    knocked: (tookMs = PROBE_MS, begunAt = at) =>
+    knocked: (tookMs = KUBELET_PROBE_TIMEOUT_MS, begunAt = at) =>
       takeProbed(node.step(tookMs), { kind: 'probed', at: begunAt, unanswered: nodes }),
     answers: () =>
       node.sentTo(from).flatMap((each) => (each.kind === 'probe.answer' ? [each.unreachable] : [])),
@@ -67,8 +67,8 @@ describe('a request to probe an unreachable peer', () => {
     const [meshless, frozen, superseded] = [requestProbe({}), requestProbe({}), requestProbe({})]
     loseMesh(meshless.state)
     meshless.knocked()
-    frozen.knocked(PROBE_ROUND_MS)
-    superseded.knocked(1, millis(superseded.at - PROBE_ROUND_MS))
+    frozen.knocked(KUBELET_PROBE_INTERVAL_MS)
+    superseded.knocked(1, millis(superseded.at - KUBELET_PROBE_INTERVAL_MS))
     expect([meshless, frozen, superseded].flatMap(({ answers }) => answers())).toEqual([])
   })
 })

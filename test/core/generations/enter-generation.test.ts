@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest'
 import { type Digest, digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import {
-  GENERATION_BEHIND_MS,
   GENERATION_CONFLICT_TTL_MS,
-  GENERATION_RETRY_MS,
+  GENERATION_LAG_GRACE_MS,
+  GENERATION_RETRY_INTERVAL_MS,
 } from '../../../src/core/base/timing.ts'
 import { generationStatement } from '../../../src/core/generations/generation.ts'
 import { type Actor, createWorld, logged, planIn, sent, statusIn, type TestWorld } from '../harness.ts'
@@ -59,7 +59,7 @@ describe('when a peer advertises a different cluster generation, a node', () => 
       advertise(world, left, other.id, id)
       advertise(world, left, other.id, id)
       expect(pullCount()).toBe(times)
-      wait(world, GENERATION_RETRY_MS)
+      wait(world, GENERATION_RETRY_INTERVAL_MS)
     }
     world.receive(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
     advertise(world, left, other.id, id)
@@ -73,7 +73,7 @@ describe('when a peer advertises a different cluster generation, a node', () => 
     world.dispatch(left, { kind: 'connected', peer: other.id })
     advertise(world, left, other.id, null)
     expect(problemsIn(world, left)).not.toContain('era.conflict')
-    wait(world, GENERATION_BEHIND_MS)
+    wait(world, GENERATION_LAG_GRACE_MS)
     expect(problemsIn(world, left)).toContain('era.conflict')
   })
 })
@@ -160,7 +160,7 @@ describe('a server that has confirmed a quorum recovery', () => {
     const { world, left, gone } = await confirmedByOne()
     const [other] = gone
     world.dispatch(left, { kind: 'connected', peer: other.id })
-    wait(world, GENERATION_RETRY_MS)
+    wait(world, GENERATION_RETRY_INTERVAL_MS)
     const shares = (): NodeId[] =>
       left.outbox.flatMap(({ to, message }) => (message.kind === 'era.share' ? [to] : []))
     const before = shares()

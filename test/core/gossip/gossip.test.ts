@@ -3,9 +3,9 @@ import { sha256, symbolicKeyFactory } from '../../../sim/engine/crypto.ts'
 import { randomFrom } from '../../../sim/engine/random.ts'
 import { type NodeRecord, type SignedRecord, signRecord } from '../../../src/core/base/record.ts'
 import {
-  CLONE_GONE_MS,
+  CLONE_GONE_AFTER_MS,
   LARGE_CLUSTER_MIN_MEMBERS,
-  RECORD_RENEW_MS,
+  RECORD_RENEW_INTERVAL_MS,
   RECORD_REQUEST_INTERVAL_MS,
   RECORD_SEQ_BLOCK_SIZE,
   RECORDS_MAX,
@@ -133,11 +133,11 @@ describe('gossip in a large cluster', () => {
 
   test('makes a member republish its own node record at most once per renewal interval, however many new nodes appear', async () => {
     const { world, a, b, newcomers } = await largeCluster()
-    world.pass(3 * RECORD_RENEW_MS)
+    world.pass(3 * RECORD_RENEW_INTERVAL_MS)
     const before = recordOf(a.state, a.id)?.seq ?? 0
     for (const signed of newcomers) world.receive(a, b.id, records(signed))
     expect(recordOf(a.state, a.id)?.seq).toBe(before + 1)
-    world.pass(RECORD_RENEW_MS)
+    world.pass(RECORD_RENEW_INTERVAL_MS)
     expect(recordOf(a.state, a.id)?.seq).toBe(before + 2)
   })
 
@@ -260,11 +260,11 @@ describe('the detection of two machines with the same node identity', () => {
     const server = world.actors.find(({ id, state }) => state.durable.certified?.plan.voters.includes(id))
     if (server === undefined) throw new Error('nobody serves')
     world.dispatch(server, { kind: 'clone', address: '192.168.0.9' })
-    world.pass(CLONE_GONE_MS - 1_000)
+    world.pass(CLONE_GONE_AFTER_MS - 1_000)
     const problem = statusIn(world, server).problems.find(({ code }) => code === 'node.cloned')
     expect(problem?.message).toContain('192.168.0.9')
     world.dispatch(server, { kind: 'clone', address: '192.168.0.9' })
-    world.pass(CLONE_GONE_MS - 1_000)
+    world.pass(CLONE_GONE_AFTER_MS - 1_000)
     expect(server.state.blocked?.code).toBe('node.cloned')
     world.pass(5_000)
     expect(server.state.blocked).toBeNull()

@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest'
 import {
-  DECLINE_MS,
-  GUARDED_COMMAND_ABANDONED_MS,
+  DECLINE_LOCK_AFTER_MS,
+  GUARDED_COMMAND_ABANDONED_AFTER_MS,
   GUARDED_COMMAND_APPROVAL_TIMEOUT_MS,
-  HOLDER_UNREACHABLE_MS,
-  OS_STEADY_MS,
+  OS_HEALTHY_AFTER_MS,
+  UNREACHABLE_LOCK_HOLDER_GRACE_MS,
 } from '../../../src/core/base/timing.ts'
 import type { Effect, Event } from '../../../src/core/events.ts'
 import { guardedCommandDecision, isOver } from '../../../src/core/guarded-commands/phase.ts'
@@ -94,7 +94,7 @@ describe('a guarded command (`muster run`)', () => {
     world.pass(3_600_000)
     expect(lockIn(world)).toMatchObject({ kind: 'run', node: a.id })
     reportExit(world, a)
-    world.pass(OS_STEADY_MS - 1_000)
+    world.pass(OS_HEALTHY_AFTER_MS - 1_000)
     expect(lockIn(world)).not.toBeNull()
     world.until(() => lockIn(world) === null)
     expect(causes(world).slice(-2)).toEqual(['run', 'ran'])
@@ -127,7 +127,7 @@ describe('a guarded command (`muster run`)', () => {
   test('keeps the disruption lock when an unrelated process exits', async () => {
     const { world, a } = await running()
     world.dispatch(a, { kind: 'errand.over', process: '8 8', code: 0 })
-    world.pass(3 * OS_STEADY_MS)
+    world.pass(3 * OS_HEALTHY_AFTER_MS)
     expect(lockIn(world)).toMatchObject({ kind: 'run', node: a.id })
   })
 
@@ -171,7 +171,7 @@ describe('a guarded command (`muster run`)', () => {
     world.drop = (_from, _to, { kind }) => kind === 'permit'
     const from = world.now
     while (lockIn(world) !== null) begin(world, a)
-    expect(world.now - from).toBeLessThan(DECLINE_MS + 2 * GUARDED_COMMAND_APPROVAL_TIMEOUT_MS)
+    expect(world.now - from).toBeLessThan(DECLINE_LOCK_AFTER_MS + 2 * GUARDED_COMMAND_APPROVAL_TIMEOUT_MS)
     expect(causes(world).at(-1)).toBe('returned')
   })
 
@@ -184,7 +184,7 @@ describe('a guarded command (`muster run`)', () => {
     expect(lockIn(world)).toBeNull()
     expect(causes(world).at(-1)).toBe('returned')
     expect(requestLock(world, a).ok).toBe(true)
-    world.pass(GUARDED_COMMAND_ABANDONED_MS - 5_000)
+    world.pass(GUARDED_COMMAND_ABANDONED_AFTER_MS - 5_000)
     expect(lockIn(world)).not.toBeNull()
     world.pass(10_000)
     expect(lockIn(world)).toBeNull()
@@ -384,7 +384,7 @@ describe('the problem act.ghost', () => {
   test('is reported, with a hint to run `muster lock break`, only while the holder of the disruption lock is unreachable', async () => {
     const { world, a, leader } = await running()
     const codes = (): string[] => statusIn(world, leader).problems.map(({ code }) => code)
-    world.pass(HOLDER_UNREACHABLE_MS + 10_000)
+    world.pass(UNREACHABLE_LOCK_HOLDER_GRACE_MS + 10_000)
     expect(codes()).not.toContain('act.ghost')
     world.switchOff(a)
     world.pass(10_000)

@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest'
 import {
-  DATASTORE_GAP_MAX_MS,
-  ISOLATED_GAP_MS,
-  ISOLATED_MS,
-  OS_ROLLOUT_STEP_MS,
+  DATASTORE_LEADERLESS_REPORT_TTL_MS,
+  ISOLATED_AFTER_MS,
+  ISOLATION_CHECK_GAP_MAX_MS,
+  OS_ROLLOUT_STEP_TIMEOUT_MS,
   STALE_DISK_CHECK_TIMEOUT_MS,
 } from '../../../src/core/base/timing.ts'
 import { nameOf } from '../../../src/core/plan/plan.ts'
@@ -55,7 +55,7 @@ const stepOf = (server: Actor) => osOrderOf(server)?.step
 describe('a server that loses contact with the leader during a trial boot', () => {
   test('reboots into its previous image after 90 seconds, without the other servers’ permission', async () => {
     const { world, server } = await cutOff()
-    world.pass(ISOLATED_MS - 10_000)
+    world.pass(ISOLATED_AFTER_MS - 10_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
     world.pass(20_000)
     expect(stepOf(server)).toMatchObject({
@@ -76,7 +76,7 @@ describe('a server that loses contact with the leader during a trial boot', () =
     ],
   ])('stays on the new image, and suggests a manual reboot, if %s', async (_, seen) => {
     const { world, server } = await cutOff(seen)
-    world.pass(2 * ISOLATED_MS)
+    world.pass(2 * ISOLATED_AFTER_MS)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
     const { problems } = statusIn(world, server)
     expect(problems.find(({ code }) => code === 'os.kept-on-trial')?.hint).toContain('`reboot` here')
@@ -84,7 +84,7 @@ describe('a server that loses contact with the leader during a trial boot', () =
 
   test('falls back to the previous image if the datastore has a quorum without this server', async () => {
     const { world, server } = await cutOff({ path: 'direct', datastore: { healthy: true } })
-    world.pass(2 * ISOLATED_MS)
+    world.pass(2 * ISOLATED_AFTER_MS)
     expect(stepOf(server)?.kind).toBe('rollback')
   })
 
@@ -92,7 +92,7 @@ describe('a server that loses contact with the leader during a trial boot', () =
     const { world, server } = await cutOff()
     const other = defined(world.actors.filter((actor) => actor !== server)[0])
     world.dispatch(server, { kind: 'connected', peer: other.id })
-    world.pass(2 * ISOLATED_MS)
+    world.pass(2 * ISOLATED_AFTER_MS)
     expect(stepOf(server)).toMatchObject({
       kind: 'rollback',
       reason: expect.stringMatching(/sees no leader/),
@@ -104,19 +104,19 @@ describe('a server that loses contact with the leader during a trial boot', () =
       path: 'direct',
       datastore: { healthy: false, leaderless: true },
     })
-    world.pass(2 * ISOLATED_MS)
+    world.pass(2 * ISOLATED_AFTER_MS)
     expect(stepOf(server)?.kind).toBe('rollback')
   })
 
   test('restarts its countdown to falling back to the previous image after any contact with a leader', async () => {
     const { world, server } = await cutOff()
-    world.pass(ISOLATED_MS - 10_000)
+    world.pass(ISOLATED_AFTER_MS - 10_000)
     // Drop only the permits that would let the server fall back.
     world.drop = (_, to, { kind }) => to === server && kind === 'permit'
     world.rejoin(server)
     world.until(() => server.state.replication.leader !== null)
     world.isolate(server)
-    world.pass(ISOLATED_MS - 10_000)
+    world.pass(ISOLATED_AFTER_MS - 10_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
     world.pass(20_000)
     expect(stepOf(server)?.kind).toBe('rollback')
@@ -130,19 +130,19 @@ describe('a server that loses contact with the leader during a trial boot', () =
     const leaderless = withMeshUp({ healthy: false, leaderless: true })
     const unreachable = withMeshUp({ healthy: false })
     const { world, server } = await cutOff(leaderless)
-    world.pass(ISOLATED_MS - 10_000)
+    world.pass(ISOLATED_AFTER_MS - 10_000)
     observe(world, server, unreachable)
-    world.pass(DATASTORE_GAP_MAX_MS - 5_000)
+    world.pass(DATASTORE_LEADERLESS_REPORT_TTL_MS - 5_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
     observe(world, server, leaderless)
     expect(stepOf(server)?.kind).toBe('rollback')
 
     const late = await cutOff(leaderless)
-    late.world.pass(ISOLATED_MS - 10_000)
+    late.world.pass(ISOLATED_AFTER_MS - 10_000)
     observe(late.world, late.server, unreachable)
-    late.world.pass(DATASTORE_GAP_MAX_MS + 5_000)
+    late.world.pass(DATASTORE_LEADERLESS_REPORT_TTL_MS + 5_000)
     observe(late.world, late.server, leaderless)
-    late.world.pass(ISOLATED_MS - 5_000)
+    late.world.pass(ISOLATED_AFTER_MS - 5_000)
     expect(stepOf(late.server)).toEqual({ kind: 'wait' })
   })
 
@@ -151,30 +151,30 @@ describe('a server that loses contact with the leader during a trial boot', () =
     world.pass(10_000)
     const { leaderless } = server.state.os
     if (leaderless === null) throw new Error('somebody leads')
-    const seenAt = (leaderless.seenAt - ISOLATED_GAP_MS - 1) as typeof leaderless.seenAt
+    const seenAt = (leaderless.seenAt - ISOLATION_CHECK_GAP_MAX_MS - 1) as typeof leaderless.seenAt
     server.state.os.leaderless = { ...leaderless, seenAt }
-    world.pass(ISOLATED_MS - 1_000)
+    world.pass(ISOLATED_AFTER_MS - 1_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
   })
 
   test('denies other servers permission to restart while its own reboot into the previous image is pending', async () => {
     const { world, server } = await cutOff()
-    world.pass(2 * ISOLATED_MS)
+    world.pass(2 * ISOLATED_AFTER_MS)
     expect(stepOf(server)?.kind).toBe('rollback')
     expect(permitsAnother(world, server)).toBe(false)
-    world.pass(OS_ROLLOUT_STEP_MS + 1_000)
+    world.pass(OS_ROLLOUT_STEP_TIMEOUT_MS + 1_000)
     expect(permitsAnother(world, server)).toBe(true)
   })
 
   test('keeps denying other servers permission to reboot while its own fallback is pending, even after a daemon restart', async () => {
     const { world, server } = await cutOff()
-    world.pass(2 * ISOLATED_MS)
+    world.pass(2 * ISOLATED_AFTER_MS)
     world.restart(server)
     const facts = defined(world.slots.get(server)?.facts)
     world.dispatch(server, { kind: 'os', facts: { ...facts, isLeaving: true } })
     world.pass(STALE_DISK_CHECK_TIMEOUT_MS)
     expect(permitsAnother(world, server)).toBe(false)
-    world.pass(OS_ROLLOUT_STEP_MS)
+    world.pass(OS_ROLLOUT_STEP_TIMEOUT_MS)
     expect(permitsAnother(world, server)).toBe(true)
   })
 })

@@ -1,6 +1,10 @@
 import { describe, expect, test } from 'vitest'
 import { millis } from '../../../src/core/base/ids.ts'
-import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../../../src/core/base/timing.ts'
+import {
+  PERMIT_RETRY_INTERVAL_MS,
+  PERMIT_ROUND_TIMEOUT_MS,
+  REBOOT_PERMIT_TTL_MS,
+} from '../../../src/core/base/timing.ts'
 import type { ObservedDistributionState } from '../../../src/core/plan/specs.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
 import { atLeast, defined } from '../../defined.ts'
@@ -71,7 +75,7 @@ describe('a server that holds the disruption lock and needs the other servers’
     const [first, second] = voters
     const early = defined(permitBy(world, first, holder))
     world.receive(holder, first.id, early)
-    world.pass(PERMIT_ROUND_MS + 1_000)
+    world.pass(PERMIT_ROUND_TIMEOUT_MS + 1_000)
     const late = defined(permitBy(world, second, holder))
     expect(late.nonce).not.toBe(early.nonce)
     world.receive(holder, second.id, late)
@@ -108,7 +112,7 @@ describe('a server that holds the disruption lock and needs the other servers’
     const { act } = planIn(holder).plan
     if (act?.kind !== 'initialise') throw new Error('another lock')
     for (const actor of [holder, voter]) patchPlan(actor, { act: { ...act, attempt: act.attempt + 1 } })
-    world.pass(PERMIT_RETRY_MS)
+    world.pass(PERMIT_RETRY_INTERVAL_MS)
     const permit = defined(permitBy(world, voter, holder))
     world.receive(holder, voter.id, permit)
     expect(actionOf(holder)).toBe('initialise')
@@ -235,7 +239,7 @@ test('if a server’s reboot in an OS rollout does not happen in time, the serve
   world.reconcileUntil(() => orderedToReboot() !== undefined)
   const stuck = orderedToReboot()
   world.drop = (from, to) => from === stuck || to === stuck
-  world.pass(REBOOT_PERMIT_MS + 5_000)
+  world.pass(REBOOT_PERMIT_TTL_MS + 5_000)
   expect(orderedToReboot()).toBeUndefined()
   world.drop = () => false
   world.pass(10_000)

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
-import { DISCOVERY_MS, REMOVED_NOTIFY_MS } from '../../../src/core/base/timing.ts'
+import { DISCOVERY_GRACE_MS, REMOVED_NOTIFY_INTERVAL_MS } from '../../../src/core/base/timing.ts'
 import { type Actor, formed, leaderOf, patchPlan, planIn, sent } from '../harness.ts'
 
 test('a server sends the current plan to a removed node at a limited rate, and still answers that node’s requests for the genesis', async () => {
@@ -16,7 +16,7 @@ test('a server sends the current plan to a removed node at a limited rate, and s
     world.receive(server, id, { kind: 'secret.ask', era, generation: 0 })
     world.receive(server, id, { kind: 'secret.ask', era, generation: 0 })
     expect(plansSent()).toBe(times)
-    world.pass(REMOVED_NOTIFY_MS + 1_000)
+    world.pass(REMOVED_NOTIFY_INTERVAL_MS + 1_000)
   }
   const shared = sent(server, 'genesis.share').length
   world.receive(server, id, { kind: 'genesis.pull' })
@@ -30,7 +30,7 @@ test('a machine that is being reset asks to leave the cluster if it is an agent,
   const agent = world.actors.find(({ id }) => !voters.includes(id))
   const server = world.actors.find((actor) => actor !== leader && actor !== agent)
   if (agent === undefined || server === undefined) throw new Error('other roles')
-  world.pass(DISCOVERY_MS)
+  world.pass(DISCOVERY_GRACE_MS)
   const asksToLeave = (actor: Actor): boolean => {
     const before = sent(actor, 'leave').length
     world.drop = () => true

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { DOWNTIME_GAP_MAX_MS, DOWNTIME_SAVE_MS } from '../../../src/core/base/timing.ts'
+import { DOWNTIME_GAP_MAX_MS, DOWNTIME_SAVE_INTERVAL_MS } from '../../../src/core/base/timing.ts'
 import { downtimeMs } from '../../../src/core/membership/downtime.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, followersOf, formed, isFormed, leaderOf, planIn, type TestWorld } from '../harness.ts'
@@ -52,7 +52,7 @@ describe('the countdown to replacing an unreachable server', () => {
     world.until(() => isFormed(world))
     const minutes = minutesUntilRemoved(world, lost)
     expect(minutes).toBeGreaterThan(4.5)
-    expect(minutes).toBeLessThan(5 + (2 * DOWNTIME_SAVE_MS) / MINUTE)
+    expect(minutes).toBeLessThan(5 + (2 * DOWNTIME_SAVE_INTERVAL_MS) / MINUTE)
   })
 
   test('restarts if the server briefly came back while the leader was powered off', async () => {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
-import { HOLDER_UNREACHABLE_MS } from '../../../src/core/base/timing.ts'
+import { UNREACHABLE_LOCK_HOLDER_GRACE_MS } from '../../../src/core/base/timing.ts'
 import {
   lockLine,
   membershipProblems,
@@ -110,11 +110,11 @@ test('in an OS rollout, the status reports an agent’s overdue upgrade as a pro
   const entry = { index: 5, term: 1, cause: 'os-turn', by: null }
   const { wallOffsetMs } = leader.state
   const history = [
-    { ...entry, node: agent.id, at: world.now + wallOffsetMs - HOLDER_UNREACHABLE_MS },
+    { ...entry, node: agent.id, at: world.now + wallOffsetMs - UNREACHABLE_LOCK_HOLDER_GRACE_MS },
     { ...entry, node: other.id, at: world.now + wallOffsetMs },
   ]
   expect(rolloutStepAgeMs(leader.state, { ...plan, history }, agent.id, world.now)).toBe(
-    HOLDER_UNREACHABLE_MS,
+    UNREACHABLE_LOCK_HOLDER_GRACE_MS,
   )
   const os = {
     ...beginOs(plan, { target: target('good-1'), policy: DEFAULT_ROLLOUT_POLICY }, null),

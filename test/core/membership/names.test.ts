@@ -1,5 +1,9 @@
 import { describe, expect, test } from 'vitest'
-import { DISCOVERY_MS, LEADER_HEARTBEAT_MS, PROBLEMS_MS } from '../../../src/core/base/timing.ts'
+import {
+  DISCOVERY_GRACE_MS,
+  LEADER_HEARTBEAT_INTERVAL_MS,
+  PROBLEM_CHECK_INTERVAL_MS,
+} from '../../../src/core/base/timing.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
 import { type Actor, formed, leaderOf, planIn, runCommand, statusIn, type TestWorld } from '../harness.ts'
@@ -80,7 +84,7 @@ describe('an agent on which `muster reset` is run', () => {
     const agent = world.actor(3)
     world.switchOn(agent)
     world.until(() => namesIn(agent).includes('rack-4'))
-    world.pass(DISCOVERY_MS)
+    world.pass(DISCOVERY_GRACE_MS)
     world.dispatch(agent, { kind: 'leave' })
     world.until(() => !namesIn(world.actor(0)).includes('rack-4'))
     expect(historyOf(world.actor(0).state).at(-1)?.text).toContain('muster reset on rack-4')
@@ -117,12 +121,12 @@ describe('a fatal problem on one machine', () => {
             statusIn(world, actor).problems.find(({ code }) => code === 'node.stopped.host-0')?.message,
         )
     world.dispatch(first, { kind: 'distribution', facts: { ...facts, problems: [problem] } })
-    world.pass(PROBLEMS_MS + LEADER_HEARTBEAT_MS)
+    world.pass(PROBLEM_CHECK_INTERVAL_MS + LEADER_HEARTBEAT_INTERVAL_MS)
     expect(messages()).toEqual(Array(2).fill('host-0 says: k3s cannot start: port 6443 is taken'))
     world.pass(60_000)
     expect(messages()).not.toContain(undefined)
     world.dispatch(first, { kind: 'distribution', facts })
-    world.pass(PROBLEMS_MS + LEADER_HEARTBEAT_MS)
+    world.pass(PROBLEM_CHECK_INTERVAL_MS + LEADER_HEARTBEAT_INTERVAL_MS)
     expect(messages()).toEqual([undefined, undefined])
   })
 })

@@ -1,7 +1,7 @@
 /** These tests fabricate the leader's plan and view. server-replacement.test.ts covers complete replacements. */
 import { describe, expect, test } from 'vitest'
 import { millis, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
-import { REMOVAL_UNSAFE_MS, STATUS_RESEND_INTERVAL_MS } from '../../../src/core/base/timing.ts'
+import { STATUS_RESEND_INTERVAL_MS, UNSAFE_REMOVAL_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
 import {
   deadServers,
   promotionError,
@@ -240,7 +240,7 @@ describe('a leader', () => {
     patchPlan(leader, { acts: 1, act, datastore: plan.datastore })
     state.replication.ackedAt.delete(other.id)
     const stays = (seen: Partial<DatastoreView>): boolean => {
-      const since = millis(world.now - REMOVAL_UNSAFE_MS)
+      const since = millis(world.now - UNSAFE_REMOVAL_TIMEOUT_MS)
       state.membership.removal = { lockId: 1, since, wasListed: true, unsafeSince: since }
       reportDatastore(view(seen))
       return logged(leader, 'server.stays').length > 0

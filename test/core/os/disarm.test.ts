@@ -1,6 +1,6 @@
 /** A power cut must not boot an image whose rollout step ended before the reboot. */
 import { expect, test } from 'vitest'
-import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
+import { DECLINE_LOCK_AFTER_MS, OS_HEALTHY_AFTER_MS } from '../../../src/core/base/timing.ts'
 import { wantsGuardedCommandPermit } from '../../../src/core/guarded-commands/phase.ts'
 import { buildOsSpec } from '../../../src/core/os/os-rollout-step.ts'
 import type { ObservedOsState } from '../../../src/core/plan/os.ts'
@@ -27,7 +27,7 @@ async function armed(): Promise<{ world: SlotWorld; server: Actor }> {
 test('aborting an OS rollout cancels the pending trial boot, then releases the disruption lock, without a reboot', async () => {
   const { world, server } = await armed()
   expect(command(world, leaderOf(world), { verb: 'rollout', to: 'abort', kind: 'os' })).toBe('ok')
-  world.pass(2 * DECLINE_MS)
+  world.pass(2 * DECLINE_LOCK_AFTER_MS)
   expect(osOrderOf(server)?.step).toEqual({ kind: 'rest' })
   // The lock is held until the host has disarmed the trial boot.
   expect(planIn(leaderOf(world)).plan.act?.node).toBe(server.id)
@@ -62,7 +62,7 @@ test('a server that has booted the image of an aborted OS rollout needs the disr
     kind: 'os',
     facts: { ...factsOf(world, server), armed: null, drained: null, trial, isOrdered: false },
   })
-  world.pass(2 * OS_STEADY_MS)
+  world.pass(2 * OS_HEALTHY_AFTER_MS)
   const stepIn = (changes: Parameters<typeof patchPlan>[1]) => {
     patchPlan(server, changes)
     server.state.locks.permittedLockId = trial
@@ -81,7 +81,7 @@ test('a server’s pending fallback to its previous image starts when the next O
   const facts = { ...factsOf(world, server), booted, trial: 1, isOrdered: false, isLeaving: true }
   slotOf(world, server).facts = facts
   world.dispatch(server, { kind: 'os', facts })
-  world.pass(2 * OS_STEADY_MS)
+  world.pass(2 * OS_HEALTHY_AFTER_MS)
   upgrade(world, leaderOf(world), 'good-1')
   const orders = new Set<string | undefined>()
   world.until(() => {

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { OS_STEADY_MS } from '../../../src/core/base/timing.ts'
+import { OS_HEALTHY_AFTER_MS } from '../../../src/core/base/timing.ts'
 import { osProblems } from '../../../src/core/os/os-problems.ts'
 import { DEFAULT_ROLLOUT_POLICY } from '../../../src/core/plan/os.ts'
 import type { Actor } from '../harness.ts'
@@ -46,11 +46,11 @@ describe('in a cluster without an OS rollout', () => {
     const world = await slotCluster({ count: 3 })
     const server = world.actor(1)
     reportSlots(world, server, { trial: 7, failedCheck: 'no' })
-    world.pass(2 * OS_STEADY_MS)
+    world.pass(2 * OS_HEALTHY_AFTER_MS)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
     expect(osProblems(server.state, world.now).map(({ code }) => code)).toContain('os.stray-trial')
     reportSlots(world, server, { failedCheck: null })
-    world.pass(2 * OS_STEADY_MS)
+    world.pass(2 * OS_HEALTHY_AFTER_MS)
     expect(stepOf(server)).toEqual({ kind: 'confirm', attempt: 7 })
   })
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { ISOLATED_MS } from '../../../src/core/base/timing.ts'
+import { ISOLATED_AFTER_MS } from '../../../src/core/base/timing.ts'
 import { rollbackWhileDiskFull } from '../../../src/core/os/rollback-while-disk-full.ts'
 import type { ObservedDistributionState } from '../../../src/core/plan/specs.ts'
 import { defined } from '../../defined.ts'
@@ -45,8 +45,8 @@ function orderedAfter(
 describe('a server whose disk rejects writes after an OS upgrade', () => {
   test('falls back to its previous image within 90 seconds after the trial boot times out', async () => {
     const fixture = await onTrial()
-    expect(orderedAfter(fixture, ISOLATED_MS - 1_000)).toBeNull()
-    expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS)).toMatchObject({
+    expect(orderedAfter(fixture, ISOLATED_AFTER_MS - 1_000)).toBeNull()
+    expect(orderedAfter(fixture, ISOLATED_AFTER_MS + DEADLINE_MS)).toMatchObject({
       kind: 'rollback',
       reason: expect.stringMatching(/refuses writes/),
     })
@@ -55,17 +55,17 @@ describe('a server whose disk rejects writes after an OS upgrade', () => {
 
   test('does not fall back to its previous image before the trial boot times out', async () => {
     const fixture = await onTrial()
-    fixture.server.state.os.trialSince = (fixture.world.now + ISOLATED_MS) as typeof fixture.world.now
-    expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS - 1_000)).toBeNull()
+    fixture.server.state.os.trialSince = (fixture.world.now + ISOLATED_AFTER_MS) as typeof fixture.world.now
+    expect(orderedAfter(fixture, ISOLATED_AFTER_MS + DEADLINE_MS - 1_000)).toBeNull()
     const other = defined(fixture.world.actors.find((actor) => actor !== fixture.server))
-    expect(orderedAfter({ ...fixture, server: other }, 10 * ISOLATED_MS)).toBeNull()
+    expect(orderedAfter({ ...fixture, server: other }, 10 * ISOLATED_AFTER_MS)).toBeNull()
   })
 
   test('postpones falling back to its previous image if the datastore does not respond or would lose its quorum', async () => {
     const fixture = await onTrial()
     const { server } = fixture
     const [lost] = planIn(server).plan.members.filter(({ id }) => id !== server.id)
-    const late = ISOLATED_MS + DEADLINE_MS
+    const late = ISOLATED_AFTER_MS + DEADLINE_MS
     expect(orderedAfter(fixture, late, seenBy(server, lost?.name ?? ''))).toBeNull()
     expect(orderedAfter(fixture, late, { healthy: false, leaderless: true })).toBeNull()
     expect(orderedAfter(fixture, late)?.kind).toBe('rollback')
@@ -78,7 +78,7 @@ describe('a server whose disk rejects writes after an OS upgrade', () => {
     )
     const first = orders.findIndex((step) => step !== null)
     expect(orders[first]?.kind).toBe('rollback')
-    expect(first * 10_000).toBe(ISOLATED_MS)
+    expect(first * 10_000).toBe(ISOLATED_AFTER_MS)
   })
 
   test('falls back to its previous image despite an unhealthy datastore if the operator has accepted downtime', async () => {
@@ -86,13 +86,13 @@ describe('a server whose disk rejects writes after an OS upgrade', () => {
     const { os } = planIn(fixture.server).plan
     if (os === null) throw new Error('no rollout')
     patchPlan(fixture.server, { os: { ...os, policy: { ...os.policy, acceptDowntime: true } } })
-    expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS, { healthy: false })?.kind).toBe('rollback')
+    expect(orderedAfter(fixture, ISOLATED_AFTER_MS + DEADLINE_MS, { healthy: false })?.kind).toBe('rollback')
   })
 
   test('clears its cache of the last OS command when falling back, so that the same command can be issued again later', async () => {
     const fixture = await onTrial()
     fixture.server.state.lastSpecs.os = 'the order of before'
-    expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS)?.kind).toBe('rollback')
+    expect(orderedAfter(fixture, ISOLATED_AFTER_MS + DEADLINE_MS)?.kind).toBe('rollback')
     expect(fixture.server.state.lastSpecs.os).toBe('')
   })
 })

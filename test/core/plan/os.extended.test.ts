@@ -1,5 +1,9 @@
 import { describe, expect, test } from 'vitest'
-import { DECLINE_MS, OS_ROLLOUT_STEP_MS, UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
+import {
+  DECLINE_LOCK_AFTER_MS,
+  OS_ROLLOUT_STEP_TIMEOUT_MS,
+  UPGRADE_ERROR_GRACE_MS,
+} from '../../../src/core/base/timing.ts'
 import { DEFAULT_ROLLOUT_POLICY, type RolloutPolicy } from '../../../src/core/plan/os.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, followersOf, leaderOf, planIn, statusIn } from '../harness.ts'
@@ -205,7 +209,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
     upgrade(world, leaderOf(world), 'good-1')
     world.reconcileUntil(() => planIn(leaderOf(world)).plan.act !== null)
     const { act } = planIn(leaderOf(world)).plan
-    world.pass(DECLINE_MS - 5_000)
+    world.pass(DECLINE_LOCK_AFTER_MS - 5_000)
     expect(planIn(leaderOf(world)).plan.act).toEqual(act)
     world.reconcileUntil(() => planIn(leaderOf(world)).plan.act?.attempt !== act?.attempt)
     expect(planIn(leaderOf(world)).plan.history.map(({ cause }) => cause)).toContain('declined')
@@ -230,7 +234,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
     world.drop = (from, _to, message) => holdsLock(from) && message.kind === 'beat'
     powerOn(world, holder)
     const before = holder.outbox.length
-    world.pass(DECLINE_MS)
+    world.pass(DECLINE_LOCK_AFTER_MS)
     world.reconcile()
     expect(world.boots).toHaveLength(0)
     expect(holder.outbox.slice(before).map(({ message }) => message.kind)).not.toContain('permit.ask')
@@ -297,7 +301,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
     const holder = world.actors.find(({ id }) => id === act?.node)
     if (holder === undefined || act === null) throw new Error('no holder')
     world.switchOff(holder)
-    world.pass(OS_ROLLOUT_STEP_MS + DEFAULT_ROLLOUT_POLICY.healthDeadlineMs + 60_000)
+    world.pass(OS_ROLLOUT_STEP_TIMEOUT_MS + DEFAULT_ROLLOUT_POLICY.healthDeadlineMs + 60_000)
     expect(osIn(world)?.state).toBe('halted')
     expect(planIn(leaderOf(world)).plan.act).toEqual(act)
     expect(command(world, leaderOf(world), { verb: 'act-break', attempt: act.attempt })).toBe('ok')
@@ -322,7 +326,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
       expect(before.os?.state).toBe('running')
       const reportedAt = world.now
       world.reconcileUntil(() => osIn(world)?.state === 'halted')
-      expect(world.now - reportedAt).toBeLessThan(2 * UPGRADE_ERROR_MS)
+      expect(world.now - reportedAt).toBeLessThan(2 * UPGRADE_ERROR_GRACE_MS)
       const { act, os } = planIn(leaderOf(world)).plan
       expect(os?.reason).toMatch(/^host-\d: the trial cannot be armed: no room for grubenv$/)
       expect(act).toEqual(before.act)

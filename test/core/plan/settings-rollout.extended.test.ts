@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { UPGRADE_DEADLINE_MS, UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
+import { UPGRADE_ERROR_GRACE_MS, UPGRADE_HEALTH_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { type LockOutcome, outcomeStatement, type PlanChange } from '../../../src/core/plan/change-schema.ts'
 import { haltedWithoutLock } from '../../../src/core/plan/changes/rollout.ts'
@@ -331,8 +331,8 @@ describe('a k3s settings rollout', () => {
   })
 
   test.each([
-    ['keeps reporting an error for one minute', UPGRADE_ERROR_MS, 'it is on fire'],
-    ['is still unhealthy ten minutes into its update', UPGRADE_DEADLINE_MS, 'not healthy'],
+    ['keeps reporting an error for one minute', UPGRADE_ERROR_GRACE_MS, 'it is on fire'],
+    ['is still unhealthy ten minutes into its update', UPGRADE_HEALTH_TIMEOUT_MS, 'not healthy'],
   ])('halts when a server %s', async (what, afterMs, why) => {
     const world = await running({ count: 5 })
     configure(world, { version: NEW })
@@ -416,9 +416,9 @@ describe('a k3s settings rollout', () => {
     reconcileUntil(world, () => world.actors.some((actor) => orderOf(actor).revision === 1), slow)
     world.pass(30_000)
     steer('pause')
-    world.pass(UPGRADE_DEADLINE_MS)
+    world.pass(UPGRADE_HEALTH_TIMEOUT_MS)
     steer('resume')
-    world.pass(UPGRADE_DEADLINE_MS - 30_000)
+    world.pass(UPGRADE_HEALTH_TIMEOUT_MS - 30_000)
     expect(rolloutIn(world)?.state).toBe('running')
     world.pass(60_000)
     expect(rolloutIn(world)?.state).toBe('halted')

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
+import { UPGRADE_ERROR_GRACE_MS } from '../../../src/core/base/timing.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { joinSettingsOf } from '../../../src/core/plan/settings-to-join.ts'
 import { type Actor, formed, planIn, type TestWorld } from '../harness.ts'
@@ -91,7 +91,7 @@ describe('a server that joins k3s during a rollout', () => {
     const { world, late } = await changed(server(flag))
     const problem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' } as const
     const facts = { healthy: false, voter: false, ready: false, dataBegun: revision !== null, revision }
-    for (let ms = 0; ms < 2 * UPGRADE_ERROR_MS; ms += 5_000) {
+    for (let ms = 0; ms < 2 * UPGRADE_ERROR_GRACE_MS; ms += 5_000) {
       reconcile(world, (actor) => (actor === late ? { ...facts, problems: [problem] } : {}))
       world.pass(5_000)
     }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { millis } from '../../../src/core/base/ids.ts'
-import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
+import { DECLINE_LOCK_AFTER_MS, OS_HEALTHY_AFTER_MS } from '../../../src/core/base/timing.ts'
 import { buildOsSpec } from '../../../src/core/os/os-rollout-step.ts'
 import { defined } from '../../defined.ts'
 import { type Actor, leaderOf, patchPlan, planIn } from '../harness.ts'
@@ -14,7 +14,7 @@ test('in an OS rollout, a server that gets no permission to reboot keeps the dis
   world.reconcileUntil(() => holderNow() !== undefined)
   const holder = defined(holderNow())
   reportSlots(world, holder, { failedCheck: 'its own check fails' })
-  world.pass(3 * DECLINE_MS)
+  world.pass(3 * DECLINE_LOCK_AFTER_MS)
   expect(holder.disk?.declined).toBeNull()
   reportSlots(world, holder, { failedCheck: null })
   world.until(() => holder.disk?.declined !== null)
@@ -56,7 +56,7 @@ test('a server falls back to the previous OS image after an unhealthy trial boot
   const declined = { era: plan.era, attempt: plan.act?.attempt ?? 0 }
   server.state.durable = { ...server.state.durable, declined }
   reportSlots(world, server, { failedCheck: 'its own check fails' })
-  world.pass(healthDeadlineMs + OS_STEADY_MS)
+  world.pass(healthDeadlineMs + OS_HEALTHY_AFTER_MS)
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
 
@@ -67,7 +67,7 @@ test('a machine that fails its health check in a trial boot falls back to the pr
   world.reconcileUntil(() => world.boots.length === 1)
   const server = defined(world.boots[0])
   reportSlots(world, server, { failedCheck: 'its own check fails', isOpen: false })
-  world.pass(healthDeadlineMs + OS_STEADY_MS)
+  world.pass(healthDeadlineMs + OS_HEALTHY_AFTER_MS)
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
+import { UPGRADE_ERROR_GRACE_MS } from '../../../src/core/base/timing.ts'
 import { distributionStatus } from '../../../src/core/datastore/distribution.ts'
 import { spaceAlarm } from '../../../src/host/distribution/datastore-problems.ts'
 import { type Actor, planIn, statusIn } from '../harness.ts'
@@ -38,7 +38,7 @@ test('a k3s rollout completes even though every machine reports the datastore as
   const world = await running({ count: 4, cluster: { servers: 3 } })
   const agents = agentsOf(world)
   const isSlow = (actor: Actor): boolean =>
-    world.now < since + 2 * UPGRADE_ERROR_MS && !agents.includes(actor)
+    world.now < since + 2 * UPGRADE_ERROR_GRACE_MS && !agents.includes(actor)
   const full = (actor: Actor) => ({
     ...(agents.includes(actor) ? {} : { problems: [spaceAlarm('k3s')] }),
     ...(isSlow(actor) ? { prepared: null } : {}),

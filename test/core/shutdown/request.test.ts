@@ -2,9 +2,9 @@ import { describe, expect, test } from 'vitest'
 import {
   holdOf,
   mergeShutdownRequest,
-  OVERDUE_MS,
-  RETURN_MS,
   recordAt,
+  SHUTDOWN_OVERDUE_AFTER_MS,
+  SHUTDOWN_RETURN_TIMEOUT_MS,
   type ShutdownRecord,
   type ShutdownRequestMessage,
 } from '../../../src/core/shutdown/request.ts'
@@ -51,11 +51,11 @@ describe('a cluster shutdown request to a machine', () => {
 
 test('failover is suspended for ten minutes after the first boot that follows a cluster shutdown, but not after later boots', () => {
   const back = recordAt(SHUTTING_DOWN, at(0, 'boot 2'))
-  const over = recordAt(back, at(RETURN_MS, 'boot 2'))
+  const over = recordAt(back, at(SHUTDOWN_RETURN_TIMEOUT_MS, 'boot 2'))
   const records = [
     null,
     SHUTTING_DOWN,
-    recordAt(back, at(RETURN_MS - 1, 'boot 2')),
+    recordAt(back, at(SHUTDOWN_RETURN_TIMEOUT_MS - 1, 'boot 2')),
     over,
     recordAt(over, at(0, 'boot 3')),
   ]
@@ -69,8 +69,8 @@ test.each([
   'a machine abandons a cluster shutdown and records the reason if the machine is still %s well after the shutdown’s deadline',
   (_, stage, why) => {
     const record = { ...SHUTTING_DOWN, stage }
-    expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS - 1))).toEqual(record)
-    expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS))).toMatchObject({
+    expect(recordAt(record, at(TIMEOUT_MS + SHUTDOWN_OVERDUE_AFTER_MS - 1))).toEqual(record)
+    expect(recordAt(record, at(TIMEOUT_MS + SHUTDOWN_OVERDUE_AFTER_MS))).toMatchObject({
       phase: 'returning',
       failure: expect.stringContaining(why),
     })

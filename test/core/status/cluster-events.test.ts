@@ -8,8 +8,8 @@ import {
   deliveredEventsSchema,
   idsOfSame,
   MAINTENANCE_EVENT_DELAY_MS,
-  PROBLEM_PATIENCE_MS,
-  QUORUM_PATIENCE_MS,
+  PROBLEM_EVENT_DELAY_MS,
+  QUORUM_EVENT_DELAY_MS,
   UNREACHABLE_EVENT_DELAY_MS,
 } from '../../../src/core/status/cluster-events.ts'
 import { fillingDiskProblems } from '../../../src/core/status/filling-disks.ts'
@@ -126,7 +126,7 @@ describe('cluster events', () => {
     const watcher = watching()
     const lost = { ...watcher.status.cluster, leader: null }
     watcher.change({ problems: [problem({})], cluster: lost })
-    expect(watcher.events(QUORUM_PATIENCE_MS - 1)).toEqual([])
+    expect(watcher.events(QUORUM_EVENT_DELAY_MS - 1)).toEqual([])
     const [alert] = watcher.poll(1)
     expect(alert).toMatchObject({ event: 'quorum.lost', severity: 'error' })
     expect(alert?.message).toContain('rack-2, rack-3 are unreachable')
@@ -150,7 +150,7 @@ describe('cluster events', () => {
       const led = watcher.status.cluster
       const datastore = problem({ code: 'datastore-lost' })
       watcher.change({ problems: [problem({}), datastore], cluster: { ...led, leader: null } })
-      const begun = watcher.poll(PROBLEM_PATIENCE_MS)
+      const begun = watcher.poll(PROBLEM_EVENT_DELAY_MS)
       expect(begun.map(({ event }) => event)).toEqual(['quorum.lost', 'problem.appeared'])
       // The other servers elected a new leader immediately.
       const at = since(START + 4_000)
@@ -179,7 +179,7 @@ describe('cluster events', () => {
         cluster: { ...cluster, leader: null },
         problems: [problem({ since: since(watcher.now) })],
       })
-      ids.push(watcher.poll(QUORUM_PATIENCE_MS)[0]?.id)
+      ids.push(watcher.poll(QUORUM_EVENT_DELAY_MS)[0]?.id)
       watcher.change({ cluster, problems: [] })
       watcher.poll()
     }
@@ -224,7 +224,7 @@ describe('cluster events', () => {
   ])('include problem.appeared if the status keeps showing a backup warning with the code %j', (code) => {
     const watcher = watching()
     watcher.change({ problems: [problem({ code, severity: 'warning' })] })
-    expect(watcher.poll(PROBLEM_PATIENCE_MS)).toMatchObject([{ event: 'problem.appeared' }])
+    expect(watcher.poll(PROBLEM_EVENT_DELAY_MS)).toMatchObject([{ event: 'problem.appeared' }])
   })
 
   it('include a single combined event, not one per agent, if 200 agents become unreachable together', () => {
@@ -290,7 +290,7 @@ describe('cluster events', () => {
     elect()
     for (let booted = 0; booted < 3; booted++) {
       watcher.enter('unguarded', 'has booted')
-      expect(watcher.events(2 * QUORUM_PATIENCE_MS)).toEqual([])
+      expect(watcher.events(2 * QUORUM_EVENT_DELAY_MS)).toEqual([])
     }
     elect()
     for (let booted = 0; booted < 3; booted++) watcher.enter('unguarded', 'has booted')
@@ -302,7 +302,7 @@ describe('cluster events', () => {
   it('do not include problem.gone if a problem disappears from the status only because a status check has crashed', () => {
     const watcher = watching()
     watcher.change({ problems: [problem({ code: 'datastore.no-space' })] })
-    expect(watcher.events(PROBLEM_PATIENCE_MS)).toEqual(['problem.appeared'])
+    expect(watcher.events(PROBLEM_EVENT_DELAY_MS)).toEqual(['problem.appeared'])
     watcher.change({ problems: [problem({ code: 'bug.status.problems.host', severity: 'warning' })] })
     expect(watcher.events()).toEqual([])
     watcher.change({ problems: [] })
@@ -317,7 +317,7 @@ describe('cluster events', () => {
       hint: 'run `muster reset`',
     })
     watcher.change({ problems: [cloned, problem({ code: 'disk.small', severity: 'warning' })] })
-    expect(watcher.events(PROBLEM_PATIENCE_MS - 1)).toEqual([])
+    expect(watcher.events(PROBLEM_EVENT_DELAY_MS - 1)).toEqual([])
     expect(watcher.poll(1)).toMatchObject([
       { event: 'problem.appeared', message: 'rack-1: this disk is a copy', isShared: false },
     ])
@@ -344,7 +344,7 @@ it('a newly admitted machine emits no events for what happened before it joined'
 it('a status problem still produces a cluster event if its message and hint are each 5,000 characters long', () => {
   const watcher = watching()
   watcher.change({ problems: [problem({ message: 'x'.repeat(5_000), hint: 'y'.repeat(5_000) })] })
-  expect(watcher.events(QUORUM_PATIENCE_MS)).toEqual(['quorum.lost'])
+  expect(watcher.events(QUORUM_EVENT_DELAY_MS)).toEqual(['quorum.lost'])
 })
 
 it('a new entry in the cluster history still produces an event after a recovery from quorum loss has truncated the history', () => {
@@ -367,7 +367,7 @@ it('two members that observe the same cluster-wide event compute the same event 
     watcher.enter('halt', 'rack-2 failed with the new settings')
     watcher.change({ problems: [problem({})], rollout: rollout({ kind: 'distribution', state: 'done' }) })
   }
-  const ids = (watcher: Watcher): string[] => watcher.poll(QUORUM_PATIENCE_MS).map(({ id }) => id)
+  const ids = (watcher: Watcher): string[] => watcher.poll(QUORUM_EVENT_DELAY_MS).map(({ id }) => id)
   const all = ids(one)
   expect(all).toHaveLength(3)
   expect(ids(two)).toEqual(all)
@@ -383,7 +383,7 @@ it('two members’ events for the same cluster-wide problem are recognised as du
     // The second machine notices the problems just after the minute changes.
     const begun = since(START + 58_000 + n * 4_000)
     watcher.change({ problems: codes.map((code) => problem({ code, since: begun, message: code })) })
-    return watcher.poll(PROBLEM_PATIENCE_MS + 62_000)
+    return watcher.poll(PROBLEM_EVENT_DELAY_MS + 62_000)
   })
   expect(first.map(({ message }) => message)).toEqual(codes)
   expect(first.every(({ isShared }) => isShared)).toBe(true)
@@ -401,8 +401,8 @@ it('each volume.set-aside problem (an outdated copy of a volume was kept) produc
   watcher.change({
     problems: ['1', '2'].map((time) => problem({ code: `volume.set-aside.${time}`, severity: 'info' })),
   })
-  expect(watcher.events(PROBLEM_PATIENCE_MS)).toEqual(['problem.appeared', 'problem.appeared'])
-  expect(watcher.events(PROBLEM_PATIENCE_MS)).toEqual([])
+  expect(watcher.events(PROBLEM_EVENT_DELAY_MS)).toEqual(['problem.appeared', 'problem.appeared'])
+  expect(watcher.events(PROBLEM_EVENT_DELAY_MS)).toEqual([])
 })
 
 describe('a filling disk', () => {

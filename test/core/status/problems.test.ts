@@ -1,7 +1,11 @@
 import { describe, expect, test } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { digest, nodeId } from '../../../src/core/base/ids.ts'
-import { DISCOVERY_MS, LEADERLESS_MS, UNREACHABLE_AFTER_MS } from '../../../src/core/base/timing.ts'
+import {
+  DISCOVERY_GRACE_MS,
+  LEADERLESS_GRACE_MS,
+  UNREACHABLE_AFTER_MS,
+} from '../../../src/core/base/timing.ts'
 import { atLeast } from '../../defined.ts'
 import {
   type Actor,
@@ -100,7 +104,7 @@ describe('the problem list in the status', () => {
     const [a, b, c] = atLeast(3, world.actors)
     world.switchOff(b)
     world.switchOff(c)
-    world.pass(LEADERLESS_MS + 10_000)
+    world.pass(LEADERLESS_GRACE_MS + 10_000)
     const { message, hint } = problem(world, a, 'leader.none')
     expect(message).toMatch(/^no leader: 2 of 3 servers are needed, but host-\d, host-\d are unreachable$/)
     expect(hint).toContain('the shared address and cluster changes need a leader')
@@ -132,7 +136,7 @@ describe('the problem list in the status', () => {
   test('suggests powering on more machines if too few for bootstrap are discovered within 30 seconds', async () => {
     const world = await createWorld({ count: 3, expect: 3, off: (i) => i > 0 })
     const [a, b, c] = atLeast(3, world.actors)
-    world.pass(DISCOVERY_MS - 1_000)
+    world.pass(DISCOVERY_GRACE_MS - 1_000)
     expect(codes(world, a)).not.toContain('founding.machines-missing')
     world.pass(2_000)
     const { message, hint, severity } = problem(world, a, 'founding.machines-missing')
@@ -150,7 +154,7 @@ describe('the problem list in the status', () => {
     const world = await createWorld({ count: 2, expect: 2, off: (i) => i > 0 })
     world.drop = (_from, _to, { kind }) => kind === 'promise'
     world.switchOn(world.actor(1))
-    world.pass(DISCOVERY_MS + 10_000)
+    world.pass(DISCOVERY_GRACE_MS + 10_000)
     const { hint } = problem(world, world.actor(0), 'founding.unanswered')
     expect(hint).toContain('allow TCP in both directions')
   })
@@ -161,7 +165,7 @@ describe('the problem list in the status', () => {
     const late = world.actor(2)
     world.drop = (_from, to, { kind }) => to === late && kind === 'genesis.share'
     world.switchOn(late)
-    world.pass(DISCOVERY_MS - 2_000)
+    world.pass(DISCOVERY_GRACE_MS - 2_000)
     expect(codes(world, late)).not.toContain('genesis.not-given')
     world.pass(10_000)
     expect(problem(world, late, 'genesis.not-given').hint).toContain('TCP')
@@ -174,7 +178,7 @@ describe('the problem list in the status', () => {
   test('reports that the cluster named by a pinned token cannot be found', async () => {
     const pin = digest('ab'.repeat(32))
     const world = await createWorld({ count: 1, expect: 1, settings: () => ({ pin }) })
-    world.pass(DISCOVERY_MS + 2_000)
+    world.pass(DISCOVERY_GRACE_MS + 2_000)
     expect(problem(world, world.actor(0), 'genesis.pinned-missing').message).toContain('abababababab')
     expect(statusIn(world, world.actor(0)).waitingFor).toMatchObject([
       expect.stringMatching(/^cluster abababababab, which the token is pinned to \(/),

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
 import {
-  BACKUP_LATE_MS,
+  BACKUP_OVERDUE_GRACE_MS,
   BACKUP_WINDOW_MS,
   type BackupSummary,
   dueSince,
@@ -61,10 +61,12 @@ describe('a scheduled datastore backup', () => {
   it('is reported as overdue only after a grace period has passed since the scheduled time', () => {
     const old = [backup('19T03:01')]
     const due = at('20T03:00')
-    expect(overdueMs(NIGHTLY, old, 0, due + BACKUP_LATE_MS - 1)).toBeNull()
-    expect(overdueMs(NIGHTLY, old, 0, due + BACKUP_LATE_MS)).toBe(due + BACKUP_LATE_MS - at('19T03:01'))
+    expect(overdueMs(NIGHTLY, old, 0, due + BACKUP_OVERDUE_GRACE_MS - 1)).toBeNull()
+    expect(overdueMs(NIGHTLY, old, 0, due + BACKUP_OVERDUE_GRACE_MS)).toBe(
+      due + BACKUP_OVERDUE_GRACE_MS - at('19T03:01'),
+    )
     expect(overdueMs(NIGHTLY, old, due + HOUR, due + HOUR)).toBeNull()
-    expect(overdueMs(NIGHTLY, [], 0, due + BACKUP_LATE_MS)).toBe(Number.POSITIVE_INFINITY)
+    expect(overdueMs(NIGHTLY, [], 0, due + BACKUP_OVERDUE_GRACE_MS)).toBe(Number.POSITIVE_INFINITY)
   })
 
   it('that was missed is still reported as overdue when the next scheduled time arrives', () => {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { startApps, stopApps } from '../../../src/features/shutdown/apps.ts'
-import { APPS_WAIT_MS, mayStartApps } from '../../../src/features/shutdown/core/return.ts'
+import { APPS_START_TIMEOUT_MS, mayStartApps } from '../../../src/features/shutdown/core/return.ts'
 import type { KubernetesApi, KubernetesNode } from '../../../src/host/distribution/kubernetes/api.ts'
 import {
   CORDONED_ANNOTATION,
@@ -68,7 +68,7 @@ describe('stopping and restarting apps for a cluster shutdown', () => {
     expect(mayStartApps(['rack-1', 'rack-2'], status, 0)).toBe(false)
     expect(mayStartApps(['rack-1', 'rack-3'], status, 0)).toBe(false)
     expect(mayStartApps(['rack-1', 'removed'], status, 0)).toBe(true)
-    expect(mayStartApps(['rack-1', 'rack-3'], status, APPS_WAIT_MS)).toBe(true)
+    expect(mayStartApps(['rack-1', 'rack-3'], status, APPS_START_TIMEOUT_MS)).toBe(true)
   })
 
   it('after power-on, muster leaves a Node cordoned if the Node was also cordoned for a drain', async () => {

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { ShutdownRecord } from '../../../src/core/shutdown/request.ts'
 import type { StatusDocument, StatusNode } from '../../../src/core/status/status.ts'
 import {
-  APPS_WAIT_MS,
+  APPS_START_TIMEOUT_MS,
   areAllBack,
   mayStartApps,
   shutdownProblems,
@@ -35,10 +35,9 @@ test.each([
   'after a cluster shutdown, restarting the apps is delayed by up to two minutes if a machine is %s',
   (_, a) => {
     expect(areAllBack(BACK, statusWith(a))).toBe(false)
-    expect([APPS_WAIT_MS - 1, APPS_WAIT_MS].map((ms) => mayStartApps(['a'], statusWith(a), ms))).toEqual([
-      false,
-      true,
-    ])
+    expect(
+      [APPS_START_TIMEOUT_MS - 1, APPS_START_TIMEOUT_MS].map((ms) => mayStartApps(['a'], statusWith(a), ms)),
+    ).toEqual([false, true])
   },
 )
 

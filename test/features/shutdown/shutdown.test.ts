@@ -5,7 +5,12 @@
 
 import { afterEach, describe, expect, it } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
-import { OVERDUE_MS, RETURN_MS, recordAt, type ShutdownRecord } from '../../../src/core/shutdown/request.ts'
+import {
+  recordAt,
+  SHUTDOWN_OVERDUE_AFTER_MS,
+  SHUTDOWN_RETURN_TIMEOUT_MS,
+  type ShutdownRecord,
+} from '../../../src/core/shutdown/request.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import type { ShutdownProgress } from '../../../src/features/shutdown/core/stages.ts'
 import { Shutdown } from '../../../src/features/shutdown/shutdown.ts'
@@ -279,7 +284,7 @@ describe('an outdated cluster shutdown request', () => {
   it('does not power off a server that was frozen until long after the shutdown deadline', async () => {
     cluster()
     await untilBackupHangs()
-    pass(TIMEOUT_MS + OVERDUE_MS)
+    pass(TIMEOUT_MS + SHUTDOWN_OVERDUE_AFTER_MS)
     await expect.poll(() => at(0).disk?.failure).toContain('too late')
     expect(happened).toEqual(['rack-4'])
   })
@@ -296,7 +301,7 @@ describe('alert suppression after a cluster shutdown', () => {
     boot(...machines)
     await expect.poll(areQuiet).toEqual([false, false, false, false])
     expect(at(0).daemon?.suppressesAlerts('apps')).toBe(true)
-    pass(RETURN_MS)
+    pass(SHUTDOWN_RETURN_TIMEOUT_MS)
     expect(at(0).daemon?.suppressesAlerts('apps')).toBe(false)
   })
 
@@ -307,7 +312,7 @@ describe('alert suppression after a cluster shutdown', () => {
     boot(at(0), at(1))
     await expect.poll(() => at(0).daemon?.problems()[0]?.message).toContain('waits for rack-3, rack-4')
     expect(areQuiet()).toEqual([true, true])
-    pass(RETURN_MS)
+    pass(SHUTDOWN_RETURN_TIMEOUT_MS)
     await expect.poll(areQuiet).toEqual([false, false])
   })
 
@@ -318,7 +323,7 @@ describe('alert suppression after a cluster shutdown', () => {
     await expect.poll(() => at(3).disk?.stage).toBe('off')
     pass(0.75 * TIMEOUT_MS)
     await expect.poll(() => machines.every(({ disk }) => disk?.stage === 'off')).toBe(true)
-    pass(TIMEOUT_MS + OVERDUE_MS)
+    pass(TIMEOUT_MS + SHUTDOWN_OVERDUE_AFTER_MS)
     await expect.poll(areQuiet).toEqual([false, false, false, false])
   })
 })

@@ -1,6 +1,11 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { createLog } from '../../../src/host/base/log/log.ts'
-import { type Daemon, type DaemonExit, runUntilEnded, STOP_MS } from '../../../src/host/daemon/ending.ts'
+import {
+  DAEMON_STOP_TIMEOUT_MS,
+  type Daemon,
+  type DaemonExit,
+  runUntilEnded,
+} from '../../../src/host/daemon/ending.ts'
 
 const never = new Promise<never>(() => undefined)
 let lines: string[]
@@ -26,7 +31,7 @@ it.each(CODES)(
   'the daemon, when stopping for the reason "%s", exits with code %i within seconds even if a subsystem hangs',
   async (ending, code) => {
     const ended = run(Promise.resolve({ stop: () => never }), Promise.resolve(ending))
-    await vi.advanceTimersByTimeAsync(STOP_MS)
+    await vi.advanceTimersByTimeAsync(DAEMON_STOP_TIMEOUT_MS)
     expect(await ended).toBe(code)
   },
 )
@@ -35,7 +40,7 @@ it.each(CODES)(
   'the daemon, if told to stop for the reason "%s" while its start-up hangs, exits with code %i within seconds',
   async (ending, code) => {
     const ended = run(never, Promise.resolve(ending))
-    await vi.advanceTimersByTimeAsync(STOP_MS)
+    await vi.advanceTimersByTimeAsync(DAEMON_STOP_TIMEOUT_MS)
     expect(await ended).toBe(code)
   },
 )

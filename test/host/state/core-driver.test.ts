@@ -6,7 +6,7 @@ import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { digest, type NodeId, term } from '../../../src/core/base/ids.ts'
-import { DISCOVERY_MS, ISOLATED_MS } from '../../../src/core/base/timing.ts'
+import { DISCOVERY_GRACE_MS, ISOLATED_AFTER_MS } from '../../../src/core/base/timing.ts'
 import type { NodeStart } from '../../../src/core/events.ts'
 import { DEFAULT_ROLLOUT_POLICY, type OsSpec } from '../../../src/core/plan/os.ts'
 import { isServer } from '../../../src/core/plan/plan.ts'
@@ -270,7 +270,7 @@ describe('the daemon’s consensus event loop', () => {
       const codes = () => driver?.status().problems.map(({ code }) => code)
       await eventually(() => expect(codes()).toContain('store.failed'))
       expect(ordered).toEqual([])
-      elapsedMs = 2 * ISOLATED_MS
+      elapsedMs = 2 * ISOLATED_AFTER_MS
       await eventually(() => expect(ordered[0]?.step.kind).toBe('rollback'))
       expect(machine.done).toEqual([])
     } finally {
@@ -409,7 +409,7 @@ describe('the daemon’s consensus event loop', () => {
 
   it('lets an agent’s reset continue after five seconds if the leader does not confirm the departure', async () => {
     const { node, leader, agent, passTime } = await runIsolatedAgent()
-    passTime(DISCOVERY_MS)
+    passTime(DISCOVERY_GRACE_MS)
     node.handle({ kind: 'connected', peer: leader.id })
     for (const { to, message } of leader.outbox) {
       if (to === agent.id) node.handle({ kind: 'message', from: leader.id, message })

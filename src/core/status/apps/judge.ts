@@ -8,7 +8,7 @@ import { riskOf } from './risks.ts'
 import { type AppPod, fullName, type Workload, type WorkloadIndex } from './workloads.ts'
 
 /** The grace period for an app's first start or update, which allows for image pulls and slow dependencies. */
-export const START_MS = 10 * 60_000
+export const APP_START_GRACE_MS = 10 * 60_000
 const REASON_LENGTH_MAX = 300
 
 /** The reasons why a pod is not serving, by priority. The first that applies to any pod is shown for the app. */
@@ -83,7 +83,7 @@ function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number
     reasons.some(({ cause }) => causes.includes(cause))
   const reason =
     topReason?.text ?? (pods.length === 0 ? 'it has no pods yet' : 'not all of its pods exist yet')
-  const isNew = wallMs - workload.createdAt < START_MS
+  const isNew = wallMs - workload.createdAt < APP_START_GRACE_MS
 
   return {
     ...app,
@@ -162,7 +162,7 @@ function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs:
   const locationText = pod.machine === null ? '' : ` on ${pod.machine}`
   if (pod.isTerminating) {
     return {
-      cause: wallMs - (pod.graceEndsAt ?? wallMs) < START_MS ? 'over' : 'stuck',
+      cause: wallMs - (pod.graceEndsAt ?? wallMs) < APP_START_GRACE_MS ? 'over' : 'stuck',
       text: `the pod ${pod.name}${locationText} is terminating`,
     }
   }
@@ -180,7 +180,7 @@ function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs:
     }
   }
 
-  const isYoung = wallMs - pod.createdAt < START_MS
+  const isYoung = wallMs - pod.createdAt < APP_START_GRACE_MS
   if (pod.sandboxError !== undefined) return { cause: isYoung ? 'starting' : 'stuck', text: pod.sandboxError }
   if (pod.failure !== null) return { cause: 'stuck', text: withRestarts(pod.failure, pod) }
   if (pod.isRunning) {

@@ -6,7 +6,7 @@
  */
 import * as z from 'zod'
 import { joinNames } from '../../../core/base/join-names.ts'
-import { START_MS } from '../../../core/status/apps/judge.ts'
+import { APP_START_GRACE_MS } from '../../../core/status/apps/judge.ts'
 import { fullName, keyOf } from '../../../core/status/apps/workloads.ts'
 import {
   type ClusterEvent,
@@ -19,14 +19,14 @@ import { type AppHealth, isDown } from '../../../core/status/health.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 
 /** How long an app must be down to count as an outage. This is longer than a failover or a pod restart. */
-export const DOWN_PATIENCE_MS = 60_000
+export const OUTAGE_START_DELAY_MS = 60_000
 /**
  * When muster first sees that an app is down, it estimates the downtime so far from pod timestamps, up to this limit.
  * The limit is below the alert delay, so that a wrong clock cannot trigger an alert immediately.
  */
 const ESTIMATED_DOWNTIME_MAX_MS = 50_000
 /** How long an app must stay up to end its outage, because an app in a crash loop is briefly ready. */
-export const UP_PATIENCE_MS = 60_000
+export const OUTAGE_END_DELAY_MS = 60_000
 /** How long a resolved outage stays in the list, so that the other servers learn that it is resolved. */
 const ENDED_OUTAGE_TTL_MS = 10 * 60_000
 /** If more apps than this go down at once, they share one event: probably a machine or the Ingress has failed. */
@@ -92,7 +92,7 @@ export function watchApps(
       const since = previous.recovering.get(outage.down.id) ?? wallMs
       recovering.set(outage.down.id, since)
       const recoveredKeys = outage.apps.filter((key) => !isWhole || keysWithReplicas.has(key))
-      return wallMs - since < UP_PATIENCE_MS
+      return wallMs - since < OUTAGE_END_DELAY_MS
         ? outage
         : { ...outage, up: buildUpEvent(outage, recoveredKeys, timestamp) }
     })
@@ -122,7 +122,7 @@ export function watchApps(
   const dueApps = suspects
     .filter(
       ({ since, unexcusedSince }) =>
-        wallMs - unexcusedSince >= DOWN_PATIENCE_MS || wallMs - since >= START_MS,
+        wallMs - unexcusedSince >= OUTAGE_START_DELAY_MS || wallMs - since >= APP_START_GRACE_MS,
     )
     .map(({ app }) => app)
   const appsPerEvent = dueApps.length > SEPARATE_EVENTS_MAX ? APPS_PER_OUTAGE_MAX : 1

@@ -28,7 +28,7 @@ export interface BackupSummary {
  */
 export const BACKUP_WINDOW_MS = 5 * 60_000
 /** The grace period before a scheduled backup is reported as overdue. It gives each server one or two attempts. */
-export const BACKUP_LATE_MS = 6 * BACKUP_WINDOW_MS
+export const BACKUP_OVERDUE_GRACE_MS = 6 * BACKUP_WINDOW_MS
 
 export function lastDueTime({ everyMs, atMs }: BackupSchedule, now: number): number {
   // Align the backup schedule to the Unix epoch, so that all servers compute the same due times.
@@ -124,9 +124,9 @@ export function overdueMs(
 ): number | null {
   // Find the latest backup that should have finished by now, allowing for the grace period. A backup that became due
   // more recently cannot be overdue yet.
-  const due = lastDueTime(schedule, now - BACKUP_LATE_MS)
+  const due = lastDueTime(schedule, now - BACKUP_OVERDUE_GRACE_MS)
   const newest = newestBackupTime(backups, now)
-  return newest >= due || now - startedAt < BACKUP_LATE_MS ? null : now - newest
+  return newest >= due || now - startedAt < BACKUP_OVERDUE_GRACE_MS ? null : now - newest
 }
 
 /**

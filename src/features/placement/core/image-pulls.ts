@@ -11,7 +11,7 @@ import type { AppPod, WorkloadIndex } from '../../../core/status/apps/workloads.
 
 export const PULL_POD_NAME = 'muster-image-pull'
 /** The timeout for pre-pulling an image. It allows for several gigabytes on a slow uplink. */
-export const PULL_MS = 60 * 60_000
+export const PULL_TIMEOUT_MS = 60 * 60_000
 const RETRY_DELAY_MS = 60 * 60_000
 /** How soon a machine that could not take an image is checked again. That check does not contact the registry. */
 const RECHECK_DELAY_MS = 60_000

@@ -12,7 +12,12 @@ import { requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { isOldRateLimitMessage } from '../../../core/old-formats/sentences.ts'
 import { levelOfSealed, type SealedName } from '../../../core/plan/sealed-settings.ts'
-import { DEFAULT_RETRY_MS, type PreparedSettingChange, type SettingSummary, sealedRoutes } from '../api.ts'
+import {
+  DEFAULT_RETRY_DELAY_MS,
+  type PreparedSettingChange,
+  type SettingSummary,
+  sealedRoutes,
+} from '../api.ts'
 import { retryIfBusy } from './busy-receiver.ts'
 import { formatSettingSummary, requestSettingRoute } from './show.ts'
 
@@ -100,7 +105,7 @@ async function prepareChange(
   const answer = await requestSettingRoute(name, () => routes.prepare({ value, test }))
   if (answer.ok) return answer
 
-  const assumedDelayMs = isOldRateLimitMessage(answer.message) ? DEFAULT_RETRY_MS : undefined
+  const assumedDelayMs = isOldRateLimitMessage(answer.message) ? DEFAULT_RETRY_DELAY_MS : undefined
   const retryAfterMs = 'retryAfterMs' in answer ? answer.retryAfterMs : assumedDelayMs
   throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint, { retryAfterMs })
 }

@@ -14,7 +14,11 @@ import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
-import { hasReached, SHUTDOWN_MAX_MS, SHUTDOWN_MIN_MS } from '../../../core/shutdown/request.ts'
+import {
+  hasReached,
+  SHUTDOWN_TIMEOUT_MAX_MS,
+  SHUTDOWN_TIMEOUT_MIN_MS,
+} from '../../../core/shutdown/request.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 import { NoDaemonError } from '../../../host/api/errors.ts'
 import { SHUTDOWN_ROUTES } from '../api.ts'
@@ -59,7 +63,7 @@ export function addShutdown(program: CliCommand, context: Context): void {
 
 async function shutDown(options: Options, context: Context): Promise<void> {
   const timeoutMs = Math.round(parseDuration(options.timeout))
-  if (timeoutMs < SHUTDOWN_MIN_MS || timeoutMs > SHUTDOWN_MAX_MS) {
+  if (timeoutMs < SHUTDOWN_TIMEOUT_MIN_MS || timeoutMs > SHUTDOWN_TIMEOUT_MAX_MS) {
     throw new UsageError(
       `--timeout ${options.timeout} is out of range: it must be from 10s to 1h`,
       'specify the time within which all machines must be off, such as the runtime of the UPS battery',

@@ -9,8 +9,8 @@ import type { ShutdownRecord, ShutdownRequestMessage } from '../../../core/shutd
 import type { ShutdownPeer, ShutdownReport } from './stages.ts'
 
 /** How often a server calls each member during a shutdown. Older releases accept only one call per second. */
-export const CALL_AGAIN_MS = 1_500
-export const CALL_ANSWER_MS = 4_000
+export const SHUTDOWN_CALL_INTERVAL_MS = 1_500
+export const SHUTDOWN_CALL_TIMEOUT_MS = 4_000
 
 /**
  * Whether the sender may power off this machine. Only servers may, because anyone with the token can be an agent
@@ -45,12 +45,12 @@ export function afterCall(
   report: ShutdownReport | null,
   now: number,
 ): { readonly callee: Callee; readonly againMs: number } {
-  if (report === null) return { callee: { ...callee, answer: 'none' }, againMs: CALL_AGAIN_MS }
+  if (report === null) return { callee: { ...callee, answer: 'none' }, againMs: SHUTDOWN_CALL_INTERVAL_MS }
   const clock = { boot: report.boot, aheadMs: report.now - now }
   // A shutdown request must name the member's current boot ID. If this server has only just learned that ID, call the
   // member again immediately to send a valid request.
   if (callee.clock?.boot !== report.boot) return { callee: { ...callee, clock }, againMs: 0 }
-  return { callee: { answer: 'given', reported: report, clock }, againMs: CALL_AGAIN_MS }
+  return { callee: { answer: 'given', reported: report, clock }, againMs: SHUTDOWN_CALL_INTERVAL_MS }
 }
 
 /**

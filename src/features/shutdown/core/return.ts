@@ -1,11 +1,11 @@
 /** Decides when the apps start again after a shutdown and when the restart is complete, and reports its problems. */
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { RETURN_MS, type ShutdownRecord } from '../../../core/shutdown/request.ts'
+import { SHUTDOWN_RETURN_TIMEOUT_MS, type ShutdownRecord } from '../../../core/shutdown/request.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
 
 /** How long apps wait for machines to boot after a shutdown. By then, missing Nodes are NotReady and get no pods. */
-export const APPS_WAIT_MS = 2 * 60_000
+export const APPS_START_TIMEOUT_MS = 2 * 60_000
 
 type Member = Pick<StatusNode, 'id' | 'name' | 'alive' | 'stage'>
 
@@ -31,7 +31,8 @@ export const mayStartApps = (
   awaited: readonly string[],
   { nodes }: Pick<RestartView, 'nodes'>,
   waitedMs: number,
-): boolean => waitedMs >= APPS_WAIT_MS || nodes.every((node) => !awaited.includes(node.name) || isBack(node))
+): boolean =>
+  waitedMs >= APPS_START_TIMEOUT_MS || nodes.every((node) => !awaited.includes(node.name) || isBack(node))
 
 export function shutdownProblems(record: ShutdownRecord | null, status: RestartView | null): HostProblem[] {
   if (record === null || record.phase === 'over') return []
@@ -69,7 +70,7 @@ export function shutdownProblems(record: ShutdownRecord | null, status: RestartV
       hint:
         poweredOff?.length === 0
           ? 'all machines are on, and no action is needed: a start can take a few minutes'
-          : `power on ${poweredOff === undefined ? 'the other machines' : joinNames(poweredOff)}; machines that are still missing ${RETURN_MS / 60_000} minutes after this machine started are treated as lost`,
+          : `power on ${poweredOff === undefined ? 'the other machines' : joinNames(poweredOff)}; machines that are still missing ${SHUTDOWN_RETURN_TIMEOUT_MS / 60_000} minutes after this machine started are treated as lost`,
     },
   ]
 }

@@ -12,7 +12,7 @@ import type { BackupStore } from './stores.ts'
 type Task<T> = (signal: AbortSignal) => Promise<T>
 
 /** The interval and the timeout of the probes that check whether a backup destination still responds. */
-export const PROBE_MS = 20_000
+export const PROBE_INTERVAL_MS = 20_000
 const TIMEOUT_HINT = 'check the disks and the network connections that the backup uses'
 
 /** The deadline for transferring a volume: six hours, plus the time that its last backup would take at 1 Mbit/s. */
@@ -77,8 +77,8 @@ export function whileResponding<T>(
 ): Promise<T> {
   const watch: Task<Error> = async (ended) => {
     for (let failures = 0; failures < 2; ) {
-      await server.clock.sleep(PROBE_MS, ended)
-      failures = await findRepositoryWithin(server, store, claim, PROBE_MS, ended).then(
+      await server.clock.sleep(PROBE_INTERVAL_MS, ended)
+      failures = await findRepositoryWithin(server, store, claim, PROBE_INTERVAL_MS, ended).then(
         () => 0,
         () => failures + 1,
       )

@@ -25,7 +25,7 @@ import { backUpVolume, reassignBackupServer, requireSourceMachine, saveToLocalRe
 import { type BackupServer, type JobContext, requireAliveMachine } from './backup-server.ts'
 import {
   findRepositoryWithin,
-  PROBE_MS,
+  PROBE_INTERVAL_MS,
   transferTimeoutMs,
   whileResponding,
   withDeadline,
@@ -223,7 +223,8 @@ export class VolumeOperation {
     const { claim } = this.#volume
     const { localStore, offSiteStores: external, tools } = server
     const store = [localStore, ...external].find((candidate) => candidate.kind === kind)
-    const from = store && (await findRepositoryWithin(server, store, claim, PROBE_MS, jobContext.signal))
+    const from =
+      store && (await findRepositoryWithin(server, store, claim, PROBE_INTERVAL_MS, jobContext.signal))
     if (!store || !from) throw new Error(`${location} no longer has the backup`)
     if (kind !== 'bucket') return { repository: from, snapshot: id }
 

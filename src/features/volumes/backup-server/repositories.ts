@@ -7,7 +7,7 @@ import { NoSpaceError } from '../free-space.ts'
 import type { Repository } from '../restic.ts'
 import { DamagedRepository, IncompleteListing } from '../restic.ts'
 import type { BackupServer, JobContext } from './backup-server.ts'
-import { findRepositoryWithin, PROBE_MS, withDeadline } from './deadlines.ts'
+import { findRepositoryWithin, PROBE_INTERVAL_MS, withDeadline } from './deadlines.ts'
 import { withTemplate } from './repository-template.ts'
 import type { BackupStore } from './stores.ts'
 
@@ -53,9 +53,15 @@ export async function ensureLocalRepository(
 
   for (const store of external.toReversed()) {
     try {
-      const templateRepository = await findRepositoryWithin(server, store, claim, PROBE_MS, jobContext.signal)
+      const templateRepository = await findRepositoryWithin(
+        server,
+        store,
+        claim,
+        PROBE_INTERVAL_MS,
+        jobContext.signal,
+      )
       if (templateRepository !== null) {
-        return await withDeadline(server, 6 * PROBE_MS, jobContext.signal, (signal) =>
+        return await withDeadline(server, 6 * PROBE_INTERVAL_MS, jobContext.signal, (signal) =>
           localStore.findOrCreate(key, claim, { ...jobContext, signal }, templateRepository),
         )
       }

@@ -2,7 +2,7 @@
 
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { type DeletedVolume, mayDropRecord, needsCopy } from '../core/deleted-volumes.ts'
-import { COPY_RETRY_MS, type Job, nextJob } from '../core/jobs.ts'
+import { COPY_RETRY_DELAY_MS, type Job, nextJob } from '../core/jobs.ts'
 import { stalledJobProblems } from '../core/problems.ts'
 import { awaitsRecovery, epochOf, type LocalVolume, type RecordedVolume } from '../core/record.ts'
 import { errorOf } from '../errors.ts'
@@ -12,9 +12,9 @@ import { copyOffSite } from './back-up.ts'
 import type { BackupServer } from './backup-server.ts'
 import { runJob } from './run-job.ts'
 
-export const IDLE_MS = 30_000
+export const IDLE_POLL_INTERVAL_MS = 30_000
 /** The polling interval of the job scheduler while an app waits for its volume. */
-export const BUSY_MS = 3_000
+export const BUSY_POLL_INTERVAL_MS = 3_000
 
 interface RunningJob {
   /** `copy deleted` copies the last backup of a deleted claim off site. */
@@ -127,7 +127,7 @@ export class Scheduler {
       deleted.filter((volume) => needsCopy(volume, view)),
       volumes,
     )
-    if (activeRequests > 0) return BUSY_MS
+    if (activeRequests > 0) return BUSY_POLL_INTERVAL_MS
 
     // Read the backup encryption key for its side effect, which saves a copy of the key on this server's disk.
     if (volumes.some(({ record }) => record !== null)) await server.key()
@@ -136,7 +136,9 @@ export class Scheduler {
         await dropRecord(server.api, name, (current) => mayDropRecord(current, view))
       }
     }
-    return volumes.some((volume) => awaitsRecovery(volume, view)) ? BUSY_MS : IDLE_MS
+    return volumes.some((volume) => awaitsRecovery(volume, view))
+      ? BUSY_POLL_INTERVAL_MS
+      : IDLE_POLL_INTERVAL_MS
   }
 
   #copyLastBackups(deleted: readonly DeletedVolume[], volumes: readonly LocalVolume[]): void {
@@ -144,7 +146,8 @@ export class Scheduler {
     for (const volume of deleted.toSorted((a, b) => this.#sinceJob(b) - this.#sinceJob(a))) {
       // A recreated claim shares its repository with the deleted claim.
       const hasRequest = volumes.some(({ claim, record }) => claim === volume.claim && record?.order)
-      if (hasRequest || this.#running.has(volume.claim) || this.#sinceJob(volume) < COPY_RETRY_MS) continue
+      if (hasRequest || this.#running.has(volume.claim) || this.#sinceJob(volume) < COPY_RETRY_DELAY_MS)
+        continue
       this.#start('copy deleted', volume, (server, signal) =>
         copyOffSite(server, volume, volume.record.copies, {
           signal,

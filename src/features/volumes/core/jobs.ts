@@ -29,7 +29,7 @@ export interface Elapsed {
 
 /** The lease duration of a volume operation. If the lease is not renewed in time, another server takes over. */
 const LEASE_DURATION_MS = 120_000
-export const COPY_RETRY_MS = 60_000
+export const COPY_RETRY_DELAY_MS = 60_000
 /** The delay before a failed backup is retried. It is long, because each attempt may pause the app. */
 const RETRY_DELAY_MS = 5 * 60_000
 /** The delay before another server repeats a backup that was stored on the volume's own machine. */
@@ -65,7 +65,7 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
       return 'back up'
   }
 
-  if (needsCopy && source?.id === view.self && elapsed.sinceJob >= COPY_RETRY_MS) return 'copy'
+  if (needsCopy && source?.id === view.self && elapsed.sinceJob >= COPY_RETRY_DELAY_MS) return 'copy'
   return isResponsible && record?.left.some((name) => isAlive(view, name)) ? 'retire' : null
 }
 

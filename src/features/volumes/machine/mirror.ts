@@ -25,7 +25,7 @@ import { type Entry, pathIn, readTree, type Tree } from './tree.ts'
  * A file that was modified less than this long before being copied is always copied again. A write may still have been
  * in progress, and ctime is too coarse to reveal that.
  */
-export const SETTLED_MS = 3_000
+export const SETTLED_AFTER_MS = 3_000
 const PATCHED_MIN_BYTES = 4 * 1024 ** 2
 /**
  * After a file's copy has been updated block by block, its mtime is set this far into the future. This keeps the
@@ -105,7 +105,7 @@ export class Mirror {
     findMapped: () => Promise<ReadonlySet<string>>,
     jobOptions: JobOptions,
   ): Promise<Tree> {
-    const settledAt = this.#clock.now() - SETTLED_MS
+    const settledAt = this.#clock.now() - SETTLED_AFTER_MS
     const mapped = await findMapped()
     const volumeTree = await readTree(this.#volume, jobOptions)
     if (this.#bytesMax !== null && diskBytesOf(volumeTree) > this.#bytesMax) {

@@ -13,7 +13,7 @@ import { startProgram } from '../../../host/base/start-program.ts'
 import type { VolumeCallRequest, VolumeCallResult } from '../calls.ts'
 import { withFreeSpaceGuard } from '../free-space.ts'
 import { runTool, ToolError } from '../tools.ts'
-import { SETTLED_MS } from './mirror.ts'
+import { SETTLED_AFTER_MS } from './mirror.ts'
 import { readTree, type Tree } from './tree.ts'
 import { mappedInodes, writersOf } from './writers.ts'
 
@@ -141,7 +141,7 @@ export class Transfers {
       })
     }
 
-    const settledAt = this.#clock.now() - SETTLED_MS
+    const settledAt = this.#clock.now() - SETTLED_AFTER_MS
     const mapped = await mappedInodes(await writersOf(path, this.#cgroups))
     const tree = new Map(await readTree(path, jobOptions))
     const lastSent = this.#sent.get(path)

@@ -18,7 +18,7 @@ import { DaemonApiError, NoDaemonError } from '../errors.ts'
 import type { ApiRequest, DaemonTransport } from '../transport.ts'
 import type { KeyCredentials } from './certificate.ts'
 import { connectRelayed, RelayError, relayFailure } from './relay-client.ts'
-import { contextOf, DNS_LOOKUP_OPTIONS, describeSocketError, KEEP_ALIVE_MS } from './sockets.ts'
+import { contextOf, DNS_LOOKUP_OPTIONS, describeSocketError, TCP_KEEP_ALIVE_DELAY_MS } from './sockets.ts'
 
 export interface MemberAddress extends HostPort {
   /** The cluster member to connect to, if this address is that of a rendezvous server that relays the connection. */
@@ -337,7 +337,7 @@ async function connectTls(
       clearTimeout(timer)
       cancelSignal.removeEventListener('abort', onAbort)
       socket.setTimeout(0)
-      socket.setKeepAlive(true, KEEP_ALIVE_MS)
+      socket.setKeepAlive(true, TCP_KEEP_ALIVE_DELAY_MS)
       resolve({ address, id, socket })
     })
   })

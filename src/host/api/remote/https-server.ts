@@ -19,7 +19,7 @@ import type { AccessDenied, RemoteCaller } from '../remote-access.ts'
 import type { ErrorDocument } from '../route.ts'
 import type { KeyCredentials } from './certificate.ts'
 import { Handshakes } from './handshakes.ts'
-import { KEEP_ALIVE_MS } from './sockets.ts'
+import { TCP_KEEP_ALIVE_DELAY_MS } from './sockets.ts'
 
 /** The API also listens on the cluster's virtual IP, if that shares a network interface with an IP in `listen`. */
 export interface RemoteOptions extends RouteOptions, Listener {
@@ -241,7 +241,10 @@ class TcpListeners {
 
   #listen(address: string): void {
     const { port, log } = this.#options
-    const server = createServer({ keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS }, this.#onConnection)
+    const server = createServer(
+      { keepAlive: true, keepAliveInitialDelay: TCP_KEEP_ALIVE_DELAY_MS },
+      this.#onConnection,
+    )
     this.#servers.set(address, server)
 
     server.once('listening', () => {

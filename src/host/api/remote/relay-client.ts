@@ -12,10 +12,10 @@ import { DaemonApiError, NoDaemonError } from '../errors.ts'
 import { durationText } from '../status-text.ts'
 import type { KeyCredentials } from './certificate.ts'
 import {
-  ANSWER_MS,
   answerSchema,
   dialRendezvous,
   LimitError,
+  RELAY_ANSWER_TIMEOUT_MS,
   type RelayAnswer,
   type RelayRequest,
   type RendezvousAddress,
@@ -54,7 +54,7 @@ async function requestFromRendezvous(
     const socket = await dialRendezvous(address, credentials, request, signal)
     isConnected = true
     using _cancel = addAbortListener(signal, () => socket.destroy())
-    return { socket, answer: await readMessage(socket, answerSchema, ANSWER_MS) }
+    return { socket, answer: await readMessage(socket, answerSchema, RELAY_ANSWER_TIMEOUT_MS) }
   } catch (error) {
     const answer = error instanceof LimitError ? ({ kind: 'limit', limit: error.limit } as const) : null
     const ErrorClass = isConnected && request.kind === 'connect' ? UnansweredError : RelayError

@@ -12,16 +12,16 @@ import { ProxyError } from '../../base/outbound/proxies.ts'
 import { connectWithProxyFallback } from '../../base/outbound/proxy-connection.ts'
 import type { Variables } from '../../base/outbound/settings.ts'
 import type { KeyCredentials } from './certificate.ts'
-import { contextOf, DNS_LOOKUP_OPTIONS, describeSocketError, KEEP_ALIVE_MS } from './sockets.ts'
+import { contextOf, DNS_LOOKUP_OPTIONS, describeSocketError, TCP_KEEP_ALIVE_DELAY_MS } from './sockets.ts'
 
 export const RELAY_ALPN = 'muster-remote/1'
-export const HEARTBEAT_MS = 10_000
+export const RELAY_HEARTBEAT_INTERVAL_MS = 10_000
 export const HEARTBEAT_TIMEOUT_MS = 25_000
 /** The maximum number of a cluster's servers that a client tries to reach through a rendezvous server. */
 export const RELAYED_SERVERS_MAX = 8
 /** Timeouts for the rendezvous. They expire before the API request does, so that the error names the rendezvous. */
 const CONNECT_TIMEOUT_MS = 4_000
-export const ANSWER_MS = 8_000
+export const RELAY_ANSWER_TIMEOUT_MS = 8_000
 /** How long a direct connection is tried before the proxy. It is short, because each API request waits for it. */
 const DIRECT_HEAD_START_MS = 400
 const LINE_BYTES_MAX = 8 * 1024
@@ -189,14 +189,14 @@ function handshake(
     }
 
     signal.addEventListener('abort', cancel)
-    if (tunnel !== null) restartTimeout(ANSWER_MS)
+    if (tunnel !== null) restartTimeout(RELAY_ANSWER_TIMEOUT_MS)
     else if (isIP(host) === 0) socket.once('lookup', () => restartTimeout(CONNECT_TIMEOUT_MS))
     else restartTimeout(CONNECT_TIMEOUT_MS)
 
     socket.on('error', () => undefined).once('close', finishHandshake)
-    socket.once('connect', () => restartTimeout(ANSWER_MS))
+    socket.once('connect', () => restartTimeout(RELAY_ANSWER_TIMEOUT_MS))
     socket.once('secureConnect', () => {
-      socket.setNoDelay().setKeepAlive(true, KEEP_ALIVE_MS)
+      socket.setNoDelay().setKeepAlive(true, TCP_KEEP_ALIVE_DELAY_MS)
       finishHandshake()
     })
   })

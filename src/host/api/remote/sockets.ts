@@ -4,7 +4,7 @@ import type { KeyCredentials } from './certificate.ts'
 import { sharedLookup } from './shared-lookup.ts'
 
 /** The TCP keepalive delay. Keepalives detect a lost connection during a long stream, such as a followed log. */
-export const KEEP_ALIVE_MS = 15_000
+export const TCP_KEEP_ALIVE_DELAY_MS = 15_000
 
 export const DNS_LOOKUP_OPTIONS = { lookup: sharedLookup(), autoSelectFamily: true }
 const secureContexts = new WeakMap<KeyCredentials, SecureContext>()

@@ -1,6 +1,6 @@
 /** Builds etcd's command line. Keys are passed as file paths, so the command line contains no secrets. */
 import { isIPv6 } from 'node:net'
-import { ELECTION_HEARTBEATS, ETCD_HEARTBEAT_MS } from '../../../core/kubernetes/etcd-heartbeat.ts'
+import { ELECTION_HEARTBEATS, ETCD_HEARTBEAT_INTERVAL_MS } from '../../../core/kubernetes/etcd-heartbeat.ts'
 import type { CredentialPaths } from './credentials.ts'
 
 export interface EtcdMemberConfig {
@@ -28,7 +28,14 @@ export const urlOf = (address: string, port: number): string =>
   `https://${isIPv6(address) ? `[${address}]` : address}:${port}`
 
 export function etcdArguments(member: EtcdMemberConfig, bootstrap: EtcdBootstrap): string[] {
-  const { name, address, clientPort, peerPort, credentials, heartbeatMs = ETCD_HEARTBEAT_MS } = member
+  const {
+    name,
+    address,
+    clientPort,
+    peerPort,
+    credentials,
+    heartbeatMs = ETCD_HEARTBEAT_INTERVAL_MS,
+  } = member
   const peerUrl = urlOf(address, peerPort)
   const clientUrl = urlOf(address, clientPort)
   // In `--initial-cluster`, the other members can have placeholder names, because etcd matches them by peer URL.

@@ -12,7 +12,11 @@ import { type CallOptions, type Client, Code, ConnectError, createClient } from 
 import { createGrpcTransport } from '@connectrpc/connect-node'
 import * as z from 'zod'
 import type { ClientCredentials } from '../kubernetes/api.ts'
-import { CHANGE_MS, REQUEST_MS, SNAPSHOT_MS } from '../timing.ts'
+import {
+  DATASTORE_REQUEST_TIMEOUT_MS,
+  ETCD_SNAPSHOT_TIMEOUT_MS,
+  MEMBERSHIP_CHANGE_TIMEOUT_MS,
+} from '../timing.ts'
 import { Cluster, KV, Maintenance, type MemberAddResponse, type MemberListResponse } from './rpc_pb.ts'
 
 export class EtcdError extends Error {
@@ -136,25 +140,41 @@ class GrpcEtcdClient implements EtcdClient {
   }
 
   async deleteAll(url: string, prefix: string): Promise<void> {
-    await this.#call(url, ({ kv }, options) => kv.deleteRange(rangeOf(prefix), options), CHANGE_MS)
+    await this.#call(
+      url,
+      ({ kv }, options) => kv.deleteRange(rangeOf(prefix), options),
+      MEMBERSHIP_CHANGE_TIMEOUT_MS,
+    )
   }
 
   async addLearner(url: string, peerUrl: string): Promise<MemberList> {
     const request = { peerURLs: [peerUrl], isLearner: true }
     return parseMembers(
-      await this.#call(url, ({ cluster }, options) => cluster.memberAdd(request, options), CHANGE_MS),
+      await this.#call(
+        url,
+        ({ cluster }, options) => cluster.memberAdd(request, options),
+        MEMBERSHIP_CHANGE_TIMEOUT_MS,
+      ),
     )
   }
 
   async updatePeerUrl(url: string, id: string, peerUrl: string): Promise<void> {
     const request = { ID: BigInt(id), peerURLs: [peerUrl] }
-    await this.#call(url, ({ cluster }, options) => cluster.memberUpdate(request, options), CHANGE_MS)
+    await this.#call(
+      url,
+      ({ cluster }, options) => cluster.memberUpdate(request, options),
+      MEMBERSHIP_CHANGE_TIMEOUT_MS,
+    )
   }
 
   async promote(url: string, id: string): Promise<boolean> {
     const request = { ID: BigInt(id) }
     try {
-      await this.#call(url, ({ cluster }, options) => cluster.memberPromote(request, options), CHANGE_MS)
+      await this.#call(
+        url,
+        ({ cluster }, options) => cluster.memberPromote(request, options),
+        MEMBERSHIP_CHANGE_TIMEOUT_MS,
+      )
       return true
     } catch (error) {
       if (isRefusal(error, 'in sync with leader')) return false
@@ -165,7 +185,11 @@ class GrpcEtcdClient implements EtcdClient {
   async remove(url: string, id: string): Promise<void> {
     const request = { ID: BigInt(id) }
     try {
-      await this.#call(url, ({ cluster }, options) => cluster.memberRemove(request, options), CHANGE_MS)
+      await this.#call(
+        url,
+        ({ cluster }, options) => cluster.memberRemove(request, options),
+        MEMBERSHIP_CHANGE_TIMEOUT_MS,
+      )
     } catch (error) {
       if (!isRefusal(error, 'member not found')) throw error
     }
@@ -174,7 +198,10 @@ class GrpcEtcdClient implements EtcdClient {
   async *snapshot(url: string): AsyncIterable<Uint8Array> {
     const connection = this.#connectionTo(url)
     try {
-      for await (const { blob } of connection.maintenance.snapshot({}, { timeoutMs: SNAPSHOT_MS })) {
+      for await (const { blob } of connection.maintenance.snapshot(
+        {},
+        { timeoutMs: ETCD_SNAPSHOT_TIMEOUT_MS },
+      )) {
         yield blob
       }
     } catch (error) {
@@ -198,7 +225,7 @@ class GrpcEtcdClient implements EtcdClient {
   async #call<T>(
     url: string,
     sendRequest: (connection: MemberConnection, options: CallOptions) => Promise<T>,
-    timeoutMs = REQUEST_MS,
+    timeoutMs = DATASTORE_REQUEST_TIMEOUT_MS,
   ): Promise<T> {
     const connection = this.#connectionTo(url)
     try {

@@ -27,7 +27,7 @@ import type { DatastoreBackend, ReconcilerHandle } from '../reconciler/backend.t
 import { type ClusterObservation, NOTHING_OBSERVED } from '../reconciler/observation.ts'
 import { type DetachedService, detachedService } from '../service/detached-service.ts'
 import type { Launch } from '../service/service.ts'
-import { END_GRACE_MS, EVICT_AFTER_MS } from '../timing.ts'
+import { ETCD_STOP_GRACE_MS, EVICT_AFTER_MS } from '../timing.ts'
 import { type EtcdBootstrap, type EtcdMemberConfig, etcdArguments, isSameMember, urlOf } from './arguments.ts'
 import { connectEtcd, type EtcdClient } from './client.ts'
 import { credentialPaths } from './credentials.ts'
@@ -91,7 +91,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig>
     this.service = detachedService(
       {
         log: this.#logPath,
-        graceMs: END_GRACE_MS,
+        graceMs: ETCD_STOP_GRACE_MS,
         find: () => findEtcd(etcdBinary, etcdDirectory(directory)),
         exitReason,
         withoutEtcd: null,

@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path'
 import * as z from 'zod'
 import { runProgram } from '../../base/run-program.ts'
 import { noEtcdutl, restoreFailed } from '../datastore-problems.ts'
-import { SNAPSHOT_MS } from '../timing.ts'
+import { ETCD_SNAPSHOT_TIMEOUT_MS } from '../timing.ts'
 
 const TOOL_NAMES = ['etcdutl', 'etcdctl'] as const
 
@@ -11,7 +11,7 @@ const TOOL_NAMES = ['etcdutl', 'etcdctl'] as const
 async function runEtcdutl(binary: string, args: readonly string[]): Promise<string> {
   for (const tool of [...TOOL_NAMES.map((name) => join(dirname(binary), name)), ...TOOL_NAMES]) {
     const result = await runProgram(tool, args, {
-      timeoutMs: SNAPSHOT_MS,
+      timeoutMs: ETCD_SNAPSHOT_TIMEOUT_MS,
       env: { PATH: process.env.PATH, ETCDCTL_API: '3' },
       isEnvWhole: true,
     })

@@ -11,7 +11,7 @@ import type { MemberSpec, ReconcilerHandle } from '../reconciler/backend.ts'
 import { adoptDetached, startDetached } from '../service/detached.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import type { Launch } from '../service/service.ts'
-import { END_GRACE_MS, POLL_FAST_MS, RESET_MS } from '../timing.ts'
+import { DATASTORE_RESET_TIMEOUT_MS, ETCD_STOP_GRACE_MS, FAST_POLL_INTERVAL_MS } from '../timing.ts'
 import { exitReason } from './exit-problem.ts'
 import { findEtcd } from './process.ts'
 
@@ -40,7 +40,7 @@ export async function forceNewCluster(
 
   // Stop any orphaned etcd process that a killed muster, k3s or k0s left running.
   const orphanPid = await findEtcd(binary, dataDirectory)
-  if (orphanPid !== null) await adoptDetached(orphanPid, log, ignoreExit)?.end(END_GRACE_MS)
+  if (orphanPid !== null) await adoptDetached(orphanPid, log, ignoreExit)?.end(ETCD_STOP_GRACE_MS)
   loop.throwIfSuperseded(spec)
 
   const copyPath = await makeSafetyCopy(data.changed, `${marker.epoch}-before-${spec.epoch}`)
@@ -48,14 +48,14 @@ export async function forceNewCluster(
   loop.throwIfSuperseded(spec)
 
   const etcd = await startDetached(binary, [...args, FORCE_NEW_CLUSTER], environment, log, ignoreExit)
-  const deadline = AbortSignal.any([loop.stopped, AbortSignal.timeout(RESET_MS)])
+  const deadline = AbortSignal.any([loop.stopped, AbortSignal.timeout(DATASTORE_RESET_TIMEOUT_MS)])
   let isSingleMember = false
   while (!isSingleMember && etcd.isRunning() && !deadline.aborted && loop.spec === spec) {
-    await sleep(POLL_FAST_MS)
+    await sleep(FAST_POLL_INTERVAL_MS)
     isSingleMember = await isAlone()
   }
 
-  await etcd.end(END_GRACE_MS)
+  await etcd.end(ETCD_STOP_GRACE_MS)
   loop.throwIfSuperseded(spec)
   if (!isSingleMember) throw toError(exitReason(log.tail(etcd.logOffset)))
 

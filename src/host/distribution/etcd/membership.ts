@@ -1,6 +1,6 @@
 /** Adds, promotes and removes etcd members. Each operation reads the member list first, so it is safe to retry. */
 import { errorText } from '../../../core/base/error-text.ts'
-import { K3S_DEADLINE_MS } from '../../../core/base/timing.ts'
+import { K3S_STARTUP_TIMEOUT_MS } from '../../../core/base/timing.ts'
 import type { DatastoreMember } from '../../../core/plan/specs.ts'
 import {
   changeRefused,
@@ -167,7 +167,7 @@ function decideRemoval(
   if (unstartedMs === null) return null
   // Wait longer before removing an unresponsive etcd learner that has a name, which shows that it has started. It may
   // still be receiving the leader's snapshot, which takes minutes on a slow link.
-  return { event: 'datastore.evicted', delayMs: member.name === '' ? unstartedMs : K3S_DEADLINE_MS }
+  return { event: 'datastore.evicted', delayMs: member.name === '' ? unstartedMs : K3S_STARTUP_TIMEOUT_MS }
 }
 
 /** Returns the first member that completes a linearizable read, which shows that its member list is current. */

@@ -1,7 +1,7 @@
 /** Queries the local etcd for its own state and for the health of the other members. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatastoreMember } from '../../../core/plan/specs.ts'
-import { LOCAL_STATUS_TIMEOUT_MS, OTHERS_ANSWER_MS } from '../timing.ts'
+import { LOCAL_STATUS_TIMEOUT_MS, PEER_STATUS_TIMEOUT_MS } from '../timing.ts'
 import { urlOf } from './arguments.ts'
 import { type EtcdClient, EtcdError, type EtcdMember, type MemberStatus } from './client.ts'
 
@@ -121,7 +121,7 @@ async function observeStarting(
     // Wait only briefly for a peer. It may be starting too, and a request to a starting etcd hangs.
     const isHealthy = isOwn
       ? hasQuorum
-      : await withTimeout(OTHERS_ANSWER_MS, knowsLeader(etcd, member, clientPort))
+      : await withTimeout(PEER_STATUS_TIMEOUT_MS, knowsLeader(etcd, member, clientPort))
     return { ...member, isLocal: isOwn, node: nodeOf(member), isHealthy: isHealthy ?? false }
   }
 

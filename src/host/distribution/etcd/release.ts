@@ -18,7 +18,7 @@ import { isInUse } from '../../base/processes.ts'
 import type { Content } from '../../downloads/content.ts'
 import { problemOf } from '../../downloads/errors.ts'
 import { etcdNotFetched, notAnEtcdRelease } from '../datastore-problems.ts'
-import { POLL_BLOCKED_MS } from '../timing.ts'
+import { BLOCKED_POLL_INTERVAL_MS } from '../timing.ts'
 
 export type EtcdArchives = KubernetesSettings['artefacts']
 
@@ -45,7 +45,7 @@ export class EtcdRelease {
    * changes.
    */
   downloadIfMissing(onChange: () => void): void {
-    const isDue = !this.#isDownloading && performance.now() - this.#failedAt > POLL_BLOCKED_MS
+    const isDue = !this.#isDownloading && performance.now() - this.#failedAt > BLOCKED_POLL_INTERVAL_MS
     if (isDue && !existsSync(this.binary)) void this.#download(onChange)
   }
 

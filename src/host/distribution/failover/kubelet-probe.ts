@@ -2,12 +2,12 @@
 import { connect } from 'node:net'
 import { setImmediate as readSockets, setTimeout as sleep } from 'node:timers/promises'
 import { errorCode } from '../../../core/base/error-text.ts'
-import { PROBE_MS } from '../../../core/base/timing.ts'
+import { KUBELET_PROBE_TIMEOUT_MS } from '../../../core/base/timing.ts'
 import { KUBELET_PORT } from '../kubernetes/paths.ts'
 
 /**
  * Whether a TCP connection to the kubelet gets no response. A refused connection counts as a response, because the
- * machine is then up, and its pods keep running while k3s restarts. The probe always lasts PROBE_MS, so that muster on
+ * machine is then up, and its pods keep running while k3s restarts. The probe always lasts KUBELET_PROBE_TIMEOUT_MS, so that muster on
  * the probed machine also has that long to show that it is alive.
  */
 export async function isKubeletUnreachable(address: string, port = KUBELET_PORT): Promise<boolean> {
@@ -21,7 +21,7 @@ export async function isKubeletUnreachable(address: string, port = KUBELET_PORT)
     isUnreachable &&= UNREACHABLE_ERRORS.has(errorCode(error) ?? '')
   })
 
-  await sleep(PROBE_MS)
+  await sleep(KUBELET_PROBE_TIMEOUT_MS)
   await readSockets()
   socket.destroy()
   return isUnreachable

@@ -14,7 +14,7 @@ import { snapshotFailed } from '../kubernetes/problems/restore-problems.ts'
 import { readSnapshot, writeSnapshot } from '../kubernetes/start/last-start.ts'
 import { isEarlierEpoch, type Marker, writeMarker } from '../marker.ts'
 import { readOpenedBackup } from '../opened-backup.ts'
-import { RESET_MS, SNAPSHOT_MS } from '../timing.ts'
+import { DATASTORE_RESET_TIMEOUT_MS, ETCD_SNAPSHOT_TIMEOUT_MS } from '../timing.ts'
 import { quarantineK0sData, readData, takeBack } from './data.ts'
 import type { K0sPaths } from './paths.ts'
 
@@ -60,7 +60,7 @@ export async function makeBackup(
   searchPath: string,
 ): Promise<string> {
   const result = await runProgram(binary, ['backup', '--save-path', directory, '--data-dir', paths.data], {
-    timeoutMs: SNAPSHOT_MS,
+    timeoutMs: ETCD_SNAPSHOT_TIMEOUT_MS,
     // Set TMPDIR, because `k0s backup` stages all data there, including container images, and /tmp may be too small.
     env: { PATH: searchPath, TMPDIR: directory },
     isEnvWhole: true,
@@ -134,7 +134,7 @@ export async function restoreBackup(
     join(temporaryDirectory, 'k0s.yaml'),
   ]
   const result = await runProgram(binary, args, {
-    timeoutMs: RESET_MS,
+    timeoutMs: DATASTORE_RESET_TIMEOUT_MS,
     env: { PATH: searchPath, TMPDIR: temporaryDirectory },
     isEnvWhole: true,
     signal: loop.stopped,

@@ -7,7 +7,7 @@ import { forceNewCluster } from '../etcd/force-new-cluster.ts'
 import type { ResetContext } from '../kubernetes/distro.ts'
 import { ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../kubernetes/paths.ts'
 import { resetFailed } from '../kubernetes/problems/restore-problems.ts'
-import { REQUEST_MS } from '../timing.ts'
+import { DATASTORE_REQUEST_TIMEOUT_MS } from '../timing.ts'
 import { readData } from './data.ts'
 import type { K0sPaths } from './paths.ts'
 
@@ -71,7 +71,7 @@ function loopbackArguments(name: string, { etcd, pki }: K0sPaths): string[] {
 async function hasQuorumAlone(): Promise<boolean> {
   try {
     const response = await fetch(`${HEALTH_URL}/health?exclude=NOSPACE`, {
-      signal: AbortSignal.timeout(REQUEST_MS),
+      signal: AbortSignal.timeout(DATASTORE_REQUEST_TIMEOUT_MS),
     })
     return response.ok
   } catch {

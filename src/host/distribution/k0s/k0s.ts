@@ -41,7 +41,7 @@ import type { DatastoreSnapshot } from '../opened-backup.ts'
 import type { ClusterObservation } from '../reconciler/observation.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import type { Launch } from '../service/service.ts'
-import { EVICT_AFTER_MS, UNSTARTED_MS } from '../timing.ts'
+import { EVICT_AFTER_MS, UNSTARTED_LEARNER_GRACE_MS } from '../timing.ts'
 import {
   hasNode,
   K0S_CONFIG_HEADER,
@@ -79,7 +79,7 @@ class K0sDistro implements Distro {
   readonly #departedNodes = new DepartedNodes({
     removalMs: 0,
     evictMs: EVICT_AFTER_MS,
-    unstartedMs: UNSTARTED_MS,
+    unstartedMs: UNSTARTED_LEARNER_GRACE_MS,
   })
 
   constructor(options: K0sOptions) {

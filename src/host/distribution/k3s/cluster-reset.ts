@@ -18,7 +18,7 @@ import { addressMissing } from '../kubernetes/problems/kubernetes-problems.ts'
 import { resetFailed } from '../kubernetes/problems/restore-problems.ts'
 import { isEarlierEpoch, writeMarker } from '../marker.ts'
 import { readOpenedBackup } from '../opened-backup.ts'
-import { RESET_MS } from '../timing.ts'
+import { DATASTORE_RESET_TIMEOUT_MS } from '../timing.ts'
 import { type K3sConfig, k3sArguments, k3sEnvironment } from './arguments.ts'
 import { writeFiles } from './config-files.ts'
 import { readData } from './data.ts'
@@ -74,7 +74,7 @@ export async function resetDatastore(
   // Pass --alsologtostderr even if the user logs to a file, because muster reads stderr to see if the reset succeeded.
   const flags = ['--cluster-reset', '--alsologtostderr', ...restoreFlags]
   const result = await runProgram(binary, k3sArguments(spec, paths, flags), {
-    timeoutMs: RESET_MS,
+    timeoutMs: DATASTORE_RESET_TIMEOUT_MS,
     env: { ...k3sEnvironment(spec, SEARCH_PATH), ...paths.program.environment(paths) },
     isEnvWhole: true,
     signal: loop.stopped,

@@ -36,7 +36,7 @@ import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
 import type { ClusterObservation } from '../reconciler/observation.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import type { Launch } from '../service/service.ts'
-import { EVICT_AFTER_MS, MEMBER_REMOVAL_MS } from '../timing.ts'
+import { EVICT_AFTER_MS, MEMBER_REMOVAL_DELAY_MS } from '../timing.ts'
 import {
   externalIpIn,
   type K3sConfig,
@@ -90,7 +90,7 @@ class K3sDistro implements Distro {
   readonly #clients: K3sClients
   readonly #departedNodes = new DepartedNodes({
     // k3s itself removes the etcd member of a deleted Node, and a learner that has not started after five minutes.
-    removalMs: MEMBER_REMOVAL_MS,
+    removalMs: MEMBER_REMOVAL_DELAY_MS,
     evictMs: EVICT_AFTER_MS,
     unstartedMs: null,
   })

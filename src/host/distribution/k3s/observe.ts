@@ -7,7 +7,7 @@ import { ETCD_UNOBSERVED, type EtcdObservation } from '../etcd/observe.ts'
 import { type ClientCredentials, type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
 import { nullOnApiError, observeEtcd, readCredentials } from '../kubernetes/observe-etcd.ts'
 import { type ClusterObservation, NOTHING_OBSERVED } from '../reconciler/observation.ts'
-import { REQUEST_MS } from '../timing.ts'
+import { DATASTORE_REQUEST_TIMEOUT_MS } from '../timing.ts'
 import type { K3sPaths } from './paths.ts'
 import { cacerts } from './supervisor-api.ts'
 import { caHash } from './tokens.ts'
@@ -41,10 +41,14 @@ async function startupMemberState(): Promise<'voter' | 'learner' | null> {
 
 const etcdCheckStatus = (check: string): Promise<number | null> =>
   new Promise((resolve) => {
-    get(`${ETCD_READY_URL}/${check}`, { signal: AbortSignal.timeout(REQUEST_MS) }, (response) => {
-      response.resume()
-      resolve(response.statusCode ?? null)
-    }).on('error', () => resolve(null))
+    get(
+      `${ETCD_READY_URL}/${check}`,
+      { signal: AbortSignal.timeout(DATASTORE_REQUEST_TIMEOUT_MS) },
+      (response) => {
+        response.resume()
+        resolve(response.statusCode ?? null)
+      },
+    ).on('error', () => resolve(null))
   })
 
 /** Reads the administrator's credentials on a server, or the kubelet's on an agent. Null until k3s has created them. */

@@ -10,7 +10,7 @@ import { runProgram } from '../../base/run-program.ts'
 import type { KubernetesPaths } from '../kubernetes/paths.ts'
 import { resetFailed, snapshotFailed, snapshotMissing } from '../kubernetes/problems/restore-problems.ts'
 import { readSnapshot, writeSnapshot } from '../kubernetes/start/last-start.ts'
-import { SNAPSHOT_MS } from '../timing.ts'
+import { ETCD_SNAPSHOT_TIMEOUT_MS } from '../timing.ts'
 
 export async function ensureSnapshot(
   name: string,
@@ -26,7 +26,7 @@ export async function ensureSnapshot(
   // Override any --etcd-snapshot-dir that the user has set. --dir is an alias that all k3s releases accept.
   const directoryFlags = ['--data-dir', paths.data, '--dir', snapshotDirectory(paths)]
   const result = await runProgram(binary, ['etcd-snapshot', 'save', '--name', name, ...directoryFlags], {
-    timeoutMs: SNAPSHOT_MS,
+    timeoutMs: ETCD_SNAPSHOT_TIMEOUT_MS,
     // Ignore config.yaml: its `server` key would send the command to another server.
     env: { PATH: searchPath, K3S_CONFIG_FILE: '/dev/null', K3S_DATA_DIR: paths.data },
     isEnvWhole: true,

@@ -8,7 +8,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { Taint } from '../../../core/kubernetes/tolerations.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
 import { textLines } from '../../base/files/text-lines.ts'
-import { REQUEST_MS } from '../timing.ts'
+import { DATASTORE_REQUEST_TIMEOUT_MS } from '../timing.ts'
 import { KubernetesApiError, nullOnStatus } from './api-error.ts'
 import { type HttpsRequest, type HttpsResponse, sendRequest } from './https-request.ts'
 import { listObjects, parseResponse, readObject } from './objects.ts'
@@ -163,7 +163,12 @@ async function sendApiRequest(
   }
 
   try {
-    return await sendRequest({ ...request, headers, timeoutMs: REQUEST_MS, bytesMax: RESPONSE_MAX_BYTES })
+    return await sendRequest({
+      ...request,
+      headers,
+      timeoutMs: DATASTORE_REQUEST_TIMEOUT_MS,
+      bytesMax: RESPONSE_MAX_BYTES,
+    })
   } catch (cause) {
     const message = errorText(cause)
     throw new KubernetesApiError('MUSTER_E_KUBERNETES_UNREACHABLE', message, null, { cause })
@@ -186,7 +191,7 @@ async function* watch(
   const outgoing = get(url, {
     agent,
     signal,
-    timeout: REQUEST_MS,
+    timeout: DATASTORE_REQUEST_TIMEOUT_MS,
     headers: { accept: 'application/json' },
   })
   outgoing.on('timeout', () => outgoing.destroy()).on('error', () => undefined)

@@ -6,7 +6,7 @@
 import type { ClusterObservation } from '../reconciler/observation.ts'
 
 /** How long a server must be unresponsive to count as hung: much longer than a disk stall or a defragmentation. */
-export const HUNG_MS = 3 * 60_000
+export const HUNG_AFTER_MS = 3 * 60_000
 
 export class HangWatch {
   /**
@@ -24,6 +24,6 @@ export class HangWatch {
     this.#hasWorked ||= apiReady
     const isUnresponsive = this.#hasWorked && clusterId === null && memberState === 'unknown'
     this.#unresponsiveSince = isUnresponsive ? (this.#unresponsiveSince ?? now) : null
-    return this.#unresponsiveSince !== null && now - this.#unresponsiveSince >= HUNG_MS
+    return this.#unresponsiveSince !== null && now - this.#unresponsiveSince >= HUNG_AFTER_MS
   }
 }

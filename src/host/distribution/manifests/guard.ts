@@ -4,7 +4,7 @@
  *
  * The watchdog is a shell script that reads one line for each lease renewal. It fires on a timeout or a closed pipe.
  */
-import { MANIFEST_LEASE_MS } from '../../../core/base/timing.ts'
+import { MANIFEST_LEASE_DURATION_MS } from '../../../core/base/timing.ts'
 import { startProgram } from '../../base/start-program.ts'
 import { SEARCH_PATH } from '../kubernetes/paths.ts'
 import { type ManifestDirectory, WITHDRAW_SCRIPT } from './files.ts'
@@ -18,7 +18,7 @@ export interface ManifestGuard {
   release(): void
 }
 
-const LEASE_SECONDS = MANIFEST_LEASE_MS / 1_000
+const LEASE_SECONDS = MANIFEST_LEASE_DURATION_MS / 1_000
 /**
  * A shell loop that ends when the daemon stops writing heartbeat bytes to the shell's stdin. dash has no `read -t`, so
  * without bash each heartbeat starts `timeout` and `dd`.

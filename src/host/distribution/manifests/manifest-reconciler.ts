@@ -16,7 +16,7 @@ import type { WriteLog } from '../../base/log/log.ts'
 import type { Content } from '../../downloads/content.ts'
 import { problemOf } from '../datastore-problems.ts'
 import { ChecksumCache, fetchArtefact } from '../kubernetes/program/fetch.ts'
-import { POLL_BLOCKED_MS } from '../timing.ts'
+import { BLOCKED_POLL_INTERVAL_MS } from '../timing.ts'
 import {
   installManifest,
   type ManifestDirectory,
@@ -53,7 +53,7 @@ export class ManifestReconciler {
   /** The planned manifests that are encrypted, by checksum. They are never handed to k3s or k0s. */
   readonly #encrypted = new Map<string, HostProblem>()
   readonly #loop = new ControllerLoop({
-    reconcile: () => this.#reconcile().then(() => POLL_BLOCKED_MS),
+    reconcile: () => this.#reconcile().then(() => BLOCKED_POLL_INTERVAL_MS),
     isCoalesced: true,
   })
   #spec: ManifestsSpec | null

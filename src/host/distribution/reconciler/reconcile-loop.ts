@@ -7,7 +7,7 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { DistributionSpec } from '../../../core/plan/specs.ts'
 import { type Controller, ControllerLoop } from '../../base/controller-loop.ts'
 import { problemOf } from '../datastore-problems.ts'
-import { FAST_PHASE_MS, POLL_BLOCKED_MS, POLL_UNHEALTHY_MS } from '../timing.ts'
+import { BLOCKED_POLL_INTERVAL_MS, FAST_PHASE_DURATION_MS, UNHEALTHY_POLL_INTERVAL_MS } from '../timing.ts'
 import { isTransient } from './transient-problems.ts'
 
 export interface ReconcileSteps {
@@ -72,7 +72,9 @@ export class ReconcileLoop {
   }
 
   pollMs(): number {
-    return performance.now() - this.#changedAt < FAST_PHASE_MS ? this.#steps.pollFastMs : POLL_UNHEALTHY_MS
+    return performance.now() - this.#changedAt < FAST_PHASE_DURATION_MS
+      ? this.#steps.pollFastMs
+      : UNHEALTHY_POLL_INTERVAL_MS
   }
 
   /**
@@ -108,6 +110,6 @@ export class ReconcileLoop {
   #recordFailure(error: unknown): number {
     const problem = problemOf(error, this.#steps.directory)
     this.#problems = [...this.#problems.filter(({ code }) => code !== problem.code), problem]
-    return isTransient(problem) ? this.pollMs() : POLL_BLOCKED_MS
+    return isTransient(problem) ? this.pollMs() : BLOCKED_POLL_INTERVAL_MS
   }
 }

@@ -28,11 +28,11 @@ import { sameDatastore } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
 import {
+  BLOCKED_POLL_INTERVAL_MS,
   bootstrapBackoffMs,
-  POLL_BLOCKED_MS,
-  POLL_EVICT_MS,
-  POLL_HEALTHY_MS,
-  POLL_IDLE_MS,
+  EVICT_POLL_INTERVAL_MS,
+  HEALTHY_POLL_INTERVAL_MS,
+  STOPPED_POLL_INTERVAL_MS,
 } from '../timing.ts'
 import type { DatastoreBackend, MemberSpec, ReconcilerHandle } from './backend.ts'
 import { ensureOwnData } from './data-ownership.ts'
@@ -144,20 +144,21 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
 
     // There is no desired state yet. Leftover etcd data on disk prevents this machine from forming a cluster, so poll
     // more often in that case, to notice quickly when an operator removes the data.
-    if (spec === null) return this.#backend.readData().isPresent ? POLL_BLOCKED_MS : POLL_IDLE_MS
+    if (spec === null)
+      return this.#backend.readData().isPresent ? BLOCKED_POLL_INTERVAL_MS : STOPPED_POLL_INTERVAL_MS
 
     const backendSpec = this.#isForBackend(spec) ? spec : null
     const isPrepared = backendSpec === null || this.#backend.prepare(backendSpec)
     if (backendSpec !== null && backendSpec.action !== 'stop') return this.#applySpec(backendSpec, isPrepared)
 
     await this.#stopService('it should not run here')
-    return isPrepared ? POLL_IDLE_MS : POLL_BLOCKED_MS
+    return isPrepared ? STOPPED_POLL_INTERVAL_MS : BLOCKED_POLL_INTERVAL_MS
   }
 
   async #applySpec(spec: Spec, isPrepared: boolean): Promise<number> {
     const { service } = this.#backend
     if (spec.action === 'reset' && !sameDatastore(this.#backend.readData().marker, spec)) {
-      if (!isPrepared) return POLL_BLOCKED_MS
+      if (!isPrepared) return BLOCKED_POLL_INTERVAL_MS
       await this.#backend.reset(spec)
       return 0
     }
@@ -174,7 +175,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
     const waitMs = service.restartAt - performance.now()
     this.#loop.addProblem(service.failure)
     if (waitMs > 0) return waitMs
-    if (!isPrepared) return POLL_BLOCKED_MS
+    if (!isPrepared) return BLOCKED_POLL_INTERVAL_MS
 
     // Check once more for a running etcd, k3s or k0s, to avoid starting a duplicate. If the previous daemon crashed
     // just after forking the process, the process may not have been recognisable at the earlier check.
@@ -269,7 +270,7 @@ export class DatastoreReconciler<Spec extends MemberSpec, Desired> implements Di
     if (spec.action !== 'run' || !backend.isJoined(spec, observed)) return this.#loop.pollMs()
     const isBusy = await backend.maintain(spec, desired, observed)
     if (!backend.isReady(spec, observed)) return this.#loop.pollMs()
-    return isBusy ? POLL_EVICT_MS : POLL_HEALTHY_MS
+    return isBusy ? EVICT_POLL_INTERVAL_MS : HEALTHY_POLL_INTERVAL_MS
   }
 
   async #stopService(reason: string): Promise<void> {

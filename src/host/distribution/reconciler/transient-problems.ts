@@ -1,21 +1,21 @@
 /** Delays reporting some problems until they have persisted, because most startup problems resolve on their own. */
 import type { HostProblem, ProblemCode, ProblemRow } from '../../../core/base/problem.ts'
-import { NO_LEADER_GRACE_MS, NO_RESPONSE_GRACE_MS, PATIENCE_MS } from '../timing.ts'
+import { NO_LEADER_GRACE_MS, NO_RESPONSE_GRACE_MS, TRANSIENT_PROBLEM_GRACE_MS } from '../timing.ts'
 
 const KUBERNETES_DELAYS: Readonly<Partial<Record<ProblemRow, number>>> = {
-  'KIND.interface-missing': PATIENCE_MS,
-  'KIND.no-server': PATIENCE_MS,
-  'KIND.no-agent-secret': PATIENCE_MS,
-  'KIND.no-authority': PATIENCE_MS,
-  'KIND.server-unreachable': PATIENCE_MS,
+  'KIND.interface-missing': TRANSIENT_PROBLEM_GRACE_MS,
+  'KIND.no-server': TRANSIENT_PROBLEM_GRACE_MS,
+  'KIND.no-agent-secret': TRANSIENT_PROBLEM_GRACE_MS,
+  'KIND.no-authority': TRANSIENT_PROBLEM_GRACE_MS,
+  'KIND.server-unreachable': TRANSIENT_PROBLEM_GRACE_MS,
   'KIND.learner-waits': NO_LEADER_GRACE_MS,
   'KIND.not-ready': NO_RESPONSE_GRACE_MS,
 }
 
 /** How long each problem code must persist before it is reported. Other problems are reported immediately. */
 const REPORT_DELAYS: Readonly<Partial<Record<ProblemCode, number>>> = {
-  'datastore.address-missing': PATIENCE_MS,
-  'datastore.no-member-reachable': PATIENCE_MS,
+  'datastore.address-missing': TRANSIENT_PROBLEM_GRACE_MS,
+  'datastore.no-member-reachable': TRANSIENT_PROBLEM_GRACE_MS,
   'datastore.change-refused': NO_LEADER_GRACE_MS,
   'datastore.no-quorum': NO_LEADER_GRACE_MS,
   'datastore.not-answering': NO_RESPONSE_GRACE_MS,

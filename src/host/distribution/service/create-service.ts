@@ -1,7 +1,7 @@
 /** Creates the Service that runs k3s or k0s under systemd, OpenRC or muster's own supervisor. */
 import type { KubernetesPaths } from '../kubernetes/paths.ts'
 import { unusableBinary } from '../kubernetes/problems/kubernetes-problems.ts'
-import { KUBERNETES_END_GRACE_MS } from '../timing.ts'
+import { KUBERNETES_STOP_GRACE_MS } from '../timing.ts'
 import { detachedService, pidByOutput } from './detached-service.ts'
 import { managedService } from './managed-service.ts'
 import { openrc } from './openrc.ts'
@@ -26,7 +26,7 @@ export function createService(
         log,
         exitReason,
         withoutEtcd,
-        graceMs: KUBERNETES_END_GRACE_MS,
+        graceMs: KUBERNETES_STOP_GRACE_MS,
         find: () => pidByOutput({ path: log }),
         unusable: async (binary: string, output: string) => unusableBinary(kind, binary, output),
       }

@@ -8,7 +8,7 @@ import type { OutputLog } from '../../base/log/output-log.ts'
 import { commandLineOf, endProcess, startTimeOf } from '../../base/processes.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
 import { type StartedProgram, startProgram } from '../../base/start-program.ts'
-import { PRESENCE_MS } from '../timing.ts'
+import { ADOPTED_POLL_INTERVAL_MS } from '../timing.ts'
 
 export interface DetachedProcess {
   readonly pid: number
@@ -74,7 +74,7 @@ export function adoptDetached(pid: number, log: OutputLog, onExit: OnExit): Deta
   if (startTime === null) return null
 
   const isRunning = (): boolean => startTimeOf(pid) === startTime
-  const stopPolling = pollEvery(PRESENCE_MS, () => {
+  const stopPolling = pollEvery(ADOPTED_POLL_INTERVAL_MS, () => {
     if (isRunning()) return
     stopPolling()
     onExit()

@@ -3,7 +3,7 @@
 import { backOffMs } from '../../../core/base/back-off.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { RESTART_MAX_MS, RESTART_MIN_MS, STABLE_MS } from '../timing.ts'
+import { RESTART_BACKOFF_MAX_MS, RESTART_BACKOFF_MIN_MS, STABLE_AFTER_MS } from '../timing.ts'
 import type { DetachedProcess, OnExit } from './detached.ts'
 
 export interface ExitReport {
@@ -70,8 +70,8 @@ export class Supervisor {
     if (endedProcess === null || endedProcess.isRunning()) return false
 
     this.#process = null
-    this.#failures = now - endedProcess.since > STABLE_MS ? 1 : this.#failures + 1
-    this.#restartAt = now + backOffMs(this.#failures, RESTART_MIN_MS, RESTART_MAX_MS)
+    this.#failures = now - endedProcess.since > STABLE_AFTER_MS ? 1 : this.#failures + 1
+    this.#restartAt = now + backOffMs(this.#failures, RESTART_BACKOFF_MIN_MS, RESTART_BACKOFF_MAX_MS)
 
     const { lastMessage, wasRemoved, failure } = this.#supervised.explainExit(endedProcess, this.#failures)
     this.#wasRemoved = wasRemoved

@@ -4,7 +4,11 @@
  */
 
 import type { PathKind } from '../../../core/plan/specs.ts'
-import { CANDIDATE_MS, CANDIDATE_UNHEARD_MS, HANDSHAKE_FRESH_MS } from './mesh-timing.ts'
+import {
+  ENDPOINT_SHORT_TRIAL_DURATION_MS,
+  ENDPOINT_TRIAL_DURATION_MS,
+  HANDSHAKE_TTL_MS,
+} from './mesh-timing.ts'
 import type { WireguardPeer } from './wg.ts'
 
 export interface EndpointSearch {
@@ -59,7 +63,7 @@ export interface EndpointChoice {
 
 /**
  * Chooses a peer's endpoint. A working path keeps its endpoint, which roams with the peer, unless the peer has
- * advertised a replacement. Otherwise each candidate is tried for {@link CANDIDATE_MS}, untried ones first. The TCP
+ * advertised a replacement. Otherwise each candidate is tried for {@link ENDPOINT_TRIAL_DURATION_MS}, untried ones first. The TCP
  * tunnel is tried second, right after the peer's best address.
  * @param restartsOnCollision whether this side restarts the handshake after a collision; true on one side of each pair
  */
@@ -135,8 +139,8 @@ function classifyPath(
 ): Pick<EndpointChoice, 'path' | 'why'> {
   if (isTunnelGone) return { path: 'none', why: 'its tunnel is gone' }
   if (stampS === null) return { path: 'none', why: 'no handshake yet' }
-  if (now - handshakeAt >= HANDSHAKE_FRESH_MS) {
-    return { path: 'none', why: `no handshake for ${HANDSHAKE_FRESH_MS / 1_000} s` }
+  if (now - handshakeAt >= HANDSHAKE_TTL_MS) {
+    return { path: 'none', why: `no handshake for ${HANDSHAKE_TTL_MS / 1_000} s` }
   }
   if (isRelayed) return { path: 'relayed', why: 'handshakes succeed' }
   if (cutBytes !== null) return { path: 'none', why: 'nothing received since its tunnel was lost' }
@@ -157,7 +161,7 @@ function handshakePendingSince(
  * the same time. Each side then drops the other's response, and WireGuard retries only after five seconds.
  */
 const hasCollided = (firstPacketAt: number | null, now: number): boolean =>
-  firstPacketAt !== null && now - firstPacketAt >= CANDIDATE_UNHEARD_MS
+  firstPacketAt !== null && now - firstPacketAt >= ENDPOINT_SHORT_TRIAL_DURATION_MS
 
 function newlyAdvertised(previous: EndpointSearch | null, addresses: readonly string[]): string | null {
   if (previous === null) return null
@@ -240,7 +244,8 @@ function nextCandidate(
 
   const untried = candidates.find((candidate) => !previous.triedEndpoints.includes(candidate))
   const isShortTrial = untried !== undefined && hasReceivedNothing(observed) && !previous.isHandshakeRestarted
-  if (now - previous.triedAt < (isShortTrial ? CANDIDATE_UNHEARD_MS : CANDIDATE_MS)) return null
+  if (now - previous.triedAt < (isShortTrial ? ENDPOINT_SHORT_TRIAL_DURATION_MS : ENDPOINT_TRIAL_DURATION_MS))
+    return null
 
   const candidateToTry =
     untried ?? candidates[(candidates.indexOf(previous.tried ?? '') + 1) % candidates.length] ?? bestCandidate

@@ -1,5 +1,10 @@
 /** Uses the interface's packet counters, which are cheap to read, to decide when `wg show` is worth running. */
-import { POLL_ACTIVE_MS, POLL_BUSY_MS, PRESENCE_MS, PRESENCE_QUIET_MS } from './mesh-timing.ts'
+import {
+  INTERFACE_CHECK_IDLE_INTERVAL_MS,
+  INTERFACE_CHECK_INTERVAL_MS,
+  POLL_ACTIVE_INTERVAL_MS,
+  POLL_UNANSWERED_INTERVAL_MS,
+} from './mesh-timing.ts'
 
 export interface PacketCounters {
   readonly sent: number
@@ -17,7 +22,7 @@ export class InterfaceActivity {
   #isQuiet = false
 
   get checkIntervalMs(): number {
-    return this.#isQuiet ? PRESENCE_QUIET_MS : PRESENCE_MS
+    return this.#isQuiet ? INTERFACE_CHECK_IDLE_INTERVAL_MS : INTERFACE_CHECK_INTERVAL_MS
   }
 
   recordPoll(packets: PacketCounters, hasUnansweredData: boolean, now: number): void {
@@ -33,9 +38,11 @@ export class InterfaceActivity {
     this.#isQuiet = !isAnswered && packets.sent === this.#lastCounters.sent
     this.#lastCounters = packets
 
-    const intervalMs = isAnswered && !this.#hasUnansweredData ? POLL_ACTIVE_MS : POLL_BUSY_MS
+    const intervalMs =
+      isAnswered && !this.#hasUnansweredData ? POLL_ACTIVE_INTERVAL_MS : POLL_UNANSWERED_INTERVAL_MS
     return (
-      packets.sent !== this.#countersAtLastPoll.sent && now - this.#polledAt >= intervalMs - POLL_BUSY_MS / 2
+      packets.sent !== this.#countersAtLastPoll.sent &&
+      now - this.#polledAt >= intervalMs - POLL_UNANSWERED_INTERVAL_MS / 2
     )
   }
 }

@@ -19,18 +19,18 @@ import { InterfaceActivity } from './interface-activity.ts'
 import { KernelRoutes } from './kernel-routes.ts'
 import { lesserPaths, portTaken, problemOf, toolFailed } from './mesh-problems.ts'
 import {
-  BETTER_PROBE_MS,
-  FAST_PHASE_MS,
-  MISSING_PHASE_MS,
-  OVERLAP_RETRY_MS,
-  POLL_ABSENT_MS,
-  POLL_FAST_MS,
-  POLL_MISSING_MS,
-  POLL_QUIET_MS,
-  PRESENCE_MS,
-  RETRY_MAX_MS,
-  RETRY_MIN_MS,
-  STABLE_MS,
+  BETTER_PATH_PROBE_INTERVAL_MS,
+  FAST_POLL_DURATION_MS,
+  INTERFACE_CHECK_INTERVAL_MS,
+  INTERFACE_STABLE_AFTER_MS,
+  MESH_BACKOFF_MAX_MS,
+  MESH_BACKOFF_MIN_MS,
+  OVERLAP_RETRY_INTERVAL_MS,
+  PEER_OFFLINE_AFTER_MS,
+  POLL_FAST_INTERVAL_MS,
+  POLL_IDLE_INTERVAL_MS,
+  POLL_OFFLINE_INTERVAL_MS,
+  POLL_UNREACHABLE_INTERVAL_MS,
 } from './mesh-timing.ts'
 import type { TunnelNetwork } from './nat-traversal/peer-tunnel.ts'
 import { type IpLink, linkCommands, linkNamed } from './network-scan.ts'
@@ -268,7 +268,7 @@ class MeshReconciler implements Mesh {
     const areAllDirect = this.#paths.all.every(({ kind }) => kind === 'direct')
     return Math.min(
       Math.max(dueAt - performance.now(), 0),
-      areAllDirect ? this.#activity.checkIntervalMs : PRESENCE_MS,
+      areAllDirect ? this.#activity.checkIntervalMs : INTERFACE_CHECK_INTERVAL_MS,
     )
   }
 
@@ -300,10 +300,10 @@ class MeshReconciler implements Mesh {
         await (isDisabled ? this.#tearDown(spec) : this.#bringUp(spec))
         this.#appliedSpec = spec
         this.#changedAt = performance.now()
-        this.#scheduledPollAt = this.#changedAt + (isDisabled ? POLL_QUIET_MS : POLL_FAST_MS)
+        this.#scheduledPollAt = this.#changedAt + (isDisabled ? POLL_IDLE_INTERVAL_MS : POLL_FAST_INTERVAL_MS)
         this.#clearProblem()
       } else if (isRerouted || now >= this.#nextPollAt || (!isDisabled && this.#mayHaveDeadPath(now))) {
-        this.#scheduledPollAt = now + POLL_QUIET_MS
+        this.#scheduledPollAt = now + POLL_IDLE_INTERVAL_MS
         this.#isPollRequested = false
         if (!isDisabled) await this.#queue.run(() => this.#poll())
       }
@@ -347,7 +347,7 @@ class MeshReconciler implements Mesh {
 
   /** The earliest time for the next `wg show`. Peers can trigger these polls, so their rate must be limited. */
   get #earliestPollAt(): number {
-    return this.#lastPolledAt + POLL_FAST_MS
+    return this.#lastPolledAt + POLL_FAST_INTERVAL_MS
   }
 
   /** If the mesh is disabled, removes the interface that an earlier configuration or daemon run left behind. */
@@ -439,7 +439,7 @@ class MeshReconciler implements Mesh {
       Math.min(now + this.#pollIntervalMs(now), this.#paths.punchAt),
       this.#earliestPollAt,
     )
-    if (this.#createdAt !== null && now - this.#createdAt > STABLE_MS) this.#failures = 0
+    if (this.#createdAt !== null && now - this.#createdAt > INTERFACE_STABLE_AFTER_MS) this.#failures = 0
   }
 
   async #setEndpoint(peer: NodeId, endpoint: string | null, sendsImmediately: boolean): Promise<void> {
@@ -495,10 +495,10 @@ class MeshReconciler implements Mesh {
     const areAllWorking = this.#paths.all.every(({ isWorking }) => isWorking)
     const sinceChangeMs = now - this.#changedAt
 
-    if (!areAllWorking && sinceChangeMs < FAST_PHASE_MS) return POLL_FAST_MS
-    if (this.#paths.all.some(({ preferred }) => preferred.isUnsettled)) return BETTER_PROBE_MS
-    if (areAllWorking) return POLL_QUIET_MS
-    return sinceChangeMs < MISSING_PHASE_MS ? POLL_MISSING_MS : POLL_ABSENT_MS
+    if (!areAllWorking && sinceChangeMs < FAST_POLL_DURATION_MS) return POLL_FAST_INTERVAL_MS
+    if (this.#paths.all.some(({ preferred }) => preferred.isUnsettled)) return BETTER_PATH_PROBE_INTERVAL_MS
+    if (areAllWorking) return POLL_IDLE_INTERVAL_MS
+    return sinceChangeMs < PEER_OFFLINE_AFTER_MS ? POLL_UNREACHABLE_INTERVAL_MS : POLL_OFFLINE_INTERVAL_MS
   }
 
   #checkResult(tool: NetworkTool, outcome: ProgramOutcome): void {
@@ -523,7 +523,7 @@ class MeshReconciler implements Mesh {
 
   #recordFailure(problem: HostProblem): void {
     this.#failures += 1
-    const delayMs = problem.code === 'mesh.range-overlap' ? OVERLAP_RETRY_MS : this.#backOffMs()
+    const delayMs = problem.code === 'mesh.range-overlap' ? OVERLAP_RETRY_INTERVAL_MS : this.#backOffMs()
     this.#retryAt = performance.now() + delayMs
 
     if (this.#problem?.code !== problem.code) {
@@ -534,7 +534,7 @@ class MeshReconciler implements Mesh {
   }
 
   #backOffMs(): number {
-    return backOffMs(this.#failures, RETRY_MIN_MS, RETRY_MAX_MS)
+    return backOffMs(this.#failures, MESH_BACKOFF_MIN_MS, MESH_BACKOFF_MAX_MS)
   }
 
   #clearProblem(): void {

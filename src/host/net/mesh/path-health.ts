@@ -5,13 +5,13 @@
 
 import { backOffMs } from '../../../core/base/back-off.ts'
 import type { PathKind } from '../../../core/plan/specs.ts'
-import { POLL_BUSY_MS, PUNCH_MAX_MS, PUNCH_MIN_MS } from './mesh-timing.ts'
+import { POLL_UNANSWERED_INTERVAL_MS, PUNCH_BACKOFF_MAX_MS, PUNCH_BACKOFF_MIN_MS } from './mesh-timing.ts'
 import type { WireguardPeer } from './wg.ts'
 
 /** The size of a WireGuard keepalive. A byte counter that grows by more indicates real traffic. */
 const KEEPALIVE_BYTES = 32
 /** A path is suspected to be dead once sent data has gone unanswered for this long. */
-const REPLY_TIMEOUT_MS = 2 * POLL_BUSY_MS
+const REPLY_TIMEOUT_MS = 2 * POLL_UNANSWERED_INTERVAL_MS
 /**
  * A direct path counts as unresponsive when sent data gets no reply within a timeout. Each false alarm doubles that
  * timeout, up to this many times.
@@ -42,7 +42,7 @@ export function nextPathHealth(
 ): PathHealth {
   const { receivedBytes = 0, sentBytes = 0 } = observed ?? {}
   if (previous === null || previous.path !== path) {
-    const punchAt = now + PUNCH_MIN_MS
+    const punchAt = now + PUNCH_BACKOFF_MIN_MS
     const zeroCounters = { unansweredMs: 0, answeredPolls: 0, failures: 0 }
     return {
       path,
@@ -59,7 +59,7 @@ export function nextPathHealth(
   const hasSent = sentBytes - previous.sentBytes > KEEPALIVE_BYTES
   // Estimate how long the data sent since the last poll has waited for a reply. Polls can be far apart and the data may
   // have been sent just now, so cap the estimate. Otherwise a healthy path could look dead.
-  const waitedMs = hasSent ? Math.min(now - previous.updatedAt, POLL_BUSY_MS) : 0
+  const waitedMs = hasSent ? Math.min(now - previous.updatedAt, POLL_UNANSWERED_INTERVAL_MS) : 0
   const answeredPolls = isAnswered ? previous.answeredPolls + 1 : 0
 
   // Reset the retry backoff of NAT hole punching if an IP address has changed, or the peer is directly reachable again.
@@ -99,5 +99,5 @@ export const afterPunching = (health: PathHealth, now: number): PathHealth => ({
   ...health,
   unansweredMs: 0,
   failures: health.failures + 1,
-  nextPunchAt: now + backOffMs(health.failures + 2, PUNCH_MIN_MS, PUNCH_MAX_MS),
+  nextPunchAt: now + backOffMs(health.failures + 2, PUNCH_BACKOFF_MIN_MS, PUNCH_BACKOFF_MAX_MS),
 })

@@ -26,7 +26,7 @@ import {
 } from './endpoint-choice.ts'
 import { PUNCHED_ENDPOINTS_MAX } from './endpoints.ts'
 import { haveCommonIpVersion } from './ip-version.ts'
-import { BETTER_PROBE_MS, PUNCH_PROBE_MS, TUNNEL_AFTER_MS } from './mesh-timing.ts'
+import { BETTER_PATH_PROBE_INTERVAL_MS, PUNCH_PROBE_DELAY_MS, TUNNEL_AFTER_MS } from './mesh-timing.ts'
 import { type EndpointControl, HolePunching, type PunchingResult } from './nat-traversal/hole-punching.ts'
 import type { NatType } from './nat-traversal/observed-endpoints.ts'
 import { PeerTunnel, type TunnelNetwork } from './nat-traversal/peer-tunnel.ts'
@@ -280,7 +280,7 @@ export class PeerPath {
     } catch (error) {
       this.#options.log('warn', 'mesh.path.move-failed', { id: this.peer.id, message: errorText(error) })
     }
-    this.#nextProbeAt = now + BETTER_PROBE_MS
+    this.#nextProbeAt = now + BETTER_PATH_PROBE_INTERVAL_MS
   }
 
   #updateTunnel(health: PathHealth, usesTunnel: boolean, now: number): void {
@@ -368,7 +368,7 @@ export class PeerPath {
       probe: async (endpoints, tunnelEndpoint) => {
         for (const candidate of endpoints) {
           await setEndpoint(id, candidate, true)
-          await sleep(PUNCH_PROBE_MS)
+          await sleep(PUNCH_PROBE_DELAY_MS)
         }
         await setEndpoint(id, tunnelEndpoint, false)
       },

@@ -22,7 +22,7 @@ import {
   toolFailed,
   userspaceFailed,
 } from './mesh-problems.ts'
-import { USERSPACE_END_MS, USERSPACE_START_MS } from './mesh-timing.ts'
+import { USERSPACE_START_TIMEOUT_MS, USERSPACE_STOP_TIMEOUT_MS } from './mesh-timing.ts'
 import { type IpLink, linkNamed, scanNetwork } from './network-scan.ts'
 import { permissionError, runNetworkTool, toolEnvironment } from './network-tools.ts'
 import { parseDump, type WireguardDump } from './wg.ts'
@@ -150,12 +150,12 @@ async function startUserspace(name: string, onExit: () => void): Promise<void> {
     }
   })
 
-  const deadline = performance.now() + USERSPACE_START_MS
+  const deadline = performance.now() + USERSPACE_START_TIMEOUT_MS
   while (!(await isListening(socket))) {
     if (exitError !== null) throw exitError
     if (performance.now() > deadline) {
       child.kill('SIGKILL')
-      throw userspaceFailed(name, `did not answer in ${USERSPACE_START_MS / 1_000} s`)
+      throw userspaceFailed(name, `did not answer in ${USERSPACE_START_TIMEOUT_MS / 1_000} s`)
     }
     await Promise.race([sleep(10), exited])
   }
@@ -197,7 +197,7 @@ async function isUserspaceProcess(pid: number, name: string): Promise<boolean> {
 
 async function stopUserspace(name: string, pid: number): Promise<void> {
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
-    const deadline = performance.now() + USERSPACE_END_MS
+    const deadline = performance.now() + USERSPACE_STOP_TIMEOUT_MS
     // Before each signal, check that the PID still belongs to wireguard-go, because the kernel reuses PIDs.
     while (await isUserspaceProcess(pid, name)) {
       if (performance.now() > deadline) break

@@ -6,7 +6,7 @@ import { announcedAddresses } from './addresses/cluster-internal.ts'
 import { listenError } from './addresses/listen-error.ts'
 import { confirmedListenAddresses } from './addresses/local-addresses.ts'
 import { type AccessRevocation, startAccessRevocation } from './admission/access-revocation.ts'
-import { BLOCKED_MS } from './admission/blocked-peers.ts'
+import { BLOCK_DURATION_MS } from './admission/blocked-peers.ts'
 import { createGatekeeper, type Gatekeeper } from './admission/connection-gater.ts'
 import { trackConnectedPeers } from './connections/connected-peers.ts'
 import { limitConnections, TARGET_CONNECTIONS } from './connections/connection-limit.ts'
@@ -150,7 +150,7 @@ async function startConnectionServices(
     requestConnection: dialling.want,
     ping: (connection) => void roundTrips.pingNow(connection),
     blockPeer: (peer, reason) => {
-      dialling.postpone(peer, BLOCKED_MS)
+      dialling.postpone(peer, BLOCK_DURATION_MS)
       revocation.block(peer, reason)
     },
   })

@@ -18,9 +18,9 @@ import { endpointAt } from '../mesh/nat-traversal/observed-endpoints.ts'
 import { relayRequest, textSchema } from '../p2p/relay/relay-requests.ts'
 import type { Network } from '../p2p/types.ts'
 import { startRequest, viaConnection } from '../rpc/exchange.ts'
-import { PORT_MS, PORT_PROTOCOL } from './protocol.ts'
+import { PORT_DISCOVERY_TIMEOUT_MS, PORT_PROTOCOL } from './protocol.ts'
 
-const PORT_REQUEST = { ...relayRequest(PORT_PROTOCOL), timeoutMs: PORT_MS }
+const PORT_REQUEST = { ...relayRequest(PORT_PROTOCOL), timeoutMs: PORT_DISCOVERY_TIMEOUT_MS }
 const POLL_INTERVAL_MS = 1_000
 const BACKOFF_MIN_MS = KEEPALIVE_INTERVAL_S * 1_000
 /**
@@ -85,7 +85,7 @@ export async function requestObservedPort(
 ): Promise<string> {
   const endpoint = await ipv4Endpoint([serverConnection.remoteAddr, ...configured])
   const key = keyText(randomBytes(32))
-  const signal = AbortSignal.timeout(PORT_MS)
+  const signal = AbortSignal.timeout(PORT_DISCOVERY_TIMEOUT_MS)
   const { response: answer, conversation } = await startRequest(
     viaConnection(serverConnection),
     PORT_REQUEST,

@@ -42,4 +42,4 @@ export const PORT_PROTOCOL = '/muster/port/1'
  * The timeout for asking a rendezvous server for this machine's public port. It allows for two WireGuard handshake
  * retries, 5 s apart.
  */
-export const PORT_MS = 12_000
+export const PORT_DISCOVERY_TIMEOUT_MS = 12_000

@@ -4,18 +4,18 @@ import { backOffMs } from '../../../core/base/back-off.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 
 /** How often a machine that has found its cluster republishes its addresses, so that new machines can find it. */
-export const SETTLED_PAUSE_MS = 60 * 60_000
-export const PAUSE_MIN_MS = 5_000
-export const PAUSE_MAX_MS = 10 * 60_000
+export const REPUBLISH_INTERVAL_MS = 60 * 60_000
+export const VISIT_BACKOFF_MIN_MS = 5_000
+export const VISIT_BACKOFF_MAX_MS = 10 * 60_000
 /**
  * The maximum backoff while no rendezvous server answers. It is short, because such retries put no load on a server,
  * and an operator may be fixing the firewall.
  */
-export const UNREACHED_MAX_MS = 30_000
+export const UNREACHABLE_BACKOFF_MAX_MS = 30_000
 /**
  * How long the leader or a peer must be missing to trigger a rendezvous lookup. It outlasts a normal leader election.
  */
-export const LOST_MS = 15_000
+export const PEER_LOST_AFTER_MS = 15_000
 /**
  * The rate limit for republishing this machine's addresses ahead of schedule. Losing a peer triggers republishing in
  * case our public IP has changed, but usually the peer was just powered off.
@@ -53,13 +53,14 @@ export class VisitSchedule {
     const isPeerMissing = [...this.#inboundPeers].some(isUnreachable)
     this.#peerMissingSince = isPeerMissing ? (this.#peerMissingSince ?? now) : null
 
-    const isMissingForLong = this.#peerMissingSince !== null && now - this.#peerMissingSince >= LOST_MS
+    const isMissingForLong =
+      this.#peerMissingSince !== null && now - this.#peerMissingSince >= PEER_LOST_AFTER_MS
     if (!this.#mustRepublish && (hasMoved || isMissingForLong))
       this.#mustRepublish = this.#earlyVisitLimit.take(1, now)
   }
 
   hasCluster(now: number): boolean {
-    return now - this.#leaderSeenAt < LOST_MS
+    return now - this.#leaderSeenAt < PEER_LOST_AFTER_MS
   }
 
   /** Records a rendezvous lookup's result: whether our addresses were published, and whether any server answered. */
@@ -77,9 +78,10 @@ export class VisitSchedule {
    * cluster, or if peers may need its new address.
    */
   nextDelayMs(now: number): number {
-    if (this.#mustRepublish) return PAUSE_MIN_MS
-    if (this.#isPublished && this.hasCluster(now)) return SETTLED_PAUSE_MS
-    const backoffMaxMs = this.#isReached || this.hasCluster(now) ? PAUSE_MAX_MS : UNREACHED_MAX_MS
-    return backOffMs(Math.max(this.#failures, 1), PAUSE_MIN_MS, backoffMaxMs)
+    if (this.#mustRepublish) return VISIT_BACKOFF_MIN_MS
+    if (this.#isPublished && this.hasCluster(now)) return REPUBLISH_INTERVAL_MS
+    const backoffMaxMs =
+      this.#isReached || this.hasCluster(now) ? VISIT_BACKOFF_MAX_MS : UNREACHABLE_BACKOFF_MAX_MS
+    return backOffMs(Math.max(this.#failures, 1), VISIT_BACKOFF_MIN_MS, backoffMaxMs)
   }
 }

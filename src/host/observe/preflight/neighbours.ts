@@ -6,7 +6,7 @@ import { NEIGHBOUR_PATHS, type NeighbourPath, type NeighbourReport } from './nei
 const CLOCK_SKEW_MAX_MS = 60_000
 /** How long a failure must last to be reported. The mesh needs about 20 s to recover from an IP or token change. */
 export const REPORT_AFTER_MS = 30_000
-export const FORGET_MS = 30_000
+export const NEIGHBOUR_TTL_MS = 30_000
 
 interface Neighbour {
   report: NeighbourReport
@@ -34,7 +34,7 @@ export class Neighbours {
   recordProbe(peer: string, path: NeighbourPath, hasArrived: boolean, now: number): void {
     const key = `${peer} ${path}`
     const failure = this.#failures.get(key)
-    const isOngoing = failure !== undefined && now - failure.at <= FORGET_MS
+    const isOngoing = failure !== undefined && now - failure.at <= NEIGHBOUR_TTL_MS
     if (hasArrived) this.#failures.delete(key)
     else this.#failures.set(key, { since: isOngoing ? failure.since : now, at: now })
   }
@@ -64,7 +64,7 @@ export class Neighbours {
       const failure = this.#failures.get(`${peer} ${path}`)
       return (
         failure !== undefined &&
-        now - failure.at <= FORGET_MS &&
+        now - failure.at <= NEIGHBOUR_TTL_MS &&
         failure.at - failure.since >= REPORT_AFTER_MS
       )
     })
@@ -72,7 +72,7 @@ export class Neighbours {
 
   problems(now: number, port: number, interfaceName: string): HostProblem[] {
     for (const [peer, { lastSeenAt }] of this.#neighbours)
-      if (now - lastSeenAt > FORGET_MS) this.#neighbours.delete(peer)
+      if (now - lastSeenAt > NEIGHBOUR_TTL_MS) this.#neighbours.delete(peer)
     const sortedNeighbours = [...this.#neighbours].sort(([, a], [, b]) =>
       a.report.name < b.report.name ? -1 : 1,
     )

@@ -7,7 +7,7 @@
  */
 import * as z from 'zod'
 import { rejectAutoRebooters } from '../rebooters/rebooters.ts'
-import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { withLayout } from './oci-layout.ts'
 import { deploymentOf } from './ostree.ts'
@@ -150,7 +150,7 @@ export class BootcTool implements SlotTool {
   }
 
   async #switch(...image: readonly string[]): Promise<void> {
-    await runOrThrow(this.#shell, 'bootc', ['switch', '--retain', ...image], { timeoutMs: STAGE_MS })
+    await runOrThrow(this.#shell, 'bootc', ['switch', '--retain', ...image], { timeoutMs: STAGE_TIMEOUT_MS })
   }
 
   async #status(): Promise<z.infer<typeof statusSchema>['status']> {

@@ -3,9 +3,9 @@ import * as z from 'zod'
 import { withoutUndefined } from '../../../core/base/without-undefined.ts'
 import {
   type ProgramResult,
-  QUESTION_MS,
+  QUERY_TIMEOUT_MS,
   type Shell,
-  STAGE_MS,
+  STAGE_TIMEOUT_MS,
   toolError,
   unexpectedOutput,
 } from '../shell.ts'
@@ -68,34 +68,34 @@ export class ExecTool implements SlotTool {
 
   static async start(program: string, shell: Shell): Promise<ExecTool> {
     const tool = new ExecTool(program, shell, NO_TRAITS)
-    const { declares = {} } = await tool.#call('status', {}, statusSchema, QUESTION_MS)
+    const { declares = {} } = await tool.#call('status', {}, statusSchema, QUERY_TIMEOUT_MS)
     return new ExecTool(program, shell, { ...NO_TRAITS, ...withoutUndefined(declares) })
   }
 
   async observe(): Promise<ObservedToolState> {
-    const { booted, next, slots } = await this.#call('status', {}, statusSchema, QUESTION_MS)
+    const { booted, next, slots } = await this.#call('status', {}, statusSchema, QUERY_TIMEOUT_MS)
     return { booted: booted.slot, next, slots }
   }
 
   async fallbackCause(): Promise<FallbackCause | null> {
-    return (await this.#call('status', {}, statusSchema, QUESTION_MS)).fallback
+    return (await this.#call('status', {}, statusSchema, QUERY_TIMEOUT_MS)).fallback
   }
 
   async stage({ ref, path, digest, version, size }: StageTarget): Promise<string> {
     const request = { ref, path, digest, version, size }
-    return (await this.#call('stage', request, stagedSchema, STAGE_MS)).slot
+    return (await this.#call('stage', request, stagedSchema, STAGE_TIMEOUT_MS)).slot
   }
 
   async arm({ slot, digest, attempt }: ArmedSlot): Promise<void> {
-    await this.#call('arm', { slot, digest, attempt }, emptySchema, QUESTION_MS)
+    await this.#call('arm', { slot, digest, attempt }, emptySchema, QUERY_TIMEOUT_MS)
   }
 
   async confirm({ slot, digest, attempt }: ArmedSlot): Promise<void> {
-    await this.#call('confirm', { slot, digest, attempt }, emptySchema, QUESTION_MS)
+    await this.#call('confirm', { slot, digest, attempt }, emptySchema, QUERY_TIMEOUT_MS)
   }
 
   async rollback({ slot, digest, attempt, from }: ArmedSlot, reason: string): Promise<void> {
-    await this.#call('rollback', { slot, digest, attempt, from, reason }, emptySchema, QUESTION_MS)
+    await this.#call('rollback', { slot, digest, attempt, from, reason }, emptySchema, QUERY_TIMEOUT_MS)
   }
 
   async #call<T>(command: string, document: object, schema: z.ZodType<T>, timeoutMs: number): Promise<T> {

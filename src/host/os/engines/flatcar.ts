@@ -11,7 +11,7 @@ import * as z from 'zod'
 import { removeDurably, writeDurably } from '../../base/files/durable-file.ts'
 import { readJsonFile } from '../../base/files/json.ts'
 import { rejectAutoRebooters } from '../rebooters/rebooters.ts'
-import { runOrThrow, type Shell, STAGE_MS, toolError, unexpectedOutput } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS, toolError, unexpectedOutput } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import {
   flatcarSettingsSchema,
@@ -181,7 +181,7 @@ export class FlatcarTool implements SlotTool {
       ...(await this.#listenPortFlags()),
       '--disable-afterwards',
     ]
-    const result = await this.#shell.run('flatcar-update', args, { timeoutMs: STAGE_MS })
+    const result = await this.#shell.run('flatcar-update', args, { timeoutMs: STAGE_TIMEOUT_MS })
     if (result.exitCode === 0) return
 
     // flatcar-update prints only this generic error for a corrupt or wrongly signed payload.

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import * as z from 'zod'
 import { removeDurably, writeDurably } from '../../base/files/durable-file.ts'
 import { readJsonFile } from '../../base/files/json.ts'
-import { runOrThrow, type Shell, STAGE_MS, toolError } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS, toolError } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 
@@ -107,7 +107,7 @@ export class K3osTool implements SlotTool {
   /** Installs a release. The root file system comes last, so that its version proves that the rest is in place. */
   async #install(release: string): Promise<void> {
     const image = `${RELEASE_REPOSITORY}:${release}`
-    await runOrThrow(this.#shell, 'k3s', ['ctr', 'images', 'pull', image], { timeoutMs: STAGE_MS })
+    await runOrThrow(this.#shell, 'k3s', ['ctr', 'images', 'pull', image], { timeoutMs: STAGE_TIMEOUT_MS })
 
     // An overlay installation boots the kernel of another system.
     const hasKernel = (await this.#readLink('kernel/current')) !== null
@@ -132,7 +132,7 @@ export class K3osTool implements SlotTool {
     ]
     const args = ['ctr', 'run', '--rm', ...hostMountArgs, image, CONTAINER_NAME, ...upgradeCommand]
 
-    const result = await this.#shell.run('k3s', args, { timeoutMs: STAGE_MS })
+    const result = await this.#shell.run('k3s', args, { timeoutMs: STAGE_TIMEOUT_MS })
     if (result.exitCode !== 0) throw toolError('k3s', args, result)
 
     const loggedError = /level=error msg="(.*)"/.exec(result.stderr)?.[1]

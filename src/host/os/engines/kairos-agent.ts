@@ -6,7 +6,7 @@
  * always moves the active image to the passive slot, even if the active image has failed.
  */
 
-import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { KAIROS_PATHS, layoutOf } from './kairos/layout.ts'
 import type { FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
@@ -188,7 +188,7 @@ export class KairosAgentTool implements SlotTool {
   }
 
   #run(program: string, ...args: readonly string[]): Promise<string> {
-    return runOrThrow(this.#shell, program, args, { timeoutMs: STAGE_MS })
+    return runOrThrow(this.#shell, program, args, { timeoutMs: STAGE_TIMEOUT_MS })
   }
 }
 

@@ -3,7 +3,7 @@
  * user `nobody` and confuses images with the same name, so each image gets its own directory.
  */
 
-import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../shell.ts'
 import type { StageTarget } from '../slot-engine.ts'
 
 const CACHE_DIRECTORY = '/var/cache/muster'
@@ -29,7 +29,9 @@ export async function withLayout<T>(
 ): Promise<T> {
   const layout = layoutPath(target, parentDirectory)
   try {
-    await runOrThrow(shell, 'sh', ['-c', UNPACK_SCRIPT, target.path ?? '', layout], { timeoutMs: STAGE_MS })
+    await runOrThrow(shell, 'sh', ['-c', UNPACK_SCRIPT, target.path ?? '', layout], {
+      timeoutMs: STAGE_TIMEOUT_MS,
+    })
     return await action(layout)
   } finally {
     await runOrThrow(shell, 'rm', ['-rf', layout])

@@ -4,7 +4,7 @@
  * that fails to boot stays the default, unless greenboot or the boot loader counts failed boots.
  */
 
-import { runOrThrow, type Shell, STAGE_MS, unexpectedOutput } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS, unexpectedOutput } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool, ToolSlot } from './tool.ts'
 
@@ -57,7 +57,7 @@ export class OstreeTool implements SlotTool {
     const [remote, branch] = ref.split(':')
     if (remote !== undefined && branch !== undefined) {
       await runOrThrow(this.#shell, 'ostree', ['pull', ...this.#repositoryArgs(), remote, branch], {
-        timeoutMs: STAGE_MS,
+        timeoutMs: STAGE_TIMEOUT_MS,
       })
     }
 
@@ -107,7 +107,7 @@ export class OstreeTool implements SlotTool {
 
   #runAdmin(subcommand: string, ...args: readonly string[]): Promise<string> {
     return runOrThrow(this.#shell, 'ostree', ['admin', subcommand, ...this.#options, ...args], {
-      timeoutMs: STAGE_MS,
+      timeoutMs: STAGE_TIMEOUT_MS,
     })
   }
 
@@ -141,7 +141,7 @@ export async function pinBranch(shell: Shell, refspec: string): Promise<string> 
   if (branch === undefined || refspec.includes('@')) return refspec
 
   await runOrThrow(shell, 'ostree', ['pull', '--commit-metadata-only', remote, branch], {
-    timeoutMs: STAGE_MS,
+    timeoutMs: STAGE_TIMEOUT_MS,
   })
 
   const commit = (await runOrThrow(shell, 'ostree', ['rev-parse', refspec])).trim()

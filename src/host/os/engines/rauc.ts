@@ -3,7 +3,7 @@
  * src/main.c). RAUC's `activate-installed` setting decides whether that slot then boots next.
  */
 import * as z from 'zod'
-import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
@@ -78,7 +78,9 @@ export class RaucTool implements SlotTool {
       )
     }
 
-    await runOrThrow(this.#shell, 'rauc', ['install', ...this.#options, bundle], { timeoutMs: STAGE_MS })
+    await runOrThrow(this.#shell, 'rauc', ['install', ...this.#options, bundle], {
+      timeoutMs: STAGE_TIMEOUT_MS,
+    })
     const { slots } = await this.#status()
     const writtenSlot = slots
       .filter(({ details }) => details.state !== 'booted')

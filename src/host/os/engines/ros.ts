@@ -4,7 +4,7 @@
  * `ros os upgrade` ignores the container's exit code, so only the container's log shows a failure (install.go).
  */
 
-import { runOrThrow, type Shell, STAGE_MS, toolError } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS, toolError } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { taggedImage } from './tagged-image.ts'
 import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
@@ -73,7 +73,7 @@ export class RosTool implements SlotTool {
 
   async #upgrade(image: string, version: string): Promise<void> {
     const args = ['os', 'upgrade', '--image', image, '--force', '--no-reboot']
-    const result = await this.#shell.run('ros', args, { timeoutMs: STAGE_MS })
+    const result = await this.#shell.run('ros', args, { timeoutMs: STAGE_TIMEOUT_MS })
     if (result.exitCode !== 0) throw toolError('ros', args, result)
 
     const log = `${result.stdout}\n${result.stderr}`

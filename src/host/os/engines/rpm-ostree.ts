@@ -4,7 +4,7 @@
  * the checks in /etc/greenboot/check/required.d, such as config/boot-check.sh.
  */
 import * as z from 'zod'
-import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { layoutPath, withLayout } from './oci-layout.ts'
 import { deploymentOf } from './ostree.ts'
@@ -165,7 +165,7 @@ export class RpmOstreeTool implements SlotTool {
 
   #run(...args: readonly string[]): Promise<string> {
     const [program, ...leadingArgs] = this.#command
-    return runOrThrow(this.#shell, program, [...leadingArgs, ...args], { timeoutMs: STAGE_MS })
+    return runOrThrow(this.#shell, program, [...leadingArgs, ...args], { timeoutMs: STAGE_TIMEOUT_MS })
   }
 }
 

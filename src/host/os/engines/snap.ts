@@ -7,7 +7,7 @@
  * two symlinks select the kernels (bootloader/grub.go).
  */
 
-import { runOrThrow, type Shell, STAGE_MS, toolError, unexpectedOutput } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS, toolError, unexpectedOutput } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
 
@@ -122,7 +122,7 @@ export class SnapTool implements SlotTool {
   }
 
   async #runAndReboot(...args: readonly string[]): Promise<void> {
-    const result = await this.#shell.run('snap', args, { timeoutMs: STAGE_MS })
+    const result = await this.#shell.run('snap', args, { timeoutMs: STAGE_TIMEOUT_MS })
     if (result.exitCode !== 0 && !SNAPD_STOPPED.test(result.stderr)) throw toolError('snap', args, result)
   }
 

@@ -7,7 +7,7 @@ import * as z from 'zod'
 import { compareText } from '../../../core/base/ids.ts'
 import type { ImageOrigin } from '../../../core/plan/os.ts'
 import { sha256Hex } from '../../base/files/checksum.ts'
-import { runOrThrow, type Shell, STAGE_MS, toolError } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS, toolError } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
 import type { ArmedSlot, FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
@@ -111,7 +111,7 @@ export class SnapperTool implements SlotTool {
     return await selectingNextBoot(this.#shell, this, async () => {
       const before = await this.observe()
       const oldLog = (await this.#shell.read(LOG_FILE)) ?? ''
-      const result = await this.#shell.run('transactional-update', args, { timeoutMs: STAGE_MS })
+      const result = await this.#shell.run('transactional-update', args, { timeoutMs: STAGE_TIMEOUT_MS })
       if (result.exitCode !== 0) throw toolError('transactional-update', args, result)
 
       const { booted, next } = await this.observe()
@@ -137,7 +137,7 @@ export class SnapperTool implements SlotTool {
    */
   async #refreshRepositories(command: string): Promise<void> {
     const args = ['--xmlout', '--non-interactive', '--no-cd', 'refresh']
-    const { exitCode, stdout } = await this.#shell.run('zypper', args, { timeoutMs: STAGE_MS })
+    const { exitCode, stdout } = await this.#shell.run('zypper', args, { timeoutMs: STAGE_TIMEOUT_MS })
     if (exitCode === 0) return
     // A new signing key can be imported only into a snapshot. `dup` does so if configured to, and fails otherwise.
     const hasNewKey = stdout.includes('<gpgkey-info>')
@@ -232,7 +232,7 @@ export class SnapperTool implements SlotTool {
 
   async #makeDefault(slot: string | null): Promise<void> {
     await runOrThrow(this.#shell, 'transactional-update', ['rollback', slot ?? 'last'], {
-      timeoutMs: STAGE_MS,
+      timeoutMs: STAGE_TIMEOUT_MS,
     })
   }
 }

@@ -4,7 +4,7 @@
  * only records the target and the upgrade acts as the reboot. talosctl has the flag since 1.13.7.
  */
 import * as z from 'zod'
-import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { type TaggedImage, taggedImage } from './tagged-image.ts'
 import type { FallbackCause, ObservedToolState, SlotTool } from './tool.ts'
@@ -109,7 +109,7 @@ export class TalosTool implements SlotTool {
 }
 
 const talosctl = (shell: Shell, node: string, ...args: readonly string[]): Promise<string> =>
-  runOrThrow(shell, 'talosctl', ['-n', node, ...args], { timeoutMs: STAGE_MS })
+  runOrThrow(shell, 'talosctl', ['-n', node, ...args], { timeoutMs: STAGE_TIMEOUT_MS })
 
 const readTalosVersion = async (shell: Shell, node: string): Promise<string> =>
   parseToolOutput('talosctl', await talosctl(shell, node, 'version', '--json'), versionSchema).version.tag

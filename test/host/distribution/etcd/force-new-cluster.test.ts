@@ -22,7 +22,7 @@ import {
 } from '../../../../src/host/distribution/etcd/force-new-cluster.ts'
 import { SEARCH_PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
-import { RESET_MS } from '../../../../src/host/distribution/timing.ts'
+import { DATASTORE_RESET_TIMEOUT_MS } from '../../../../src/host/distribution/timing.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { linesOf, problem, putScript, reconcilerFor, untilExited } from '../faults.ts'
 import { k3sOrder, member } from '../k3s/fixtures.ts'
@@ -68,7 +68,7 @@ it('a recovery stops an etcd that has not become a single member by the deadline
   }
   await expect(recover(RUNS, isAlone)).rejects.toMatchObject(problem('datastore.keeps-failing'))
   await untilExited(Number(linesOf(`${binary}.pid`)[0]))
-  expect(timeout).toHaveBeenCalledWith(RESET_MS)
+  expect(timeout).toHaveBeenCalledWith(DATASTORE_RESET_TIMEOUT_MS)
   expect(readData(root).marker?.epoch).toBe(1)
 })
 

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { restoreSnapshot, snapshotStatus } from '../../../../src/host/distribution/etcd/etcdutl.ts'
 import { etcdVersion } from '../../../../src/host/distribution/etcd/process.ts'
-import { SNAPSHOT_MS } from '../../../../src/host/distribution/timing.ts'
+import { ETCD_SNAPSHOT_TIMEOUT_MS } from '../../../../src/host/distribution/timing.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { afterTimeout, HANGS, linesOf, problem, putScript, stubPath } from '../faults.ts'
 
@@ -37,7 +37,7 @@ describe('the tool for etcd snapshots', () => {
 
   it('is stopped if it hangs', async () => {
     putScript(etcdutl, HANGS)
-    const status = afterTimeout(etcdutl, SNAPSHOT_MS, () => snapshotStatus(etcd, 'snapshot'))
+    const status = afterTimeout(etcdutl, ETCD_SNAPSHOT_TIMEOUT_MS, () => snapshotStatus(etcd, 'snapshot'))
     await expect(status).rejects.toMatchObject(problem('datastore.restore-failed', 'timed out'))
   })
 

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { expect, it, vi } from 'vitest'
 import { EtcdRelease } from '../../../../src/host/distribution/etcd/release.ts'
-import { POLL_BLOCKED_MS } from '../../../../src/host/distribution/timing.ts'
+import { BLOCKED_POLL_INTERVAL_MS } from '../../../../src/host/distribution/timing.ts'
 import { ContentError } from '../../../../src/host/downloads/errors.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
@@ -43,7 +43,7 @@ it.each([
   expect(existsSync(dirname(release.binary))).toBe(false)
 
   putFile(archive, gzipSync(tarOf('etcd')))
-  now.mockReturnValue(POLL_BLOCKED_MS + 1)
+  now.mockReturnValue(BLOCKED_POLL_INTERVAL_MS + 1)
   await attempt(release)
   expect([release.problem, readdirSync(dirname(release.binary))]).toEqual([null, ['etcd']])
 })

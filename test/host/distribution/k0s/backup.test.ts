@@ -16,7 +16,10 @@ import { SEARCH_PATH } from '../../../../src/host/distribution/kubernetes/paths.
 import { readSnapshot } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
 import { DatastoreReconciler } from '../../../../src/host/distribution/reconciler/reconciler.ts'
-import { RESET_MS, SNAPSHOT_MS } from '../../../../src/host/distribution/timing.ts'
+import {
+  DATASTORE_RESET_TIMEOUT_MS,
+  ETCD_SNAPSHOT_TIMEOUT_MS,
+} from '../../../../src/host/distribution/timing.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { afterTimeout, BACKUP, HANGS, openBackup, problem, putScript, reconcilerFor } from '../faults.ts'
 import { directoriesIn, k3sOrder, member } from '../k3s/fixtures.ts'
@@ -70,7 +73,7 @@ describe('a k0s restore', () => {
   })
 
   it('puts the old data back if k0s hangs', async () => {
-    const restored = afterTimeout(binary, RESET_MS, () => restore(`${RESTORES}; ${HANGS}`))
+    const restored = afterTimeout(binary, DATASTORE_RESET_TIMEOUT_MS, () => restore(`${RESTORES}; ${HANGS}`))
     await expect(restored).rejects.toMatchObject(problem('datastore.restore-failed', 'timed out'))
     expectOldData()
   })
@@ -146,7 +149,7 @@ describe('the k0s backup before a rollout', () => {
   )
 
   it('fails if k0s hangs', async () => {
-    const saved = afterTimeout(binary, SNAPSHOT_MS, () => backUp(HANGS))
+    const saved = afterTimeout(binary, ETCD_SNAPSHOT_TIMEOUT_MS, () => backUp(HANGS))
     await expect(saved).rejects.toMatchObject(problem('k0s.snapshot-failed', 'timed out'))
   })
 })

@@ -7,7 +7,7 @@ import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import { passwordOf, serverPassword } from '../../../../src/host/distribution/k3s/tokens.ts'
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
-import { RESET_MS } from '../../../../src/host/distribution/timing.ts'
+import { DATASTORE_RESET_TIMEOUT_MS } from '../../../../src/host/distribution/timing.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { afterTimeout, BACKUP, HANGS, openBackup, problem, putScript, reconcilerFor } from '../faults.ts'
 import { directoriesIn, k3sOrder, MACHINE, pathsIn } from './fixtures.ts'
@@ -60,7 +60,9 @@ it('the old data is put back if k3s cannot restore a backup, although k3s exits 
 })
 
 it('the old data is put back if k3s hangs while it restores a backup', async () => {
-  const restored = afterTimeout(binary, RESET_MS, () => reset(RESTORE, `${WRITES}; ${HANGS}`))
+  const restored = afterTimeout(binary, DATASTORE_RESET_TIMEOUT_MS, () =>
+    reset(RESTORE, `${WRITES}; ${HANGS}`),
+  )
   await expect(restored).rejects.toMatchObject(problem('k3s.reset-failed', 'timed out'))
   expect(state()).toEqual({ log: 'old', epoch: 1 })
 })

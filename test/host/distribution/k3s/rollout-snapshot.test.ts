@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { ensureSnapshot } from '../../../../src/host/distribution/k3s/snapshot.ts'
 import { SEARCH_PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
 import { readSnapshot } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
-import { SNAPSHOT_MS } from '../../../../src/host/distribution/timing.ts'
+import { ETCD_SNAPSHOT_TIMEOUT_MS } from '../../../../src/host/distribution/timing.ts'
 import { useEmptyDirectory } from '../../../directories.ts'
 import { afterTimeout, HANGS, problem, putScript } from '../faults.ts'
 import { pathsIn } from './fixtures.ts'
@@ -30,6 +30,6 @@ it.each([
 )
 
 it('the snapshot before a rollout fails if k3s hangs', async () => {
-  const saved = afterTimeout(binary, SNAPSHOT_MS, () => save(HANGS))
+  const saved = afterTimeout(binary, ETCD_SNAPSHOT_TIMEOUT_MS, () => save(HANGS))
   await expect(saved).rejects.toMatchObject(problem('k3s.snapshot-failed', 'timed out'))
 })

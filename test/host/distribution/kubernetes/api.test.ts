@@ -7,7 +7,7 @@ import { answersPing } from '../../../../src/host/distribution/k3s/supervisor-ap
 import { connectKubernetes, isHttpsReachable } from '../../../../src/host/distribution/kubernetes/api.ts'
 import { listObjects } from '../../../../src/host/distribution/kubernetes/objects.ts'
 import { watchedLists } from '../../../../src/host/distribution/kubernetes/watched-lists.ts'
-import { REQUEST_MS } from '../../../../src/host/distribution/timing.ts'
+import { DATASTORE_REQUEST_TIMEOUT_MS } from '../../../../src/host/distribution/timing.ts'
 import { eventually } from '../../../eventually.ts'
 import { answering, apiServer, CREDENTIALS } from '../faults.ts'
 
@@ -42,7 +42,7 @@ describe('a request to the Kubernetes API', () => {
 
     const failure = api.version().catch((error: unknown) => error)
     const response = await begun.promise
-    vi.advanceTimersByTime(REQUEST_MS)
+    vi.advanceTimersByTime(DATASTORE_REQUEST_TIMEOUT_MS)
     expect(await failure).toMatchObject({
       code: UNREACHABLE,
       message: expect.stringContaining('no answer in time'),

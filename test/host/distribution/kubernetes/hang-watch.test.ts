@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { HangWatch, HUNG_MS } from '../../../../src/host/distribution/kubernetes/hang-watch.ts'
+import { HangWatch, HUNG_AFTER_MS } from '../../../../src/host/distribution/kubernetes/hang-watch.ts'
 import { NOTHING_OBSERVED } from '../../../../src/host/distribution/reconciler/observation.ts'
 
 const READY = { ...NOTHING_OBSERVED, apiReady: true, clusterId: 'ca', memberState: 'voter' } as const
@@ -8,7 +8,7 @@ const READY = { ...NOTHING_OBSERVED, apiReady: true, clusterId: 'ca', memberStat
 function verdicts(...seen: (Parameters<HangWatch['isHung']>[0] | 'ends')[]): boolean[] {
   const watch = new HangWatch()
   return seen.flatMap((each, i) => {
-    if (each !== 'ends') return watch.isHung(each, i * HUNG_MS)
+    if (each !== 'ends') return watch.isHung(each, i * HUNG_AFTER_MS)
     watch.reset()
     return []
   })

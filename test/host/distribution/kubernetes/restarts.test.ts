@@ -6,7 +6,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import type { KubernetesSpec } from '../../../../src/core/plan/specs.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import { agentPassword, passwordOf, serverPassword } from '../../../../src/host/distribution/k3s/tokens.ts'
-import { HUNG_MS } from '../../../../src/host/distribution/kubernetes/hang-watch.ts'
+import { HUNG_AFTER_MS } from '../../../../src/host/distribution/kubernetes/hang-watch.ts'
 import { KubernetesBackend } from '../../../../src/host/distribution/kubernetes/kubernetes.ts'
 import { restartReason } from '../../../../src/host/distribution/kubernetes/start/restart-reason.ts'
 import { TokenChoice } from '../../../../src/host/distribution/kubernetes/start/token-choice.ts'
@@ -94,8 +94,8 @@ it('a k3s server with an expired certificate only gets a warning while its etcd 
 it('a k3s server that has worked is restarted once it has not answered for three minutes', async () => {
   const { pollAt } = runningK3s(k3sOrder())
   await pollAt(0, { apiReady: true, memberState: 'voter' })
-  expect([await pollAt(1), await pollAt(HUNG_MS)]).toEqual([null, null])
-  expect(await pollAt(HUNG_MS + 1)).toContain('it hangs')
+  expect([await pollAt(1), await pollAt(HUNG_AFTER_MS)]).toEqual([null, null])
+  expect(await pollAt(HUNG_AFTER_MS + 1)).toContain('it hangs')
 })
 
 it('k3s is restarted if the clock jumps past the expiry of its certificates', async () => {

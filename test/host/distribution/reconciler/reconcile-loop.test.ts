@@ -4,7 +4,7 @@ import {
   ReconcileLoop,
   type ReconcileSteps,
 } from '../../../../src/host/distribution/reconciler/reconcile-loop.ts'
-import { POLL_BLOCKED_MS, POLL_FAST_MS } from '../../../../src/host/distribution/timing.ts'
+import { BLOCKED_POLL_INTERVAL_MS, FAST_POLL_INTERVAL_MS } from '../../../../src/host/distribution/timing.ts'
 import { k3sOrder } from '../k3s/fixtures.ts'
 
 /** Starts a loop on a fake clock, and records the problems of each pass. */
@@ -13,7 +13,7 @@ function started(steps: Partial<ReconcileSteps>) {
   const reports: string[][] = []
   const loop: ReconcileLoop = new ReconcileLoop({
     directory: '/state',
-    pollFastMs: POLL_FAST_MS,
+    pollFastMs: FAST_POLL_INTERVAL_MS,
     begin: async () => undefined,
     reconcile: async () => 60_000,
     report: () => void reports.push(loop.problems.map(({ code }) => code)),
@@ -34,8 +34,8 @@ it('the reconciler starts its passes although the search for a running process h
 })
 
 it.each([
-  ['a transient problem', addressMissing('10.86.0.1'), POLL_FAST_MS],
-  ['a problem that needs an operator', noSpace('full'), POLL_BLOCKED_MS],
+  ['a transient problem', addressMissing('10.86.0.1'), FAST_POLL_INTERVAL_MS],
+  ['a problem that needs an operator', noSpace('full'), BLOCKED_POLL_INTERVAL_MS],
 ])('a pass that fails with %s is reported and repeated', async (_, error, delayMs) => {
   const { reports } = started({ reconcile: vi.fn().mockRejectedValueOnce(error).mockResolvedValue(60_000) })
   await vi.advanceTimersByTimeAsync(delayMs - 1)

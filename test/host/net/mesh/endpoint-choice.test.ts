@@ -6,9 +6,9 @@ import {
   type EndpointSearch,
 } from '../../../../src/host/net/mesh/endpoint-choice.ts'
 import {
-  CANDIDATE_MS,
-  CANDIDATE_UNHEARD_MS,
-  HANDSHAKE_FRESH_MS,
+  ENDPOINT_SHORT_TRIAL_DURATION_MS,
+  ENDPOINT_TRIAL_DURATION_MS,
+  HANDSHAKE_TTL_MS,
 } from '../../../../src/host/net/mesh/mesh-timing.ts'
 import type { WireguardPeer } from '../../../../src/host/net/mesh/wg.ts'
 
@@ -53,7 +53,7 @@ describe('while the first WireGuard handshake with a peer is pending, muster', (
     const poll = watch()
     const tries: [number, string][] = []
     let current: string | null = null
-    for (let now = 0; now < 3 * CANDIDATE_MS; now += 250) {
+    for (let now = 0; now < 3 * ENDPOINT_TRIAL_DURATION_MS; now += 250) {
       const { endpoint, path } = poll(now, [A, B, C], current === null ? null : seen(current))
       expect(path).toBe('none')
       if (endpoint !== null) tries.push([now, endpoint])
@@ -61,10 +61,10 @@ describe('while the first WireGuard handshake with a peer is pending, muster', (
     }
     expect(tries).toEqual([
       [0, A],
-      [CANDIDATE_UNHEARD_MS, B],
-      [2 * CANDIDATE_UNHEARD_MS, C],
-      [2 * CANDIDATE_UNHEARD_MS + CANDIDATE_MS, A],
-      [2 * CANDIDATE_UNHEARD_MS + 2 * CANDIDATE_MS, B],
+      [ENDPOINT_SHORT_TRIAL_DURATION_MS, B],
+      [2 * ENDPOINT_SHORT_TRIAL_DURATION_MS, C],
+      [2 * ENDPOINT_SHORT_TRIAL_DURATION_MS + ENDPOINT_TRIAL_DURATION_MS, A],
+      [2 * ENDPOINT_SHORT_TRIAL_DURATION_MS + 2 * ENDPOINT_TRIAL_DURATION_MS, B],
     ])
   })
 
@@ -72,14 +72,17 @@ describe('while the first WireGuard handshake with a peer is pending, muster', (
     const poll = watch()
     expect(poll(0, [A, B], null).restartsHandshake).toBe(false)
     const received = { ...seen(A), receivedBytes: 148 }
-    expect(poll(CANDIDATE_UNHEARD_MS, [A, B], received)).toMatchObject({
+    expect(poll(ENDPOINT_SHORT_TRIAL_DURATION_MS, [A, B], received)).toMatchObject({
       endpoint: null,
       restartsHandshake: false,
     })
-    expect(poll(CANDIDATE_MS, [A, B], received)).toMatchObject({ endpoint: B, restartsHandshake: false })
+    expect(poll(ENDPOINT_TRIAL_DURATION_MS, [A, B], received)).toMatchObject({
+      endpoint: B,
+      restartsHandshake: false,
+    })
     const other = watch()
     other(0, [A, B], null)
-    expect(other(CANDIDATE_UNHEARD_MS, [A, B], seen(A))).toMatchObject({
+    expect(other(ENDPOINT_SHORT_TRIAL_DURATION_MS, [A, B], seen(A))).toMatchObject({
       endpoint: B,
       restartsHandshake: true,
     })
@@ -91,10 +94,10 @@ describe('while the first WireGuard handshake with a peer is pending, muster', (
     for (const poll of [one, other]) {
       poll(0, [A], null)
       // Neither machine restarts the handshake yet, because the response may still be in flight.
-      for (const now of [3_000, 2_750 + CANDIDATE_UNHEARD_MS])
+      for (const now of [3_000, 2_750 + ENDPOINT_SHORT_TRIAL_DURATION_MS])
         expect(poll(now, [A], received).endpoint).toBeNull()
     }
-    const late = 3_000 + CANDIDATE_UNHEARD_MS
+    const late = 3_000 + ENDPOINT_SHORT_TRIAL_DURATION_MS
     expect(one(late, [A], received)).toMatchObject({ endpoint: A, restartsHandshake: true })
     expect(other(late, [A], received).endpoint).toBeNull()
     for (let now = late + 250; now < 60_000; now += 250)
@@ -104,8 +107,8 @@ describe('while the first WireGuard handshake with a peer is pending, muster', (
   it('switches from an unresponsive endpoint to an endpoint that the peer has newly announced', () => {
     const poll = watch()
     poll(0, [A], null)
-    expect(poll(3 * CANDIDATE_UNHEARD_MS, [A], seen(A)).endpoint).toBeNull()
-    expect(poll(3 * CANDIDATE_UNHEARD_MS + 250, [A, B], seen(A)).endpoint).toBe(B)
+    expect(poll(3 * ENDPOINT_SHORT_TRIAL_DURATION_MS, [A], seen(A)).endpoint).toBeNull()
+    expect(poll(3 * ENDPOINT_SHORT_TRIAL_DURATION_MS + 250, [A, B], seen(A)).endpoint).toBe(B)
   })
 
   it('sets the peer’s endpoint only once if the peer has a single endpoint', () => {
@@ -200,14 +203,14 @@ describe('a direct WireGuard connection to a peer', () => {
   it('counts as lost once the last handshake is too old, and muster immediately tries the peer’s next endpoint', () => {
     const poll = watch()
     poll(0, [A, B], null)
-    for (let now = 250; now < HANDSHAKE_FRESH_MS; now += 10_000) {
+    for (let now = 250; now < HANDSHAKE_TTL_MS; now += 10_000) {
       expect(poll(now, [A, B], seen(A, WALL_S)).path).toBe('direct')
     }
-    expect(poll(HANDSHAKE_FRESH_MS + 250, [A, B], seen(A, WALL_S))).toMatchObject({
+    expect(poll(HANDSHAKE_TTL_MS + 250, [A, B], seen(A, WALL_S))).toMatchObject({
       path: 'none',
       endpoint: B,
     })
-    expect(poll(HANDSHAKE_FRESH_MS + 500, [A, B], seen(B, WALL_S))).toMatchObject({
+    expect(poll(HANDSHAKE_TTL_MS + 500, [A, B], seen(B, WALL_S))).toMatchObject({
       path: 'none',
       endpoint: null,
     })

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import type { PathKind } from '../../../../src/core/plan/specs.ts'
-import { PUNCH_MAX_MS, PUNCH_MIN_MS } from '../../../../src/host/net/mesh/mesh-timing.ts'
+import { PUNCH_BACKOFF_MAX_MS, PUNCH_BACKOFF_MIN_MS } from '../../../../src/host/net/mesh/mesh-timing.ts'
 import {
   afterPunching,
   becameUnresponsive,
@@ -87,8 +87,8 @@ describe('a relayed WireGuard connection to a mesh peer', () => {
       peer.searched()
     }
     expect(pauses).toEqual(pauses.toSorted((a, b) => a - b))
-    expect(pauses.at(-1)).toBe(PUNCH_MAX_MS)
-    expect(pauses.length).toBeGreaterThan(Math.log2(PUNCH_MAX_MS / PUNCH_MIN_MS))
+    expect(pauses.at(-1)).toBe(PUNCH_BACKOFF_MAX_MS)
+    expect(pauses.length).toBeGreaterThan(Math.log2(PUNCH_BACKOFF_MAX_MS / PUNCH_BACKOFF_MIN_MS))
     expect(peer.isDue()).toBe(false)
     peer.look(100, 100, true)
     expect(peer.isDue()).toBe(true)

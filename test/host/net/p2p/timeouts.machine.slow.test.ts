@@ -3,7 +3,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
 import { MESSAGE_BYTES_MAX } from '../../../../src/core/protocol.ts'
-import { IDLE_DEAD_MS } from '../../../../src/host/net/p2p/connections/liveness.ts'
+import { IDLE_CONNECTION_TIMEOUT_MS } from '../../../../src/host/net/p2p/connections/liveness.ts'
 import { slowLink } from '../../../slow-link.ts'
 import { makeAgents } from './agents.ts'
 import { bytes, makePeers, newKey } from './peers.ts'
@@ -197,8 +197,8 @@ describe.concurrent('in the p2p network,', () => {
     await vi.waitFor(() => expect(a.received).toHaveLength(2), SOON)
     for (const agent of dying) await agent.signal('SIGSTOP')
     a.network.send(ids[0] as NodeId, bytes('anybody there?'))
-    // Both peers must be dropped before the idle timeout (IDLE_DEAD_MS) would drop them anyway.
-    const sooner = { ...SOON, timeout: IDLE_DEAD_MS - 10_000 }
+    // Both peers must be dropped before the idle timeout (IDLE_CONNECTION_TIMEOUT_MS) would drop them anyway.
+    const sooner = { ...SOON, timeout: IDLE_CONNECTION_TIMEOUT_MS - 10_000 }
     await vi.waitFor(() => expect(a.network.connected()).toEqual([alive.id]), sooner)
     expect(a.count('network.connection.silent')).toBe(2)
   })

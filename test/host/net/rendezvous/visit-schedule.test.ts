@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest'
 import {
-  LOST_MS,
-  PAUSE_MAX_MS,
-  PAUSE_MIN_MS,
+  PEER_LOST_AFTER_MS,
+  REPUBLISH_INTERVAL_MS,
   type Reachability,
-  SETTLED_PAUSE_MS,
-  UNREACHED_MAX_MS,
+  UNREACHABLE_BACKOFF_MAX_MS,
+  VISIT_BACKOFF_MAX_MS,
+  VISIT_BACKOFF_MIN_MS,
   VisitSchedule,
 } from '../../../../src/host/net/rendezvous/visit-schedule.ts'
 
@@ -16,25 +16,29 @@ describe('a machine that polls a rendezvous to find its peers', () => {
       schedule.recordVisit(true, true, 0)
       return schedule.nextDelayMs(0)
     })
-    expect(pauses.slice(0, 3)).toEqual([PAUSE_MIN_MS, 2 * PAUSE_MIN_MS, 4 * PAUSE_MIN_MS])
-    expect(pauses.at(-1)).toBe(PAUSE_MAX_MS)
+    expect(pauses.slice(0, 3)).toEqual([
+      VISIT_BACKOFF_MIN_MS,
+      2 * VISIT_BACKOFF_MIN_MS,
+      4 * VISIT_BACKOFF_MIN_MS,
+    ])
+    expect(pauses.at(-1)).toBe(VISIT_BACKOFF_MAX_MS)
     schedule.observeLeader(true, 1_000)
-    expect(schedule.nextDelayMs(1_000)).toBe(SETTLED_PAUSE_MS)
+    expect(schedule.nextDelayMs(1_000)).toBe(REPUBLISH_INTERVAL_MS)
   })
 
   it('keeps the polling interval short while the rendezvous does not answer', () => {
     const schedule = new VisitSchedule()
     for (let i = 0; i < 12; i++) schedule.recordVisit(false, false, 0)
-    expect(schedule.nextDelayMs(0)).toBe(UNREACHED_MAX_MS)
+    expect(schedule.nextDelayMs(0)).toBe(UNREACHABLE_BACKOFF_MAX_MS)
   })
 
   it('returns to the shortest polling interval after losing contact with the cluster, but not during a brief leader election', () => {
     const schedule = new VisitSchedule()
     schedule.observeLeader(true, 0)
     schedule.recordVisit(true, true, 0)
-    schedule.observeLeader(false, LOST_MS - 1)
-    expect(schedule.nextDelayMs(LOST_MS - 1)).toBe(SETTLED_PAUSE_MS)
-    expect(schedule.nextDelayMs(LOST_MS)).toBe(PAUSE_MIN_MS)
+    schedule.observeLeader(false, PEER_LOST_AFTER_MS - 1)
+    expect(schedule.nextDelayMs(PEER_LOST_AFTER_MS - 1)).toBe(REPUBLISH_INTERVAL_MS)
+    expect(schedule.nextDelayMs(PEER_LOST_AFTER_MS)).toBe(VISIT_BACKOFF_MIN_MS)
   })
 
   /** Returns the minutes at which a connected member, polling once a minute, contacts the rendezvous. */
@@ -70,7 +74,7 @@ describe('a machine that polls a rendezvous to find its peers', () => {
     const schedule = new VisitSchedule()
     for (let i = 0; i < 12; i++) schedule.recordVisit(false, true, 0)
     schedule.observeReachability({ hasMoved: true, inboundPeers: [], isUnreachable: () => false }, 0)
-    expect(schedule.nextDelayMs(0)).toBe(PAUSE_MIN_MS)
+    expect(schedule.nextDelayMs(0)).toBe(VISIT_BACKOFF_MIN_MS)
   })
 
   it('polls at most about six times per hour, even if a different peer becomes unreachable every minute', () => {
@@ -85,6 +89,6 @@ describe('a machine that polls a rendezvous to find its peers', () => {
     const schedule = new VisitSchedule()
     schedule.observeLeader(true, 0)
     schedule.recordVisit(false, true, 0)
-    expect(schedule.nextDelayMs(0)).toBe(PAUSE_MIN_MS)
+    expect(schedule.nextDelayMs(0)).toBe(VISIT_BACKOFF_MIN_MS)
   })
 })

@@ -1,6 +1,10 @@
 import { describe, expect, it } from 'vitest'
 import type { NeighbourReport } from '../../../../src/host/observe/preflight/neighbour-protocol.ts'
-import { FORGET_MS, Neighbours, REPORT_AFTER_MS } from '../../../../src/host/observe/preflight/neighbours.ts'
+import {
+  NEIGHBOUR_TTL_MS,
+  Neighbours,
+  REPORT_AFTER_MS,
+} from '../../../../src/host/observe/preflight/neighbours.ts'
 
 const REPORT: NeighbourReport = { name: 'rack-2', now: 1_000_000, idlePort: 51_871, lost: [], problems: [] }
 const withReport = (report: Partial<NeighbourReport>, wallMs = 1_000_000): Neighbours => {
@@ -46,8 +50,8 @@ describe('the firewall and clock checks between machines', () => {
   it('do not count a probe packet that was lost long ago as evidence of a firewall', () => {
     const neighbours = withReport({})
     neighbours.recordProbe('peer', 'mesh', false, 0)
-    neighbours.recordProbe('peer', 'mesh', false, FORGET_MS + 1)
-    expect(neighbours.failingPaths('peer', FORGET_MS + 1)).toEqual([])
+    neighbours.recordProbe('peer', 'mesh', false, NEIGHBOUR_TTL_MS + 1)
+    expect(neighbours.failingPaths('peer', NEIGHBOUR_TTL_MS + 1)).toEqual([])
   })
 
   it('report a peer’s clock skew only after a second measurement confirms the skew', () => {
@@ -74,6 +78,6 @@ describe('the firewall and clock checks between machines', () => {
         hint: 'on rack-2: install wireguard-tools',
       },
     ])
-    expect(problemsOf(neighbours, FORGET_MS + 1)).toEqual([])
+    expect(problemsOf(neighbours, NEIGHBOUR_TTL_MS + 1)).toEqual([])
   })
 })

@@ -2,7 +2,7 @@
 import { rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { runOrThrow, type Shell, STAGE_MS } from '../../../../src/host/os/shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import { slotContract, type TestMachine, type Version } from '../slot-engine.ts'
 
@@ -59,7 +59,7 @@ export function flatcarCases(make: () => Promise<FlatcarMachine>): void {
     })
 
     const run = (program: string, ...args: readonly string[]) =>
-      runOrThrow(machine.shell, program, args, { timeoutMs: STAGE_MS })
+      runOrThrow(machine.shell, program, args, { timeoutMs: STAGE_TIMEOUT_MS })
     const stage = async (name: keyof typeof RELEASES) => (await machine.engine()).stage(releaseTarget(name))
     const status = async () => (await machine.engine()).status()
     const states = async () => (await status()).slots.map(({ state }) => state)

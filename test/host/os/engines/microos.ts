@@ -1,6 +1,6 @@
 /** Tests of the transactional-update adapter that run on the fake and on the real programs. */
 import { beforeEach, describe, expect, it } from 'vitest'
-import { runOrThrow, STAGE_MS } from '../../../../src/host/os/shell.ts'
+import { runOrThrow, STAGE_TIMEOUT_MS } from '../../../../src/host/os/shell.ts'
 import { slotContract, stageOn } from '../slot-engine.ts'
 import type { MicroOs } from './snapper-fake.ts'
 
@@ -16,7 +16,7 @@ export function microOsContract(name: string, make: () => Promise<MicroOs>): voi
 
     const status = async () => (await machine.engine()).status()
     const runAsOwner = (...args: string[]) =>
-      runOrThrow(machine.shell, 'transactional-update', args, { timeoutMs: STAGE_MS })
+      runOrThrow(machine.shell, 'transactional-update', args, { timeoutMs: STAGE_TIMEOUT_MS })
 
     it('counts the running snapshot as upgraded if the repositories offer nothing new', async () => {
       const target = machine.withoutUpdates()

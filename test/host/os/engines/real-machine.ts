@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
 import { ToolEngine } from '../../../../src/host/os/engines/tool-engine.ts'
-import { runOrThrow, type Shell, STAGE_MS, systemShell } from '../../../../src/host/os/shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS, systemShell } from '../../../../src/host/os/shell.ts'
 import type { SlotEngine } from '../../../../src/host/os/slot-engine.ts'
 
 export interface BootScripts {
@@ -100,7 +100,7 @@ export class RealMachine {
 
   /** Runs a script inside the machine, and returns its stdout. Throws if a command fails. */
   sh(script: string, ...args: readonly string[]): Promise<string> {
-    return runOrThrow(this.shell, 'sh', ['-ec', script, ...args], { timeoutMs: STAGE_MS })
+    return runOrThrow(this.shell, 'sh', ['-ec', script, ...args], { timeoutMs: STAGE_TIMEOUT_MS })
   }
 
   /** Creates an empty disk, and returns its loop device. The disk and its partitions appear at the next boot. */

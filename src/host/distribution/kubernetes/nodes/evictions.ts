@@ -1,5 +1,5 @@
 /** Evicts the pods of a cordoned Node in repeated passes, as core/rollouts/drain-pass.ts decides. */
-import { DRAIN_ANSWER_MS } from '../../../../core/base/timing.ts'
+import { DRAIN_ANSWER_TTL_MS } from '../../../../core/base/timing.ts'
 import { type DrainPass, drainPass } from '../../../../core/rollouts/drain-pass.ts'
 import type { WriteLog } from '../../../base/log/log.ts'
 import { type DrainGuard, PodsRemainError } from '../../node-drainer.ts'
@@ -64,7 +64,7 @@ export class Evictions {
     this.isBlocked = false
     for (const pod of pods) {
       const { uid } = pod.metadata
-      const isExpired = holds.state === 'known' && performance.now() - passStartedAt > DRAIN_ANSWER_MS
+      const isExpired = holds.state === 'known' && performance.now() - passStartedAt > DRAIN_ANSWER_TTL_MS
       if (!pod.isTerminating && (isExpired || !decision.mayEvict(uid))) {
         this.isBlocked = true
         continue

@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
 import { problemOf } from '../../datastore-problems.ts'
-import { POLL_BLOCKED_MS, UNPACK_AFTER_MS } from '../../timing.ts'
+import { BLOCKED_POLL_INTERVAL_MS, UNPACK_AFTER_MS } from '../../timing.ts'
 import { artefactsOf } from './artefacts.ts'
 import { type BinarySources, findBinary, type InstalledBinary } from './binary.ts'
 import { imagePath, installImages } from './images.ts'
@@ -54,7 +54,9 @@ export class Preparations {
       const task = this.#tasks.get(key)
       const isDue =
         task === undefined ||
-        (task.result.program === null && task.endedAt !== null && now - task.endedAt >= POLL_BLOCKED_MS)
+        (task.result.program === null &&
+          task.endedAt !== null &&
+          now - task.endedAt >= BLOCKED_POLL_INTERVAL_MS)
       if (isDue) this.#startTask(key, settings, task?.result ?? NOT_PREPARED)
     }
 

@@ -10,7 +10,7 @@ import { anonymousFile, readTail } from '../../../base/files/anonymous-file.ts'
 import { writeDurably } from '../../../base/files/durable-file.ts'
 import { readJsonFile } from '../../../base/files/json.ts'
 import { runProgram } from '../../../base/run-program.ts'
-import { HOOK_MS } from '../../timing.ts'
+import { HOOK_TIMEOUT_MS } from '../../timing.ts'
 import { hookFailed } from '../problems/kubernetes-problems.ts'
 
 export interface Hooks {
@@ -46,7 +46,7 @@ export async function runHooks(
     await using outputFile = await anonymousFile()
     const result = await runProgram('/bin/sh', ['-c', command], {
       stdio: ['ignore', 'ignore', outputFile],
-      timeoutMs: HOOK_MS,
+      timeoutMs: HOOK_TIMEOUT_MS,
       killDescendants: true,
       env: {
         PATH: process.env.PATH,

@@ -1,7 +1,7 @@
 /** Chooses the server that this node joins or connects through, and switches if it is removed or stops responding. */
 
 import type { KubernetesSpec } from '../../../../core/plan/specs.ts'
-import { TARGET_MS } from '../../timing.ts'
+import { SERVER_PROBE_INTERVAL_MS } from '../../timing.ts'
 import { noAnswer, noTarget } from '../problems/kubernetes-problems.ts'
 
 /** How often a node that is not ready checks which servers it can reach, while at least one server is unreachable. */
@@ -73,7 +73,8 @@ export class ServerToJoin {
       ) ?? null
 
     const addressesKey = addresses.join()
-    const intervalMs = isReady || this.#unreachable.length === 0 ? TARGET_MS : FAST_PROBE_INTERVAL_MS
+    const intervalMs =
+      isReady || this.#unreachable.length === 0 ? SERVER_PROBE_INTERVAL_MS : FAST_PROBE_INTERVAL_MS
     if (
       this.#lastProbe === null ||
       this.#lastProbe.addressesKey !== addressesKey ||

@@ -15,11 +15,11 @@
 
 import { SerialQueue } from '../../../base/serial-queue.ts'
 import {
+  PUNCH_CHECK_INTERVAL_MS,
   PUNCH_CHECKS_MAX,
   PUNCH_INTERVAL_MIN_MS,
-  PUNCH_LISTEN_MS,
-  PUNCH_SETTLE_MS,
-  PUNCH_STEP_MS,
+  PUNCH_SETTLE_DURATION_MS,
+  PUNCH_STEP_TIMEOUT_MS,
 } from '../mesh-timing.ts'
 import type { TunnelMessage } from './tunnel-frames.ts'
 
@@ -157,7 +157,7 @@ export class HolePunching {
     for (let i = 1; ; i++) {
       if ((await this.#wireguard.endpoint()) !== this.#tunnel.endpoint) return true
       if (i >= checksMax) return false
-      await new Promise((resolve) => setTimeout(resolve, PUNCH_LISTEN_MS))
+      await new Promise((resolve) => setTimeout(resolve, PUNCH_CHECK_INTERVAL_MS))
     }
   }
 
@@ -171,7 +171,7 @@ export class HolePunching {
       // The direct path works. Briefly drop datagrams from the TCP tunnel, or WireGuard would switch back to the
       // tunnel.
       this.#isSettling = true
-      this.#timer = setTimeout(() => this.stop(), PUNCH_SETTLE_MS)
+      this.#timer = setTimeout(() => this.stop(), PUNCH_SETTLE_DURATION_MS)
     } else {
       if (this.#tunnel.isOpen) await this.#wireguard.probe([], this.#tunnel.endpoint)
       this.#timer = null
@@ -184,7 +184,7 @@ export class HolePunching {
     this.#tunnel.startBuffering()
     this.#isSettling = false
     if (this.#timer !== null) clearTimeout(this.#timer)
-    this.#timer = setTimeout(() => this.#enqueue(() => this.#finish(false)), PUNCH_STEP_MS)
+    this.#timer = setTimeout(() => this.#enqueue(() => this.#finish(false)), PUNCH_STEP_TIMEOUT_MS)
   }
 
   #enqueue(step: () => Promise<void>): void {

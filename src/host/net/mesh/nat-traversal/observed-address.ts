@@ -14,9 +14,9 @@ import type { Mesh } from '../mesh.ts'
 import { hostOfEndpoint } from '../usable-peers.ts'
 import { parseEndpoint } from '../wg.ts'
 import {
-  KEPT_MS,
   type NatType,
   NO_PUBLIC_ENDPOINTS,
+  OBSERVATION_TTL_MS,
   type ObservedEndpoint,
   ObservedEndpoints,
   publicEndpoints,
@@ -101,7 +101,7 @@ class ObservedAddressWatcher implements ObservedAddressWatch {
     // Remember the previous local addresses, because peers keep reporting for a while that they see us there. muster
     // would otherwise mistake such an address for our NAT's public address, and advertise an endpoint that is dead.
     for (const endpoint of endpointsAt(this.#localAddresses, this.#meshPort)) {
-      this.#formerEndpoints.set(endpoint, performance.now() + KEPT_MS)
+      this.#formerEndpoints.set(endpoint, performance.now() + OBSERVATION_TTL_MS)
     }
     for (const endpoint of endpointsAt(newAddresses, this.#meshPort)) this.#formerEndpoints.delete(endpoint)
 

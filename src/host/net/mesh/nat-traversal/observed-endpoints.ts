@@ -28,7 +28,7 @@ const ENDPOINTS_MAX = 4
  * How long a peer's report of this machine's public endpoint stays valid. The time is long, because each peer of a
  * large cluster is asked only rarely.
  */
-export const KEPT_MS = 2 * 60 * 60_000
+export const OBSERVATION_TTL_MS = 2 * 60 * 60_000
 const OBSERVERS_MAX = 512
 
 /**
@@ -89,7 +89,8 @@ class LatestByObserver {
   }
 
   all(now: number): string[] {
-    for (const [peer, { reportedAt: at }] of this.#reports) if (now - at > KEPT_MS) this.#reports.delete(peer)
+    for (const [peer, { reportedAt: at }] of this.#reports)
+      if (now - at > OBSERVATION_TTL_MS) this.#reports.delete(peer)
     return [...this.#reports.values()].map(({ address }) => address)
   }
 }

@@ -8,7 +8,12 @@ import { backOffMs } from '../../../../core/base/back-off.ts'
 import type { NodeId } from '../../../../core/base/ids.ts'
 import { widenWindow } from '../../p2p/connections/yamux.ts'
 import type { Network } from '../../p2p/types.ts'
-import { SIMULTANEOUS_MS, TUNNEL_OPEN_MS, TUNNEL_RETRY_MAX_MS, TUNNEL_RETRY_MIN_MS } from '../mesh-timing.ts'
+import {
+  SIMULTANEOUS_OPEN_WINDOW_MS,
+  TUNNEL_BACKOFF_MAX_MS,
+  TUNNEL_BACKOFF_MIN_MS,
+  TUNNEL_OPEN_TIMEOUT_MS,
+} from '../mesh-timing.ts'
 import { TcpTunnel } from './tcp-tunnel.ts'
 import type { TunnelMessage } from './tunnel-frames.ts'
 
@@ -98,7 +103,8 @@ export class PeerTunnel {
   async accept(stream: Stream): Promise<void> {
     try {
       const tunnel = await this.#tunnelReady
-      const hasJustOpenedStream = tunnel.isOpen && performance.now() - this.#openedAt < SIMULTANEOUS_MS
+      const hasJustOpenedStream =
+        tunnel.isOpen && performance.now() - this.#openedAt < SIMULTANEOUS_OPEN_WINDOW_MS
       if (this.#isClosed || (hasJustOpenedStream && this.isInitiator)) {
         stream.abort(new Error('there is another tunnel'))
         return
@@ -117,7 +123,7 @@ export class PeerTunnel {
   async #open(): Promise<void> {
     const { network, onFailed } = this.#options
     this.#isOpening = true
-    const signal = AbortSignal.timeout(TUNNEL_OPEN_MS)
+    const signal = AbortSignal.timeout(TUNNEL_OPEN_TIMEOUT_MS)
 
     try {
       const tunnel = await this.#tunnelReady
@@ -143,7 +149,7 @@ export class PeerTunnel {
   #backOff(): void {
     this.#options.count('mesh.relay.unopened')
     this.#retryAt =
-      performance.now() + backOffMs(this.#failures + 1, TUNNEL_RETRY_MIN_MS, TUNNEL_RETRY_MAX_MS)
+      performance.now() + backOffMs(this.#failures + 1, TUNNEL_BACKOFF_MIN_MS, TUNNEL_BACKOFF_MAX_MS)
     this.#failures += 1
   }
 

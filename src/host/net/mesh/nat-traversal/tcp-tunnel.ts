@@ -9,11 +9,11 @@ import type { Stream, StreamMessageEvent } from '@libp2p/interface'
 import {
   PUNCH_BUFFER_BYTES_MAX,
   TUNNEL_GRACE_MS,
-  TUNNEL_IDLE_MS,
+  TUNNEL_IDLE_TIMEOUT_MS,
   TUNNEL_QUEUE_BYTES_MAX,
   TUNNEL_WRITE_BYTES_MAX,
   UDP_RECEIVE_BUFFER_BYTES,
-  WRITE_BATCH_MS,
+  WRITE_BATCH_WINDOW_MS,
 } from '../mesh-timing.ts'
 import {
   decodeTunnelMessage,
@@ -81,7 +81,7 @@ export class TcpTunnel {
 
   /** Whether the tunnel has carried no WireGuard datagrams recently. Control messages do not count. */
   isIdle(now: number): boolean {
-    return now - this.#lastUsedAt > TUNNEL_IDLE_MS
+    return now - this.#lastUsedAt > TUNNEL_IDLE_TIMEOUT_MS
   }
 
   attachStream(stream: Stream): void {
@@ -192,8 +192,8 @@ export class TcpTunnel {
       this.#flush()
     }
 
-    // Leave WRITE_BATCH_MS between writes to the TCP tunnel, so that under load several datagrams share one write.
-    const delayMs = this.#flushedAt + WRITE_BATCH_MS - performance.now()
+    // Leave WRITE_BATCH_WINDOW_MS between writes to the TCP tunnel, so that under load several datagrams share one write.
+    const delayMs = this.#flushedAt + WRITE_BATCH_WINDOW_MS - performance.now()
     if (delayMs > 0) setTimeout(flush, delayMs)
     else setImmediate(flush)
   }

@@ -11,17 +11,17 @@ import { backOffMs } from '../../../../core/base/back-off.ts'
 import { errorCode } from '../../../../core/base/error-text.ts'
 import { coalescedSleep } from '../../../base/shared-timer.ts'
 import {
+  UDP_BACKOFF_MAX_MS,
+  UDP_BACKOFF_MIN_MS,
   UDP_INITIAL_PINGS_MAX,
   UDP_MISSED_PINGS_MAX,
-  UDP_PING_MS,
+  UDP_PING_INTERVAL_MS,
   UDP_RECEIVE_BUFFER_BYTES,
-  UDP_RELAY_MS,
-  UDP_RETRY_MAX_MS,
-  UDP_RETRY_MIN_MS,
-  UDP_STABLE_MS,
+  UDP_RELAY_TIMEOUT_MS,
+  UDP_STABLE_AFTER_MS,
 } from '../mesh-timing.ts'
 import { isWireguardMessage } from './tunnel-frames.ts'
-import { UDP_QUIET_MS } from './udp-relay.ts'
+import { UDP_IDLE_PING_INTERVAL_MS } from './udp-relay.ts'
 import { pingKind, pingWith, pongTo, ticketIn } from './udp-relay-pings.ts'
 import type { RelayTicket } from './udp-relay-tickets.ts'
 
@@ -77,13 +77,13 @@ export class UdpRelayClient {
       const openMs = await this.#tryRelay().catch(() => 0)
       // `openMs` is null if the peer is not connected through a relay server, so there is none to send UDP through.
       // Check again later, because the peer may reconnect through a relay server.
-      if (openMs === null) await coalescedSleep(UDP_RELAY_MS, this.#closing.signal)
-      if (openMs === null || openMs > UDP_STABLE_MS) failures = 0
+      if (openMs === null) await coalescedSleep(UDP_RELAY_TIMEOUT_MS, this.#closing.signal)
+      if (openMs === null || openMs > UDP_STABLE_AFTER_MS) failures = 0
 
-      await this.#sleep(UDP_RETRY_MIN_MS, this.#closing.signal)
+      await this.#sleep(UDP_BACKOFF_MIN_MS, this.#closing.signal)
       this.#backoffInterrupt = new AbortController()
       const remainingBackoffMs =
-        backOffMs(failures + 1, UDP_RETRY_MIN_MS, UDP_RETRY_MAX_MS) - UDP_RETRY_MIN_MS
+        backOffMs(failures + 1, UDP_BACKOFF_MIN_MS, UDP_BACKOFF_MAX_MS) - UDP_BACKOFF_MIN_MS
       if (!this.#closing.signal.aborted) await this.#sleep(remainingBackoffMs, this.#backoffInterrupt.signal)
     }
   }
@@ -143,13 +143,18 @@ export class UdpRelayClient {
     ) {
       const now = performance.now()
       const isOpen = session.openedAt !== null
-      if (!isOpen || session.missed > 0 || this.#hasSentData || now - lastPingAt >= UDP_QUIET_MS) {
+      if (
+        !isOpen ||
+        session.missed > 0 ||
+        this.#hasSentData ||
+        now - lastPingAt >= UDP_IDLE_PING_INTERVAL_MS
+      ) {
         this.#hasSentData = false
         lastPingAt = now
         session.missed += 1
         socket.send(pingWith(relay.ticket))
       }
-      await this.#sleep(UDP_PING_MS, signal)
+      await this.#sleep(UDP_PING_INTERVAL_MS, signal)
     }
 
     this.#socket = null

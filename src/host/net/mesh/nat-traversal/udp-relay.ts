@@ -12,7 +12,7 @@ const CLIENTS_MAX = 2 * RELAY_CONNECTIONS_MAX
  */
 const CLIENT_TIMEOUT_MS = 60_000
 /** The ping interval of an idle UDP relay client. It is below the 30 s after which many NATs drop a mapping. */
-export const UDP_QUIET_MS = 15_000
+export const UDP_IDLE_PING_INTERVAL_MS = 15_000
 
 export interface UdpAddress {
   readonly address: string

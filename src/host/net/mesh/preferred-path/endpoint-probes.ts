@@ -13,7 +13,7 @@ import type { NodeId } from '../../../../core/base/ids.ts'
 import { keyText, type WireguardKeys, wireguardKeys } from '../../../state/identity/wireguard-keys.ts'
 import { jsonCodec } from '../../p2p/streams/typed-stream.ts'
 import { type RequestType, respond, sendRequest, viaPeer } from '../../rpc/exchange.ts'
-import { POLL_QUIET_MS } from '../mesh-timing.ts'
+import { POLL_IDLE_INTERVAL_MS } from '../mesh-timing.ts'
 import type { TunnelNetwork } from '../nat-traversal/peer-tunnel.ts'
 import { hostOfEndpoint, type UsablePeer } from '../usable-peers.ts'
 import { initiationAt, isResponseTo } from './initiation.ts'
@@ -21,7 +21,7 @@ import { lanOf, readLans } from './lans.ts'
 
 const PROBE_TIMEOUT_MS = 1_000
 /** Outlasts the longest pause between a peer's probes, because the first probe with a new key can arrive too early. */
-const PROBE_KEY_TTL_MS = 2 * POLL_QUIET_MS
+const PROBE_KEY_TTL_MS = 2 * POLL_IDLE_INTERVAL_MS
 const keySchema = z.hex().length(64)
 /** `reached` is the receiver's endpoint that has answered. It asks for a probe in the other direction. */
 const requestSchema = z.object({ key: keySchema, reached: z.string().max(64).nullable() })

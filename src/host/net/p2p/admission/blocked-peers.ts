@@ -1,7 +1,7 @@
 /** Blocks peers: for a few seconds after a protocol violation, and permanently after revocation. */
 
 /** How long a peer is blocked after a protocol violation. This stops floods, but lets a buggy peer reconnect soon. */
-export const BLOCKED_MS = 10_000
+export const BLOCK_DURATION_MS = 10_000
 
 export class BlockedPeers {
   readonly #blockedUntil = new Map<string, number>()
@@ -10,7 +10,7 @@ export class BlockedPeers {
   add(peer: string, now: number): void {
     for (const [blockedPeer, until] of this.#blockedUntil)
       if (until <= now) this.#blockedUntil.delete(blockedPeer)
-    this.#blockedUntil.set(peer, now + BLOCKED_MS)
+    this.#blockedUntil.set(peer, now + BLOCK_DURATION_MS)
   }
 
   setRevoked(peers: readonly string[]): void {

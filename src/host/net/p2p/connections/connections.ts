@@ -3,7 +3,7 @@ import type { Connection, Libp2p } from '@libp2p/interface'
 import { RENDEZVOUS } from '../../../../core/plan/specs.ts'
 import { asError } from '../../../base/as-error.ts'
 import { relayOf } from '../relay/relayed-connection.ts'
-import { DEAD_MS } from './liveness.ts'
+import { ACK_TIMEOUT_MS } from './liveness.ts'
 
 const SIMULTANEOUS_DIAL_WINDOW_MS = 3_000
 /**
@@ -19,10 +19,10 @@ const CLOSE_FALLBACK_AFTER_MS = 3_000
 /**
  * The timeout for pinging a peer's existing connection after the peer has reconnected through a relay, which suggests
  * that the existing connection is dead. We keep replying on the existing connection until the ping fails, so this
- * timeout must be shorter than the peer's timeout for our replies ({@link DEAD_MS}).
+ * timeout must be shorter than the peer's timeout for our replies ({@link ACK_TIMEOUT_MS}).
  */
-export const SUSPECT_MS = DEAD_MS / 2
-const CLOSE_SUSPECT_AFTER_MS = DEAD_MS + 2_000
+export const SUSPECT_PROBE_TIMEOUT_MS = ACK_TIMEOUT_MS / 2
+const CLOSE_SUSPECT_AFTER_MS = ACK_TIMEOUT_MS + 2_000
 
 export interface Connections {
   /** Returns the preferred connection to a peer. Both sides choose the same one. */

@@ -6,20 +6,20 @@
  */
 
 /** If nothing is sent to a peer within this time after its message, an empty frame is sent as the acknowledgement. */
-export const ANSWER_MS = 2_200
+export const ACK_DELAY_MS = 2_200
 /** A connection counts as dead if a message is not acknowledged within this time, which allows for a busy peer. */
-export const DEAD_MS = 5_000
+export const ACK_TIMEOUT_MS = 5_000
 /**
- * A reply from a peer is acknowledged by our next message to that peer, or by an empty frame after LATER_ANSWER_MS.
- * Without an acknowledgement, the peer closes the connection after LATER_DEAD_MS. Both times exceed an agent's
+ * A reply from a peer is acknowledged by our next message to that peer, or by an empty frame after REPLY_ACK_DELAY_MS.
+ * Without an acknowledgement, the peer closes the connection after REPLY_ACK_TIMEOUT_MS. Both times exceed an agent's
  * heartbeat interval (4 s), so an empty frame is rarely needed.
  */
-export const LATER_ANSWER_MS = 8_000
-export const LATER_DEAD_MS = 12_000
+export const REPLY_ACK_DELAY_MS = 8_000
+export const REPLY_ACK_TIMEOUT_MS = 12_000
 /** The keepalive interval of an idle connection. It costs 3 bytes/s and keeps NAT mappings open. */
-export const IDLE_MS = 60_000
+export const IDLE_KEEPALIVE_INTERVAL_MS = 60_000
 /** An idle connection counts as dead after two missed keepalives. */
-export const IDLE_DEAD_MS = 150_000
+export const IDLE_CONNECTION_TIMEOUT_MS = 150_000
 
 const STALL_THRESHOLD_MS = 50
 /**
@@ -95,18 +95,18 @@ export class Liveness {
   peersOwedAck(now: number): string[] {
     return this.#peersWhere(
       ({ unackedMessageReceivedAt: wasAskedAt, unackedReplyReceivedAt: wasAnsweredAt, sentAt }) =>
-        hasElapsed(wasAskedAt, ANSWER_MS, now) ||
-        hasElapsed(wasAnsweredAt, LATER_ANSWER_MS, now) ||
-        hasElapsed(sentAt, IDLE_MS, now),
+        hasElapsed(wasAskedAt, ACK_DELAY_MS, now) ||
+        hasElapsed(wasAnsweredAt, REPLY_ACK_DELAY_MS, now) ||
+        hasElapsed(sentAt, IDLE_KEEPALIVE_INTERVAL_MS, now),
     )
   }
 
   deadPeers(now: number): string[] {
     return this.#peersWhere(
       ({ unackedMessageSentAt: askedAt, unackedReplySentAt: answeredAt, receivedAt: heardAt }) =>
-        hasElapsed(askedAt, DEAD_MS, now) ||
-        hasElapsed(answeredAt, LATER_DEAD_MS, now) ||
-        hasElapsed(heardAt, IDLE_DEAD_MS, now),
+        hasElapsed(askedAt, ACK_TIMEOUT_MS, now) ||
+        hasElapsed(answeredAt, REPLY_ACK_TIMEOUT_MS, now) ||
+        hasElapsed(heardAt, IDLE_CONNECTION_TIMEOUT_MS, now),
     )
   }
 

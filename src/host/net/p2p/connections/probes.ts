@@ -7,7 +7,7 @@ import type { Connection, MultiaddrConnection } from '@libp2p/interface'
 import { shuffled } from '../../../base/shuffled.ts'
 import { relayOf } from '../relay/relayed-connection.ts'
 import type { Connections } from './connections.ts'
-import { DEAD_MS } from './liveness.ts'
+import { ACK_TIMEOUT_MS } from './liveness.ts'
 
 /** How many other connections are probed when one is found dead, since failures often share a cause. */
 const SAMPLE_PROBES_MAX = 16
@@ -15,7 +15,7 @@ const SAMPLE_PROBES_MAX = 16
  * When one connection dies, some of the others are pinged with this timeout. It is long, because pings are slow on an
  * overloaded machine, and each false timeout would close a healthy connection and trigger more pings.
  */
-const SAMPLE_PROBE_TIMEOUT_MS = 3 * DEAD_MS
+const SAMPLE_PROBE_TIMEOUT_MS = 3 * ACK_TIMEOUT_MS
 
 export class ConnectionProbes {
   readonly #connections: Pick<Connections, 'connectionTo' | 'peers'>
@@ -31,7 +31,7 @@ export class ConnectionProbes {
   }
 
   /** Pings a peer to check that its connection is alive. If the connection is relayed, also pings the relay. */
-  probe(peer: string, now: number, timeoutMs = DEAD_MS): void {
+  probe(peer: string, now: number, timeoutMs = ACK_TIMEOUT_MS): void {
     const connection = this.#connections.connectionTo(peer)
     const relay = relayOf(connection?.remoteAddr)
     for (const target of [connection, relay === null ? null : this.#connections.connectionTo(relay)]) {

@@ -27,7 +27,7 @@ const NO_PEERS_QUERY_INTERVAL_MS = 5_000
 const QUERY_INTERVAL_MAX_MS = 300_000
 /**
  * The maximum mDNS query interval while this node and its peers may form a cluster. Machines behind a late link must be
- * found within STABLE_DISCOVERY_MS, or they form a second cluster.
+ * found within STABLE_DISCOVERY_WINDOW_MS, or they form a second cluster.
  */
 const FORMING_QUERY_INTERVAL_MS = 1_000
 const DUPLICATE_QUERY_WINDOW_MS = 100

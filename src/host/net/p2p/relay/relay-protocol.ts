@@ -5,7 +5,7 @@ import { startRequest, viaConnection } from '../../rpc/exchange.ts'
 import { keepWindowSmall } from '../connections/yamux.ts'
 import { TypedStream } from '../streams/typed-stream.ts'
 import { RELAY_CONNECTIONS_MAX, type RelayShare } from './relay-budget.ts'
-import { ANSWER_MS, RELAY_CODEC, relayRequest, textSchema } from './relay-requests.ts'
+import { RELAY_CODEC, RELAY_REQUEST_TIMEOUT_MS, relayRequest, textSchema } from './relay-requests.ts'
 import { closeTogether, splice } from './splice.ts'
 
 /** The libp2p protocols for requesting and for accepting a relayed stream. The first message names the other peer. */
@@ -73,7 +73,7 @@ export async function acceptOrReject(
   stream: Stream,
   decide: (request: TypedStream, signal: AbortSignal) => Promise<RelayRejection | (() => void)>,
 ): Promise<boolean> {
-  const signal = AbortSignal.timeout(ANSWER_MS)
+  const signal = AbortSignal.timeout(RELAY_REQUEST_TIMEOUT_MS)
   const request = new TypedStream(stream, RELAY_CODEC)
   try {
     const decision = await decide(request, signal)

@@ -5,10 +5,10 @@ import type { RequestType } from '../../rpc/exchange.ts'
 import { textCodec } from '../streams/typed-stream.ts'
 
 /** The timeout for a relay request. It includes the time that the relay needs to ask the target peer. */
-export const ANSWER_MS = 4_000
+export const RELAY_REQUEST_TIMEOUT_MS = 4_000
 const FRAME_BYTES_MAX = 128
 
-export const RELAY_CODEC = textCodec({ frameBytesMax: FRAME_BYTES_MAX, stallMs: ANSWER_MS })
+export const RELAY_CODEC = textCodec({ frameBytesMax: FRAME_BYTES_MAX, stallMs: RELAY_REQUEST_TIMEOUT_MS })
 export const textSchema = z.string()
 export const peerIdSchema = z.string().transform((text) => peerIdFromString(text).toString())
 
@@ -18,5 +18,5 @@ export const relayRequest = (protocol: string): RequestType<string, string> => (
   request: textSchema,
   response: textSchema,
   streamsMax: 8,
-  timeoutMs: ANSWER_MS,
+  timeoutMs: RELAY_REQUEST_TIMEOUT_MS,
 })

@@ -9,7 +9,7 @@ import { asError } from '../../../base/as-error.ts'
 import { LogThrottle } from '../../../base/log/log-throttle.ts'
 import { limitsOfPeer, MESSAGES_PER_SECOND, type PeerLimits } from '../../../base/rate-limit.ts'
 import { pollEvery } from '../../../base/shared-timer.ts'
-import { type Connections, SUSPECT_MS } from '../connections/connections.ts'
+import { type Connections, SUSPECT_PROBE_TIMEOUT_MS } from '../connections/connections.ts'
 import { Liveness, stallGraceMs } from '../connections/liveness.ts'
 import { ConnectionProbes } from '../connections/probes.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
@@ -94,7 +94,7 @@ class MessageTransport implements Messages {
     this.#connections.watch({
       opened: (peer) => this.#onConnected(peer),
       closed: (peer) => this.#onDisconnected(peer),
-      suspected: (peer) => this.suspect(peer, SUSPECT_MS),
+      suspected: (peer) => this.suspect(peer, SUSPECT_PROBE_TIMEOUT_MS),
     })
   }
 

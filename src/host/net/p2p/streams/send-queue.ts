@@ -3,7 +3,7 @@
 export const SEND_QUEUE_FRAMES_MAX = 256
 export const SEND_QUEUE_BYTES_MAX = 4 * 1024 * 1024
 /** Queued frames expire after this time, when the message has either been resent or is no longer needed. */
-export const AGE_MAX_MS = 5_000
+export const SEND_QUEUE_TTL_MS = 5_000
 
 export class SendQueue {
   readonly #frames: { readonly bytes: Uint8Array; readonly at: number }[] = []
@@ -34,7 +34,7 @@ export class SendQueue {
 
   expire(now: number): number {
     let expiredCount = 0
-    while (now - (this.#frames[0]?.at ?? now) > AGE_MAX_MS) {
+    while (now - (this.#frames[0]?.at ?? now) > SEND_QUEUE_TTL_MS) {
       this.#shift()
       expiredCount += 1
     }

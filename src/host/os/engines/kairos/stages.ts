@@ -7,7 +7,7 @@ import { posix } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
 import { changeImage, hasName } from '../../images/debugfs.ts'
-import { runOrThrow, type Shell, STAGE_MS } from '../../shell.ts'
+import { runOrThrow, type Shell, STAGE_TIMEOUT_MS } from '../../shell.ts'
 
 export interface KairosStages {
   before(): Promise<void>
@@ -49,7 +49,8 @@ export async function kairosStages(shell: Shell, mountPoint: string): Promise<Ka
   if (!(await shell.has(AGENT))) return NO_STAGES
 
   // kairos-agent exits with 0 even if a user's upgrade hook fails, unless the cloud-config sets `strict: true`.
-  const runStage = (stage: string) => runOrThrow(shell, AGENT, ['run-stage', stage], { timeoutMs: STAGE_MS })
+  const runStage = (stage: string) =>
+    runOrThrow(shell, AGENT, ['run-stage', stage], { timeoutMs: STAGE_TIMEOUT_MS })
 
   return {
     before: async () => void (await runStage('before-upgrade')),
@@ -60,7 +61,7 @@ export async function kairosStages(shell: Shell, mountPoint: string): Promise<Ka
 
       await mkdir(mountPoint, { recursive: true })
       await runOrThrow(shell, 'unshare', ['-m', 'sh', '-c', CHROOT_SCRIPT, image, mountPoint], {
-        timeoutMs: STAGE_MS,
+        timeoutMs: STAGE_TIMEOUT_MS,
       })
     },
     after: async () => void (await runStage('after-upgrade')),

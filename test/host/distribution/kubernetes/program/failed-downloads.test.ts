@@ -28,7 +28,7 @@ import { Preparations } from '../../../../../src/host/distribution/kubernetes/pr
 import { ReleaseDownloads } from '../../../../../src/host/distribution/kubernetes/program/release-downloads.ts'
 import { SharedFiles } from '../../../../../src/host/distribution/kubernetes/program/shared-files.ts'
 import { replacementFor } from '../../../../../src/host/distribution/kubernetes/program/skew-guard.ts'
-import { POLL_BLOCKED_MS } from '../../../../../src/host/distribution/timing.ts'
+import { BLOCKED_POLL_INTERVAL_MS } from '../../../../../src/host/distribution/timing.ts'
 import { ContentError } from '../../../../../src/host/downloads/errors.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 import { afterTimeout, HANGS, problem, putScript } from '../../faults.ts'
@@ -143,9 +143,9 @@ describe('the preparation of k3s', () => {
     await expect.poll(() => preparations.result(settings)).toMatchObject(problem('k3s.no-binary'))
 
     putFile(local, K3S, 0o755)
-    expect(preparations.reconcile([settings], performance.now() + POLL_BLOCKED_MS + 1)).toMatchObject([
-      problem('k3s.no-binary'),
-    ])
+    expect(
+      preparations.reconcile([settings], performance.now() + BLOCKED_POLL_INTERVAL_MS + 1),
+    ).toMatchObject([problem('k3s.no-binary')])
     await expect
       .poll(() => preparations.result(settings))
       .toMatchObject({ program: { version }, problem: null })

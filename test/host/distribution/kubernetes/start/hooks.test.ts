@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { signalIfThere, startTimeOf } from '../../../../../src/host/base/processes.ts'
 import { runHooks } from '../../../../../src/host/distribution/kubernetes/start/hooks.ts'
-import { HOOK_MS } from '../../../../../src/host/distribution/timing.ts'
+import { HOOK_TIMEOUT_MS } from '../../../../../src/host/distribution/timing.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 import { afterTimeout, HANGS, linesOf, problem, putScript, untilExited } from '../../faults.ts'
 import { k3sOrder } from '../../k3s/fixtures.ts'
@@ -21,7 +21,7 @@ it('after a hook has failed, the next attempt continues with that hook', async (
 
 it('a hook that times out is stopped together with its programs, so that its next attempt runs alone', async () => {
   const download = putScript(join(root, 'download'), `echo $$ >"$0.pid"; ${HANGS}`)
-  const ran = afterTimeout(download, HOOK_MS, () => run(`${download} | sh`))
+  const ran = afterTimeout(download, HOOK_TIMEOUT_MS, () => run(`${download} | sh`))
   await expect(ran).rejects.toMatchObject(problem('k3s.hook-failed'))
   const pid = Number(linesOf(`${download}.pid`)[0])
   onTestFinished(() => void (startTimeOf(pid) && signalIfThere(pid, 'SIGKILL')))

@@ -1,11 +1,11 @@
 import { expect, it } from 'vitest'
-import { BLOCKED_MS, BlockedPeers } from '../../../../../src/host/net/p2p/admission/blocked-peers.ts'
+import { BLOCK_DURATION_MS, BlockedPeers } from '../../../../../src/host/net/p2p/admission/blocked-peers.ts'
 
 it('a temporarily blocked libp2p peer may connect again after ten seconds', () => {
   const blocked = new BlockedPeers()
   blocked.add('a', 0)
-  expect(blocked.has('a', BLOCKED_MS - 1)).toBe(true)
-  expect(blocked.has('a', BLOCKED_MS)).toBe(false)
+  expect(blocked.has('a', BLOCK_DURATION_MS - 1)).toBe(true)
+  expect(blocked.has('a', BLOCK_DURATION_MS)).toBe(false)
   expect(blocked.has('b', 0)).toBe(false)
 })
 

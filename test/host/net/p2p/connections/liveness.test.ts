@@ -1,13 +1,13 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
-  ANSWER_MS,
-  DEAD_MS,
-  IDLE_DEAD_MS,
-  IDLE_MS,
-  LATER_ANSWER_MS,
-  LATER_DEAD_MS,
+  ACK_DELAY_MS,
+  ACK_TIMEOUT_MS,
+  IDLE_CONNECTION_TIMEOUT_MS,
+  IDLE_KEEPALIVE_INTERVAL_MS,
   Liveness,
+  REPLY_ACK_DELAY_MS,
+  REPLY_ACK_TIMEOUT_MS,
   stallGraceMs,
 } from '../../../../../src/host/net/p2p/connections/liveness.ts'
 
@@ -50,8 +50,8 @@ describe('the check for dead peer connections', () => {
     const liveness = new Liveness()
     liveness.begin('b', 0)
     let keepalives = 0
-    for (let now = 0; now <= 10 * IDLE_MS; now += 1_000) {
-      if (now % IDLE_MS === 0) liveness.recordReceived('b', true, now)
+    for (let now = 0; now <= 10 * IDLE_KEEPALIVE_INTERVAL_MS; now += 1_000) {
+      if (now % IDLE_KEEPALIVE_INTERVAL_MS === 0) liveness.recordReceived('b', true, now)
       if (liveness.peersOwedAck(now).length === 0) continue
       keepalives += 1
       liveness.recordSent('b', true, now)
@@ -68,7 +68,7 @@ describe('the check for dead peer connections', () => {
       expect(liveness.peersOwedAck(now + 990)).toEqual([])
     }
     liveness.recordReceived('b', false, 20_000)
-    expect(liveness.peersOwedAck(20_000 + ANSWER_MS)).toEqual(['b'])
+    expect(liveness.peersOwedAck(20_000 + ACK_DELAY_MS)).toEqual(['b'])
   })
 
   /** Returns both sides' state after a heartbeat that the leader answered immediately. */
@@ -85,8 +85,11 @@ describe('the check for dead peer connections', () => {
 
   it('makes the leader declare an agent dead if the agent sends nothing for 12 s after a heartbeat exchange', () => {
     const { agent, leader } = afterHeartbeat()
-    expect([agent.peersOwedAck(LATER_ANSWER_MS - 1), leader.deadPeers(LATER_DEAD_MS - 1)]).toEqual([[], []])
-    expect([agent.peersOwedAck(LATER_ANSWER_MS), leader.deadPeers(LATER_DEAD_MS)]).toEqual([
+    expect([agent.peersOwedAck(REPLY_ACK_DELAY_MS - 1), leader.deadPeers(REPLY_ACK_TIMEOUT_MS - 1)]).toEqual([
+      [],
+      [],
+    ])
+    expect([agent.peersOwedAck(REPLY_ACK_DELAY_MS), leader.deadPeers(REPLY_ACK_TIMEOUT_MS)]).toEqual([
       ['leader'],
       ['agent'],
     ])
@@ -96,20 +99,20 @@ describe('the check for dead peer connections', () => {
     const { agent, leader } = afterHeartbeat()
     agent.recordSent('leader', false, 4_000)
     leader.recordReceived('agent', false, 4_000)
-    expect(leader.peersOwedAck(4_000 + ANSWER_MS)).toEqual(['agent'])
-    expect(agent.deadPeers(4_000 + DEAD_MS)).toEqual(['leader'])
+    expect(leader.peersOwedAck(4_000 + ACK_DELAY_MS)).toEqual(['agent'])
+    expect(agent.deadPeers(4_000 + ACK_TIMEOUT_MS)).toEqual(['leader'])
   })
 
   it('declares a peer dead if a message gets no reply for 5 s, or if an idle connection carries no traffic for 150 s', () => {
     const liveness = new Liveness()
     liveness.begin('b', 0)
-    expect(liveness.deadPeers(IDLE_DEAD_MS - 1)).toEqual([])
-    expect(liveness.deadPeers(IDLE_DEAD_MS)).toEqual(['b'])
+    expect(liveness.deadPeers(IDLE_CONNECTION_TIMEOUT_MS - 1)).toEqual([])
+    expect(liveness.deadPeers(IDLE_CONNECTION_TIMEOUT_MS)).toEqual(['b'])
     liveness.begin('b', 0)
     liveness.recordSent('b', false, 1_000)
     liveness.recordSent('b', false, 4_000)
-    expect(liveness.deadPeers(1_000 + DEAD_MS - 1)).toEqual([])
-    expect(liveness.deadPeers(1_000 + DEAD_MS)).toEqual(['b'])
+    expect(liveness.deadPeers(1_000 + ACK_TIMEOUT_MS - 1)).toEqual([])
+    expect(liveness.deadPeers(1_000 + ACK_TIMEOUT_MS)).toEqual(['b'])
   })
 
   it('does not count time during which the local process was suspended towards a peer’s timeout', () => {
@@ -118,7 +121,7 @@ describe('the check for dead peer connections', () => {
     liveness.recordSent('b', false, 1_000)
     liveness.extendDeadlines(stallGraceMs(3_600_000))
     expect(liveness.deadPeers(3_602_000)).toEqual([])
-    expect(liveness.deadPeers(3_602_000 + DEAD_MS)).toEqual(['b'])
+    expect(liveness.deadPeers(3_602_000 + ACK_TIMEOUT_MS)).toEqual(['b'])
   })
 
   it('extends its timeout by a limited amount while the local machine is overloaded', () => {

@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
-  AGE_MAX_MS,
   SEND_QUEUE_BYTES_MAX,
   SEND_QUEUE_FRAMES_MAX,
+  SEND_QUEUE_TTL_MS,
   SendQueue,
 } from '../../../../../src/host/net/p2p/streams/send-queue.ts'
 
@@ -32,8 +32,8 @@ describe('the send queue of a peer', () => {
     const outbox = new SendQueue()
     outbox.add(new Uint8Array(1), 0)
     outbox.add(new Uint8Array(2), 3_000)
-    expect(outbox.expire(AGE_MAX_MS)).toBe(0)
-    expect(outbox.expire(AGE_MAX_MS + 1)).toBe(1)
+    expect(outbox.expire(SEND_QUEUE_TTL_MS)).toBe(0)
+    expect(outbox.expire(SEND_QUEUE_TTL_MS + 1)).toBe(1)
     expect(outbox.take()).toHaveLength(2)
   })
 })
