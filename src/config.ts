@@ -50,7 +50,7 @@ export {
   keepCarried,
   machineOutline,
   undoCarried,
-} from './config/machine/carried.ts'
+} from './config/machine/embedded-settings.ts'
 export { manifestObjects } from './config/manifest/manifest-objects.ts'
 export type { NodeConfig } from './config/node-config.ts'
 export { printableConfig, printablePlan, settingsAsFiles } from './config/print.ts'

@@ -1,5 +1,5 @@
 /** An operator pauses, resumes or otherwise controls an OS rollout. */
-import type { SteeringCommand } from '../../src/core/plan/changes/steer.ts'
+import type { SteeringCommand } from '../../src/core/plan/changes/rollout-control.ts'
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './operator-command.ts'
 

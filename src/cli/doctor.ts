@@ -7,7 +7,7 @@ import type { Command } from 'commander'
 import { locationText } from '../config/config-error.ts'
 import { ConfigError, configuredHosts, type NodeConfig, originOptionsOf, readConfig } from '../config.ts'
 import type { HostProblem, ReportedProblem } from '../core/base/problem.ts'
-import { namesInOldProblem } from '../core/old-formats/sentences.ts'
+import { namesInOldProblem } from '../core/old-formats/legacy-text.ts'
 import { fillingDiskProblems } from '../core/status/filling-disks.ts'
 import { placeholderNameProblems } from '../core/status/name-problems.ts'
 import type { StatusDocument } from '../core/status/status.ts'
@@ -39,7 +39,7 @@ import {
 } from './framework/context.ts'
 import { EXIT } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
-import { plainly } from './terminal/plain.ts'
+import { plainly } from './terminal/sanitize.ts'
 import { type Terminal, wrapped } from './terminal/terminal.ts'
 
 const HELP = `

@@ -11,7 +11,7 @@ import {
   withSocket,
 } from './framework/context.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
-import { plainly } from './terminal/plain.ts'
+import { plainly } from './terminal/sanitize.ts'
 import { tableText } from './terminal/table.ts'
 
 const HELP = `

@@ -21,7 +21,7 @@ import type { Context } from './framework/context.ts'
 import { CliError, UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { retryIfOutdated } from './framework/outdated.ts'
-import { plain } from './terminal/plain.ts'
+import { plain } from './terminal/sanitize.ts'
 
 const binaryLocationText = (kind: KubernetesKind): string =>
   `Each machine then runs the new binary as /var/lib/muster/${kind}/bin/${kind}. A preinstalled binary, such as\n/usr/local/bin/${kind}, is left unchanged. Set distribution.bin_dir to use another directory.`

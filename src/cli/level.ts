@@ -14,7 +14,7 @@ import {
 import { type Context, withJson, withSocket } from './framework/context.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { olderSlotLines, olderSlots } from './framework/level-question.ts'
-import { plain } from './terminal/plain.ts'
+import { plain } from './terminal/sanitize.ts'
 
 const STATUS_HELP = `
 Exit codes: 0 success, 1 there is no cluster yet, 2 usage error, 3 daemon unreachable. JSON output:

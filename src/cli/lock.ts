@@ -21,7 +21,7 @@ import {
 } from './framework/context.ts'
 import { CliError, UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
-import { plain } from './terminal/plain.ts'
+import { plain } from './terminal/sanitize.ts'
 
 export const LOCK_BREAK_DESCRIPTION =
   'Forcibly releases a disruption lock. First make sure that the lock holder is powered off or healthy, because the next disruptive operation may start immediately.'

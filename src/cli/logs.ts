@@ -13,7 +13,7 @@ import {
 import { UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { parseDuration } from './terminal/duration.ts'
-import { jsonText, plain } from './terminal/plain.ts'
+import { jsonText, plain } from './terminal/sanitize.ts'
 import type { Terminal } from './terminal/terminal.ts'
 
 const DEFAULT_LINES = 200

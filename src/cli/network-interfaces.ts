@@ -1,6 +1,6 @@
 /** Lists this machine's network interfaces. Unlike Node's API, it includes interfaces without an IP address. */
 import * as z from 'zod'
-import type { NetworkInterface } from '../config/machine/one-machine.ts'
+import type { NetworkInterface } from '../config/machine/per-machine-config.ts'
 import { jsonOrNull } from '../host/base/files/json.ts'
 import { runProgram } from '../host/base/run-program.ts'
 

@@ -17,7 +17,7 @@ import { featureWarnings } from './framework/departure.ts'
 import { CliError, EXIT } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
-import { plain } from './terminal/plain.ts'
+import { plain } from './terminal/sanitize.ts'
 import { table } from './terminal/table.ts'
 
 interface RecoverOptions extends JsonOption, SocketOption {

@@ -11,7 +11,7 @@ import { ConfigError, type NodeConfig, readConfig } from '../config.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
-import { type DaemonPaths, stopLeftRunning } from '../host/observe/left-running.ts'
+import { type DaemonPaths, stopLeftRunning } from '../host/observe/leftover-services.ts'
 import { requireMountedDisks } from '../host/observe/preflight/state-disks.ts'
 import { resetDirectory } from '../host/state/reset.ts'
 import { StoreError } from '../host/state/store-errors.ts'
@@ -31,7 +31,7 @@ import { CliError, UsageError } from './framework/errors.ts'
 import { beforeDeparture } from './framework/feature.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
-import { plain } from './terminal/plain.ts'
+import { plain } from './terminal/sanitize.ts'
 
 interface ResetOptions extends ConfigOption, JsonOption, SocketOption {
   readonly state?: string

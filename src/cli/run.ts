@@ -22,7 +22,7 @@ import type { Context } from './framework/context.ts'
 import { CliError, EXIT, UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { pollDaemon, queryDaemon, tooOldError } from './framework/query-daemon.ts'
-import { isDaemonAway } from './status/daemon-away.ts'
+import { isDaemonAway } from './status/daemon-unavailable.ts'
 import { parseDuration } from './terminal/duration.ts'
 
 interface RunOptions extends CommandOptions {

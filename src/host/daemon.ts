@@ -20,7 +20,7 @@ import {
   type DaemonExit,
   runUntilEnded,
   stopsServices,
-} from './daemon/ending.ts'
+} from './daemon/exit.ts'
 import { openNetwork } from './daemon/network.ts'
 import {
   startControllers,

@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { appendFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
 import { type EncryptedMachine, EncryptedSite, TANG } from '../../lab/boot/encrypted-site.ts'
-import { trailerOf } from '../../src/config/machine/carried.ts'
+import { trailerOf } from '../../src/config/machine/embedded-settings.ts'
 import { stepsOf } from './steps.ts'
 
 const SLOW_MS = 3_600_000

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { jsonText, plain } from '../../src/cli/terminal/plain.ts'
+import { jsonText, plain } from '../../src/cli/terminal/sanitize.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { historyOfThree, node, readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'

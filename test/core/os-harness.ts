@@ -2,7 +2,7 @@
 
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { isRefusal } from '../../src/core/plan/changes/refusal.ts'
-import { type SteeringCommand, steer } from '../../src/core/plan/changes/steer.ts'
+import { type SteeringCommand, steer } from '../../src/core/plan/changes/rollout-control.ts'
 import type { Command, CommandAnswer } from '../../src/core/plan/commands.ts'
 import {
   DEFAULT_ROLLOUT_POLICY,

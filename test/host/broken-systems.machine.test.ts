@@ -70,7 +70,7 @@ describe('the clean-up before a reset', () => {
   const HOSTS = '127.0.0.1 localhost\n10.86.0.2 rack-2.shop.muster # muster0\n'
   const cleanUpAfter = (fault: string): Promise<unknown> =>
     runIsolated(`
-      const { stopLeftRunning } = await load('observe/left-running.ts')
+      const { stopLeftRunning } = await load('observe/leftover-services.ts')
       fs.writeFileSync('/etc/hosts', ${JSON.stringify(HOSTS)})
       ${fault}
       const stopped = await stopLeftRunning({ stateDirectory: directory, interfaceName: 'muster0' })

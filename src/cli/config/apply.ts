@@ -20,7 +20,7 @@ import { retryIfOutdated } from '../framework/outdated.ts'
 import { refuseLockout, withOwnKeyOption } from '../operator/allowed-keys.ts'
 import { type WaitOptions, withWaitOptions } from '../rollout/wait.ts'
 import { declined, isYes, promptUser, requireTerminalOrYes } from '../terminal/confirm.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 import {
   type ChangeOptions,
   changeSettings,

@@ -7,14 +7,14 @@ import { readDiskConfig } from '../../config/image/disk-config.ts'
 import { readSystemRecipe } from '../../config/image/system-recipe.ts'
 import { KNOWN_BLOCKS } from '../../config/kairos/kairos.ts'
 import { appliesCloudConfig } from '../../config/machine/at-boot.ts'
-import { OEM_CLOUD_CONFIG_PATH } from '../../config/machine/carried.ts'
-import { judge } from '../../config/machine/judges.ts'
+import { OEM_CLOUD_CONFIG_PATH } from '../../config/machine/embedded-settings.ts'
+import { judge } from '../../config/machine/image-validators.ts'
 import { readMachineFile, reviewMachineConfig } from '../../config/machine/machine-config.ts'
 import { decrypting } from '../../config/reading/decrypting.ts'
 import { ConfigDocument } from '../../config/reading/document.ts'
 import { ConfigError, readClusterFiles, readConfig } from '../../config.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
-import { plain, plainly } from '../terminal/plain.ts'
+import { plain, plainly } from '../terminal/sanitize.ts'
 
 const HELP = `
 On an image from \`muster image build\`, running this command without a file also checks the other keys of

@@ -5,14 +5,14 @@ import type { Command as CliCommand } from 'commander'
 import { digest } from '../../core/base/ids.ts'
 import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
 import type { DrainMode } from '../../core/membership/drain-mode.ts'
-import { isOldHistoryTextOf } from '../../core/old-formats/sentences.ts'
+import { isOldHistoryTextOf } from '../../core/old-formats/legacy-text.ts'
 import { type Basis, settingsBasisError } from '../../core/plan/basis.ts'
 import { type Command, type CommandAnswer, drainsFirst, levelOfCommand } from '../../core/plan/commands.ts'
 import type { StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import type { OperatorKey } from '../operator/operator-key.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 import {
   type Context,
   type JsonOption,
@@ -21,10 +21,10 @@ import {
   withJson,
   withSocket,
 } from './context.ts'
+import { nearest } from './did-you-mean.ts'
 import { afterDrain } from './drain.ts'
 import { CliError, UsageError } from './errors.ts'
 import { raiseLines } from './level-question.ts'
-import { nearest } from './nearest.ts'
 import { basisIn, refusedError } from './outdated.ts'
 
 export interface CommandOptions extends JsonOption, KeyOption, SocketOption {

@@ -9,7 +9,7 @@ import { machineEnvironment } from '../../host/base/environment/machine-environm
 import type { OperatorKey } from '../operator/operator-key.ts'
 import type { RemoteCluster } from '../sites/remote-cluster.ts'
 import type { Io } from '../terminal/io.ts'
-import { jsonText, plain } from '../terminal/plain.ts'
+import { jsonText, plain } from '../terminal/sanitize.ts'
 import { type Terminal, terminalOf } from '../terminal/terminal.ts'
 import { withClusterOption } from './cluster-hints.ts'
 

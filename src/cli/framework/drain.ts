@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DrainMode } from '../../core/membership/drain-mode.ts'
 import { type CommandAnswer, isTemporaryRefusal } from '../../core/plan/commands.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 import type { Context } from './context.ts'
 
 export const SKIP_DRAIN_HELP = 'do not wait for the machine’s pods to move; requests to them may fail'

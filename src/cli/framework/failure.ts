@@ -4,7 +4,7 @@ import { HintedError } from '../../core/base/hinted-error.ts'
 import type { Explanation } from '../../core/base/problem.ts'
 import { TokenError } from '../../core/base/token.ts'
 import { OnTrialError } from '../../host/os/rollout-step/trial-errors.ts'
-import { isDaemonAway } from '../status/daemon-away.ts'
+import { isDaemonAway } from '../status/daemon-unavailable.ts'
 import { CliError, type CliErrorCode, EXIT, UsageError } from './errors.ts'
 
 export interface Failure {

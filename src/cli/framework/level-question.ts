@@ -2,7 +2,7 @@
 
 import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 
 /** Lists the members whose fallback or recovery OS slot may have a muster version too old for the new format level. */
 export function olderSlots(

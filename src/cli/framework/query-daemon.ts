@@ -1,6 +1,6 @@
 /** Provides the standard ways to query and to poll the daemon. Neither mistakes an error for an answer. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { isOldUnknownRouteMessage } from '../../core/old-formats/sentences.ts'
+import { isOldUnknownRouteMessage } from '../../core/old-formats/legacy-text.ts'
 import { DaemonApiError, NoDaemonError } from '../../host/api/errors.ts'
 import { CliError } from './errors.ts'
 

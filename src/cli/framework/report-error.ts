@@ -3,7 +3,7 @@
 import { CommanderError } from 'commander'
 import type { Explanation } from '../../core/base/problem.ts'
 import { stackOf } from '../../host/base/as-error.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 import { withClusterOption } from './cluster-hints.ts'
 import type { Context } from './context.ts'
 import { EXIT, UsageError } from './errors.ts'

@@ -3,9 +3,9 @@
 import { type Command, CommanderError, type Option } from 'commander'
 import { fromSubcommandOn } from './argv.ts'
 import { pathOf } from './command-path.ts'
+import { nearest } from './did-you-mean.ts'
 import { UsageError } from './errors.ts'
 import { HELP_GROUPS } from './help-groups.ts'
-import { nearest } from './nearest.ts'
 
 export function addHelp(program: Command): void {
   program

@@ -12,7 +12,7 @@ import { CliError, UsageError } from '../framework/errors.ts'
 import { makeOperatorKey, readOperatorKey } from '../operator/operator-key.ts'
 import { readContexts } from '../sites/contexts-file.ts'
 import { expandHome } from '../sites/contexts-path.ts'
-import { changeContextsOf, giveTo, makeFolderFor, type Person } from '../sites/person.ts'
+import { changeContextsOf, giveTo, makeFolderFor, type Person } from '../sites/invoking-user.ts'
 
 export const namesOperators = ({ settings }: NodeConfig): boolean => settings.cluster.operators.length > 0
 

@@ -11,7 +11,7 @@ import { DiskError } from '../../tools/disk-images/errors.ts'
 import { openImageFile } from '../../tools/disk-images/image-file.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 import { withConfig } from './with-config.ts'
 
 interface ExtractOptions extends JsonOption {

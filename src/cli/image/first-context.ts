@@ -21,7 +21,7 @@ import { CliError } from '../framework/errors.ts'
 import { readOperatorKey } from '../operator/operator-key.ts'
 import { type ClusterContext, RENDEZVOUS_MAX, readContexts } from '../sites/contexts-file.ts'
 import { expandHome } from '../sites/contexts-path.ts'
-import { changeContextsOf, type Person } from '../sites/person.ts'
+import { changeContextsOf, type Person } from '../sites/invoking-user.ts'
 
 /** The remote access settings in a disk image. */
 export interface ClusterAccess extends ClusterOnDisk {

@@ -5,7 +5,7 @@ import { readDiskConfig } from '../../config/image/disk-config.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
 import { lockedOut } from './access.ts'
-import { type DiskOptions, DiskRun, withDiskOptions } from './disk-run.ts'
+import { type DiskOptions, DiskRun, withDiskOptions } from './disk-build.ts'
 
 const HELP = `
 SYSTEM is docker://REGISTRY/NAME:TAG or a path. The path can be an archive from \`docker save\` or \`skopeo copy\`, an

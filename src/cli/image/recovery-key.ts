@@ -9,7 +9,7 @@ import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { newRecoveryKey, recoveryName, recoveryPair } from '../../host/os/encrypted-layout/recovery-key.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
-import { giveTo, makeFolderFor, type Person, personOf } from '../sites/person.ts'
+import { giveTo, makeFolderFor, type Person, personOf } from '../sites/invoking-user.ts'
 import { promptUser } from '../terminal/confirm.ts'
 import type { Io } from '../terminal/io.ts'
 

@@ -6,7 +6,7 @@ import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
 import { makeStick } from '../../tools/pxe/stick.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { EXIT } from '../framework/errors.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 import { sizeText } from '../terminal/size.ts'
 import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 

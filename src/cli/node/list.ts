@@ -10,7 +10,7 @@ import {
   withJson,
   withSocket,
 } from '../framework/context.ts'
-import { plainly } from '../terminal/plain.ts'
+import { plainly } from '../terminal/sanitize.ts'
 import { tableText } from '../terminal/table.ts'
 
 const HELP = `

@@ -35,7 +35,7 @@ import {
 } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { retryIfOutdated } from '../framework/outdated.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 import { tableText } from '../terminal/table.ts'
 
 export interface OwnKeyOptions extends CommandOptions {

@@ -6,7 +6,7 @@ import { limitConcurrency } from '../../host/base/limit-concurrency.ts'
 import { UsageError } from '../framework/errors.ts'
 import { foreignCluster } from '../framework/foreign-token.ts'
 import type { WithConfig } from '../image/with-config.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 
 export interface ConfigChanges {
   readonly machines: readonly string[]

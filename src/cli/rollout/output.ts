@@ -14,7 +14,7 @@ import {
   withSocket,
 } from '../framework/context.ts'
 import { EXIT } from '../framework/errors.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 
 const HELP = `
 Each machine keeps the output of its last command. The last 1,000 lines or 64 KiB are shown, with recognized secrets

@@ -2,7 +2,7 @@
 
 import { errorText } from '../../core/base/error-text.ts'
 import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
-import { isOldSignatureHint } from '../../core/old-formats/sentences.ts'
+import { isOldSignatureHint } from '../../core/old-formats/legacy-text.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
 import { inMebibytes } from '../../host/base/files/free-space.ts'
@@ -11,8 +11,8 @@ import { type ImageFile, measure, rechunk } from '../../tools/disk-images/image-
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { pollDaemon, queryDaemon, tooOldError } from '../framework/query-daemon.ts'
-import { isDaemonAway } from '../status/daemon-away.ts'
-import { plain } from '../terminal/plain.ts'
+import { isDaemonAway } from '../status/daemon-unavailable.ts'
+import { plain } from '../terminal/sanitize.ts'
 import { ChunkSender, type UploadAnswer } from './chunk-sender.ts'
 
 /** How long to retry an interrupted upload. This is longer than a router or member takes to restart. */

@@ -2,7 +2,7 @@
 
 import type { OsRelease, RolloutPolicy } from '../../core/plan/os.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 
 export interface UpgradeStep {
   readonly name: string

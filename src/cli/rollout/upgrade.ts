@@ -4,7 +4,7 @@ import { COMMAND_HELP, withCommandOptions, withYesOption } from '../framework/cl
 import type { Context } from '../framework/context.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { requireTerminalOrYes } from '../terminal/confirm.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 import { planUpgrade, withConfigs } from './plan-upgrade.ts'
 import { resolveTarget } from './resolve-target.ts'
 import { DOWNTIME_HELP } from './rollout-commands.ts'

@@ -8,7 +8,7 @@ import { bySeverity, waitingText } from '../../host/api/status-text.ts'
 import type { Link } from '../network-interfaces.ts'
 import { formatClusterSummary, formatLocalNode, problemLines } from '../status/status-text.ts'
 import { timeText } from '../status/watch.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 import { type Terminal, terminalOf, truncated, wrapped } from '../terminal/terminal.ts'
 
 export interface ScreenInfo {

@@ -15,7 +15,7 @@ import { type Context, collectValues, type JsonOption, withJson } from '../frame
 import { CliError, UsageError } from '../framework/errors.ts'
 import { readOperatorKey } from '../operator/operator-key.ts'
 import { confirm } from '../terminal/confirm.ts'
-import { plain, plainly } from '../terminal/plain.ts'
+import { plain, plainly } from '../terminal/sanitize.ts'
 import { table } from '../terminal/table.ts'
 import {
   type ClusterContext,

@@ -2,10 +2,10 @@
 
 import type { Command } from 'commander'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
+import { nearest } from '../framework/did-you-mean.ts'
 import { UsageError } from '../framework/errors.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
-import { nearest } from '../framework/nearest.ts'
-import { plain, plainly } from '../terminal/plain.ts'
+import { plain, plainly } from '../terminal/sanitize.ts'
 import { tableText } from '../terminal/table.ts'
 import type { Terminal } from '../terminal/terminal.ts'
 import { addContextAdd } from './context-add.ts'

@@ -38,8 +38,8 @@ import { nodeIdSchema } from '../../core/base/record.ts'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { parseRelayAddress } from '../../host/base/host-port.ts'
+import { nearest } from '../framework/did-you-mean.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
-import { nearest } from '../framework/nearest.ts'
 
 export const CONTEXT_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/
 

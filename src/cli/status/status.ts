@@ -9,11 +9,11 @@ import {
   withJson,
   withSocket,
 } from '../framework/context.ts'
+import { nearest } from '../framework/did-you-mean.ts'
 import { UsageError } from '../framework/errors.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
-import { nearest } from '../framework/nearest.ts'
 import { parseDuration } from '../terminal/duration.ts'
-import { plainly } from '../terminal/plain.ts'
+import { plainly } from '../terminal/sanitize.ts'
 import { statusText } from './status-text.ts'
 import { STAGES, waitForStage } from './wait.ts'
 import { watchStatus } from './watch.ts'

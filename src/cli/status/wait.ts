@@ -8,7 +8,7 @@ import { durationText, waitingText } from '../../host/api/status-text.ts'
 import { CliError } from '../framework/errors.ts'
 import { pollDaemon, type RequestError, tooOldError } from '../framework/query-daemon.ts'
 import type { Io } from '../terminal/io.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 
 export const STAGES: readonly NodeStage[] = stageSchema.options
 const READY_INDEX = STAGES.indexOf('ready')

@@ -5,9 +5,9 @@ import type { StatusDocument } from '../../core/status/status.ts'
 import type { StatusClient } from '../../host/api/status-client.ts'
 import { withClusterOption } from '../framework/cluster-hints.ts'
 import type { Context } from '../framework/context.ts'
-import { plain, plainly } from '../terminal/plain.ts'
 import { CLEAR_SCREEN, redrawn } from '../terminal/redraw.ts'
-import { type DaemonAway, statusOrAway } from './daemon-away.ts'
+import { plain, plainly } from '../terminal/sanitize.ts'
+import { type DaemonAway, statusOrAway } from './daemon-unavailable.ts'
 import { statusText } from './status-text.ts'
 
 const POLL_INTERVAL_MS = 500

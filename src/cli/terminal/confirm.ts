@@ -2,7 +2,7 @@
 import { Readable } from 'node:stream'
 import { CliError, UsageError } from '../framework/errors.ts'
 import type { Io } from './io.ts'
-import { plain } from './plain.ts'
+import { plain } from './sanitize.ts'
 import { readLine } from './stdin.ts'
 
 export function requireTerminalOrYes({ stdin }: Io): void {

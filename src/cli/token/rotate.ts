@@ -13,7 +13,7 @@ import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { pollDaemon, type RequestError, tooOldError } from '../framework/query-daemon.ts'
 import { sendWhenPossible } from '../framework/send-when-possible.ts'
-import { plain } from '../terminal/plain.ts'
+import { plain } from '../terminal/sanitize.ts'
 
 interface RotateOptions extends CommandOptions {
   readonly acceptDowntime?: true

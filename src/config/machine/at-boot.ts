@@ -10,10 +10,10 @@ import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { readPart } from '../../host/base/files/file-part.ts'
 import { encryptedDiskPaths, isEncrypted } from '../../host/os/encrypted-layout/paths.ts'
 import { type ConfigIssue, NO_LOCATION } from '../config-error.ts'
-import { clearRecord, machineFileOf, OEM_CLOUD_CONFIG_PATH, unpackCarried } from './carried.ts'
+import { clearRecord, machineFileOf, OEM_CLOUD_CONFIG_PATH, unpackCarried } from './embedded-settings.ts'
 import { type MachineConfig, type MachinePart, readMachineFile } from './machine-config.ts'
-import { cloudInitOf, type NetworkInterface, nameOf, netplanOf, type UserIds } from './one-machine.ts'
 import { passwordOf } from './password.ts'
+import { cloudInitOf, type NetworkInterface, nameOf, netplanOf, type UserIds } from './per-machine-config.ts'
 
 /**
  * Where the login and network settings are backed up, so that a broken cloud-config does not lock users out. The boot

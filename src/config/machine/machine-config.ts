@@ -7,7 +7,12 @@ import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { musterKeys } from '../merging/schema.ts'
 import { ConfigDocument } from '../reading/document.ts'
 import { holdsToken } from '../reading/secrecy.ts'
-import { checkCommands, IGNORED_CLOUD_KEYS, NO_SSH_IMPORT_HINT, UNSUPPORTED_KEYS } from './cloud-habits.ts'
+import {
+  checkCommands,
+  IGNORED_CLOUD_KEYS,
+  NO_SSH_IMPORT_HINT,
+  UNSUPPORTED_KEYS,
+} from './cloud-config-pitfalls.ts'
 import { encryptionSchema } from './encryption.ts'
 import { networkSchema } from './network.ts'
 import { checkPasswords, chpasswdSchema, isShadowField, LOCKED_PASSWORD, passwordOf } from './password.ts'

@@ -1,7 +1,7 @@
 /** Recognises the datastore problems that affect decisions: a reached storage quota, and damaged data. */
 
 import type { HostProblem } from '../base/problem.ts'
-import { isOldSpaceAlarm } from '../old-formats/sentences.ts'
+import { isOldSpaceAlarm } from '../old-formats/legacy-text.ts'
 
 /** Whether a problem is etcd's NOSPACE alarm, including when another machine reported it. */
 export const isSpaceAlarm = (problem: Pick<HostProblem, 'message' | 'isSpaceAlarm'>): boolean =>

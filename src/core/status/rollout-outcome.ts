@@ -1,5 +1,5 @@
 /** Tells from a status document whether a rollout has ended, and whether a cluster runs an OS image. */
-import { isOldWindowWait } from '../old-formats/sentences.ts'
+import { isOldWindowWait } from '../old-formats/legacy-text.ts'
 import { isImageOf, type OsRelease } from '../plan/os.ts'
 import {
   countDone,

@@ -35,7 +35,7 @@ import {
 import { releaseReport } from './charts/release-report.ts'
 import { stackHasObjects } from './k0s-stacks.ts'
 import { addonHasObjects } from './k3s-addons.ts'
-import { ManifestTracker, type ManifestTrackerOptions, type PlannedManifest } from './read-back.ts'
+import { ManifestTracker, type ManifestTrackerOptions, type PlannedManifest } from './manifest-tracker.ts'
 
 export interface Apps {
   /**

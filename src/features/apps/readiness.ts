@@ -5,10 +5,10 @@
 
 import * as z from 'zod'
 import { CHART_DIGEST_ANNOTATION } from '../../config/manifest/chart-manifest.ts'
+import { crashLoopOf, judgeApps } from '../../core/status/apps/app-health.ts'
 import { endpointsOf } from '../../core/status/apps/endpoints.ts'
 import { ingressGroupsOf } from '../../core/status/apps/ingress.ts'
-import { crashLoopOf, judgeApps } from '../../core/status/apps/judge.ts'
-import { traefikInstallation } from '../../core/status/apps/unanswered.ts'
+import { traefikInstallation } from '../../core/status/apps/unreachable.ts'
 import {
   type AppPod,
   fullName,

@@ -17,12 +17,12 @@ import {
 } from '../../core/shutdown/request.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
-import { RestartAfterShutdown } from './coming-back.ts'
 import { answerToCall, mayRequestShutdown } from './core/calls.ts'
 import { areAllBack, type RestartView, shutdownProblems } from './core/return.ts'
 import type { ShutdownProgress, ShutdownReport } from './core/stages.ts'
-import { isServing, otherMembers, ShutdownSequence } from './going-down.ts'
 import type { ShutdownMachine } from './machine.ts'
+import { RestartAfterShutdown } from './restart-after-shutdown.ts'
+import { isServing, otherMembers, ShutdownSequence } from './shutdown-sequence.ts'
 
 export type ShutdownRequest = Pick<ShutdownRequestMessage, 'who' | 'why' | 'timeoutMs'>
 

@@ -13,7 +13,7 @@ import {
   isOfMachine,
   MACHINE_PROBLEMS_MAX,
 } from '../../core/status/health.ts'
-import { STORE_MANIFEST_CALL } from '../api/spread-manifests.ts'
+import { STORE_MANIFEST_CALL } from '../api/replicate-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
 import { SelfDrain } from '../departure/self-drain.ts'
 import { DEFAULT_DATA_DIRECTORY, IMAGE_FOLDER } from '../distribution/kubernetes/paths.ts'

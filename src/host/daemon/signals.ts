@@ -2,7 +2,7 @@
 import { stackOf } from '../base/as-error.ts'
 import type { Log } from '../base/log/log.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
-import type { DaemonExit } from './ending.ts'
+import type { DaemonExit } from './exit.ts'
 
 /**
  * Repeated SIGINTs within this time count as one, because npx and shells forward duplicates. A second SIGINT after this

@@ -5,7 +5,7 @@ import { contentFindings, FINISH_HINT, findingText, sharedKeys } from '../../hos
 import { findInode, hasName, headOf, namesIn } from '../../host/os/images/debugfs.ts'
 import { filesInImage, PROGRAM_DIRECTORIES } from '../../host/os/images/image-files.ts'
 import { programArchitecture } from '../../host/os/images/inspect-image.ts'
-import { fileWarnings } from '../../host/os/images/not-carried.ts'
+import { fileWarnings } from '../../host/os/images/unused-content.ts'
 import {
   type CloudConfig,
   otherProviderProblem,

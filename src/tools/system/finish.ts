@@ -7,7 +7,7 @@ import { INITRD_PROGRAMS, missingPrograms, SYSTEM_PROGRAMS } from '../../host/os
 import type { BootSettings } from '../../host/os/images/boot-settings.ts'
 import { contentFindings } from '../../host/os/images/content-checks.ts'
 import { filesInRoot } from '../../host/os/images/image-files.ts'
-import { fileWarnings, variableWarnings } from '../../host/os/images/not-carried.ts'
+import { fileWarnings, variableWarnings } from '../../host/os/images/unused-content.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import { addBootSettings } from './add-boot-settings.ts'
 

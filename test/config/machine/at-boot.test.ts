@@ -8,8 +8,8 @@ import {
   keepCarried,
   trailerOf,
   undoCarried,
-} from '../../../src/config/machine/carried.ts'
-import { cloudInitOf } from '../../../src/config/machine/one-machine.ts'
+} from '../../../src/config/machine/embedded-settings.ts'
+import { cloudInitOf } from '../../../src/config/machine/per-machine-config.ts'
 import { type Files, TOKEN, testFiles } from '../config-files.ts'
 import { BOND_AND_WIFI, HEAD, SSH_KEY, THREE_MACHINES } from './examples.ts'
 

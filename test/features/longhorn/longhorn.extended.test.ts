@@ -10,7 +10,7 @@ import { volumesToDetach } from '../../../src/features/shutdown/apps.ts'
 import { markAsFailed } from '../../../src/host/distribution/failover/mark-failed.ts'
 import { UNREACHABLE_TAINT } from '../../../src/host/distribution/failover/movable-pods.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
-import { findUnderReplicatedApps } from '../../../src/host/observe/health/short-apps.ts'
+import { findUnderReplicatedApps } from '../../../src/host/observe/health/under-replicated-apps.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', resourceVersion: '1', uid: name })
 const STATES = { good: { healthyAt: 'then' }, failed: { healthyAt: 'then', failedAt: 'now' }, rebuilding: {} }

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { judgeApps } from '../../../src/core/status/apps/judge.ts'
+import { judgeApps } from '../../../src/core/status/apps/app-health.ts'
 import { risksOf } from '../../../src/core/status/apps/risks.ts'
 import { NOT_SPREADING, spreadApps } from '../../../src/features/placement/core/spreading.ts'
 import {

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
-import { toBackupDocument } from '../../../src/features/backups/backup-answers.ts'
+import { toBackupDocument } from '../../../src/features/backups/backup-routes.ts'
 import { RECOVERY_ROUTES, type RecoveryPreview } from '../../../src/features/recovery/api.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { useDaemon } from '../../cli/daemon.ts'

@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { LOST_NODE_TAINT } from '../../../src/core/kubernetes/tolerations.ts'
-import { startFailoverCleanup } from '../../../src/host/distribution/failover/aftercare.ts'
+import { startFailoverCleanup } from '../../../src/host/distribution/failover/cleanup.ts'
 import { RELEASED_POD_KEY, replacePod } from '../../../src/host/distribution/failover/released-pods.ts'
 import { podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
 import { readyStatus } from '../api/fixtures.ts'

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { startDistribution } from '../../../src/host/distribution/distribution.ts'
-import { distributionPaths } from '../../../src/host/observe/left-running.ts'
+import { distributionPaths } from '../../../src/host/observe/leftover-services.ts'
 import { testDirectory } from '../../directories.ts'
 
 it('a kubeconfig request fails with datastore.no-kubernetes if the cluster runs only the mesh', async () => {

@@ -69,9 +69,9 @@ import { beginOs, upgradeError } from './os.ts'
 import { type CommandRefusal, isRefusal, refusal } from './refusal.ts'
 import { changeRevokedKeys } from './revoked-keys.ts'
 import { breakRolloutStep, haltedWithoutLock } from './rollout.ts'
+import { steer } from './rollout-control.ts'
 import { changeSealedSetting, hasCurrentCopies } from './sealed-settings.ts'
 import { changeKubernetes, rotateK3s } from './settings-rollout.ts'
-import { steer } from './steer.ts'
 
 interface CommandEffect {
   readonly changes: Partial<Plan>

@@ -1,6 +1,6 @@
 /** Derives the URLs and ports at which clients reach each app, from Ingresses and Services. */
 import { ENDPOINT_LENGTH_MAX, ENDPOINTS_MAX } from '../health.ts'
-import { balancedByK3s } from './unanswered.ts'
+import { balancedByK3s } from './unreachable.ts'
 import { type AppService, fullName, keyOf, type WorkloadIndex } from './workloads.ts'
 
 /** Returns endpoints such as `https://shop.example/cart` and `192.0.2.10:5432/TCP`, by workload key. */

@@ -10,7 +10,7 @@ import {
 } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
-import { jsonText, plain } from '../../../cli/terminal/plain.ts'
+import { jsonText, plain } from '../../../cli/terminal/sanitize.ts'
 import { type Terminal, wrapped } from '../../../cli/terminal/terminal.ts'
 import { type ClusterEvent, idsOfSame } from '../../../core/status/cluster-events.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'

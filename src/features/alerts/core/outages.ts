@@ -6,7 +6,7 @@
  */
 import * as z from 'zod'
 import { joinNames } from '../../../core/base/join-names.ts'
-import { APP_START_GRACE_MS } from '../../../core/status/apps/judge.ts'
+import { APP_START_GRACE_MS } from '../../../core/status/apps/app-health.ts'
 import { fullName, keyOf } from '../../../core/status/apps/workloads.ts'
 import {
   type ClusterEvent,

@@ -2,7 +2,7 @@
 
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { manifestName } from '../../../config/cluster/manifests.ts'
-import { omissionInOldReason } from '../../../core/old-formats/sentences.ts'
+import { omissionInOldReason } from '../../../core/old-formats/legacy-text.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { type AppObject, type AppReport, formatAppObject } from '../app-report.ts'
 import { commonObjects, withoutObjects } from '../object-identity.ts'

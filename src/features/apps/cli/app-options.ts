@@ -9,7 +9,7 @@ import {
 import type { Context } from '../../../cli/framework/context.ts'
 import { withVolumeBackupOption } from '../../../cli/framework/feature.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 
 export interface AppOptions extends CommandOptions {
   readonly dryRun?: true

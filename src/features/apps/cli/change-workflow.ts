@@ -2,7 +2,7 @@
 
 import type { Context } from '../../../cli/framework/context.ts'
 import { refusedError } from '../../../cli/framework/outdated.ts'
-import { isDaemonAway } from '../../../cli/status/daemon-away.ts'
+import { isDaemonAway } from '../../../cli/status/daemon-unavailable.ts'
 import type { Archive } from '../../../core/kubernetes/app-archives.ts'
 import { settingsBasisError } from '../../../core/plan/basis.ts'
 import {

@@ -1,6 +1,6 @@
 /** Describes which objects Kubernetes deletes when a manifest is changed or removed. */
 
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { type AppObject, type AppReport, formatAppObject, type Stray } from '../app-report.ts'
 import { commonObjects, withoutObjects } from '../object-identity.ts'

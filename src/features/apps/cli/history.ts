@@ -8,10 +8,10 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
+import { nearest } from '../../../cli/framework/did-you-mean.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
-import { nearest } from '../../../cli/framework/nearest.ts'
 import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { table } from '../../../cli/terminal/table.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { timeText } from '../../volumes/cli/text.ts'

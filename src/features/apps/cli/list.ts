@@ -9,9 +9,9 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { table } from '../../../cli/terminal/table.ts'
-import { isOldHelmFailure } from '../../../core/old-formats/sentences.ts'
+import { isOldHelmFailure } from '../../../core/old-formats/legacy-text.ts'
 import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppReport } from '../app-report.ts'
 import { EMPTY_MANIFEST_SHA256 } from '../manifest-content.ts'

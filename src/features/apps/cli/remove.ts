@@ -6,8 +6,8 @@
 import type { Command as CliCommand } from 'commander'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
+import { nearest } from '../../../cli/framework/did-you-mean.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { nearest } from '../../../cli/framework/nearest.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import {

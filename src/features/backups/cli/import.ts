@@ -13,7 +13,7 @@ import {
   withJson,
 } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { configuredToken, tokenOfFile } from '../../../cli/token/read-token.ts'
 import { k3sVersion } from '../../../core/kubernetes/settings.ts'

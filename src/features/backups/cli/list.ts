@@ -8,10 +8,10 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
-import { plain, plainly } from '../../../cli/terminal/plain.ts'
+import { plain, plainly } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { tableText } from '../../../cli/terminal/table.ts'
-import { isOldOnlyServersReason } from '../../../core/old-formats/sentences.ts'
+import { isOldOnlyServersReason } from '../../../core/old-formats/legacy-text.ts'
 import { agoText } from '../../../host/api/status-text.ts'
 import type { BackupDocument } from '../api.ts'
 import { BACKUP_ROUTES } from '../api.ts'

@@ -14,7 +14,7 @@ import {
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { tokenOfFile } from '../../../cli/token/read-token.ts'
 import { digest } from '../../../core/base/ids.ts'

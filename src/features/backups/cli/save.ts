@@ -9,7 +9,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import type { BackupDocument } from '../api.ts'
 import { BACKUP_ROUTES } from '../api.ts'

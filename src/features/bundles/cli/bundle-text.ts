@@ -1,6 +1,6 @@
 /** Formats the contents of an offline bundle, and the commands that install them. */
 
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { table } from '../../../cli/terminal/table.ts'
 import { shellQuotedIfNeeded } from '../../../core/base/shell-quoted.ts'

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto'
 import type { Command } from 'commander'
 import { type Context, type JsonOption, withJson } from '../../../cli/framework/context.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { readBundle } from '../read.ts'
 import { bundleBytes, bundleTable } from './bundle-text.ts'

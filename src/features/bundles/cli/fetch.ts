@@ -13,7 +13,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { PartOf } from '../../../host/api/route.ts'
 import { sha256Of } from '../../../host/base/files/checksum.ts'

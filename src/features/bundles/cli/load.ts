@@ -10,7 +10,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 import { BUNDLE_ROUTES } from '../api.ts'
 import type { BundleManifest } from '../manifest.ts'

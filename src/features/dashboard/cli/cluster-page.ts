@@ -19,7 +19,7 @@ import {
 } from '../../../cli/framework/cluster-command.ts'
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import type { Context, SocketOption } from '../../../cli/framework/context.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../../volumes/api.ts'

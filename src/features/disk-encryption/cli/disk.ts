@@ -8,7 +8,7 @@ import { type Context, type JsonOption, withJson } from '../../../cli/framework/
 import { EXIT } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { promptUser } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { readLine } from '../../../cli/terminal/stdin.ts'
 import { SCREEN_COLUMNS, wrapped } from '../../../cli/terminal/terminal.ts'
 import { EncryptionError } from '../../../host/os/encrypted-layout/errors.ts'

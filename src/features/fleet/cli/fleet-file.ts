@@ -1,6 +1,6 @@
 /** Parses fleet.yaml, and reports each mistake with its line. */
 import * as z from 'zod'
-import { nearest } from '../../../cli/framework/nearest.ts'
+import { nearest } from '../../../cli/framework/did-you-mean.ts'
 import { manifestName } from '../../../config/cluster/manifests.ts'
 import { ConfigError, type ConfigIssue, REPORTED_KEYS_MAX } from '../../../config/config-error.ts'
 import { EVENT_FORMATS } from '../../../config/local/event-keys.ts'

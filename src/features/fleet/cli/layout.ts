@@ -1,8 +1,8 @@
 /** Determines which sites fleet.yaml means, their waves, and which of its entries apply to each site. */
 
 import { distance } from 'fastest-levenshtein'
+import { nearest } from '../../../cli/framework/did-you-mean.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { nearest } from '../../../cli/framework/nearest.ts'
 import type { ClusterContext, ClusterContexts } from '../../../cli/sites/contexts-file.ts'
 import type { KeyPath } from '../../../config/reading/written-yaml.ts'
 import { type Groups, isPattern, selectsSite, sitesByWave } from '../core/selection.ts'

@@ -1,7 +1,7 @@
 /** Prints one line per event on stderr. A terminal also gets a live summary of the wave. */
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { terminalOf, truncated } from '../../../cli/terminal/terminal.ts'
 import { durationText } from '../../../host/api/status-text.ts'
 import type { SiteState } from '../core/site-state.ts'

@@ -1,6 +1,6 @@
 /** Reads the readiness and the drift of a site's apps. */
 import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
-import { statefulSetInOldReason } from '../../../core/old-formats/sentences.ts'
+import { statefulSetInOldReason } from '../../../core/old-formats/legacy-text.ts'
 import { hasKubernetes, type StatusDocument } from '../../../core/status/status.ts'
 import { APP_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../apps/api.ts'
 import { ALL_APPS, formatAppObject } from '../../apps/app-report.ts'

@@ -9,8 +9,8 @@ import {
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
-import { isOldRateLimitMessage } from '../../../core/old-formats/sentences.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
+import { isOldRateLimitMessage } from '../../../core/old-formats/legacy-text.ts'
 import { levelOfSealed, type SealedName } from '../../../core/plan/sealed-settings.ts'
 import {
   DEFAULT_RETRY_DELAY_MS,

@@ -3,7 +3,7 @@
 import type { Context, JsonOption, SocketOption } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { tableText } from '../../../cli/terminal/table.ts'
 import type { SealedName } from '../../../core/plan/sealed-settings.ts'
 import { type EffectiveSetting, type SettingSummary, sealedRoutes } from '../api.ts'

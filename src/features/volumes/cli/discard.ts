@@ -9,7 +9,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import { requireOk } from './follow.ts'
 

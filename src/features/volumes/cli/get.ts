@@ -11,7 +11,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { HintedError } from '../../../core/base/hinted-error.ts'
 import { runProgram } from '../../../host/base/run-program.ts'

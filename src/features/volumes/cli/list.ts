@@ -8,7 +8,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { plainly } from '../../../cli/terminal/plain.ts'
+import { plainly } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { table } from '../../../cli/terminal/table.ts'
 import { agoText, durationText } from '../../../host/api/status-text.ts'

@@ -10,7 +10,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { durationText } from '../../../host/api/status-text.ts'

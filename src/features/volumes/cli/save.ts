@@ -8,7 +8,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { plain } from '../../../cli/terminal/plain.ts'
+import { plain } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import { followRequest, requireOk } from './follow.ts'

@@ -13,7 +13,7 @@ import { type LocalControlPlane, parseKubeconfig, withLocalApi } from '../contro
 import { connectKubernetes, type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
 import { serverUrl } from '../kubernetes/paths.ts'
 import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
-import { startFailoverCleanup } from './aftercare.ts'
+import { startFailoverCleanup } from './cleanup.ts'
 import { markAsFailed } from './mark-failed.ts'
 
 export interface Failover {

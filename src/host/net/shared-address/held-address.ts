@@ -8,7 +8,7 @@ import type { WriteLog } from '../../base/log/log.ts'
 import { runProgram } from '../../base/run-program.ts'
 import { toolEnvironment } from '../mesh/network-tools.ts'
 import type { Interfaces } from '../p2p/addresses/interfaces.ts'
-import { keptFile, type PlacedAddress } from './kept-address.ts'
+import { keptFile, type PlacedAddress } from './address-record.ts'
 import { announce, Renewals, removeAddress, setAddress } from './network-interface.ts'
 
 /** The delays after which the ARP announcement is repeated, because a broadcast may be lost. */

@@ -1,12 +1,12 @@
 /** Computes the health of this machine and of the cluster's apps, in response to peer RPCs. */
 
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
+import { judgeApps } from '../../../core/status/apps/app-health.ts'
 import { endpointsOf } from '../../../core/status/apps/endpoints.ts'
 import { interruptedJobsOf } from '../../../core/status/apps/interrupted-jobs.ts'
-import { judgeApps } from '../../../core/status/apps/judge.ts'
 import { oomKillsOf, pressuresOf } from '../../../core/status/apps/pressure.ts'
 import { findMachinesMissingImages, risksOf } from '../../../core/status/apps/risks.ts'
-import { unansweredOf } from '../../../core/status/apps/unanswered.ts'
+import { unansweredOf } from '../../../core/status/apps/unreachable.ts'
 import { savedVolumesOf, type Volume, type VolumeAge } from '../../../core/status/apps/volumes.ts'
 import {
   isUnreachableMember,

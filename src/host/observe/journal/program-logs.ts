@@ -6,7 +6,7 @@ import { K3S } from '../../distribution/k3s/binary.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../../distribution/kubernetes/paths.ts'
 import type { BinaryInfo } from '../../distribution/kubernetes/program/binary-info.ts'
 import { type ServiceManager, serviceManager } from '../../distribution/service/service.ts'
-import { type DaemonPaths, distributionPaths } from '../left-running.ts'
+import { type DaemonPaths, distributionPaths } from '../leftover-services.ts'
 import type { ProgramLog } from './journal.ts'
 
 const PROGRAMS: Readonly<Record<KubernetesKind, BinaryInfo>> = { k3s: K3S, k0s: K0S }

@@ -14,7 +14,7 @@ import { DEFAULT_DATA_DIRECTORY, SEARCH_PATH } from '../../distribution/kubernet
 import { findBinary } from '../../distribution/kubernetes/program/binary.ts'
 import { ChecksumCache } from '../../distribution/kubernetes/program/fetch.ts'
 import { mayDownload } from '../../distribution/kubernetes/program/k3s-supply.ts'
-import { type DaemonPaths, distributionPaths } from '../left-running.ts'
+import { type DaemonPaths, distributionPaths } from '../leftover-services.ts'
 import type { CheckResult } from './environment.ts'
 
 const PATHS_BY_KIND = { k3s: placesOfK3s, k0s: placesOfK0s }

@@ -22,7 +22,7 @@ import { readTextOrNull } from '../../base/files/read.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { serverPaths } from '../../distribution/k3s/paths.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../../distribution/kubernetes/paths.ts'
-import { readStandIn } from '../../os/boots/stand-in.ts'
+import { readStandIn } from '../../os/boots/fallback-boot.ts'
 import { ephemeralReason } from '../../state/ephemeral.ts'
 import { StoreError } from '../../state/store-errors.ts'
 

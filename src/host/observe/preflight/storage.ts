@@ -9,7 +9,7 @@ import { mountOf, withoutLinks } from '../../base/files/mounts.ts'
 import { readOnlyEtc } from '../../distribution/datastore-problems.ts'
 import { DEFAULT_DATA_DIRECTORY, IMAGE_FOLDER, SEARCH_PATH } from '../../distribution/kubernetes/paths.ts'
 import { usedOf } from '../health/machine.ts'
-import type { DaemonPaths } from '../left-running.ts'
+import type { DaemonPaths } from '../leftover-services.ts'
 import type { PreflightConfig } from './environment.ts'
 
 export type StorageConfig = Pick<DaemonPaths, 'stateDirectory' | 'k3s'> &

@@ -11,7 +11,7 @@ import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import { dockerManifestSchema, readImageArchive } from '../../base/files/image-archive.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
 import { SlotError } from '../slot-engine.ts'
-import { imageFormAt } from './image-form.ts'
+import { imageFormAt } from './image-format.ts'
 import { type OciDescriptor, severalImages } from './oci.ts'
 import { type ImageBlobs, requireSmall, taggedRoot } from './registry/blobs.ts'
 

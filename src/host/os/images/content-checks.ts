@@ -3,7 +3,7 @@ import type { Explanation } from '../../../core/base/problem.ts'
 import { missingPrograms, SYSTEM_PROGRAMS } from './base-programs.ts'
 import { missingSettings, readBootSettings, SLOTS_SCRIPT } from './boot-settings.ts'
 import { filesUnder, findProgram, hasFile, type ImageFiles } from './image-files.ts'
-import { accountWarnings, fileWarnings, LOCAL_DATA_DIRECTORIES } from './not-carried.ts'
+import { accountWarnings, fileWarnings, LOCAL_DATA_DIRECTORIES } from './unused-content.ts'
 
 export const findingText = ({ message, hint }: Explanation): string => `${message}: ${hint}`
 

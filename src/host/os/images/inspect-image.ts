@@ -5,7 +5,7 @@ import { SlotError } from '../slot-engine.ts'
 import { FINISH_HINT, staleInitrd } from './content-checks.ts'
 import { debugfs, findInode, headOf } from './debugfs.ts'
 import { filesInImage } from './image-files.ts'
-import { imageFormAt } from './image-form.ts'
+import { imageFormAt } from './image-format.ts'
 import { missingMountPoint } from './mount-points.ts'
 
 const KERNEL_PATH = '/boot/vmlinuz'

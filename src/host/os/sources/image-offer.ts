@@ -9,7 +9,7 @@ import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
 import type { OsRelease as OsTarget } from '../../../core/plan/os.ts'
 import { type Content, UPLOAD_RETENTION_MS } from '../../downloads/content.ts'
 import { tooLarge } from '../../downloads/errors.ts'
-import { imageFormAt } from '../images/image-form.ts'
+import { imageFormAt } from '../images/image-format.ts'
 import { type MinisignKey, parseSignature, verifyReference } from '../images/minisign.ts'
 import { platformArchitecture } from '../images/oci.ts'
 import {

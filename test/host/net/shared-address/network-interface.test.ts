@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { removeKeptAddress } from '../../../../src/host/net/shared-address/kept-address.ts'
+import { removeKeptAddress } from '../../../../src/host/net/shared-address/address-record.ts'
 import {
   neighboursOf,
   Renewals,

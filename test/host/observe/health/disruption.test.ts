@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { drainPass } from '../../../../src/core/rollouts/drain-pass.ts'
 import { holdsOn } from '../../../../src/core/status/apps/disruption.ts'
 import { CORDONED_ANNOTATION } from '../../../../src/host/distribution/kubernetes/nodes/drain.ts'
-import { findUnderReplicatedApps } from '../../../../src/host/observe/health/short-apps.ts'
+import { findUnderReplicatedApps } from '../../../../src/host/observe/health/under-replicated-apps.ts'
 import {
   apiOf,
   appsOf,

@@ -1,5 +1,5 @@
 /** Kubernetes objects as k3s 1.36 returns them, and a fake API that lists them. */
-import { judgeApps } from '../../../../src/core/status/apps/judge.ts'
+import { judgeApps } from '../../../../src/core/status/apps/app-health.ts'
 import { WorkloadIndex } from '../../../../src/core/status/apps/workloads.ts'
 import type { StatusNode } from '../../../../src/core/status/status.ts'
 import { readWorkloads } from '../../../../src/host/observe/health/read-workloads.ts'

@@ -2,7 +2,7 @@
 
 import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import { queryDaemon } from '../../../../cli/framework/query-daemon.ts'
-import { isDaemonAway } from '../../../../cli/status/daemon-away.ts'
+import { isDaemonAway } from '../../../../cli/status/daemon-unavailable.ts'
 import { CHARTS_NEED_K3S } from '../../../../config/manifest/chart-manifest.ts'
 import { withoutDecrypted } from '../../../../config/manifest/helm-values.ts'
 import type { DaemonClient } from '../../../../host/api/client.ts'

@@ -4,7 +4,7 @@ import type { Connections } from '../connections/connections.ts'
 import type { Swarm } from '../swarm.ts'
 import type { Network } from '../types.ts'
 import type { Gatekeeper } from './connection-gater.ts'
-import { remoteIp } from './strangers.ts'
+import { remoteIp } from './handshake-tracker.ts'
 
 /** The delay before a revoked peer is disconnected, so that it can first be told why. */
 const REVOKED_GRACE_MS = 500

@@ -5,8 +5,8 @@ import { isDialSelf } from '../discovery/clone-detector.ts'
 import type { NetworkOptions } from '../types.ts'
 import { BlockedPeers } from './blocked-peers.ts'
 import { FormerTokenDetector } from './former-token.ts'
+import { remoteIp, type Strangers, watchHandshakes } from './handshake-tracker.ts'
 import { Keyring } from './keyring.ts'
-import { remoteIp, type Strangers, watchHandshakes } from './strangers.ts'
 import { encryptWithToken } from './token-encryption.ts'
 
 interface Handshake {

@@ -10,7 +10,7 @@ import { type ConfigIssue, NO_LOCATION } from '../config-error.ts'
 import { accountsIn, yamlFor } from './at-boot.ts'
 import type { MachineReview } from './machine-config.ts'
 import { entriesOf, type Network, namesOn } from './network.ts'
-import { cloudInitOf, type NetworkInterface, netplanOf } from './one-machine.ts'
+import { cloudInitOf, type NetworkInterface, netplanOf } from './per-machine-config.ts'
 
 const VALIDATOR_PATH = '/usr/lib/muster/judge'
 

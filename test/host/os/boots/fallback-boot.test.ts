@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { expect, it } from 'vitest'
-import { readStandIn } from '../../../../src/host/os/boots/stand-in.ts'
+import { readStandIn } from '../../../../src/host/os/boots/fallback-boot.ts'
 import { formatEnvBlock } from '../../../../src/host/os/engines/kairos/grub-env.ts'
 
 const STATE = 'run/initramfs/cos-state'

@@ -5,7 +5,7 @@ import {
   type Daemon,
   type DaemonExit,
   runUntilEnded,
-} from '../../../src/host/daemon/ending.ts'
+} from '../../../src/host/daemon/exit.ts'
 
 const never = new Promise<never>(() => undefined)
 let lines: string[]

@@ -14,8 +14,8 @@ import type { SourceOptions } from '../../tools/disk-images/system-source.ts'
 import { CPU_ARCHITECTURES } from '../../tools/system/architectures.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { EXIT, UsageError } from '../framework/errors.ts'
-import { giveTo, personOf } from '../sites/person.ts'
-import { plain } from '../terminal/plain.ts'
+import { giveTo, personOf } from '../sites/invoking-user.ts'
+import { plain } from '../terminal/sanitize.ts'
 import { sizeText } from '../terminal/size.ts'
 
 export interface DiskOptions extends JsonOption {

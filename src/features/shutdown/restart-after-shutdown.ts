@@ -4,8 +4,8 @@ import { hasKubernetes } from '../../core/status/status.ts'
 import { SHUTDOWN_ANNOTATION } from '../../host/distribution/kubernetes/nodes/drain.ts'
 import { nodesCordonedByShutdown, startApps } from './apps.ts'
 import { mayStartApps } from './core/return.ts'
-import { isServing, otherMembers } from './going-down.ts'
 import type { ShutdownMachine } from './machine.ts'
+import { isServing, otherMembers } from './shutdown-sequence.ts'
 
 export class RestartAfterShutdown {
   readonly #machine: ShutdownMachine

@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { expect, test, vi } from 'vitest'
-import { spreadManifest } from '../../../src/host/api/spread-manifests.ts'
+import { spreadManifest } from '../../../src/host/api/replicate-manifests.ts'
 import { unreachableError } from '../../../src/host/net/rpc/client.ts'
 import { useFakeClock } from '../base/faults.ts'
 import { readyStatus } from './fixtures.ts'

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import {
   keptClusterIdWarning,
   noteKeptClusterId,
-} from '../../../../src/host/distribution/etcd/kept-cluster-id.ts'
+} from '../../../../src/host/distribution/etcd/unchanged-cluster-id.ts'
 import { testDirectory } from '../../../directories.ts'
 import { k3sOrder, member } from '../k3s/fixtures.ts'
 

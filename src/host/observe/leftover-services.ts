@@ -14,7 +14,7 @@ import type { Hooks } from '../distribution/kubernetes/start/hooks.ts'
 import { HOSTS_FILE, writeHostNames } from '../net/hosts-file.ts'
 import type { WireguardDump } from '../net/mesh/wg.ts'
 import { readDump, removeInterface } from '../net/mesh/wireguard-interface.ts'
-import { removeKeptAddress } from '../net/shared-address/kept-address.ts'
+import { removeKeptAddress } from '../net/shared-address/address-record.ts'
 import { loadIdentity } from '../state/identity/identity.ts'
 import { keyText } from '../state/identity/wireguard-keys.ts'
 
