@@ -2,9 +2,9 @@
 import { gzipSync } from 'node:zlib'
 import type { Command } from 'commander'
 import packageJson from '../package.json' with { type: 'json' }
-import { wholeCommand } from '../src/cli/command.ts'
+import { buildFullProgram } from '../src/cli/command.ts'
 import { bashScript, zshScript } from '../src/cli/completion/bash-and-zsh.ts'
-import { subcommandsOf } from '../src/cli/completion/completion-words.ts'
+import { listCompletionSubcommands } from '../src/cli/completion/completion-words.ts'
 import { fishScript } from '../src/cli/completion/fish.ts'
 import { processIo } from '../src/cli/terminal/io.ts'
 
@@ -20,11 +20,11 @@ const COLUMNS = 80
 const written: string[] = []
 const output = { columns: COLUMNS, write: (text: string) => written.push(text) }
 const io = { ...processIo(), stdout: output, stderr: output }
-const program = await wholeCommand(packageJson.version, io)
+const program = await buildFullProgram(packageJson.version, io)
 
 /** Returns the files to install. The installation prefix determines the directory for zsh completions. */
 export function manualFiles(prefix: string): Made[] {
-  const commands = subcommandsOf(program)
+  const commands = listCompletionSubcommands(program)
   const zsh = prefix === '/usr' ? 'vendor-completions' : 'site-functions'
   return [
     ...allHelp().map(({ path, about, help }) => {
@@ -41,7 +41,11 @@ export function manualFiles(prefix: string): Made[] {
 }
 
 export const allHelp = (): { path: string; about: string; help: string }[] =>
-  subcommandsOf(program).map(({ path, description: about }) => ({ path, about, help: helpOf(path) }))
+  listCompletionSubcommands(program).map(({ path, description: about }) => ({
+    path,
+    about,
+    help: helpOf(path),
+  }))
 
 function helpOf(path: string): string {
   const found = path

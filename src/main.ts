@@ -4,7 +4,7 @@
  */
 import { setDefaultAutoSelectFamilyAttemptTimeout } from 'node:net'
 import manifest from '../package.json' with { type: 'json' }
-import { fromSubcommandOn, isOverview } from './cli/framework/argv.ts'
+import { isOverviewRequest, stripLeadingClusterOptions } from './cli/framework/argv.ts'
 
 // For dual-stack hosts, Node abandons each connection attempt after 250 ms by default. That is too short for satellite
 // and intercontinental links.
@@ -19,9 +19,9 @@ const { runCommand } = await importEntryPoint()
 process.exitCode = await runCommand(argv, buildVersion)
 
 function importEntryPoint() {
-  const [command = ''] = fromSubcommandOn(argv)
+  const [command = ''] = stripLeadingClusterOptions(argv)
   if (command === 'up') return import('./cli/daemon.ts')
 
-  const isQuickCommand = isOverview(argv) || ['status', 'version', '--version', '-V'].includes(command)
+  const isQuickCommand = isOverviewRequest(argv) || ['status', 'version', '--version', '-V'].includes(command)
   return isQuickCommand ? import('./cli/quick.ts') : import('./cli/command.ts')
 }

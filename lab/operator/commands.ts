@@ -1,7 +1,7 @@
 /** Generates random command lines from the subcommands, arguments and flags that the CLI declares. */
 import type { Argument, Command, Option } from 'commander'
 import type { Random } from '../../sim/engine/random.ts'
-import { wholeCommand } from '../../src/cli/command.ts'
+import { buildFullProgram } from '../../src/cli/command.ts'
 import { processIo } from '../../src/cli/terminal/io.ts'
 import { musterKeys } from '../../src/config/merging/schema.ts'
 import { clusterKeys, isList, validValue } from './keys.ts'
@@ -38,7 +38,7 @@ export async function allSubcommands(): Promise<CliCommand[]> {
       const isSubcommand = command.commands.length === 0 || command.options.length > 0
       return [...(isSubcommand ? [{ name: path.join(' '), command }] : []), ...below(command, path)]
     })
-  whole ??= wholeCommand('drawn', processIo())
+  whole ??= buildFullProgram('drawn', processIo())
   return below(await whole, [])
 }
 

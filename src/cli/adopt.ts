@@ -10,7 +10,7 @@ import {
 } from './framework/context.ts'
 import { CliError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
-import { plain } from './terminal/sanitize.ts'
+import { sanitizeText } from './terminal/sanitize.ts'
 
 const HELP = `
 Use this command only if the disk was moved. If the disk was cloned, run \`muster reset\` on the clone instead, because
@@ -41,5 +41,5 @@ async function adopt(options: JsonOption & SocketOption, context: Context): Prom
   }
 
   if (options.json) context.printJson({ ok, message })
-  else context.print(plain(message))
+  else context.print(sanitizeText(message))
 }

@@ -11,7 +11,7 @@ import { installedSlots } from '../host/os/engines/kairos/installed.ts'
 import { type Context, type JsonOption, withJson } from './framework/context.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
-import { SCREEN_COLUMNS, wrapped } from './terminal/terminal.ts'
+import { SCREEN_COLUMNS, wrapText } from './terminal/terminal.ts'
 
 const HELP = `
 Run this command in the recovery system, then run \`reboot\`. The cloud-config and all data are kept.
@@ -89,8 +89,8 @@ async function markBootSuccessful({ print }: Context): Promise<void> {
 /** Shows above the login prompt and in the MOTD that the machine has booted its recovery system. Needs no daemon. */
 async function showRecoveryNotice({ message, hint }: StandIn): Promise<void> {
   const lines = [
-    ...wrapped('RECOVERY: ', message, SCREEN_COLUMNS),
-    ...wrapped('    hint: ', hint, SCREEN_COLUMNS),
+    ...wrapText('RECOVERY: ', message, SCREEN_COLUMNS),
+    ...wrapText('    hint: ', hint, SCREEN_COLUMNS),
   ]
   const text = `${lines.join('\n')}\n`
 

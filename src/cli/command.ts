@@ -3,8 +3,8 @@
 import type { Command } from 'commander'
 import { CLI_FEATURES } from '../features/cli.ts'
 import { connectTo } from '../host/api/client.ts'
-import { type CommandLoaders, contextOf } from './framework/context.ts'
-import { programOf, runCli } from './framework/program.ts'
+import { type CommandLoaders, createContext } from './framework/context.ts'
+import { buildProgram, runCli } from './framework/program.ts'
 import { readOperatorKey } from './operator/operator-key.ts'
 import { type Io, processIo } from './terminal/io.ts'
 
@@ -50,15 +50,15 @@ export const runCommand = (argv: readonly string[], version: string, io: Io = pr
   runCli(COMMANDS, argv, version, io, DAEMON_ACCESS, CLI_FEATURES)
 
 /** Builds the full command tree, from which completion scripts and man pages are generated. */
-export const wholeCommand = (version: string, io: Io): Promise<Command> =>
-  programOf(
-    contextOf(io, version, DAEMON_ACCESS, () => undefined, CLI_FEATURES),
+export const buildFullProgram = (version: string, io: Io): Promise<Command> =>
+  buildProgram(
+    createContext(io, version, DAEMON_ACCESS, () => undefined, CLI_FEATURES),
     COMMANDS,
   )
 
 /** Returns the rows of `muster help`, except for `help` itself. */
 export async function listCommands(): Promise<{ term: string; summary: string; group: string }[]> {
-  const program = await wholeCommand('', processIo())
+  const program = await buildFullProgram('', processIo())
   const help = program.createHelp()
   return help
     .visibleCommands(program)

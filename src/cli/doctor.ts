@@ -39,8 +39,8 @@ import {
 } from './framework/context.ts'
 import { EXIT } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
-import { plainly } from './terminal/sanitize.ts'
-import { type Terminal, wrapped } from './terminal/terminal.ts'
+import { sanitizeDeep } from './terminal/sanitize.ts'
+import { type Terminal, wrapText } from './terminal/terminal.ts'
 
 const HELP = `
 The checks cover the configuration, token, required programs, kernel, clock, watchdog, address ranges, ports, disks,
@@ -91,7 +91,7 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
     printJson({ ok: isOk, checks })
   } else {
     print(
-      plainly(checks)
+      sanitizeDeep(checks)
         .flatMap((check) => formatCheck(check, terminal))
         .join('\n'),
     )
@@ -249,7 +249,7 @@ const PATH_DESCRIPTIONS: Readonly<Record<StatusDocument['nodes'][number]['path']
 
 /** Prints a chain of commands one per line, because wrapped commands cannot be pasted. */
 function hintLines({ hint, commands }: ReportedProblem, { width }: Terminal): string[] {
-  if (commands === undefined) return hint === '' ? [] : wrapped('      hint: ', hint, width)
+  if (commands === undefined) return hint === '' ? [] : wrapText('      hint: ', hint, width)
   return ['      hint: run these commands as root:', ...commands.map((command) => `        ${command}`)]
 }
 
@@ -264,7 +264,7 @@ function formatCheck({ name, about, problems, untested }: CheckResult, terminal:
       const { severity, message } = problem
       const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.strong }[severity]
       return [
-        ...wrapped(`    ${paint(`${severity}:`)} `, message, terminal.width),
+        ...wrapText(`    ${paint(`${severity}:`)} `, message, terminal.width),
         ...hintLines(problem, terminal),
       ]
     }),

@@ -11,7 +11,7 @@ import {
   withSocket,
 } from './framework/context.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
-import { plainly } from './terminal/sanitize.ts'
+import { sanitizeDeep } from './terminal/sanitize.ts'
 import { tableText } from './terminal/table.ts'
 
 const HELP = `
@@ -36,7 +36,7 @@ async function printHistory(options: JsonOption & SocketOption, context: Context
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', history: entries })
   if (entries.length === 0) return context.print('no cluster yet')
   context.printData(
-    tableText(['plan', 'term', 'when', 'what'], plainly(entries).map(historyRow), context.terminal),
+    tableText(['plan', 'term', 'when', 'what'], sanitizeDeep(entries).map(historyRow), context.terminal),
   )
 }
 

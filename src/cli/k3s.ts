@@ -15,13 +15,13 @@ import {
   withChangeOptions,
   withDowngradeOption,
 } from './config/change-settings.ts'
-import { downloadsOfRelease } from './config/release-downloads.ts'
+import { deriveDownloadEdits } from './config/release-downloads.ts'
 import { COMMAND_HELP } from './framework/cluster-command.ts'
 import type { Context } from './framework/context.ts'
 import { CliError, UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { retryIfOutdated } from './framework/outdated.ts'
-import { plain } from './terminal/sanitize.ts'
+import { sanitizeText } from './terminal/sanitize.ts'
 
 const binaryLocationText = (kind: KubernetesKind): string =>
   `Each machine then runs the new binary as /var/lib/muster/${kind}/bin/${kind}. A preinstalled binary, such as\n/usr/local/bin/${kind}, is left unchanged. Set distribution.bin_dir to use another directory.`
@@ -114,7 +114,7 @@ async function upgradeToRelease(version: string, request: UpgradeRequest): Promi
     edits.push({ kind: 'unset', key: 'distribution.download' })
   }
 
-  const downloadEdits = await downloadsOfRelease(settings, edits, context)
+  const downloadEdits = await deriveDownloadEdits(settings, edits, context)
   if (downloadEdits.note !== null && kind === 'k0s') {
     throw new UsageError(
       `the download URL of ${version} is unknown, because ${kind} was installed as a file on each machine`,
@@ -237,7 +237,7 @@ function unchangedText(kind: KubernetesKind, settings: ClusterSettings, status: 
 const haltedError = (kind: KubernetesKind, { k3s }: ClusterSettings, { reason }: StatusRollout): CliError =>
   new CliError(
     'MUSTER_E_REFUSED',
-    `the rollout of ${kind} ${k3s?.version} is halted${reason === null ? '' : `: ${plain(reason)}`}`,
+    `the rollout of ${kind} ${k3s?.version} is halted${reason === null ? '' : `: ${sanitizeText(reason)}`}`,
     'fix the error that `muster rollout status` shows, then run `muster rollout resume`',
   )
 

@@ -5,16 +5,16 @@ import { levelOf, MAX_FORMAT_LEVEL } from '../core/base/levels.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
-  checkRaise,
-  confirmSendPrint,
+  checkLevelRaise,
+  confirmSendAndPrint,
   notInClusterError,
   withCommandOptions,
   withYesOption,
 } from './framework/cluster-command.ts'
 import { type Context, withJson, withSocket } from './framework/context.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
-import { olderSlotLines, olderSlots } from './framework/level-question.ts'
-import { plain } from './terminal/sanitize.ts'
+import { findOlderSlots, olderSlotLines } from './framework/level-question.ts'
+import { sanitizeText } from './terminal/sanitize.ts'
 
 const STATUS_HELP = `
 Exit codes: 0 success, 1 there is no cluster yet, 2 usage error, 3 daemon unreachable. JSON output:
@@ -58,7 +58,7 @@ async function showLevel(options: CommandOptions, context: Context): Promise<voi
       level,
       highest: MAX_FORMAT_LEVEL,
       older,
-      olderSlots: olderSlots(status, MAX_FORMAT_LEVEL),
+      olderSlots: findOlderSlots(status, MAX_FORMAT_LEVEL),
     })
   }
 
@@ -69,7 +69,7 @@ async function showLevel(options: CommandOptions, context: Context): Promise<voi
   const lines = [
     `The cluster has format level ${level}; ${nextStep}.`,
     ...(older.length > 0
-      ? [`muster on ${plain(older.join(', '))} may not support level ${MAX_FORMAT_LEVEL}: update it.`]
+      ? [`muster on ${sanitizeText(older.join(', '))} may not support level ${MAX_FORMAT_LEVEL}: update it.`]
       : []),
     ...olderSlotLines(status, MAX_FORMAT_LEVEL),
   ]
@@ -83,7 +83,7 @@ async function raiseLevel(options: CommandOptions, context: Context): Promise<vo
     return options.json ? context.printJson({ ok: true, message }) : context.print(message)
   }
 
-  const warnings = await checkRaise(MAX_FORMAT_LEVEL, options, context)
+  const warnings = await checkLevelRaise(MAX_FORMAT_LEVEL, options, context)
   if (options.yes === true) for (const line of warnings) context.printNote(line)
-  await confirmSendPrint({ verb: 'raise', level: MAX_FORMAT_LEVEL }, warnings.join('\n'), options, context)
+  await confirmSendAndPrint({ verb: 'raise', level: MAX_FORMAT_LEVEL }, warnings.join('\n'), options, context)
 }

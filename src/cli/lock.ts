@@ -8,7 +8,7 @@ import { durationText } from '../host/api/status-text.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
-  confirmSendPrint,
+  confirmSendAndPrint,
   withCommandOptions,
   withYesOption,
 } from './framework/cluster-command.ts'
@@ -21,7 +21,7 @@ import {
 } from './framework/context.ts'
 import { CliError, UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
-import { plain } from './terminal/sanitize.ts'
+import { sanitizeText } from './terminal/sanitize.ts'
 
 export const LOCK_BREAK_DESCRIPTION =
   'Forcibly releases a disruption lock. First make sure that the lock holder is powered off or healthy, because the next disruptive operation may start immediately.'
@@ -70,7 +70,7 @@ async function listLocks(options: JsonOption & SocketOption, context: Context): 
   if (locks.length === 0) {
     return context.print('no disruption lock is held: no machine has reserved a reboot or other downtime')
   }
-  context.print(locks.map((lock) => plain(formatLock(lock, status))).join('\n'))
+  context.print(locks.map((lock) => sanitizeText(formatLock(lock, status))).join('\n'))
 }
 
 const locksOf = ({ act, turns }: StatusDocument): StatusLock[] =>
@@ -93,7 +93,7 @@ async function breakLock(
   context: Context,
 ): Promise<void> {
   const { command, question } = lockBreakCommand(lockNumber, await context.connect(options).status())
-  await confirmSendPrint(command, question, options, context)
+  await confirmSendAndPrint(command, question, options, context)
 }
 
 export function lockBreakCommand(

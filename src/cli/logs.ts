@@ -13,7 +13,7 @@ import {
 import { UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { parseDuration } from './terminal/duration.ts'
-import { jsonText, plain } from './terminal/sanitize.ts'
+import { jsonText, sanitizeText } from './terminal/sanitize.ts'
 import type { Terminal } from './terminal/terminal.ts'
 
 const DEFAULT_LINES = 200
@@ -69,7 +69,7 @@ async function printLogs(node: string | undefined, options: LogsOptions, context
 
   for await (const line of lines) {
     if (options.json) printData(jsonText(line, 0))
-    else printData(logText(line, options.all === true, terminal))
+    else printData(formatLogLine(line, options.all === true, terminal))
   }
 }
 
@@ -100,7 +100,7 @@ function buildLogQuery(
   }
 }
 
-export function logText(
+export function formatLogLine(
   { at, source, level, text, fields }: LogLine,
   hasSources: boolean,
   terminal: Terminal,
@@ -117,8 +117,8 @@ export function logText(
     ...(hasSources ? [source.padEnd(6)] : []),
     // Print the log level only for muster's own lines, because the lines of k3s, k0s and etcd already contain it.
     source === 'muster'
-      ? `${(level ?? '').padEnd(5)} ${paint(plain(text))}${plain(fieldTexts.join(''))}`
-      : plain(text),
+      ? `${(level ?? '').padEnd(5)} ${paint(sanitizeText(text))}${sanitizeText(fieldTexts.join(''))}`
+      : sanitizeText(text),
   ].join(' ')
 }
 

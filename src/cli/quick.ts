@@ -1,7 +1,7 @@
 /** Runs `muster status`, `version` and `help` without loading the other commands, so that they answer at once. */
 import type { Command } from 'commander'
 import { connectForStatus } from '../host/api/status-client.ts'
-import { isOverview } from './framework/argv.ts'
+import { isOverviewRequest } from './framework/argv.ts'
 import type { CommandLoaders } from './framework/context.ts'
 import { runCli } from './framework/program.ts'
 import { addStatus } from './status/status.ts'
@@ -9,7 +9,7 @@ import { processIo } from './terminal/io.ts'
 import { addVersion } from './version.ts'
 
 export function runCommand(argv: readonly string[], version: string): Promise<number> {
-  const loaders: CommandLoaders = isOverview(argv)
+  const loaders: CommandLoaders = isOverviewRequest(argv)
     ? { help: loadOverview }
     : { status: async () => addStatus, version: async () => addVersion }
   return runCli(loaders, argv, version, processIo(), { connectForStatus }, [])

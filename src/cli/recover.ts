@@ -5,7 +5,7 @@
 
 import type { Command as CliCommand } from 'commander'
 import type { GenerationProposal, RecoveryScan, ScannedNode } from '../core/generations/recovery-scan.ts'
-import { reasonAndKeyOf, whoAmI } from './framework/cluster-command.ts'
+import { currentUserAtHost, readReasonAndKey } from './framework/cluster-command.ts'
 import {
   type Context,
   type JsonOption,
@@ -13,12 +13,12 @@ import {
   withJson,
   withSocket,
 } from './framework/context.ts'
-import { featureWarnings } from './framework/departure.ts'
+import { fetchDepartureWarnings } from './framework/departure.ts'
 import { CliError, EXIT } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
-import { plain } from './terminal/sanitize.ts'
-import { table } from './terminal/table.ts'
+import { sanitizeText } from './terminal/sanitize.ts'
+import { formatTable } from './terminal/table.ts'
 
 interface RecoverOptions extends JsonOption, SocketOption {
   readonly dryRun?: true
@@ -62,19 +62,19 @@ export function addRecover(program: CliCommand, context: Context): void {
 }
 
 async function recover(options: RecoverOptions, context: Context): Promise<void> {
-  const { why: reason, key } = reasonAndKeyOf(options, context)
+  const { why: reason, key } = readReasonAndKey(options, context)
   const shouldPrompt = options.yes !== true && options.dryRun !== true
   if (shouldPrompt) requireTerminalOrYes(context.io)
 
   const client = context.connect(options)
-  const scan = await client.survey({ from: options.from ?? null, who: whoAmI(), why: reason })
+  const scan = await client.survey({ from: options.from ?? null, who: currentUserAtHost(), why: reason })
   const { proposal, refused } = scan
-  if (!options.json) context.print(formatScan(scan).map(plain).join('\n'))
-  for (const line of await featureWarnings(client, proposal?.dropped ?? [])) context.printNote(line)
+  if (!options.json) context.print(formatScan(scan).map(sanitizeText).join('\n'))
+  for (const line of await fetchDepartureWarnings(client, proposal?.dropped ?? [])) context.printNote(line)
 
   if (options.dryRun) {
     if (options.json) context.printJson({ survey: scan })
-    else if (refused !== null) context.print(plain(`${refused.message}: ${refused.hint}`))
+    else if (refused !== null) context.print(sanitizeText(`${refused.message}: ${refused.hint}`))
     return context.setExitCode(proposal === null ? EXIT.failed : EXIT.fine)
   }
 
@@ -93,7 +93,7 @@ async function recover(options: RecoverOptions, context: Context): Promise<void>
   }
 
   if (options.json) context.printJson({ survey: scan, ok, message, hint })
-  else context.print([message, ...(hint === null ? [] : [`  ${hint}`])].map(plain).join('\n'))
+  else context.print([message, ...(hint === null ? [] : [`  ${hint}`])].map(sanitizeText).join('\n'))
 }
 
 function formatScan({ nodes, proposal }: RecoveryScan): string[] {
@@ -104,7 +104,7 @@ function formatScan({ nodes, proposal }: RecoveryScan): string[] {
     datastoreText(node),
     node.blocked ?? '',
   ])
-  const lines = table(['NODE', 'ROLE', 'PLAN', 'DATASTORE', 'PROBLEM'], rows)
+  const lines = formatTable(['NODE', 'ROLE', 'PLAN', 'DATASTORE', 'PROBLEM'], rows)
   if (proposal === null) return lines
   return [...lines, '', ...proposalText(proposal)]
 }

@@ -25,13 +25,13 @@ import {
   withJson,
   withSocket,
 } from './framework/context.ts'
-import { ALLOW_UNCHECKED_HELP, featureWarnings, previewDeparture } from './framework/departure.ts'
-import { afterDrain, SKIP_DRAIN_HELP } from './framework/drain.ts'
+import { ALLOW_UNCHECKED_HELP, fetchDepartureWarnings, previewDeparture } from './framework/departure.ts'
+import { retryUntilDrained, SKIP_DRAIN_HELP } from './framework/drain.ts'
 import { CliError, UsageError } from './framework/errors.ts'
 import { beforeDeparture } from './framework/feature.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
-import { plain } from './terminal/sanitize.ts'
+import { sanitizeText } from './terminal/sanitize.ts'
 
 interface ResetOptions extends ConfigOption, JsonOption, SocketOption {
   readonly state?: string
@@ -76,7 +76,7 @@ async function reset(options: ResetOptions, context: Context): Promise<void> {
 
   const message = await resetNode(options, context)
   if (options.json) context.printJson({ ok: true, message })
-  else context.print(plain(message))
+  else context.print(sanitizeText(message))
 }
 
 async function resetNode(options: ResetOptions, context: Context): Promise<string> {
@@ -149,7 +149,7 @@ async function resetByDaemon(
 
   // Warn about the consequences of the reset, for example for encrypted disks that this machine unlocks. Only an agent
   // is passed as leaving the cluster, because a server stays in the member list after a reset.
-  for (const line of await featureWarnings(client, self.role === 'agent' ? [self.id] : [])) {
+  for (const line of await fetchDepartureWarnings(client, self.role === 'agent' ? [self.id] : [])) {
     context.printNote(line)
   }
 
@@ -165,7 +165,7 @@ async function resetByDaemon(
     await confirm([question, ...volumeWarnings].join('\n'), context.io)
   }
 
-  const { ok, message, hint } = await afterDrain(
+  const { ok, message, hint } = await retryUntilDrained(
     (drain) => client.reset(allowUnchecked, drain),
     { skipDrain },
     context,

@@ -13,7 +13,7 @@ import { durationText } from '../host/api/status-text.ts'
 import { type GatedProcess, startGatedProcess } from '../host/os/guarded-commands/gated-process.ts'
 import {
   type CommandOptions,
-  confirmSendPrint,
+  confirmSendAndPrint,
   sendCommand,
   withCommandOptions,
   withYesOption,
@@ -22,7 +22,7 @@ import type { Context } from './framework/context.ts'
 import { CliError, EXIT, UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { pollDaemon, queryDaemon, tooOldError } from './framework/query-daemon.ts'
-import { isDaemonAway } from './status/daemon-unavailable.ts'
+import { isDaemonUnavailable } from './status/daemon-unavailable.ts'
 import { parseDuration } from './terminal/duration.ts'
 
 interface RunOptions extends CommandOptions {
@@ -118,7 +118,7 @@ async function runAll(args: string[], options: RunOptions, context: Context): Pr
     acceptDowntime: options.acceptDowntime === true,
   })
   if (parsed.success) {
-    await confirmSendPrint({ verb: 'run-all', ...parsed.data }, null, options, context)
+    await confirmSendAndPrint({ verb: 'run-all', ...parsed.data }, null, options, context)
     const clusterOption = context.cluster() === null ? '' : ` --cluster ${context.cluster()}`
     if (!options.json) {
       context.printNote(`\`muster${clusterOption} rollout output\` shows the command’s output.`)
@@ -406,5 +406,5 @@ async function waitUntilReleased(
 }
 
 function ignoreDaemonAway(error: unknown): void {
-  if (!isDaemonAway(error)) throw error
+  if (!isDaemonUnavailable(error)) throw error
 }

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { configChanges } from '../../src/cli/rollout/config-changes.ts'
+import { previewConfigChanges } from '../../src/cli/rollout/config-changes.ts'
 import type { DaemonClient } from '../../src/host/api/client.ts'
 
 it('the CLI queries the machines in parallel to find out how an upgrade would change their cloud-configs', async () => {
@@ -14,7 +14,7 @@ it('the CLI queries the machines in parallel to find out how an upgrade would ch
       return []
     },
   }
-  expect(await configChanges([], client as unknown as DaemonClient)).toMatchObject([
+  expect(await previewConfigChanges([], client as unknown as DaemonClient)).toMatchObject([
     { machines: [...'adefg'], isKnown: true },
     { machines: [...'bc'], isKnown: false },
   ])

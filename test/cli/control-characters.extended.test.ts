@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { jsonText, plain } from '../../src/cli/terminal/sanitize.ts'
+import { jsonText, sanitizeText } from '../../src/cli/terminal/sanitize.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { historyOfThree, node, readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
@@ -64,7 +64,7 @@ describe('untrusted text from other machines', () => {
     ['with its umlauts, CJK characters and emoji intact', 'größer 名前 🙂', 'größer 名前 🙂'],
     ['with network tokens redacted', `token muster1${'z'.repeat(60)}.`, 'token [secret].'],
   ])('is printed %s', (_, text, expected) => {
-    expect(plain(text)).toBe(expected)
+    expect(sanitizeText(text)).toBe(expected)
   })
 
   it('is printed by the CLI without control characters, in both text and JSON output', async () => {

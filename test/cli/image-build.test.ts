@@ -2,10 +2,10 @@
 import { existsSync, mkdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { admit } from '../../src/cli/image/access.ts'
+import { grantOperatorAccess } from '../../src/cli/image/access.ts'
 import { makeOperatorKey, readOperatorKey } from '../../src/cli/operator/operator-key.ts'
 import { readContexts } from '../../src/cli/sites/contexts-file.ts'
-import { type Person, personOf } from '../../src/cli/sites/invoking-user.ts'
+import { findInvokingUser, type InvokingUser } from '../../src/cli/sites/invoking-user.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { readSystemRecipe } from '../../src/config/image/system-recipe.ts'
 import { writtenKeys } from '../../src/core/base/settings.ts'
@@ -18,7 +18,7 @@ const MUSTER = `muster:\n  token: ${TOKEN}\n`
 const IS_ROOT = process.getuid?.() === 0
 
 const directory = useEmptyDirectory()
-let person: Person
+let person: InvokingUser
 beforeEach(() => {
   person = { sudoAccount: null, contextsPath: join(directory, 'home/.config/muster/contexts.yaml') }
 })
@@ -31,7 +31,7 @@ function saved(text: string, name = 'shop.yaml'): string {
 /** Returns the configuration that machines would read from the image. */
 async function admitted(text: string, who = person) {
   const disk = readDiskConfig(saved(text), false, {})
-  const result = await admit(who, disk.config, disk.text)
+  const result = await grantOperatorAccess(who, disk.config, disk.text)
   const { config } = readDiskConfig(saved(result.text, 'copy.yaml'), false, {})
   const { operator } = readOperatorKey(result.keyFile)
   return { ...result, operator, operators: writtenKeys(config.settings.cluster), port: config.remote.port }
@@ -94,7 +94,7 @@ describe('`muster image build`', () => {
 
   it('makes the user who ran sudo the owner of the operator key, contexts.yaml and new directories', async () => {
     const env = { SUDO_USER: 'nobody', HOME: '/root' }
-    const found = await personOf({ env })
+    const found = await findInvokingUser({ env })
     // SUDO_USER is ignored unless the process runs as root.
     expect(found.sudoAccount?.name).toBe(IS_ROOT ? 'nobody' : undefined)
     expect(found.contextsPath.startsWith('/root/')).toBe(!IS_ROOT)

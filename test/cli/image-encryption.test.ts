@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { recoveryKeyFor } from '../../src/cli/image/recovery-key.ts'
+import { obtainRecoveryKey } from '../../src/cli/image/recovery-key.ts'
 import type { Io } from '../../src/cli/terminal/io.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
@@ -30,7 +30,7 @@ describe('the recovery key for encrypted disks', () => {
       },
     }
     const io = { stdin, stderr, env: { MUSTER_CONTEXTS: files.path('home/contexts.yaml') } } as unknown as Io
-    const publicHalf = await recoveryKeyFor(read(ON).config.settings, file, {
+    const publicHalf = await obtainRecoveryKey(read(ON).config.settings, file, {
       io,
       printNote: () => undefined,
     })

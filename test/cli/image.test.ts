@@ -2,7 +2,7 @@
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { clusterIn } from '../../src/cli/image/serve.ts'
+import { readClusterAccess } from '../../src/cli/image/serve.ts'
 import { addWipeTarget } from '../../src/cli/image/wipe-option.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
 import { putFile, useEmptyDirectory } from '../directories.ts'
@@ -165,13 +165,16 @@ it.each([
   '`image serve` reads the right token and shared address from a cloud-config with %s',
   (_, before, more) => {
     const file = configured(`#cloud-config\n${before}\nmuster: {token: ${tokenFor(3)}${more}}\n`)
-    expect(clusterIn(file, expect.unreachable)).toMatchObject({ token: { expect: 3 }, address: '192.0.2.10' })
+    expect(readClusterAccess(file, expect.unreachable)).toMatchObject({
+      token: { expect: 3 },
+      address: '192.0.2.10',
+    })
   },
 )
 
 it('`image serve` warns and continues if the cloud-config has a setting that this muster release does not know', () => {
   const warnings: string[] = []
   const file = configured(`#cloud-config\nmuster: {token: ${tokenFor(3)}, teleport: true}\n`)
-  expect(clusterIn(file, (text) => warnings.push(text))).toBeNull()
+  expect(readClusterAccess(file, (text) => warnings.push(text))).toBeNull()
   expect(warnings).toEqual([expect.stringMatching(/muster\.teleport: .*cannot show them join/)])
 })

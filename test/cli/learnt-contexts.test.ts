@@ -2,7 +2,7 @@ import { chownSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { changeContexts, readContexts } from '../../src/cli/sites/contexts-file.ts'
-import { saveLearnt } from '../../src/cli/sites/remote-cluster.ts'
+import { saveContextUpdates } from '../../src/cli/sites/remote-cluster.ts'
 import { testDirectory } from '../directories.ts'
 
 it('the CLI writes a context’s newest values to contexts.yaml if the values change while the write is waiting for the file lock', async () => {
@@ -14,7 +14,11 @@ it('the CLI writes a context’s newest values to contexts.yaml if the values ch
 
   const before = stored()
   let seen = '2026-01-01T00:00:00.000Z'
-  const saving = saveLearnt(path, [{ name: 'shop', before, after: () => ({ ...before, seen }) }], expect.fail)
+  const saving = saveContextUpdates(
+    path,
+    [{ name: 'shop', before, after: () => ({ ...before, seen }) }],
+    expect.fail,
+  )
   seen = '2026-01-02T00:00:00.000Z'
   await saving
   expect(stored().seen).toBe(seen)

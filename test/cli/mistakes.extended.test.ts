@@ -6,7 +6,7 @@ import { allSubcommands } from '../../lab/operator/commands.ts'
 import { mergeSettings } from '../../src/cli/config/merge-settings.ts'
 import { withClusterOption } from '../../src/cli/framework/cluster-hints.ts'
 import { readContexts } from '../../src/cli/sites/contexts-file.ts'
-import { saveLearnt } from '../../src/cli/sites/remote-cluster.ts'
+import { saveContextUpdates } from '../../src/cli/sites/remote-cluster.ts'
 import { NO_LEADER_ANSWER } from '../../src/core/plan/commands.ts'
 import { useDaemon } from './daemon.ts'
 import { laptop, startMember } from './remote-member.ts'
@@ -67,7 +67,7 @@ it('`context add` requires --replace to point an existing context at another clu
   expect(await muster(add)).toMatchObject({ code: 1, stderr: expect.stringContaining('--replace') })
   expect(saved()).toEqual(before)
   await muster(`${add} --replace`)
-  await saveLearnt(contexts, [{ name: 'shop', before, after: () => before }], expect.unreachable)
+  await saveContextUpdates(contexts, [{ name: 'shop', before, after: () => before }], expect.unreachable)
   expect(Object.keys(saved().members)).toEqual([depot.id])
 })
 

@@ -1,7 +1,7 @@
 import { stripVTControlCharacters } from 'node:util'
 import { describe, expect, it } from 'vitest'
 import type { Link } from '../../src/cli/network-interfaces.ts'
-import { complaintIn, lastRunIn } from '../../src/cli/screen/screen.ts'
+import { extractLastRun, parseFirstError } from '../../src/cli/screen/screen.ts'
 import { type ScreenInfo, screenText } from '../../src/cli/screen/screen-text.ts'
 import type { StatusProblem } from '../../src/core/status/status.ts'
 import { TOKEN } from '../config/config-files.ts'
@@ -82,7 +82,7 @@ describe('the status screen on a machine’s console', () => {
 
   it('shows the daemon’s last error if muster does not start', async () => {
     const { stderr } = await run(['config', 'check', '/nowhere/muster.yaml'])
-    const why = complaintIn(`muster: an older error\n{"level":"info"}\n${stderr}muster: a second one\n`)
+    const why = parseFirstError(`muster: an older error\n{"level":"info"}\n${stderr}muster: a second one\n`)
     expect(why).toEqual({
       message: '/nowhere/muster.yaml: does not exist',
       hint: expect.stringContaining('name'),
@@ -99,7 +99,7 @@ describe('the status screen on a machine’s console', () => {
       ['b', 'muster: shop.yaml:5: muster.tokn: unknown key'],
       ['b', '  hint: did you mean muster.token?'],
     ].map(([_STREAM_ID, MESSAGE]) => `${JSON.stringify({ MESSAGE, _STREAM_ID })}\n`)
-    expect(complaintIn(lastRunIn(journal.join('')))).toEqual({
+    expect(parseFirstError(extractLastRun(journal.join('')))).toEqual({
       message: 'shop.yaml:5: muster.tokn: unknown key',
       hint: 'did you mean muster.token?',
     })

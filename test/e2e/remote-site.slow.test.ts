@@ -10,9 +10,9 @@ import {
   REMOTE_SITE_CONFIG,
   remoteSiteTopology,
 } from '../../lab/machines/remote-site.ts'
-import { admit } from '../../src/cli/image/access.ts'
-import { accessOf, FirstContext, saveRelayedContext } from '../../src/cli/image/first-context.ts'
-import { clusterIn } from '../../src/cli/image/serve.ts'
+import { grantOperatorAccess } from '../../src/cli/image/access.ts'
+import { FirstContext, remoteAccessOf, saveRelayedContext } from '../../src/cli/image/first-context.ts'
+import { readClusterAccess } from '../../src/cli/image/serve.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { createCluster, startAll, untilReady, untilSeen } from './cluster.ts'
 
@@ -29,10 +29,10 @@ async function prepareInOffice(lab: Lab) {
   const file = join(lab.directory, 'shared/muster.yaml')
   lab.share('muster.yaml', `#cloud-config\n${readFileSync(file, 'utf8')}`)
   const { config, text } = readDiskConfig(file, false, {})
-  const admitted = await admit(built, config, text)
-  await saveRelayedContext(built, accessOf(config), admitted.keyFile)
+  const admitted = await grantOperatorAccess(built, config, text)
+  await saveRelayedContext(built, remoteAccessOf(config), admitted.keyFile)
   lab.share('muster.yaml', admitted.text)
-  const access = clusterIn(file, expect.unreachable)
+  const access = readClusterAccess(file, expect.unreachable)
   assert(access)
   await new FirstContext(served, access).start()
   return { built: built.contextsPath, served: served.contextsPath }

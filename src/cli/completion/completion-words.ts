@@ -22,7 +22,7 @@ export interface CompletionSubcommand {
   readonly argumentValue: CompletionValue | null
 }
 
-export function subcommandsOf(
+export function listCompletionSubcommands(
   program: Command,
   path = program.name(),
   root = program,
@@ -41,7 +41,7 @@ export function subcommandsOf(
   }
   return [
     currentCommand,
-    ...commands.flatMap((command) => subcommandsOf(command, `${path} ${command.name()}`, root)),
+    ...commands.flatMap((command) => listCompletionSubcommands(command, `${path} ${command.name()}`, root)),
   ]
 }
 

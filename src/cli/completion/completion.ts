@@ -4,7 +4,7 @@ import { Argument, type Command } from 'commander'
 import type { Context } from '../framework/context.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { bashScript, zshScript } from './bash-and-zsh.ts'
-import { subcommandsOf } from './completion-words.ts'
+import { listCompletionSubcommands } from './completion-words.ts'
 import { fishScript } from './fish.ts'
 
 const SCRIPTS = { bash: bashScript, zsh: zshScript, fish: fishScript } as const
@@ -29,5 +29,5 @@ export function addCompletion(program: Command, context: Context): void {
     .summary('print a shell completion script')
     .description('Prints the completion script for bash, zsh or fish.')
     .addHelpText('after', HELP)
-    .action((shell: Shell) => context.print(SCRIPTS[shell](subcommandsOf(program)).trimEnd()))
+    .action((shell: Shell) => context.print(SCRIPTS[shell](listCompletionSubcommands(program)).trimEnd()))
 }

@@ -11,29 +11,29 @@ import { type ClusterSettings, writtenKeys } from '../../core/base/settings.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
 import { isRecord } from '../../host/base/files/json.ts'
-import { COMMAND_HELP, reasonAndKeyOf } from '../framework/cluster-command.ts'
+import { COMMAND_HELP, readReasonAndKey } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { settingsEffects, withVolumeBackupOption } from '../framework/feature.ts'
-import { type FileToken, foreignCluster } from '../framework/foreign-token.ts'
+import { describeForeignCluster, type FileToken } from '../framework/foreign-token.ts'
 import { retryIfOutdated } from '../framework/outdated.ts'
 import { refuseLockout, withOwnKeyOption } from '../operator/allowed-keys.ts'
 import { type WaitOptions, withWaitOptions } from '../rollout/wait.ts'
-import { declined, isYes, promptUser, requireTerminalOrYes } from '../terminal/confirm.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { declinedError, isYes, promptUser, requireTerminalOrYes } from '../terminal/confirm.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 import {
   type ChangeOptions,
   changeSettings,
+  describeChangeEffects,
   diffLines,
-  effectLines,
+  printConfigWarnings,
   refuseFixedKeys,
   sendAndPrintSettings,
   uploadManifests,
-  warningAdvice,
   withChangeOptions,
   withDowngradeOption,
 } from './change-settings.ts'
-import { changesBetween, type SettingChange, settingChangeLines } from './settings-diff.ts'
+import { diffSettings, type SettingChange, settingChangeLines } from './settings-diff.ts'
 
 const HELP = `${COMMAND_HELP} "changed" says whether any setting differs, also with --dry-run.
 Keys that the files omit are reset to their defaults, after a separate confirmation. With --keep they keep their current
@@ -81,13 +81,13 @@ async function applyFiles(files: ClusterFiles, options: ApplyOptions, context: C
 
   const { settings: current } = await context.connect(options).settings()
   const { kept: withOmittedKept, wanted: desired } = settingsFromFiles(current, files, options)
-  warningAdvice(advice, context)
+  printConfigWarnings(advice, context)
   if (!options.keep && omittedKeys.includes('k3s.version') && desired.k3s?.version != null) {
     context.printNote(`No file sets distribution.version: it stays ${desired.k3s.version}.`)
   }
 
-  const changes = changesBetween(current, desired, options.secrets)
-  const explicitChanges = changesBetween(current, withOmittedKept, options.secrets)
+  const changes = diffSettings(current, desired, options.secrets)
+  const explicitChanges = diffSettings(current, withOmittedKept, options.secrets)
   const resets = changes.filter(
     (change) => !explicitChanges.some((other) => isDeepStrictEqual(other, change)),
   )
@@ -113,16 +113,16 @@ async function applyFiles(files: ClusterFiles, options: ApplyOptions, context: C
 
   // Some settings would be reset, so validate both alternatives and let the user choose.
   for (const candidate of [desired, withOmittedKept]) {
-    refuseFixedKeys(changesBetween(current, candidate, options.secrets))
+    refuseFixedKeys(diffSettings(current, candidate, options.secrets))
     refuseLockout(current.operators, candidate.operators, options, context)
   }
 
-  const effects = await effectLines(current, desired, options, context)
-  const effectsIfKept = await effectLines(current, withOmittedKept, options, context)
+  const effects = await describeChangeEffects(current, desired, options, context)
+  const effectsIfKept = await describeChangeEffects(current, withOmittedKept, options, context)
   const { warnings, protect } = await settingsEffects(current, desired, manifests, options, context)
-  const deletionWarnings = warnings.map(plain)
+  const deletionWarnings = warnings.map(sanitizeText)
 
-  reasonAndKeyOf(options, context)
+  readReasonAndKey(options, context)
   requireTerminalOrYes(context.io)
   const hasExplicitChanges = explicitChanges.length > 0
   const question = hasExplicitChanges
@@ -142,7 +142,7 @@ async function applyFiles(files: ClusterFiles, options: ApplyOptions, context: C
   )
 
   const keepsOmitted = hasExplicitChanges && /^k(eep)?$/i.test(answer)
-  if (!isYes(answer) && !keepsOmitted) throw declined()
+  if (!isYes(answer) && !keepsOmitted) throw declinedError()
   const chosenSettings = keepsOmitted ? withOmittedKept : desired
 
   await uploadManifests(manifests, options, context)
@@ -180,7 +180,7 @@ export async function refuseForeignToken(
   context: Context,
 ): Promise<void> {
   const { cluster } = await context.connect(options).status()
-  const foreignClusterName = foreignCluster(token, cluster)
+  const foreignClusterName = describeForeignCluster(token, cluster)
   if (foreignClusterName !== null) {
     throw new CliError(
       'MUSTER_E_REFUSED',

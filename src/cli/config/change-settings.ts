@@ -13,10 +13,10 @@ import { type Command, settingsChange } from '../../core/plan/commands.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
 import {
   confirmAndSend,
-  levelLines,
+  describeRequiredLevel,
   REASON_LENGTH_MAX,
-  raiseFor,
-  reasonAndKeyOf,
+  raiseLevelIfNeeded,
+  readReasonAndKey,
   requireAccepted,
   requireCurrent,
   withCommandOptions,
@@ -26,12 +26,12 @@ import type { Context, SettingsEffects, VolumeBackupOption } from '../framework/
 import { CliError } from '../framework/errors.ts'
 import { settingsEffects } from '../framework/feature.ts'
 import { type OwnKeyOptions, refuseLockout } from '../operator/allowed-keys.ts'
-import { untilRolledOut, type WaitOptions } from '../rollout/wait.ts'
+import { type WaitOptions, waitUntilRolledOut } from '../rollout/wait.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 import { checkVersionChange } from './downgrade-check.ts'
 import { restartLines } from './restart-text.ts'
-import { changesBetween, type SettingChange, settingChangeLines } from './settings-diff.ts'
+import { diffSettings, type SettingChange, settingChangeLines } from './settings-diff.ts'
 
 export interface ChangeOptions extends OwnKeyOptions, VolumeBackupOption {
   readonly dryRun?: true
@@ -87,12 +87,12 @@ export async function changeSettings(
     prepare = async () => undefined,
   }: ChangeTexts = {},
 ): Promise<void> {
-  const changes = changesBetween(current, desired, options.secrets)
+  const changes = diffSettings(current, desired, options.secrets)
   const preview = { ...more, changed: changes.length > 0, settings: changes }
 
   if (changes.length === 0) {
     await requireCurrent({ settings: current }, options, context)
-    if (options.wait && !options.dryRun) await untilRolledOut('distribution', 0, options, context)
+    if (options.wait && !options.dryRun) await waitUntilRolledOut('distribution', 0, options, context)
     const answer = options.dryRun === true ? preview : { ok: true, message: unchanged, changed: false }
     return options.json === true ? context.printJson(answer) : context.print(unchanged)
   }
@@ -100,9 +100,9 @@ export async function changeSettings(
   refuseFixedKeys(changes)
   refuseLockout(current.operators, desired.operators, options, context)
 
-  const effects = await effectLines(current, desired, options, context)
+  const effects = await describeChangeEffects(current, desired, options, context)
   const { warnings, protect } = await settingsEffects(current, desired, manifests, options, context)
-  const deletionWarnings = warnings.map(plain)
+  const deletionWarnings = warnings.map(sanitizeText)
   const changeLines = diffLines(changes, about)
 
   if (options.dryRun === true) {
@@ -112,7 +112,7 @@ export async function changeSettings(
       for (const line of deletionWarnings) context.printNote(line)
     }
     await requireAccepted(
-      await settingsCommand(current, desired, options, context),
+      await buildSettingsCommand(current, desired, options, context),
       options,
       context,
       preview,
@@ -120,11 +120,11 @@ export async function changeSettings(
     return options.json === true ? context.printJson(preview) : undefined
   }
 
-  reasonAndKeyOf(options, context)
+  readReasonAndKey(options, context)
   if (options.yes !== true) {
     requireTerminalOrYes(context.io)
-    const command = await settingsCommand(current, desired, options, context)
-    const levelWarnings = await levelLines(command, options, context)
+    const command = await buildSettingsCommand(current, desired, options, context)
+    const levelWarnings = await describeRequiredLevel(command, options, context)
     await confirm(
       [
         'For all machines:',
@@ -136,7 +136,7 @@ export async function changeSettings(
       ].join('\n'),
       context.io,
     )
-    await raiseFor(command, options, context)
+    await raiseLevelIfNeeded(command, options, context)
   } else {
     for (const line of deletionWarnings) context.printNote(line)
   }
@@ -150,7 +150,9 @@ export const diffLines = (
   changes: readonly SettingChange[],
   about: (change: SettingChange) => string = () => '',
 ): string[] =>
-  changes.flatMap((change) => settingChangeLines(change).map((line) => `  ${plain(line)}${about(change)}`))
+  changes.flatMap((change) =>
+    settingChangeLines(change).map((line) => `  ${sanitizeText(line)}${about(change)}`),
+  )
 
 const isRollout = (current: ClusterSettings, desired: ClusterSettings): boolean =>
   needsRollout(current.k3s, desired.k3s)
@@ -174,7 +176,7 @@ async function isIrreversible(
 }
 
 /** Describes the effects of a change for the prompt. Throws for a downgrade without --allow-downgrade. */
-export async function effectLines(
+export async function describeChangeEffects(
   current: ClusterSettings,
   desired: ClusterSettings,
   options: ChangeOptions,
@@ -199,7 +201,7 @@ export async function effectLines(
 }
 
 /** Prints configuration warnings, for example about a manifest that Kubernetes will reject. */
-export function warningAdvice(advice: readonly HostProblem[], context: Context): void {
+export function printConfigWarnings(advice: readonly HostProblem[], context: Context): void {
   for (const { message, hint } of advice) context.printNote(`warning: ${message}; ${hint}`)
 }
 
@@ -230,11 +232,11 @@ export async function sendAndPrintSettings(
   await protect(async () => {
     message = await sendSettings(current, desired, options, context)
   })
-  if (settingsBefore) await untilRolledOut('distribution', settingsBefore.index + 1, options, context)
+  if (settingsBefore) await waitUntilRolledOut('distribution', settingsBefore.index + 1, options, context)
 
-  const settings = changesBetween(current, desired, options.secrets)
+  const settings = diffSettings(current, desired, options.secrets)
   if (options.json === true) return context.printJson({ ok: true, message, changed: true, settings })
-  context.print(plain(message))
+  context.print(sanitizeText(message))
 
   if (desired.k3s !== null && desired.address !== undefined && desired.address !== current.address) {
     context.printNote(
@@ -258,9 +260,9 @@ export async function sendSettings(
 ): Promise<string> {
   // The reverse change adds the settings that were absent.
   const basis = { settings: { ...current, ...settingsChange(desired, current) } }
-  const reason = buildHistoryReason(changesBetween(current, desired, options.secrets), options)
+  const reason = buildHistoryReason(diffSettings(current, desired, options.secrets), options)
   return await confirmAndSend(
-    await settingsCommand(current, desired, options, context),
+    await buildSettingsCommand(current, desired, options, context),
     null,
     { ...options, ...reason, basis },
     context,
@@ -304,7 +306,7 @@ export function refuseFixedKeys(changes: readonly SettingChange[]): void {
  * Builds the command that changes the cluster settings, in the format that the cluster's format level requires. The CLI
  * must choose the format, because the daemon cannot modify a signed command.
  */
-export async function settingsCommand(
+export async function buildSettingsCommand(
   current: ClusterSettings,
   desired: ClusterSettings,
   options: ChangeOptions,

@@ -14,7 +14,7 @@ import { decrypting } from '../../config/reading/decrypting.ts'
 import { ConfigDocument } from '../../config/reading/document.ts'
 import { ConfigError, readClusterFiles, readConfig } from '../../config.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
-import { plain, plainly } from '../terminal/sanitize.ts'
+import { sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
 
 const HELP = `
 On an image from \`muster image build\`, running this command without a file also checks the other keys of
@@ -123,12 +123,12 @@ async function checkConfig(
     return
   }
 
-  print(`${terminal.good('ok')}: ${sources.length === 0 ? 'no files' : sources.map(plain).join(', ')}`)
-  for (const { severity, message, hint } of plainly(warnings)) {
+  print(`${terminal.good('ok')}: ${sources.length === 0 ? 'no files' : sources.map(sanitizeText).join(', ')}`)
+  for (const { severity, message, hint } of sanitizeDeep(warnings)) {
     print(`${terminal.warn(`${severity}:`)} ${message}\n  hint: ${hint}`)
   }
 
   if (imageErrors.length > 0) print(`${terminal.warn('note:')} \`muster image build\` would refuse the file:`)
-  for (const issue of imageErrors) print(plain(`  ${errorLine(issue)}`))
-  for (const uncheckedPart of notChecked) print(plain(`not checked: ${uncheckedPart}`))
+  for (const issue of imageErrors) print(sanitizeText(`  ${errorLine(issue)}`))
+  for (const uncheckedPart of notChecked) print(sanitizeText(`not checked: ${uncheckedPart}`))
 }

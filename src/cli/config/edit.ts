@@ -18,7 +18,7 @@ import {
   CHANGE_HELP,
   type ChangeOptions,
   changeSettings,
-  warningAdvice,
+  printConfigWarnings,
   withChangeOptions,
   withDowngradeOption,
 } from './change-settings.ts'
@@ -58,7 +58,7 @@ async function editSettings(options: ChangeOptions, context: Context): Promise<v
   const { result: desired } = decrypting(context.io.env, () =>
     readClusterText(editedText, file, originalSettings),
   )
-  warningAdvice(desired.advice, context)
+  printConfigWarnings(desired.advice, context)
 
   let shouldKeepFile = false
   try {

@@ -11,7 +11,7 @@ import {
   withConfig,
   withSocket,
 } from '../framework/context.ts'
-import { readableSettings } from './readable-settings.ts'
+import { fetchReadableSettings } from './readable-settings.ts'
 
 interface PrintOptions extends ConfigOption, SocketOption {
   readonly plan?: true
@@ -57,7 +57,7 @@ async function printConfig(options: PrintOptions, isNamedCluster: boolean, conte
     return context.printData(printableConfig(readConfig(inputs)).trimEnd())
   }
 
-  context.printData((await readableSettings(context.connect(options))).text.trimEnd())
+  context.printData((await fetchReadableSettings(context.connect(options))).text.trimEnd())
   if (context.cluster() !== null) return
 
   const lastFile = findLastConfigFile(inputs)

@@ -8,7 +8,7 @@ import { queryDaemon } from '../framework/query-daemon.ts'
 type ReadableSettings = Awaited<ReturnType<DaemonClient['redactedSettings']>>
 
 /** Prefers the full settings, because redaction can alter the text, and daemons up to 0.4.0 offer nothing else. */
-export async function readableSettings(client: DaemonClient): Promise<ReadableSettings> {
+export async function fetchReadableSettings(client: DaemonClient): Promise<ReadableSettings> {
   try {
     const { settings } = await client.settings()
     return { operators: settings.operators, readers: settings.readers ?? [], text: printablePlan(settings) }

@@ -27,7 +27,7 @@ interface ReleaseEdits {
 const NO_EDITS: ReleaseEdits = { edits: [], note: null }
 
 /** Returns the extra edits that point the downloads at the new version, if `edits` change `distribution.version`. */
-export async function downloadsOfRelease(
+export async function deriveDownloadEdits(
   { k3s, distribution }: ClusterSettings,
   edits: readonly SettingEdit[],
   context: Context,
@@ -150,7 +150,7 @@ class ReleaseFiles {
     try {
       return await fetchText(
         url,
-        proxyAndCa(this.#context),
+        readDownloadOptions(this.#context),
         this.#context.io.timeout(CHECKSUM_FETCH_TIMEOUT_MS),
       )
     } catch (error) {
@@ -174,7 +174,7 @@ class ReleaseFiles {
 const CHECKSUM_FETCH_TIMEOUT_MS = 60_000
 
 /** Returns the proxy and CA settings for downloads from this machine. */
-export function proxyAndCa({ io: { env } }: Context): Parameters<typeof fetchText>[1] {
+export function readDownloadOptions({ io: { env } }: Context): Parameters<typeof fetchText>[1] {
   try {
     return originOptionsOf(readConfig({ files: [], env, flags: {}, mayBeMember: true }))
   } catch {
@@ -187,7 +187,7 @@ export function proxyAndCa({ io: { env } }: Context): Parameters<typeof fetchTex
 
 /** Returns the environment for Helm and kustomize, so that they use the same proxy and CAs as muster. */
 export function downloaderEnvironment(context: Context): Variables {
-  const { env } = proxyAndCa(context)
+  const { env } = readDownloadOptions(context)
   // Go falls back to a lower-case variable, which may hold a value that muster has replaced or turned off.
   const clearedVariables = Object.fromEntries(OUTBOUND_NAMES.map((name) => [name, undefined]))
   return {

@@ -13,11 +13,11 @@ import {
   CHANGE_HELP,
   type ChangeOptions,
   changeSettings,
-  warningAdvice,
+  printConfigWarnings,
   withChangeOptions,
   withDowngradeOption,
 } from './change-settings.ts'
-import { downloadsOfRelease } from './release-downloads.ts'
+import { deriveDownloadEdits } from './release-downloads.ts'
 
 const KEYS_HELP = `
 config/reference.yaml describes all keys, and \`muster config print --plan\` shows their current values. Changes to the
@@ -138,12 +138,12 @@ async function applySettingEdits(
 ): Promise<void> {
   await retryIfOutdated(context, async () => {
     const { settings } = await context.connect(options).settings()
-    const downloadEdits = await downloadsOfRelease(settings, edits, context)
+    const downloadEdits = await deriveDownloadEdits(settings, edits, context)
     const { result: desired } = decrypting(context.io.env, () =>
       applyEdits(settings, [...edits, ...downloadEdits.edits]),
     )
 
-    warningAdvice(desired.advice, context)
+    printConfigWarnings(desired.advice, context)
     await changeSettings(settings, desired.settings, options, context, {
       manifests: desired.manifests,
       ...(downloadEdits.note !== null && { note: downloadEdits.note }),

@@ -15,7 +15,7 @@ export interface SettingChange {
 }
 
 /** @param secrets the values that were decrypted from the settings files, which are redacted too */
-export function changesBetween(
+export function diffSettings(
   from: ClusterSettings,
   to: ClusterSettings,
   secrets: readonly string[] = [],

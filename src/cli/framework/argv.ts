@@ -1,10 +1,10 @@
 /** Preprocesses the command line before commander parses it. */
 
 /** Returns the command-line arguments without any leading `--cluster NAME` options. */
-export function fromSubcommandOn(argv: readonly string[]): readonly string[] {
+export function stripLeadingClusterOptions(argv: readonly string[]): readonly string[] {
   const [firstArg, , ...remainingArgs] = argv
-  if (firstArg === '--cluster') return fromSubcommandOn(remainingArgs)
-  return firstArg?.startsWith('--cluster=') ? fromSubcommandOn(argv.slice(1)) : argv
+  if (firstArg === '--cluster') return stripLeadingClusterOptions(remainingArgs)
+  return firstArg?.startsWith('--cluster=') ? stripLeadingClusterOptions(argv.slice(1)) : argv
 }
 
 /** Maps old command names, which still work as aliases, to their current names. The first matching entry is used. */
@@ -20,12 +20,12 @@ const ALIASES: readonly (readonly [former: readonly string[], current: readonly 
 
 /** Replaces an alias in a command line with the command's current name. `kubectl` is short for `kubectl --`. */
 export function resolveAlias(argv: readonly string[]): readonly string[] {
-  let commandArgs = fromSubcommandOn(argv)
+  let commandArgs = stripLeadingClusterOptions(argv)
   if (commandArgs[0] === 'help') commandArgs = commandArgs.slice(1)
   const leadingArgs = argv.slice(0, argv.length - commandArgs.length)
 
   // --cluster may also stand between a command and its subcommand.
-  const subcommandArgs = fromSubcommandOn(commandArgs.slice(1))
+  const subcommandArgs = stripLeadingClusterOptions(commandArgs.slice(1))
   const clusterOptionArgs = commandArgs.slice(1, commandArgs.length - subcommandArgs.length)
   const commandPath = [...commandArgs.slice(0, 1), ...subcommandArgs]
 
@@ -37,11 +37,11 @@ export function resolveAlias(argv: readonly string[]): readonly string[] {
 
 /** Inserts `--` after `muster kubectl`, so that kubectl gets its arguments unchanged, including its own `--`. */
 function protectKubectlArguments(argv: readonly string[]): readonly string[] {
-  const [command, ...kubectlArgs] = fromSubcommandOn(argv)
+  const [command, ...kubectlArgs] = stripLeadingClusterOptions(argv)
   if (command !== 'kubectl' || ['--', '--help', '-h', undefined].includes(kubectlArgs[0])) return argv
   return argv.toSpliced(argv.length - kubectlArgs.length, 0, '--')
 }
 
 /** Whether the command line asks only for the list of commands. */
-export const isOverview = (argv: readonly string[]): boolean =>
+export const isOverviewRequest = (argv: readonly string[]): boolean =>
   argv.length <= 1 && [undefined, 'help', '--help', '-h'].includes(argv[0])

@@ -12,7 +12,7 @@ import type { StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import type { OperatorKey } from '../operator/operator-key.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 import {
   type Context,
   type JsonOption,
@@ -21,11 +21,11 @@ import {
   withJson,
   withSocket,
 } from './context.ts'
-import { nearest } from './did-you-mean.ts'
-import { afterDrain } from './drain.ts'
+import { didYouMeanHint } from './did-you-mean.ts'
+import { retryUntilDrained } from './drain.ts'
 import { CliError, UsageError } from './errors.ts'
-import { raiseLines } from './level-question.ts'
-import { basisIn, refusedError } from './outdated.ts'
+import { describeLevelRaise } from './level-question.ts'
+import { basisFromStatus, refusedError } from './outdated.ts'
 
 export interface CommandOptions extends JsonOption, KeyOption, SocketOption {
   readonly why?: string
@@ -59,7 +59,7 @@ export const withCommandOptions = (command: CliCommand): CliCommand =>
 export const withYesOption = (command: CliCommand): CliCommand =>
   command.option('--yes', 'skip the confirmation prompt')
 
-export async function confirmSendPrint(
+export async function confirmSendAndPrint(
   command: Command,
   question: string | null,
   options: CommandOptions,
@@ -68,7 +68,7 @@ export async function confirmSendPrint(
 ): Promise<void> {
   const message = await confirmAndSend(command, question, options, context, send)
   if (options.json) context.printJson({ ok: true, message })
-  else context.print(plain(message))
+  else context.print(sanitizeText(message))
 }
 
 /** Prompts with `question` unless it is null or --yes is set, sends the command, and returns the leader's message. */
@@ -79,7 +79,7 @@ export async function confirmAndSend(
   context: Context,
   send: typeof sendCommand = sendCommand,
 ): Promise<string> {
-  reasonAndKeyOf(options, context)
+  readReasonAndKey(options, context)
   const shouldPrompt = question !== null && options.yes !== true
   if (shouldPrompt) requireTerminalOrYes(context.io)
 
@@ -89,9 +89,12 @@ export async function confirmAndSend(
     // Report an unreachable daemon or a mistyped machine name before the prompt.
     const status = await client.status()
     await requireKnownMachines(command, status.nodes, client)
-    basis ??= basisIn(status, command)
-    await confirm([question, ...(await levelLines(command, options, context))].join('\n'), context.io)
-    await raiseFor(command, options, context)
+    basis ??= basisFromStatus(status, command)
+    await confirm(
+      [question, ...(await describeRequiredLevel(command, options, context))].join('\n'),
+      context.io,
+    )
+    await raiseLevelIfNeeded(command, options, context)
   }
 
   const answer = await send(command, { ...options, basis }, context)
@@ -109,8 +112,8 @@ export async function sendCommand(
 
   // A drain takes minutes, in which the name could pass to another machine.
   const status = await context.connect(options).status()
-  const basis = options.basis ?? basisIn(status, command)
-  return await afterDrain(
+  const basis = options.basis ?? basisFromStatus(status, command)
+  return await retryUntilDrained(
     (drain) => sendOnce(command, { ...options, basis }, context, drain),
     options,
     context,
@@ -124,7 +127,7 @@ async function sendOnce(
   drain?: DrainMode,
 ): Promise<CommandAnswer> {
   const client = context.connect(options)
-  const { why, key } = reasonAndKeyOf(options, context)
+  const { why, key } = readReasonAndKey(options, context)
   const { basis, listsSettings } = options
   const allowUnchecked = options.allowUnchecked ?? options.skipVolumeBackup
 
@@ -133,7 +136,7 @@ async function sendOnce(
     (basis?.settings || basis?.app) && settingsBasisError((await client.settings()).settings, basis)
   if (outdatedAnswer) return outdatedAnswer
 
-  const metadata = { who: whoAmI(), why, basis, listsSettings, allowUnchecked, drain }
+  const metadata = { who: currentUserAtHost(), why, basis, listsSettings, allowUnchecked, drain }
   if (key === null) return await client.order(command, { ...metadata, operator: null })
 
   const { cluster, nodes } = await client.status()
@@ -193,7 +196,7 @@ async function findMissingLevel(command: Command, client: DaemonClient): Promise
 }
 
 /** Asks the leader whether the format level can be raised. Returns the warnings to show before the user confirms. */
-export async function checkRaise(
+export async function checkLevelRaise(
   level: number,
   options: CommandOptions,
   context: Context,
@@ -209,11 +212,11 @@ export async function checkRaise(
   }
 
   await requireAccepted({ verb: 'raise', level }, options, context)
-  return raiseLines(status, level)
+  return describeLevelRaise(status, level)
 }
 
 /** Returns extra lines for the confirmation prompt if the command requires a higher format level. */
-export async function levelLines(
+export async function describeRequiredLevel(
   command: Command,
   options: CommandOptions,
   context: Context,
@@ -221,17 +224,21 @@ export async function levelLines(
   const level = await findMissingLevel(command, context.connect(options))
   return level === null
     ? []
-    : [`This needs format level ${level}.`, ...(await checkRaise(level, options, context))]
+    : [`This needs format level ${level}.`, ...(await checkLevelRaise(level, options, context))]
 }
 
 /**
  * Raises the format level if the command requires a higher level. Call this only after the user has confirmed at a
  * prompt, because raising the level cannot be undone.
  */
-export async function raiseFor(command: Command, options: CommandOptions, context: Context): Promise<void> {
+export async function raiseLevelIfNeeded(
+  command: Command,
+  options: CommandOptions,
+  context: Context,
+): Promise<void> {
   const level = await findMissingLevel(command, context.connect(options))
   if (level !== null) {
-    context.printNote(plain(await confirmAndSend({ verb: 'raise', level }, null, options, context)))
+    context.printNote(sanitizeText(await confirmAndSend({ verb: 'raise', level }, null, options, context)))
   }
 }
 
@@ -245,7 +252,7 @@ async function requireKnownMachines(
 ): Promise<void> {
   const machineArgs = 'node' in command ? [command.node] : []
   if (command.verb === 'replace') machineArgs.push(command.old, command.new)
-  const unknownArgs = machineArgs.filter((machineArg) => machinesNamed(machineArg, nodes).length === 0)
+  const unknownArgs = machineArgs.filter((machineArg) => findMachines(machineArg, nodes).length === 0)
   if (unknownArgs.length === 0) return
 
   // Look for the unknown machine names in the cluster history, because a user can also revoke a removed machine.
@@ -262,12 +269,12 @@ async function requireKnownMachines(
 
   const names = nodes.map(({ name }) => name)
   const hint =
-    names.length > HINT_NAMES_MAX ? 'see `muster node list`' : nearest(invalidArg, names, 'machines')
+    names.length > HINT_NAMES_MAX ? 'see `muster node list`' : didYouMeanHint(invalidArg, names, 'machines')
   throw new CliError('MUSTER_E_REFUSED', `no machine is called ${invalidArg}`, hint)
 }
 
 /** Finds machines by name, by ID prefix or suffix, or by host name if the node name has an ID suffix. */
-export function machinesNamed(machineArg: string, nodes: readonly StatusNode[]): StatusNode[] {
+export function findMachines(machineArg: string, nodes: readonly StatusNode[]): StatusNode[] {
   const directMatches = nodes.filter(({ id, name }) => name === machineArg || id.startsWith(machineArg))
   if (directMatches.length > 0) return directMatches
 
@@ -284,15 +291,15 @@ export function machinesNamed(machineArg: string, nodes: readonly StatusNode[]):
  * signed, because any later change would invalidate the signature.
  */
 function withNodeIds(command: Command, nodes: readonly StatusNode[]): Command {
-  return withMachines(command, (machineArg) => {
+  return mapMachineArgs(command, (machineArg) => {
     if (nodes.some(({ id, name }) => name === machineArg || id.startsWith(machineArg))) return machineArg
-    const [match, ...otherMatches] = machinesNamed(machineArg, nodes)
+    const [match, ...otherMatches] = findMachines(machineArg, nodes)
     return match === undefined || otherMatches.length > 0 ? machineArg : match.id
   })
 }
 
 /** Returns the command with `idFor` applied to each of its machine arguments. */
-export function withMachines(command: Command, idFor: (machineArg: string) => string): Command {
+export function mapMachineArgs(command: Command, idFor: (machineArg: string) => string): Command {
   if ('node' in command) return { ...command, node: idFor(command.node) }
   return command.verb === 'replace'
     ? { ...command, old: idFor(command.old), new: idFor(command.new) }
@@ -313,7 +320,7 @@ export function validateReason(reason: string, maxLength = REASON_LENGTH_MAX): v
 }
 
 /** Validates --why and loads the operator key. Call this before prompting, so that errors appear first. */
-export function reasonAndKeyOf(
+export function readReasonAndKey(
   options: CommandOptions,
   context: Context,
 ): { readonly why: string | null; readonly key: OperatorKey | null } {
@@ -325,7 +332,7 @@ export function reasonAndKeyOf(
 /**
  * Returns `user@host` to record in the cluster history. The value is informational, and is not used for authorization.
  */
-export function whoAmI(): string {
+export function currentUserAtHost(): string {
   let user: string
   try {
     user = userInfo().username

@@ -8,13 +8,13 @@ import { VOLUMES_UNKNOWN } from './affected-volumes.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
-  confirmSendPrint,
-  machinesNamed,
+  confirmSendAndPrint,
+  findMachines,
   withCommandOptions,
   withYesOption,
 } from './cluster-command.ts'
 import type { Context, SocketOption } from './context.ts'
-import { featureWarnings, previewDeparture } from './departure.ts'
+import { fetchDepartureWarnings, previewDeparture } from './departure.ts'
 import { beforeDeparture } from './feature.ts'
 import { queryDaemon } from './query-daemon.ts'
 import { sendWhenPossible } from './send-when-possible.ts'
@@ -45,7 +45,7 @@ export interface CommandSpec {
   ) => Promise<boolean>
 }
 
-export async function warningOf(
+export async function evaluateWarning(
   warning: CommandSpec['warning'],
   names: readonly string[],
   options: SocketOption,
@@ -71,13 +71,13 @@ export async function departureEffects(
 
   const status = reply.value
   const members = status.nodes.filter(({ role }) => role !== 'pending')
-  const [machine, ...otherMatches] = machinesNamed(machineArg, members)
+  const [machine, ...otherMatches] = findMachines(machineArg, members)
   if (machine === undefined || otherMatches.length > 0) return []
 
   // Do not offer to move volumes off a revoked machine, which is untrusted and must leave immediately.
   if (offersMove && departure !== 'revoke') await beforeDeparture(client, machine.name, context)
   const volumeWarnings = await previewDeparture(client, status, departure, machine, options.allowUnchecked)
-  return [...volumeWarnings, ...(await featureWarnings(client, [machine.id]))]
+  return [...volumeWarnings, ...(await fetchDepartureWarnings(client, [machine.id]))]
 }
 
 /** Registers the command that `spec` describes as a subcommand of `group`. */
@@ -105,7 +105,7 @@ export function addClusterCommand(
     const shouldPrompt = context.io.stdin.isTTY === true && options.yes !== true
     const question =
       spec.question?.(...command.args) ??
-      (shouldPrompt ? await warningOf(spec.warning, command.args, options, context) : null)
+      (shouldPrompt ? await evaluateWarning(spec.warning, command.args, options, context) : null)
     const effects =
       shouldPrompt || options.yes
         ? await departureEffects(spec.departure, command.args, options, context, { offersMove: shouldPrompt })
@@ -113,7 +113,7 @@ export function addClusterCommand(
     if (!shouldPrompt) for (const line of effects) context.printNote(line)
 
     const fullQuestion = question === null ? null : [question, ...effects].join('\n')
-    await confirmSendPrint(
+    await confirmSendAndPrint(
       spec.command(command.args, enabledFlags),
       fullQuestion,
       options,

@@ -9,7 +9,7 @@ import { machineEnvironment } from '../../host/base/environment/machine-environm
 import type { OperatorKey } from '../operator/operator-key.ts'
 import type { RemoteCluster } from '../sites/remote-cluster.ts'
 import type { Io } from '../terminal/io.ts'
-import { jsonText, plain } from '../terminal/sanitize.ts'
+import { jsonText, sanitizeText } from '../terminal/sanitize.ts'
 import { type Terminal, terminalOf } from '../terminal/terminal.ts'
 import { withClusterOption } from './cluster-hints.ts'
 
@@ -59,7 +59,7 @@ export interface JsonOption {
 const DEFAULT_SOCKET = '/run/muster.sock'
 
 /** Functions that are slow to load. An entry point omits those that its commands do not use. */
-export interface ClusterAccess {
+export interface DaemonAccess {
   readonly connectTo?: (socket: string) => DaemonClient
   readonly connectForStatus?: (socket: string) => StatusClient
   readonly readOperatorKey?: (file: string) => OperatorKey
@@ -69,10 +69,10 @@ function notLoaded(): never {
   throw new Error('the entry point did not load a function that this command needs')
 }
 
-export function contextOf(
+export function createContext(
   io: Io,
   build: string,
-  { connectTo = notLoaded, connectForStatus = connectTo, readOperatorKey = notLoaded }: ClusterAccess,
+  { connectTo = notLoaded, connectForStatus = connectTo, readOperatorKey = notLoaded }: DaemonAccess,
   end: Context['setExitCode'],
   features: readonly CliFeature[],
 ): Context {
@@ -114,7 +114,7 @@ export function contextOf(
     print: (text) => printData(withClusterOption(text, cluster())),
     printData,
     printJson: (document) => void io.stdout.write(`${jsonText(document)}\n`),
-    printNote: (text) => void io.stderr.write(`${withClusterOption(plain(text), cluster())}\n`),
+    printNote: (text) => void io.stderr.write(`${withClusterOption(sanitizeText(text), cluster())}\n`),
     useRemoteCluster: (remote) => {
       remoteCluster = remote
     },

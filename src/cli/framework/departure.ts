@@ -8,7 +8,7 @@ import type { Departure } from '../../core/status/apps/volumes.ts'
 import { departureLines, lastReplicaVeto, unknownVolumesVeto } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 import { readClusterVolumes, VOLUMES_UNKNOWN } from './affected-volumes.ts'
 import { CliError } from './errors.ts'
 import { queryDaemon } from './query-daemon.ts'
@@ -19,10 +19,13 @@ const WARNINGS_UNKNOWN =
   'The daemon cannot tell whether this leaves an encrypted disk unprotected. If you use disk_encryption, check `muster status` afterwards.'
 
 /** Asks the daemon for warnings to show before machines leave the cluster. `leaving` lists their node IDs or names. */
-export async function featureWarnings(client: DaemonClient, leaving: readonly string[]): Promise<string[]> {
+export async function fetchDepartureWarnings(
+  client: DaemonClient,
+  leaving: readonly string[],
+): Promise<string[]> {
   if (leaving.length === 0) return []
   const reply = await queryDaemon(() => client.departureWarnings({ leaving: leaving.join(',') }))
-  return reply.kind === 'answered' ? reply.value.warnings.map(plain) : [WARNINGS_UNKNOWN]
+  return reply.kind === 'answered' ? reply.value.warnings.map(sanitizeText) : [WARNINGS_UNKNOWN]
 }
 
 /**

@@ -2,7 +2,7 @@
 
 import { distance } from 'fastest-levenshtein'
 
-export function nearest(text: string, candidates: readonly string[], kind: string): string {
+export function didYouMeanHint(text: string, candidates: readonly string[], kind: string): string {
   const ranked = candidates
     .map((word) => ({ word, edits: distance(text.toLowerCase(), word) }))
     .sort((a, b) => a.edits - b.edits)

@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DrainMode } from '../../core/membership/drain-mode.ts'
 import { type CommandAnswer, isTemporaryRefusal } from '../../core/plan/commands.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 import type { Context } from './context.ts'
 
 export const SKIP_DRAIN_HELP = 'do not wait for the machine’s pods to move; requests to them may fail'
@@ -16,7 +16,7 @@ export const BUSY_RETRY_INTERVAL_MS = 500
  * Repeats a request while the daemon answers that the drain is running. The daemon limits how long that lasts. The drain
  * holds no lock, so the request then also waits for an operation that has begun in the meantime.
  */
-export async function afterDrain(
+export async function retryUntilDrained(
   request: (drain: DrainMode) => Promise<CommandAnswer>,
   { skipDrain }: { readonly skipDrain?: boolean | undefined },
   context: Context,
@@ -25,7 +25,7 @@ export async function afterDrain(
   let deadline: AbortSignal | null = null
 
   const printIfChanged = (note: string): void => {
-    if (note !== lastNote) context.printNote(plain(note))
+    if (note !== lastNote) context.printNote(sanitizeText(note))
     lastNote = note
   }
 

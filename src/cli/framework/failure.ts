@@ -4,7 +4,7 @@ import { HintedError } from '../../core/base/hinted-error.ts'
 import type { Explanation } from '../../core/base/problem.ts'
 import { TokenError } from '../../core/base/token.ts'
 import { OnTrialError } from '../../host/os/rollout-step/trial-errors.ts'
-import { isDaemonAway } from '../status/daemon-unavailable.ts'
+import { isDaemonUnavailable } from '../status/daemon-unavailable.ts'
 import { CliError, type CliErrorCode, EXIT, UsageError } from './errors.ts'
 
 export interface Failure {
@@ -47,7 +47,7 @@ export function failureOf(error: unknown): Failure | null {
 }
 
 const exitCodeOf = (error: Error): number =>
-  [error, error.cause].some(isDaemonAway) ? EXIT.noDaemon : EXIT.failed
+  [error, error.cause].some(isDaemonUnavailable) ? EXIT.noDaemon : EXIT.failed
 
 const buildFailure = (
   exitCode: number,

@@ -11,7 +11,7 @@ export type FileToken = Pick<NodeConfig, 'token' | 'truncatedTokens'>
  * cluster ID. Daemons up to 0.3.0 do not report the network ID.
  * @returns a description of the token's cluster, or null if no mismatch was found
  */
-export function foreignCluster(
+export function describeForeignCluster(
   { token, truncatedTokens: formerTokens }: FileToken,
   cluster: StatusDocument['cluster'],
 ): string | null {

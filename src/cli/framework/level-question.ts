@@ -2,10 +2,10 @@
 
 import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 
 /** Lists the members whose fallback or recovery OS slot may have a muster version too old for the new format level. */
-export function olderSlots(
+export function findOlderSlots(
   { nodes }: StatusDocument,
   level: number,
 ): Record<'fallback' | 'recovery', string[]> {
@@ -21,13 +21,13 @@ export function olderSlots(
 }
 
 export function olderSlotLines(status: StatusDocument, level: number): string[] {
-  const { fallback, recovery } = olderSlots(status, level)
+  const { fallback, recovery } = findOlderSlots(status, level)
 
   const describeSlot = (slot: string, names: string[], consequence: string): string[] =>
     names.length === 0
       ? []
       : [
-          `The ${slot} of ${plain(names.join(', '))} may have a muster that is too old for level ${level}. ${consequence}`,
+          `The ${slot} of ${sanitizeText(names.join(', '))} may have a muster that is too old for level ${level}. ${consequence}`,
         ]
 
   return [
@@ -44,7 +44,7 @@ export function olderSlotLines(status: StatusDocument, level: number): string[] 
   ]
 }
 
-export const raiseLines = (status: StatusDocument, level: number): string[] => [
+export const describeLevelRaise = (status: StatusDocument, level: number): string[] => [
   `The cluster’s format level goes from ${levelOf(status.cluster)} to ${level}. This cannot be undone: machines can no longer run or join with an older muster. Nothing restarts.`,
   ...olderSlotLines(status, level),
 ]

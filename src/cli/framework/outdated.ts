@@ -33,7 +33,7 @@ export async function retryIfOutdated<T>(context: Context, attempt: () => Promis
 }
 
 /** Returns the machine or rollout that a command refers to in this status, so that the command affects no other. */
-export function basisIn(status: StatusDocument, command: Command): Basis | undefined {
+export function basisFromStatus(status: StatusDocument, command: Command): Basis | undefined {
   if (command.verb === 'rollout') return { osRollout: osRolloutOf(status)?.number ?? 0 }
   // These commands may mean a new machine that is about to take over a member's name.
   if (command.verb === 'approve' || command.verb === 'promote') return undefined

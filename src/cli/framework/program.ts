@@ -3,19 +3,19 @@
 import { Command, CommanderError } from 'commander'
 import { chooseCluster } from '../sites/choose-cluster.ts'
 import type { Io, Output } from '../terminal/io.ts'
-import { reflowed } from '../terminal/terminal.ts'
+import { reflowText } from '../terminal/terminal.ts'
 import { versionText } from '../version.ts'
-import { fromSubcommandOn, resolveAlias } from './argv.ts'
+import { resolveAlias, stripLeadingClusterOptions } from './argv.ts'
 import {
   type CliFeature,
-  type ClusterAccess,
   type CommandLoaders,
   type Context,
-  contextOf,
+  createContext,
+  type DaemonAccess,
 } from './context.ts'
 import { EXIT } from './errors.ts'
 import { groupItems } from './help-groups.ts'
-import { addHelp, misplacedOption, mistypedCommand } from './unknown-commands.ts'
+import { addHelp, misplacedOptionError, mistypedCommandError } from './unknown-commands.ts'
 
 const FIRST_STEPS = `To form a cluster:
   muster token new --expect 3 --network shop-12   once, anywhere
@@ -59,7 +59,7 @@ function loadersNeededFor(
   argv: readonly string[],
   loaderTables: readonly CommandLoaders[],
 ): [string, CommandLoaders[string]][] {
-  const [firstArg = '', topic] = fromSubcommandOn(argv)
+  const [firstArg = '', topic] = stripLeadingClusterOptions(argv)
   const allLoaders = loaderTables.flatMap((list) => Object.entries(list))
   const matchingLoaders = allLoaders.filter(([name]) => name === (firstArg === 'help' ? topic : firstArg))
 
@@ -73,12 +73,12 @@ export async function runCli(
   rawArgv: readonly string[],
   version: string,
   io: Io,
-  access: ClusterAccess,
+  access: DaemonAccess,
   features: readonly CliFeature[],
 ): Promise<number> {
   const argv = resolveAlias(rawArgv)
   let exitCode: number = EXIT.fine
-  const context = contextOf(
+  const context = createContext(
     io,
     version,
     access,
@@ -87,7 +87,7 @@ export async function runCli(
     },
     features,
   )
-  const program = await programOf(context, loaders, argv)
+  const program = await buildProgram(context, loaders, argv)
 
   try {
     await program.parseAsync([...argv], { from: 'user' })
@@ -98,7 +98,7 @@ export async function runCli(
     if (error instanceof CommanderError && error.code === 'commander.help') return EXIT.usage
     const { reportError } = await import('./report-error.ts')
     return reportError(
-      misplacedOption(error, argv, program) ?? mistypedCommand(error, program) ?? error,
+      misplacedOptionError(error, argv, program) ?? mistypedCommandError(error, program) ?? error,
       helpCommandFor(argv, program),
       argv.includes('--json'),
       context,
@@ -106,7 +106,7 @@ export async function runCli(
   }
 }
 
-export async function programOf(
+export async function buildProgram(
   context: Context,
   loaders: CommandLoaders,
   argv: readonly string[] = [],
@@ -115,7 +115,8 @@ export async function programOf(
 
   // Do not register the global --version option for `muster app apply`. That command has its own --version, for the
   // version of a Helm chart, and the global option would override it.
-  const versionFlags = fromSubcommandOn(argv)[0] === 'app' && argv.includes('apply') ? '-V' : '-V, --version'
+  const versionFlags =
+    stripLeadingClusterOptions(argv)[0] === 'app' && argv.includes('apply') ? '-V' : '-V, --version'
   const program = new Command('muster')
     .usage('<command> [options]')
     .description('Turns identical machines into one cluster, from one network token.')
@@ -134,8 +135,8 @@ export async function programOf(
     )
     .exitOverride()
     .configureOutput({
-      writeOut: (text) => void stdout.write(reflowed(text, helpWidth(stdout))),
-      writeErr: (text) => void stderr.write(reflowed(text, helpWidth(stderr))),
+      writeOut: (text) => void stdout.write(reflowText(text, helpWidth(stdout))),
+      writeErr: (text) => void stderr.write(reflowText(text, helpWidth(stderr))),
       outputError: () => undefined,
       getOutHelpWidth: () => helpWidth(stdout),
       getErrHelpWidth: () => helpWidth(stderr),
@@ -164,7 +165,7 @@ const helpWidth = ({ columns }: Output): number => columns || DEFAULT_HELP_WIDTH
 function helpCommandFor(argv: readonly string[], program: Command): string {
   const commandPath = ['muster']
   let group: Command | undefined = program
-  for (const arg of fromSubcommandOn(argv)) {
+  for (const arg of stripLeadingClusterOptions(argv)) {
     group = group.commands.find((command) => command.name() === arg)
     if (group === undefined) break
     commandPath.push(arg)

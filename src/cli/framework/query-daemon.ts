@@ -7,14 +7,14 @@ import { CliError } from './errors.ts'
 export type RequestError = DaemonApiError | NoDaemonError
 
 /** The result of a request. A command that guards data or access must not treat the last two kinds as success. */
-export type Reply<T> =
+export type DaemonReply<T> =
   | { readonly kind: 'answered'; readonly value: T }
   /** The daemon's release does not have the route. */
   | { readonly kind: 'too-old' }
   /** The daemon is unreachable, has refused the request, or could not find out. */
   | { readonly kind: 'cannot-tell'; readonly error: RequestError }
 
-export async function queryDaemon<T>(request: () => Promise<T>): Promise<Reply<T>> {
+export async function queryDaemon<T>(request: () => Promise<T>): Promise<DaemonReply<T>> {
   try {
     return { kind: 'answered', value: await request() }
   } catch (error) {
@@ -37,10 +37,10 @@ interface PollOptions {
 export async function* pollDaemon<T>(
   request: () => Promise<T>,
   { intervalMs, until }: PollOptions,
-): AsyncGenerator<Reply<T>, void, undefined> {
+): AsyncGenerator<DaemonReply<T>, void, undefined> {
   let consecutiveInternalErrors = 0
   do {
-    let reply: Reply<T>
+    let reply: DaemonReply<T>
     try {
       reply = await queryDaemon(request)
     } catch (error) {

@@ -3,7 +3,7 @@
 import { CommanderError } from 'commander'
 import type { Explanation } from '../../core/base/problem.ts'
 import { stackOf } from '../../host/base/as-error.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 import { withClusterOption } from './cluster-hints.ts'
 import type { Context } from './context.ts'
 import { EXIT, UsageError } from './errors.ts'
@@ -20,9 +20,9 @@ export function reportError(error: unknown, helpCommand: string, isJson: boolean
 }
 
 function printExplanation({ message, hint }: Explanation, { io, cluster }: Context): void {
-  const [firstLine = '', ...otherLines] = message.split('\n').map(plain)
+  const [firstLine = '', ...otherLines] = message.split('\n').map(sanitizeText)
   const lines = [`muster: ${firstLine}`, ...otherLines.map((line) => `  ${line}`)]
-  if (hint !== '') lines.push(`  hint: ${plain(hint)}`)
+  if (hint !== '') lines.push(`  hint: ${sanitizeText(hint)}`)
   io.stderr.write(`${withClusterOption(lines.join('\n'), cluster())}\n`)
 }
 

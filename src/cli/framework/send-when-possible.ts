@@ -2,7 +2,7 @@
 
 import { type Command, type CommandAnswer, isTemporaryRefusal } from '../../core/plan/commands.ts'
 import type { StatusNode } from '../../core/status/status.ts'
-import { type CommandOptions, machinesNamed, sendCommand, withMachines } from './cluster-command.ts'
+import { type CommandOptions, findMachines, mapMachineArgs, sendCommand } from './cluster-command.ts'
 import type { Context } from './context.ts'
 import { BUSY_RETRY_INTERVAL_MS, BUSY_TIMEOUT_MINUTES } from './drain.ts'
 import { pollDaemon, tooOldError } from './query-daemon.ts'
@@ -44,9 +44,9 @@ export async function sendWhenPossible(
  * user must mean a replacement machine that is about to get that name.
  */
 const pinToNodeIds = (command: Command, nodes: readonly StatusNode[]): Command =>
-  withMachines(command, (machineArg) => {
+  mapMachineArgs(command, (machineArg) => {
     const member = nodes.find(({ name, role }) => name === machineArg && role !== 'pending')
-    const [machine, ...otherMatches] = member === undefined ? machinesNamed(machineArg, nodes) : [member]
+    const [machine, ...otherMatches] = member === undefined ? findMachines(machineArg, nodes) : [member]
     if (machine === undefined || otherMatches.length > 0) return machineArg
     return command.verb === 'promote' && machine.role === 'server' ? machineArg : machine.id
   })

@@ -1,9 +1,9 @@
 /** Implements `muster help`, and suggests corrections for mistyped command lines. */
 
 import { type Command, CommanderError, type Option } from 'commander'
-import { fromSubcommandOn } from './argv.ts'
-import { pathOf } from './command-path.ts'
-import { nearest } from './did-you-mean.ts'
+import { stripLeadingClusterOptions } from './argv.ts'
+import { commandPathOf } from './command-path.ts'
+import { didYouMeanHint } from './did-you-mean.ts'
 import { UsageError } from './errors.ts'
 import { HELP_GROUPS } from './help-groups.ts'
 
@@ -25,7 +25,7 @@ export function addHelp(program: Command): void {
  * Explains a mistyped command or subcommand, and returns null for other errors. commander's error code does not identify
  * this mistake: for a group that is also a command, such as `muster sites`, it reports too many arguments.
  */
-export function mistypedCommand(error: unknown, group: Command): UsageError | null {
+export function mistypedCommandError(error: unknown, group: Command): UsageError | null {
   const [arg] = group.args
   if (!(error instanceof CommanderError) || arg === undefined || arg.startsWith('-')) return null
   if (group.commands.length === 0 || group.registeredArguments.length > 0) return null
@@ -33,14 +33,14 @@ export function mistypedCommand(error: unknown, group: Command): UsageError | nu
   const subcommand = group.commands.find((candidate) =>
     [candidate.name(), ...candidate.aliases()].includes(arg),
   )
-  return subcommand === undefined ? unknownCommandError(group, arg) : mistypedCommand(error, subcommand)
+  return subcommand === undefined ? unknownCommandError(group, arg) : mistypedCommandError(error, subcommand)
 }
 
 /**
  * Explains three common mistakes: an option before its command (`muster --json status`), a file without `--config`, and
  * a missing `--` in `muster run`. Returns null for other errors.
  */
-export function misplacedOption(
+export function misplacedOptionError(
   error: unknown,
   argv: readonly string[],
   program: Command,
@@ -78,7 +78,7 @@ export function misplacedOption(
 
 /** Detects a configuration file that was passed without --config, as in `muster up my.yaml`. */
 function missingConfigOption(argv: readonly string[], program: Command): UsageError | null {
-  const [name] = fromSubcommandOn(argv)
+  const [name] = stripLeadingClusterOptions(argv)
   const command = program.commands.find((candidate) => candidate.name() === name)
   const file = argv.find((arg) => /\.ya?ml$/.test(arg))
   if (file === undefined || command === undefined || findOption(command, '--config') === undefined) {
@@ -135,7 +135,7 @@ function requireSubcommand(group: Command, arg: string): Command {
 }
 
 function unknownCommandError(group: Command, arg: string): UsageError {
-  const path = group.parent === null ? '' : `${pathOf(group)} `
+  const path = group.parent === null ? '' : `${commandPathOf(group)} `
   const intendedCommands = group.parent === null ? commandsMeantBy(arg, group) : []
   const suggestions = intendedCommands.map((command) => `\`muster ${command}\``).join(' or ')
   const visibleNames = group
@@ -146,7 +146,7 @@ function unknownCommandError(group: Command, arg: string): UsageError {
   return new UsageError(
     `unknown command ${path}${arg}`,
     intendedCommands.length === 0
-      ? nearest(resolveSynonym(arg, visibleNames), visibleNames, 'commands')
+      ? didYouMeanHint(resolveSynonym(arg, visibleNames), visibleNames, 'commands')
       : `did you mean ${suggestions}? \`muster help\` lists all commands`,
   )
 }

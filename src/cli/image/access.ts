@@ -12,26 +12,31 @@ import { CliError, UsageError } from '../framework/errors.ts'
 import { makeOperatorKey, readOperatorKey } from '../operator/operator-key.ts'
 import { readContexts } from '../sites/contexts-file.ts'
 import { expandHome } from '../sites/contexts-path.ts'
-import { changeContextsOf, giveTo, makeFolderFor, type Person } from '../sites/invoking-user.ts'
+import {
+  changeUserContexts,
+  chownToUser,
+  type InvokingUser,
+  makeUserDirectory,
+} from '../sites/invoking-user.ts'
 
-export const namesOperators = ({ settings }: NodeConfig): boolean => settings.cluster.operators.length > 0
+export const hasOperators = ({ settings }: NodeConfig): boolean => settings.cluster.operators.length > 0
 
 /** Returns a warning if the image allows neither remote operator access nor a login. */
-export function lockedOut(config: NodeConfig, hasLogin: boolean): string | null {
+export function lockoutWarning(config: NodeConfig, hasLogin: boolean): string | null {
   if (
     hasLogin ||
-    (namesOperators(config) && (config.remote.port !== 0 || config.remote.rendezvous.length > 0))
+    (hasOperators(config) && (config.remote.port !== 0 || config.remote.rendezvous.length > 0))
   ) {
     return null
   }
 
-  const fix = namesOperators(config)
+  const fix = hasOperators(config)
     ? 'add `remote: {}` below `muster:`'
     : 'run `muster operator new me.pem`, and add `remote: {}` and `operators: [WHAT IT PRINTS]` below `muster:`'
   return `warning: unless the system has an account, nobody can get into this cluster, not even for a kubeconfig: ${fix}`
 }
 
-export interface Admitted {
+export interface OperatorAccess {
   /** The cloud-config for the disk image. */
   readonly text: string
   readonly keyFile: string
@@ -39,7 +44,11 @@ export interface Admitted {
 }
 
 /** Adds the user as an operator, with their existing key for this cluster or a newly generated key. */
-export async function admit(user: Person, config: NodeConfig, text: string): Promise<Admitted> {
+export async function grantOperatorAccess(
+  user: InvokingUser,
+  config: NodeConfig,
+  text: string,
+): Promise<OperatorAccess> {
   const { network, cluster } = config.settings
   const { all: contexts, invalidEntries } = readContexts(user.contextsPath)
   const entryError = invalidEntries.get(network)
@@ -79,7 +88,7 @@ export async function admit(user: Person, config: NodeConfig, text: string): Pro
       port: config.remote.port || CONFIG_DEFAULTS.remote.port,
     })
     const site = { addresses: [sharedAddress], key: keyFile, network }
-    await changeContextsOf(user, () => ({ sites: new Map([[network, site]]) }))
+    await changeUserContexts(user, () => ({ sites: new Map([[network, site]]) }))
     warnings.push(
       `${network} is now in ${user.contextsPath}. \`muster image serve\` adds the machines that it sees join.`,
     )
@@ -91,9 +100,9 @@ export async function admit(user: Person, config: NodeConfig, text: string): Pro
   return { text: updatedText, keyFile, warnings }
 }
 
-function createUserKey(user: Person, file: string): ReturnType<typeof makeOperatorKey> {
+function createUserKey(user: InvokingUser, file: string): ReturnType<typeof makeOperatorKey> {
   try {
-    makeFolderFor(user, dirname(file))
+    makeUserDirectory(user, dirname(file))
   } catch (error) {
     throw new CliError(
       'MUSTER_E_OPERATOR_KEY',
@@ -103,6 +112,6 @@ function createUserKey(user: Person, file: string): ReturnType<typeof makeOperat
   }
 
   const key = makeOperatorKey(file)
-  giveTo(user, file)
+  chownToUser(user, file)
   return key
 }

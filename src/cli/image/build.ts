@@ -19,12 +19,12 @@ import { type CompleteOptions, completeSystem } from '../../tools/system/complet
 import { EXPORTED_IMAGE_NAME, writeOciArchive } from '../../tools/system/oci-archive.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
-import { giveTo, personOf } from '../sites/invoking-user.ts'
+import { chownToUser, findInvokingUser } from '../sites/invoking-user.ts'
 import { sizeText } from '../terminal/size.ts'
-import { admit, lockedOut, namesOperators } from './access.ts'
-import { type DiskOptions, DiskRun, withDiskOptions } from './disk-build.ts'
-import { accessOf, saveRelayedContext } from './first-context.ts'
-import { recoveryKeyFor } from './recovery-key.ts'
+import { grantOperatorAccess, hasOperators, lockoutWarning } from './access.ts'
+import { DiskBuild, type DiskOptions, withDiskOptions } from './disk-build.ts'
+import { remoteAccessOf, saveRelayedContext } from './first-context.ts'
+import { obtainRecoveryKey } from './recovery-key.ts'
 
 const HELP = `
 The image contains Debian 13 with current security updates, this version of muster, k3s, firmware, microcode, the
@@ -100,7 +100,7 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
     )
   }
 
-  const run = new DiskRun(disk, options, context)
+  const run = new DiskBuild(disk, options, context)
   for (const warning of recipe.warnings) run.warn(errorLine(warning))
   const archive = options.oci === undefined ? null : await checkArchivePath(options.oci, recipe, run.output)
   const arch = run.arch ?? recipe.arch ?? hostDebianArchitecture()
@@ -109,7 +109,7 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
   await checkPrerequisites(recipe, arch, run.output, context)
 
   const recoveryPublicKey = disk.isEncrypted
-    ? await recoveryKeyFor(config.settings, options.recoveryKey, context)
+    ? await obtainRecoveryKey(config.settings, options.recoveryKey, context)
     : undefined
   if (config.settings.expect === 1 && disk.review.config.disk_encryption?.tang.length === 0) {
     run.warn(
@@ -117,11 +117,11 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
     )
   }
 
-  const user = await personOf(context.io)
-  const operatorAccess = namesOperators(config) ? null : await admit(user, config, disk.text)
-  if (operatorAccess === null) run.warn(lockedOut(config, disk.hasLogin))
+  const user = await findInvokingUser(context.io)
+  const operatorAccess = hasOperators(config) ? null : await grantOperatorAccess(user, config, disk.text)
+  if (operatorAccess === null) run.warn(lockoutWarning(config, disk.hasLogin))
   for (const warning of operatorAccess?.warnings ?? []) run.warn(warning)
-  run.warn(await saveRelayedContext(user, accessOf(config), operatorAccess?.keyFile))
+  run.warn(await saveRelayedContext(user, remoteAccessOf(config), operatorAccess?.keyFile))
 
   const proxies = config.origin.proxies.reveal()
   const origin = { caFile: null, env: proxies }
@@ -157,7 +157,7 @@ async function buildImage(file: string, options: BuildOptions, context: Context)
       if (archive === null) return diskImage
       run.step(`exporting ${EXPORTED_IMAGE_NAME} to ${archive}`)
       await writeOciArchive(root, archive, arch, run.signal)
-      giveTo(user, archive)
+      chownToUser(user, archive)
       return diskImage
     }),
   )
@@ -187,7 +187,7 @@ async function customizeSystem(
   unpacked: UnpackedSystem,
   systemOptions: CompleteOptions,
   machineReview: Parameters<typeof judge>[0],
-  run: DiskRun,
+  run: DiskBuild,
 ): Promise<boolean> {
   const isChanged = await completeSystem(unpacked, systemOptions)
   if (!hasValidator(unpacked.root)) return isChanged

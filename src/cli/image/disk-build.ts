@@ -14,8 +14,8 @@ import type { SourceOptions } from '../../tools/disk-images/system-source.ts'
 import { CPU_ARCHITECTURES } from '../../tools/system/architectures.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { EXIT, UsageError } from '../framework/errors.ts'
-import { giveTo, personOf } from '../sites/invoking-user.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { chownToUser, findInvokingUser } from '../sites/invoking-user.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 import { sizeText } from '../terminal/size.ts'
 
 export interface DiskOptions extends JsonOption {
@@ -50,7 +50,7 @@ interface DiskSpec extends Pick<SourceOptions, 'customize'> {
 }
 
 /** One run of a command that creates a disk image. It reports progress, and collects the warnings. */
-export class DiskRun {
+export class DiskBuild {
   readonly output: string
   /** The architecture from --arch, or null if the option was not given. */
   readonly arch: SystemArchitecture | null
@@ -95,7 +95,9 @@ export class DiskRun {
     const { stderr } = this.#context.io
     if (stderr.isTTY !== true || (text === '' && !this.#hasProgress)) return
     this.#hasProgress = text !== ''
-    stderr.write(`\r\x1b[K${text === '' ? '' : plain(`  ${text}`).slice(0, (stderr.columns || 80) - 1)}`)
+    stderr.write(
+      `\r\x1b[K${text === '' ? '' : sanitizeText(`  ${text}`).slice(0, (stderr.columns || 80) - 1)}`,
+    )
   }
 
   warn(text: string | null): void {
@@ -139,7 +141,7 @@ export class DiskRun {
     })
 
     // Make the user the owner of the image, so that `muster upgrade` can read it without sudo.
-    giveTo(await personOf(this.#context.io), this.output)
+    chownToUser(await findInvokingUser(this.#context.io), this.output)
     return diskImage
   }
 
@@ -165,7 +167,9 @@ export class DiskRun {
 
     const { network } = this.#disk.config.settings
     print(
-      plain(`${output}: ${version ?? 'the system'} for ${network}, for disks of ${sizeText(bytes)} or more`),
+      sanitizeText(
+        `${output}: ${version ?? 'the system'} for ${network}, for disks of ${sizeText(bytes)} or more`,
+      ),
     )
 
     this.#warnAboutSecrets()
@@ -202,7 +206,7 @@ export class DiskRun {
   #printNextSteps(): void {
     const { print } = this.#context
     const { network } = this.#disk.config.settings
-    const file = plain(shellQuotedIfNeeded(shortenPath(this.output)))
+    const file = sanitizeText(shellQuotedIfNeeded(shortenPath(this.output)))
     const nextSteps = [
       [`sudo muster image serve ${file}`, 'installs machines over the network'],
       [`sudo muster image stick ${file} /dev/sdX`, 'creates a USB installer'],

@@ -11,7 +11,7 @@ import { DiskError } from '../../tools/disk-images/errors.ts'
 import { openImageFile } from '../../tools/disk-images/image-file.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 import { withConfig } from './with-config.ts'
 
 interface ExtractOptions extends JsonOption {
@@ -83,15 +83,15 @@ async function extractSystem(
   if (options.json) return context.printJson({ file, sha256 })
   if (options.withConfig) {
     return context.print(
-      plain(
+      sanitizeText(
         `${file} contains the OS image and the cloud-config’s passwords: delete the file after you have signed it.`,
       ),
     )
   }
   context.print(
-    plain(
+    sanitizeText(
       `${file} contains the OS image. Publish the file on a web server, and pass this URL to \`muster upgrade\`:`,
     ),
   )
-  context.print(`  ${plain(`http://SERVER/${basename(file)}@sha256:${sha256}`)}`)
+  context.print(`  ${sanitizeText(`http://SERVER/${basename(file)}@sha256:${sha256}`)}`)
 }

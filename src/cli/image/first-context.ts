@@ -21,7 +21,7 @@ import { CliError } from '../framework/errors.ts'
 import { readOperatorKey } from '../operator/operator-key.ts'
 import { type ClusterContext, RENDEZVOUS_MAX, readContexts } from '../sites/contexts-file.ts'
 import { expandHome } from '../sites/contexts-path.ts'
-import { changeContextsOf, type Person } from '../sites/invoking-user.ts'
+import { changeUserContexts, type InvokingUser } from '../sites/invoking-user.ts'
 
 /** The remote access settings in a disk image. */
 export interface ClusterAccess extends ClusterOnDisk {
@@ -33,7 +33,7 @@ export interface ClusterAccess extends ClusterOnDisk {
   readonly rendezvous: readonly string[]
 }
 
-export const accessOf = ({ token, settings: { cluster }, remote }: NodeConfig): ClusterAccess => ({
+export const remoteAccessOf = ({ token, settings: { cluster }, remote }: NodeConfig): ClusterAccess => ({
   token,
   address: cluster.address ?? null,
   keys: [...cluster.operators, ...(cluster.readers ?? [])],
@@ -47,7 +47,7 @@ export const accessOf = ({ token, settings: { cluster }, remote }: NodeConfig): 
 const FIRST_MEMBERS_MAX = 3
 
 export class FirstContext {
-  readonly #user: Person
+  readonly #user: InvokingUser
   readonly #cluster: ClusterAccess
   readonly #seenMembers = new Map<NodeId, ConnectedMember>()
   /** The cluster members that this run of `muster image serve` has saved as trusted machines in contexts.yaml. */
@@ -55,7 +55,7 @@ export class FirstContext {
   readonly #writes = new SerialQueue()
   #writeError: unknown = null
 
-  constructor(user: Person, cluster: ClusterAccess) {
+  constructor(user: InvokingUser, cluster: ClusterAccess) {
     this.#user = user
     this.#cluster = cluster
   }
@@ -149,7 +149,7 @@ export class FirstContext {
         : null
     if (key === null) return
 
-    await changeContextsOf(this.#user, ({ all: savedContexts }) => {
+    await changeUserContexts(this.#user, ({ all: savedContexts }) => {
       const site = savedContexts.get(token.network)
       const trustedIds = Object.keys(site?.members ?? {})
       if (trustedIds.length > 0 && ![...this.#trustedMembers.keys()].some((id) => trustedIds.includes(id))) {
@@ -190,7 +190,7 @@ export class FirstContext {
     }
 
     const seen = new Date().toISOString()
-    await changeContextsOf(this.#user, () => ({ sites: new Map([[token.network, { seen }]]) }))
+    await changeUserContexts(this.#user, () => ({ sites: new Map([[token.network, { seen }]]) }))
   }
 
   #apiAddressesOf = (host: string): string[] =>
@@ -222,7 +222,7 @@ function notTrustedReason(name: string, trustsOthers: boolean, hasKey: boolean):
  * @param keyFile the key that `muster image build` added to the image, if any
  */
 export async function saveRelayedContext(
-  user: Person,
+  user: InvokingUser,
   { token, address, keys, port, rendezvous }: ClusterAccess,
   keyFile?: string,
 ): Promise<string | null> {
@@ -234,7 +234,7 @@ export async function saveRelayedContext(
   const savedContext = savedContexts.get(network)
 
   const saveContext = (site: Partial<ClusterContext>) =>
-    changeContextsOf(user, () => ({ sites: new Map([[network, site]]) }))
+    changeUserContexts(user, () => ({ sites: new Map([[network, site]]) }))
 
   if (Object.keys(savedContext?.members ?? {}).length > 0) {
     // Keep the saved rendezvous addresses too, because the cluster uses them until it is upgraded to the new image.
@@ -270,7 +270,7 @@ export async function saveRelayedContext(
  * names, and the *.pem files in the directory of contexts.yaml.
  */
 function findKey(
-  { contextsPath: contexts, sudoAccount: behindSudo }: Person,
+  { contextsPath: contexts, sudoAccount: behindSudo }: InvokingUser,
   clusterContext: ClusterContext | undefined,
   keys: readonly NodeId[],
 ): string | null {

@@ -4,8 +4,8 @@ import type { Command } from 'commander'
 import { readDiskConfig } from '../../config/image/disk-config.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
-import { lockedOut } from './access.ts'
-import { type DiskOptions, DiskRun, withDiskOptions } from './disk-build.ts'
+import { lockoutWarning } from './access.ts'
+import { DiskBuild, type DiskOptions, withDiskOptions } from './disk-build.ts'
 
 const HELP = `
 SYSTEM is docker://REGISTRY/NAME:TAG or a path. The path can be an archive from \`docker save\` or \`skopeo copy\`, an
@@ -53,11 +53,11 @@ async function makeImage(
     )
   }
 
-  const run = new DiskRun(disk, options, context)
+  const run = new DiskBuild(disk, options, context)
   // Do not warn that nobody can log in if muster merely failed to parse the cloud-config's `users`. A Kairos image
   // accepts entries that muster does not, such as SSH keys from GitHub.
   const mayHaveLogin = disk.machineErrors.some(({ key }) => key?.startsWith('users'))
-  run.warn(lockedOut(disk.config, disk.hasLogin || mayHaveLogin))
+  run.warn(lockoutWarning(disk.config, disk.hasLogin || mayHaveLogin))
   await run.runAndReport(() =>
     run.makeDisk(system, { text: disk.text, arch: run.arch, shouldOverwrite: false }),
   )

@@ -9,7 +9,12 @@ import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { newRecoveryKey, recoveryName, recoveryPair } from '../../host/os/encrypted-layout/recovery-key.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
-import { giveTo, makeFolderFor, type Person, personOf } from '../sites/invoking-user.ts'
+import {
+  chownToUser,
+  findInvokingUser,
+  type InvokingUser,
+  makeUserDirectory,
+} from '../sites/invoking-user.ts'
 import { promptUser } from '../terminal/confirm.ts'
 import type { Io } from '../terminal/io.ts'
 
@@ -17,12 +22,12 @@ import type { Io } from '../terminal/io.ts'
 const CLEAR_SCREEN = '\x1b[H\x1b[2J\x1b[3J'
 
 /** Returns the public part of the recovery key. `file` is the value of --recovery-key. */
-export async function recoveryKeyFor(
+export async function obtainRecoveryKey(
   { network, networkId }: Pick<NodeConfig['settings'], 'network' | 'networkId'>,
   file: string | undefined,
   { io, printNote }: Pick<Context, 'io' | 'printNote'>,
 ): Promise<string> {
-  const user = await personOf(io)
+  const user = await findInvokingUser(io)
   // Include the network ID in the file name, so that a new cluster does not reuse the recovery key of an earlier
   // cluster with the same name. The user may have lost that key.
   const publicKeyFile = join(
@@ -39,9 +44,9 @@ export async function recoveryKeyFor(
 
   const publicKey =
     file === undefined ? await promptForRecoveryKey(network, io) : readOrCreateKeyFile(file, user)
-  makeFolderFor(user, dirname(publicKeyFile))
+  makeUserDirectory(user, dirname(publicKeyFile))
   writeDurablySync(publicKeyFile, publicKey)
-  giveTo(user, publicKeyFile)
+  chownToUser(user, publicKeyFile)
 
   printNote(
     `Store the recovery key ${recoveryName(publicKey)}${file === undefined ? '' : ` in ${file}`} separately from the machines. muster does not keep a copy.`,
@@ -49,12 +54,12 @@ export async function recoveryKeyFor(
   return publicKey
 }
 
-function readOrCreateKeyFile(file: string, user: Person): string {
+function readOrCreateKeyFile(file: string, user: InvokingUser): string {
   const issues: ConfigIssue[] = []
   try {
     if (!existsSync(file)) {
       writeDurablySync(file, `${newRecoveryKey()}\n`)
-      giveTo(user, file)
+      chownToUser(user, file)
     }
     const keyFile = readConfigFile(file, false, issues)
     if (keyFile !== null) return recoveryPair(keyFile.text).publicHalf

@@ -6,10 +6,10 @@ import { ConfigError, readConfig } from '../../config.ts'
 import type { Machine } from '../../tools/pxe/machines.ts'
 import { serveImage } from '../../tools/pxe/serve.ts'
 import type { Context } from '../framework/context.ts'
-import { personOf } from '../sites/invoking-user.ts'
+import { findInvokingUser } from '../sites/invoking-user.ts'
 import { QuestionLine } from '../terminal/question-line.ts'
-import { jsonText, plain, plainly } from '../terminal/sanitize.ts'
-import { accessOf, type ClusterAccess, FirstContext } from './first-context.ts'
+import { jsonText, sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
+import { type ClusterAccess, FirstContext, remoteAccessOf } from './first-context.ts'
 import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 
 interface ServeOptions {
@@ -73,7 +73,7 @@ async function serve(path: string, options: ServeOptions, context: Context): Pro
   const print = abovePrompt(context.print)
   const printNote = abovePrompt(context.printNote)
   const signal = io.stopSignal()
-  const user = await personOf(io)
+  const user = await findInvokingUser(io)
   let firstContext: FirstContext | null = null
 
   const printAdvice = async (): Promise<void> => {
@@ -83,7 +83,7 @@ async function serve(path: string, options: ServeOptions, context: Context): Pro
   const installingNics = new Set<string>()
   const printMachine = options.json
     ? ({ card, address, state, text, percent }: Machine) =>
-        print(jsonText(plainly({ card, address, state, text, percent }), 0))
+        print(jsonText(sanitizeDeep({ card, address, state, text, percent }), 0))
     : progressPrinter(print)
 
   await serveImage(resolve(path), {
@@ -93,7 +93,7 @@ async function serve(path: string, options: ServeOptions, context: Context): Pro
     wipe: options.wipe,
     signal,
     readCluster: (cloudConfig) => {
-      const cluster = clusterIn(cloudConfig, printNote)
+      const cluster = readClusterAccess(cloudConfig, printNote)
       firstContext = cluster && new FirstContext(user, cluster)
       void firstContext?.start().then((note) => note !== null && printNote(note))
       return cluster
@@ -133,9 +133,12 @@ async function serve(path: string, options: ServeOptions, context: Context): Pro
 /**
  * Reads the remote access settings from the image's cloud-config. Returns null if the cloud-config cannot be parsed.
  */
-export function clusterIn(cloudConfig: string, printNote: (text: string) => void): ClusterAccess | null {
+export function readClusterAccess(
+  cloudConfig: string,
+  printNote: (text: string) => void,
+): ClusterAccess | null {
   try {
-    return accessOf(
+    return remoteAccessOf(
       readConfig({ files: [cloudConfig], env: {}, flags: {}, isForOthers: true, inImage: new Map() }),
     )
   } catch (error) {
@@ -161,4 +164,4 @@ function progressPrinter(print: (text: string) => void): (machine: Machine) => v
 }
 
 const formatMachineLine = (macAddress: string, address: string | null, text: string): string =>
-  `${plain(macAddress)}  ${plain(address ?? '').padEnd(15)}  ${plain(text)}`
+  `${sanitizeText(macAddress)}  ${sanitizeText(address ?? '').padEnd(15)}  ${sanitizeText(text)}`

@@ -6,7 +6,7 @@ import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
 import { makeStick } from '../../tools/pxe/stick.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { EXIT } from '../framework/errors.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 import { sizeText } from '../terminal/size.ts'
 import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 
@@ -74,11 +74,11 @@ async function createUsbInstaller(
 
   if (json) return context.printJson({ file: output, bytes })
   if (output.startsWith('/dev/')) {
-    context.print(plain(`${output} is ready: machines that boot from it are installed`))
+    context.print(sanitizeText(`${output} is ready: machines that boot from it are installed`))
   } else {
-    context.print(plain(`${output}: for USB sticks of ${sizeText(bytes)} or more`))
+    context.print(sanitizeText(`${output}: for USB sticks of ${sizeText(bytes)} or more`))
     context.print(
-      `  dd if=${plain(shellQuotedIfNeeded(output))} of=/dev/sdX bs=4M conv=fsync status=progress`,
+      `  dd if=${sanitizeText(shellQuotedIfNeeded(output))} of=/dev/sdX bs=4M conv=fsync status=progress`,
     )
   }
 

@@ -16,11 +16,11 @@ import { carriesConfig, type ImageFile } from '../../tools/disk-images/image-fil
 import { copyCloudConfig, readDiskImage } from '../../tools/pxe/disk-image.ts'
 import type { FileToken } from '../framework/foreign-token.ts'
 
-export interface WithConfig extends ImageFile, FileToken {
+export interface ImageWithConfig extends ImageFile, FileToken {
   readonly config: MachineConfig
 }
 
-export async function withConfig(system: ImageFile): Promise<WithConfig> {
+export async function withConfig(system: ImageFile): Promise<ImageWithConfig> {
   const { name } = system
   const disk = system.isInDisk ? await readDiskImage(resolve(name)) : null
   if (disk === null || !(await carriesConfig(disk))) {

@@ -10,7 +10,7 @@ import {
   withJson,
   withSocket,
 } from '../framework/context.ts'
-import { plainly } from '../terminal/sanitize.ts'
+import { sanitizeDeep } from '../terminal/sanitize.ts'
 import { tableText } from '../terminal/table.ts'
 
 const HELP = `
@@ -36,7 +36,7 @@ async function listNodes(options: JsonOption & SocketOption, context: Context): 
   context.print(
     tableText(
       ['name', 'role', 'stage', 'address', 'alive', 'id'],
-      plainly(nodes).map(nodeRow),
+      sanitizeDeep(nodes).map(nodeRow),
       context.terminal,
     ),
   )

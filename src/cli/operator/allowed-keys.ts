@@ -16,11 +16,11 @@ import type { Basis } from '../../core/plan/basis.ts'
 import { type KeyLabels, labelsOfKeys } from '../../core/plan/key-labels.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { readableSettings } from '../config/readable-settings.ts'
+import { fetchReadableSettings } from '../config/readable-settings.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
-  confirmSendPrint,
+  confirmSendAndPrint,
   requireCurrent,
   validateReason,
   withCommandOptions,
@@ -35,7 +35,7 @@ import {
 } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { retryIfOutdated } from '../framework/outdated.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 import { tableText } from '../terminal/table.ts'
 
 export interface OwnKeyOptions extends CommandOptions {
@@ -144,7 +144,7 @@ async function addKey(key: NodeId, options: AddOptions, context: Context): Promi
 
   const permission = readOnly ? 'view the whole cluster, but not change it' : 'manage the whole cluster'
   const question = `Whoever has the key ${key} may ${permission}.`
-  const { revoked } = await keyRecords(context.connect(options))
+  const { revoked } = await fetchKeyRecords(context.connect(options))
   const reinstate = revoked.find((revokedKey) => revokedKey === key)
   if (reinstate) context.printNote('warning: this key was revoked, and adding it lifts the revocation')
   await sendKeyChange({ before, after, labels, reinstate }, question, 'added', key, options, context)
@@ -160,7 +160,7 @@ const planStoresLabels = async (options: SocketOption, context: Context): Promis
   has((await context.connect(options).status()).cluster, 'plan.labels')
 
 /** Returns the labels and the revocations in a cluster's plan. Lower format levels have none. */
-export async function keyRecords(
+export async function fetchKeyRecords(
   client: DaemonClient,
   status?: StatusDocument,
 ): Promise<{ labels: KeyLabels; revoked: readonly NodeId[] }> {
@@ -247,7 +247,7 @@ async function sendKeyChange(
 ): Promise<void> {
   const reason = `…${key.slice(-8)} ${action}${reasonSuffix(options)}`
   const settings = { operators: writtenKeys(after) }
-  await confirmSendPrint(
+  await confirmSendAndPrint(
     {
       verb: 'config',
       settings,
@@ -287,12 +287,12 @@ async function printUnchanged(
 
 async function listKeys(options: JsonOption & SocketOption, context: Context): Promise<void> {
   const client = context.connect(options)
-  const settings = await readableSettings(client)
+  const settings = await fetchReadableSettings(client)
   const keys = { operators: settings.operators.map(nodeId), readers: settings.readers.map(nodeId) }
   const { operators, readers } = keys
 
   const historyLabels = labelsInHistory([...operators, ...readers], await client.history())
-  const { labels: planLabels, revoked } = await keyRecords(client)
+  const { labels: planLabels, revoked } = await fetchKeyRecords(client)
   const labels = labelsOfKeys(keys, [...historyLabels, ...planLabels])
 
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', operators, readers, labels, revoked })
@@ -303,7 +303,7 @@ async function listKeys(options: JsonOption & SocketOption, context: Context): P
   const userKey = context.keyFor({})?.operator
 
   const describeKey = (key: string): string => {
-    const keyLabels = labels.filter((entry) => entry.key === key).map((entry) => plain(entry.label))
+    const keyLabels = labels.filter((entry) => entry.key === key).map((entry) => sanitizeText(entry.label))
     return [...keyLabels, ...(key === userKey ? ['this is yours'] : [])].join('; ')
   }
 

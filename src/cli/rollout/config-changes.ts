@@ -4,9 +4,9 @@ import { joinNames } from '../../core/base/join-names.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { limitConcurrency } from '../../host/base/limit-concurrency.ts'
 import { UsageError } from '../framework/errors.ts'
-import { foreignCluster } from '../framework/foreign-token.ts'
-import type { WithConfig } from '../image/with-config.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { describeForeignCluster } from '../framework/foreign-token.ts'
+import type { ImageWithConfig } from '../image/with-config.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 
 export interface ConfigChanges {
   readonly machines: readonly string[]
@@ -20,13 +20,13 @@ const SINGLE_MACHINE_WARNING =
 const REQUEST_TIMEOUT_MS = 30_000
 const PARALLEL_REQUESTS_MAX = 4
 
-export async function configChanges(
-  files: readonly WithConfig[],
+export async function previewConfigChanges(
+  files: readonly ImageWithConfig[],
   client: DaemonClient,
 ): Promise<ConfigChanges[]> {
   const { cluster, nodes } = await client.status()
   for (const file of files) {
-    const foreignClusterName = foreignCluster(file, cluster)
+    const foreignClusterName = describeForeignCluster(file, cluster)
     if (foreignClusterName !== null) {
       throw new UsageError(
         `${file.name} contains the accounts and network settings of ${foreignClusterName}, but this cluster’s network is ${cluster.network}`,
@@ -70,7 +70,7 @@ export async function configChanges(
 export const configChangesLines = (groups: readonly ConfigChanges[]): string[] => [
   'The image’s accounts, keys, time settings, files, commands and network settings replace those in each /oem/90_custom.yaml, including local edits.',
   ...groups.flatMap(({ machines, isKnown, changes }) => {
-    const names = plain(joinNames(machines))
+    const names = sanitizeText(joinNames(machines))
     const heading = isKnown
       ? `On ${names} the upgrade`
       : `The current file of ${names} is unknown. There the upgrade removes all such settings, and`
@@ -80,7 +80,7 @@ export const configChangesLines = (groups: readonly ConfigChanges[]): string[] =
       groups.length === 1 && machines.length === 1 && changes.some((change) => / network\./.test(change))
     return [
       heading,
-      ...changes.map((change) => `  ${plain(change)}`),
+      ...changes.map((change) => `  ${sanitizeText(change)}`),
       ...(isAtRisk ? [SINGLE_MACHINE_WARNING] : []),
     ]
   }),

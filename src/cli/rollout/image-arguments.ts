@@ -34,7 +34,7 @@ export async function parseImageArguments(
   const signatures = readSignatures(options.signature ?? [], args)
   const [firstArg] = args
   const source = args.length === 1 && firstArg !== undefined && needsDaemon(firstArg) ? firstArg : null
-  const files = args.some(isPath) ? await filesToSend(args, signatures, options) : []
+  const files = args.some(isPath) ? await openFilesToSend(args, signatures, options) : []
   const areUrls = source === null && files.length === 0
   if (source === null && files.length !== 1 && options.arch !== undefined) {
     throw new UsageError(
@@ -56,7 +56,7 @@ function isPath(arg: string): boolean {
   return existsSync(path) || /^\.{0,2}\/|\.(img|tar|gz|tgz|zst|raucb)$/.test(path)
 }
 
-export async function filesToSend(
+export async function openFilesToSend(
   args: readonly string[],
   signatures: readonly string[],
   { arch = [] }: StartOptions,

@@ -14,7 +14,7 @@ import {
   withSocket,
 } from '../framework/context.ts'
 import { EXIT } from '../framework/errors.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 
 const HELP = `
 Each machine keeps the output of its last command. The last 1,000 lines or 64 KiB are shown, with recognized secrets
@@ -94,7 +94,8 @@ async function fetchOutput(name: string, client: DaemonClient): Promise<MachineO
 }
 
 function formatOutput(machine: MachineOutput, { terminal }: Context): string[] {
-  const heading = (text: string): string => `${terminal.strong(plain(machine.name))}: ${plain(text)}`
+  const heading = (text: string): string =>
+    `${terminal.strong(sanitizeText(machine.name))}: ${sanitizeText(text)}`
   if (!('lines' in machine)) {
     return [heading(machine.error ? `${machine.error.message}; ${machine.error.hint}` : 'has run no command')]
   }
@@ -110,4 +111,7 @@ function formatOutput(machine: MachineOutput, { terminal }: Context): string[] {
 
 /** Removes escape sequences from a line of command output, and any text that a carriage return overwrote. */
 const sanitizeOutputLine = (line: string): string =>
-  (stripVTControlCharacters(line).replace(/\r+$/, '').split('\r').at(-1) ?? '').replace(/[^ \t]+/g, plain)
+  (stripVTControlCharacters(line).replace(/\r+$/, '').split('\r').at(-1) ?? '').replace(
+    /[^ \t]+/g,
+    sanitizeText,
+  )

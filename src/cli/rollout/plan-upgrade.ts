@@ -3,10 +3,10 @@ import { osRolloutOf, type StatusRollout } from '../../core/status/status.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
 import { withConfig } from '../image/with-config.ts'
-import { configChanges, configChangesLines } from './config-changes.ts'
+import { configChangesLines, previewConfigChanges } from './config-changes.ts'
 import { type ImageArguments, parseImageArguments } from './image-arguments.ts'
-import { policyOf, type UpgradeOptions } from './upgrade-options.ts'
-import { type UpgradeStep, upgradeOrder } from './upgrade-order.ts'
+import { parseRolloutPolicy, type UpgradeOptions } from './upgrade-options.ts'
+import { predictUpgradeOrder, type UpgradeStep } from './upgrade-order.ts'
 
 export interface PlannedUpgrade extends Omit<ImageArguments, 'images'> {
   readonly order: readonly UpgradeStep[]
@@ -22,17 +22,17 @@ export async function planUpgrade(
   options: UpgradeOptions,
   context: Context,
 ): Promise<PlannedUpgrade> {
-  const policy = policyOf(options)
+  const policy = parseRolloutPolicy(options)
   const { images, source, signature, files } = await parseImageArguments(args, options)
 
   const status = await context.connect(options).status()
-  const order = upgradeOrder(status, policy)
+  const order = predictUpgradeOrder(status, policy)
   const target = { version: options.named ?? source ?? files[0]?.file.name ?? null, images }
   return { order, target, policy, latestRollout: osRolloutOf(status), source, signature, files }
 }
 
 /** For --with-config, attaches the cloud-config to each file and prints the changes before the upload. */
-export async function withConfigs(planned: PlannedUpgrade, options: UpgradeOptions, context: Context) {
+export async function attachCloudConfigs(planned: PlannedUpgrade, options: UpgradeOptions, context: Context) {
   if (options.withConfig !== true) return { planned }
   if (planned.files.length === 0) {
     throw new UsageError(
@@ -44,7 +44,7 @@ export async function withConfigs(planned: PlannedUpgrade, options: UpgradeOptio
   const files = await Promise.all(
     planned.files.map(async (fileToSend) => ({ ...fileToSend, file: await withConfig(fileToSend.file) })),
   )
-  const config = await configChanges(
+  const config = await previewConfigChanges(
     files.map(({ file }) => file),
     context.connect(options),
   )

@@ -9,7 +9,7 @@ import type { DaemonClient } from '../../host/api/client.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { pollDaemon, queryDaemon } from '../framework/query-daemon.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 import type { FileToSend } from './image-arguments.ts'
 import type { PlannedUpgrade } from './plan-upgrade.ts'
 import { sendFile } from './send-file.ts'
@@ -36,7 +36,7 @@ export async function imageWarningLines(
   const reply = await queryDaemon(() => context.connect(options).imageWarnings(target))
   if (reply.kind === 'cannot-tell') throw reply.error
   if (reply.kind === 'too-old') return ['The daemon is too old to compare this image with the running one.']
-  return reply.value.warnings.map((warning) => plain(`warning: ${warning}`))
+  return reply.value.warnings.map((warning) => sanitizeText(`warning: ${warning}`))
 }
 
 export async function prepareTarget(
@@ -123,7 +123,7 @@ async function printProgress(
   })) {
     if (reply.kind === 'too-old' || until.aborted) return
     const step: string | null = reply.kind === 'answered' ? reply.value.step : lastStep
-    if (step !== null && step !== lastStep) context.printNote(plain(step))
+    if (step !== null && step !== lastStep) context.printNote(sanitizeText(step))
     lastStep = step
   }
 }

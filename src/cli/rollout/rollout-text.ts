@@ -12,8 +12,8 @@ import {
   type StatusRollout,
 } from '../../core/status/status.ts'
 import { durationText } from '../../host/api/status-text.ts'
-import { table } from '../terminal/table.ts'
-import { type Terminal, wrapped } from '../terminal/terminal.ts'
+import { formatTable } from '../terminal/table.ts'
+import { type Terminal, wrapText } from '../terminal/terminal.ts'
 
 type NodeState = StatusRollout['nodes'][number]['state']
 
@@ -23,8 +23,8 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
 
   const { done, all: total } = countDone(rollout)
   const heading = `${describeRollout(rollout)}: ${formatRolloutState(rollout.state, terminal)}, ${done} of ${total} done`
-  const reasonLines = rollout.reason === null ? [] : wrapped('  ', rollout.reason, terminal.width)
-  const [header = '', ...lines] = table(
+  const reasonLines = rollout.reason === null ? [] : wrapText('  ', rollout.reason, terminal.width)
+  const [header = '', ...lines] = formatTable(
     ['name', 'role', 'state', ''],
     rollout.nodes.map(({ name, role, state, detail }) => [
       name,
@@ -38,10 +38,10 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
     lock === null ? [] : [`under way  ${lock.node}: ${lockLabel(lock.kind)}, for ${durationText(lock.ageMs)}`]
   const mixedImages = problems
     .filter(({ code }) => code === 'os.images-differ')
-    .flatMap(({ message, hint }) => wrapped('note: ', `${message}. To fix this, ${hint}`, terminal.width))
+    .flatMap(({ message, hint }) => wrapText('note: ', `${message}. To fix this, ${hint}`, terminal.width))
   const hints = problems
     .filter(({ code }) => BLOCKED_ROLLOUT_CODES.has(code))
-    .flatMap(({ hint }) => wrapped('hint: ', hint, terminal.width))
+    .flatMap(({ hint }) => wrapText('hint: ', hint, terminal.width))
 
   return [
     heading,
@@ -64,14 +64,14 @@ function deferralNotes({ rollout, otherRollouts = [] }: StatusDocument, { width 
     return `${describeRollout(other)}: ${other.state}, and still has to reach ${joinNames(remainingNames)}`
   })
   if (rollout?.isDeferred === true) notes.unshift('this rollout is deferred, so it blocks no other work')
-  return notes.flatMap((note) => wrapped('note: ', note, width))
+  return notes.flatMap((note) => wrapText('note: ', note, width))
 }
 
 /** Returns a note about a halted or paused OS upgrade, if the status is showing a different rollout. */
 function stoppedImageRollout({ rollout, beside }: StatusDocument, terminal: Terminal): string[] {
   if (rollout === null || rolloutKind(rollout) === 'os') return []
   if (beside?.state !== 'halted' && beside?.state !== 'paused') return []
-  return wrapped(
+  return wrapText(
     'note: ',
     `${describeRollout(beside)} is ${beside.state}; \`muster rollout status --os\` shows it`,
     terminal.width,
@@ -88,7 +88,7 @@ function checkNotes(status: StatusDocument, { width }: Terminal): string[] {
   const notes = [...groups].flatMap(([skipped, machines]) =>
     skipped === undefined
       ? []
-      : wrapped(
+      : wrapText(
           'note: ',
           `checks skipped on ${joinNames(machines.map(({ name }) => name))}: ${skipped}`,
           width,
@@ -102,7 +102,7 @@ function checkNotes(status: StatusDocument, { width }: Terminal): string[] {
   const command = `kubectl annotate --overwrite node --all ${SKIP_ANNOTATION}=${failedCheck}`
   return [
     ...notes,
-    ...wrapped('hint: ', `to accept the change anyway, run \`${command}\`, then resume`, width),
+    ...wrapText('hint: ', `to accept the change anyway, run \`${command}\`, then resume`, width),
   ]
 }
 

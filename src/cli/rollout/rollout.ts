@@ -8,7 +8,7 @@ import { rolloutKind, type StatusDocument } from '../../core/status/status.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
-  confirmSendPrint,
+  confirmSendAndPrint,
   withCommandOptions,
   withYesOption,
 } from '../framework/cluster-command.ts'
@@ -22,16 +22,16 @@ import {
 } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
-import { type WatchedPart, watch } from '../status/watch.ts'
+import { type WatchView, watch } from '../status/watch.ts'
 import { parseDuration } from '../terminal/duration.ts'
-import { plainly } from '../terminal/sanitize.ts'
+import { sanitizeDeep } from '../terminal/sanitize.ts'
 import { addRunOutput } from './output.ts'
 import { DOWNTIME_HELP, OS_HELP, ROLLOUT_COMMANDS } from './rollout-commands.ts'
 import { rolloutText } from './rollout-text.ts'
 import {
   DEADLINE_HELP,
   MAX_UNAVAILABLE_HELP,
-  outOfRange,
+  outOfRangeError,
   parseWholeNumber,
   WINDOW_HELP,
 } from './upgrade-options.ts'
@@ -91,7 +91,7 @@ export function addRollout(program: CliCommand, context: Context): CliCommand {
     .addHelpText('after', COMMAND_HELP)
     .action((options: LimitOptions) => {
       const limits = parseLimits(options)
-      return confirmSendPrint(
+      return confirmSendAndPrint(
         { verb: 'rollout', to: 'limit', ...rolloutKindOption(options), limits },
         null,
         options,
@@ -123,7 +123,7 @@ function parseLimits(options: LimitOptions): z.infer<typeof limitsSchema> {
 
   const limits = limitsSchema.safeParse(providedLimits)
   if (limits.success) return limits.data
-  throw outOfRange(limits.error)
+  throw outOfRangeError(limits.error)
 }
 
 async function printRolloutStatus(options: StatusOptions, context: Context): Promise<void> {
@@ -142,10 +142,10 @@ async function printRolloutStatus(options: StatusOptions, context: Context): Pro
 
   const document = withOsRollout(await client.status(), os)
   if (json) return context.printJson({ apiVersion: 'muster/v1', rollout: document.rollout })
-  context.print(rolloutText(plainly(document), context.terminal))
+  context.print(rolloutText(sanitizeDeep(document), context.terminal))
 }
 
-const ROLLOUT_VIEW: WatchedPart = {
+const ROLLOUT_VIEW: WatchView = {
   text: (document, { terminal }) => rolloutText(document, terminal),
   comparableState: ({ rollout, act: lock }) => ({ rollout, act: lock?.attempt }),
   isOver,
@@ -156,7 +156,7 @@ const withOsRollout = (document: StatusDocument, isOs: boolean): StatusDocument 
     ? { ...document, rollout: document.beside }
     : document
 
-const OS_ROLLOUT_VIEW: WatchedPart = {
+const OS_ROLLOUT_VIEW: WatchView = {
   text: (document, context) => ROLLOUT_VIEW.text(withOsRollout(document, true), context),
   comparableState: (document) => ROLLOUT_VIEW.comparableState(withOsRollout(document, true)),
   isOver: (document) => isOver(withOsRollout(document, true)),

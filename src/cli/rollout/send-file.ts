@@ -11,8 +11,8 @@ import { type ImageFile, measure, rechunk } from '../../tools/disk-images/image-
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { pollDaemon, queryDaemon, tooOldError } from '../framework/query-daemon.ts'
-import { isDaemonAway } from '../status/daemon-unavailable.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { isDaemonUnavailable } from '../status/daemon-unavailable.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 import { ChunkSender, type UploadAnswer } from './chunk-sender.ts'
 
 /** How long to retry an interrupted upload. This is longer than a router or member takes to restart. */
@@ -102,7 +102,7 @@ async function withRetries<T>(
   for await (const reply of pollDaemon(request, { intervalMs: RETRY_INTERVAL_MS })) {
     if (reply.kind === 'answered') return reply.value
     if (reply.kind === 'too-old') throw tooOldError('accept uploads')
-    if (!isDaemonAway(reply.error)) throw reply.error
+    if (!isDaemonUnavailable(reply.error)) throw reply.error
 
     failure = reply.error
     if (retryDeadline === null) printNote(`${errorText(failure)}; trying again`)
@@ -131,7 +131,7 @@ function createProgressReporter(size: number, { io: { stderr }, printNote }: Con
   return {
     show(bytes: number, changedBytes: number | null): void {
       const progressText = `${inMebibytes(bytes)} of ${inMebibytes(size)} (${Math.floor((100 * bytes) / size)} %)`
-      const line = plain(
+      const line = sanitizeText(
         changedBytes === null
           ? `sent ${progressText}`
           : `sent ${inMebibytes(changedBytes)} of changes for ${progressText}`,

@@ -10,7 +10,7 @@ import { isOutdated, refusedError } from '../framework/outdated.ts'
 import { queryDaemon } from '../framework/query-daemon.ts'
 import type { PlannedUpgrade } from './plan-upgrade.ts'
 import type { StartOptions } from './upgrade-options.ts'
-import { untilDone, type WaitOptions } from './wait.ts'
+import { type WaitOptions, waitUntilDone } from './wait.ts'
 
 interface UpgradeResult {
   readonly message: string
@@ -79,7 +79,7 @@ export const PLACEHOLDER_IMAGE: OsRelease = {
 }
 
 /** Asks the leader for a dry run of the upgrade. Returns the leader's message, or throws if the upgrade is rejected. */
-export async function dryRun(
+export async function dryRunUpgrade(
   planned: PlannedUpgrade,
   options: StartOptions,
   context: Context,
@@ -105,13 +105,13 @@ export async function dryRun(
   throw refusedError(answer, { order, target })
 }
 
-export async function untilUpgraded(
+export async function waitUntilUpgraded(
   { target, latestRollout: latest }: PlannedUpgrade,
   hasStarted: boolean,
   options: WaitOptions,
   context: Context,
 ): Promise<void> {
-  await untilDone(
+  await waitUntilDone(
     (status) => {
       const rollout = osRolloutOf(status)
       if (hasStarted && (rollout?.number ?? 0) <= (latest?.number ?? 0)) {

@@ -40,7 +40,7 @@ export function parseVersionName(version: string): string {
   throw new InvalidArgumentError(`the version must have 1 to ${OS_VERSION_LENGTH_MAX} characters`)
 }
 
-export function policyOf(options: UpgradeOptions): RolloutPolicy {
+export function parseRolloutPolicy(options: UpgradeOptions): RolloutPolicy {
   const policy = policySchema.safeParse({
     canary: options.canary,
     maxUnavailable: options.maxUnavailable,
@@ -50,7 +50,7 @@ export function policyOf(options: UpgradeOptions): RolloutPolicy {
     window: options.window ?? null,
   })
   if (policy.success) return policy.data
-  throw outOfRange(policy.error)
+  throw outOfRangeError(policy.error)
 }
 
 const FLAG_BY_POLICY_KEY: Readonly<Record<string, string>> = {
@@ -60,7 +60,7 @@ const FLAG_BY_POLICY_KEY: Readonly<Record<string, string>> = {
   window: '--window',
 }
 
-export function outOfRange({ issues: [issue] }: ZodError): UsageError {
+export function outOfRangeError({ issues: [issue] }: ZodError): UsageError {
   const key = String(issue?.path[0])
   return new UsageError(
     `invalid value for ${FLAG_BY_POLICY_KEY[key] ?? key}: ${issue?.message ?? 'out of range'}`,

@@ -2,7 +2,7 @@
 
 import type { OsRelease, RolloutPolicy } from '../../core/plan/os.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 
 export interface UpgradeStep {
   readonly name: string
@@ -16,7 +16,10 @@ export interface UpgradeStep {
  * Predicts the upgrade order: canaries (agents first), then servers with the leader last, then agents. The real order
  * within a group may differ, because machines that already have the image go first.
  */
-export function upgradeOrder({ nodes, cluster }: StatusDocument, { canary }: RolloutPolicy): UpgradeStep[] {
+export function predictUpgradeOrder(
+  { nodes, cluster }: StatusDocument,
+  { canary }: RolloutPolicy,
+): UpgradeStep[] {
   const members = nodes.flatMap(({ id, name, role, os }) =>
     role === 'pending' ? [] : [{ id, name, role, runs: os.version ?? os.digest }],
   )
@@ -51,11 +54,11 @@ export function upgradeOrderLines({
   const targetName = version ?? images[0]?.digest.slice(0, 12) ?? ''
 
   const formatStep = ({ name, role, runs }: UpgradeStep): string =>
-    `  ${plain(`${name} (${role}): ${runs ?? 'unknown'} → ${targetName}`)}`
+    `  ${sanitizeText(`${name} (${role}): ${runs ?? 'unknown'} → ${targetName}`)}`
 
   const canaryLines = order.filter(({ canary }) => canary).map(formatStep)
   const otherLines = order.filter(({ canary }) => !canary).map(formatStep)
-  const heading = `${plain(targetName)} goes to every machine that boots from images, in this order:`
+  const heading = `${sanitizeText(targetName)} goes to every machine that boots from images, in this order:`
   if (canaryLines.length === 0 || otherLines.length === 0) return [heading, ...canaryLines, ...otherLines]
   return [
     heading,

@@ -4,11 +4,11 @@ import { COMMAND_HELP, withCommandOptions, withYesOption } from '../framework/cl
 import type { Context } from '../framework/context.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { requireTerminalOrYes } from '../terminal/confirm.ts'
-import { plain } from '../terminal/sanitize.ts'
-import { planUpgrade, withConfigs } from './plan-upgrade.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
+import { attachCloudConfigs, planUpgrade } from './plan-upgrade.ts'
 import { resolveTarget } from './resolve-target.ts'
 import { DOWNTIME_HELP } from './rollout-commands.ts'
-import { dryRun, startUpgrade, untilUpgraded } from './start-upgrade.ts'
+import { dryRunUpgrade, startUpgrade, waitUntilUpgraded } from './start-upgrade.ts'
 import {
   DEADLINE_HELP,
   MAX_UNAVAILABLE_HELP,
@@ -121,26 +121,30 @@ async function upgrade(
   options: UpgradeCommandOptions,
   context: Context,
 ): Promise<void> {
-  const { planned, config } = await withConfigs(await planUpgrade(args, options, context), options, context)
+  const { planned, config } = await attachCloudConfigs(
+    await planUpgrade(args, options, context),
+    options,
+    context,
+  )
   const { order } = planned
   if (options.dryRun !== true && options.yes !== true) requireTerminalOrYes(context.io)
 
   // Validate the upgrade before uploading or converting the image, which can take minutes.
-  if (planned.target.images.length === 0) await dryRun(planned, options, context)
+  if (planned.target.images.length === 0) await dryRunUpgrade(planned, options, context)
   const target = await resolveTarget(planned, options, context)
   const orderLines = upgradeOrderLines({ order, target })
 
   if (options.dryRun !== true) {
     const result = await startUpgrade({ ...planned, target }, orderLines.join('\n'), options, context)
     const { changed } = result
-    if (options.wait) await untilUpgraded({ ...planned, target }, changed, options, context)
+    if (options.wait) await waitUntilUpgraded({ ...planned, target }, changed, options, context)
     const message = options.wait ? `the machines run ${target.version ?? 'this image'}` : result.message
     return options.json === true
       ? context.printJson({ ok: true, message, changed })
-      : context.print(plain(message))
+      : context.print(sanitizeText(message))
   }
 
-  const { message, changed } = await dryRun({ ...planned, target }, options, context)
+  const { message, changed } = await dryRunUpgrade({ ...planned, target }, options, context)
   if (options.json === true) context.printJson({ order, target, message, changed, config })
-  else context.print([...(changed ? orderLines : []), plain(message)].join('\n'))
+  else context.print([...(changed ? orderLines : []), sanitizeText(message)].join('\n'))
 }

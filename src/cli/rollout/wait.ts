@@ -32,7 +32,7 @@ export const withWaitOptions = (command: Command): Command =>
 /**
  * Polls the status until `outcomeOf` reports `done`. A closed maintenance window does not count as missing progress.
  */
-export async function untilDone(
+export async function waitUntilDone(
   outcomeOf: (status: StatusDocument) => RolloutOutcome,
   options: WaitOptions,
   context: Context,
@@ -86,13 +86,13 @@ const notDoneError = (message: string): CliError =>
  * Waits for the rollout of a change that was just sent.
  * @param planIndex the lowest plan index that can contain the rollout. A member that lags behind shows an earlier one.
  */
-export const untilRolledOut = (
+export const waitUntilRolledOut = (
   kind: StatusRollout['kind'],
   planIndex: number,
   options: WaitOptions,
   context: Context,
 ): Promise<StatusDocument> =>
-  untilDone(
+  waitUntilDone(
     (status) =>
       (status.cluster.planIndex ?? 0) < planIndex
         ? { state: 'running', text: 'the change has not reached this member' }

@@ -8,8 +8,8 @@ import { bySeverity, waitingText } from '../../host/api/status-text.ts'
 import type { Link } from '../network-interfaces.ts'
 import { formatClusterSummary, formatLocalNode, problemLines } from '../status/status-text.ts'
 import { timeText } from '../status/watch.ts'
-import { plain } from '../terminal/sanitize.ts'
-import { type Terminal, terminalOf, truncated, wrapped } from '../terminal/terminal.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
+import { type Terminal, terminalOf, truncateText, wrapText } from '../terminal/terminal.ts'
 
 export interface ScreenInfo {
   readonly name: string
@@ -35,7 +35,7 @@ const KUBERNETES_INTERFACE_PATTERN = /^(cni|kube|docker)/
 
 /** Renders the text in the format of /etc/issue. Backslashes are escaped, because agetty interprets them. */
 export function screenText(rawInfo: ScreenInfo, now: Date): string {
-  const info = mapTexts(rawInfo, (text) => forConsole(redactMusterMessage(plain(text))))
+  const info = mapTexts(rawInfo, (text) => forConsole(redactMusterMessage(sanitizeText(text))))
   const terminal = terminalOf({ isTTY: true, columns: CONSOLE_WIDTH, write: () => undefined }, {})
   const { name, links, muster, cloudConfig } = info
 
@@ -53,7 +53,7 @@ export function screenText(rawInfo: ScreenInfo, now: Date): string {
     spacedLines.length <= STATUS_ROWS
       ? spacedLines
       : spacedLines.filter((line) => line !== '').slice(0, STATUS_ROWS)
-  const text = lines.map((line) => truncated(line, CONSOLE_WIDTH)).join('\n')
+  const text = lines.map((line) => truncateText(line, CONSOLE_WIDTH)).join('\n')
   return `${text.replaceAll('…', '~').replaceAll('\\', '\\\\')}\n\n`
 }
 
@@ -91,12 +91,12 @@ function musterLines(muster: ScreenInfo['muster'], now: Date, terminal: Terminal
   const [waiting] = status.waitingFor
   const moreProblemsText = `and ${otherProblems.length} more: \`muster status\` shows all`
   return [
-    ...limitLines(wrapped('', formatClusterSummary(status, terminal), CONSOLE_WIDTH)),
-    ...limitLines(wrapped('', formatLocalNode(status, terminal, false), CONSOLE_WIDTH)),
+    ...limitLines(wrapText('', formatClusterSummary(status, terminal), CONSOLE_WIDTH)),
+    ...limitLines(wrapText('', formatLocalNode(status, terminal, false), CONSOLE_WIDTH)),
     `its ID is ${status.self.id}`,
     ...(waiting === undefined
       ? []
-      : limitLines(wrapped('waiting for ', waitingText(waiting, now), CONSOLE_WIDTH))),
+      : limitLines(wrapText('waiting for ', waitingText(waiting, now), CONSOLE_WIDTH))),
     ...(worstProblem === undefined
       ? []
       : [
@@ -109,12 +109,12 @@ function musterLines(muster: ScreenInfo['muster'], now: Date, terminal: Terminal
 }
 
 const explanationLines = (label: string, { message, hint }: Explanation): string[] => [
-  ...limitLines(wrapped('', `${label} ${message}`, CONSOLE_WIDTH)),
+  ...limitLines(wrapText('', `${label} ${message}`, CONSOLE_WIDTH)),
   ...hintLines(hint),
 ]
 
 const hintLines = (hint: string): string[] =>
-  hint === '' ? [] : limitLines(wrapped('  hint: ', hint, CONSOLE_WIDTH))
+  hint === '' ? [] : limitLines(wrapText('  hint: ', hint, CONSOLE_WIDTH))
 
 const limitLines = (lines: readonly string[]): string[] =>
   lines.length <= MESSAGE_LINES_MAX

@@ -86,8 +86,8 @@ async function readServiceState(): Promise<ScreenInfo['muster']> {
     '--output-fields=MESSAGE,_STREAM_ID',
     '--lines=50',
   ]
-  const startError = complaintIn(
-    lastRunIn((await runProgram('journalctl', journalArgs, COMMAND_OPTIONS)).stdout),
+  const startError = parseFirstError(
+    extractLastRun((await runProgram('journalctl', journalArgs, COMMAND_OPTIONS)).stdout),
   )
   return {
     kind: 'away',
@@ -98,14 +98,14 @@ async function readServiceState(): Promise<ScreenInfo['muster']> {
 const entrySchema = z.object({ MESSAGE: z.string().catch(''), _STREAM_ID: z.string() })
 
 /** Extracts the daemon's last run from the journal, because errors of earlier runs may already be fixed. */
-export function lastRunIn(journal: string): string {
+export function extractLastRun(journal: string): string {
   const entries = journal.split('\n').flatMap((line) => entrySchema.safeParse(jsonOrNull(line)).data ?? [])
   const lastStreamId = entries.at(-1)?._STREAM_ID
   return entries.flatMap(({ MESSAGE, _STREAM_ID }) => (_STREAM_ID === lastStreamId ? MESSAGE : [])).join('\n')
 }
 
 /** Parses the errors at the end of a muster command's output, and returns the first of them. */
-export function complaintIn(output: string): Explanation | null {
+export function parseFirstError(output: string): Explanation | null {
   const lines = output.trimEnd().split('\n')
   const errorLines = lines.slice(lines.findLastIndex((line) => !/^(muster: | {2})/.test(line)) + 1)
   const [, message, hint = ''] =
@@ -117,7 +117,7 @@ const resultSchema = z.object({ v1: z.object({ errors: z.array(z.unknown()) }) }
 
 function cloudConfigError(): Explanation | null {
   const readIfExists = (file: string): string => (existsSync(file) ? readFileSync(file, 'utf8') : '')
-  const firstError = complaintIn(readIfExists(CLOUD_CONFIG_ERRORS))
+  const firstError = parseFirstError(readIfExists(CLOUD_CONFIG_ERRORS))
   if (firstError !== null) return firstError
 
   // Do not show cloud-init's error text, because it may quote a command that contains a password.

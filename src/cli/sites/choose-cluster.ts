@@ -6,9 +6,9 @@
 import { existsSync } from 'node:fs'
 import type { Command } from 'commander'
 import { shellQuotedIfNeeded } from '../../core/base/shell-quoted.ts'
-import { pathOf } from '../framework/command-path.ts'
+import { commandPathOf } from '../framework/command-path.ts'
 import type { Context, SocketOption } from '../framework/context.ts'
-import { nearest } from '../framework/did-you-mean.ts'
+import { didYouMeanHint } from '../framework/did-you-mean.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import type { ClusterContext } from './contexts-file.ts'
 import { existingContextsPath } from './contexts-path.ts'
@@ -33,7 +33,7 @@ export async function chooseCluster(
   clusterOption: string | undefined,
   context: Context,
 ): Promise<void> {
-  const commandPath = pathOf(command)
+  const commandPath = commandPathOf(command)
   const usesDaemon = command.options.some(({ long }) => long === '--socket')
   const { socket } = command.opts<SocketOption>()
   const { env } = context.io
@@ -88,14 +88,14 @@ export async function chooseCluster(
         `your list of remote clusters in ${file} has no cluster ${name}`,
         contexts.size === 0
           ? '`muster context add NAME ADDRESS --key FILE` adds a cluster'
-          : nearest(name, [...contexts.keys()], 'clusters'),
+          : didYouMeanHint(name, [...contexts.keys()], 'clusters'),
       )
     )
   }
 
   requireTrustedMembers(name, site)
-  const { remoteClusterOf } = await import('./remote-cluster.ts')
-  context.useRemoteCluster(remoteClusterOf(name, site, file, context.printNote, context.io.env))
+  const { connectRemoteCluster } = await import('./remote-cluster.ts')
+  context.useRemoteCluster(connectRemoteCluster(name, site, file, context.printNote, context.io.env))
 }
 
 /**

@@ -1,22 +1,27 @@
 /** Connects a command to many sites at once. */
 import type { Context } from '../framework/context.ts'
 import type { ClusterContext } from './contexts-file.ts'
-import { keyReader, type LearntContext, remoteClusterOf, saveLearnt } from './remote-cluster.ts'
+import {
+  type ContextUpdate,
+  connectRemoteCluster,
+  createKeyReader,
+  saveContextUpdates,
+} from './remote-cluster.ts'
 
-export class Connections {
+export class SiteConnections {
   readonly #context: Context
-  readonly #readKey: ReturnType<typeof keyReader>
-  readonly #contextUpdates: LearntContext[] = []
+  readonly #readKey: ReturnType<typeof createKeyReader>
+  readonly #contextUpdates: ContextUpdate[] = []
 
   constructor(context: Context) {
     this.#context = context
-    this.#readKey = keyReader(context.io.env)
+    this.#readKey = createKeyReader(context.io.env)
   }
 
   /** Returns a context that addresses one site, and that passes all its output to `note`. */
   contextOf(name: string, saved: ClusterContext, note: (text: string) => void): Context {
     const { io, printNote } = this.#context
-    const { client, key, learnt } = remoteClusterOf(
+    const { client, key, learnt } = connectRemoteCluster(
       name,
       saved,
       null,
@@ -42,6 +47,6 @@ export class Connections {
   /** Saves the sites' members, and when each site was last seen, in the contexts file. */
   save(path: string): Promise<void> {
     const changedContexts = this.#contextUpdates.filter(({ before, after }) => after() !== before)
-    return saveLearnt(path, changedContexts, this.#context.printNote, this.#context.io.env)
+    return saveContextUpdates(path, changedContexts, this.#context.printNote, this.#context.io.env)
   }
 }

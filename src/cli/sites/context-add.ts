@@ -15,8 +15,8 @@ import { type Context, collectValues, type JsonOption, withJson } from '../frame
 import { CliError, UsageError } from '../framework/errors.ts'
 import { readOperatorKey } from '../operator/operator-key.ts'
 import { confirm } from '../terminal/confirm.ts'
-import { plain, plainly } from '../terminal/sanitize.ts'
-import { table } from '../terminal/table.ts'
+import { sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
+import { formatTable } from '../terminal/table.ts'
 import {
   type ClusterContext,
   type ClusterContexts,
@@ -191,7 +191,7 @@ async function addClusterContext(
     sites: new Map([[name, entryToSave(name, site, saved, options)]]),
   }))
   if (options.json) context.printJson({ ok: true, name, ...site })
-  else context.print(plain(`added: try \`muster --cluster ${name} status\``))
+  else context.print(sanitizeText(`added: try \`muster --cluster ${name} status\``))
 }
 
 /** Returns the entry to save. Throws if the name belongs to another cluster (rule 24 of docs/protocol.md). */
@@ -241,9 +241,11 @@ function validateAddressOptions(
 function membersTable({ cluster, nodes }: StatusDocument, id: string, address: string): string {
   const rows = nodes
     .filter(({ role }) => role !== 'pending')
-    .map((node) => plainly([node.name, node.role, node.id, node.id === id ? `answers at ${address}` : '']))
+    .map((node) =>
+      sanitizeDeep([node.name, node.role, node.id, node.id === id ? `answers at ${address}` : '']),
+    )
   return [
-    plain(`Network ${cluster.network}, cluster ${cluster.id?.slice(0, 12)}:`),
-    ...table(['name', 'role', 'id', ''], rows),
+    sanitizeText(`Network ${cluster.network}, cluster ${cluster.id?.slice(0, 12)}:`),
+    ...formatTable(['name', 'role', 'id', ''], rows),
   ].join('\n')
 }

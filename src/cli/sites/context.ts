@@ -2,10 +2,10 @@
 
 import type { Command } from 'commander'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
-import { nearest } from '../framework/did-you-mean.ts'
+import { didYouMeanHint } from '../framework/did-you-mean.ts'
 import { UsageError } from '../framework/errors.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
-import { plain, plainly } from '../terminal/sanitize.ts'
+import { sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
 import { tableText } from '../terminal/table.ts'
 import type { Terminal } from '../terminal/terminal.ts'
 import { addContextAdd } from './context-add.ts'
@@ -54,7 +54,7 @@ export function addContext(program: Command, context: Context): Command {
 
 function listContexts({ json }: JsonOption, { io, terminal, print, printJson, printNote }: Context): void {
   const { current, all: contexts, invalidEntries } = readContexts(existingContextsPath(io))
-  for (const { message } of invalidEntries.values()) printNote(plain(message))
+  for (const { message } of invalidEntries.values()) printNote(sanitizeText(message))
 
   const entries = [...contexts].map(([name, site]) => ({ name, isCurrent: name === current, ...site }))
   if (json) {
@@ -71,7 +71,7 @@ function contextsTable(
   current: ClusterContexts['current'],
   terminal: Terminal,
 ): string {
-  const rows = [...contexts].map(([name, site]) => plainly(contextRow(name, site, name === current)))
+  const rows = [...contexts].map(([name, site]) => sanitizeDeep(contextRow(name, site, name === current)))
   return tableText(['cluster', '', 'network', 'machines', 'address', 'key'], rows, terminal)
 }
 
@@ -92,7 +92,7 @@ async function useContext(name: string | null, { json }: JsonOption, context: Co
 
   if (json) return context.printJson({ ok: true, current: name })
   const target = name === null ? 'the daemon of this machine' : `the cluster ${name}`
-  context.print(plain(`commands without --cluster go to ${target} from now on`))
+  context.print(sanitizeText(`commands without --cluster go to ${target} from now on`))
 }
 
 async function removeContext(name: string, { json }: JsonOption, context: Context): Promise<void> {
@@ -101,12 +101,13 @@ async function removeContext(name: string, { json }: JsonOption, context: Contex
     return { sites: new Map([[name, null]]), ...(sites.current === name ? { current: null } : {}) }
   })
   if (json) context.printJson({ ok: true })
-  else context.print(plain(`${name} is no longer in the list`))
+  else context.print(sanitizeText(`${name} is no longer in the list`))
 }
 
 function requireContext(name: string, { all: contexts, invalidEntries }: ClusterContexts): void {
   if (contexts.has(name)) return
-  const hint = contexts.size === 0 ? 'there are none yet' : nearest(name, [...contexts.keys()], 'clusters')
+  const hint =
+    contexts.size === 0 ? 'there are none yet' : didYouMeanHint(name, [...contexts.keys()], 'clusters')
   throw (
     invalidEntries.get(name) ??
     new UsageError(`no cluster is called ${name} in your list of remote clusters`, hint)

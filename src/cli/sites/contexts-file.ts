@@ -38,7 +38,7 @@ import { nodeIdSchema } from '../../core/base/record.ts'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { parseRelayAddress } from '../../host/base/host-port.ts'
-import { nearest } from '../framework/did-you-mean.ts'
+import { didYouMeanHint } from '../framework/did-you-mean.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 
 export const CONTEXT_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/
@@ -249,7 +249,7 @@ function describeSchemaError(
   if (unknownKeyIssue?.code === 'unrecognized_keys') {
     const [key = ''] = unknownKeyIssue.keys
     const validKeys = Object.keys((isFile ? fileSchema : siteSchema).shape)
-    return [[...parentPath, key], `unknown key; ${nearest(key, validKeys, 'keys here')}`]
+    return [[...parentPath, key], `unknown key; ${didYouMeanHint(key, validKeys, 'keys here')}`]
   }
 
   const path = issues[0]?.path.slice(0, 1) ?? []

@@ -6,7 +6,7 @@ import type { Io } from '../terminal/io.ts'
 import { type ClusterContexts, type ContextsChange, changeContexts } from './contexts-file.ts'
 import { contextsPath } from './contexts-path.ts'
 
-export interface Person {
+export interface InvokingUser {
   /** The account that invoked sudo, doas or pkexec, or null if none of them was used. */
   readonly sudoAccount: Account | null
   /** The path of the user's contexts.yaml. Generated keys are stored in the same directory. */
@@ -20,7 +20,7 @@ interface Account {
   readonly home: string
 }
 
-export async function personOf({ env }: Pick<Io, 'env'>): Promise<Person> {
+export async function findInvokingUser({ env }: Pick<Io, 'env'>): Promise<InvokingUser> {
   const invokingUser = process.getuid?.() === 0 ? env.SUDO_USER || env.DOAS_USER || env.PKEXEC_UID : undefined
   const behindSudo = invokingUser ? await lookUpAccount(invokingUser) : null
   const userEnv = behindSudo === null ? env : { ...env, HOME: behindSudo.home }
@@ -35,7 +35,7 @@ async function lookUpAccount(nameOrUid: string): Promise<Account | null> {
 }
 
 /** Transfers ownership of a file to the user who invoked sudo. */
-export function giveTo({ sudoAccount: behindSudo }: Person, path: string): void {
+export function chownToUser({ sudoAccount: behindSudo }: InvokingUser, path: string): void {
   if (behindSudo !== null) lchownSync(path, behindSudo.uid, behindSudo.gid)
 }
 
@@ -43,18 +43,18 @@ export function giveTo({ sudoAccount: behindSudo }: Person, path: string): void 
  * Creates a directory and its missing parents, owned by the user who ran sudo. A root-owned ~/.config would break that
  * user's other programs.
  */
-export function makeFolderFor(user: Person, path: string): void {
+export function makeUserDirectory(user: InvokingUser, path: string): void {
   if (existsSync(path)) return
-  makeFolderFor(user, dirname(path))
+  makeUserDirectory(user, dirname(path))
   mkdirSync(path, { mode: 0o700 })
-  giveTo(user, path)
+  chownToUser(user, path)
 }
 
-export async function changeContextsOf(
-  user: Person,
+export async function changeUserContexts(
+  user: InvokingUser,
   change: (sites: ClusterContexts) => ContextsChange,
 ): Promise<void> {
-  makeFolderFor(user, dirname(user.contextsPath))
+  makeUserDirectory(user, dirname(user.contextsPath))
   await changeContexts(user.contextsPath, change)
-  giveTo(user, realpathSync(user.contextsPath))
+  chownToUser(user, realpathSync(user.contextsPath))
 }

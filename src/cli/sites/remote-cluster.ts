@@ -30,7 +30,7 @@ const LAST_SEEN_SAVE_INTERVAL_MS = 60_000
 const MEMBERS_REFRESH_AFTER_MS = 3_600_000
 
 /** Returns a function that reads a cluster's key. It caches the keys, because generating a TLS certificate is slow. */
-export function keyReader(env: Variables): (site: ClusterContext) => OperatorKey {
+export function createKeyReader(env: Variables): (site: ClusterContext) => OperatorKey {
   const keys = new Map<string, OperatorKey>()
   return (site) => {
     const file = env.MUSTER_KEY_FILE || site.key
@@ -43,13 +43,13 @@ export function keyReader(env: Variables): (site: ClusterContext) => OperatorKey
 /**
  * Creates a client for a cluster in contexts.yaml. Changes to its members are saved to the file at `path`, if given.
  */
-export function remoteClusterOf(
+export function connectRemoteCluster(
   name: string,
   site: ClusterContext,
   path: string | null,
   warn: (text: string) => void,
   outbound: Variables,
-  key = keyReader(outbound)(site),
+  key = createKeyReader(outbound)(site),
 ): RemoteCluster & { learnt(): ClusterContext } {
   const connection = new ClusterConnection({ name, site, path, warn, outbound, key })
   return { name, key, client: connection.client, learnt: () => connection.currentContext }
@@ -197,7 +197,12 @@ class ClusterConnection {
     if (path === null || !(hasChanged || sinceSavedMs > LAST_SEEN_SAVE_INTERVAL_MS)) return
 
     this.#savedContext = updated
-    await saveLearnt(path, [{ name, before: site, after: () => this.#currentContext }], warn, outbound)
+    await saveContextUpdates(
+      path,
+      [{ name, before: site, after: () => this.#currentContext }],
+      warn,
+      outbound,
+    )
   }
 
   /** Adds `--cluster NAME` to the commands that a response suggests. */
@@ -261,7 +266,7 @@ function unlistedServers(
     .map((host) => ({ host, port, isReported: true }))
 }
 
-export interface LearntContext {
+export interface ContextUpdate {
   readonly name: string
   readonly before: ClusterContext
   /** Called while contexts.yaml is locked, because concurrent saves get the lock in any order. */
@@ -279,9 +284,9 @@ export function isSameCluster(saved: ClusterContext, otherContext: ClusterContex
  * Saves the clusters' latest members and addresses. A read-only contexts.yaml does not make the command fail. With
  * MUSTER_KEY_FILE the file is shared, for example through Git, and stays unchanged.
  */
-export async function saveLearnt(
+export async function saveContextUpdates(
   path: string,
-  updates: readonly LearntContext[],
+  updates: readonly ContextUpdate[],
   warn: (text: string) => void,
   env: Variables = {},
 ): Promise<void> {

@@ -17,14 +17,19 @@ import { type Context, type JsonOption, withJson } from '../framework/context.ts
 import { CliError, UsageError } from '../framework/errors.ts'
 import { failureOf } from '../framework/failure.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
-import { redrawing } from '../status/watch.ts'
+import { createScreenRedrawer } from '../status/watch.ts'
 import { parseDuration } from '../terminal/duration.ts'
-import { plain, plainly } from '../terminal/sanitize.ts'
+import { sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
 import { tableText } from '../terminal/table.ts'
 import type { Terminal } from '../terminal/terminal.ts'
 import { type ClusterContext, readContexts } from './contexts-file.ts'
 import { existingContextsPath } from './contexts-path.ts'
-import { keyReader, type LearntContext, remoteClusterOf, saveLearnt } from './remote-cluster.ts'
+import {
+  type ContextUpdate,
+  connectRemoteCluster,
+  createKeyReader,
+  saveContextUpdates,
+} from './remote-cluster.ts'
 import { isNoAccess, type SiteProblem, siteProblems } from './site-problems.ts'
 
 interface SitesOptions extends JsonOption {
@@ -102,7 +107,7 @@ async function printSites({ json, watch, maxOffline }: SitesOptions, context: Co
 
   const { io, print, printJson, terminal } = context
   const stopSignal = io.stopSignal()
-  const show = watch && io.stdout.isTTY === true ? redrawing(context) : print
+  const show = watch && io.stdout.isTTY === true ? createScreenRedrawer(context) : print
 
   do {
     const summaries = await summarizeSites(
@@ -143,9 +148,9 @@ export async function summarizeSites(
   outbound: Variables,
 ): Promise<SiteSummary[]> {
   const { all: contexts, invalidEntries } = readContexts(path)
-  const contextUpdates: LearntContext[] = []
+  const contextUpdates: ContextUpdate[] = []
   const queue = [...contexts]
-  const readKey = keyReader(outbound)
+  const readKey = createKeyReader(outbound)
   const unknownSite = { network: null, members: {}, seen: null }
   const summaries = [...invalidEntries].map(
     ([name, { message }]): SiteSummary => ({
@@ -161,7 +166,7 @@ export async function summarizeSites(
       const signal = deadline()
       try {
         // Pass null as the path of contexts.yaml, so that the file is not rewritten for each queried cluster.
-        const remote = remoteClusterOf(name, site, null, warn, outbound, readKey(site))
+        const remote = connectRemoteCluster(name, site, null, warn, outbound, readKey(site))
         const status = await remote.client.status(signal)
         const health = await remote.client.health(deadline()).catch(() => null)
         summaries.push(summarizeStatus(name, status, health, remote.learnt()))
@@ -180,7 +185,7 @@ export async function summarizeSites(
   }
 
   await Promise.all(Array.from({ length: PARALLEL_QUERIES_MAX }, queryQueuedSites))
-  if (contextUpdates.length > 0) await saveLearnt(path, contextUpdates, warn, outbound)
+  if (contextUpdates.length > 0) await saveContextUpdates(path, contextUpdates, warn, outbound)
   return summaries.toSorted((a, b) => severityRank(a) - severityRank(b) || (a.name < b.name ? -1 : 1))
 }
 
@@ -266,7 +271,7 @@ function sitesTable(summaries: readonly SiteSummary[], now: Date, terminal: Term
   if (summaries.length === 0) {
     return 'no clusters yet: add one with `muster context add NAME ADDRESS --key FILE`'
   }
-  const rows = summaries.map((site) => siteRow(plainly(site), now, terminal))
+  const rows = summaries.map((site) => siteRow(sanitizeDeep(site), now, terminal))
   return tableText(
     ['cluster', 'state', 'alive', 'apps', 'versions', 'level', 'rollout', 'seen', 'worst problem'],
     rows,
@@ -332,6 +337,6 @@ function styleForState(state: SiteSummary['state'], terminal: Terminal): (text: 
 const PROBLEM_LENGTH_MAX = 72
 
 const shortenProblem = (text: string): string => {
-  const line = plain(text)
+  const line = sanitizeText(text)
   return line.length <= PROBLEM_LENGTH_MAX ? line : `${line.slice(0, PROBLEM_LENGTH_MAX - 1)}…`
 }

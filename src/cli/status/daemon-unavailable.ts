@@ -4,23 +4,23 @@ import { DaemonApiError, NoDaemonError } from '../../host/api/errors.ts'
 import type { StatusClient } from '../../host/api/status-client.ts'
 
 /** The errors after which a request is worth retrying. */
-export type DaemonAway = NoDaemonError | DaemonApiError
+export type DaemonUnavailableError = NoDaemonError | DaemonApiError
 
-export function isDaemonAway(error: unknown): error is DaemonAway {
+export function isDaemonUnavailable(error: unknown): error is DaemonUnavailableError {
   if (error instanceof NoDaemonError) return true
   return error instanceof DaemonApiError && error.code === 'MUSTER_E_API_TIMEOUT'
 }
 
 /** Returns the status, the error if the daemon is temporarily unavailable, or null after Ctrl-C. */
-export async function statusOrAway(
+export async function statusOrUnavailable(
   client: StatusClient,
   stopSignal: AbortSignal,
-): Promise<StatusDocument | DaemonAway | null> {
+): Promise<StatusDocument | DaemonUnavailableError | null> {
   try {
     return await client.status(stopSignal)
   } catch (error) {
     if (stopSignal.aborted) return null
-    if (isDaemonAway(error)) return error
+    if (isDaemonUnavailable(error)) return error
     throw error
   }
 }

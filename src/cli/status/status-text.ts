@@ -28,8 +28,8 @@ import {
   statusFigures,
   waitingText,
 } from '../../host/api/status-text.ts'
-import { table } from '../terminal/table.ts'
-import { type Terminal, wrapped } from '../terminal/terminal.ts'
+import { formatTable } from '../terminal/table.ts'
+import { type Terminal, wrapText } from '../terminal/terminal.ts'
 
 export interface StatusExtras {
   readonly health: ClusterHealth | null
@@ -45,7 +45,7 @@ export function statusText(
 ): string {
   const { width } = terminal
   const blocks = [
-    wrapped(
+    wrapText(
       '',
       `${formatClusterSummary(status, terminal)}; ${formatLocalNode(status, terminal, isRemote)}`,
       width,
@@ -182,7 +182,7 @@ function nodesTable(status: StatusDocument, terminal: Terminal, isRemote: boolea
     nodeMarks(status, node, isRemote),
   ])
 
-  const [headerLine = '', ...rowLines] = table(header, rows)
+  const [headerLine = '', ...rowLines] = formatTable(header, rows)
   return [terminal.faint(headerLine), ...rowLines]
 }
 
@@ -283,7 +283,7 @@ export function detailLines(
   const labelWidth = Math.max(...items.map(([label]) => label.length))
   return items.flatMap(([label, text], index) => {
     const isRepeated = items[index - 1]?.[0] === label
-    return wrapped(`${(isRepeated ? '' : label).padEnd(labelWidth)}  `, text, terminal.width)
+    return wrapText(`${(isRepeated ? '' : label).padEnd(labelWidth)}  `, text, terminal.width)
   })
 }
 
@@ -326,7 +326,7 @@ export function problemLines(problem: StatusProblem, now: Date, terminal: Termin
   const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.strong }[severity]
   const text = `${message}, for ${ageText(since, now)} ${terminal.faint(`[${code}]`)}`
   return [
-    ...wrapped(`${paint(`${severity}:`)} `, text, terminal.width),
-    ...(hint === '' ? [] : wrapped('  hint: ', hint, terminal.width)),
+    ...wrapText(`${paint(`${severity}:`)} `, text, terminal.width),
+    ...(hint === '' ? [] : wrapText('  hint: ', hint, terminal.width)),
   ]
 }

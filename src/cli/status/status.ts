@@ -9,11 +9,11 @@ import {
   withJson,
   withSocket,
 } from '../framework/context.ts'
-import { nearest } from '../framework/did-you-mean.ts'
+import { didYouMeanHint } from '../framework/did-you-mean.ts'
 import { UsageError } from '../framework/errors.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { parseDuration } from '../terminal/duration.ts'
-import { plainly } from '../terminal/sanitize.ts'
+import { sanitizeDeep } from '../terminal/sanitize.ts'
 import { statusText } from './status-text.ts'
 import { STAGES, waitForStage } from './wait.ts'
 import { watchStatus } from './watch.ts'
@@ -59,7 +59,7 @@ function parseStage(text: string): NodeStage {
   if (stage !== undefined) return stage
   throw new UsageError(
     `${JSON.stringify(text)} is not a stage that --wait supports`,
-    nearest(text, STAGES, 'stages'),
+    didYouMeanHint(text, STAGES, 'stages'),
   )
 }
 
@@ -84,7 +84,7 @@ async function printStatus(options: StatusOptions, context: Context): Promise<vo
       : await waitForStage(client, wait, timeout ?? DEFAULT_TIMEOUT_MS, context.io)
   if (json) return context.printJson(document)
 
-  const health = plainly(await client.health().catch(() => null))
+  const health = sanitizeDeep(await client.health().catch(() => null))
   const extras = { health, isRemote: context.cluster() !== null }
-  context.print(statusText(plainly(document), context.io.now(), context.terminal, extras))
+  context.print(statusText(sanitizeDeep(document), context.io.now(), context.terminal, extras))
 }

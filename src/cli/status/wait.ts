@@ -8,7 +8,7 @@ import { durationText, waitingText } from '../../host/api/status-text.ts'
 import { CliError } from '../framework/errors.ts'
 import { pollDaemon, type RequestError, tooOldError } from '../framework/query-daemon.ts'
 import type { Io } from '../terminal/io.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 
 export const STAGES: readonly NodeStage[] = stageSchema.options
 const READY_INDEX = STAGES.indexOf('ready')
@@ -107,7 +107,7 @@ function notReachedError(
   ]
   return new CliError(
     'MUSTER_E_NOT_REACHED',
-    [unreachedText(lastStatus, stage, timeoutText), ...reasons].map(plain).join('\n'),
+    [unreachedText(lastStatus, stage, timeoutText), ...reasons].map(sanitizeText).join('\n'),
     'see `muster status`; allow more time with --timeout',
     { status: lastStatus },
   )

@@ -5,14 +5,14 @@ import type { StatusDocument } from '../../core/status/status.ts'
 import type { StatusClient } from '../../host/api/status-client.ts'
 import { withClusterOption } from '../framework/cluster-hints.ts'
 import type { Context } from '../framework/context.ts'
-import { CLEAR_SCREEN, redrawn } from '../terminal/redraw.ts'
-import { plain, plainly } from '../terminal/sanitize.ts'
-import { type DaemonAway, statusOrAway } from './daemon-unavailable.ts'
+import { CLEAR_SCREEN, redrawSequence } from '../terminal/redraw.ts'
+import { sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
+import { type DaemonUnavailableError, statusOrUnavailable } from './daemon-unavailable.ts'
 import { statusText } from './status-text.ts'
 
 const POLL_INTERVAL_MS = 500
 
-export interface WatchedPart {
+export interface WatchView {
   /** Renders the status, which is already sanitized. */
   text(status: StatusDocument, context: Context): string
   /**
@@ -31,15 +31,15 @@ export async function watchStatus(client: StatusClient, context: Context): Promi
 export async function watch(
   client: StatusClient,
   context: Context,
-  view: WatchedPart,
+  view: WatchView,
 ): Promise<StatusDocument | null> {
   const stopSignal = context.io.stopSignal()
   const show = context.io.stdout.isTTY === true ? redraw(context, view) : printChanges(context, view)
-  let lastError: DaemonAway | null = null
+  let lastError: DaemonUnavailableError | null = null
   let hasAnswered = false
 
   while (!stopSignal.aborted) {
-    const result = await statusOrAway(client, stopSignal)
+    const result = await statusOrUnavailable(client, stopSignal)
     if (result === null) break
     if (result instanceof Error) lastError = result
     else hasAnswered = true
@@ -52,20 +52,20 @@ export async function watch(
   return null
 }
 
-type PollResult = StatusDocument | DaemonAway
+type PollResult = StatusDocument | DaemonUnavailableError
 type ResultPrinter = (result: PollResult) => void
 
-function formatResult(result: PollResult, context: Context, view: WatchedPart): string {
-  if (result instanceof Error) return context.terminal.bad(plain(`${result.message}; ${result.hint}`))
-  return view.text(plainly(result), context)
+function formatResult(result: PollResult, context: Context, view: WatchView): string {
+  if (result instanceof Error) return context.terminal.bad(sanitizeText(`${result.message}; ${result.hint}`))
+  return view.text(sanitizeDeep(result), context)
 }
 
-function redraw(context: Context, view: WatchedPart): ResultPrinter {
-  const draw = redrawing(context)
+function redraw(context: Context, view: WatchView): ResultPrinter {
+  const draw = createScreenRedrawer(context)
   return (result) => draw(formatResult(result, context, view))
 }
 
-export function redrawing(context: Context): (text: string) => void {
+export function createScreenRedrawer(context: Context): (text: string) => void {
   const { stdout, now } = context.io
   let isFirst = true
   return (text) => {
@@ -77,12 +77,12 @@ export function redrawing(context: Context): (text: string) => void {
       lines.length <= availableRows
         ? lines
         : [...lines.slice(0, availableRows - 1), `… ${lines.length - availableRows + 1} more lines`]
-    stdout.write(`${isFirst ? CLEAR_SCREEN : ''}${redrawn([...visibleLines, ''])}`)
+    stdout.write(`${isFirst ? CLEAR_SCREEN : ''}${redrawSequence([...visibleLines, ''])}`)
     isFirst = false
   }
 }
 
-function printChanges(context: Context, view: WatchedPart): ResultPrinter {
+function printChanges(context: Context, view: WatchView): ResultPrinter {
   let lastState: string | null = null
   return (result) => {
     // Compare errors by their hints, because a message can contain an age.
@@ -101,7 +101,7 @@ export const withoutAges = (status: StatusDocument): unknown => ({
   act: status.act === null ? null : { ...status.act, ageMs: 0 },
 })
 
-const FULL_STATUS_VIEW: WatchedPart = {
+const FULL_STATUS_VIEW: WatchView = {
   text: (status, { io, terminal, cluster }) =>
     statusText(status, io.now(), terminal, { health: null, isRemote: cluster() !== null }),
   comparableState: withoutAges,

@@ -2,7 +2,7 @@
 import { Readable } from 'node:stream'
 import { CliError, UsageError } from '../framework/errors.ts'
 import type { Io } from './io.ts'
-import { plain } from './sanitize.ts'
+import { sanitizeText } from './sanitize.ts'
 import { readLine } from './stdin.ts'
 
 export function requireTerminalOrYes({ stdin }: Io): void {
@@ -15,12 +15,12 @@ export function requireTerminalOrYes({ stdin }: Io): void {
 
 export async function confirm(question: string, io: Io): Promise<void> {
   if (isYes(await promptUser(`${question}\nContinue? [y/N]`, io))) return
-  throw declined()
+  throw declinedError()
 }
 
 export const isYes = (answer: string): boolean => /^y(es)?$/i.test(answer)
 
-export const declined = (): CliError =>
+export const declinedError = (): CliError =>
   new CliError(
     'MUSTER_E_DECLINED',
     'nothing was changed',
@@ -29,7 +29,7 @@ export const declined = (): CliError =>
 
 export async function promptUser(question: string, { stdin, stderr, labelPrompt }: Io): Promise<string> {
   const text = (await labelPrompt?.(question)) ?? question
-  const lines = text.split('\n').map((line) => `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`)
+  const lines = text.split('\n').map((line) => `${/^ */.exec(line)?.[0]}${sanitizeText(line.trimStart())}`)
   stderr.write(`${lines.join('\n')} `)
 
   // Keep a terminal open for a further prompt.

@@ -3,7 +3,7 @@
  * SIGKILL.
  */
 import { emitKeypressEvents, type Key } from 'node:readline'
-import { CLEAR_SCREEN, redrawn } from './redraw.ts'
+import { CLEAR_SCREEN, redrawSequence } from './redraw.ts'
 
 export interface FullScreen {
   draw(lines: readonly string[]): void
@@ -58,7 +58,7 @@ class TerminalScreen implements FullScreen {
 
   readonly draw = (lines: readonly string[]): void => {
     // Draw only while full-screen mode is active. Otherwise a late update would overwrite the user's shell.
-    if (this.#isActive) process.stdout.write(this.#isDumb ? `${lines.join('\n')}\n` : redrawn(lines))
+    if (this.#isActive) process.stdout.write(this.#isDumb ? `${lines.join('\n')}\n` : redrawSequence(lines))
   }
 
   close(): void {

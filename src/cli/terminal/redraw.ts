@@ -12,5 +12,5 @@ const WRAP = '\x1b[?7h'
  * Returns the output that redraws the screen. Each row is cleared before it is written, because clearing afterwards
  * would erase the last character of a full-width line.
  */
-export const redrawn = (lines: readonly string[]): string =>
+export const redrawSequence = (lines: readonly string[]): string =>
   `${CURSOR_HOME}${NO_WRAP}${lines.map((line) => `${CLEAR_TO_END_OF_LINE}${line}`).join('\n')}${WRAP}${CLEAR_BELOW}`

@@ -6,11 +6,11 @@
 import { stripVTControlCharacters } from 'node:util'
 import { escapeControls, mapTexts, plainText } from '../../core/base/redact.ts'
 
-export function plain(text: string): string {
+export function sanitizeText(text: string): string {
   return plainText(stripVTControlCharacters(text.toWellFormed()))
 }
 
-export const plainly = <T>(value: T): T => mapTexts(value, plain)
+export const sanitizeDeep = <T>(value: T): T => mapTexts(value, sanitizeText)
 
 /** Formats JSON with non-ASCII control characters escaped too. An indent of 0 produces a single line. */
 export const jsonText = (value: unknown, indent = 2): string =>

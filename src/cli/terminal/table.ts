@@ -3,7 +3,7 @@
 import { type Terminal, widthOf } from './terminal.ts'
 
 /** Aligns the cells in columns, and omits columns that are empty in every row. */
-export function table(header: readonly string[], rows: readonly (readonly string[])[]): string[] {
+export function formatTable(header: readonly string[], rows: readonly (readonly string[])[]): string[] {
   const isUsed = (column: number): boolean => rows.some((row) => (row[column] ?? '') !== '')
   const columns = [...header.keys()].filter(isUsed)
 
@@ -21,7 +21,7 @@ export function table(header: readonly string[], rows: readonly (readonly string
 
 /** Formats a table for the terminal, with a dimmed header row. */
 export function tableText(header: readonly string[], rows: readonly string[][], terminal: Terminal): string {
-  const [headerLine = '', ...lines] = table(header, rows)
+  const [headerLine = '', ...lines] = formatTable(header, rows)
   return [terminal.faint(headerLine), ...lines].join('\n')
 }
 

@@ -45,7 +45,7 @@ export function terminalOf(output: Output, env: Io['env']): Terminal {
 export const widthOf = (text: string): number => [...stripVTControlCharacters(text)].length
 
 /** Truncates text to a width. All colour codes are kept, so that colours are still reset. */
-export function truncated(text: string, width: number): string {
+export function truncateText(text: string, width: number): string {
   if (widthOf(text) <= width) return text
 
   let remainingWidth = Math.max(0, width - 1)
@@ -61,7 +61,7 @@ export function truncated(text: string, width: number): string {
 const COLOUR_CODE_PATTERN = /(\p{Cc}\[[\d;]*m)/u
 
 /** Wraps `text` after `prefix`, and indents continuation lines by the width of the prefix. */
-export function wrapped(prefix: string, text: string, width: number): string[] {
+export function wrapText(prefix: string, text: string, width: number): string[] {
   const indent = ' '.repeat(widthOf(prefix))
   const lines: string[] = []
   let line = prefix
@@ -80,8 +80,8 @@ export function wrapped(prefix: string, text: string, width: number): string[] {
 }
 
 /** Rewraps paragraphs. Indented lines, such as examples, stay as they are. */
-export const reflowed = (text: string, width: number): string =>
-  text.replace(/^\S.*(?:\n\S.*)*/gm, (lines) => wrapped('', lines.replaceAll('\n', ' '), width).join('\n'))
+export const reflowText = (text: string, width: number): string =>
+  text.replace(/^\S.*(?:\n\S.*)*/gm, (lines) => wrapText('', lines.replaceAll('\n', ' '), width).join('\n'))
 
 /** The line width that fits on a machine's console. */
 export const SCREEN_COLUMNS = 79

@@ -12,7 +12,7 @@ import {
   withSocket,
 } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
-import { foreignCluster } from '../framework/foreign-token.ts'
+import { describeForeignCluster } from '../framework/foreign-token.ts'
 import { configuredToken, tokenOfFile } from './read-token.ts'
 
 interface PinOptions extends ConfigOption, JsonOption, SocketOption {
@@ -106,7 +106,10 @@ async function fetchClusterId(options: PinOptions, token: Token, context: Contex
   const { cluster } = await context.connect(options).status()
   // Check that the token belongs to the daemon's network. Ignore which cluster ID the token is pinned to, because the
   // caller checks that and reports a more specific error.
-  const foreignClusterName = foreignCluster({ token: { ...token, pin: null }, truncatedTokens: [] }, cluster)
+  const foreignClusterName = describeForeignCluster(
+    { token: { ...token, pin: null }, truncatedTokens: [] },
+    cluster,
+  )
   if (foreignClusterName !== null) {
     throw new CliError(
       'MUSTER_E_PINNED',

@@ -13,7 +13,7 @@ import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { pollDaemon, type RequestError, tooOldError } from '../framework/query-daemon.ts'
 import { sendWhenPossible } from '../framework/send-when-possible.ts'
-import { plain } from '../terminal/sanitize.ts'
+import { sanitizeText } from '../terminal/sanitize.ts'
 
 interface RotateOptions extends CommandOptions {
   readonly acceptDowntime?: true
@@ -61,7 +61,7 @@ async function rotateToken(options: RotateOptions, context: Context): Promise<vo
 
   const token = await waitForNewToken(generation, client, context)
   if (options.json) return context.printJson({ ok: true, message, token })
-  context.print(plain(message))
+  context.print(sanitizeText(message))
   context.printNote(
     'This is a secret. Add the new token to the configuration of every machine, including machines that join later.',
   )

@@ -20,9 +20,9 @@ import {
 } from '../status/status-text.ts'
 import { timeText } from '../status/watch.ts'
 import { sizeText } from '../terminal/size.ts'
-import { table } from '../terminal/table.ts'
-import { type Terminal, truncated, wrapped } from '../terminal/terminal.ts'
-import { chosenOf, KEY_HELP, type ScrollRange, type TopState } from './keys.ts'
+import { formatTable } from '../terminal/table.ts'
+import { type Terminal, truncateText, wrapText } from '../terminal/terminal.ts'
+import { KEY_HELP, type ScrollRange, selectedNodeOf, type TopState } from './keys.ts'
 import type { TopData, TrafficRate } from './top-data.ts'
 
 export interface ScreenSize {
@@ -37,7 +37,7 @@ export function screenLines(data: TopData, state: TopState, size: ScreenSize): s
   const visibleBody = body.slice(0, Math.max(0, rows - 1))
   const gap = Array.from({ length: rows - 1 - visibleBody.length }, () => '')
   return [...visibleBody, ...gap, footer(data, state, terminal)].map((line) =>
-    truncated(line, terminal.width),
+    truncateText(line, terminal.width),
   )
 }
 
@@ -73,7 +73,7 @@ function clusterLines(data: TopData, state: TopState, size: ScreenSize): string[
   const { status } = data
   const { terminal } = size
   const totalRows = size.rows - 1
-  const summary = wrapped(
+  const summary = wrapText(
     '',
     `${formatClusterSummary(status, terminal)}; ${formatLocalNode(status, terminal, data.isRemote)}`,
     terminal.width,
@@ -148,7 +148,7 @@ const allProblemLines = ({ status }: TopData, { now, terminal }: ScreenSize): st
   status.problems.toSorted(bySeverity).flatMap((problem) => problemLines(problem, now, terminal))
 
 function machineLines(data: TopData, state: TopState, terminal: Terminal): string[] {
-  return table(
+  return formatTable(
     MACHINE_TABLE_HEADER,
     filterNodes(data, state, terminal).map((node) => machineCells(node, data, terminal)),
   )
@@ -209,7 +209,7 @@ function linesAroundSelection(
   const listedNodes = filterNodes(data, state, terminal)
   const selectedIndex = Math.max(
     0,
-    listedNodes.findIndex(({ id }) => id === chosenOf(state, listedNodes)?.id),
+    listedNodes.findIndex(({ id }) => id === selectedNodeOf(state, listedNodes)?.id),
   )
 
   const availableRows = Math.max(1, rows - 1)
@@ -267,7 +267,7 @@ function pageLines(data: TopData, state: TopState, size: ScreenSize): string[] {
 }
 
 function titleOf(data: TopData, state: TopState): string {
-  const name = chosenOf(state, data.status.nodes)?.name ?? 'no machine'
+  const name = selectedNodeOf(state, data.status.nodes)?.name ?? 'no machine'
   const titles: Readonly<Record<TopState['view'], string>> = {
     cluster: data.status.cluster.network,
     machine: name,
@@ -295,7 +295,7 @@ function detailPageLines(data: TopData, state: TopState, size: ScreenSize): stri
     case 'history':
       return data.history.toReversed().map((entry) => entryText(entry, terminal))
     case 'help':
-      return table(
+      return formatTable(
         ['', ''],
         KEY_HELP.map((line) => [...line]),
       ).slice(1)
@@ -303,7 +303,7 @@ function detailPageLines(data: TopData, state: TopState, size: ScreenSize): stri
 }
 
 function machineDetails(data: TopData, state: TopState, now: Date, terminal: Terminal): string[] {
-  const node = chosenOf(state, data.status.nodes)
+  const node = selectedNodeOf(state, data.status.nodes)
   if (node === undefined) return ['no machines discovered']
 
   const { status, history } = data

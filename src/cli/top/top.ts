@@ -9,12 +9,12 @@ import { DaemonApiError } from '../../host/api/errors.ts'
 import { type Context, type SocketOption, withSocket } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
-import { logText } from '../logs.ts'
-import { statusOrAway } from '../status/daemon-unavailable.ts'
+import { formatLogLine } from '../logs.ts'
+import { statusOrUnavailable } from '../status/daemon-unavailable.ts'
 import { withoutAges } from '../status/watch.ts'
-import { plain, plainly } from '../terminal/sanitize.ts'
+import { sanitizeDeep, sanitizeText } from '../terminal/sanitize.ts'
 import { terminalOf } from '../terminal/terminal.ts'
-import { chosenOf, INITIAL_STATE, KEY_HELP, stateAfterKey, type TopState } from './keys.ts'
+import { INITIAL_STATE, KEY_HELP, selectedNodeOf, stateAfterKey, type TopState } from './keys.ts'
 import { type ScreenSize, screenLines, scrollRange } from './screen.ts'
 import { ratesOf, type TopData, type TrafficCounters } from './top-data.ts'
 
@@ -70,7 +70,7 @@ class TopSession {
     this.#io = io
     this.#isDumb = io.env.TERM === 'dumb'
     this.#data = {
-      status: plainly(status),
+      status: sanitizeDeep(status),
       health: null,
       isRemote: cluster() !== null,
       daemonError: null,
@@ -127,10 +127,10 @@ class TopSession {
     let previousSample: TrafficSample | null = null
     let drawnFingerprint = ''
     while (!stopSignal.aborted) {
-      const status = await statusOrAway(this.#client, stopSignal)
+      const status = await statusOrUnavailable(this.#client, stopSignal)
       if (status === null) return
       if (status instanceof Error) {
-        this.#data = { ...this.#data, daemonError: plain(`${status.message}; ${status.hint}`) }
+        this.#data = { ...this.#data, daemonError: sanitizeText(`${status.message}; ${status.hint}`) }
       } else {
         const [sample, history, health]: [TrafficSample, readonly HistoryEntry[], TopData['health']] =
           await Promise.all([
@@ -141,8 +141,8 @@ class TopSession {
         this.#data = {
           ...this.#data,
           ...sample,
-          status: plainly(status),
-          health: plainly(health),
+          status: sanitizeDeep(status),
+          health: sanitizeDeep(health),
           history,
           daemonError: null,
         }
@@ -183,7 +183,7 @@ class TopSession {
     const history = await this.#orElse(() => this.#client.history(stopSignal), null)
     if (history === null) return this.#data.history
     this.#historyPlanIndex = cluster.planIndex
-    return plainly(history)
+    return sanitizeDeep(history)
   }
 
   /** Returns a fallback if a request fails, because the daemon may be restarting or too old to know the route. */
@@ -198,7 +198,7 @@ class TopSession {
 
   #followLog(): void {
     const { nodes } = this.#data.status
-    const id = this.#state.view === 'log' ? chosenOf(this.#state, nodes)?.id : undefined
+    const id = this.#state.view === 'log' ? selectedNodeOf(this.#state, nodes)?.id : undefined
     if (id === this.#followedLog?.id) return
 
     this.#followedLog?.end.abort()
@@ -217,11 +217,12 @@ class TopSession {
 
     const { terminal } = this.#screenSize()
     try {
-      for await (const line of this.#client.logs(query, stopSignal)) appendLine(logText(line, true, terminal))
+      for await (const line of this.#client.logs(query, stopSignal))
+        appendLine(formatLogLine(line, true, terminal))
       appendLine(terminal.faint('the machine no longer answers; press l twice to ask again'))
     } catch (error) {
       const hint = error instanceof DaemonApiError ? `; ${error.hint}` : ''
-      appendLine(terminal.bad(plain(`${errorText(error)}${hint}`)))
+      appendLine(terminal.bad(sanitizeText(`${errorText(error)}${hint}`)))
     }
     this.#redraw()
   }

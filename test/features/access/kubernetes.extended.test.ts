@@ -10,7 +10,7 @@ import { execa } from 'execa'
 import { expect, it, onTestFinished } from 'vitest'
 import { parse } from 'yaml'
 import { writePrivate } from '../../../lab/k0s/pki.ts'
-import { whoAmI } from '../../../src/cli/framework/cluster-command.ts'
+import { currentUserAtHost } from '../../../src/cli/framework/cluster-command.ts'
 import { ACCESS_ROUTES } from '../../../src/features/access/api.ts'
 import { registerWithProxy } from '../../../src/features/access/cli/proxy.ts'
 import { meshOnlyCluster } from '../../../src/host/distribution/datastore-problems.ts'
@@ -45,7 +45,9 @@ it.each([
     const { certificate, expiry } = await credentialOf(site, role)
     const group = `muster:${role}s`
     const { id } = site.keys[role]
-    expect(certificate.subject).toBe(`O=${group}\nO=muster:${id}\nCN=muster:${id}:${nameFor(whoAmI())}`)
+    expect(certificate.subject).toBe(
+      `O=${group}\nO=muster:${id}\nCN=muster:${id}:${nameFor(currentUserAtHost())}`,
+    )
     const issued = certificate.validToDate.getTime() - 60 * MINUTE
     expect(issued).toBeGreaterThanOrEqual(before)
     expect(issued).toBeLessThanOrEqual(Date.now())
@@ -168,7 +170,7 @@ it('the kubeconfig from `muster kubeconfig --exec` reaches the API server throug
     )
   expect(await json((await whoami())[0])).toEqual({
     O: ['muster:readers', `muster:${site.keys.reader.id}`],
-    CN: `muster:${site.keys.reader.id}:${nameFor(whoAmI())}`,
+    CN: `muster:${site.keys.reader.id}:${nameFor(currentUserAtHost())}`,
   })
   site.member.authorize({})
   await expect(whoami()).rejects.toMatchObject({ code: 'ECONNRESET' })

@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import type { Command } from 'commander'
-import { whoAmI } from '../../../cli/framework/cluster-command.ts'
+import { currentUserAtHost } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
@@ -69,7 +69,7 @@ async function runForward(
       context
         .connect({})
         .routes(ACCESS_ROUTES)
-        .forward({ ...target, by: whoAmI() }, signal),
+        .forward({ ...target, by: currentUserAtHost() }, signal),
     )
 
   // Try the target once, so that a wrong name or a missing permission fails the command.

@@ -3,7 +3,7 @@ import { isIPv4 } from 'node:net'
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { stringify } from 'yaml'
-import { whoAmI } from '../../../cli/framework/cluster-command.ts'
+import { currentUserAtHost } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { chooseCluster } from '../../../cli/sites/choose-cluster.ts'
@@ -75,7 +75,9 @@ export function addCredentialCommand(program: Command, context: Context): void {
     .action(async (host: string | undefined) => {
       const clusterName = remoteClusterName(context)
       const [{ cert, key, warning }] = await Promise.all([
-        requestAccess(() => context.connect({}).routes(ACCESS_ROUTES).credential({ by: whoAmI() })),
+        requestAccess(() =>
+          context.connect({}).routes(ACCESS_ROUTES).credential({ by: currentUserAtHost() }),
+        ),
         host && ensureProxy(host, clusterName),
       ])
       if (warning !== null) context.printNote(`muster: warning: ${warning}`)
@@ -100,7 +102,7 @@ export function addProxyCommand(program: Command, context: Context): void {
       return runProxy(host, async () => {
         // Reload the cluster's contexts.yaml entry, because its key and members can change while the proxy runs.
         await chooseCluster(command, clusterName, context)
-        return context.connect({}).routes(ACCESS_ROUTES).kubernetesTunnel({ by: whoAmI() })
+        return context.connect({}).routes(ACCESS_ROUTES).kubernetesTunnel({ by: currentUserAtHost() })
       })
     })
 }

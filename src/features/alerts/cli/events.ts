@@ -10,8 +10,8 @@ import {
 } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
-import { jsonText, plain } from '../../../cli/terminal/sanitize.ts'
-import { type Terminal, wrapped } from '../../../cli/terminal/terminal.ts'
+import { jsonText, sanitizeText } from '../../../cli/terminal/sanitize.ts'
+import { type Terminal, wrapText } from '../../../cli/terminal/terminal.ts'
 import { type ClusterEvent, idsOfSame } from '../../../core/status/cluster-events.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../../../host/api/errors.ts'
@@ -74,7 +74,7 @@ function addTestCommand(events: Command, context: Context): void {
       const { ok, message, hint } = await context.connect(options).routes(EVENT_ROUTES).testEvent()
       if (!ok) throw new CliError('MUSTER_E_REFUSED', message, hint ?? '')
       if (options.json) context.printJson({ message })
-      else context.print(plain(message))
+      else context.print(sanitizeText(message))
     })
 }
 
@@ -151,7 +151,7 @@ function formatEvent({ at, severity, message, hint }: ClusterEvent, terminal: Te
   const colorize = { error: terminal.bad, warning: terminal.warn, info: terminal.good }[severity]
   const timestamp = terminal.faint(at.replace('T', ' ').replace(/\.\d+Z$/, 'Z'))
   return [
-    ...wrapped(`${timestamp} ${colorize(severity)}: `, plain(message), terminal.width),
-    ...(hint === '' ? [] : wrapped('  hint: ', plain(hint), terminal.width)),
+    ...wrapText(`${timestamp} ${colorize(severity)}: `, sanitizeText(message), terminal.width),
+    ...(hint === '' ? [] : wrapText('  hint: ', sanitizeText(hint), terminal.width)),
   ].join('\n')
 }

@@ -2,8 +2,8 @@
 
 import {
   confirmAndSend,
-  levelLines,
-  raiseFor,
+  describeRequiredLevel,
+  raiseLevelIfNeeded,
   requireAccepted,
 } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
@@ -108,8 +108,12 @@ export async function distributeImages(
   if (uploads.length + reinstated.length === 0) return
 
   if (options.yes !== true) {
-    await warnAndConfirm(await levelLines(archivesCommand(app, null), options, context), options, context)
-    await raiseFor(archivesCommand(app, null), options, context)
+    await warnAndConfirm(
+      await describeRequiredLevel(archivesCommand(app, null), options, context),
+      options,
+      context,
+    )
+    await raiseLevelIfNeeded(archivesCommand(app, null), options, context)
   }
 
   const client = context.connect(options)

@@ -9,7 +9,7 @@ import {
 import type { Context } from '../../../cli/framework/context.ts'
 import { withVolumeBackupOption } from '../../../cli/framework/feature.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 
 export interface AppOptions extends CommandOptions {
   readonly dryRun?: true
@@ -24,7 +24,7 @@ export const withAppOptions = (command: CliCommand): CliCommand =>
 
 /** Makes a line safe to print in a terminal, and keeps its indentation. */
 export const sanitizeIndentedLine = (line: string): string =>
-  `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`
+  `${/^ */.exec(line)?.[0]}${sanitizeText(line.trimStart())}`
 
 /** Shows the warnings and asks for confirmation. The warnings are printed even with --yes or without a terminal. */
 export async function warnAndConfirm(

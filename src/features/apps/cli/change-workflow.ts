@@ -2,7 +2,7 @@
 
 import type { Context } from '../../../cli/framework/context.ts'
 import { refusedError } from '../../../cli/framework/outdated.ts'
-import { isDaemonAway } from '../../../cli/status/daemon-unavailable.ts'
+import { isDaemonUnavailable } from '../../../cli/status/daemon-unavailable.ts'
 import type { Archive } from '../../../core/kubernetes/app-archives.ts'
 import { settingsBasisError } from '../../../core/plan/basis.ts'
 import {
@@ -51,7 +51,7 @@ export async function deploy(
 ): Promise<void> {
   const change = await readChange(deployment, options, context).catch(async (error: unknown) => {
     // A concurrent command makes the cluster's answers disagree, which the checks would report as another mistake.
-    if (isDaemonAway(error)) throw error
+    if (isDaemonUnavailable(error)) throw error
     const { name, apps } = deployment
     const app = { name, sha256: apps.find((candidate) => candidate.name === name)?.sha256 ?? null }
     const outdatedError = settingsBasisError((await context.connect(options).settings()).settings, { app })

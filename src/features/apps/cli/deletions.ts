@@ -1,6 +1,6 @@
 /** Describes which objects Kubernetes deletes when a manifest is changed or removed. */
 
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { type AppObject, type AppReport, formatAppObject, type Stray } from '../app-report.ts'
 import { commonObjects, withoutObjects } from '../object-identity.ts'
@@ -36,7 +36,9 @@ export function predictDeletions(
     ...(deleted.length === 0 ? [] : [heading, ...deletionLines(deleted, otherApps)]),
     ...(keptObjects.length === 0
       ? []
-      : [`Kubernetes keeps what another app has taken over: ${plain(formatAppObjects(keptObjects))}.`]),
+      : [
+          `Kubernetes keeps what another app has taken over: ${sanitizeText(formatAppObjects(keptObjects))}.`,
+        ]),
   ]
   return { deleted, lines }
 }
@@ -69,7 +71,7 @@ export function deletionLines(deleted: readonly AppObject[], otherApps: readonly
       userNames.length === 0
         ? []
         : [`although ${userNames.join(' and ')} ${userNames.length === 1 ? 'uses' : 'use'} it`]
-    return `  ${plain([formatAppObject(object), DATA_LOSS_BY_KIND.get(object.kind) ?? [], usageNote].flat().join(', '))}`
+    return `  ${sanitizeText([formatAppObject(object), DATA_LOSS_BY_KIND.get(object.kind) ?? [], usageNote].flat().join(', '))}`
   }
 
   const destructive = deleted.filter(({ kind }) => DATA_LOSS_BY_KIND.has(kind))

@@ -8,11 +8,11 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
-import { nearest } from '../../../cli/framework/did-you-mean.ts'
+import { didYouMeanHint } from '../../../cli/framework/did-you-mean.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
-import { table } from '../../../cli/terminal/table.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
+import { formatTable } from '../../../cli/terminal/table.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { timeText } from '../../volumes/cli/text.ts'
 import { APP_ROUTES, HISTORY_ROUTES } from '../api.ts'
@@ -104,7 +104,7 @@ export async function fetchAppHistory(
   throw new CliError(
     'MUSTER_E_REFUSED',
     `no version of an app named ${name} is kept`,
-    names.length === 0 ? 'see `muster app list`' : nearest(name, names, 'apps'),
+    names.length === 0 ? 'see `muster app list`' : didYouMeanHint(name, names, 'apps'),
   )
 }
 
@@ -174,10 +174,12 @@ async function printHistory(
       sha256.slice(0, 12),
       images.join(',') || '-',
       reason ?? '',
-    ].map(plain),
+    ].map(sanitizeText),
   )
   context.print(
-    table(['VERSION', 'OUTCOME', 'APPLIED', 'BY', 'CHECKSUM', 'UPLOADED IMAGES', 'WHY'], rows).join('\n'),
+    formatTable(['VERSION', 'OUTCOME', 'APPLIED', 'BY', 'CHECKSUM', 'UPLOADED IMAGES', 'WHY'], rows).join(
+      '\n',
+    ),
   )
   if (history.current === undefined) {
     context.printNote(`${name} is removed. \`muster app rollback ${name}\` brings it back.`)

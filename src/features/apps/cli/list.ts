@@ -9,8 +9,8 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
-import { table } from '../../../cli/terminal/table.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
+import { formatTable } from '../../../cli/terminal/table.ts'
 import { isOldHelmFailure } from '../../../core/old-formats/legacy-text.ts'
 import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppReport } from '../app-report.ts'
@@ -72,9 +72,9 @@ export function addAppList(app: CliCommand, context: Context): void {
           formatReady(ready),
           urls.join(',') || '-',
           reason ?? waitingFor[0] ?? '',
-        ].map(plain),
+        ].map(sanitizeText),
       )
-      context.print(table(['NAME', 'STATE', 'CHECKSUM', 'READY', 'URLS', 'REASON'], rows).join('\n'))
+      context.print(formatTable(['NAME', 'STATE', 'CHECKSUM', 'READY', 'URLS', 'REASON'], rows).join('\n'))
     })
 }
 

@@ -1,4 +1,4 @@
-import { confirmAndSend, reasonAndKeyOf, requireAccepted } from '../../../cli/framework/cluster-command.ts'
+import { confirmAndSend, readReasonAndKey, requireAccepted } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { queryDaemon } from '../../../cli/framework/query-daemon.ts'
@@ -16,7 +16,7 @@ export async function fetchInstalledApps(
   context: Context,
 ): Promise<readonly AppReport[]> {
   parseDuration(options.timeout)
-  reasonAndKeyOf(options, context)
+  readReasonAndKey(options, context)
 
   const client = context.connect(options)
   const { distribution } = (await client.settings()).settings

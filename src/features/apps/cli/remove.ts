@@ -6,7 +6,7 @@
 import type { Command as CliCommand } from 'commander'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { nearest } from '../../../cli/framework/did-you-mean.ts'
+import { didYouMeanHint } from '../../../cli/framework/did-you-mean.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
@@ -105,7 +105,7 @@ function unknownAppError(name: string, apps: readonly AppReport[]): CliError {
   const hint =
     names.length === 0
       ? 'this cluster has no apps, so there is nothing to remove'
-      : nearest(name, names, 'apps')
+      : didYouMeanHint(name, names, 'apps')
   return new CliError('MUSTER_E_REFUSED', `there is no app named ${name}`, hint)
 }
 

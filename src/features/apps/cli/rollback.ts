@@ -3,7 +3,7 @@ import type { Command as CliCommand } from 'commander'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { queryDaemon, type Reply } from '../../../cli/framework/query-daemon.ts'
+import { type DaemonReply, queryDaemon } from '../../../cli/framework/query-daemon.ts'
 import { chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
 import { readManifest } from '../../../config/manifest/read-manifest.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
@@ -84,7 +84,7 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
   const reason = options.why ?? `rollback to version ${number}`
   context.printNote(`${name} ${options.dryRun ? 'would return' : 'returns'} to version ${number}.`)
 
-  const markRollback = (rollback: OpenRollback | null): Promise<Reply<unknown>> =>
+  const markRollback = (rollback: OpenRollback | null): Promise<DaemonReply<unknown>> =>
     queryDaemon(() => client.routes(HISTORY_ROUTES).markRollback({ app: name, rollback }))
 
   let hasBegun = false

@@ -1,7 +1,7 @@
 /** Reads a user's file for an app from a path, a URL or stdin, verifies its checksum, and decrypts it. */
 import { createReadStream } from 'node:fs'
 import { basename } from 'node:path'
-import { proxyAndCa } from '../../../cli/config/release-downloads.ts'
+import { readDownloadOptions } from '../../../cli/config/release-downloads.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import type { ConfigIssue } from '../../../config/config-error.ts'
@@ -146,7 +146,7 @@ async function download(url: string, context: Context): Promise<Buffer> {
   try {
     return await fetchBytes(
       url,
-      proxyAndCa(context),
+      readDownloadOptions(context),
       context.io.timeout(DOWNLOAD_TIMEOUT_MS),
       MANIFEST_BYTES_MAX,
     )

@@ -13,7 +13,7 @@ import {
   withJson,
 } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { configuredToken, tokenOfFile } from '../../../cli/token/read-token.ts'
 import { k3sVersion } from '../../../core/kubernetes/settings.ts'
@@ -92,7 +92,7 @@ async function importK3s(
 }
 
 /** Sanitizes a line but keeps its indentation, because users copy these lines into YAML files. */
-const plainLine = (line: string): string => `${/^ */.exec(line)?.[0] ?? ''}${plain(line.trimStart())}`
+const plainLine = (line: string): string => `${/^ */.exec(line)?.[0] ?? ''}${sanitizeText(line.trimStart())}`
 
 /** The maximum number of renamed nodes that are listed by name. */
 const RENAMED_NODES_MAX = 5

@@ -8,7 +8,7 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
-import { plain, plainly } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeDeep, sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { tableText } from '../../../cli/terminal/table.ts'
 import { isOldOnlyServersReason } from '../../../core/old-formats/legacy-text.ts'
@@ -38,7 +38,7 @@ async function printBackupList(options: JsonOption & SocketOption, context: Cont
 
   const { terminal, io } = context
   const localClusterId = (await context.connect(options).status()).cluster.id
-  const rows = plainly(listing.backups).map((backup) => backupRow(backup, localClusterId, io.now()))
+  const rows = sanitizeDeep(listing.backups).map((backup) => backupRow(backup, localClusterId, io.now()))
   const header = ['name', 'made', 'size', 'of', 'verified', 'on', 'cluster']
 
   const forbidden = listing.silent.filter(
@@ -57,14 +57,15 @@ async function printBackupList(options: JsonOption & SocketOption, context: Cont
 
   if (forbiddenServers.length > 0) {
     context.print(
-      plain(
+      sanitizeText(
         `backups are on the servers, and this machine is an agent: run \`muster snapshot list\` on ${forbiddenServers.join(' or ')}`,
       ),
     )
   }
 
-  for (const { name, why: reason } of unreachable) context.print(plain(`${name} does not answer: ${reason}`))
-  for (const file of listing.unreadable ?? []) context.print(plain(unreadableText(file)))
+  for (const { name, why: reason } of unreachable)
+    context.print(sanitizeText(`${name} does not answer: ${reason}`))
+  for (const file of listing.unreadable ?? []) context.print(sanitizeText(unreadableText(file)))
 }
 
 function backupRow(

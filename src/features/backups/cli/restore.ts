@@ -14,7 +14,7 @@ import {
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { tokenOfFile } from '../../../cli/token/read-token.ts'
 import { digest } from '../../../core/base/ids.ts'
@@ -92,7 +92,7 @@ async function restore(from: string, options: Options, context: Context): Promis
 
   const keepsManifests = options.keepManifests === true
   const warnings = takeover ? [...manifestsText(takeover, keepsManifests), ...takeover.remarks] : []
-  for (const warning of warnings) context.printNote(plain(warning))
+  for (const warning of warnings) context.printNote(sanitizeText(warning))
 
   const command = restoreCommand(self.id, backup, takeover, keepsManifests)
   const volumeInfo = await keptVolumeLines(client, status, backup)
@@ -102,7 +102,7 @@ async function restore(from: string, options: Options, context: Context): Promis
   const message = await confirmAndSend(command, question, { ...options, basis }, context)
 
   if (options.json) context.printJson({ ok: true, message })
-  else context.print(`${plain(message)}\n${FOLLOW_HINT}`)
+  else context.print(`${sanitizeText(message)}\n${FOLLOW_HINT}`)
 }
 
 /** Describes what a restore in the same cluster does to the existing volumes. */

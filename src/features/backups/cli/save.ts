@@ -9,7 +9,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import type { BackupDocument } from '../api.ts'
 import { BACKUP_ROUTES } from '../api.ts'
@@ -47,7 +47,7 @@ async function save(
 ): Promise<void> {
   const backup = await saveBackup(name, options, context)
   if (options.json) context.printJson({ backup })
-  else context.print(plain(savedText(backup)))
+  else context.print(sanitizeText(savedText(backup)))
 }
 
 /** Creates a backup. Throws a CliError if the backup fails, or if any destination did not receive a copy. */

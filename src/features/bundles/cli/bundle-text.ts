@@ -1,8 +1,8 @@
 /** Formats the contents of an offline bundle, and the commands that install them. */
 
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
-import { table } from '../../../cli/terminal/table.ts'
+import { formatTable } from '../../../cli/terminal/table.ts'
 import { shellQuotedIfNeeded } from '../../../core/base/shell-quoted.ts'
 import { type BundledFile, type BundleManifest, filesOf } from '../manifest.ts'
 
@@ -24,9 +24,9 @@ export function bundleTable(bundle: BundleManifest): string[] {
       KIND_LABELS[what],
       arch === null || name.startsWith(`${arch}-`) ? name : `${name} for ${arch}`,
       sizeText(size),
-    ].map(plain),
+    ].map(sanitizeText),
   )
-  return table(['what', 'name', 'size'], rows)
+  return formatTable(['what', 'name', 'size'], rows)
 }
 
 export function upgradeCommands({ files }: BundleManifest): string[] {
@@ -46,7 +46,7 @@ export const updateCommands = ({ muster = [] }: BundleManifest): string[] =>
     return `  muster bundle fetch ${file}@sha256:${sha256} && ${install}`
   })
 
-const quoteArg = (arg: string): string => shellQuotedIfNeeded(plain(arg))
+const quoteArg = (arg: string): string => shellQuotedIfNeeded(sanitizeText(arg))
 
 /** Groups a bundle's OS images into sets for one upgrade each, with at most one image per CPU architecture. */
 function groupIntoReleases(osImages: readonly BundledFile[]): BundledFile[][] {

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto'
 import type { Command } from 'commander'
 import { type Context, type JsonOption, withJson } from '../../../cli/framework/context.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { readBundle } from '../read.ts'
 import { bundleBytes, bundleTable } from './bundle-text.ts'
@@ -39,6 +39,6 @@ async function check(path: string, { json }: JsonOption, context: Context): Prom
   const { network, at } = bundle
   context.print(bundleTable(bundle).join('\n'))
   context.print(
-    `${context.terminal.good('ok')}: the bundle is intact. It contains ${sizeText(bundleBytes(bundle))} for the network ${plain(network)}, and was made on ${at.slice(0, 10)}`,
+    `${context.terminal.good('ok')}: the bundle is intact. It contains ${sizeText(bundleBytes(bundle))} for the network ${sanitizeText(network)}, and was made on ${at.slice(0, 10)}`,
   )
 }

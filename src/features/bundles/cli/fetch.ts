@@ -13,7 +13,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { PartOf } from '../../../host/api/route.ts'
 import { sha256Of } from '../../../host/base/files/checksum.ts'
@@ -73,7 +73,7 @@ async function fetchFile(arg: string, options: Options, context: Context): Promi
   }
 
   if (options.json) context.printJson({ file })
-  else context.print(plain(file))
+  else context.print(sanitizeText(file))
 }
 
 /** Returns the file's checksum, null if the file does not exist, or an empty string if it is unreadable. */

@@ -10,7 +10,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 import { BUNDLE_ROUTES } from '../api.ts'
 import type { BundleManifest } from '../manifest.ts'
@@ -65,7 +65,9 @@ function nextSteps(bundle: BundleManifest, { cluster, distribution }: StatusDocu
     'The other machines download these files from this machine.',
     ...(isOtherVersion && bundle.files.some(({ what }) => what === 'program')
       ? [
-          plain(`To upgrade to ${kind} ${version}, with the configuration that the bundle was made from:`),
+          sanitizeText(
+            `To upgrade to ${kind} ${version}, with the configuration that the bundle was made from:`,
+          ),
           '  muster config apply FILE',
         ]
       : []),

@@ -4,7 +4,7 @@ import { dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { type Context, collectValues, type JsonOption, withJson } from '../../../cli/framework/context.ts'
 import { EXIT, UsageError } from '../../../cli/framework/errors.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { RELEASE_ARCHITECTURES } from '../../../config/cluster/k3s.ts'
 import { inManual } from '../../../config/manual.ts'
@@ -153,7 +153,7 @@ async function make(files: readonly string[], options: Options, context: Context
 
   if (options.json) return context.printJson({ file: output, bundle, remarks: warnings })
   context.print(bundleTable(bundle).join('\n'))
-  context.print(`${plain(output)}: ${sizeText(bundleBytes(bundle))}`)
+  context.print(`${sanitizeText(output)}: ${sizeText(bundleBytes(bundle))}`)
   if (bundleBytes(bundle) > FAT32_BYTES_MAX) {
     printNote('This file is too large for a USB stick with FAT32: format the stick with exFAT or ext4.')
   }
@@ -215,5 +215,5 @@ const fileName = (network: string, { kind, version }: BundleManifest['distributi
 
 function createProgressPrinter({ io }: Context): (text: string) => void {
   if (io.stderr.isTTY !== true) return () => undefined
-  return (text) => void io.stderr.write(`\r\x1b[K${plain(text)}`)
+  return (text) => void io.stderr.write(`\r\x1b[K${sanitizeText(text)}`)
 }

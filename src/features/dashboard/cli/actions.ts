@@ -1,18 +1,18 @@
 /** Defines the dashboard's actions, which use the same confirmations and checks as the matching CLI commands. */
 
-import { diffLines, effectLines, sendSettings } from '../../../cli/config/change-settings.ts'
-import { changesBetween } from '../../../cli/config/settings-diff.ts'
+import { describeChangeEffects, diffLines, sendSettings } from '../../../cli/config/change-settings.ts'
+import { diffSettings } from '../../../cli/config/settings-diff.ts'
 import { type CommandOptions, confirmAndSend } from '../../../cli/framework/cluster-command.ts'
-import { type CommandSpec, departureEffects, warningOf } from '../../../cli/framework/command-spec.ts'
+import { type CommandSpec, departureEffects, evaluateWarning } from '../../../cli/framework/command-spec.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { basisIn } from '../../../cli/framework/outdated.ts'
+import { basisFromStatus } from '../../../cli/framework/outdated.ts'
 import { LOCK_BREAK_DESCRIPTION, lockBreakCommand } from '../../../cli/lock.ts'
 import { NODE_COMMANDS } from '../../../cli/node/node-commands.ts'
 import { planUpgrade } from '../../../cli/rollout/plan-upgrade.ts'
 import { imageWarningLines, prepareTarget } from '../../../cli/rollout/resolve-target.ts'
 import { DOWNTIME_HELP, ROLLOUT_COMMANDS } from '../../../cli/rollout/rollout-commands.ts'
 import { ROLLBACK_OPTIONS, settingsToRollBack } from '../../../cli/rollout/settings-rollback.ts'
-import { dryRun, PLACEHOLDER_IMAGE, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
+import { dryRunUpgrade, PLACEHOLDER_IMAGE, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
 import {
   RETRY_HELP,
   SNAPSHOT_HELP,
@@ -75,7 +75,7 @@ const buildAction = ({
     const chosenFlags = new Set(Object.keys(flags).filter((flag) => formValues.has(flag)))
     return {
       question: [
-        question?.(...argValues) ?? (await warningOf(warning, argValues, options, context)) ?? [],
+        question?.(...argValues) ?? (await evaluateWarning(warning, argValues, options, context)) ?? [],
         // Describe the effects of removing the machine. `allowUnchecked` keeps an inconclusive data loss check from
         // throwing here, so that the user reaches the confirmation form and can choose to override the check.
         await departureEffects(departure, argValues, { ...options, allowUnchecked: true }, context),
@@ -86,7 +86,7 @@ const buildAction = ({
           null,
           {
             ...executeOptions,
-            basis: basisIn(status, command(argValues, chosenFlags)),
+            basis: basisFromStatus(status, command(argValues, chosenFlags)),
             allowUnchecked: chosenFlags.has('allow-unchecked'),
             skipDrain: chosenFlags.has('skip-drain'),
           },
@@ -105,9 +105,14 @@ const withSettingsRollback = (action: DashboardAction): DashboardAction => ({
     if (settingsRollback === null) return await action.prepare(formValues, options, context)
 
     const { current, desired } = settingsRollback
-    const effects = await effectLines(current, desired, { ...options, ...ROLLBACK_OPTIONS }, context)
+    const effects = await describeChangeEffects(
+      current,
+      desired,
+      { ...options, ...ROLLBACK_OPTIONS },
+      context,
+    )
     return {
-      question: [...diffLines(changesBetween(current, desired)), ...effects],
+      question: [...diffLines(diffSettings(current, desired)), ...effects],
       execute: (executeOptions) =>
         sendSettings(
           current,
@@ -185,7 +190,7 @@ const upgradeAction: DashboardAction = {
 
     const imageSources = (formValues.get('image') ?? '').split(/\s+/).filter((source) => source !== '')
     const upgradePlan = await planUpgrade(imageSources, upgradeOptions, context)
-    const { message } = await dryRun(upgradePlan, upgradeOptions, context)
+    const { message } = await dryRunUpgrade(upgradePlan, upgradeOptions, context)
     // The form cannot wait for a download or a conversion, so it lists what any image could drop.
     const riskWarnings = await imageWarningLines(PLACEHOLDER_IMAGE, upgradeOptions, context)
 

@@ -14,12 +14,12 @@ import { Hono } from 'hono'
 import { html } from 'hono/html'
 import {
   type CommandOptions,
-  machinesNamed,
+  findMachines,
   REASON_LENGTH_MAX,
 } from '../../../cli/framework/cluster-command.ts'
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import type { Context, SocketOption } from '../../../cli/framework/context.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../../volumes/api.ts'
@@ -192,7 +192,7 @@ ${this.#renderConfirmation(form, prepared, status)}`
       }
 
       const message = await prepared.execute({ ...options, ...(reason && { why: reason }) }, status)
-      actionResult.result = html`<p role="status">${withClusterOption(plain(message), context.cluster())}</p>`
+      actionResult.result = html`<p role="status">${withClusterOption(sanitizeText(message), context.cluster())}</p>`
     } catch (error) {
       if (prepared === null) actionResult.title = 'Nothing was done'
       actionResult.result = errorHtml(error, context.cluster())
@@ -245,7 +245,7 @@ function formSubject(
   { cluster, nodes, rollout, beside: siblingRollout }: StatusDocument,
 ): string {
   const machines = fields.flatMap(({ name, kind }) =>
-    kind === 'machine' ? machinesNamed(formValues.get(name) ?? '', nodes).map(({ id }) => id) : [],
+    kind === 'machine' ? findMachines(formValues.get(name) ?? '', nodes).map(({ id }) => id) : [],
   )
   const rollouts = [rollout, siblingRollout].flatMap((candidate) =>
     candidate === null ? [] : `${candidate.kind}-${candidate.number}`,

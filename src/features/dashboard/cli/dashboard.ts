@@ -14,7 +14,7 @@ import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { readContexts } from '../../../cli/sites/contexts-file.ts'
 import { contextsPath } from '../../../cli/sites/contexts-path.ts'
-import { remoteClusterOf } from '../../../cli/sites/remote-cluster.ts'
+import { connectRemoteCluster } from '../../../cli/sites/remote-cluster.ts'
 import { summarizeSites } from '../../../cli/sites/sites.ts'
 import { errorCode } from '../../../core/base/error-text.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
@@ -121,7 +121,7 @@ function addClusterListRoutes(
     const site = readContexts(contextsFile).all.get(name)
     if (site === undefined) return null
 
-    const { client, key } = remoteClusterOf(name, site, contextsFile, context.printNote, context.io.env)
+    const { client, key } = connectRemoteCluster(name, site, contextsFile, context.printNote, context.io.env)
     const clusterContext: Context = {
       ...context,
       connect: () => client,

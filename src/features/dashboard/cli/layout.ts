@@ -5,7 +5,7 @@ import { html } from 'hono/html'
 import { HTTPException } from 'hono/http-exception'
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import { failureOf } from '../../../cli/framework/failure.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Asset } from '../assets.ts'
 import type { Html } from '../markup.ts'
@@ -63,6 +63,6 @@ export function errorHtml(error: unknown, cluster: string | null = null): Html {
   const explanations = knownExplanations ?? [{ message: errorText(error), hint: '' }]
   return html`<div role="alert">${explanations.map(
     ({ message, hint }) =>
-      html`<p><strong class="bad">${plain(message)}</strong></p><p>${withClusterOption(plain(hint), cluster)}</p>`,
+      html`<p><strong class="bad">${sanitizeText(message)}</strong></p><p>${withClusterOption(sanitizeText(hint), cluster)}</p>`,
   )}</div>`
 }

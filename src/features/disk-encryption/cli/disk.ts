@@ -8,9 +8,9 @@ import { type Context, type JsonOption, withJson } from '../../../cli/framework/
 import { EXIT } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { promptUser } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { readLine } from '../../../cli/terminal/stdin.ts'
-import { SCREEN_COLUMNS, wrapped } from '../../../cli/terminal/terminal.ts'
+import { SCREEN_COLUMNS, wrapText } from '../../../cli/terminal/terminal.ts'
 import { EncryptionError } from '../../../host/os/encrypted-layout/errors.ts'
 import {
   DATA_MAPPER_NAME,
@@ -98,7 +98,7 @@ async function check(
     `${isProtected ? 'protected: the disk is encrypted' : 'not yet protected: the disk unlocks itself'}; the name of its recovery key is ${recoveryKey}`,
   )
   for (const { name, fault: error } of unlockServers) {
-    print(plain(error === null ? `${name} unlocks it` : `${name}: ${error}`))
+    print(sanitizeText(error === null ? `${name} unlocks it` : `${name}: ${error}`))
   }
 }
 
@@ -138,7 +138,7 @@ async function waitUntilUnlocked(seconds: number, { print }: Context): Promise<v
         `Its addresses: ${addresses().join(' ') || 'none; check the network cable'}`,
         `To unlock it yourself, type the recovery key ${recoveryKey} here or in \`ssh root@ADDRESS\`, and press Enter. The input is hidden.`,
       ]
-        .flatMap((line) => wrapped('', plain(line), SCREEN_COLUMNS))
+        .flatMap((line) => wrapText('', sanitizeText(line), SCREEN_COLUMNS))
         .join('\n')
       if (text !== displayedText) print(`\n${text}`)
       displayedText = text

@@ -6,20 +6,24 @@ import {
   COMMAND_HELP,
   type CommandOptions,
   confirmAndSend,
-  machinesNamed,
+  findMachines,
   REASON_LENGTH_MAX,
-  reasonAndKeyOf,
+  readReasonAndKey,
   withCommandOptions,
   withYesOption,
 } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { ALLOW_UNCHECKED_HELP, featureWarnings, previewDeparture } from '../../../cli/framework/departure.ts'
-import { nearest } from '../../../cli/framework/did-you-mean.ts'
+import {
+  ALLOW_UNCHECKED_HELP,
+  fetchDepartureWarnings,
+  previewDeparture,
+} from '../../../cli/framework/departure.ts'
+import { didYouMeanHint } from '../../../cli/framework/did-you-mean.ts'
 import { SKIP_DRAIN_HELP } from '../../../cli/framework/drain.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { beforeDeparture } from '../../../cli/framework/feature.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { has } from '../../../core/base/levels.ts'
 import { oldResetReason } from '../../../core/old-formats/plan.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
@@ -54,7 +58,7 @@ export function addNodeReset(node: CliCommand, context: Context): void {
 }
 
 async function reset(nodeArg: string, options: CommandOptions, context: Context): Promise<void> {
-  const { why: userReason } = reasonAndKeyOf(options, context)
+  const { why: userReason } = readReasonAndKey(options, context)
   if (options.yes !== true) requireTerminalOrYes(context.io)
 
   const client = context.connect(options)
@@ -76,7 +80,7 @@ async function reset(nodeArg: string, options: CommandOptions, context: Context)
   if (volumes.length === 0 && hasKubernetes(status)) {
     volumes.push('Kubernetes reports no volumes that are stored only on this machine.')
   }
-  const effects = [...volumes, ...(await featureWarnings(client, [id]))]
+  const effects = [...volumes, ...(await fetchDepartureWarnings(client, [id]))]
 
   if (options.yes === true) {
     for (const line of effects) context.printNote(line)
@@ -101,11 +105,11 @@ async function reset(nodeArg: string, options: CommandOptions, context: Context)
     .slice(0, REASON_LENGTH_MAX)
   const command = { verb: 'remove', node: id, ...(supportsResetField && { reset: resetId }) } as const
   const removal = await confirmAndSend(command, null, { ...options, why: reason }, context)
-  context.printNote(plain(removal))
+  context.printNote(sanitizeText(removal))
 
   const message = `${name} leaves the cluster, and then reboots and erases its data`
   if (options.json) return context.printJson({ ok: true, message })
-  context.print(plain(message))
+  context.print(sanitizeText(message))
 
   const commandPrefix = context.cluster() === null ? 'muster' : `muster --cluster ${context.cluster()}`
   const promoteHint =
@@ -119,12 +123,16 @@ function memberNamed(nodeArg: string, { nodes }: StatusDocument): StatusNode {
   const members = nodes.filter(({ role }) => role !== 'pending')
   // An exact name takes precedence over an ID prefix.
   const exact = members.filter(({ name }) => name === nodeArg)
-  const [machine, ...otherMatches] = exact.length > 0 ? exact : machinesNamed(nodeArg, members)
+  const [machine, ...otherMatches] = exact.length > 0 ? exact : findMachines(nodeArg, members)
   if (machine !== undefined && otherMatches.length === 0) return machine
 
   const names = members.map(({ name }) => name)
   throw machine === undefined
-    ? new CliError('MUSTER_E_REFUSED', `no machine is called ${nodeArg}`, nearest(nodeArg, names, 'machines'))
+    ? new CliError(
+        'MUSTER_E_REFUSED',
+        `no machine is called ${nodeArg}`,
+        didYouMeanHint(nodeArg, names, 'machines'),
+      )
     : new CliError(
         'MUSTER_E_REFUSED',
         `${nodeArg} matches several machines`,

@@ -3,10 +3,10 @@
 import { validateReason } from '../../../cli/framework/cluster-command.ts'
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { nearest } from '../../../cli/framework/did-you-mean.ts'
+import { didYouMeanHint } from '../../../cli/framework/did-you-mean.ts'
 import { CliError, EXIT, UsageError } from '../../../cli/framework/errors.ts'
 import { ROLLOUT_TIMEOUT_MS } from '../../../cli/rollout/wait.ts'
-import { Connections } from '../../../cli/sites/connections.ts'
+import { SiteConnections } from '../../../cli/sites/connections.ts'
 import { readContexts } from '../../../cli/sites/contexts-file.ts'
 import { existingContextsPath } from '../../../cli/sites/contexts-path.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
@@ -38,7 +38,7 @@ export async function applyFolder(path: string, options: FleetOptions, context: 
   if (options.why !== undefined) validateReason(options.why)
   const contextsPath = existingContextsPath(context.io)
   const contexts = readContexts(contextsPath)
-  const connections = new Connections(context)
+  const connections = new SiteConnections(context)
 
   let run: FleetRun
   try {
@@ -73,7 +73,7 @@ function buildSiteFilter(
     if (!names.some((name) => selectsSite(selector, name, groups))) {
       throw new UsageError(
         `${selector || 'an empty name'} matches no site in the folder’s waves`,
-        nearest(selector, names, 'sites'),
+        didYouMeanHint(selector, names, 'sites'),
       )
     }
   }
@@ -100,7 +100,7 @@ class FleetRun {
   constructor(
     folder: FleetFolder,
     isSelected: (name: string) => boolean,
-    connections: Connections,
+    connections: SiteConnections,
     options: FleetOptions,
     context: Context,
   ) {

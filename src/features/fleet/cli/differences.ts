@@ -2,20 +2,20 @@
 import { isDeepStrictEqual } from 'node:util'
 import { RESET_NOTE, refuseForeignToken, settingsFromFiles } from '../../../cli/config/apply.ts'
 import {
+  buildSettingsCommand,
   type ChangeOptions,
-  effectLines,
+  describeChangeEffects,
   refuseFixedKeys,
   sendSettings,
-  settingsCommand,
 } from '../../../cli/config/change-settings.ts'
-import { changesBetween, settingChangeLines } from '../../../cli/config/settings-diff.ts'
+import { diffSettings, settingChangeLines } from '../../../cli/config/settings-diff.ts'
 import { requireAccepted } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { keyRecords, refuseLockout } from '../../../cli/operator/allowed-keys.ts'
+import { fetchKeyRecords, refuseLockout } from '../../../cli/operator/allowed-keys.ts'
 import type { PlannedUpgrade } from '../../../cli/rollout/plan-upgrade.ts'
 import { resolveTarget } from '../../../cli/rollout/resolve-target.ts'
-import { dryRun, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
+import { dryRunUpgrade, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
 import { levelNeeded, levelOf } from '../../../core/base/levels.ts'
 import { PLAIN_SETTINGS, SETTINGS } from '../../../core/base/setting-keys.ts'
 import { type ClusterSettings, writtenKeys } from '../../../core/base/settings.ts'
@@ -97,11 +97,11 @@ async function omittedSettings(
   current: ClusterSettings,
   desired: ClusterSettings,
 ): Promise<(keyof ClusterSettings)[]> {
-  if (changesBetween(current, desired).length === 0) return []
+  if (diffSettings(current, desired).length === 0) return []
 
   const { options, context } = site
   const omitted: (keyof ClusterSettings)[] = []
-  const { settings: change } = await settingsCommand(current, desired, options, context)
+  const { settings: change } = await buildSettingsCommand(current, desired, options, context)
   for (const name of PLAIN_SETTINGS.filter((setting) => setting in change)) {
     const level = levelNeeded('settings', { [name]: change[name] })
     if (level <= levelOf(status.cluster)) continue
@@ -109,7 +109,10 @@ async function omittedSettings(
     omitted.push(name)
   }
 
-  const [revoked] = authorizedAmong(desired, (await keyRecords(context.connect(options), status)).revoked)
+  const [revoked] = authorizedAmong(
+    desired,
+    (await fetchKeyRecords(context.connect(options), status)).revoked,
+  )
   if (revoked === undefined) return omitted
   site.omit('keys', {
     reason: `no keys are changed, because the folder lists the revoked key ${revoked}`,
@@ -136,14 +139,10 @@ export const compareSettings: ComparePart = async (site, status) => {
     Object.fromEntries(omitted.map((name) => [name, currentWithoutRevoked[name] ?? null])),
   )
 
-  const changes = changesBetween(currentWithoutRevoked, desired, secrets)
+  const changes = diffSettings(currentWithoutRevoked, desired, secrets)
   if (changes.length === 0) return null
 
-  const requestedChanges = changesBetween(
-    currentWithoutRevoked,
-    withoutKeys(fromFiles.kept, revoked),
-    secrets,
-  )
+  const requestedChanges = diffSettings(currentWithoutRevoked, withoutKeys(fromFiles.kept, revoked), secrets)
   const resets = changes.filter(
     (change) => !requestedChanges.some((other) => isDeepStrictEqual(other, change)),
   )
@@ -152,8 +151,8 @@ export const compareSettings: ComparePart = async (site, status) => {
     settingChangeLines(change).map((line) => (resets.includes(change) ? `${line}${RESET_NOTE}` : line)),
   )
 
-  // A downgrade makes `effectLines` throw. That is a refusal, and must not hide the lines.
-  const effects = effectLines(current, desired, options, context)
+  // A downgrade makes `describeChangeEffects` throw. That is a refusal, and must not hide the lines.
+  const effects = describeChangeEffects(current, desired, options, context)
   return {
     part: changes.every(({ key }) => key === 'operators') ? 'keys' : 'settings',
     lines: [...lines, ...(await effects.catch(() => []))],
@@ -167,7 +166,7 @@ export const compareSettings: ComparePart = async (site, status) => {
       await effects
     },
     check: async () =>
-      requireAccepted(await settingsCommand(current, desired, options, context), options, context),
+      requireAccepted(await buildSettingsCommand(current, desired, options, context), options, context),
     send: () => sendSettings(current, desired, options, context).then(() => 'settings'),
   }
 }
@@ -232,7 +231,7 @@ export const compareImage: ComparePart = async (
   const reboots = window === null ? '' : `, with reboots in ${window}`
   return {
     lines: [`image: ${[...runningVersions].join(', ')} → ${target.version}${reboots}`],
-    check: () => dryRun(plannedUpgrade, options, context),
+    check: () => dryRunUpgrade(plannedUpgrade, options, context),
     async send() {
       const { images } = await resolveTarget(plannedUpgrade, options, context)
       const resolved = { ...plannedUpgrade, target: { ...target, images } }

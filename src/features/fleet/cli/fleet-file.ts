@@ -1,6 +1,6 @@
 /** Parses fleet.yaml, and reports each mistake with its line. */
 import * as z from 'zod'
-import { nearest } from '../../../cli/framework/did-you-mean.ts'
+import { didYouMeanHint } from '../../../cli/framework/did-you-mean.ts'
 import { manifestName } from '../../../config/cluster/manifests.ts'
 import { ConfigError, type ConfigIssue, REPORTED_KEYS_MAX } from '../../../config/config-error.ts'
 import { EVENT_FORMATS } from '../../../config/local/event-keys.ts'
@@ -48,7 +48,7 @@ function mapOf<Shape extends z.ZodRawShape>(shape: Shape, alternative = '') {
   return z.strictObject(shape, {
     error: (issue) =>
       issue.code === 'unrecognized_keys'
-        ? nearest(issue.keys[0] ?? '', knownKeys, 'keys here')
+        ? didYouMeanHint(issue.keys[0] ?? '', knownKeys, 'keys here')
         : `must be a map with the keys ${knownKeys.join(', ')}${alternative}`,
   })
 }

@@ -1,12 +1,12 @@
 /** Reads and checks everything that fleet.yaml refers to, before any site is contacted. */
 import { basename, join } from 'node:path'
-import { warningAdvice } from '../../../cli/config/change-settings.ts'
+import { printConfigWarnings } from '../../../cli/config/change-settings.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import {
   ARCHITECTURE_PREFIX,
   type FileToSend,
-  filesToSend,
+  openFilesToSend,
   readSignatures,
 } from '../../../cli/rollout/image-arguments.ts'
 import type { ClusterContexts } from '../../../cli/sites/contexts-file.ts'
@@ -171,7 +171,7 @@ function withoutManifests(files: ClusterFiles): ClusterFiles {
 
 function warnAboutSettings(siteSettings: readonly (ClusterFiles | null)[], context: Context): void {
   const advice = siteSettings.flatMap((files) => files?.advice ?? [])
-  warningAdvice([...new Map(advice.map((entry) => [entry.message, entry])).values()], context)
+  printConfigWarnings([...new Map(advice.map((entry) => [entry.message, entry])).values()], context)
   for (const line of new Set(siteSettings.flatMap((files) => files?.ignored ?? []))) {
     context.printNote(`warning: ${line}`)
   }
@@ -280,7 +280,7 @@ async function loadSystemImage({ layers }: LayoutSite, reader: FolderReader): Pr
         `${ARCHITECTURE_PREFIX.exec(imageRef)?.[0] ?? ''}${reader.resolvePath(path, imageRef.replace(ARCHITECTURE_PREFIX, ''))}`,
     )
 
-    const opened = await filesToSend(resolved, signatures, {})
+    const opened = await openFilesToSend(resolved, signatures, {})
     if (opened.some(({ file }) => file.form === 'container')) throw unknownDigestError()
     const files = await Promise.all(
       opened.map(async (openedFile) => ({ ...openedFile, measured: await measure(openedFile.file) })),

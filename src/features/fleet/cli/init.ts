@@ -5,7 +5,7 @@ import { Document, isCollection, stringify, visit } from 'yaml'
 import type { Context, JsonOption } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { failureOf } from '../../../cli/framework/failure.ts'
-import { Connections } from '../../../cli/sites/connections.ts'
+import { SiteConnections } from '../../../cli/sites/connections.ts'
 import { readContexts } from '../../../cli/sites/contexts-file.ts'
 import { existingContextsPath } from '../../../cli/sites/contexts-path.ts'
 import { clusterKeys } from '../../../config/cluster/cluster-keys.ts'
@@ -64,7 +64,7 @@ export async function initFolder(folder: string, options: JsonOption, context: C
 
   const contextsPath = existingContextsPath(context.io)
   const { all: validContexts, invalidEntries: invalidContexts } = readContexts(contextsPath)
-  const connections = new Connections(context)
+  const connections = new SiteConnections(context)
   const files = new FolderFiles()
 
   const warnings = [...invalidContexts].map(([name, { message }]) => `${name} is left out: ${message}`)

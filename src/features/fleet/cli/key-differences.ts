@@ -1,7 +1,7 @@
 /** Compares a site's revocations and key labels with the folder (rule 29 of docs/protocol.md). */
 import { settingsFromFiles } from '../../../cli/config/apply.ts'
 import { sendSettings } from '../../../cli/config/change-settings.ts'
-import { keyRecords, refuseLockout } from '../../../cli/operator/allowed-keys.ts'
+import { fetchKeyRecords, refuseLockout } from '../../../cli/operator/allowed-keys.ts'
 import { FIELD_LEVELS, has } from '../../../core/base/levels.ts'
 import { labelsOfKeys } from '../../../core/plan/key-labels.ts'
 import { authorizedAmong, REVOKED_KEYS_MAX, withoutKeys } from '../../../core/plan/revoked-keys.ts'
@@ -18,7 +18,7 @@ export const compareRevoked: ComparePart = async (
   const client = context.connect(options)
   const { settings: current } = await client.settings()
   const stillAuthorized = authorizedAmong(current, revoked)
-  const { revoked: recorded } = await keyRecords(client, status)
+  const { revoked: recorded } = await fetchKeyRecords(client, status)
   const unrecorded = [...new Set([...stillAuthorized, ...revoked])].filter((key) => !recorded.includes(key))
 
   const canRecord = has(status.cluster, 'plan.revokedKeys')
@@ -54,7 +54,7 @@ export const compareLabels: ComparePart = async (site, status) => {
 
   const client = context.connect(options)
   const { settings: current } = await client.settings()
-  const records = await keyRecords(client, status)
+  const records = await fetchKeyRecords(client, status)
   const desired = withoutKeys(
     files === null ? current : settingsFromFiles(current, files, {}).wanted,
     site.revoked,

@@ -1,7 +1,7 @@
 /** Determines which sites fleet.yaml means, their waves, and which of its entries apply to each site. */
 
 import { distance } from 'fastest-levenshtein'
-import { nearest } from '../../../cli/framework/did-you-mean.ts'
+import { didYouMeanHint } from '../../../cli/framework/did-you-mean.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import type { ClusterContext, ClusterContexts } from '../../../cli/sites/contexts-file.ts'
 import type { KeyPath } from '../../../config/reading/written-yaml.ts'
@@ -101,7 +101,7 @@ export function checkLayout(
     if (selectsAny(key, unplaced, groups)) {
       throw reader.configError(['sites', key], 'is in no wave', 'add the site to a wave')
     }
-    const hint = `${nearest(key, sitesInWaves, 'sites')}. If the site has no context yet, list its name in a wave too`
+    const hint = `${didYouMeanHint(key, sitesInWaves, 'sites')}. If the site has no context yet, list its name in a wave too`
     throw reader.configError(['sites', key], 'is in no wave, and matches no context', hint)
   }
   return unmatched

@@ -1,8 +1,8 @@
 /** Prints one line per event on stderr. A terminal also gets a live summary of the wave. */
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
-import { terminalOf, truncated } from '../../../cli/terminal/terminal.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
+import { terminalOf, truncateText } from '../../../cli/terminal/terminal.ts'
 import { durationText } from '../../../host/api/status-text.ts'
 import type { SiteState } from '../core/site-state.ts'
 
@@ -23,7 +23,7 @@ export class Progress {
 
   begin(title: string, names: readonly string[], soakMs: number): void {
     this.#wave = { title, names, soakMs }
-    this.#write(`${plain(title)} starts\n`)
+    this.#write(`${sanitizeText(title)} starts\n`)
   }
 
   end(): void {
@@ -52,11 +52,11 @@ export class Progress {
   note(site: string, text: string): void {
     if (this.#lastLines.get(site) === text) return
     this.#lastLines.set(site, text)
-    this.#write(`  ${site}: ${withClusterOption(plain(text), site)}\n`)
+    this.#write(`  ${site}: ${withClusterOption(sanitizeText(text), site)}\n`)
   }
 
   warn(text: string): void {
-    this.#write(`warning: ${plain(text)}\n`)
+    this.#write(`warning: ${sanitizeText(text)}\n`)
   }
 
   #summary(): string {
@@ -68,14 +68,14 @@ export class Progress {
       .map(({ soak: soakNote }) => soakMs - soakNote.steadyMs)
     const soakNote =
       remainingMs.length === 0 ? '' : `; ${durationText(Math.max(...remainingMs))} of the soak left`
-    return plain(`${title}: ${formatStateCounts(sites.map(({ phase }) => phase))}${soakNote}`)
+    return sanitizeText(`${title}: ${formatStateCounts(sites.map(({ phase }) => phase))}${soakNote}`)
   }
 
   #write(lines: string): void {
     const { stderr, env } = this.#io
     const isLive = stderr.isTTY === true && env.TERM !== 'dumb'
     stderr.write(
-      isLive ? `\r\x1b[K${lines}${truncated(this.#summary(), terminalOf(stderr, env).width - 1)}` : lines,
+      isLive ? `\r\x1b[K${lines}${truncateText(this.#summary(), terminalOf(stderr, env).width - 1)}` : lines,
     )
   }
 }

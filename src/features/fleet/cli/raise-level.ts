@@ -1,19 +1,19 @@
 /** Implements `muster sites raise-level`, which runs `muster level raise` at every site whose leader allows it. */
 import {
   type CommandOptions,
-  checkRaise,
+  checkLevelRaise,
   confirmAndSend,
   validateReason,
 } from '../../../cli/framework/cluster-command.ts'
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { nearest } from '../../../cli/framework/did-you-mean.ts'
+import { didYouMeanHint } from '../../../cli/framework/did-you-mean.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { Connections } from '../../../cli/sites/connections.ts'
+import { SiteConnections } from '../../../cli/sites/connections.ts'
 import { readContexts } from '../../../cli/sites/contexts-file.ts'
 import { existingContextsPath } from '../../../cli/sites/contexts-path.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { levelOf, MAX_FORMAT_LEVEL } from '../../../core/base/levels.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { matchesPattern } from '../core/selection.ts'
@@ -42,7 +42,7 @@ export async function raiseLevels(
   const { io } = context
   if (options.why !== undefined) validateReason(options.why)
   const { all: validContexts, invalidEntries: invalidContexts } = readContexts(existingContextsPath(io))
-  const connections = new Connections(context)
+  const connections = new SiteConnections(context)
   const limit = limitConcurrency(CONCURRENT_READS_MAX)
 
   const check = async (name: string): Promise<SiteLevel | PossibleRaise> => {
@@ -65,7 +65,7 @@ export async function raiseLevels(
 
   const sites = await Promise.all(checkedSites.map((site) => ('send' in site ? limit(site.send) : site)))
   if (options.json) return context.printJson({ ok: true, sites })
-  for (const { name, reason } of sites) if (reason !== null) context.print(plain(`${name}: ${reason}`))
+  for (const { name, reason } of sites) if (reason !== null) context.print(sanitizeText(`${name}: ${reason}`))
   context.print(formatStateCounts(sites.map(({ state }) => state)))
 }
 
@@ -73,7 +73,10 @@ function selectSites(names: readonly string[], patterns: readonly string[]): str
   if (names.length === 0) throw new UsageError('there are no sites yet', 'add one with `muster context add`')
   const unmatchedPattern = patterns.find((pattern) => !names.some((name) => matchesPattern(pattern, name)))
   if (unmatchedPattern !== undefined) {
-    throw new UsageError(`${unmatchedPattern} matches no context`, nearest(unmatchedPattern, names, 'sites'))
+    throw new UsageError(
+      `${unmatchedPattern} matches no context`,
+      didYouMeanHint(unmatchedPattern, names, 'sites'),
+    )
   }
   return names.filter(
     (name) => patterns.length === 0 || patterns.some((pattern) => matchesPattern(pattern, name)),
@@ -97,7 +100,7 @@ async function checkSite(
   const raised: SiteLevel = { name, state: 'raised', reason: null }
   return {
     name,
-    warnings: await checkRaise(level, options, context),
+    warnings: await checkLevelRaise(level, options, context),
     send: () =>
       confirmAndSend({ verb: 'raise', level }, null, options, context).then(() => raised, notRaised(name)),
   }

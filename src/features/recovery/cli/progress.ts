@@ -4,7 +4,7 @@ import { randomUUID } from 'node:crypto'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { pollDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../../volumes/api.ts'
@@ -23,7 +23,7 @@ const POLL_INTERVAL_MS = 3_000
 const POLLS_BEFORE_ERROR = 10
 
 export const missingLines = (missing: readonly UnrestoredItem[]): string[] =>
-  missing.map(({ what, why: reason }) => `  ${plain(`${what}: ${reason}`)}`)
+  missing.map(({ what, why: reason }) => `  ${sanitizeText(`${what}: ${reason}`)}`)
 
 interface Pending extends UnrestoredItem {
   /** True while a volume's data is being transferred. That can take hours, so --timeout does not apply to it. */

@@ -1,11 +1,11 @@
 /** Implements `muster snapshot recover`. */
 import type { Command } from 'commander'
 import { diffLines, sendSettings } from '../../../cli/config/change-settings.ts'
-import { changesBetween } from '../../../cli/config/settings-diff.ts'
+import { diffSettings } from '../../../cli/config/settings-diff.ts'
 import {
   type CommandOptions,
   confirmAndSend,
-  reasonAndKeyOf,
+  readReasonAndKey,
   withCommandOptions,
   withYesOption,
 } from '../../../cli/framework/cluster-command.ts'
@@ -15,7 +15,7 @@ import { sendWhenPossible } from '../../../cli/framework/send-when-possible.ts'
 import { refuseLockout } from '../../../cli/operator/allowed-keys.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { tokenOfFile } from '../../../cli/token/read-token.ts'
 import { encodeToken } from '../../../core/base/token.ts'
 import { durationText } from '../../../host/api/status-text.ts'
@@ -75,7 +75,7 @@ export function addSnapshotRecover(snapshot: Command, context: Context): void {
 async function recover(from: string | undefined, options: Options, context: Context): Promise<void> {
   const client = context.connect(options)
   const progress = new RecoveryProgress(client, context, parseDuration(options.timeout))
-  reasonAndKeyOf(options, context)
+  readReasonAndKey(options, context)
   if (!options.yes && !options.dryRun) requireTerminalOrYes(context.io)
 
   const token =
@@ -156,10 +156,12 @@ async function previewAndConfirm(
       ? await keptVolumeLines(client, status, backup)
       : volumeLines(previews, backup.cluster, context.io.now())
   const text = [
-    plain(restoreQuestion(backup, context.io.now())),
-    plain(`This cluster's machines: ${nodes.map(({ name }) => name).join(', ')}.`),
-    ...(takeover ? [...volumes, ...manifestsText(takeover, false), ...takeover.remarks].map(plain) : []),
-    ...section('Settings that change:', diffLines(changesBetween(current, desired))),
+    sanitizeText(restoreQuestion(backup, context.io.now())),
+    sanitizeText(`This cluster's machines: ${nodes.map(({ name }) => name).join(', ')}.`),
+    ...(takeover
+      ? [...volumes, ...manifestsText(takeover, false), ...takeover.remarks].map(sanitizeText)
+      : []),
+    ...section('Settings that change:', diffLines(diffSettings(current, desired))),
     ...section(
       'Images that come back:',
       archives.map(({ app, images }) => `  ${images.join(', ')} (${app})`),
@@ -168,7 +170,7 @@ async function previewAndConfirm(
       .filter((command) => command.verb === 'sealed-setting')
       .map(({ name }) => `The ${name} comes back.`),
     ...section('Will not come back:', missingLines(missing)),
-    ...warnings.map((warning) => plain(`warning: ${warning}`)),
+    ...warnings.map((warning) => sanitizeText(`warning: ${warning}`)),
   ].join('\n')
 
   if (options.yes || options.dryRun) context.io.stderr.write(`${text}\n`)
@@ -211,7 +213,7 @@ async function startRecovery(
   options: Options,
   context: Context,
 ): Promise<void> {
-  if (changesBetween(current, desired).length > 0) {
+  if (diffSettings(current, desired).length > 0) {
     await progress.commit(() => sendSettings(current, desired, { ...options, acceptDowntime: true }, context))
   }
   for (const command of commands) await progress.commit(() => confirmAndSend(command, null, options, context))

@@ -2,14 +2,14 @@
 import {
   type CommandOptions,
   confirmAndSend,
-  reasonAndKeyOf,
+  readReasonAndKey,
   requireAccepted,
   requireCurrent,
 } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { isOldRateLimitMessage } from '../../../core/old-formats/legacy-text.ts'
 import { levelOfSealed, type SealedName } from '../../../core/plan/sealed-settings.ts'
 import {
@@ -52,13 +52,13 @@ export async function changeSetting(
   options: CommandOptions,
   context: Context,
 ): Promise<void> {
-  reasonAndKeyOf(options, context)
+  readReasonAndKey(options, context)
   if (!options.yes) requireTerminalOrYes(context.io)
 
   const result = await retryIfBusy(context, () => testAndSend(desired, options, context))
   if (options.yes && desired.origin !== undefined) context.printNote(desired.origin)
   if (options.json) context.printJson({ ok: true, ...result })
-  else context.print([result.message, ...result.notes].map(plain).join('\n'))
+  else context.print([result.message, ...result.notes].map(sanitizeText).join('\n'))
 }
 
 /** Compares a cluster's setting with the desired value for a fleet folder. Returns null if they are the same. */

@@ -3,7 +3,7 @@
 import type { Context, JsonOption, SocketOption } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { queryDaemon, tooOldError } from '../../../cli/framework/query-daemon.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { tableText } from '../../../cli/terminal/table.ts'
 import type { SealedName } from '../../../core/plan/sealed-settings.ts'
 import { type EffectiveSetting, type SettingSummary, sealedRoutes } from '../api.ts'
@@ -33,7 +33,7 @@ export async function showSetting(
   if (options.json) return context.printJson({ cluster, machines })
 
   const rows = machines.map(({ name, source, value }) => [
-    plain(name),
+    sanitizeText(name),
     source === 'unknown' ? '?' : formatSettingSummary(value),
     SOURCE_LABELS[source],
   ])
@@ -46,7 +46,7 @@ export function formatSettingSummary(summary: SettingSummary | null): string {
   if (summary === null) return 'none'
   const [mainEntry, ...otherEntries] = Object.entries(summary)
   const details = otherEntries.map((entry) => entry.join(' ')).join(', ')
-  return plain(`${mainEntry?.[1]}${details && ` (${details})`}`)
+  return sanitizeText(`${mainEntry?.[1]}${details && ` (${details})`}`)
 }
 
 /** Returns the answer of a setting's route. Older releases lack these routes. */

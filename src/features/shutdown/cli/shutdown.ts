@@ -3,8 +3,8 @@
 import type { Command as CliCommand } from 'commander'
 import {
   type CommandOptions,
-  reasonAndKeyOf,
-  whoAmI,
+  currentUserAtHost,
+  readReasonAndKey,
   withYesOption,
 } from '../../../cli/framework/cluster-command.ts'
 import { type Context, withJson, withSocket } from '../../../cli/framework/context.ts'
@@ -12,7 +12,7 @@ import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import {
   hasReached,
@@ -70,7 +70,7 @@ async function shutDown(options: Options, context: Context): Promise<void> {
     )
   }
 
-  const { why: reason } = reasonAndKeyOf(options, context)
+  const { why: reason } = readReasonAndKey(options, context)
   if (options.yes !== true) requireTerminalOrYes(context.io)
   const client = context.connect(options)
   if (options.yes !== true)
@@ -82,9 +82,9 @@ async function shutDown(options: Options, context: Context): Promise<void> {
     const deadline = context.io.timeout(timeoutMs + RESPONSE_GRACE_MS)
     for await (lastProgress of client
       .routes(SHUTDOWN_ROUTES)
-      .shutdown({ timeoutMs, who: whoAmI(), why: reason }, deadline)) {
+      .shutdown({ timeoutMs, who: currentUserAtHost(), why: reason }, deadline)) {
       for (const line of options.json ? [] : progressLines(lastProgress)) {
-        if (!printed.has(line)) context.print(plain(line))
+        if (!printed.has(line)) context.print(sanitizeText(line))
         printed.add(line)
       }
     }
@@ -102,7 +102,8 @@ async function shutDown(options: Options, context: Context): Promise<void> {
 
   const staying = stayingLines(lastProgress)
   if (options.json) context.printJson({ ok: staying.length === 0, ...lastProgress })
-  else context.print([...staying, ...unreachableLines(lastProgress), POWER_ON_HINT].map(plain).join('\n'))
+  else
+    context.print([...staying, ...unreachableLines(lastProgress), POWER_ON_HINT].map(sanitizeText).join('\n'))
   if (staying.length > 0) context.setExitCode(1)
 }
 

@@ -9,7 +9,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import { requireOk } from './follow.ts'
 
@@ -39,6 +39,6 @@ export function addVolumeDiscard(volume: Command, context: Context): void {
           .discardCopy({ machine, path: path.replace(/\b\/$/, '') }),
       )
       if (options.json) context.printJson(result)
-      else context.print(plain(`deleted ${path} on ${machine}`))
+      else context.print(sanitizeText(`deleted ${path} on ${machine}`))
     })
 }

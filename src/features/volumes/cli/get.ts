@@ -11,7 +11,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { HintedError } from '../../../core/base/hinted-error.ts'
 import { runProgram } from '../../../host/base/run-program.ts'
@@ -67,7 +67,9 @@ export function addVolumeGet(volume: Command, context: Context): void {
         context.printJson({ ok: true, output, backup })
       } else {
         context.print(
-          plain(`wrote ${output} from the backup of ${timeText(backup.at)} (${COPY_KIND_TEXT[backup.kind]})`),
+          sanitizeText(
+            `wrote ${output} from the backup of ${timeText(backup.at)} (${COPY_KIND_TEXT[backup.kind]})`,
+          ),
         )
       }
     })

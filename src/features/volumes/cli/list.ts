@@ -8,9 +8,9 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { plainly } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeDeep } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
-import { table } from '../../../cli/terminal/table.ts'
+import { formatTable } from '../../../cli/terminal/table.ts'
 import { agoText, durationText } from '../../../host/api/status-text.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import type { FoundBackups, ListedVolume, NamedReason, VolumeListing } from '../core/listing.ts'
@@ -55,7 +55,7 @@ async function list(claimArg: string | undefined, options: Options, context: Con
   const printResult = <T>(result: T, lines: (result: T, now: number) => string[]): void =>
     options.json
       ? context.printJson(result)
-      : context.print(lines(plainly(result), context.io.now().getTime()).join('\n'))
+      : context.print(lines(sanitizeDeep(result), context.io.now().getTime()).join('\n'))
 
   if (claimArg !== undefined) {
     return printResult(requireOk(await api.volumeBackups({ claim: parseClaim(claimArg) })), backupLines)
@@ -64,7 +64,9 @@ async function list(claimArg: string | undefined, options: Options, context: Con
     return printResult(requireOk(await api.setAsideCopies()), ({ copies, silent: unlisted }) => {
       const rows = copies.map(({ machine, bytes, path }) => [machine, sizeText(bytes), path])
       return [
-        ...(rows.length === 0 ? ['no set-aside copy was found'] : table(['machine', 'size', 'path'], rows)),
+        ...(rows.length === 0
+          ? ['no set-aside copy was found']
+          : formatTable(['machine', 'size', 'path'], rows)),
         ...unlisted.map(incompleteListWarning),
       ]
     })
@@ -118,7 +120,7 @@ function volumeLines({ volumes, unsaved, notCopied = [] }: VolumeListing, now: n
   return [
     ...(volumes.length === 0
       ? ['no claim has a local volume']
-      : table(
+      : formatTable(
           ['volume', 'machine', 'size', 'backup', 'copy', 'on', 'off site with app', 'now'],
           volumes.map(row),
         )),
@@ -146,7 +148,7 @@ function backupLines({ backups, silent: unlisted }: FoundBackups, now: number): 
   return [
     ...(rows.length === 0
       ? ['no backup was found']
-      : table(['made', 'age', 'size', 'copy', 'from', 'on'], rows)),
+      : formatTable(['made', 'age', 'size', 'copy', 'from', 'on'], rows)),
     ...unlisted.map(incompleteListWarning),
   ]
 }

@@ -10,7 +10,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { durationText } from '../../../host/api/status-text.ts'
@@ -94,7 +94,7 @@ async function transfer(
 
   const { message } = await followRequest(client, claim, planned.id, context)
   if (options.json) context.printJson({ ok: true, message })
-  else context.print(plain(message))
+  else context.print(sanitizeText(message))
 }
 
 const LIVE_COPY_NOTE = 'The backup is a live copy, made while the app was writing'

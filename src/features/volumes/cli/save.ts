@@ -8,7 +8,7 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { plain } from '../../../cli/terminal/sanitize.ts'
+import { sanitizeText } from '../../../cli/terminal/sanitize.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import { followRequest, requireOk } from './follow.ts'
@@ -55,5 +55,5 @@ async function save(claim: string, options: Options, context: Context): Promise<
     throw new CliError('MUSTER_E_REFUSED', `${summary}; but ${problem.message}`, problem.hint, { volume })
   }
   if (options.json) context.printJson({ ok: true, volume })
-  else context.print(plain(summary))
+  else context.print(sanitizeText(summary))
 }

@@ -2,7 +2,7 @@
 
 import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import { queryDaemon } from '../../../../cli/framework/query-daemon.ts'
-import { isDaemonAway } from '../../../../cli/status/daemon-unavailable.ts'
+import { isDaemonUnavailable } from '../../../../cli/status/daemon-unavailable.ts'
 import { CHARTS_NEED_K3S } from '../../../../config/manifest/chart-manifest.ts'
 import { withoutDecrypted } from '../../../../config/manifest/helm-values.ts'
 import type { DaemonClient } from '../../../../host/api/client.ts'
@@ -33,7 +33,7 @@ export async function fetchRelease(request: ReleaseRequest, client: DaemonClient
     throw new CliError('MUSTER_E_OLDER', `${failure}: the daemon is too old`, hint)
   }
   const { message } = reply.error
-  if (isDaemonAway(reply.error)) throw reply.error
+  if (isDaemonUnavailable(reply.error)) throw reply.error
   throw new CliError('MUSTER_E_REFUSED', `${failure}: ${message}`, hint)
 }
 
